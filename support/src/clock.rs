@@ -11,6 +11,7 @@ use rustix::time::{ClockId, clock_gettime};
 /// A source of monotonic nanoseconds.
 pub trait Clock: Send + Sync + 'static {
     /// Nanoseconds since some fixed moment before this process started; never goes back.
+    #[track_caller] // A test can tell the readers of its clock apart.
     fn now(&self) -> u64;
 }
 

@@ -2,6 +2,7 @@
 //! on loopback, each node on its own thread. A node is killed by dropping it.
 
 use std::net::{SocketAddr, TcpListener, UdpSocket};
+use std::panic::Location;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
@@ -37,20 +38,22 @@ pub(crate) struct Settings {
     pub(crate) clock: FaultyClock,
 }
 
-/// The clock of the product, which panics once when it is told to, in the task that reads it next.
+/// The clock of the product, which panics in the monitor when it is told to. Other tasks read it,
+/// too, and go on.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct FaultyClock(Arc<AtomicBool>);
 
 impl FaultyClock {
-    pub(crate) fn panic_once(&self) {
+    pub(crate) fn panic_in_monitor(&self) {
         self.0.store(true, Ordering::SeqCst);
     }
 }
 
 impl Clock for FaultyClock {
     fn now(&self) -> u64 {
+        let is_monitor = Location::caller().file().ends_with("monitor.rs");
         assert!(
-            !self.0.swap(false, Ordering::SeqCst),
+            !(is_monitor && self.0.load(Ordering::SeqCst)),
             "a defect, on purpose"
         );
         MonotonicClock.now()

@@ -30,7 +30,7 @@ async fn an_entry_of_an_unknown_version_stops_the_node_with_a_clear_line() {
 async fn a_node_whose_monitor_panics_stops_with_a_line_that_names_it() {
     let cluster = Cluster::started(1, Settings::default()).await;
     // The monitor does not look any more whether this node may serve, and Raft leads on.
-    cluster.settings.clock.panic_once();
+    cluster.settings.clock.panic_in_monitor();
     let failed = cluster.node(0).node.failed();
     let error = tokio::time::timeout(Duration::from_secs(20), failed).await;
     let error = error.unwrap_or_else(|_| panic!("it goes on\n{}", cluster.show()));
