@@ -18,6 +18,10 @@ x-environment: &environment
   CLUSTER_SECRET_FILE: /run/secrets/cluster-secret
   AUTH_TOKEN_FILE: /run/secrets/auth-token
   ADMIN_TOKEN_FILE: /run/secrets/admin-token
+  # Compose mounts each secret with the owner and the mode that it has on this machine, so the files
+  # must be open to the containers' user. Their directory keeps other users out: see secrets.sh.
+  ALLOW_READABLE_SECRETS: "true"
+  ADMIN_HOSTS: ticketing-1,ticketing-2,ticketing-3
   LOG_FORMAT: json
 
 x-node: &node

@@ -7,6 +7,7 @@ pub mod config;
 pub mod conformance;
 pub mod driver;
 pub mod node;
+pub mod reload;
 pub mod server;
 
 /// The version, with the commit and the target of the build.

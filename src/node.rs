@@ -32,14 +32,15 @@ use raft::type_config::Peer;
 use raft::{Node, Replica};
 use storage::{Options, Storage};
 use support::clock::{Clock, MonotonicClock};
+use support::reloadable::Reloadable;
 use tokio::net::TcpListener;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::time::timeout;
-use wire::AuthToken;
 
 use crate::admin::{self, Admin};
 use crate::config::{self, Config, PeerAddress};
-use crate::server::{Server, ServerConfig, TlsError, acceptor};
+use crate::reload::{self, ReloadStatus};
+use crate::server::{Server, ServerConfig};
 
 /// Most acquires that are given to the lock table or to consensus and not answered yet, in all
 /// connections together.
@@ -64,9 +65,6 @@ pub enum Error {
         /// The system's error.
         error: io::Error,
     },
-    /// The certificate or its key cannot be used.
-    #[error(transparent)]
-    Tls(#[from] TlsError),
     /// The data directory cannot be used.
     #[error(transparent)]
     Storage(#[from] storage::Error),
@@ -82,15 +80,12 @@ pub enum Error {
 }
 
 /// Runs a server until SIGTERM or SIGINT, or until it fails.
-pub async fn run(config: Config) -> Result<(), Error> {
+pub async fn run(mut config: Config) -> Result<(), Error> {
     for warning in &config.warnings {
         tracing::warn!("{warning}");
     }
     let mut signals = StopSignals::new().map_err(Error::Runtime)?;
-    let tls = match &config.tls {
-        Some(files) => Some(acceptor(&files.cert, &files.key)?),
-        None => None,
-    };
+    let files = reload::start(std::mem::take(&mut config.watched)).map_err(Error::Runtime)?;
     let node = match &config.cluster {
         Some(cluster) => Some(start_node(config.bind, cluster).await?),
         None => None,
@@ -101,7 +96,7 @@ pub async fn run(config: Config) -> Result<(), Error> {
         None => None,
     };
     let clock = Arc::new(MonotonicClock);
-    let server_config = server_config(&config, tls, Arc::clone(&clock) as _);
+    let server_config = server_config(&config, Arc::clone(&clock) as _);
     let (server, node) = match node {
         Some((node, replica)) => (Server::start(listener, server_config, replica), Some(node)),
         None => {
@@ -111,7 +106,13 @@ pub async fn run(config: Config) -> Result<(), Error> {
     };
     let mut server = server.map_err(Error::Runtime)?;
     let mut admin = match admin_listener {
-        Some(listener) => Some(start_admin(listener, &config, &server, node.clone())?),
+        Some(listener) => Some(start_admin(
+            listener,
+            &config,
+            &server,
+            node.clone(),
+            files,
+        )?),
         None => None,
     };
     // The last line of a start: from here on nothing is missing.
@@ -183,7 +184,7 @@ async fn start_node(
         own: peer(&cluster.own),
         peers: cluster.peers.iter().map(peer).collect(),
         listener: listener.into(),
-        secrets: cluster.secrets.iter().map(|one| one.0.clone()).collect(),
+        credentials: cluster.credentials.clone(),
         bootstrap,
         heartbeat_ms: cluster.heartbeat_ms,
         election_timeout_ms: cluster.election_timeout_ms,
@@ -203,15 +204,19 @@ fn start_admin(
     config: &Config,
     server: &Server,
     node: Option<Arc<Node>>,
+    files: Reloadable<ReloadStatus>,
 ) -> Result<Admin, Error> {
     let address = listener.local_addr().map_err(Error::Runtime)?;
     let own = config.cluster.as_ref().map(|c| c.own.client.clone());
+    let settings = config
+        .admin
+        .clone()
+        .expect("it has a listener, so it is on");
     let admin = Admin::start(admin::Config {
         listener: listener.into_std().map_err(Error::Runtime)?,
-        tokens: config
-            .admin
-            .as_ref()
-            .map_or_else(Vec::new, |admin| admin.tokens.clone()),
+        tokens: settings.tokens,
+        hosts: settings.hosts,
+        files,
         node,
         server: server.view().clone(),
         address: own.unwrap_or_else(|| server.local_addr().to_string()),
@@ -228,18 +233,10 @@ fn peer(address: &PeerAddress) -> Peer {
     }
 }
 
-fn server_config(
-    config: &Config,
-    tls: Option<tokio_rustls::TlsAcceptor>,
-    clock: Arc<dyn Clock>,
-) -> ServerConfig {
+fn server_config(config: &Config, clock: Arc<dyn Clock>) -> ServerConfig {
     ServerConfig {
-        tokens: config
-            .tokens
-            .iter()
-            .map(|token| AuthToken::new(token.0.clone()))
-            .collect(),
-        tls,
+        tokens: config.tokens.clone(),
+        tls: config.tls.clone(),
         connections_max: config.limits.connections,
         own: config.cluster.as_ref().map(|c| c.own.client.clone()),
         limits: Limits {

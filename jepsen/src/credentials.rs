@@ -42,7 +42,7 @@ impl Certificate {
             der: made.cert.der().clone(),
         };
         fs::write(&certificate.file, &certificate.pem).map_err(|error| failed(&error))?;
-        fs::write(&certificate.key_file, made.signing_key.serialize_pem())
+        support::secret::write(&certificate.key_file, made.signing_key.serialize_pem())
             .map_err(|error| failed(&error))?;
         Ok(certificate)
     }

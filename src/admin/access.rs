@@ -11,6 +11,7 @@
 
 use axum::http::StatusCode;
 use subtle::{Choice, ConstantTimeEq};
+use support::reloadable::Reloadable;
 
 use crate::config::Secret;
 
@@ -28,7 +29,7 @@ pub(super) enum Permission {
 
 /// Decides which requests are allowed.
 pub(super) struct AccessPolicy {
-    tokens: Vec<Secret>,
+    tokens: Reloadable<Vec<Secret>>,
     loopback: bool,
 }
 
@@ -36,7 +37,7 @@ pub(super) struct AccessPolicy {
 pub(super) type AccessDenied = (StatusCode, &'static str);
 
 impl AccessPolicy {
-    pub(super) fn new(tokens: Vec<Secret>, loopback: bool) -> Self {
+    pub(super) fn new(tokens: Reloadable<Vec<Secret>>, loopback: bool) -> Self {
         Self { tokens, loopback }
     }
 
@@ -49,7 +50,8 @@ impl AccessPolicy {
         if needed == Permission::Read && self.loopback {
             return Ok(());
         }
-        if self.tokens.is_empty() {
+        let tokens = self.tokens.get();
+        if tokens.is_empty() {
             let sentence = match needed {
                 Permission::Read => {
                     "status and locks are shown beyond loopback only with a token: set ADMIN_TOKEN \
@@ -63,7 +65,7 @@ impl AccessPolicy {
         }
         // All are compared, so the time does not tell which one is meant.
         let is_valid = |shown: &[u8]| {
-            let equal = self.tokens.iter().map(|token| shown.ct_eq(&token.0));
+            let equal = tokens.iter().map(|token| shown.ct_eq(&token.0));
             equal.fold(Choice::from(0), |one, other| one | other).into()
         };
         let shown = authorization.and_then(|field| field.strip_prefix(SCHEME.as_bytes()));
@@ -87,7 +89,7 @@ mod tests {
 
     fn verdict(tokens: &[&str], loopback: bool, needed: Permission, shown: Option<&str>) -> u16 {
         let tokens = tokens.iter().map(|&token| Secret(token.into()));
-        let policy = AccessPolicy::new(tokens.collect(), loopback);
+        let policy = AccessPolicy::new(Vec::from_iter(tokens).into(), loopback);
         match policy.check(needed, shown.map(str::as_bytes)) {
             Ok(()) => 200,
             Err((status, _)) => status.as_u16(),

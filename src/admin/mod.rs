@@ -18,7 +18,7 @@
 //!   given for this very request, never from earlier ones (`report`), and the conditions of "ready"
 //!   are listed in one pure function (`health`).
 //! - *Clients without permission.* One pure function decides what a request may read and change
-//!   (`access`).
+//!   (`access`), another one keeps web pages out (`hosts`).
 //!
 //! Liveness asks one thing only: does the coordinator's task answer? Nothing about the cluster
 //! makes it fail, because restarting a node would not mend that.
@@ -28,6 +28,7 @@
 
 mod access;
 mod health;
+mod hosts;
 mod listener;
 mod locks;
 mod metrics;
@@ -41,12 +42,14 @@ use std::sync::Arc;
 use std::{io, thread};
 
 use raft::Node;
+use support::reloadable::Reloadable;
 use tokio::sync::oneshot;
 
 pub use locks::{LOCKS_DEFAULT, LOCKS_MAX, ListedLock, Locks};
 pub use status::{MemberKind, MemberStatus, Mode, NodeRole, NodeStatus};
 
 use crate::config::Secret;
+use crate::reload::ReloadStatus;
 use crate::server::ServerView;
 use access::AccessPolicy;
 use report::NodeView;
@@ -56,7 +59,11 @@ pub struct Config {
     /// The bound port.
     pub listener: TcpListener,
     /// The bearer tokens that are valid, if there are any.
-    pub tokens: Vec<Secret>,
+    pub tokens: Reloadable<Vec<Secret>>,
+    /// The host names that it answers to, besides `localhost`.
+    pub hosts: Vec<String>,
+    /// The state of the files with secrets and certificates.
+    pub files: Reloadable<ReloadStatus>,
     /// The node; `None` in single mode.
     pub node: Option<Arc<Node>>,
     /// The server for clients.
@@ -81,9 +88,11 @@ impl Admin {
             server: config.server,
             address: config.address,
             slots: listener::slots(),
+            files: config.files,
         };
         let slots = view.slots.clone();
-        let routes = routes::router(AccessPolicy::new(config.tokens, loopback), view);
+        let access = AccessPolicy::new(config.tokens, loopback);
+        let routes = routes::router(access, config.hosts, view);
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()?;

@@ -10,10 +10,12 @@ use engine::lock_table::{Listing, Summary};
 use raft::Node;
 use raft::node::{Metrics, Overview};
 use support::admission::ConnectionSlots;
+use support::reloadable::Reloadable;
 use tokio::time::{sleep, timeout};
 use wire::{Key, Token};
 
 use crate::driver::DriverReport;
+use crate::reload::ReloadStatus;
 use crate::server::ServerView;
 
 /// How long the coordinator's task and the core of Raft may take to answer. Probes of health
@@ -39,6 +41,8 @@ pub(super) struct NodeView {
     pub(super) address: String,
     /// The connection slots of the admin endpoint.
     pub(super) slots: ConnectionSlots,
+    /// The state of the files with secrets and certificates.
+    pub(super) files: Reloadable<ReloadStatus>,
 }
 
 /// The state of this node at one moment.

@@ -3,8 +3,9 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use axum::extract::{Path, Query, RawQuery, State};
+use axum::extract::{Path, Query, RawQuery, Request, State};
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
+use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Extension, Router};
@@ -17,11 +18,12 @@ use super::access::{AccessDenied, AccessPolicy, Permission};
 use super::health::{self, Check};
 use super::locks::{self, LOCKS_DEFAULT, LOCKS_MAX};
 use super::report::NodeView;
-use super::{metrics, status};
+use super::{hosts, metrics, status};
 
 /// The state that the handlers share.
 struct Endpoint {
     access: AccessPolicy,
+    hosts: Vec<String>,
     view: NodeView,
 }
 
@@ -40,7 +42,12 @@ pub(super) fn is_health(path: &str) -> bool {
 }
 
 /// Creates the router with all paths.
-pub(super) fn router(access: AccessPolicy, view: NodeView) -> Router {
+pub(super) fn router(access: AccessPolicy, hosts: Vec<String>, view: NodeView) -> Router {
+    let endpoint = Arc::new(Endpoint {
+        access,
+        hosts,
+        view,
+    });
     Router::new()
         .route("/livez", get(livez))
         .route("/readyz", get(readyz))
@@ -52,7 +59,23 @@ pub(super) fn router(access: AccessPolicy, view: NodeView) -> Router {
         .route("/v1/members/{id}/promote", post(v1_member_promote))
         .route("/v1/members/{id}/remove", post(v1_member_remove))
         .fallback(async || sentence(StatusCode::NOT_FOUND, "there is nothing at this path"))
-        .with_state(Arc::new(Endpoint { access, view }))
+        .layer(from_fn_with_state(Arc::clone(&endpoint), refuse_web_pages))
+        .with_state(endpoint)
+}
+
+/// Lets a request through unless a web page may have made it; see [`hosts`].
+async fn refuse_web_pages(
+    State(endpoint): EndpointState,
+    request: Request,
+    next: Next,
+) -> Response {
+    let headers = request.headers();
+    let any_host =
+        is_health(request.uri().path()) || endpoint.check(Permission::Change, headers).is_ok();
+    match hosts::check(headers, &endpoint.hosts, any_host) {
+        Ok(()) => next.run(request).await,
+        Err(denied) => deny(denied),
+    }
 }
 
 async fn livez(State(endpoint): EndpointState) -> Response {
@@ -94,7 +117,8 @@ fn check_line(check: &Check) -> String {
 
 async fn metrics_page(State(endpoint): EndpointState) -> Response {
     let report = endpoint.view.report().await;
-    let text = metrics::page(&report, endpoint.view.server.metrics());
+    let files = endpoint.view.files.get();
+    let text = metrics::page(&report, endpoint.view.server.metrics(), &files);
     let kind = HeaderValue::from_static(metrics::CONTENT_TYPE);
     ([(header::CONTENT_TYPE, kind)], text).into_response()
 }

@@ -7,8 +7,7 @@
 use super::exit::EXIT_USAGE;
 use super::server_settings::ServerSettings;
 use super::text_table::{Align, TextTable};
-use crate::config::{Config, ShownSetting};
-use crate::server::acceptor;
+use crate::config::ShownSetting;
 
 /// The subcommands of `config`.
 #[derive(clap::Subcommand, Debug)]
@@ -30,7 +29,7 @@ pub fn run(command: &ConfigCommand) -> u8 {
             settings
         }
     };
-    match check(settings) {
+    match settings.resolve() {
         Ok(config) => {
             say!("{config}");
             for warning in &config.warnings {
@@ -43,14 +42,6 @@ pub fn run(command: &ConfigCommand) -> u8 {
             EXIT_USAGE
         }
     }
-}
-
-fn check(settings: &ServerSettings) -> Result<Config, String> {
-    let config = settings.resolve().map_err(|error| error.to_string())?;
-    if let Some(files) = &config.tls {
-        acceptor(&files.cert, &files.key).map_err(|error| error.to_string())?;
-    }
-    Ok(config)
 }
 
 fn lines(settings: &[ShownSetting]) -> Vec<String> {

@@ -34,6 +34,9 @@ pub(super) fn secret(
     file: Option<NamedFile>,
 ) -> Result<Option<Secret>, String> {
     let direct = variable(variable_name).map(|value| (variable_name, value.into_encoded_bytes()));
+    if direct.is_some() || file.is_some() {
+        protect_secrets();
+    }
     let path = file.as_ref().map(|(_, path)| path.as_path());
     match (secret::read(direct, path), file) {
         (Ok(secrets), _) => Ok(secrets.into_iter().next()),
@@ -42,5 +45,12 @@ pub(super) fn secret(
             path.display().to_string()
         )),
         (Err(error), None) => Err(format!("{variable_name}: {error}")),
+    }
+}
+
+/// Keeps the secrets of this process out of core dumps, or says that the system refuses that.
+pub(super) fn protect_secrets() {
+    if let Err(error) = secret::protect_memory() {
+        complain!("warning: a core dump of this process would hold its secrets: {error}");
     }
 }

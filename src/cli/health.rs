@@ -13,7 +13,7 @@ use clap::Args;
 use super::admin_client;
 use super::exit::EXIT_FAILURE;
 use super::run::{block_on, or_usage};
-use crate::config::{PORT, admin_address};
+use crate::config::{ADMIN_BIND, PORT, Setting, admin_address, from_environment};
 
 /// The arguments of `health`.
 #[derive(Args, Debug)]
@@ -37,7 +37,7 @@ pub struct HealthArgs {
 pub fn run(args: &HealthArgs) -> u8 {
     let address = match &args.admin {
         Some(address) => Ok(address.clone()),
-        None => own_address(&|name| std::env::var(name).ok().filter(|value| !value.is_empty())),
+        None => own_address(&|setting| Some(from_environment(setting)?.1)),
     };
     let address = match or_usage(address) {
         Ok(address) => address,
@@ -70,14 +70,14 @@ pub fn run(args: &HealthArgs) -> u8 {
 }
 
 /// Returns the admin address of the server with these settings.
-fn own_address(variable: &dyn Fn(&str) -> Option<String>) -> Result<String, String> {
-    if let Some(bind) = variable("ADMIN_BIND") {
+fn own_address(variable: &dyn Fn(&Setting) -> Option<String>) -> Result<String, String> {
+    if let Some(bind) = variable(ADMIN_BIND) {
         let address: SocketAddr = bind.parse().map_err(|_| {
             format!("ADMIN_BIND is {bind:?}: there is no endpoint to ask; give --admin HOST:PORT")
         })?;
         return Ok(SocketAddr::new(reachable(address.ip()), address.port()).to_string());
     }
-    let text = variable(PORT.env).unwrap_or_else(|| PORT.default.to_owned());
+    let text = variable(PORT).unwrap_or_else(|| PORT.default.to_owned());
     let port = text
         .parse()
         .map_err(|_| format!("SERVER_PORT is {text:?}: it must be 1 to 65535"))?;
@@ -103,8 +103,8 @@ mod tests {
     use super::*;
 
     fn own(settings: &[(&str, &str)]) -> Result<String, String> {
-        own_address(&|name| {
-            let found = settings.iter().find(|(known, _)| *known == name);
+        own_address(&|setting| {
+            let found = settings.iter().find(|(known, _)| *known == setting.env);
             found.map(|(_, value)| (*value).to_owned())
         })
     }

@@ -3,8 +3,10 @@
 
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
 
+use super::environment::protect_secrets;
 use crate::config::{
     Config, ConfigError, SETTINGS, Setting, SettingValue, ShownSetting, Source, check_variables,
+    from_environment, overridden_variables,
 };
 
 /// The flags of the settings, made from their table.
@@ -63,8 +65,11 @@ fn argument(setting: &Setting) -> Arg {
 impl ServerSettings {
     /// Checks the environment and all settings.
     pub(super) fn resolve(&self) -> Result<Config, ConfigError> {
+        protect_secrets();
         check_variables(std::env::vars_os())?;
-        Config::resolve(&|setting| self.lookup(setting))
+        let mut config = Config::resolve(&|setting| self.lookup(setting))?;
+        config.warnings.extend(overridden_variables());
+        Ok(config)
     }
 
     /// Returns every setting with its value, right or wrong.
@@ -76,9 +81,6 @@ impl ServerSettings {
         if let Some((_, value)) = self.flags.iter().find(|(flag, _)| *flag == setting.flag) {
             return Some((Source::Flag, value.clone()));
         }
-        let value = std::env::var(setting.env)
-            .ok()
-            .filter(|value| !value.is_empty())?;
-        Some((Source::Environment, value))
+        from_environment(setting)
     }
 }

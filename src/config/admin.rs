@@ -2,10 +2,14 @@
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
+use support::reloadable::Reloadable;
 use support::secret::Secret;
 
+use super::peers::{PeerAddress, parse_peers};
 use super::reader::{ConfigError, Reader, SECRET_BYTES_MIN, shortest};
-use super::settings::{ADMIN_BIND, ADMIN_TOKEN, ADMIN_TOKEN_FILE, PORT};
+use super::settings::{
+    ADMIN_BIND, ADMIN_HOSTS, ADMIN_TOKEN, ADMIN_TOKEN_FILE, CLUSTER_PEERS, PORT,
+};
 
 /// Distance from a node's client port to the port of its admin endpoint, where none is given.
 pub const ADMIN_PORT_OFFSET: u16 = 2000;
@@ -20,7 +24,9 @@ pub struct Admin {
     pub address: SocketAddr,
     /// The bearer tokens that are valid; without one nothing can be changed, and beyond loopback
     /// little be seen.
-    pub tokens: Vec<Secret>,
+    pub tokens: Reloadable<Vec<Secret>>,
+    /// The host names that it answers to, besides `localhost`.
+    pub hosts: Vec<String>,
 }
 
 /// Returns the default admin address beside this client port; `None` when its port would be none.
@@ -31,7 +37,6 @@ pub fn admin_address(client_port: u16) -> Option<SocketAddr> {
 
 /// Reads them; `None` when the endpoint is off.
 pub(super) fn admin(reader: &Reader<'_>, client_port: u16) -> Result<Option<Admin>, ConfigError> {
-    let (setting, mut tokens) = reader.secrets(ADMIN_TOKEN, ADMIN_TOKEN_FILE)?;
     let address = match reader.given(ADMIN_BIND).as_deref() {
         Some(OFF) => return Ok(None),
         Some(text) => text
@@ -50,6 +55,32 @@ pub(super) fn admin(reader: &Reader<'_>, client_port: u16) -> Result<Option<Admi
             reader.refuse(PORT, allowed)
         })?,
     };
+    Ok(Some(Admin {
+        address,
+        tokens: reader.reloadable(&[ADMIN_TOKEN_FILE], move |reader| tokens(reader, address))?,
+        hosts: hosts(reader)?,
+    }))
+}
+
+fn hosts(reader: &Reader<'_>) -> Result<Vec<String>, ConfigError> {
+    let list = reader.text(ADMIN_HOSTS);
+    let given = list.split_terminator(',').map(str::trim);
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "-._".contains(c);
+    if !given
+        .clone()
+        .all(|name| !name.is_empty() && name.chars().all(is_plain))
+    {
+        let allowed = "it must be host names without ports, such as lock1,lock1.example.net";
+        return Err(reader.refuse(ADMIN_HOSTS, allowed));
+    }
+    // A single server has no peers.
+    let peers = parse_peers(&reader.text(CLUSTER_PEERS)).unwrap_or_default();
+    let of_peers = peers.iter().flat_map(PeerAddress::hosts);
+    Ok(given.chain(of_peers).map(str::to_owned).collect())
+}
+
+fn tokens(reader: &Reader<'_>, address: SocketAddr) -> Result<Vec<Secret>, ConfigError> {
+    let (setting, mut tokens) = reader.secrets(ADMIN_TOKEN, ADMIN_TOKEN_FILE)?;
     tokens.retain(|token| !token.0.is_empty());
     if !address.ip().is_loopback() && !tokens.is_empty() && shortest(&tokens) < SECRET_BYTES_MIN {
         let allowed = format_args!(
@@ -58,7 +89,7 @@ pub(super) fn admin(reader: &Reader<'_>, client_port: u16) -> Result<Option<Admi
         );
         return Err(reader.refuse(setting, allowed));
     }
-    Ok(Some(Admin { address, tokens }))
+    Ok(tokens)
 }
 
 #[cfg(test)]
@@ -73,7 +104,7 @@ mod tests {
             .admin
             .expect("on");
         assert_eq!(admin.address.to_string(), "127.0.0.1:8000");
-        assert_eq!(admin.tokens, []);
+        assert_eq!(*admin.tokens.get(), []);
         let off = resolve(&[("ADMIN_BIND", "off")]).expect("valid");
         assert!(off.admin.is_none());
     }
@@ -112,11 +143,11 @@ mod tests {
     fn tokens_may_stand_in_a_file() {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let path = dir.path().join("token");
-        std::fs::write(&path, "the new one\nthe old one\n").expect("written");
+        support::secret::write(&path, "the new one\nthe old one\n").expect("written");
         let file = path.to_str().expect("UTF-8");
         let admin = resolve(&[("admin-token-file", file)]).expect("valid").admin;
         let expected = ["the new one", "the old one"].map(|token| Secret(token.into()));
-        assert_eq!(admin.expect("on").tokens, expected);
+        assert_eq!(*admin.expect("on").tokens.get(), expected);
         refused(
             &[("admin-token", "x"), ("ADMIN_TOKEN_FILE", file)],
             &format!("ADMIN_TOKEN_FILE is {file:?}: --admin-token is set too: give one of them"),

@@ -4,6 +4,7 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use raft::transport::PeerCredentials;
 use support::secret::Secret;
 
 use super::peers::{PeerAddress, parse_peers};
@@ -37,9 +38,8 @@ pub struct Cluster {
     pub own: PeerAddress,
     /// The initial members, this node among them, in the order given.
     pub peers: Vec<PeerAddress>,
-    /// The secret that peers prove to know; empty only when all of them are on loopback. Two while
-    /// it is changed, the new one first.
-    pub secrets: Vec<Secret>,
+    /// The credentials of this node. The secret is empty only when all peers are on loopback.
+    pub credentials: PeerCredentials,
     /// True if a set of empty nodes may bootstrap a cluster.
     pub bootstrap: bool,
     /// Interval of heartbeats, in milliseconds.
@@ -82,7 +82,11 @@ pub(super) fn cluster(reader: &Reader<'_>, bind: IpAddr) -> Result<Option<Cluste
     })?;
     let data_dir = reader.path(DATA_DIR);
     let data_dir = data_dir.ok_or_else(|| reader.refuse(DATA_DIR, "a cluster needs it"))?;
-    let secrets = cluster_secrets(reader, bind, &peers)?;
+    let is_local = bind.is_loopback() && peers.iter().all(PeerAddress::is_loopback);
+    let secrets = move |reader: &Reader<'_>| cluster_secrets(reader, is_local);
+    let credentials = PeerCredentials {
+        secrets: reader.reloadable(&[CLUSTER_SECRET_FILE], secrets)?,
+    };
     let heartbeat_ms = reader.number(CLUSTER_HEARTBEAT_MS)?;
     let election_timeout_ms = reader.number(CLUSTER_ELECTION_TIMEOUT_MS)?;
     if election_timeout_ms < 4 * heartbeat_ms {
@@ -96,7 +100,7 @@ pub(super) fn cluster(reader: &Reader<'_>, bind: IpAddr) -> Result<Option<Cluste
         data_dir,
         own,
         peers,
-        secrets,
+        credentials,
         bootstrap: reader.choice(CLUSTER_BOOTSTRAP)? == "auto",
         heartbeat_ms,
         election_timeout_ms,
@@ -105,13 +109,8 @@ pub(super) fn cluster(reader: &Reader<'_>, bind: IpAddr) -> Result<Option<Cluste
     }))
 }
 
-fn cluster_secrets(
-    reader: &Reader<'_>,
-    bind: IpAddr,
-    peers: &[PeerAddress],
-) -> Result<Vec<Secret>, ConfigError> {
+fn cluster_secrets(reader: &Reader<'_>, is_local: bool) -> Result<Vec<Secret>, ConfigError> {
     let (setting, secrets) = reader.secrets(CLUSTER_SECRET, CLUSTER_SECRET_FILE)?;
-    let is_local = bind.is_loopback() && peers.iter().all(PeerAddress::is_loopback);
     if !is_local && shortest(&secrets) < SECRET_BYTES_MIN {
         return Err(reader.refuse(
             setting,

@@ -3,20 +3,25 @@
 //! `settings` has one row for each setting, `reader` reads one. Here and in `cluster` and `admin`
 //! stands what settings must have in common. `variables` finds misspelt ones, `description` shows
 //! them to people. To add a setting, add its row, read it, and hand it on in `src/node.rs`. The row
-//! for docs/OPERATIONS.md is printed by the test that misses it.
+//! for docs/OPERATIONS.md is printed by the test that misses it. A value that comes from files is
+//! read inside `Reader::reloadable`, and then follows them.
 
 mod admin;
 mod cluster;
 mod description;
 mod peers;
+mod pem;
 mod reader;
 mod settings;
 #[cfg(test)]
 mod tests;
+mod tls;
 mod variables;
 
 use std::net::IpAddr;
-use std::path::PathBuf;
+
+use support::reloadable::Reloadable;
+use wire::AuthToken;
 
 pub use admin::{ADMIN_PORT_OFFSET, Admin, admin_address};
 pub use cluster::Cluster;
@@ -25,14 +30,15 @@ pub use peers::{PEER_PORT_OFFSET, PeerAddress};
 pub use reader::{ConfigError, Lookup, Source};
 pub use settings::{SETTINGS, Setting, SettingValue};
 pub use support::secret::Secret;
-pub use variables::{check_variables, is_own_variable};
+pub use variables::{check_variables, from_environment, is_own_variable, overridden_variables};
 
-pub(crate) use settings::PORT;
+pub(crate) use settings::{ADMIN_BIND, PORT};
 
+use crate::reload::WatchedFiles;
 use reader::{Reader, SECRET_BYTES_MIN, shortest};
 use settings::{
     ALLOW_NO_AUTH, AUTH_TOKEN, AUTH_TOKEN_FILE, BIND, LOG_FORMAT, MAX_CONNECTIONS,
-    MAX_TOTAL_WAITERS, MAX_WAITERS, TLS_CERT, TLS_KEY,
+    MAX_TOTAL_WAITERS, MAX_WAITERS,
 };
 
 /// A checked configuration.
@@ -43,9 +49,9 @@ pub struct Config {
     /// Port for clients.
     pub port: u16,
     /// Valid tokens, 1 or 2; the empty one where no authentication is configured.
-    pub tokens: Vec<Secret>,
-    /// Certificate and key files.
-    pub tls: Option<TlsFiles>,
+    pub tokens: Reloadable<Vec<AuthToken>>,
+    /// TLS for clients; `None` is plaintext.
+    pub tls: Option<Reloadable<rustls::ServerConfig>>,
     /// Cluster mode; `None` is single mode.
     pub cluster: Option<Cluster>,
     /// Limits of the lock service.
@@ -56,15 +62,8 @@ pub struct Config {
     pub log_format: LogFormat,
     /// Dangers that don't prevent the start, a line each.
     pub warnings: Vec<String>,
-}
-
-/// Files of a TLS identity.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct TlsFiles {
-    /// Certificate chain, PEM.
-    pub cert: PathBuf,
-    /// Private key, PEM.
-    pub key: PathBuf,
+    /// The files of the values that can be reloaded.
+    pub watched: Vec<WatchedFiles>,
 }
 
 /// Limits that can be set.
@@ -90,14 +89,14 @@ pub enum LogFormat {
 impl Config {
     /// Reads and checks all settings.
     pub fn resolve(lookup: Lookup<'_>) -> Result<Self, ConfigError> {
-        let reader = Reader(lookup);
+        let reader = Reader::new(lookup);
         let bind = reader.text(BIND).parse::<IpAddr>().map_err(|_| {
             let allowed = "it must be an IP address such as 127.0.0.1, 0.0.0.0 or ::";
             reader.refuse(BIND, allowed)
         })?;
         let port = reader.number(PORT)?;
-        let tls = tls_files(&reader)?;
-        let mut warnings = Vec::new();
+        let tls = tls::for_clients(&reader)?;
+        let mut warnings = secrets_in_flags(lookup);
         if tls.is_none() && !bind.is_loopback() {
             warnings.push(format!(
                 "clients are served in plaintext on {bind}: set --tls-cert and --tls-key"
@@ -106,7 +105,7 @@ impl Config {
         Ok(Self {
             bind,
             port,
-            tokens: tokens(&reader, bind)?,
+            tokens: reader.reloadable(&[AUTH_TOKEN_FILE], move |reader| tokens(reader, bind))?,
             tls,
             cluster: cluster::cluster(&reader, bind)?,
             limits: Limits {
@@ -120,11 +119,12 @@ impl Config {
                 _ => LogFormat::Text,
             },
             warnings,
+            watched: reader.watched.take(),
         })
     }
 }
 
-fn tokens(reader: &Reader<'_>, bind: IpAddr) -> Result<Vec<Secret>, ConfigError> {
+fn tokens(reader: &Reader<'_>, bind: IpAddr) -> Result<Vec<AuthToken>, ConfigError> {
     let (setting, tokens) = reader.secrets(AUTH_TOKEN, AUTH_TOKEN_FILE)?;
     if shortest(&tokens) < SECRET_BYTES_MIN
         && !bind.is_loopback()
@@ -138,14 +138,23 @@ fn tokens(reader: &Reader<'_>, bind: IpAddr) -> Result<Vec<Secret>, ConfigError>
             ),
         ));
     }
-    Ok(tokens)
+    Ok(tokens
+        .into_iter()
+        .map(|one| AuthToken::new(one.0))
+        .collect())
 }
 
-fn tls_files(reader: &Reader<'_>) -> Result<Option<TlsFiles>, ConfigError> {
-    match (reader.path(TLS_CERT), reader.path(TLS_KEY)) {
-        (None, None) => Ok(None),
-        (Some(cert), Some(key)) => Ok(Some(TlsFiles { cert, key })),
-        (Some(_), None) => Err(reader.refuse(TLS_KEY, "--tls-cert needs it")),
-        (None, Some(_)) => Err(reader.refuse(TLS_CERT, "--tls-key needs it")),
-    }
+/// Returns a warning for each secret on the command line.
+fn secrets_in_flags(lookup: Lookup<'_>) -> Vec<String> {
+    let in_flags = SETTINGS.iter().filter(|setting| {
+        matches!(setting.value, SettingValue::Secret(_))
+            && matches!(lookup(setting), Some((Source::Flag, value)) if !value.is_empty())
+    });
+    let warning = |flag| {
+        format!(
+            "--{flag} shows a secret to every user of this machine, in the list of processes: use \
+             --{flag}-file"
+        )
+    };
+    in_flags.map(|setting| warning(setting.flag)).collect()
 }

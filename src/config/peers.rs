@@ -24,6 +24,12 @@ impl PeerAddress {
         split_address(&self.raft).map_or(0, |(_, port)| port)
     }
 
+    /// Returns the hosts of both addresses.
+    pub(super) fn hosts(&self) -> impl Iterator<Item = &str> {
+        let addresses = [&self.client, &self.raft].into_iter();
+        addresses.filter_map(|address| Some(split_address(address)?.0))
+    }
+
     /// True where peers reach it on this machine only.
     pub(super) fn is_loopback(&self) -> bool {
         let Some((host, _)) = split_address(&self.raft) else {

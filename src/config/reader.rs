@@ -4,12 +4,17 @@
 //! author wrote it: one line with the flag or variable, the value and what is allowed. Nothing is
 //! clamped.
 
+use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::fmt;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::PathBuf;
 
+use support::reloadable::Reloadable;
 use support::secret::{self, Secret};
 
-use super::settings::{Setting, SettingValue};
+use super::settings::{ALLOW_READABLE_SECRETS, PREFIX, SETTINGS, Setting, SettingValue};
+use crate::reload::{CertificateEnd, Loaded, WatchedFiles};
 
 /// Shortest token, or secret of a cluster, that is accepted beyond loopback, in bytes.
 pub(super) const SECRET_BYTES_MIN: usize = 16;
@@ -22,7 +27,9 @@ const SECRETS_MAX: usize = 2;
 pub enum Source {
     /// The command line.
     Flag,
-    /// The environment.
+    /// The environment, under the name that begins with `TICKETING_`.
+    PrefixedEnvironment,
+    /// The environment, under the short name.
     Environment,
 }
 
@@ -31,6 +38,7 @@ impl Source {
     pub fn name(self, setting: &Setting) -> String {
         match self {
             Self::Flag => format!("--{}", setting.flag),
+            Self::PrefixedEnvironment => format!("{PREFIX}{}", setting.env),
             Self::Environment => setting.env.to_owned(),
         }
     }
@@ -45,18 +53,78 @@ pub struct ConfigError(pub(super) String);
 pub type Lookup<'a> = &'a dyn Fn(&Setting) -> Option<(Source, String)>;
 
 /// Reads settings and words the errors about them.
-pub(super) struct Reader<'a>(pub(super) Lookup<'a>);
+pub(super) struct Reader<'a> {
+    lookup: Lookup<'a>,
+    /// The files behind the values that [`reloadable`](Self::reloadable) has made.
+    pub(super) watched: RefCell<Vec<WatchedFiles>>,
+    /// The ends of the certificates that were read.
+    pub(super) certificates: RefCell<Vec<CertificateEnd>>,
+}
 
-impl Reader<'_> {
+impl<'a> Reader<'a> {
+    pub(super) fn new(lookup: Lookup<'a>) -> Self {
+        Self {
+            lookup,
+            watched: RefCell::default(),
+            certificates: RefCell::default(),
+        }
+    }
+
+    /// Makes a value with `read`: now, and again whenever a file changes that one of the settings
+    /// `files` names. So a running server takes exactly what it would start with.
+    pub(super) fn reloadable<T: Send + Sync + 'static>(
+        &self,
+        files: &[&Setting],
+        read: impl Fn(&Reader<'_>) -> Result<T, ConfigError> + Send + Sync + 'static,
+    ) -> Result<Reloadable<T>, ConfigError> {
+        let paths: Vec<_> = files.iter().filter_map(|file| self.path(file)).collect();
+        if paths.is_empty() {
+            return read(self).map(Reloadable::from);
+        }
+        let given = SETTINGS.iter().map(|one| (one.flag, (self.lookup)(one)));
+        let given: BTreeMap<_, _> = given.collect();
+        let load = move || {
+            let lookup = |setting: &Setting| given[setting.flag].clone();
+            let reader = Reader::new(&lookup);
+            Ok(Loaded {
+                value: read(&reader).map_err(|error| error.0)?,
+                certificates: reader.certificates.take(),
+            })
+        };
+        let name = self.names_given(files).join(" ");
+        let (files, value) = WatchedFiles::load(name, paths, load).map_err(ConfigError)?;
+        self.watched.borrow_mut().push(files);
+        Ok(value)
+    }
+
+    /// Returns the path of a file with secrets, unless all users may read or write it. Its group
+    /// may: that is how Kubernetes and systemd hand secrets to a service.
+    pub(super) fn secret_path(&self, setting: &Setting) -> Result<Option<PathBuf>, ConfigError> {
+        let path = self.path(setting);
+        // The caller says why a file can't be read.
+        let file = path.as_ref().and_then(|path| path.metadata().ok());
+        let mode = file
+            .filter(|file| file.is_file())
+            .map_or(0, |file| file.mode() & 0o777);
+        if !self.switch(ALLOW_READABLE_SECRETS)? && mode & 0o006 != 0 {
+            let allowed = format_args!(
+                "its mode is {mode:04o}, so it is open to every user of this machine: run \
+                 `chmod o= FILE`, or set --allow-readable-secrets"
+            );
+            return Err(self.refuse(setting, allowed));
+        }
+        Ok(path)
+    }
+
     pub(super) fn given(&self, setting: &Setting) -> Option<String> {
-        (self.0)(setting).map(|(_, value)| value)
+        (self.lookup)(setting).map(|(_, value)| value)
     }
 
     /// Returns the names of those of `settings` that are given, as their author wrote them.
     pub(super) fn names_given(&self, settings: &[&Setting]) -> Vec<String> {
         let given = settings
             .iter()
-            .filter_map(|setting| Some((self.0)(setting)?.0.name(setting)));
+            .filter_map(|setting| Some((self.lookup)(setting)?.0.name(setting)));
         given.collect()
     }
 
@@ -72,7 +140,7 @@ impl Reader<'_> {
     /// The error about a setting's value.
     pub(super) fn refuse(&self, setting: &Setting, allowed: impl fmt::Display) -> ConfigError {
         let (flag, env) = (setting.flag, setting.env);
-        let Some((source, value)) = (self.0)(setting) else {
+        let Some((source, value)) = (self.lookup)(setting) else {
             return ConfigError(format!("--{flag} ({env}) is not set: {allowed}"));
         };
         let name = source.name(setting);
@@ -130,7 +198,7 @@ impl Reader<'_> {
         let given = self
             .given(direct)
             .map(|text| (flag.as_str(), text.into_bytes()));
-        let path = self.path(file);
+        let path = self.secret_path(file)?;
         let secrets = secret::read(given, path.as_deref());
         let mut secrets = secrets.map_err(|error| self.refuse(file, error))?;
         if secrets.is_empty() {

@@ -6,12 +6,15 @@ use std::ops::RangeInclusive;
 
 use SettingValue::{Choice, Number, Secret, Switch, Text};
 
+/// Every variable of a setting may begin with this.
+pub(super) const PREFIX: &str = "TICKETING_";
+
 /// One setting as users see it.
 #[derive(Debug)]
 pub struct Setting {
     /// The flag without its dashes.
     pub flag: &'static str,
-    /// The environment variable; the flag wins over it. An empty variable counts as not set.
+    /// The short name of the variable; the flag wins over it. An empty variable counts as not set.
     pub env: &'static str,
     /// The values that it can have.
     pub value: SettingValue,
@@ -77,6 +80,8 @@ settings! {
         "File whose first line is the token; a second line is another valid one";
     ALLOW_NO_AUTH = "allow-no-auth", "ALLOW_NO_AUTH", Switch, "false",
         "Listen beyond loopback without a token, or with one shorter than 16 bytes";
+    ALLOW_READABLE_SECRETS = "allow-readable-secrets", "ALLOW_READABLE_SECRETS", Switch, "false",
+        "Take secrets and keys from files whose mode opens them to all users";
     TLS_CERT = "tls-cert", "TLS_CERT", Text("FILE"), "",
         "Certificate chain (PEM) for clients; needs --tls-key";
     TLS_KEY = "tls-key", "TLS_KEY", Text("FILE"), "",
@@ -117,6 +122,9 @@ settings! {
     ADMIN_BIND = "admin-bind", "ADMIN_BIND", Text("IP:PORT|off"), "",
         "Address of the admin endpoint (health, status, metrics over HTTP); \
          default 127.0.0.1 with the client port + 2000";
+    ADMIN_HOSTS = "admin-hosts", "ADMIN_HOSTS", Text("LIST"), "",
+        "Host names of the admin endpoint, comma separated, besides localhost, IP addresses and \
+         those in --cluster-peers";
     ADMIN_TOKEN = "admin-token", "ADMIN_TOKEN", Secret("TOKEN"), "",
         "Bearer token of the admin endpoint: what changes something is off without one, and beyond \
          loopback so are status and locks";

@@ -23,7 +23,7 @@ fn defaults_are_single_mode_on_loopback() {
         (config.bind.to_string(), config.port),
         ("127.0.0.1".to_owned(), 5225)
     );
-    assert_eq!(config.tokens, [Secret::default()]);
+    assert_eq!(*config.tokens.get(), [AuthToken::default()]);
     assert!(config.cluster.is_none() && config.tls.is_none() && config.warnings.is_empty());
     let limits = Limits {
         waiters_per_key: 2048,
@@ -149,11 +149,11 @@ fn a_token_file_holds_one_or_two_tokens() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let path = dir.path().join("tokens");
     let file = path.to_str().expect("UTF-8");
-    std::fs::write(&path, "new-token\nold-token\n").expect("written");
+    support::secret::write(&path, "new-token\nold-token\n").expect("written");
     let tokens = resolve(&[("auth-token-file", file)]).expect("valid").tokens;
     assert_eq!(
-        tokens,
-        [Secret(b"new-token".to_vec()), Secret(b"old-token".to_vec())]
+        *tokens.get(),
+        ["new-token", "old-token"].map(AuthToken::new)
     );
     std::fs::write(&path, "a\nb\nc\n").expect("written");
     assert!(resolve(&[("auth-token-file", file)]).is_err());

@@ -12,21 +12,17 @@ use std::ffi::OsString;
 
 use strsim::damerau_levenshtein;
 
-use super::reader::ConfigError;
-use super::settings::SETTINGS;
+use super::reader::{ConfigError, Source};
+use super::settings::{PREFIX, SETTINGS, Setting};
 
 /// The beginnings of names that belong to this program.
-const PREFIXES: [&str; 2] = ["TICKETING_", "CLUSTER_"];
+const PREFIXES: [&str; 2] = [PREFIX, "CLUSTER_"];
 
 /// Variables with these prefixes that are no settings of a server: those of the client's
 /// subcommands, of a command under `ticketing lock`, of the build and of `deploy/compose.yaml`.
-const OTHER_VARIABLES: [&str; 20] = [
+const OTHER_VARIABLES: &[&str] = &[
     "TICKETING_ADDRS",
     "TICKETING_ADMIN_ADDRS",
-    "TICKETING_ADMIN_TOKEN",
-    "TICKETING_ADMIN_TOKEN_FILE",
-    "TICKETING_AUTH_TOKEN",
-    "TICKETING_AUTH_TOKEN_FILE",
     "TICKETING_CA",
     "TICKETING_KEY",
     "TICKETING_TOKEN",
@@ -43,6 +39,28 @@ const OTHER_VARIABLES: [&str; 20] = [
     "TICKETING_RUNTIME_BASE",
     "TICKETING_BUILD_NETWORK",
 ];
+
+/// Returns the value of a setting in the environment. The name with the prefix wins, so that it can
+/// override a short name that an image or a unit sets.
+pub fn from_environment(setting: &Setting) -> Option<(Source, String)> {
+    values(setting).next()
+}
+
+/// Returns a warning for each setting whose two names have different values.
+pub fn overridden_variables() -> impl Iterator<Item = String> {
+    SETTINGS.iter().filter_map(|setting| {
+        let (mut values, name) = (values(setting), setting.env);
+        let differ = values.next()?.1 != values.next()?.1;
+        differ.then(|| format!("{name} is ignored: {PREFIX}{name} has another value"))
+    })
+}
+
+fn values(setting: &Setting) -> impl Iterator<Item = (Source, String)> {
+    [Source::PrefixedEnvironment, Source::Environment]
+        .into_iter()
+        .filter_map(|source| Some((source, std::env::var(source.name(setting)).ok()?)))
+        .filter(|(_, value)| !value.is_empty())
+}
 
 /// Returns true if a variable of this name is one of this program, or looks like one.
 pub fn is_own_variable(name: &str) -> bool {
@@ -78,9 +96,11 @@ pub fn check_variables(
     }
 }
 
-fn known_names() -> impl Iterator<Item = &'static str> {
-    let settings = SETTINGS.iter().map(|setting| setting.env);
-    settings.chain(OTHER_VARIABLES)
+fn known_names() -> impl Iterator<Item = String> {
+    let settings = SETTINGS.iter().flat_map(|setting| {
+        [Source::PrefixedEnvironment, Source::Environment].map(|source| source.name(setting))
+    });
+    settings.chain(OTHER_VARIABLES.iter().map(|&name| name.to_owned()))
 }
 
 /// Returns true for a variable by which Kubernetes tells of a service.
@@ -105,15 +125,20 @@ fn unknown(name: &str) -> String {
 
 /// Returns the known name that is most like this one, if half of it is the same. The prefix counts
 /// only between equals: it may be what is wrong.
-fn nearest(name: &str) -> Option<&'static str> {
+fn nearest(name: &str) -> Option<String> {
     let distances = known_names().map(|known| {
         let is_its_end = known.ends_with(&format!("_{}", bare(name)));
         let distance = if is_its_end {
             0
         } else {
-            damerau_levenshtein(bare(name), bare(known))
+            damerau_levenshtein(bare(name), bare(&known))
         };
-        (distance, damerau_levenshtein(name, known), known)
+        let other_prefix = name.starts_with(PREFIX) != known.starts_with(PREFIX);
+        (
+            distance,
+            (other_prefix, damerau_levenshtein(name, &known)),
+            known,
+        )
     });
     let (distance, _, known) = distances.min()?;
     (2 * distance <= bare(name).len()).then_some(known)
@@ -145,9 +170,9 @@ mod tests {
             ("CLUSTER_PEER", "CLUSTER_PEERS"),
             ("CLUSTER_SECERT_FILE", "CLUSTER_SECRET_FILE"),
             ("CLUSTER_ELECTION_TIMEOUT", "CLUSTER_ELECTION_TIMEOUT_MS"),
-            ("TICKETING_CLUSTER_PEERS", "CLUSTER_PEERS"),
-            ("TICKETING_DATA_DIR", "DATA_DIR"),
-            ("TICKETING_PEERS", "CLUSTER_PEERS"),
+            ("TICKETING_CLUSTER_PEER", "TICKETING_CLUSTER_PEERS"),
+            ("TICKETING_DATADIR", "TICKETING_DATA_DIR"),
+            ("TICKETING_PEERS", "TICKETING_CLUSTER_PEERS"),
             ("TICKETING_ADDR", "TICKETING_ADDRS"),
         ] {
             let line = format!("{misspelt} is not a setting: the nearest name is {meant}");
@@ -162,7 +187,8 @@ mod tests {
 
     #[test]
     fn what_is_known_empty_or_of_others_is_let_through() {
-        let known: Vec<_> = known_names().map(|name| (name, "x")).collect();
+        let names: Vec<_> = known_names().collect();
+        let known: Vec<_> = names.iter().map(|name| (name.as_str(), "x")).collect();
         assert_eq!(check(&known), Ok(()));
         assert_eq!(check(&[("CLUSTER_PEER", ""), ("PATH", "/bin")]), Ok(()));
     }
@@ -183,7 +209,7 @@ mod tests {
         ];
         assert_eq!(check(&services), Ok(()));
         // A person wrote this one.
-        let line = "TICKETING_PORT is not a setting: the nearest name is SERVER_PORT";
+        let line = "TICKETING_PORT is not a setting: the nearest name is TICKETING_SERVER_PORT";
         assert_eq!(check(&[("TICKETING_PORT", "5225")]), Err(line.to_owned()));
     }
 

@@ -19,6 +19,7 @@ use socket2::TcpKeepalive;
 use support::accept::Acceptor;
 use support::admission::{ConnectionSlot, ConnectionSlots, Eviction, SlotLimits};
 use support::net::{TcpListener, TcpStream};
+use support::reloadable::Reloadable;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, timeout_at};
 use tokio_rustls::TlsAcceptor;
@@ -51,8 +52,8 @@ const KEEPALIVE_PROBES: u32 = 10;
 
 /// Settings, metrics and slots that all connections share.
 pub(super) struct ConnectionContext {
-    tokens: Vec<AuthToken>,
-    tls: Option<TlsAcceptor>,
+    tokens: Reloadable<Vec<AuthToken>>,
+    tls: Option<Reloadable<rustls::ServerConfig>>,
     metrics: Arc<ServerMetrics>,
     stopping: watch::Receiver<bool>,
     slots: ConnectionSlots,
@@ -62,8 +63,8 @@ pub(super) struct ConnectionContext {
 
 impl ConnectionContext {
     pub(super) fn new(
-        tokens: Vec<AuthToken>,
-        tls: Option<TlsAcceptor>,
+        tokens: Reloadable<Vec<AuthToken>>,
+        tls: Option<Reloadable<rustls::ServerConfig>>,
         connections_max: usize,
         metrics: Arc<ServerMetrics>,
         stopping: watch::Receiver<bool>,
@@ -179,7 +180,8 @@ async fn serve<S: Socket>(
             let handshake = eviction.run_until_evicted(handshake).await;
             run_session(handshake, client, slot, &context).await;
         }
-        Some(acceptor) => {
+        Some(tls) => {
+            let acceptor = &TlsAcceptor::from(tls.get());
             let handshake = async {
                 let (stream, inbox) =
                     accept_tls(stream, client, deadline, &context, acceptor, inbox).await?;
@@ -237,7 +239,8 @@ async fn authenticate<T: ClientStream>(
     context: &ConnectionContext,
     inbox: Inbox,
 ) -> Option<Authenticated<T>> {
-    let authenticated = handshake::authenticate(&mut stream, &context.tokens, context.stopped());
+    let tokens = context.tokens.get();
+    let authenticated = handshake::authenticate(&mut stream, &tokens, context.stopped());
     let failure = match timeout_at(deadline, authenticated).await {
         Ok(Ok(received)) => {
             return Some(Authenticated {

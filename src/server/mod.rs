@@ -5,7 +5,6 @@
 //! |---|---|
 //! | `listener` | accepts connections, bounds their number, runs their handshakes within one time limit |
 //! | `handshake` | the authentication: challenge, answer, verdict |
-//! | `tls` | certificate and key from PEM files |
 //! | `stream` | plain or TLS: what the socket took, what the client may have read, how to close |
 //! | `session` | one authenticated connection: reads, writes, end |
 //! | `timeouts` | the time limits of a session |
@@ -24,7 +23,6 @@ mod read_buffer;
 mod session;
 mod stream;
 mod timeouts;
-mod tls;
 mod write_buffer;
 
 #[cfg(test)]
@@ -40,17 +38,16 @@ use engine::coordinator::Limits;
 use support::admission::ConnectionSlots;
 use support::clock::Clock;
 use support::net::TcpListener;
+use support::reloadable::Reloadable;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
-use tokio_rustls::TlsAcceptor;
 use wire::AuthToken;
 
 use crate::driver::{self, DriverTask, Queries};
 use listener::ConnectionContext;
 
 pub use metrics::ServerMetrics;
-pub use tls::{TlsError, acceptor};
 
 /// How long a stop waits for the sessions to write their last replies, once they were told to
 /// close. Their own time limits are shorter.
@@ -60,9 +57,9 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(8);
 pub struct ServerConfig {
     /// The accepted tokens: one, or two while they are being rotated. The empty token if clients
     /// need none.
-    pub tokens: Vec<AuthToken>,
-    /// Makes every connection a TLS connection, if set; see [`acceptor`].
-    pub tls: Option<TlsAcceptor>,
+    pub tokens: Reloadable<Vec<AuthToken>>,
+    /// Makes every connection a TLS connection, if set.
+    pub tls: Option<Reloadable<rustls::ServerConfig>>,
     /// Most connections at a time, those in their handshake included.
     pub connections_max: usize,
     /// This node's client address, as sessions are told it; `None` in single mode.

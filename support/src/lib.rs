@@ -20,6 +20,8 @@ pub mod metrics;
 #[cfg(feature = "system")]
 pub mod net;
 #[cfg(feature = "system")]
+pub mod reloadable;
+#[cfg(feature = "system")]
 pub mod secret;
 #[cfg(feature = "system")]
 pub mod timer;

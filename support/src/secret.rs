@@ -2,7 +2,11 @@
 
 use std::fmt;
 use std::fs;
+use std::io::{self, Write as _};
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
+
+use rustix::process::{DumpableBehavior, set_dumpable_behavior};
 
 /// Largest file that is read, in bytes.
 const FILE_BYTES_MAX: u64 = 64 * 1024;
@@ -43,6 +47,20 @@ pub fn read(direct: Option<(&str, Vec<u8>)>, file: Option<&Path>) -> Result<Vec<
         return Err("it holds no token or secret".to_owned());
     }
     Ok(secrets)
+}
+
+/// Writes a file. If it is new, only its owner can read it.
+pub fn write(path: impl AsRef<Path>, content: impl AsRef<[u8]>) -> io::Result<()> {
+    let mut options = fs::File::options();
+    options.write(true).create(true).truncate(true).mode(0o600);
+    options.open(path)?.write_all(content.as_ref())
+}
+
+/// Keeps this process from dumping core, and other processes of its user from reading its memory
+/// and environment. A limit on the size of cores does less: the kernel ignores it when it hands
+/// cores to a program. A program that this process starts is not affected.
+pub fn protect_memory() -> io::Result<()> {
+    Ok(set_dumpable_behavior(DumpableBehavior::NotDumpable)?)
 }
 
 #[cfg(test)]

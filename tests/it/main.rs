@@ -5,7 +5,7 @@
 //! [`faults`] kills, pauses, wipes and floods; [`cli`] looks at the command line as a person or a
 //! script does; [`admin`] at what a server tells its operators; [`timing`] holds the tests whose
 //! result is a time: they run alone (see [`harness::gate`]), and their name lets the test runner
-//! start them last.
+//! start them last. [`security`] changes secrets and certificates, and tries what strangers would.
 
 mod admin;
 mod cli;
@@ -14,4 +14,5 @@ mod faults;
 mod harness;
 mod next_version;
 mod protocol;
+mod security;
 mod timing;

@@ -12,6 +12,7 @@ use support::clock::Clock;
 use support::net::BoundPort;
 
 use super::error::Error;
+use crate::transport::PeerCredentials;
 use crate::type_config::Peer;
 
 /// Largest encoded batch that is proposed, in bytes.
@@ -61,9 +62,8 @@ pub struct Config {
     pub peers: Vec<Peer>,
     /// The bound peer port.
     pub listener: BoundPort,
-    /// The secret that all nodes of the cluster share. While it is changed, the new one stands
-    /// before the old one.
-    pub secrets: Vec<Vec<u8>>,
+    /// The credentials with which this node authenticates to its peers.
+    pub credentials: PeerCredentials,
     /// The permission to bootstrap a cluster when this node is empty.
     pub bootstrap: Bootstrap,
     /// Time between a leader's heartbeats, in milliseconds.

@@ -11,6 +11,7 @@ use storage::{Options, Storage};
 use support::clock::MonotonicClock;
 
 use super::*;
+use crate::transport::PeerCredentials;
 use crate::type_config::Peer;
 
 /// Longer than a starved machine takes.
@@ -37,7 +38,7 @@ async fn cluster() -> (Vec<Node>, Vec<impl Sized>, tempfile::TempDir) {
             own: own.clone(),
             peers: peers.clone(),
             listener: listener.into(),
-            secrets: vec![b"for tests".to_vec()],
+            credentials: PeerCredentials::of_secrets(&["for tests"]),
             bootstrap: Bootstrap::Auto,
             heartbeat_ms: 50,
             election_timeout_ms: 500,

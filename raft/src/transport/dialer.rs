@@ -16,6 +16,7 @@ use std::time::Duration;
 use support::format_version::VERSION_MAX;
 use support::log_limiter::LogLimiter;
 use support::net::TcpStream;
+use support::secret::Secret;
 use tokio::net::lookup_host;
 use tokio::time::timeout;
 
@@ -107,7 +108,7 @@ impl Dialer {
         let dialled = async {
             let own = &self.own;
             // The oldest first; see the handshake's documentation.
-            for secret in own.secrets().iter().rev() {
+            for Secret(secret) in own.credentials().secrets.get().iter().rev() {
                 let mut connection = Connection::new(connect(address).await?)?;
                 match handshake::dial(&mut connection, own, secret, kind, expected_node_id).await {
                     Err(Error::Refused(Refusal::Secret)) => {}

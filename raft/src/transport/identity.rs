@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use support::format_version::{VERSION_MAX, WrittenVersion};
 use tokio::sync::watch;
 
+use super::credentials::PeerCredentials;
 use crate::format_version::{Announced, Versions};
 use crate::incarnation::KnownIncarnations;
 
@@ -18,8 +19,7 @@ const ADDRESSES_MAX: usize = 128;
 pub struct Identity {
     node_id: u64,
     cluster_id: OnceLock<u128>,
-    /// Those that count, the newest first.
-    secrets: Vec<Vec<u8>>,
+    credentials: PeerCredentials,
     /// A copy of what is durable.
     incarnations: Mutex<Arc<KnownIncarnations>>,
     takes_part: watch::Sender<bool>,
@@ -42,14 +42,26 @@ pub struct ClusterIdDiffers {
 }
 
 impl Identity {
-    /// Creates the identity of this process. `secrets` are those that count, the newest first: more
-    /// than one while the cluster's secret is changed. An empty one protects nothing: every peer
-    /// knows it.
-    pub fn new(node_id: u64, cluster_id: Option<u128>, secrets: &[impl AsRef<[u8]>]) -> Self {
+    /// Creates an identity that has these secrets alone, the newest first.
+    #[cfg(test)]
+    pub(crate) fn new(
+        node_id: u64,
+        cluster_id: Option<u128>,
+        secrets: &[impl AsRef<[u8]>],
+    ) -> Self {
+        Self::with_credentials(node_id, cluster_id, PeerCredentials::of_secrets(secrets))
+    }
+
+    /// Creates the identity of this process.
+    pub fn with_credentials(
+        node_id: u64,
+        cluster_id: Option<u128>,
+        credentials: PeerCredentials,
+    ) -> Self {
         Self {
             node_id,
             cluster_id: cluster_id.map_or_else(OnceLock::new, OnceLock::from),
-            secrets: secrets.iter().map(|one| one.as_ref().to_vec()).collect(),
+            credentials,
             incarnations: Mutex::new(Arc::new(KnownIncarnations::new(node_id))),
             takes_part: watch::Sender::new(true),
             written: WrittenVersion::default(),
@@ -164,9 +176,9 @@ impl Identity {
         self.outdated.subscribe()
     }
 
-    /// Returns the secrets that nodes of the cluster share, the newest first.
-    pub(super) fn secrets(&self) -> &[Vec<u8>] {
-        &self.secrets
+    /// Returns the credentials of this node.
+    pub(super) fn credentials(&self) -> &PeerCredentials {
+        &self.credentials
     }
 }
 

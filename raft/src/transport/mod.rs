@@ -28,7 +28,7 @@
 //! |---|---|
 //! | `frame` | length-prefixed frames, as plain data |
 //! | `error` | why a request failed, and why a connection is refused |
-//! | `identity` | who this node is, and who the peer is |
+//! | `credentials`, `identity` | who this node is, how it proves that, and who the peer is |
 //! | `seal` | encrypts the frames after the handshake, and notices changed ones |
 //! | `connection` | frames over one TCP connection |
 //! | `handshake` | proves that both know the cluster's secret, and agrees on a version |
@@ -62,6 +62,7 @@
 mod append_entries;
 mod connection;
 mod control;
+mod credentials;
 mod dialer;
 mod error;
 mod frame;
@@ -76,6 +77,7 @@ mod snapshot;
 mod tests;
 
 pub use control::{CONTROL_BYTES_MAX, PeerHandler};
+pub use credentials::PeerCredentials;
 pub use dialer::{Dialer, ProbeResult};
 pub use error::{Error, Refusal};
 pub use frame::FrameTooLong;

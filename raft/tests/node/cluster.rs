@@ -12,6 +12,7 @@ use engine::lock_table::{Applied, Attempt, Batch, Command, Grant, Outcome, Stamp
 use engine::{Activation, Feed, LeaderEpoch};
 use raft::Status;
 use raft::node::{Bootstrap, Config, Error, Node, Overview};
+use raft::transport::PeerCredentials;
 use raft::type_config::Peer;
 use storage::{Options, Storage};
 use support::clock::{Clock, MonotonicClock};
@@ -220,7 +221,7 @@ impl Cluster {
             own: host.peer.clone(),
             peers,
             listener: listen(&host.listens).await.into(),
-            secrets: vec![b"for tests".to_vec()],
+            credentials: PeerCredentials::of_secrets(&["for tests"]),
             bootstrap,
             heartbeat_ms: self.settings.heartbeat_ms,
             election_timeout_ms: self.settings.election_timeout_ms,

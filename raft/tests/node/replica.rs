@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use engine::{Activation, Consensus, Feed, LeaderEpoch, Leadership, Status};
 use raft::node::{Bootstrap, Config, ELECTION_TIMEOUT_MS, HEARTBEAT_MS, SNAPSHOT_ENTRIES};
+use raft::transport::PeerCredentials;
 use raft::type_config::Peer;
 use raft::{Node, Replica};
 use storage::{Options, Storage};
@@ -25,7 +26,7 @@ async fn alone(data: &std::path::Path) -> (Arc<Node>, Replica) {
         own: own.clone(),
         peers: vec![own],
         listener: listener.into(),
-        secrets: vec![b"for tests".to_vec()],
+        credentials: PeerCredentials::of_secrets(&["for tests"]),
         bootstrap: Bootstrap::Auto,
         heartbeat_ms: HEARTBEAT_MS,
         election_timeout_ms: ELECTION_TIMEOUT_MS,

@@ -12,6 +12,7 @@
 //! not answer, those of the cluster in single mode, a member's lag on a node that does not lead.
 
 mod coordinator;
+mod files;
 mod node;
 mod page;
 mod process;
@@ -20,13 +21,14 @@ use page::Page;
 
 use super::health;
 use super::report::NodeReport;
+use crate::reload::ReloadStatus;
 use crate::server::ServerMetrics;
 
 /// The content type of the text format.
 pub(super) const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 /// Makes the page.
-pub(super) fn page(report: &NodeReport, server: &ServerMetrics) -> String {
+pub(super) fn page(report: &NodeReport, server: &ServerMetrics, files: &ReloadStatus) -> String {
     let mut page = Page::default();
     page.labelled_gauge(
         "ticketing_build_info",
@@ -41,6 +43,7 @@ pub(super) fn page(report: &NodeReport, server: &ServerMetrics) -> String {
         ready,
     );
     process::add(&mut page);
+    files::add(&mut page, files);
     connections(&mut page, report, server);
     if let Some(driver) = &report.driver {
         coordinator::add(&mut page, driver);

@@ -71,7 +71,7 @@ async fn a_long_line_is_refused_before_its_end() {
 
 #[tokio::test]
 async fn either_of_two_tokens_is_accepted() {
-    let tokens = ["old", "new"].map(AuthToken::new).to_vec();
+    let tokens = ["old", "new"].map(AuthToken::new).to_vec().into();
     let server = TestServer::single_with(ServerConfig {
         tokens,
         ..config(9, None)
@@ -88,7 +88,7 @@ async fn either_of_two_tokens_is_accepted() {
 
 #[tokio::test]
 async fn without_a_token_the_empty_one_is_asked_for() {
-    let tokens = vec![AuthToken::default()];
+    let tokens = vec![AuthToken::default()].into();
     let server = TestServer::single_with(ServerConfig {
         tokens,
         ..config(9, None)

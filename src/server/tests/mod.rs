@@ -25,7 +25,6 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, DuplexStream
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
-use tokio_rustls::TlsAcceptor;
 use wire::AuthToken;
 
 use super::listener::{ConnectionContext, admit};
@@ -52,10 +51,10 @@ impl Clock for TokioClock {
     }
 }
 
-fn config(connections_max: usize, tls: Option<TlsAcceptor>) -> ServerConfig {
+fn config(connections_max: usize, tls: Option<rustls::ServerConfig>) -> ServerConfig {
     ServerConfig {
-        tokens: vec![AuthToken::new(TOKEN)],
-        tls,
+        tokens: vec![AuthToken::new(TOKEN)].into(),
+        tls: tls.map(Into::into),
         connections_max,
         own: None,
         limits: Limits {

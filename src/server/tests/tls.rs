@@ -10,13 +10,14 @@ use tokio_rustls::client::TlsStream;
 use super::*;
 
 /// A server's acceptor, and a connector that trusts it.
-fn pair() -> (TlsAcceptor, TlsConnector) {
+fn pair() -> (rustls::ServerConfig, TlsConnector) {
     let own = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
-    let dir = tempfile::tempdir().unwrap();
-    let (chain, key) = (dir.path().join("chain.pem"), dir.path().join("key.pem"));
-    std::fs::write(&chain, own.cert.pem()).unwrap();
-    std::fs::write(&key, own.signing_key.serialize_pem()).unwrap();
-    let acceptor = super::super::acceptor(&chain, &key).unwrap();
+    let acceptor = rustls::ServerConfig::builder_with_provider(crypto_provider())
+        .with_safe_default_protocol_versions()
+        .unwrap()
+        .with_no_client_auth()
+        .with_single_cert(vec![own.cert.der().clone()], own.signing_key.into())
+        .unwrap();
 
     let mut roots = RootCertStore::empty();
     roots.add(own.cert.der().clone()).unwrap();

@@ -116,3 +116,22 @@ fn a_server_says_at_its_start_what_it_is() {
     );
     assert!(!log.contains("nothing is kept"), "{log}");
 }
+
+#[test]
+fn every_setting_has_a_name_with_the_prefix_which_wins_over_the_short_one() {
+    let names = ticketing::config::SETTINGS.iter();
+    let names: Vec<_> = names.map(|one| format!("TICKETING_{}", one.env)).collect();
+    let all: Vec<_> = names.iter().map(|name| (name.as_str(), "1")).collect();
+    let (_, shown, errors) = said(&run(&["config", "show"], &all));
+    assert!(names.iter().all(|name| shown.contains(name)), "{shown}");
+    assert!(
+        errors.contains("TICKETING_SOCKET_BIND is \"1\""),
+        "{errors}"
+    );
+
+    let both = [("TICKETING_SERVER_PORT", "7001"), ("SERVER_PORT", "7002")];
+    let (code, shown, _) = said(&run(&["config", "check"], &both));
+    assert_eq!(code, Some(0));
+    assert!(shown.contains("clients at 127.0.0.1:7001"), "{shown}");
+    assert!(shown.contains("warning: SERVER_PORT is ignored"), "{shown}");
+}

@@ -1,7 +1,9 @@
 //! The messages of a client that no server serves: each fault in its own words, with the address.
 
 use std::fs;
+use std::net::TcpListener;
 use std::path::Path;
+use std::sync::Arc;
 
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair, date_time_ymd};
 use rustix::process::Signal;
@@ -101,8 +103,33 @@ impl Authority {
         let certificate = params.signed_by(&key, &issuer).expect("a certificate");
         let (cert_file, key_file) = (self.file("cert.pem"), self.file("key.pem"));
         fs::write(&cert_file, certificate.pem()).expect("it can be written");
-        fs::write(&key_file, key.serialize_pem()).expect("it can be written");
+        support::secret::write(&key_file, key.serialize_pem()).expect("it can be written");
         Server::single(&["--tls-cert", &cert_file, "--tls-key", &key_file])
+    }
+
+    /// Shows an expired certificate, with which no server would start. Returns the address.
+    fn show_expired(&self) -> String {
+        let key = KeyPair::generate().expect("a key");
+        let mut params = CertificateParams::new(["127.0.0.1".to_owned()]).expect("a valid name");
+        params.not_after = date_time_ymd(2000, 1, 1);
+        let issuer = Issuer::from_params(&self.params, &self.key);
+        let certificate = params.signed_by(&key, &issuer).expect("a certificate");
+        let config = rustls::ServerConfig::builder_with_provider(support::tls::crypto_provider())
+            .with_safe_default_protocol_versions()
+            .expect("the provider has them")
+            .with_no_client_auth()
+            .with_single_cert(vec![certificate.into()], key.into());
+        let config = Arc::new(config.expect("the key fits"));
+        let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
+        let address = listener.local_addr().expect("it is bound").to_string();
+        std::thread::spawn(move || {
+            for mut stream in listener.incoming().flatten() {
+                let mut tls = rustls::ServerConnection::new(Arc::clone(&config)).expect("valid");
+                // The client refuses the certificate.
+                std::thread::spawn(move || tls.complete_io(&mut stream));
+            }
+        });
+        address
     }
 }
 
@@ -115,8 +142,7 @@ fn each_fault_of_tls_has_its_own_words() {
     unserved(&right.address, &["--ca", &other_ca], "another authority");
     let wrong_name = ours.serve("db1.example", 4000);
     unserved(&wrong_name.address, &["--ca", &ca], "db1.example");
-    let expired = ours.serve("127.0.0.1", 2000);
-    unserved(&expired.address, &["--ca", &ca], "expired");
+    unserved(&ours.show_expired(), &["--ca", &ca], "expired");
     let plain = Server::single(&[]);
     unserved(&plain.address, &["--ca", &ca], "does not speak TLS");
 }

@@ -230,7 +230,7 @@ fn a_certificate_that_cannot_be_used_is_named() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let write = |name: &str, content: &str| {
         let path = dir.path().join(name);
-        fs::write(&path, content).expect("the directory is writable");
+        support::secret::write(&path, content).expect("the directory is writable");
         path.display().to_string()
     };
     let certified = rcgen::generate_simple_self_signed(["localhost".to_owned()]).expect("a key");

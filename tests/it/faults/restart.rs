@@ -1,6 +1,5 @@
 //! Planned and unplanned restarts, one node after another.
 
-use std::fs;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
@@ -67,7 +66,8 @@ fn a_rolling_restart_loses_no_lock_and_hardly_interrupts() {
 fn the_cluster_secret_is_changed_one_node_after_another() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let file = dir.path().join("secret");
-    let write = |lines: &str| fs::write(&file, lines).expect("the directory is writable");
+    let write =
+        |lines: &str| support::secret::write(&file, lines).expect("the directory is writable");
     write("the old secret\n");
     let path = file.to_str().expect("a plain path");
     let mut cluster = Cluster::start_with(3, &["--cluster-secret-file", path]);

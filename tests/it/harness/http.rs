@@ -26,7 +26,10 @@ impl Answer {
 
 /// `GET path`; `None` without an answer.
 pub(crate) fn try_get(address: &str, path: &str) -> Option<Answer> {
-    send(address, &format!("GET {path} HTTP/1.1\r\nHost: x\r\n\r\n"))
+    send(
+        address,
+        &format!("GET {path} HTTP/1.1\r\nHost: {address}\r\n\r\n"),
+    )
 }
 
 /// `GET path`, which is answered.
@@ -40,7 +43,7 @@ pub(crate) fn request(method: &str, address: &str, path: &str, authorization: &s
         "" => String::new(),
         text => format!("Authorization: {text}\r\n"),
     };
-    let head = format!("{method} {path} HTTP/1.1\r\nHost: x\r\n{field}\r\n");
+    let head = format!("{method} {path} HTTP/1.1\r\nHost: {address}\r\n{field}\r\n");
     send(address, &head).unwrap_or_else(|| panic!("{address} does not answer {method} {path}"))
 }
 

@@ -1,7 +1,6 @@
 //! Section 2: the auth handshake.
 
 use std::collections::BTreeSet;
-use std::fs;
 
 use crate::harness::raw::digest;
 use crate::harness::{Cluster, Frame, Raw, Server, acquire, gate, release};
@@ -91,7 +90,7 @@ fn the_digest_of_the_harness_is_the_protocols() {
 fn either_of_two_tokens_is_let_in_and_nothing_else_on_any_node() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let file = dir.path().join("tokens");
-    fs::write(&file, "secret\npässwörd\n").expect("the directory is writable");
+    support::secret::write(&file, "secret\npässwörd\n").expect("the directory is writable");
     let flags = ["--auth-token-file", file.to_str().expect("a plain path")];
 
     let server = Server::single(&flags);
@@ -170,7 +169,7 @@ fn every_connection_has_its_own_nonce() {
 fn a_token_rotates_without_downtime() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let file = dir.path().join("tokens");
-    fs::write(&file, "new-token\nold-token\n").expect("the directory is writable");
+    support::secret::write(&file, "new-token\nold-token\n").expect("the directory is writable");
     let server = Server::single(&["--auth-token-file", file.to_str().expect("a plain path")]);
     let mut old = Raw::connect_with(&server.address, "old-token");
     let mut new = Raw::connect_with(&server.address, "new-token");

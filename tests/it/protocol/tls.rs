@@ -1,76 +1,25 @@
 //! Section 1: with a certificate the whole stream is TLS.
 
-use std::fs;
-use std::path::Path;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
-use rustls::pki_types::CertificateDer;
-use rustls::{ClientConfig, RootCertStore};
-use support::tls::crypto_provider;
-
+use crate::harness::certificates::{Authority, TlsFiles};
 use crate::harness::process::{binary, output};
 use crate::harness::raw::Received;
 use crate::harness::{Frame, PATIENCE, Raw, Server, acquire, release};
 
-/// A certificate for `localhost` and 127.0.0.1, and the authority that signed it.
-struct Identity {
-    authority: CertificateDer<'static>,
-    cert_file: String,
-    key_file: String,
-    authority_file: String,
-}
-
-fn identity(dir: &Path) -> Identity {
-    let authority_key = KeyPair::generate().expect("a key");
-    let mut params = CertificateParams::new(Vec::new()).expect("valid names");
-    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    let authority = params.self_signed(&authority_key).expect("a certificate");
-    let issuer = Issuer::from_params(&params, &authority_key);
-    let key = KeyPair::generate().expect("a key");
-    let names = vec!["localhost".to_owned(), "127.0.0.1".to_owned()];
-    let params = CertificateParams::new(names).expect("valid names");
-    let cert = params.signed_by(&key, &issuer).expect("a certificate");
-    let write = |name: &str, content: String| {
-        let path = dir.join(name);
-        fs::write(&path, content).expect("the directory is writable");
-        path.display().to_string()
-    };
-    Identity {
-        authority: authority.der().clone(),
-        cert_file: write("cert.pem", cert.pem()),
-        key_file: write("key.pem", key.serialize_pem()),
-        authority_file: write("ca.pem", authority.pem()),
-    }
-}
-
-fn trusting(authorities: impl IntoIterator<Item = CertificateDer<'static>>) -> Arc<ClientConfig> {
-    let mut roots = RootCertStore::empty();
-    for authority in authorities {
-        roots.add(authority).expect("a valid certificate");
-    }
-    let config = ClientConfig::builder_with_provider(crypto_provider())
-        .with_safe_default_protocol_versions()
-        .expect("the provider has them")
-        .with_root_certificates(roots)
-        .with_no_client_auth();
-    Arc::new(config)
-}
-
 #[test]
 fn the_whole_stream_is_tls() {
-    let dir = tempfile::tempdir().expect("a temporary directory");
-    let identity = identity(dir.path());
+    let authority = Authority::new();
+    let files = TlsFiles::new(&authority);
     let server = Server::single(&[
         "--tls-cert",
-        &identity.cert_file,
+        &files.cert,
         "--tls-key",
-        &identity.key_file,
+        &files.key,
         "--auth-token",
         "secret",
     ]);
-    let trusted = trusting([identity.authority.clone()]);
+    let trusted = authority.client();
     let connect = |token: &str| {
         let mut raw = Raw::open_tls(&server.address, trusted.clone()).expect("TLS works");
         raw.authenticate(token).expect("a challenge comes");
@@ -94,7 +43,7 @@ fn the_whole_stream_is_tls() {
     wrong.expect_end();
 
     // A client that does not know the authority does not talk to this server.
-    assert!(Raw::open_tls(&server.address, trusting([])).is_err());
+    assert!(Raw::open_tls(&server.address, Authority::new().client()).is_err());
 
     // Plaintext is disconnected, without a challenge.
     let mut plain = Raw::open(&server.address).expect("the server listens");
@@ -107,7 +56,7 @@ fn the_whole_stream_is_tls() {
     command
         .args(["lock", "--addrs", &server.address, "cli", "--", "true"])
         .env("TICKETING_AUTH_TOKEN", "secret")
-        .env("TICKETING_CA", &identity.authority_file);
+        .env("TICKETING_CA", &files.ca);
     let output = output(command, PATIENCE);
     assert!(output.status.success(), "{output:?}");
 }
@@ -121,14 +70,9 @@ fn plain_is_disconnected(plain: &mut Raw) {
 
 #[test]
 fn a_tls_negotiation_counts_into_the_ten_seconds() {
-    let dir = tempfile::tempdir().expect("a temporary directory");
-    let identity = identity(dir.path());
-    let server = Server::single(&[
-        "--tls-cert",
-        &identity.cert_file,
-        "--tls-key",
-        &identity.key_file,
-    ]);
+    let authority = Authority::new();
+    let files = TlsFiles::new(&authority);
+    let server = Server::single(&["--tls-cert", &files.cert, "--tls-key", &files.key]);
     let start = Instant::now();
     std::thread::scope(|scope| {
         // One says nothing at all, one goes through TLS and then says nothing.
@@ -142,7 +86,7 @@ fn a_tls_negotiation_counts_into_the_ten_seconds() {
             );
         });
         scope.spawn(|| {
-            let trusted = trusting([identity.authority.clone()]);
+            let trusted = authority.client();
             let mut silent = Raw::open_tls(&server.address, trusted).expect("TLS works");
             silent.nonce();
             assert_eq!(silent.receive(Duration::from_secs(12)), Received::End);

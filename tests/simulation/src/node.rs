@@ -7,6 +7,7 @@ use std::time::Duration;
 use checker::history::NodeStatus;
 use engine::coordinator::Limits;
 use raft::node::{Bootstrap, Config, ELECTION_TIMEOUT_MS, HEARTBEAT_MS, Role};
+use raft::transport::PeerCredentials;
 use raft::type_config::Peer;
 use raft::{Node, Replica};
 use storage::{Crash, Options, SimulatedDisk, Storage};
@@ -116,7 +117,7 @@ impl NodeHost {
             own: own.clone(),
             peers: self.members.clone(),
             listener: BoundPort::Simulated(listen(PEER_PORT)),
-            secrets: vec![b"secret".to_vec()],
+            credentials: PeerCredentials::of_secrets(&["secret"]),
             bootstrap: Bootstrap::Auto,
             heartbeat_ms: HEARTBEAT_MS,
             election_timeout_ms: ELECTION_TIMEOUT_MS,
@@ -126,7 +127,7 @@ impl NodeHost {
             clock: Arc::clone(&clock) as _,
         };
         let server = ServerConfig {
-            tokens: vec![AuthToken::default()],
+            tokens: vec![AuthToken::default()].into(),
             tls: None,
             connections_max: 1024,
             own: Some(own.client),

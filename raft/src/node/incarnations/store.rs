@@ -13,7 +13,7 @@ use crate::node::context::NodeContext;
 use crate::node::control::{IncarnationNews, LogEnd};
 use crate::node::durable_values::DurableValues;
 use crate::node::error::Error;
-use crate::transport::Identity;
+use crate::transport::{Identity, PeerCredentials};
 use crate::type_config::TypeConfig;
 
 /// The name under which the incarnations are stored.
@@ -30,7 +30,7 @@ pub(crate) fn load_identity(
     values: &DurableValues,
     id: u64,
     cluster_id: Option<u128>,
-    secrets: &[Vec<u8>],
+    credentials: PeerCredentials,
 ) -> Result<Identity, Error> {
     let known_incarnations = match values.get(STORED_AS)? {
         None => KnownIncarnations::new(id),
@@ -41,7 +41,7 @@ pub(crate) fn load_identity(
     if known_incarnations.is_old_copy() {
         return Err(Error::OldCopy { id });
     }
-    Ok(Identity::new(id, cluster_id, secrets)
+    Ok(Identity::with_credentials(id, cluster_id, credentials)
         .writing(values.written_version().clone())
         .starting(known_incarnations))
 }

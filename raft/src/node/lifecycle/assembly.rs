@@ -147,7 +147,7 @@ async fn start_raft(config: Config, origin: u64) -> Result<Core, Error> {
     let storage = config.storage;
     let id = storage.node_id();
     let values = DurableValues::new(storage.clone());
-    let identity = load_identity(&values, id, storage.cluster_id(), &config.secrets)?;
+    let identity = load_identity(&values, id, storage.cluster_id(), config.credentials)?;
     let identity = Arc::new(identity);
     let peers = start_transport(config.listener, &identity, RemovedNodes::load(&values)?)?;
 

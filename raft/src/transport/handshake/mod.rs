@@ -50,7 +50,7 @@
 //! # A new secret
 //!
 //! The secret is changed while the cluster runs, node after node. In that time nodes know two;
-//! those that have not been restarted know one of them. An acceptor takes a proof under any that it
+//! those that have the older file yet know one of them. An acceptor takes a proof under any that it
 //! knows and goes on with that one. A dialer tries the oldest first, which is the one that all
 //! nodes know until the first node has dropped it, and another one when it is refused.
 //!
@@ -131,7 +131,8 @@ pub(crate) async fn accept(
     let frame = connection.expect_frame().await?;
     let proof: Vec<u8> = codec::decode(&frame, HANDSHAKE_FRAME_BYTES_MAX)?;
     let proof = Proof::decode(&proof)?;
-    let mut secrets = own.secrets().iter();
+    let secrets = own.credentials().secrets.get();
+    let mut secrets = secrets.iter().map(|secret| &secret.0);
     let Some(secret) = secrets.find(|one| proof.is_valid(one, Role::Dialer, &hello, &challenge))
     else {
         return refuse(connection, Refusal::Secret).await;

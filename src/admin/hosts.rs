@@ -1,0 +1,47 @@
+//! Keeps web pages away from the endpoint.
+//!
+//! Fault answered: *a page in the browser of an operator*, which reaches loopback and private
+//! networks. If the page asks another site, the browser names the page in `Origin`, or hides the
+//! answer from it. The endpoint serves no pages, so every origin is foreign. If the page points its
+//! own name at this machine (DNS rebinding), the browser sends that name as `Host`. So only known
+//! names are answered. An IP address can't be rebound, and a request without `Host` is no
+//! browser's.
+//!
+//! Any name will do for a request with the admin token, which a page does not have, and for health:
+//! a load balancer's probe under an unforeseen name must not take a node out of service.
+
+use std::net::IpAddr;
+
+use axum::http::uri::Authority;
+use axum::http::{HeaderMap, StatusCode, header};
+
+use super::access::AccessDenied;
+
+/// Checks `Origin`, and unless `any_host` is true, `Host`.
+pub(super) fn check(
+    headers: &HeaderMap,
+    names: &[String],
+    any_host: bool,
+) -> Result<(), AccessDenied> {
+    if headers.contains_key(header::ORIGIN) {
+        let sentence = "requests of web pages are refused: this one has an Origin";
+        return Err((StatusCode::FORBIDDEN, sentence));
+    }
+    let mut hosts = headers.get_all(header::HOST).iter();
+    if any_host || hosts.all(|host| is_expected(host.as_bytes(), names)) {
+        return Ok(());
+    }
+    let sentence = "the server does not know this host name: add it to ADMIN_HOSTS there, ask by \
+                    IP address, or show the admin token";
+    Err((StatusCode::FORBIDDEN, sentence))
+}
+
+fn is_expected(field: &[u8], names: &[String]) -> bool {
+    let Ok(authority) = Authority::try_from(field) else {
+        return false;
+    };
+    let host = authority.host().trim_end_matches('.');
+    let mut names = names.iter().map(String::as_str).chain(["localhost"]);
+    host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok()
+        || names.any(|name| name.trim_end_matches('.').eq_ignore_ascii_case(host))
+}

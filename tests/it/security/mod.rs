@@ -1,0 +1,43 @@
+//! Secrets and certificates: how they are changed, and whom they keep out.
+
+mod reload;
+mod secrets;
+mod web_pages;
+
+use rustix::process::Signal;
+
+use crate::harness::process::{binary, output};
+use crate::harness::{SETTLE, Server, eventually};
+
+/// Sends SIGHUP, and waits until the server has looked at all its files: it has when it answers a
+/// second signal.
+fn reload(server: &Server) {
+    let answers = || server.log().matches("SIGHUP").count();
+    for _ in 0..2 {
+        let before = answers();
+        server.process().signal(Signal::HUP);
+        eventually("an answer to SIGHUP", SETTLE, || {
+            (answers() > before).then_some(())
+        });
+    }
+}
+
+/// Runs `config check`. Returns what it prints, or the line with which it refuses.
+fn check(flags: &[&str]) -> Result<String, String> {
+    let mut command = binary();
+    command.args(["config", "check"]).args(flags);
+    let said = output(command, SETTLE);
+    match said.status.code() {
+        Some(0) => Ok(String::from_utf8_lossy(&said.stdout).into_owned()),
+        Some(64) => Err(String::from_utf8_lossy(&said.stderr).into_owned()),
+        _ => panic!("{said:?}"),
+    }
+}
+
+/// Makes a file that only its owner can read. Returns it with its path.
+fn secret_file(content: &str) -> (tempfile::NamedTempFile, String) {
+    let file = tempfile::NamedTempFile::new().expect("a temporary file");
+    std::fs::write(&file, content).expect("it can be written");
+    let path = file.path().display().to_string();
+    (file, path)
+}

@@ -1,0 +1,107 @@
+//! The places that a secret must not get to.
+
+use std::fs::{self, Permissions};
+use std::os::unix::fs::PermissionsExt as _;
+use std::os::unix::process::ExitStatusExt as _;
+
+use rustix::process::{Resource, Rlimit, Signal, getrlimit, prlimit};
+use ticketing::config::{Config, Setting, Source};
+
+use super::{check, reload, secret_file};
+use crate::harness::certificates::{Authority, TlsFiles};
+use crate::harness::http::request;
+use crate::harness::{Cluster, Raw, SETTLE, Server, gate, release};
+
+const SECRET: &str = "hunter2-hunter2-hunter2";
+
+/// The flags of a node that is only checked.
+const NODE: [&str; 4] = [
+    "--cluster-peers=127.0.0.1:1",
+    "--cluster-self=127.0.0.1:1",
+    "--data-dir=/nowhere",
+    "--admin-bind=127.0.0.1:2",
+];
+
+fn assert_hidden(text: &str) {
+    let as_numbers = format!("{:?}", SECRET.as_bytes());
+    assert!(!text.contains(SECRET) && !text.contains(as_numbers.trim_matches(['[', ']'])));
+}
+
+#[test]
+fn a_file_with_a_secret_is_refused_if_all_users_can_get_at_it() {
+    let (_file, token) = secret_file(SECRET);
+    let tls = TlsFiles::new(&Authority::new());
+    for (flags, path) in [
+        (&["--auth-token-file", &token][..], &token),
+        (&["--admin-token-file", &token], &token),
+        (&["--cluster-secret-file", &token], &token),
+        (&tls.for_clients(), &tls.key),
+    ] {
+        let flags = [&NODE, flags].concat();
+        for mode in [0o644, 0o602] {
+            fs::set_permissions(path, Permissions::from_mode(mode)).unwrap();
+            let line = check(&flags).unwrap_err();
+            assert!(line.contains(path) && line.contains("chmod o="), "{line}");
+        }
+        check(&[&flags[..], &["--allow-readable-secrets"]].concat()).unwrap();
+        // The mode of a secret in a pod with `fsGroup`.
+        fs::set_permissions(path, Permissions::from_mode(0o440)).unwrap();
+        check(&flags).unwrap();
+    }
+}
+
+#[test]
+fn a_secret_in_a_flag_gets_a_warning_that_says_why() {
+    for flag in ["--auth-token", "--admin-token", "--cluster-secret"] {
+        let said = check(&[&NODE[..], &[flag, SECRET]].concat()).unwrap();
+        let warning = format!("in the list of processes: use {flag}-file");
+        assert!(said.contains(&warning), "{said}");
+        assert_hidden(&said);
+    }
+}
+
+#[test]
+fn no_secret_is_in_the_debug_form_or_in_the_most_detailed_log() {
+    let (_file, path) = secret_file(SECRET);
+    let files = ["auth-token", "admin-token", "cluster-secret"];
+    let files = files.map(|name| format!("--{name}-file={path}"));
+    let files = files.each_ref().map(String::as_str);
+    let lookup = |setting: &Setting| {
+        let flag = format!("--{}=", setting.flag);
+        let value = NODE
+            .iter()
+            .chain(&files)
+            .find_map(|one| one.strip_prefix(&flag))?;
+        Some((Source::Flag, value.to_owned()))
+    };
+    assert_hidden(&format!("{:?}", Config::resolve(&lookup).unwrap()));
+
+    let mut cluster = Cluster::prepare(gate::shared(), 1, &files);
+    let node = &mut cluster.nodes[0];
+    node.set_variable("RUST_LOG", "trace");
+    node.start();
+    Raw::connect_with(&node.address, SECRET).ask(release("k", 0));
+    request(
+        "GET",
+        &node.admin,
+        "/v1/status",
+        &format!("Bearer {SECRET}"),
+    );
+    reload(node);
+    assert_hidden(&node.log());
+}
+
+#[test]
+fn a_server_that_aborts_dumps_no_core() {
+    let mut server = Server::single(&["--auth-token", SECRET]);
+    let maximum = getrlimit(Resource::Core).maximum;
+    let limit = Rlimit {
+        current: maximum,
+        maximum,
+    };
+    prlimit(Some(server.process().id()), Resource::Core, limit).unwrap();
+    server.process().signal(Signal::ABORT);
+    let status = server.wait(SETTLE);
+    assert_eq!(status.signal(), Some(Signal::ABORT.as_raw()));
+    assert!(!status.core_dumped());
+}
