@@ -7,15 +7,15 @@ use std::collections::BTreeMap;
 use std::io::{self, BufRead as _};
 use std::time::Duration;
 
-use client::{Broker, Error, ReleaseOutcome, Ticket};
 use serde_json::{Value, json};
+use ticketing_client::{Client, Error, ReleaseOutcome, Ticket};
 use tokio::sync::{mpsc, oneshot};
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let addresses = std::env::var("TICKETING_ADDRS")?;
     let token = std::env::var("TICKETING_AUTH_TOKEN")?;
-    let broker = Broker::builder()
+    let client = Client::builder()
         .addresses(addresses.split(','))
         .token(token)
         .build()?;
@@ -32,28 +32,28 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         let call = instruction["call"].as_str().expect("its name").to_owned();
         if instruction["do"] == "acquire" {
             let (sender, end) = oneshot::channel();
-            tokio::spawn(acquire(broker.clone(), call.clone(), instruction, end));
+            tokio::spawn(acquire(client.clone(), call.clone(), instruction, end));
             calls.insert(call, sender);
         } else if let Some(end) = calls.remove(&call) {
             // A call that has ended by itself needs no end.
             let _ = end.send(());
         }
     }
-    broker.close().await;
+    client.close().await;
     Ok(())
 }
 
 /// Acquires a lock and holds it until it is told to end that, or until the lease is over.
-async fn acquire(broker: Broker, call: String, instruction: Value, mut end: oneshot::Receiver<()>) {
+async fn acquire(client: Client, call: String, instruction: Value, mut end: oneshot::Receiver<()>) {
     let seconds = |name: &str| Duration::from_secs(instruction[name].as_u64().expect("a number"));
     let key = instruction["key"].as_str().expect("a key");
-    let asked = broker
-        .acquire(key)
+    let asked = client
+        .lock(key, Duration::ZERO)
         .wait(seconds("wait_s"))
         .lease(seconds("lease_s"));
     let acquired = tokio::select! {
         _ = &mut end => return report(&call, "cancelled", json!({})),
-        acquired = asked.work_budget(Duration::ZERO) => acquired,
+        acquired = asked => acquired,
     };
     let ticket = match acquired {
         Ok(ticket) => ticket,

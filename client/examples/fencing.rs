@@ -1,10 +1,10 @@
 //! A lock's holder that writes too late, and a store that refuses the write.
 //!
-//! Start a local cluster (`ticketing dev`), then `cargo run -p client --example fencing`.
+//! Start a local cluster (`ticketing dev`), then `cargo run -p ticketing-client --example fencing`.
 
 use std::time::Duration;
 
-use client::{Broker, Error, Token};
+use ticketing_client::{Client, Error, Token};
 
 /// The store that the lock protects: a value, and the greatest token that ever wrote it.
 struct Store {
@@ -27,23 +27,25 @@ impl Store {
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Error> {
     let addresses = ["127.0.0.1:5225", "127.0.0.1:5226", "127.0.0.1:5227"];
-    let broker = Broker::builder().addresses(addresses).build()?;
-    broker.wait_ready(Duration::from_secs(5)).await?;
+    let client = Client::builder().addresses(addresses).build()?;
+    client.wait_ready(Duration::from_secs(5)).await?;
     let mut store = Store {
         value: "empty".into(),
-        fence: Token(0),
+        fence: Token::new(0),
     };
 
     let lease = Duration::from_secs(2);
-    let asked = broker.acquire("fencing-example").lease(lease);
-    let late = asked.work_budget(Duration::from_secs(1)).await?;
+    let asked = client
+        .lock("fencing-example", Duration::from_secs(1))
+        .lease(lease);
+    let late = asked.clone().await?;
     println!(
         "the first holder has token {}, and falls asleep",
         late.token()
     );
     late.lease_over().await;
 
-    let next = asked.work_budget(Duration::from_secs(1)).await?;
+    let next = asked.await?;
     println!(
         "its lease is over, the next holder has token {}",
         next.token()
@@ -60,6 +62,6 @@ async fn main() -> Result<(), Error> {
 
     let outcome = next.release().await?;
     println!("the next holder releases: {outcome:?}");
-    broker.close().await;
+    client.close().await;
     Ok(())
 }

@@ -1,7 +1,8 @@
 //! Asking for a lock: the arguments are checked, the call gets its one deadline, and its caller
 //! waits for the answer.
 
-use std::ops::AsyncFnOnce;
+use std::fmt::Display;
+use std::pin::Pin;
 use std::time::Duration;
 
 use tokio::sync::oneshot;
@@ -12,6 +13,7 @@ use crate::acquire_state::check_grant;
 use crate::call::{AcquireCall, Call, Grant, whole_seconds};
 use crate::dispatcher::Dispatcher;
 use crate::handles::DispatcherHandle;
+use crate::semaphore::{first_grant, permit_keys};
 use crate::{Error, ReleaseOutcome, Ticket};
 
 /// The wait of an acquire unless it is set: 10 s.
@@ -27,12 +29,32 @@ const IMMEDIATE_TIMEOUT: Duration = Duration::from_secs(5);
 /// seconds.
 const ROUNDING_MAX: Duration = Duration::from_secs(1);
 
-/// A request for a lock. It is sent by [`Acquire::work_budget`] or [`Acquire::with_lock`].
-#[derive(Clone, Copy, Debug)]
-#[must_use = "nothing is sent before the work budget is given and the future is awaited"]
-pub struct Acquire<'a> {
-    dispatcher: &'a DispatcherHandle,
-    key: &'a str,
+/// A request for a lock, made by [`Client::lock`](crate::Client::lock). Awaiting it sends it and
+/// returns the [`Ticket`]. It borrows nothing, and a clone asks for the same once more.
+///
+/// Dropping the future withdraws the request. If it was sent already, its answer is awaited in
+/// the background, and a grant is released.
+///
+/// # Errors
+///
+/// - The arguments are invalid, and nothing was sent: [`Error::InvalidInput`],
+///   [`Error::UnsupportedDuration`], [`Error::InsufficientLease`].
+/// - The lock was not acquired: [`Error::Timeout`], [`Error::Busy`],
+///   [`Error::InsufficientLease`] (there was a grant, and it is released).
+/// - No server that leads took the request: [`Error::NoLeader`], [`Error::NotConnected`],
+///   [`Error::ClientCapacity`], [`Error::Auth`], [`Error::Protocol`], [`Error::Closed`].
+/// - The outcome is unknown: [`Error::Indeterminate`].
+/// - The server refused for a reason that this version does not know:
+///   [`Error::UnknownReason`], which tells whether the outcome is unknown.
+#[derive(Clone, Debug)]
+#[must_use = "nothing is sent before the request is awaited"]
+pub struct Acquire {
+    dispatcher: DispatcherHandle,
+    /// The key, or the reason why the caller's value is none.
+    key: Result<Key, String>,
+    /// The number of permits, if the key names a semaphore.
+    permits: Option<usize>,
+    budget: Duration,
     wait: Duration,
     lease: Duration,
     await_answer: bool,
@@ -59,11 +81,18 @@ impl CheckedAcquire {
     }
 }
 
-impl<'a> Acquire<'a> {
-    pub(crate) fn new(dispatcher: &'a DispatcherHandle, key: &'a str) -> Self {
+impl Acquire {
+    pub(crate) fn new(
+        dispatcher: DispatcherHandle,
+        key: Result<Key, String>,
+        permits: Option<usize>,
+        budget: Duration,
+    ) -> Self {
         Self {
             dispatcher,
             key,
+            permits,
+            budget,
             wait: DEFAULT_WAIT,
             lease: DEFAULT_LEASE,
             await_answer: false,
@@ -73,12 +102,34 @@ impl<'a> Acquire<'a> {
 
     /// Sets the time limit of the whole call, connecting and queueing included: 0 to 255 s,
     /// fractions of a second rounded up. 0 is one immediate try, whose answer may take 5 s.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use std::time::Duration;
+    /// # use ticketing_client::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// let request = client.lock("order-1", Duration::from_secs(10));
+    /// let ticket = request.wait(Duration::from_secs(60)).await?;
+    /// # Ok(()) }
+    /// ```
     pub fn wait(mut self, wait: Duration) -> Self {
         self.wait = wait;
         self
     }
 
     /// Sets the longest duration of the grant: 1 to 250 s, fractions of a second rounded up.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use std::time::Duration;
+    /// # use ticketing_client::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// let request = client.lock("order-1", Duration::from_secs(10));
+    /// let ticket = request.lease(Duration::from_secs(15)).await?;
+    /// # Ok(()) }
+    /// ```
     pub fn lease(mut self, lease: Duration) -> Self {
         self.lease = lease;
         self
@@ -90,6 +141,17 @@ impl<'a> Acquire<'a> {
     /// change of leader, its answer that the wait is over comes after the call's own end, which is
     /// then [`Error::Indeterminate`]. With this the call ends with that answer, or with a grant
     /// that comes before it.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use std::time::Duration;
+    /// # use ticketing_client::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// let request = client.lock("order-1", Duration::from_secs(10));
+    /// let ticket = request.await_answer().await?;
+    /// # Ok(()) }
+    /// ```
     pub fn await_answer(mut self) -> Self {
         self.await_answer = true;
         self
@@ -106,35 +168,66 @@ impl<'a> Acquire<'a> {
     ///
     /// A call that has asked again and gets no grant ends with [`Error::Indeterminate`], also if a
     /// server says that the lock is held: the grant of the lost request may be what holds it.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use std::time::Duration;
+    /// # use ticketing_client::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// let request = client.lock("order-1", Duration::from_secs(10));
+    /// let ticket = request.ask_again(|| eprintln!("asking the next leader")).await?;
+    /// # Ok(()) }
+    /// ```
     pub fn ask_again(mut self, notice: fn()) -> Self {
         self.ask_again = Some(notice);
         self
     }
 
-    /// Asks for the lock, for work that takes up to `budget`: 0 s to the lease, fractions of a
-    /// second rounded up. It is the sum of the critical work, the longest pause to be expected in
-    /// it, and its commit or rollback. If less than that is left of the lease when the grant
-    /// arrives, the grant is released.
-    ///
-    /// Dropping the future withdraws the request. If it was sent already, its answer is awaited in
-    /// the background, and a grant is released.
-    ///
-    /// # Errors
-    ///
-    /// - The arguments are invalid, and nothing was sent: [`Error::InvalidInput`],
-    ///   [`Error::UnsupportedDuration`], [`Error::InsufficientLease`].
-    /// - The lock was not acquired: [`Error::Timeout`], [`Error::Busy`],
-    ///   [`Error::InsufficientLease`] (there was a grant, and it is released).
-    /// - No server that leads took the request: [`Error::NoLeader`], [`Error::NotConnected`],
-    ///   [`Error::ClientCapacity`], [`Error::Auth`], [`Error::Protocol`], [`Error::Closed`].
-    /// - The outcome is unknown: [`Error::Indeterminate`].
-    /// - The server refused for a reason that this version does not know:
-    ///   [`Error::UnknownReason`], which tells whether the outcome is unknown.
-    pub async fn work_budget(self, budget: Duration) -> Result<Ticket, Error> {
-        let checked = self.check(budget)?;
+    async fn send(self) -> Result<Ticket, Error> {
+        let checked = self.check()?;
+        match self.permits {
+            None => self.ask_until_answered(checked).await,
+            Some(permits) => self.ask_for_permit(checked, permits).await,
+        }
+    }
+
+    /// Asks for one of a semaphore's keys, see [`crate::semaphore`].
+    async fn ask_for_permit(
+        &self,
+        checked: CheckedAcquire,
+        permits: usize,
+    ) -> Result<Ticket, Error> {
+        let keys = permit_keys(&checked.key, permits, (self.dispatcher.settings.random)())?;
+        let ask = |key: &Key, immediate: bool| {
+            self.ask_until_answered(CheckedAcquire {
+                key: key.clone(),
+                immediate,
+                // The tries took a part of a second, which the server's wait does not count.
+                await_answer: !immediate,
+                ..checked
+            })
+        };
+        for key in &keys {
+            match ask(key, true).await {
+                Err(Error::Timeout) => {}
+                outcome => return outcome,
+            }
+        }
+        if checked.immediate {
+            return Err(Error::Timeout);
+        }
+        let mut requests = Vec::new();
+        for key in &keys {
+            requests.push(Box::pin(ask(key, false)));
+        }
+        first_grant(requests).await
+    }
+
+    async fn ask_until_answered(&self, checked: CheckedAcquire) -> Result<Ticket, Error> {
         let mut is_unknown = false;
         loop {
-            match (self.ask(&checked, budget).await, self.ask_again) {
+            match (self.ask(&checked).await, self.ask_again) {
                 (Err(error), Some(notice)) if error.is_unanswered() && self.is_open(&checked) => {
                     is_unknown = true;
                     notice();
@@ -146,20 +239,25 @@ impl<'a> Acquire<'a> {
         }
     }
 
-    /// Returns whether there is time to ask again, and a broker to do it.
+    /// Returns whether there is time to ask again, and a client to do it.
     fn is_open(&self, checked: &CheckedAcquire) -> bool {
         Instant::now() < checked.deadline && !self.dispatcher.is_closing()
     }
 
-    async fn ask(&self, checked: &CheckedAcquire, budget: Duration) -> Result<Ticket, Error> {
+    async fn ask(&self, checked: &CheckedAcquire) -> Result<Ticket, Error> {
         let grant = self.request(checked).await?;
         let remaining = grant.validity.remaining();
         // If this fails, the grant is dropped, which releases it.
-        check_grant(Instant::now(), checked.grant_deadline(), remaining, budget)?;
+        check_grant(
+            Instant::now(),
+            checked.grant_deadline(),
+            remaining,
+            self.budget,
+        )?;
         Ok(Ticket::new(grant, self.dispatcher.clone()))
     }
 
-    /// Asks for the lock as [`Acquire::work_budget`] does, does `work` under it, and releases it.
+    /// Asks for the lock, does `work` under it, and releases it.
     ///
     /// The work is cancelled (its future is dropped) when the lease is over by the client's own
     /// clock. So it never runs without the lock, unless it blocks its thread. What it has done by
@@ -167,39 +265,41 @@ impl<'a> Acquire<'a> {
     ///
     /// # Errors
     ///
-    /// Those of [`Acquire::work_budget`], and:
+    /// Those of [`Acquire`], and:
     /// - [`Error::LeaseOver`]: the work was cancelled.
     /// - [`Error::LockLost`]: the work was done, but another client may have held the lock before
     ///   its end. Its result is dropped, so store outside of it what is needed to repair the
     ///   damage.
     ///
     /// A release that fails after work within the lease is no error: the lease ends the grant.
-    pub async fn with_lock<T>(
-        self,
-        budget: Duration,
-        work: impl AsyncFnOnce(&Ticket) -> T,
-    ) -> Result<T, Error> {
-        let ticket = self.work_budget(budget).await?;
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use std::time::Duration;
+    /// # use ticketing_client::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// let request = client.lock("order-1", Duration::from_secs(10));
+    /// let receipt = request.run(async |ticket| format!("paid under {}", ticket.token())).await?;
+    /// # Ok(()) }
+    /// ```
+    pub async fn run<T>(self, work: impl AsyncFnOnce(&Ticket) -> T) -> Result<T, Error> {
+        let ticket = self.send().await?;
         let over = ticket.lease_over();
         let done = tokio::select! {
             biased;
             () = over => return Err(Error::LeaseOver),
             done = work(&ticket) => done,
         };
-        let within_lease = !ticket.remaining().is_zero();
-        if was_lock_held(&ticket.release().await, within_lease) {
-            Ok(done)
-        } else {
-            Err(Error::LockLost)
-        }
+        release_after_work(ticket).await.map(|()| done)
     }
 
-    fn check(&self, budget: Duration) -> Result<CheckedAcquire, Error> {
+    fn check(&self) -> Result<CheckedAcquire, Error> {
         let started = Instant::now();
-        let key = check_key(self.key)?;
+        let key = self.key.clone().map_err(Error::InvalidInput)?;
         let wait = seconds(self.wait, "wait", 0, u8::MAX)?;
         let lease = seconds(self.lease, "lease", 1, LEASE_SECONDS_MAX)?;
-        let budget_seconds = seconds(budget, "work budget", 0, LEASE_SECONDS_MAX)?;
+        let budget_seconds = seconds(self.budget, "work budget", 0, LEASE_SECONDS_MAX)?;
         if budget_seconds > lease {
             return Err(Error::InsufficientLease { granted: false });
         }
@@ -218,7 +318,7 @@ impl<'a> Acquire<'a> {
 
     /// Makes one request and awaits its answer.
     async fn request(&self, checked: &CheckedAcquire) -> Result<Grant, Error> {
-        let dispatcher: &Dispatcher = self.dispatcher;
+        let dispatcher: &Dispatcher = &self.dispatcher;
         let permit = dispatcher.limits.admit_acquire(checked.deadline).await?;
         let owner = dispatcher.next_owner().ok_or(Error::Closed)?;
         let (reply, answer) = oneshot::channel();
@@ -241,6 +341,25 @@ impl<'a> Acquire<'a> {
         let answer = dispatcher.receive(answer, checked.grant_deadline()).await;
         cancel.answered = true;
         answer
+    }
+}
+
+impl IntoFuture for Acquire {
+    type Output = Result<Ticket, Error>;
+    type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send>>;
+
+    fn into_future(self) -> Self::IntoFuture {
+        Box::pin(self.send())
+    }
+}
+
+/// Releases the lock of work that has just ended. Fails if the lock may have been lost before.
+pub(crate) async fn release_after_work(ticket: Ticket) -> Result<(), Error> {
+    let within_lease = !ticket.remaining().is_zero();
+    if was_lock_held(&ticket.release().await, within_lease) {
+        Ok(())
+    } else {
+        Err(Error::LockLost)
     }
 }
 
@@ -272,12 +391,12 @@ impl Drop for CancelOnDrop<'_> {
 
 /// Makes a key of the text. A carriage return is refused although the protocol allows it: it is
 /// nearly always left over from the end of a line.
-pub(crate) fn check_key(key: &str) -> Result<Key, Error> {
-    let invalid = |fault: String| Err(Error::InvalidInput(fault));
-    if key.contains('\r') {
-        return invalid("a key must not contain a carriage return".into());
+pub(crate) fn check_key(key: impl TryInto<Key, Error: Display>) -> Result<Key, String> {
+    let key: Key = key.try_into().map_err(|error| error.to_string())?;
+    if key.as_str().contains('\r') {
+        return Err("a key must not contain a carriage return".into());
     }
-    Key::from_bytes(key.as_bytes()).or_else(|error| invalid(error.to_string()))
+    Ok(key)
 }
 
 /// Returns the duration in whole seconds, rounded up.
@@ -285,7 +404,11 @@ fn seconds(duration: Duration, what: &'static str, min: u8, max: u8) -> Result<u
     let whole = whole_seconds(duration).and_then(|seconds| u8::try_from(seconds).ok());
     whole
         .filter(|seconds| (min..=max).contains(seconds))
-        .ok_or(Error::UnsupportedDuration { what, min, max })
+        .ok_or(Error::UnsupportedDuration {
+            what,
+            min: Duration::from_secs(min.into()),
+            max: Duration::from_secs(max.into()),
+        })
 }
 
 #[cfg(test)]

@@ -47,7 +47,7 @@ pub(crate) enum AcquireEvent {
     Deadline,
     /// The caller dropped its future.
     CallerDropped,
-    /// The broker is being closed.
+    /// The client is being closed.
     Closing,
     /// The server granted it.
     Granted,

@@ -1,27 +1,29 @@
-//! The client for programs without a runtime: the same broker, but its calls block their thread.
+//! The client for programs without a runtime: the same client, but its calls block their thread.
 //!
 //! ```no_run
 //! # use std::time::Duration;
-//! # fn example() -> Result<(), client::Error> {
-//! let broker = client::Broker::builder().addresses(["127.0.0.1:5225"]).build_blocking()?;
-//! let ticket = broker
-//!     .acquire("nightly-report")
+//! # fn example() -> Result<(), ticketing_client::Error> {
+//! use ticketing_client::blocking::Client;
+//!
+//! let client = Client::builder().addresses(["127.0.0.1:5225"]).build_blocking()?;
+//! let ticket = client
+//!     .lock("nightly-report", Duration::from_secs(20))
 //!     .lease(Duration::from_secs(60))
-//!     .work_budget(Duration::from_secs(20))?;
+//!     .acquire()?;
 //! // The work, with `ticket.token()` as the fencing token of every write.
 //! let outcome = ticket.release()?;
-//! broker.close()?;
+//! client.close()?;
 //! # let _ = outcome;
 //! # Ok(())
 //! # }
 //! ```
 //!
-//! A thread of the broker's own serves the connections. Calls work in every thread that may block,
+//! A thread of the client's own serves the connections. Calls work in every thread that may block,
 //! also in tokio's `spawn_blocking` and `block_in_place`. Asynchronous code may not block: nothing
 //! else could run in its thread meanwhile, perhaps not even the task that holds the lock. A call
 //! from there is refused with [`Error::InvalidInput`].
 
-use std::future::Future;
+use std::fmt::Display;
 use std::ops::Deref;
 use std::pin::pin;
 use std::sync::Arc;
@@ -30,11 +32,12 @@ use std::time::Duration;
 
 use tokio::runtime::{self, Runtime};
 use tokio::task::consume_budget;
-use wire::Token;
+use wire::{Key, Token};
 
-use crate::{Builder, Error, ReleaseOutcome};
+use crate::acquire::release_after_work;
+use crate::{ClientBuilder, Error, ReleaseOutcome};
 
-/// The runtime that the broker's clones and its tickets share.
+/// The runtime that the client's clones and its tickets share.
 #[derive(Debug)]
 struct SharedRuntime(Option<Runtime>);
 
@@ -47,6 +50,13 @@ impl SharedRuntime {
             ));
         }
         runtime.block_on(future)
+    }
+
+    fn wait(&self, future: impl Future<Output = ()>) -> Result<(), Error> {
+        self.run(async {
+            future.await;
+            Ok(())
+        })
     }
 }
 
@@ -71,127 +81,398 @@ impl Drop for SharedRuntime {
     }
 }
 
-/// A client of one server or cluster, see [`crate::Broker`]. When the last clone and the last
+/// A client of one server or cluster, see [`crate::Client`]. When the last clone and the last
 /// ticket are dropped, its thread ends at once. If releases may be under way in the background,
-/// call [`Broker::close`] before.
+/// call [`Client::close`] before.
 #[derive(Clone, Debug)]
-pub struct Broker {
-    broker: crate::Broker,
+pub struct Client {
+    client: crate::Client,
     runtime: Arc<SharedRuntime>,
 }
 
-impl Builder {
-    /// Does the same as [`Builder::build`], for a program without a runtime.
+impl ClientBuilder {
+    /// Does the same as [`ClientBuilder::build`], for a program without a runtime.
     ///
     /// # Errors
     ///
-    /// Those of [`Builder::build`], and [`Error::Io`] if no thread can be started.
-    pub fn build_blocking(self) -> Result<Broker, Error> {
+    /// Those of [`ClientBuilder::build`], and [`Error::Io`] if no thread can be started.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use ticketing_client::{Error, ReleaseOutcome, Token, blocking::*};
+    /// # fn example(client: Client) -> Result<(), Error> {
+    /// let client = Client::builder().addresses(["127.0.0.1:5225"]).build_blocking()?;
+    /// # Ok(()) }
+    /// ```
+    pub fn build_blocking(self) -> Result<Client, Error> {
         let runtime = runtime::Builder::new_multi_thread()
             .worker_threads(1)
             .thread_name("ticketing-client")
             .enable_all()
             .build()?;
-        let broker = {
+        let client = {
             let _inside = runtime.enter();
             self.build()?
         };
-        Ok(Broker {
-            broker,
+        Ok(Client {
+            client,
             runtime: Arc::new(SharedRuntime(Some(runtime))),
         })
     }
 }
 
-impl Broker {
-    /// See [`crate::Broker::acquire`].
-    pub fn acquire<'a>(&'a self, key: &'a str) -> Acquire<'a> {
+impl Client {
+    /// See [`crate::Client::builder`]. [`ClientBuilder::build_blocking`] builds this client.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use ticketing_client::{Error, ReleaseOutcome, Token, blocking::*};
+    /// # fn example(client: Client) -> Result<(), Error> {
+    /// let client = Client::builder().addresses(["127.0.0.1:5225"]).build_blocking()?;
+    /// # Ok(()) }
+    /// ```
+    pub fn builder() -> ClientBuilder {
+        crate::Client::builder()
+    }
+
+    /// See [`crate::Client::lock`]. [`Acquire::acquire`] sends the request.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use std::time::Duration;
+    /// # use ticketing_client::{Error, ReleaseOutcome, Token, blocking::*};
+    /// # fn example(client: Client) -> Result<(), Error> {
+    /// let ticket = client.lock("order-1", Duration::from_secs(10)).acquire()?;
+    /// println!("working under token {}", ticket.token());
+    /// ticket.release()?;
+    /// # Ok(()) }
+    /// ```
+    pub fn lock(&self, key: impl TryInto<Key, Error: Display>, budget: Duration) -> Acquire {
         Acquire {
-            request: self.broker.acquire(key),
-            runtime: &self.runtime,
+            request: self.client.lock(key, budget),
+            runtime: Arc::clone(&self.runtime),
         }
     }
 
-    /// See [`crate::Broker::try_acquire`].
-    pub fn try_acquire<'a>(&'a self, key: &'a str) -> Acquire<'a> {
-        self.acquire(key).wait(Duration::ZERO)
+    /// See [`crate::Client::try_lock`].
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use std::time::Duration;
+    /// # use ticketing_client::{Error, ReleaseOutcome, Token, blocking::*};
+    /// # fn example(client: Client) -> Result<(), Error> {
+    /// match client.try_lock("report", Duration::from_secs(10)).acquire() {
+    ///     Ok(ticket) => println!("reporting under token {}", ticket.token()),
+    ///     Err(Error::Timeout) => println!("another process writes the report"),
+    ///     Err(error) => return Err(error),
+    /// }
+    /// # Ok(()) }
+    /// ```
+    pub fn try_lock(&self, key: impl TryInto<Key, Error: Display>, budget: Duration) -> Acquire {
+        self.lock(key, budget).wait(Duration::ZERO)
     }
 
-    /// See [`crate::Broker::release`].
+    /// Does `work` under the lock `key`, with the default wait and lease. See [`Acquire::run`].
+    ///
+    /// # Errors
+    ///
+    /// Those of [`Acquire::run`].
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use std::time::Duration;
+    /// # use ticketing_client::{Error, ReleaseOutcome, Token, blocking::*};
+    /// # fn example(client: Client) -> Result<(), Error> {
+    /// let migrate = |ticket: &Ticket| println!("migrating under {}", ticket.token());
+    /// client.with_lock("migration", Duration::from_secs(10), migrate)?;
+    /// # Ok(()) }
+    /// ```
+    pub fn with_lock<T>(
+        &self,
+        key: impl TryInto<Key, Error: Display>,
+        budget: Duration,
+        work: impl FnOnce(&Ticket) -> T,
+    ) -> Result<T, Error> {
+        self.lock(key, budget).run(work)
+    }
+
+    /// See [`crate::Client::semaphore`].
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use std::time::Duration;
+    /// # use ticketing_client::{Error, ReleaseOutcome, Token, blocking::*};
+    /// # fn example(client: Client) -> Result<(), Error> {
+    /// let permit = client.semaphore("exports", 4, Duration::from_secs(10)).acquire()?;
+    /// println!("exporting as {}", permit.key());
+    /// # Ok(()) }
+    /// ```
+    pub fn semaphore(
+        &self,
+        name: impl TryInto<Key, Error: Display>,
+        permits: usize,
+        budget: Duration,
+    ) -> Acquire {
+        Acquire {
+            request: self.client.semaphore(name, permits, budget),
+            runtime: Arc::clone(&self.runtime),
+        }
+    }
+
+    /// See [`crate::Client::campaign`]. [`Client::close`] in another thread ends the wait.
     ///
     /// # Errors
     ///
     /// Those of the asynchronous function.
-    pub fn release(&self, key: &str, token: Token) -> Result<ReleaseOutcome, Error> {
-        self.runtime.run(self.broker.release(key, token))
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use std::time::Duration;
+    /// # use ticketing_client::{Error, ReleaseOutcome, Token, blocking::*};
+    /// # fn example(client: Client) -> Result<(), Error> {
+    /// # fn schedule_one_job(_: Token) {}
+    /// let (lease, notice) = (Duration::from_secs(60), Duration::from_secs(5));
+    /// loop {
+    ///     let leadership = client.campaign("scheduler", lease, notice)?;
+    ///     while !leadership.is_lost() {
+    ///         schedule_one_job(leadership.token()); // Takes less than the notice.
+    ///     }
+    /// }
+    /// # Ok(()) }
+    /// ```
+    pub fn campaign(
+        &self,
+        key: impl TryInto<Key, Error: Display>,
+        lease: Duration,
+        notice: Duration,
+    ) -> Result<Leadership, Error> {
+        Ok(Leadership {
+            leadership: self.runtime.run(self.client.campaign(key, lease, notice))?,
+            runtime: Arc::clone(&self.runtime),
+        })
     }
 
-    /// See [`crate::Broker::wait_ready`].
+    /// See [`crate::Client::release`].
     ///
     /// # Errors
     ///
     /// Those of the asynchronous function.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use ticketing_client::{Error, ReleaseOutcome, Token, blocking::*};
+    /// # fn example(client: Client) -> Result<(), Error> {
+    /// if client.release("order-1", Token::new(42))? == ReleaseOutcome::NotCurrent {
+    ///     println!("that grant had ended before");
+    /// }
+    /// # Ok(()) }
+    /// ```
+    pub fn release(
+        &self,
+        key: impl TryInto<Key, Error: Display>,
+        token: Token,
+    ) -> Result<ReleaseOutcome, Error> {
+        self.runtime.run(self.client.release(key, token))
+    }
+
+    /// See [`crate::Client::wait_ready`].
+    ///
+    /// # Errors
+    ///
+    /// Those of the asynchronous function.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use std::time::Duration;
+    /// # use ticketing_client::{Error, ReleaseOutcome, Token, blocking::*};
+    /// # fn example(client: Client) -> Result<(), Error> {
+    /// client.wait_ready(Duration::from_secs(5))?;
+    /// # Ok(()) }
+    /// ```
     pub fn wait_ready(&self, timeout: Duration) -> Result<(), Error> {
-        self.runtime.run(self.broker.wait_ready(timeout))
+        self.runtime.run(self.client.wait_ready(timeout))
     }
 
-    /// See [`crate::Broker::close`].
+    /// See [`crate::Client::is_connected`].
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use ticketing_client::{Error, ReleaseOutcome, Token, blocking::*};
+    /// # fn example(client: Client) -> Result<(), Error> {
+    /// let health = if client.is_connected() { "ok" } else { "no lock server" };
+    /// # Ok(()) }
+    /// ```
+    pub fn is_connected(&self) -> bool {
+        self.client.is_connected()
+    }
+
+    /// See [`crate::Client::unlisted_leader`].
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use ticketing_client::{Error, ReleaseOutcome, Token, blocking::*};
+    /// # fn example(client: Client) -> Result<(), Error> {
+    /// if let Some(address) = client.unlisted_leader() {
+    ///     eprintln!("add {address} to the addresses");
+    /// }
+    /// # Ok(()) }
+    /// ```
+    pub fn unlisted_leader(&self) -> Option<String> {
+        self.client.unlisted_leader()
+    }
+
+    /// See [`crate::Client::close`].
     ///
     /// # Errors
     ///
     /// [`Error::InvalidInput`] if this is called by asynchronous code.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use ticketing_client::{Error, ReleaseOutcome, Token, blocking::*};
+    /// # fn example(client: Client) -> Result<(), Error> {
+    /// client.close()?;
+    /// # Ok(()) }
+    /// ```
     pub fn close(&self) -> Result<(), Error> {
-        self.runtime.run(async {
-            self.broker.close().await;
-            Ok(())
-        })
+        self.runtime.wait(self.client.close())
     }
 }
 
 /// A request for a lock, see [`crate::Acquire`].
-#[derive(Clone, Copy, Debug)]
-#[must_use = "nothing is sent before the work budget is given"]
-pub struct Acquire<'a> {
-    request: crate::Acquire<'a>,
-    runtime: &'a Arc<SharedRuntime>,
+#[derive(Clone, Debug)]
+#[must_use = "nothing is sent before `acquire` or `run` is called"]
+pub struct Acquire {
+    request: crate::Acquire,
+    runtime: Arc<SharedRuntime>,
 }
 
-impl Acquire<'_> {
+impl Acquire {
     /// See [`crate::Acquire::wait`].
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use std::time::Duration;
+    /// # use ticketing_client::{Error, ReleaseOutcome, Token, blocking::*};
+    /// # fn example(client: Client) -> Result<(), Error> {
+    /// let request = client.lock("order-1", Duration::from_secs(10));
+    /// let ticket = request.wait(Duration::from_secs(60)).acquire()?;
+    /// # Ok(()) }
+    /// ```
     pub fn wait(mut self, wait: Duration) -> Self {
         self.request = self.request.wait(wait);
         self
     }
 
     /// See [`crate::Acquire::lease`].
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use std::time::Duration;
+    /// # use ticketing_client::{Error, ReleaseOutcome, Token, blocking::*};
+    /// # fn example(client: Client) -> Result<(), Error> {
+    /// let request = client.lock("order-1", Duration::from_secs(10));
+    /// let ticket = request.lease(Duration::from_secs(15)).acquire()?;
+    /// # Ok(()) }
+    /// ```
     pub fn lease(mut self, lease: Duration) -> Self {
         self.request = self.request.lease(lease);
         self
     }
 
     /// See [`crate::Acquire::await_answer`].
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use std::time::Duration;
+    /// # use ticketing_client::{Error, ReleaseOutcome, Token, blocking::*};
+    /// # fn example(client: Client) -> Result<(), Error> {
+    /// let request = client.lock("order-1", Duration::from_secs(10));
+    /// let ticket = request.await_answer().acquire()?;
+    /// # Ok(()) }
+    /// ```
     pub fn await_answer(mut self) -> Self {
         self.request = self.request.await_answer();
         self
     }
 
     /// See [`crate::Acquire::ask_again`].
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use std::time::Duration;
+    /// # use ticketing_client::{Error, ReleaseOutcome, Token, blocking::*};
+    /// # fn example(client: Client) -> Result<(), Error> {
+    /// let request = client.lock("order-1", Duration::from_secs(10));
+    /// let ticket = request.ask_again(|| eprintln!("asking the next leader")).acquire()?;
+    /// # Ok(()) }
+    /// ```
     pub fn ask_again(mut self, notice: fn()) -> Self {
         self.request = self.request.ask_again(notice);
         self
     }
 
-    /// See [`crate::Acquire::work_budget`].
+    /// Sends the request and waits for the lock.
     ///
     /// # Errors
     ///
-    /// Those of the asynchronous function.
-    pub fn work_budget(self, budget: Duration) -> Result<Ticket, Error> {
-        let ticket = self.runtime.run(self.request.work_budget(budget))?;
+    /// Those of [`crate::Acquire`].
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use std::time::Duration;
+    /// # use ticketing_client::{Error, ReleaseOutcome, Token, blocking::*};
+    /// # fn example(client: Client) -> Result<(), Error> {
+    /// let request = client.lock("order-1", Duration::from_secs(10));
+    /// let ticket = request.acquire()?;
+    /// # Ok(()) }
+    /// ```
+    pub fn acquire(self) -> Result<Ticket, Error> {
         Ok(Ticket {
-            ticket,
-            runtime: Arc::clone(self.runtime),
+            ticket: self.runtime.run(self.request.into_future())?,
+            runtime: self.runtime,
         })
+    }
+
+    /// Asks for the lock, does `work` under it, and releases it. A thread can't be cancelled, so
+    /// long work must itself stop before [`remaining`](crate::Ticket::remaining) is zero.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`crate::Acquire::run`], except [`Error::LeaseOver`].
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use std::time::Duration;
+    /// # use ticketing_client::{Error, ReleaseOutcome, Token, blocking::*};
+    /// # fn example(client: Client) -> Result<(), Error> {
+    /// let request = client.lock("order-1", Duration::from_secs(10));
+    /// let receipt = request.run(|ticket| format!("paid under {}", ticket.token()))?;
+    /// # Ok(()) }
+    /// ```
+    pub fn run<T>(self, work: impl FnOnce(&Ticket) -> T) -> Result<T, Error> {
+        let held = self.acquire()?;
+        let done = work(&held);
+        held.runtime.run(release_after_work(held.ticket))?;
+        Ok(done)
     }
 }
 
@@ -204,16 +485,56 @@ pub struct Ticket {
 }
 
 impl Ticket {
+    /// Blocks until the lease is over, see [`crate::Ticket::lease_over`].
+    ///
+    /// # Errors
+    ///
+    /// [`Error::InvalidInput`] if this is called by asynchronous code.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use ticketing_client::{Error, ReleaseOutcome, Token, blocking::*};
+    /// # fn example(ticket: Ticket) -> Result<(), Error> {
+    /// # let mut worker = std::process::Command::new("work").spawn()?;
+    /// ticket.lease_over()?;
+    /// worker.kill()?;
+    /// # Ok(()) }
+    /// ```
+    pub fn lease_over(&self) -> Result<(), Error> {
+        self.runtime.wait(self.ticket.lease_over())
+    }
+
     /// See [`crate::Ticket::release`].
     ///
     /// # Errors
     ///
     /// Those of the asynchronous function.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use ticketing_client::{Error, ReleaseOutcome, Token, blocking::*};
+    /// # fn example(ticket: Ticket) -> Result<(), Error> {
+    /// if ticket.release()? == ReleaseOutcome::NotCurrent {
+    ///     eprintln!("the lock was lost before its release");
+    /// }
+    /// # Ok(()) }
+    /// ```
     pub fn release(self) -> Result<ReleaseOutcome, Error> {
         self.runtime.run(self.ticket.release())
     }
 
     /// See [`crate::Ticket::detach`].
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use ticketing_client::{Error, ReleaseOutcome, Token, blocking::*};
+    /// # fn example(ticket: Ticket) -> Result<(), Error> {
+    /// println!("ticketing release order-1 {}", ticket.detach());
+    /// # Ok(()) }
+    /// ```
     pub fn detach(self) -> Token {
         self.ticket.detach()
     }
@@ -224,5 +545,61 @@ impl Deref for Ticket {
 
     fn deref(&self) -> &crate::Ticket {
         &self.ticket
+    }
+}
+
+/// The right to lead for at most 250 s. It has the functions of [`crate::Leadership`], too.
+#[derive(Debug)]
+#[must_use = "dropping it resigns"]
+pub struct Leadership {
+    leadership: crate::Leadership,
+    runtime: Arc<SharedRuntime>,
+}
+
+impl Leadership {
+    /// Blocks until the leader must stop, see [`crate::Leadership::lost`].
+    ///
+    /// # Errors
+    ///
+    /// [`Error::InvalidInput`] if this is called by asynchronous code.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use ticketing_client::{Error, ReleaseOutcome, Token, blocking::*};
+    /// # fn example(leadership: Leadership) -> Result<(), Error> {
+    /// let mut scheduler = std::process::Command::new("scheduler").spawn()?;
+    /// leadership.lost()?;
+    /// scheduler.kill()?;
+    /// # Ok(()) }
+    /// ```
+    pub fn lost(&self) -> Result<(), Error> {
+        self.runtime.wait(self.leadership.lost())
+    }
+
+    /// See [`crate::Leadership::resign`].
+    ///
+    /// # Errors
+    ///
+    /// Those of the asynchronous function.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use ticketing_client::{Error, ReleaseOutcome, Token, blocking::*};
+    /// # fn example(leadership: Leadership) -> Result<(), Error> {
+    /// leadership.resign()?;
+    /// # Ok(()) }
+    /// ```
+    pub fn resign(self) -> Result<ReleaseOutcome, Error> {
+        self.runtime.run(self.leadership.resign())
+    }
+}
+
+impl Deref for Leadership {
+    type Target = crate::Leadership;
+
+    fn deref(&self) -> &crate::Leadership {
+        &self.leadership
     }
 }

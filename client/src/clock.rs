@@ -6,16 +6,20 @@
 //! and `CLOCK_MONOTONIC_RAW`, whose speed is not changed. The one on which more time has passed
 //! counts, so an error can only make a lease look shorter.
 //!
+//! These clocks are those of Linux. Elsewhere the client reads the monotonic clock of the standard
+//! library, and the wall clock to notice a sleep. A wall clock that is set forward makes a lease
+//! look shorter; one that is set back leaves the monotonic clock to count. Only a sleep and a step
+//! back within the same lease can make it look longer than it is.
+//!
 //! Faults answered by the timers: tokio's timers panic in a thread that belongs to no runtime, and
-//! a caller that leaves its time limit to the broker's tasks waits for ever if nothing runs them.
+//! a caller that leaves its time limit to the client's tasks waits for ever if nothing runs them.
 //! So the time limit of a caller is kept by the runtime that polls the caller or, outside of any
-//! runtime, by the one that the broker was built in. When that one ends, the broker ends with it
+//! runtime, by the one that the client was built in. When that one ends, the client ends with it
 //! and so does all that a caller waits for.
 
 use std::future::pending;
 use std::time::Duration;
 
-use rustix::time::{ClockId, Timespec, clock_gettime};
 use tokio::runtime::Handle;
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::Instant;
@@ -34,10 +38,7 @@ pub(crate) enum Clock {
 impl Clock {
     pub(crate) fn now(self) -> ClockReading {
         match self {
-            Self::System => ClockReading {
-                boot: duration(clock_gettime(ClockId::Boottime)),
-                raw: duration(clock_gettime(ClockId::MonotonicRaw)),
-            },
+            Self::System => read_clocks(),
             #[cfg(any(test, feature = "simulation"))]
             Self::Paused(base) => ClockReading {
                 boot: base.elapsed(),
@@ -50,8 +51,10 @@ impl Clock {
 /// A reading of both clocks. Later readings in one process are never less.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct ClockReading {
-    boot: Duration,
+    /// The clock that never goes back. It comes first, so it decides the order.
     raw: Duration,
+    /// The clock that goes on during sleep.
+    boot: Duration,
 }
 
 impl ClockReading {
@@ -78,14 +81,34 @@ impl LeaseValidity {
     }
 }
 
-fn duration(time: Timespec) -> Duration {
-    let seconds = u64::try_from(time.tv_sec).unwrap_or(0);
-    let nanos = u32::try_from(time.tv_nsec).unwrap_or(0);
-    Duration::new(seconds, nanos)
+#[cfg(target_os = "linux")]
+fn read_clocks() -> ClockReading {
+    use rustix::time::{ClockId, clock_gettime};
+
+    let read = |clock| Duration::try_from(clock_gettime(clock)).unwrap_or_default();
+    ClockReading {
+        boot: read(ClockId::Boottime),
+        raw: read(ClockId::MonotonicRaw),
+    }
+}
+
+#[cfg(not(target_os = "linux"))]
+use read_standard_clocks as read_clocks;
+
+#[cfg(any(test, not(target_os = "linux")))]
+fn read_standard_clocks() -> ClockReading {
+    use std::sync::LazyLock;
+    use std::time::{Instant, UNIX_EPOCH};
+
+    static FIRST_READING: LazyLock<Instant> = LazyLock::new(Instant::now);
+    ClockReading {
+        boot: UNIX_EPOCH.elapsed().unwrap_or_default(),
+        raw: FIRST_READING.elapsed(),
+    }
 }
 
 /// Returns at `moment`, or with an error before it if no runtime is left that could keep time.
-/// `home` is the runtime that the broker was built in.
+/// `home` is the runtime that the client was built in.
 pub(crate) async fn sleep_until(home: &Handle, moment: Instant) -> Result<(), JoinError> {
     if Handle::try_current().is_ok() {
         tokio::time::sleep_until(moment).await;
@@ -97,7 +120,7 @@ pub(crate) async fn sleep_until(home: &Handle, moment: Instant) -> Result<(), Jo
     timer.join_next().await.unwrap_or(Ok(()))
 }
 
-/// Awaits `future` until `deadline`; returns `None` if that is reached first. The end of the broker
+/// Awaits `future` until `deadline`; returns `None` if that is reached first. The end of the client
 /// must end `future`.
 pub(crate) async fn timeout_at<T>(
     home: &Handle,
@@ -106,7 +129,7 @@ pub(crate) async fn timeout_at<T>(
 ) -> Option<T> {
     let over = async {
         if sleep_until(home, deadline).await.is_err() {
-            // The runtime has ended, and with it the broker, which ends `future`.
+            // The runtime has ended, and with it the client, which ends `future`.
             pending::<()>().await;
         }
     };
@@ -138,11 +161,19 @@ mod tests {
             Duration::from_secs(3),
             "slewed"
         );
+        let set_back = seconds(40, 14);
+        assert_eq!(set_back.since(start), Duration::from_secs(4));
+        assert!(set_back > start);
     }
 
     #[test]
-    fn later_readings_are_not_less() {
-        let earlier = Clock::System.now();
-        assert!(Clock::System.now() >= earlier);
+    fn the_clocks_of_linux_and_those_of_other_systems_go_on() {
+        for read in [read_clocks, read_standard_clocks] {
+            let earlier = read();
+            std::thread::sleep(Duration::from_millis(2));
+            let later = read();
+            assert!(later > earlier);
+            assert!(later.since(earlier) >= Duration::from_millis(1));
+        }
     }
 }

@@ -8,23 +8,24 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use rustls_pki_types::ServerName;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout};
-use tokio_rustls::TlsConnector;
+#[cfg(feature = "tls")]
 use tokio_rustls::client::TlsStream;
 use wire::{
     AuthToken, Decode, HANDSHAKE_LINE_BYTES_MAX, Nonce, Reason, decode_challenge,
     decode_unknown_reason, digest,
 };
 
+#[cfg(feature = "tls")]
+use crate::Tls;
 use crate::error::DisconnectReason;
 use crate::happy_eyeballs::{alternate_families, connect_to_first};
+use crate::logging;
 #[cfg(any(test, feature = "simulation"))]
 use crate::memory::{MemoryNetwork, MemoryStream};
-use crate::{Tls, logging};
 
 /// The time limit for resolving a name. It is not part of [`CONNECT_TIMEOUT`]: if a host's first
 /// nameserver is gone, the second one is asked only after 5 s.
@@ -43,6 +44,7 @@ const KEEP_ALIVE_PROBES: u32 = 3;
 /// The means by which servers are reached.
 pub(crate) enum Transport {
     Tcp,
+    #[cfg(feature = "tls")]
     Tls(Tls),
     /// Servers in the same process.
     #[cfg(any(test, feature = "simulation"))]
@@ -66,6 +68,7 @@ pub(crate) struct Connection {
 /// The bytes of a connection.
 pub(crate) enum Stream {
     Plain(TcpStream),
+    #[cfg(feature = "tls")]
     Tls(Box<TlsStream<TcpStream>>),
     #[cfg(any(test, feature = "simulation"))]
     Memory(Box<dyn MemoryStream>),
@@ -94,19 +97,15 @@ impl Dialer {
 
     /// Resolves the name. This is done for each dial, as a node that moves gets another address.
     async fn resolve(&self, address: &str) -> io::Result<Vec<ResolvedAddress>> {
-        match &self.transport {
-            Transport::Tcp | Transport::Tls(_) => {
-                let found = tokio::net::lookup_host(address).await?;
-                let ordered = alternate_families(found.collect());
-                Ok(ordered.into_iter().map(ResolvedAddress::Tcp).collect())
-            }
-            #[cfg(any(test, feature = "simulation"))]
-            Transport::Memory(network) => {
-                let found = network.resolve(address).await.into_iter();
-                let found = found.map(|to| ResolvedAddress::Memory(network.clone(), to));
-                Ok(found.collect())
-            }
+        #[cfg(any(test, feature = "simulation"))]
+        if let Transport::Memory(network) = &self.transport {
+            let found = network.resolve(address).await.into_iter();
+            let found = found.map(|to| ResolvedAddress::Memory(network.clone(), to));
+            return Ok(found.collect());
         }
+        let found = tokio::net::lookup_host(address).await?;
+        let ordered = alternate_families(found.collect());
+        Ok(ordered.into_iter().map(ResolvedAddress::Tcp).collect())
     }
 
     async fn connect(
@@ -136,6 +135,10 @@ impl Dialer {
         Ok(Connection { stream, round_trip })
     }
 
+    #[cfg_attr(
+        not(feature = "tls"),
+        allow(unused_variables, reason = "TLS checks the address")
+    )]
     async fn open(&self, to: ResolvedAddress, address: &str) -> io::Result<Stream> {
         let tcp = match to {
             ResolvedAddress::Tcp(socket) => open_tcp(socket).await?,
@@ -144,17 +147,11 @@ impl Dialer {
                 return network.connect(&to).await.map(Stream::Memory);
             }
         };
-        let Transport::Tls(tls) = &self.transport else {
-            return Ok(Stream::Plain(tcp));
-        };
-        let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-        let host = host
-            .trim_start_matches('[')
-            .trim_end_matches(']')
-            .to_owned();
-        let name = ServerName::try_from(host).map_err(io::Error::other)?;
-        let tls = TlsConnector::from(tls.config()).connect(name, tcp).await?;
-        Ok(Stream::Tls(Box::new(tls)))
+        #[cfg(feature = "tls")]
+        if let Transport::Tls(tls) = &self.transport {
+            return Ok(Stream::Tls(Box::new(tls.connect(address, tcp).await?)));
+        }
+        Ok(Stream::Plain(tcp))
     }
 }
 
@@ -208,6 +205,7 @@ impl Stream {
     pub(crate) fn poll_write_ready(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self {
             Self::Plain(tcp) => tcp.poll_write_ready(cx),
+            #[cfg(feature = "tls")]
             Self::Tls(tls) => tls.get_ref().0.poll_write_ready(cx),
             #[cfg(any(test, feature = "simulation"))]
             Self::Memory(_) => Poll::Ready(Ok(())),
@@ -223,6 +221,7 @@ impl AsyncRead for Stream {
     ) -> Poll<io::Result<()>> {
         match self.get_mut() {
             Self::Plain(tcp) => Pin::new(tcp).poll_read(cx, buf),
+            #[cfg(feature = "tls")]
             Self::Tls(tls) => Pin::new(tls).poll_read(cx, buf),
             #[cfg(any(test, feature = "simulation"))]
             Self::Memory(memory) => Pin::new(memory).poll_read(cx, buf),
@@ -238,6 +237,7 @@ impl AsyncWrite for Stream {
     ) -> Poll<io::Result<usize>> {
         match self.get_mut() {
             Self::Plain(tcp) => Pin::new(tcp).poll_write(cx, buf),
+            #[cfg(feature = "tls")]
             Self::Tls(tls) => Pin::new(tls).poll_write(cx, buf),
             #[cfg(any(test, feature = "simulation"))]
             Self::Memory(memory) => Pin::new(memory).poll_write(cx, buf),
@@ -247,6 +247,7 @@ impl AsyncWrite for Stream {
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self.get_mut() {
             Self::Plain(tcp) => Pin::new(tcp).poll_flush(cx),
+            #[cfg(feature = "tls")]
             Self::Tls(tls) => Pin::new(tls).poll_flush(cx),
             #[cfg(any(test, feature = "simulation"))]
             Self::Memory(memory) => Pin::new(memory).poll_flush(cx),
@@ -256,6 +257,7 @@ impl AsyncWrite for Stream {
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self.get_mut() {
             Self::Plain(tcp) => Pin::new(tcp).poll_shutdown(cx),
+            #[cfg(feature = "tls")]
             Self::Tls(tls) => Pin::new(tls).poll_shutdown(cx),
             #[cfg(any(test, feature = "simulation"))]
             Self::Memory(memory) => Pin::new(memory).poll_shutdown(cx),

@@ -11,6 +11,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::runtime::Handle;
+use tokio::sync::mpsc::error::SendError;
 use tokio::sync::{Notify, oneshot, watch};
 use tokio::time::Instant;
 use wire::{Key, Owner, Token};
@@ -22,7 +23,7 @@ use crate::call_queue::CallQueue;
 use crate::clock::{Clock, timeout_at};
 use crate::dial::Dialer;
 use crate::error::DisconnectReason;
-use crate::lifecycle::{BrokerPhase, Lifecycle};
+use crate::lifecycle::{ClientPhase, Lifecycle};
 use crate::limits::CallLimits;
 use crate::routes::{Route, Routes, SessionMessage, SessionSender};
 use crate::{Error, logging};
@@ -30,36 +31,38 @@ use crate::{Error, logging};
 /// The longest time that closing takes.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The time after a call's end for which a caller in another runtime than the broker's still waits
-/// for the broker's tasks to end the call. A runtime with a single thread may not be running.
+/// The time after a call's end for which a caller in another runtime than the client's still waits
+/// for the client's tasks to end the call. A runtime with a single thread may not be running.
 const FOREIGN_ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The precision of the deadlines of queued calls, and the interval at which a broker that is being
+/// The precision of the deadlines of queued calls, and the interval at which a client that is being
 /// closed checks whether its calls have ended.
 const TICK: Duration = Duration::from_millis(5);
 
-/// The settings of a broker.
-pub(crate) struct BrokerSettings {
+/// The settings of a client.
+pub(crate) struct ClientSettings {
     pub(crate) dialer: Dialer,
-    /// See [`Builder::probing`](crate::Builder::probing).
+    /// See [`ClientBuilder::probing`](crate::ClientBuilder::probing).
     pub(crate) probing: bool,
+    /// The most addresses of leaders that are dialled beside the configured ones.
+    pub(crate) followed_max: usize,
     pub(crate) acquires_max: usize,
     pub(crate) clock: Clock,
     /// The source of the random part of the pauses between dials.
     pub(crate) random: fn() -> u32,
-    /// The runtime of the broker's tasks.
+    /// The runtime of the client's tasks.
     pub(crate) runtime: Handle,
 }
 
-/// The state that all callers and connections of one broker share.
+/// The state that all callers and connections of one client share.
 pub(crate) struct Dispatcher {
-    pub(crate) settings: BrokerSettings,
+    pub(crate) settings: ClientSettings,
     pub(crate) limits: CallLimits,
     state: Mutex<RoutesAndQueue>,
     pub(crate) lifecycle: Lifecycle,
     /// Wakes the dispatcher's own task.
     wake: Notify,
-    /// Wakes the callers that wait until the broker is ready.
+    /// Wakes the callers that wait until the client is ready.
     changed: watch::Sender<()>,
     /// Ends the pause before the next dial of an address; one for each.
     dial_now: Vec<Notify>,
@@ -72,15 +75,17 @@ struct RoutesAndQueue {
 }
 
 impl Dispatcher {
-    pub(crate) fn new(addresses: Vec<String>, settings: BrokerSettings) -> Self {
+    pub(crate) fn new(addresses: Vec<String>, settings: ClientSettings) -> Self {
         Self {
             limits: CallLimits::new(settings.acquires_max, settings.runtime.clone()),
-            settings,
-            dial_now: addresses.iter().map(|_| Notify::new()).collect(),
+            dial_now: (0..addresses.len() + settings.followed_max)
+                .map(|_| Notify::new())
+                .collect(),
             state: Mutex::new(RoutesAndQueue {
-                routes: Routes::new(addresses),
+                routes: Routes::new(addresses).following(settings.followed_max),
                 queue: CallQueue::default(),
             }),
+            settings,
             lifecycle: Lifecycle::new(),
             wake: Notify::new(),
             changed: watch::Sender::new(()),
@@ -110,7 +115,7 @@ impl Dispatcher {
     ) -> Result<T, Error> {
         let home = &self.settings.runtime;
         let answer = if Handle::try_current().is_ok_and(|current| current.id() == home.id()) {
-            // The runtime that polls this also runs the broker's tasks, and they keep the deadline.
+            // The runtime that polls this also runs the client's tasks, and they keep the deadline.
             Some(answer.await)
         } else {
             timeout_at(home, deadline + FOREIGN_ANSWER_TIMEOUT, answer).await
@@ -123,8 +128,8 @@ impl Dispatcher {
     /// Gives a call to a connection, or queues it.
     pub(crate) fn submit(&self, call: Call) {
         let refused_from = match call {
-            Call::Acquire(_) => BrokerPhase::Closing,
-            Call::Release(_) => BrokerPhase::Closed,
+            Call::Acquire(_) => ClientPhase::Closing,
+            Call::Release(_) => ClientPhase::Closed,
         };
         let (rejected, is_queue_empty) = {
             let mut state = self.state();
@@ -214,8 +219,14 @@ impl Dispatcher {
         }
     }
 
+    #[cfg(feature = "tracing")]
     pub(crate) fn address(&self, index: usize) -> String {
         self.state().routes.address(index).to_owned()
+    }
+
+    /// See [`Routes::begin_dial`].
+    pub(crate) fn begin_dial(&self, index: usize) -> String {
+        self.state().routes.begin_dial(index).to_owned()
     }
 
     /// See [`Routes::is_other_node`].
@@ -284,14 +295,14 @@ impl Dispatcher {
         self.dial_now[index].notified().await;
     }
 
-    /// Begins to close the broker: no acquire is accepted any more, and the calls under way end.
+    /// Begins to close the client: no acquire is accepted any more, and the calls under way end.
     pub(crate) fn close(&self) {
         self.limits.close_acquires();
-        self.lifecycle.advance(BrokerPhase::Closing);
+        self.lifecycle.advance(ClientPhase::Closing);
         self.notify();
     }
 
-    /// Returns once the broker is closed and its tasks have ended.
+    /// Returns once the client is closed and its tasks have ended.
     pub(crate) async fn tasks_ended(&self) {
         let deadline = Instant::now() + CLOSE_TIMEOUT;
         let ended = self.lifecycle.tasks_ended();
@@ -300,22 +311,22 @@ impl Dispatcher {
 
     /// Returns whether no acquire is accepted any more.
     pub(crate) fn is_closing(&self) -> bool {
-        self.lifecycle.phase() >= BrokerPhase::Closing
+        self.lifecycle.phase() >= ClientPhase::Closing
     }
 
     /// Returns whether every call has ended.
     pub(crate) fn is_closed(&self) -> bool {
-        self.lifecycle.phase() == BrokerPhase::Closed
+        self.lifecycle.phase() == ClientPhase::Closed
     }
 
     /// Returns once every call has ended.
     pub(crate) async fn closed(&self) {
-        self.lifecycle.reached(BrokerPhase::Closed).await;
+        self.lifecycle.reached(ClientPhase::Closed).await;
     }
 
-    /// Serves the queue while the broker is open, then closes the broker.
+    /// Serves the queue while the client is open, then closes the client.
     pub(crate) async fn run(&self) {
-        let closing = self.lifecycle.reached(BrokerPhase::Closing);
+        let closing = self.lifecycle.reached(ClientPhase::Closing);
         tokio::pin!(closing);
         loop {
             let now = Instant::now();
@@ -339,9 +350,9 @@ impl Dispatcher {
     /// Ends all calls and sessions.
     pub(crate) fn end_all(&self) {
         self.limits.close();
-        self.lifecycle.advance(BrokerPhase::Closed);
+        self.lifecycle.advance(ClientPhase::Closed);
         self.notify();
-        // A session that connects after this sees that the broker is closed.
+        // A session that connects after this sees that the client is closed.
         let mut queue = {
             let mut state = self.state();
             state.routes.tell_all(|| SessionMessage::End);
@@ -415,9 +426,8 @@ impl RoutesAndQueue {
     fn send_or_queue(&mut self, call: Call, now: Instant) -> Option<(Call, Error)> {
         match self.routes.choose(now) {
             Route::Session(session) => {
-                if let Err(refused) = session.send(SessionMessage::Call(call))
-                    && let SessionMessage::Call(call) = refused.0
-                {
+                let sent = session.send(SessionMessage::Call(call));
+                if let Err(SendError(SessionMessage::Call(call))) = sent {
                     self.queue.push(call);
                 }
                 None

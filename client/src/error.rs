@@ -1,6 +1,7 @@
 //! The client's errors, told apart by what a caller does about them.
 
 use std::io;
+use std::time::Duration;
 
 /// The reason why a call did not do what was asked.
 #[derive(Debug, thiserror::Error)]
@@ -26,14 +27,14 @@ pub enum Error {
         granted: bool,
     },
     /// A duration is out of its range. Nothing was sent.
-    #[error("{what} must be {min} to {max} seconds")]
+    #[error("{what} must be {} to {} seconds", min.as_secs(), max.as_secs())]
     UnsupportedDuration {
         /// The name of the duration: `wait`, `lease` or `work budget`.
         what: &'static str,
-        /// The shortest one, in seconds.
-        min: u8,
-        /// The longest one, in seconds.
-        max: u8,
+        /// The shortest one.
+        min: Duration,
+        /// The longest one.
+        max: Duration,
     },
     /// An argument other than a duration is invalid; the text says which and why. Nothing was sent.
     #[error("{0}")]
@@ -55,7 +56,7 @@ pub enum Error {
     /// quorum, or no leader yet. The lock was not acquired. Others may hold it or not.
     #[error("no server that leads took the request")]
     NoLeader,
-    /// The broker is closed, or the runtime that it was built in has ended.
+    /// The client is closed, or the runtime that it was built in has ended.
     #[error("the client is closed")]
     Closed,
     /// This client had too many calls under way until the call's time was over. Nothing was sent.
@@ -82,6 +83,14 @@ pub enum Error {
 impl Error {
     /// Returns whether the call surely changed nothing that lasts, and never will. After any other
     /// error the lock may stay held until its lease ends, by a grant that no caller got.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use ticketing_client::Error;
+    /// assert!(Error::Timeout.is_definitive());
+    /// assert!(!Error::Indeterminate.is_definitive());
+    /// ```
     pub fn is_definitive(&self) -> bool {
         match self {
             Self::Indeterminate | Self::LeaseOver | Self::LockLost => false,
@@ -118,7 +127,7 @@ pub(crate) enum DisconnectReason {
     Protocol,
     /// The server gave a reason that this version does not know. What was sent may have been done.
     UnknownReason(String),
-    /// The broker was closed.
+    /// The client was closed.
     Closed,
 }
 

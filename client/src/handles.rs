@@ -1,4 +1,4 @@
-//! The handles to the dispatcher. Their drop closes the broker when no caller or no task is left.
+//! The handles to the dispatcher. Their drop closes the client when no caller or no task is left.
 
 use std::fmt;
 use std::ops::Deref;
@@ -6,11 +6,11 @@ use std::sync::Arc;
 
 use crate::dispatcher::Dispatcher;
 
-/// Counts one of the tasks that work for a broker, until it is dropped.
+/// Counts one of the tasks that work for a client, until it is dropped.
 ///
-/// Fault answered: calls that wait for ever for tasks that are gone. Tasks end after the broker was
+/// Fault answered: calls that wait for ever for tasks that are gone. Tasks end after the client was
 /// closed. If one ends before that, it panicked, or its runtime ended, which drops all tasks. Then
-/// the drop of this closes the broker.
+/// the drop of this closes the client.
 pub(crate) struct TaskGuard(Arc<Dispatcher>);
 
 impl TaskGuard {
@@ -33,7 +33,7 @@ impl Drop for TaskGuard {
     }
 }
 
-/// A share in an open broker. The drop of the last one begins to close the broker.
+/// A share in an open client. The drop of the last one begins to close the client.
 #[derive(Clone)]
 pub(crate) struct DispatcherHandle(Arc<CloseOnDrop>);
 

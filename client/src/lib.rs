@@ -1,42 +1,32 @@
 //! The Rust client of Ticketing, a lock service.
 //!
 //! ```no_run
-//! # use std::time::Duration;
-//! # async fn example() -> Result<(), client::Error> {
-//! let broker = client::Broker::builder().addresses(["127.0.0.1:5225"]).token("secret").build()?;
-//! let ticket = broker
-//!     .acquire("order-1")
+//! use std::time::Duration;
+//! use ticketing_client::Client;
+//!
+//! # async fn example() -> Result<(), ticketing_client::Error> {
+//! let client = Client::builder().addresses(["127.0.0.1:5225"]).token("secret").build()?;
+//! let budget = Duration::from_secs(10); // The longest time that the work can take.
+//! let ticket = client
+//!     .lock("order-1", budget)
 //!     .wait(Duration::from_secs(5))
 //!     .lease(Duration::from_secs(30))
-//!     .work_budget(Duration::from_secs(10))
 //!     .await?;
 //! // The work, with `ticket.token()` as the fencing token of every write.
-//! let outcome = ticket.release().await?;
-//! # let _ = outcome;
-//! # Ok(())
-//! # }
+//! ticket.release().await?;
+//! # Ok(()) }
 //! ```
 //!
-//! [`Acquire::with_lock`] does the same in one call, and cancels the work when the lease ends:
+//! - [`Client::with_lock`] does the same in one call, and cancels the work when the lease ends.
+//! - [`Client::semaphore`] lets up to n holders work at a time.
+//! - [`Client::campaign`] elects one of several processes, for at most 250 s at a time.
+//! - [`fencing`] says what a database or an object store must check.
 //!
-//! ```no_run
-//! # use std::time::Duration;
-//! # async fn example(broker: client::Broker) -> Result<(), client::Error> {
-//! let ask = broker.acquire("migration").wait(Duration::from_secs(60));
-//! let rows = ask
-//!     .with_lock(Duration::from_secs(10), async |ticket| {
-//!         println!("migrating under token {}", ticket.token());
-//!         42
-//!     })
-//!     .await?;
-//! # assert_eq!(rows, 42);
-//! # Ok(())
-//! # }
-//! ```
+//! Every future of this crate can be dropped at any await point.
 //!
 //! # The way of a call
 //!
-//! [`Broker`] checks a call and gives it one deadline. The dispatcher passes it to the connection
+//! [`Client`] checks a call and gives it one deadline. The dispatcher passes it to the connection
 //! of the node that leads, or queues it until there is one. That connection's session writes it
 //! together with others and finds the answer to it.
 //!
@@ -66,8 +56,8 @@
 //!
 //! # Features
 //!
-//! None is on unless it is set.
-//!
+//! - `tls` (the only default): connections with TLS, through rustls.
+//! - `serde`: `Serialize` and `Deserialize` for [`Key`] and [`Token`].
 //! - `blocking`: calls for programs without a runtime.
 //! - `system-roots`: trusts the certificate authorities of the system.
 //! - `tracing`: log events about connections, through the crate of that name.
@@ -90,6 +80,7 @@ mod dial;
 mod happy_eyeballs;
 #[cfg(any(test, feature = "simulation"))]
 mod memory;
+#[cfg(feature = "tls")]
 mod tls;
 
 // The calls on their way, the queue of those without a connection, and the limits on their number.
@@ -114,21 +105,31 @@ mod session;
 mod acquire;
 #[cfg(feature = "blocking")]
 pub mod blocking;
-mod broker;
+mod client;
+mod leadership;
+mod semaphore;
 mod ticket;
 
 // What a store must check. Documentation only.
 pub mod fencing;
 
+#[cfg(doctest)]
+#[doc = include_str!("../README.md")]
+struct Readme;
+
 #[cfg(test)]
 mod tests;
 
 pub use acquire::{Acquire, DEFAULT_LEASE, DEFAULT_WAIT};
-pub use broker::{ADDRESSES_MAX, Broker, Builder};
 pub use call::ReleaseOutcome;
+pub use client::{ADDRESSES_MAX, Client, ClientBuilder};
 pub use error::Error;
+pub use leadership::Leadership;
 #[cfg(any(test, feature = "simulation"))]
+#[doc(hidden)]
 pub use memory::{MemoryFuture, MemoryNetwork, MemoryStream};
+pub use semaphore::PERMITS_MAX;
 pub use ticket::Ticket;
+#[cfg(feature = "tls")]
 pub use tls::Tls;
-pub use wire::{Key, Token};
+pub use wire::{Key, KeyError, Token};

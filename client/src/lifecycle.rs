@@ -1,10 +1,10 @@
-//! The life of a broker: open, closing, closed, and the tasks that work for it meanwhile.
+//! The life of a client: open, closing, closed, and the tasks that work for it meanwhile.
 
 use tokio::sync::watch;
 
-/// A phase in the life of a broker. The phases come in this order.
+/// A phase in the life of a client. The phases come in this order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum BrokerPhase {
+pub(crate) enum ClientPhase {
     Open,
     /// No acquire is accepted any more; releases are finished.
     Closing,
@@ -12,26 +12,26 @@ pub(crate) enum BrokerPhase {
     Closed,
 }
 
-/// The phase of a broker and the number of its tasks.
+/// The phase of a client and the number of its tasks.
 pub(crate) struct Lifecycle {
-    phase: watch::Sender<BrokerPhase>,
+    phase: watch::Sender<ClientPhase>,
     tasks: watch::Sender<usize>,
 }
 
 impl Lifecycle {
     pub(crate) fn new() -> Self {
         Self {
-            phase: watch::Sender::new(BrokerPhase::Open),
+            phase: watch::Sender::new(ClientPhase::Open),
             tasks: watch::Sender::new(0),
         }
     }
 
-    pub(crate) fn phase(&self) -> BrokerPhase {
+    pub(crate) fn phase(&self) -> ClientPhase {
         *self.phase.borrow()
     }
 
     /// Begins `phase`, unless it has begun already.
-    pub(crate) fn advance(&self, phase: BrokerPhase) {
+    pub(crate) fn advance(&self, phase: ClientPhase) {
         self.phase.send_if_modified(|current| {
             let is_later = phase > *current;
             *current = phase.max(*current);
@@ -40,7 +40,7 @@ impl Lifecycle {
     }
 
     /// Returns once `phase` has begun.
-    pub(crate) async fn reached(&self, phase: BrokerPhase) {
+    pub(crate) async fn reached(&self, phase: ClientPhase) {
         let mut phases = self.phase.subscribe();
         // The sender lives as long as `self`.
         let _ = phases.wait_for(|current| *current >= phase).await;

@@ -34,7 +34,7 @@ pub(crate) struct CallLimits {
     acquires: Arc<Semaphore>,
     releases: Arc<Semaphore>,
     background_releases: Arc<Semaphore>,
-    /// The broker's runtime, see [`timeout_at`].
+    /// The client's runtime, see [`timeout_at`].
     runtime: Handle,
 }
 

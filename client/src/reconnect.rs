@@ -23,12 +23,22 @@ const PAUSE_MAX: Duration = Duration::from_millis(3200);
 /// The time after which a connection counts as one that worked, even if nothing was asked on it.
 const WORKING_AFTER: Duration = Duration::from_secs(5);
 
-/// Keeps the address at `index` connected until the broker is closed.
+/// Does the same as [`keep_connected`], once the address of a followed leader is at `index`.
+pub(crate) async fn keep_followed(task: TaskGuard, index: usize) {
+    tokio::select! {
+        biased;
+        () = task.dispatcher().closed() => return,
+        () = task.dispatcher().dial_requested(index) => {}
+    }
+    keep_connected(task, index).await;
+}
+
+/// Keeps the address at `index` connected until the client is closed.
 pub(crate) async fn keep_connected(task: TaskGuard, index: usize) {
     let dispatcher = task.dispatcher();
-    let address = dispatcher.address(index);
     let mut failures = 0;
     loop {
+        let address = dispatcher.begin_dial(index);
         let started = Instant::now();
         let dialled = tokio::select! {
             biased;

@@ -25,7 +25,11 @@
 //!
 //! If no node announces a leader at a configured address (in single mode, or if the nodes know each
 //! other by other addresses), any connection is tried, after a short pause in which its node could
-//! have announced one. Addresses that are not configured are never dialled.
+//! have announced one.
+//!
+//! An address that is not configured is dialled only by a client that follows leaders. It counts as
+//! unlisted until it is connected; its node then announces itself. So an address that the client
+//! can't reach delays no call.
 
 use std::time::Duration;
 
@@ -52,7 +56,7 @@ pub(crate) enum SessionMessage {
     Cancel(Owner),
     /// Another node leads now.
     Superseded,
-    /// The broker is being closed: no caller waits for an acquire any more.
+    /// The client is being closed: no caller waits for an acquire any more.
     Close,
     /// End the session.
     End,
@@ -61,13 +65,15 @@ pub(crate) enum SessionMessage {
 /// The sending end of a session's messages.
 pub(crate) type SessionSender = UnboundedSender<SessionMessage>;
 
-/// One configured address, and what is known of the node there.
+/// One address, and what is known of the node there.
 #[derive(Clone)]
-struct ConfiguredNode {
+struct KnownNode {
     address: String,
     connection: NodeConnection,
     /// True if it refused a request and has neither announced itself nor served since.
     refused: bool,
+    /// True from the choice of the address or the start of a dial to the end of that connection.
+    is_in_use: bool,
 }
 
 #[derive(Clone)]
@@ -108,10 +114,13 @@ pub(crate) enum Route<'a> {
     Unavailable(DisconnectReason),
 }
 
-/// All configured addresses, and what is known of their nodes.
+/// All addresses, and what is known of their nodes.
 #[derive(Clone)]
 pub(crate) struct Routes {
-    nodes: Vec<ConfiguredNode>,
+    /// The configured nodes, then the followed ones.
+    nodes: Vec<KnownNode>,
+    configured: usize,
+    followed_max: usize,
     /// The node that counts as the leader, connected or not.
     leader: Option<usize>,
     /// The node that answered last, if no connected node counts as the leader.
@@ -131,13 +140,10 @@ pub(crate) struct Routes {
 
 impl Routes {
     pub(crate) fn new(addresses: Vec<String>) -> Self {
-        let node = |address| ConfiguredNode {
-            address,
-            connection: NodeConnection::NotTried,
-            refused: false,
-        };
         Self {
-            nodes: addresses.into_iter().map(node).collect(),
+            configured: addresses.len(),
+            followed_max: 0,
+            nodes: addresses.into_iter().map(KnownNode::new).collect(),
             leader: None,
             served: None,
             leaderless_since: None,
@@ -148,6 +154,20 @@ impl Routes {
         }
     }
 
+    /// Keeps up to this many announced addresses beside the configured ones.
+    pub(crate) fn following(self, followed_max: usize) -> Self {
+        Self {
+            followed_max,
+            ..self
+        }
+    }
+
+    /// Returns the address to dial. It stays at `index` until [`Self::disconnected`].
+    pub(crate) fn begin_dial(&mut self, index: usize) -> &str {
+        self.nodes[index].is_in_use = true;
+        self.address(index)
+    }
+
     pub(crate) fn address(&self, index: usize) -> &str {
         &self.nodes[index].address
     }
@@ -155,12 +175,30 @@ impl Routes {
     /// Returns whether the node at `address` is surely another one than that at `index`. An address
     /// that is not configured may be another name of the same node.
     pub(crate) fn is_other_node(&self, index: usize, address: &str) -> bool {
-        let mut nodes = self.nodes.iter().enumerate();
-        nodes.any(|(other, node)| other != index && node.address == address)
+        let other = self.index_of(address).filter(|other| *other != index);
+        // A followed address is its node's own name.
+        other.is_some_and(|other| other < self.configured || index >= self.configured)
+    }
+
+    fn index_of(&self, address: &str) -> Option<usize> {
+        self.nodes.iter().position(|node| node.address == address)
+    }
+
+    /// Adds an announced address if there is room, or a followed one that is not in use.
+    fn follow(&mut self, address: &str) -> Option<usize> {
+        let node = KnownNode::new(address.to_owned());
+        let mut followed = self.configured..self.nodes.len();
+        if followed.len() < self.followed_max {
+            self.nodes.push(node);
+            return Some(followed.end);
+        }
+        let index = followed.find(|index| !self.nodes[*index].is_in_use)?;
+        self.nodes[index] = node;
+        Some(index)
     }
 
     pub(crate) fn is_connected(&self) -> bool {
-        self.nodes.iter().any(ConfiguredNode::is_connected)
+        self.nodes.iter().any(KnownNode::is_connected)
     }
 
     /// Returns the error of a call whose time is over before a session could take it.
@@ -200,6 +238,7 @@ impl Routes {
             DisconnectReason::Refused | DisconnectReason::NotLeading
         );
         self.nodes[index].connection = NodeConnection::Down(reason);
+        self.nodes[index].is_in_use = false;
         self.served.take_if(|served| *served == index);
         if self.next == index {
             self.next = (index + 1) % self.nodes.len();
@@ -211,7 +250,7 @@ impl Routes {
     }
 
     /// The node at `from` announces that `address` leads. Returns the address's index if it is
-    /// configured and worth dialling now.
+    /// worth dialling now.
     pub(crate) fn leader_announced(
         &mut self,
         from: usize,
@@ -221,13 +260,17 @@ impl Routes {
         self.is_cluster = true;
         self.announcements += 1;
         let number = self.announcements;
-        let leader = self.nodes.iter().position(|node| node.address == address);
+        let known = self.index_of(address);
+        let leader =
+            known.filter(|index| *index < self.configured || self.nodes[*index].is_connected());
         if let NodeConnection::Up(connected) = &mut self.nodes[from].connection {
             connected.announced = leader.map_or(Announcement::Unlisted, |index| {
                 Announcement::Leader { index, number }
             });
         }
-        let leader = leader?;
+        let Some(leader) = leader else {
+            return known.or_else(|| self.follow(address));
+        };
         self.unlisted_leader = None;
         self.nodes[leader].refused &= leader != from;
         if self.nodes[leader].refused {
@@ -258,7 +301,7 @@ impl Routes {
         self.leader_announced(from, address, now)
     }
 
-    /// See [`Broker::unlisted_leader`](crate::Broker::unlisted_leader).
+    /// See [`Client::unlisted_leader`](crate::Client::unlisted_leader).
     pub(crate) fn unlisted_leader(&self) -> Option<&str> {
         self.unlisted_leader.as_deref()
     }
@@ -392,7 +435,16 @@ impl Routes {
     }
 }
 
-impl ConfiguredNode {
+impl KnownNode {
+    fn new(address: String) -> Self {
+        Self {
+            address,
+            connection: NodeConnection::NotTried,
+            refused: false,
+            is_in_use: true,
+        }
+    }
+
     fn is_connected(&self) -> bool {
         matches!(self.connection, NodeConnection::Up(_))
     }

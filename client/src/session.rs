@@ -62,7 +62,7 @@ pub(crate) async fn run(dispatcher: Arc<Dispatcher>, index: usize, connection: C
         dispatcher,
     };
     session.dispatcher.connected(index, sender);
-    // If the broker was closed before that, this session was not told.
+    // If the client was closed before that, this session was not told.
     let reason = if session.dispatcher.is_closed() {
         DisconnectReason::Closed
     } else {
@@ -93,7 +93,7 @@ struct Session {
     timer_set_to: Option<Instant>,
     /// True once the lock table has answered.
     served: bool,
-    /// True once the broker is being closed.
+    /// True once the client is being closed.
     closing: bool,
     /// True once this end has said that it sends nothing more.
     input_ended: bool,
@@ -191,9 +191,7 @@ impl Session {
     }
 
     fn take_messages(&mut self, cx: &mut Context<'_>) -> Result<(), DisconnectReason> {
-        while let Poll::Ready(count) = self.messages.poll_recv_many(cx, &mut self.taken, MESSAGES)
-            && count > 0
-        {
+        while let Poll::Ready(1..) = self.messages.poll_recv_many(cx, &mut self.taken, MESSAGES) {
             let now = Instant::now();
             for message in self.taken.drain(..) {
                 match message {
@@ -252,7 +250,7 @@ impl Session {
         self.end_input(cx)
     }
 
-    /// Tells the server, when the broker is being closed and nothing but acquires without a caller
+    /// Tells the server, when the client is being closed and nothing but acquires without a caller
     /// is left, that no more will come. The server then drops those that queue, and closes the
     /// connection once it has said what became of the others. So a caller that gives up knows
     /// after one round trip that no grant is left behind.

@@ -32,18 +32,48 @@ impl Ticket {
     }
 
     /// Returns the lock's name.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use ticketing_client::*;
+    /// # async fn example(ticket: Ticket) -> Result<(), Error> {
+    /// println!("holding {}", ticket.key());
+    /// # Ok(()) }
+    /// ```
     pub fn key(&self) -> &Key {
         &self.grant.key
     }
 
     /// Returns the fencing token. Pass it with each write to what the lock protects. The receiver
     /// must refuse a token that is less than one it has seen (see [`fencing`](crate::fencing)).
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use ticketing_client::*;
+    /// # async fn example(ticket: Ticket) -> Result<(), Error> {
+    /// let fence: u64 = ticket.token().get();
+    /// # Ok(()) }
+    /// ```
     pub fn token(&self) -> Token {
         self.grant.token
     }
 
     /// Returns the time for which the lock is surely still held. It is counted from before the
     /// server granted the lock, on a clock that goes on while the machine sleeps.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use std::time::Duration;
+    /// # use ticketing_client::*;
+    /// # async fn example(ticket: Ticket) -> Result<(), Error> {
+    /// while ticket.remaining() > Duration::from_secs(2) {
+    ///     // One step of the work, which takes less than 2 s.
+    /// }
+    /// # Ok(()) }
+    /// ```
     pub fn remaining(&self) -> Duration {
         self.grant.validity.remaining()
     }
@@ -51,6 +81,16 @@ impl Ticket {
     /// Returns the time until which the lock is surely held, as far as is known now. Do not keep
     /// it, but call this again: an [`Instant`](std::time::Instant) stops while the machine sleeps,
     /// and the lease does not.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use ticketing_client::*;
+    /// # async fn example(ticket: Ticket) -> Result<(), Error> {
+    /// # let query = async {};
+    /// let answer = tokio::time::timeout_at(ticket.valid_until().into(), query).await;
+    /// # Ok(()) }
+    /// ```
     pub fn valid_until(&self) -> std::time::Instant {
         std::time::Instant::now() + self.remaining()
     }
@@ -60,11 +100,30 @@ impl Ticket {
     ///
     /// After a sleep of the machine the end is noticed within a second of waking. The future does
     /// not borrow the ticket, and a release does not end it. It ends at once if no timer is left:
-    /// that is so outside of tokio when the broker's runtime has ended.
-    pub fn lease_over(&self) -> impl Future<Output = ()> + Send + 'static {
+    /// that is so outside of tokio when the client's runtime has ended.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use ticketing_client::*;
+    /// # async fn example(ticket: Ticket) -> Result<(), Error> {
+    /// # let work = async {};
+    /// tokio::select! {
+    ///     biased;
+    ///     () = ticket.lease_over() => eprintln!("the work is cancelled"),
+    ///     () = work => {}
+    /// }
+    /// # Ok(()) }
+    /// ```
+    pub fn lease_over(&self) -> impl Future<Output = ()> + Send + use<> {
+        self.lease_down_to(Duration::ZERO)
+    }
+
+    /// Returns a future that ends when no more than `rest` is left of the lease.
+    pub(crate) fn lease_down_to(&self, rest: Duration) -> impl Future<Output = ()> + Send + use<> {
         let validity = self.grant.validity;
         let home = self.dispatcher.settings.runtime.clone();
-        async move { wait_until_over(validity, &home).await }
+        async move { wait_until_left(rest, validity, &home).await }
     }
 
     /// Releases the lock. The release is tried for 5 s, over new connections if necessary. If the
@@ -76,7 +135,18 @@ impl Ticket {
     /// - [`Error::Indeterminate`]: there was no answer.
     /// - [`Error::NotConnected`], [`Error::NoLeader`], [`Error::Auth`], [`Error::Protocol`],
     ///   [`Error::UnknownReason`]: the release was not sent.
-    /// - [`Error::Closed`]: the broker was closed.
+    /// - [`Error::Closed`]: the client was closed.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use ticketing_client::*;
+    /// # async fn example(ticket: Ticket) -> Result<(), Error> {
+    /// if ticket.release().await? == ReleaseOutcome::NotCurrent {
+    ///     eprintln!("the lock was lost before its release");
+    /// }
+    /// # Ok(()) }
+    /// ```
     pub async fn release(self) -> Result<ReleaseOutcome, Error> {
         let Self {
             mut grant,
@@ -97,16 +167,25 @@ impl Ticket {
     }
 
     /// Leaves the lock held and returns its token. The lock ends when the token is released
-    /// ([`Broker::release`](crate::Broker::release)), or with its lease.
+    /// ([`Client::release`](crate::Client::release)), or with its lease.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use ticketing_client::*;
+    /// # async fn example(ticket: Ticket) -> Result<(), Error> {
+    /// println!("ticketing release order-1 {}", ticket.detach());
+    /// # Ok(()) }
+    /// ```
     pub fn detach(mut self) -> Token {
         self.grant.disarm();
         self.grant.token
     }
 }
 
-async fn wait_until_over(validity: LeaseValidity, home: &Handle) {
+async fn wait_until_left(rest: Duration, validity: LeaseValidity, home: &Handle) {
     loop {
-        let remaining = validity.remaining();
+        let remaining = validity.remaining().saturating_sub(rest);
         if remaining.is_zero() {
             return;
         }

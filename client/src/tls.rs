@@ -1,13 +1,17 @@
 //! The certificate authorities that a client trusts.
 
 use std::fmt;
+use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
 use rustls::crypto::ring;
 use rustls::{ClientConfig, RootCertStore};
-use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject as _;
+use rustls_pki_types::{CertificateDer, ServerName};
+use tokio::net::TcpStream;
+use tokio_rustls::TlsConnector;
+use tokio_rustls::client::TlsStream;
 
 use crate::Error;
 
@@ -16,17 +20,20 @@ use crate::Error;
 pub struct Tls(Arc<ClientConfig>);
 
 impl Tls {
-    /// Uses this configuration, for what the other functions do not offer: client certificates, for
-    /// example, or another provider of cryptography.
-    pub fn new(config: Arc<ClientConfig>) -> Self {
-        Self(config)
-    }
-
     /// Trusts the certificate authorities of the system.
     ///
     /// # Errors
     ///
     /// [`Error::InvalidInput`] if the system has none.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use ticketing_client::*;
+    /// # fn example() -> Result<(), Error> {
+    /// let builder = Client::builder().tls(Tls::system_roots()?);
+    /// # Ok(()) }
+    /// ```
     #[cfg(feature = "system-roots")]
     pub fn system_roots() -> Result<Self, Error> {
         let mut roots = RootCertStore::empty();
@@ -40,9 +47,18 @@ impl Tls {
     /// # Errors
     ///
     /// [`Error::InvalidInput`] if the text contains no certificate, or something invalid.
-    pub fn from_pem(pem: &[u8]) -> Result<Self, Error> {
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use ticketing_client::*;
+    /// # fn example() -> Result<(), Error> {
+    /// let tls = Tls::from_pem(std::env::var("LOCK_CA_PEM").unwrap_or_default())?;
+    /// # Ok(()) }
+    /// ```
+    pub fn from_pem(pem: impl AsRef<[u8]>) -> Result<Self, Error> {
         let mut roots = RootCertStore::empty();
-        for certificate in CertificateDer::pem_slice_iter(pem) {
+        for certificate in CertificateDer::pem_slice_iter(pem.as_ref()) {
             let certificate = certificate.map_err(|error| invalid(&error))?;
             roots.add(certificate).map_err(|error| invalid(&error))?;
         }
@@ -68,12 +84,34 @@ impl Tls {
     /// # Errors
     ///
     /// Those of [`Tls::from_pem`], and [`Error::Io`] if the file cannot be read.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use ticketing_client::*;
+    /// # fn example() -> Result<(), Error> {
+    /// let builder = Client::builder().tls(Tls::from_pem_file("ca.pem")?);
+    /// # Ok(()) }
+    /// ```
     pub fn from_pem_file(path: impl AsRef<Path>) -> Result<Self, Error> {
-        Self::from_pem(&std::fs::read(path)?)
+        Self::from_pem(std::fs::read(path)?)
     }
 
-    pub(crate) fn config(&self) -> Arc<ClientConfig> {
-        Arc::clone(&self.0)
+    /// Does the handshake with the server, which must have a certificate for `address`.
+    pub(crate) async fn connect(
+        &self,
+        address: &str,
+        tcp: TcpStream,
+    ) -> io::Result<TlsStream<TcpStream>> {
+        let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
+        let host = host
+            .trim_start_matches('[')
+            .trim_end_matches(']')
+            .to_owned();
+        let name = ServerName::try_from(host).map_err(io::Error::other)?;
+        TlsConnector::from(Arc::clone(&self.0))
+            .connect(name, tcp)
+            .await
     }
 }
 

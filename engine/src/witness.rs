@@ -36,7 +36,7 @@ impl Witness {
     pub(crate) fn new(active_keys_max: u32) -> Self {
         Self {
             active_keys_max: active_keys_max as usize,
-            newest: Token(0),
+            newest: Token::new(0),
             held: BTreeMap::new(),
             batches: 0,
             freed: BTreeMap::new(),
@@ -104,7 +104,11 @@ impl Witness {
         let held = self.held.get(key).map(|held| held.token);
         match attempt {
             Attempt::Granted(grant) => {
-                assert_eq!(grant.token.0, self.newest.0 + 1, "tokens have no gaps");
+                assert_eq!(
+                    grant.token.get(),
+                    self.newest.get() + 1,
+                    "tokens have no gaps"
+                );
                 self.newest = grant.token;
                 assert_eq!(held, None, "{key} is held twice");
                 let held = HeldKey {
@@ -132,7 +136,7 @@ mod tests {
     }
 
     fn grant(token: u64) -> Grant {
-        let (token, deadline) = (Token(token), Stamp(SECOND));
+        let (token, deadline) = (Token::new(token), Stamp(SECOND));
         Grant { token, deadline }
     }
 
@@ -170,7 +174,7 @@ mod tests {
     fn release(token: u64) -> Command {
         Command::Release {
             key: key(),
-            token: Token(token),
+            token: Token::new(token),
             next: None,
         }
     }

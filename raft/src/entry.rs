@@ -80,12 +80,12 @@ mod tests {
             },
             Command::Release {
                 key: key.clone(),
-                token: Token(9),
+                token: Token::new(9),
                 next: Some(lease),
             },
             Command::Release {
                 key,
-                token: Token(0),
+                token: Token::new(0),
                 next: None,
             },
         ];

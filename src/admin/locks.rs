@@ -38,7 +38,7 @@ pub(super) fn locks(listing: Listing, waiters: &[usize]) -> Locks {
     let now = listing.now;
     let listed = |(listed, waiters): (engine::lock_table::Listed, &usize)| ListedLock {
         key: listed.lock.key.as_str().to_owned(),
-        token: listed.lock.grant.token.0,
+        token: listed.lock.grant.token.get(),
         lease_seconds: listed.lease.seconds().into(),
         remaining_ms: listed.lock.grant.deadline.0.saturating_sub(now.0) / 1_000_000,
         waiters: *waiters as u64,

@@ -203,7 +203,7 @@ async fn v1_lock_release(
         return sentence(StatusCode::CONFLICT, line);
     }
     let is_current = match endpoint.view.current_token(&name).await {
-        Some(current) => current == Some(Token(token)),
+        Some(current) => current == Some(Token::new(token)),
         None => return no_listing(),
     };
     if !is_current {
@@ -211,7 +211,7 @@ async fn v1_lock_release(
         return sentence(StatusCode::CONFLICT, line);
     }
     tracing::warn!(%client, key, token, reason, "an operator releases a lock by force");
-    if endpoint.view.release(&name, Token(token)).await {
+    if endpoint.view.release(&name, Token::new(token)).await {
         sentence(StatusCode::OK, "released")
     } else {
         sentence(

@@ -75,7 +75,7 @@ async fn acquire(args: &AcquireArgs) -> io::Result<u8> {
 }
 
 fn text(ticket: &Ticket, lease: Duration, format: GrantFormat) -> String {
-    let (key, token) = (ticket.key().as_str(), ticket.token().0);
+    let (key, token) = (ticket.key().as_str(), ticket.token().get());
     // Rounded down, to the millisecond.
     let remaining = Duration::from_millis(ticket.remaining().as_millis() as u64);
     let (lease, remaining_seconds) = (lease.as_secs(), remaining.as_secs_f64());

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use client::{Broker, Error, ReleaseOutcome};
+use client::{Client, Error, ReleaseOutcome};
 
 use super::connect::ConnectArgs;
 use super::diagnosis::explain;
@@ -106,7 +106,7 @@ async fn bench(args: &BenchArgs) -> io::Result<u8> {
 }
 
 async fn work(
-    broker: Broker,
+    broker: Client,
     guarded: Arc<[Guarded]>,
     operations: impl Iterator<Item = u32>,
 ) -> Results {
@@ -128,11 +128,11 @@ async fn work(
     results
 }
 
-async fn operate(broker: &Broker, key: &Guarded, results: &mut Results) -> Result<(), Error> {
-    let asked = broker.acquire(&key.name).wait(WAIT).lease(LEASE);
-    let ticket = asked.work_budget(WORK_BUDGET).await?;
+async fn operate(broker: &Client, key: &Guarded, results: &mut Results) -> Result<(), Error> {
+    let asked = broker.lock(&key.name, WORK_BUDGET).wait(WAIT).lease(LEASE);
+    let ticket = asked.await?;
     let overlap = key.held.swap(true, Ordering::SeqCst);
-    let late = key.token.swap(ticket.token().0, Ordering::SeqCst) >= ticket.token().0;
+    let late = key.token.swap(ticket.token().get(), Ordering::SeqCst) >= ticket.token().get();
     let count = key.count.load(Ordering::SeqCst);
     tokio::task::yield_now().await;
     key.count.store(count + 1, Ordering::SeqCst);

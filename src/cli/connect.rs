@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use client::{Broker, Tls};
+use client::{Client, Tls};
 
 use super::environment::{NamedFile, file, secret, variable};
 
@@ -38,9 +38,9 @@ pub struct ConnectArgs {
 
 impl ConnectArgs {
     /// Returns a broker for these servers, or one line about the argument that is wrong.
-    pub fn broker(&self) -> Result<Broker, String> {
+    pub fn broker(&self) -> Result<Client, String> {
         let (addresses, auth_token) = (self.addresses()?, self.auth_token()?);
-        let mut builder = Broker::builder().addresses(addresses).token(auth_token);
+        let mut builder = Client::builder().addresses(addresses).token(auth_token);
         if let Some((name, path)) = self.authorities() {
             let tls = Tls::from_pem_file(&path);
             let tls = tls.map_err(|e| format!("{name} is {:?}: {e}", path.display().to_string()));
@@ -91,7 +91,7 @@ impl ConnectArgs {
 }
 
 /// Returns a line about the leader if the nodes point to one whose address was not given.
-pub(super) fn unlisted_leader(broker: &Broker) -> Option<String> {
+pub(super) fn unlisted_leader(broker: &Client) -> Option<String> {
     let leader = broker.unlisted_leader()?;
     Some(format!(
         "the leader is at {leader}, which is not among --addrs"

@@ -12,7 +12,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::{Broker, Error};
+use client::{Client, Error};
 use rustls::{CertificateError, ClientConfig, RootCertStore};
 use rustls_pki_types::pem::PemObject as _;
 use rustls_pki_types::{CertificateDer, ServerName};
@@ -72,7 +72,7 @@ enum Finding {
 
 /// Returns a line about an error of a call. If that says that no server serves, the line has what
 /// is wrong with each address.
-pub(super) async fn explain(args: &ConnectArgs, broker: &Broker, error: &Error) -> String {
+pub(super) async fn explain(args: &ConnectArgs, broker: &Client, error: &Error) -> String {
     match (error, unlisted_leader(broker)) {
         (Error::NotConnected | Error::NoLeader, Some(leader)) => return leader,
         (_, Some(leader)) => return format!("{error}: {leader}"),

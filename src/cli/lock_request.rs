@@ -9,7 +9,7 @@
 
 use std::time::Duration;
 
-use client::{Broker, Error, Ticket};
+use client::{Client, Error, Ticket};
 use tokio::time::sleep;
 use wire::LEASE_SECONDS_MAX;
 
@@ -57,7 +57,7 @@ impl LockRequestArgs {
     pub(super) async fn acquire(
         &self,
         connect: &ConnectArgs,
-        broker: &Broker,
+        broker: &Client,
         key: &str,
         budget: Duration,
         signals: &mut Signals,
@@ -88,7 +88,7 @@ impl LockRequestArgs {
     }
 
     /// Asks for the lock, and says so when that takes a while.
-    async fn ask(&self, broker: &Broker, key: &str, budget: Duration) -> Result<Ticket, Error> {
+    async fn ask(&self, broker: &Client, key: &str, budget: Duration) -> Result<Ticket, Error> {
         let wait = Duration::from_secs(self.wait.into());
         let ticket = async {
             // The wait for the lock begins when there is a server to ask.
@@ -98,7 +98,7 @@ impl LockRequestArgs {
             };
             broker.wait_ready(connect_timeout).await?;
             let mut request = broker
-                .acquire(key)
+                .lock(key, budget)
                 .wait(wait)
                 .lease(self.lease())
                 .await_answer();
@@ -107,7 +107,7 @@ impl LockRequestArgs {
                     complain!("the connection was lost before the answer came: asking again");
                 });
             }
-            request.work_budget(budget).await
+            request.await
         };
         tokio::pin!(ticket);
         tokio::select! {
@@ -127,7 +127,7 @@ impl LockRequestArgs {
         &self,
         error: &Error,
         connect: &ConnectArgs,
-        broker: &Broker,
+        broker: &Client,
         key: &str,
     ) -> u8 {
         let code = error_code(error);

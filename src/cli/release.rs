@@ -40,7 +40,7 @@ async fn release(args: &ReleaseArgs, token: u64) -> io::Result<u8> {
         Err(code) => return Ok(code),
     };
     // A signal just ends this process: nothing is left behind by that.
-    Ok(match broker.release(&args.key, Token(token)).await {
+    Ok(match broker.release(&args.key, Token::new(token)).await {
         Ok(ReleaseOutcome::Released) => 0,
         Ok(ReleaseOutcome::NotCurrent) => {
             complain!("{token} is not the current token of {:?}", args.key);

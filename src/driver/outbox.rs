@@ -156,7 +156,7 @@ mod tests {
 
     fn reply(token: u64) -> Reply {
         Reply::Released {
-            token: Token(token),
+            token: Token::new(token),
             key: "job".parse().unwrap(),
         }
     }

@@ -93,7 +93,7 @@ async fn a_grant_that_no_outbox_takes_is_given_back() {
     let [Reply::Granted { token, .. }] = replies[..] else {
         panic!("{replies:?}");
     };
-    assert_eq!(token, Token(2));
+    assert_eq!(token, Token::new(2));
 }
 
 #[tokio::test]
@@ -105,7 +105,7 @@ async fn a_release_of_a_session_that_was_told_to_close_gives_its_permit_back() {
     tokio::task::yield_now().await;
     inbox.release_lane.try_acquire().unwrap().forget();
     let release = Request::Release(Release {
-        token: Token(1),
+        token: Token::new(1),
         key: "job".parse().unwrap(),
     });
     request(&inbox, SESSION, vec![release]);

@@ -107,14 +107,14 @@ mod tests {
     fn grant(number: u64) -> Reply {
         let key = format!("key-{number}").parse().unwrap();
         Reply::Granted {
-            token: Token(number),
+            token: Token::new(number),
             owner: wire::Owner(1),
             key,
         }
     }
 
     fn tokens(undelivered: impl Iterator<Item = (Key, Token)>) -> Vec<u64> {
-        undelivered.map(|(_, token)| token.0).collect()
+        undelivered.map(|(_, token)| token.get()).collect()
     }
 
     /// A stream that behaves like TLS over a socket that takes nothing.

@@ -275,15 +275,15 @@ fn acquire(header: &[u8], body: &[u8]) -> Result<Request, Reason> {
 
 fn release(header: &[u8], body: &[u8]) -> Result<Request, Reason> {
     Ok(Request::Release(Release {
-        token: Token(number(header)),
+        token: Token::new(number(header)),
         key: key(body)?,
     }))
 }
 
 fn granted(header: &[u8], body: &[u8]) -> Result<Reply, Reason> {
     let (token, owner) = header.split_at(8);
-    let token = Token(number(token));
-    if token == Token(0) {
+    let token = Token::new(number(token));
+    if token == Token::new(0) {
         return Err(Reason::BadRequest);
     }
     Ok(Reply::Granted {
@@ -309,14 +309,14 @@ fn busy(header: &[u8], body: &[u8]) -> Result<Reply, Reason> {
 
 fn released(header: &[u8], body: &[u8]) -> Result<Reply, Reason> {
     Ok(Reply::Released {
-        token: Token(number(header)),
+        token: Token::new(number(header)),
         key: key(body)?,
     })
 }
 
 fn not_current(header: &[u8], body: &[u8]) -> Result<Reply, Reason> {
     Ok(Reply::NotCurrent {
-        token: Token(number(header)),
+        token: Token::new(number(header)),
         key: key(body)?,
     })
 }
@@ -379,7 +379,7 @@ pub fn encode_request(request: &Request, out: &mut Vec<u8>) {
             out.extend_from_slice(&owner.0.to_be_bytes());
             body(key.as_bytes(), out);
         }
-        Request::Release(Release { token, key }) => numbered(b'R', token.0, key, out),
+        Request::Release(Release { token, key }) => numbered(b'R', token.get(), key, out),
     }
 }
 
@@ -388,14 +388,14 @@ pub fn encode_reply(reply: &Reply, out: &mut Vec<u8>) {
     match reply {
         Reply::Granted { token, owner, key } => {
             out.push(b'A');
-            out.extend_from_slice(&token.0.to_be_bytes());
+            out.extend_from_slice(&token.get().to_be_bytes());
             out.extend_from_slice(&owner.0.to_be_bytes());
             body(key.as_bytes(), out);
         }
         Reply::TimedOut { owner, key } => numbered(b'T', owner.0, key, out),
         Reply::Busy { owner, key } => numbered(b'B', owner.0, key, out),
-        Reply::Released { token, key } => numbered(b'R', token.0, key, out),
-        Reply::NotCurrent { token, key } => numbered(b'N', token.0, key, out),
+        Reply::Released { token, key } => numbered(b'R', token.get(), key, out),
+        Reply::NotCurrent { token, key } => numbered(b'N', token.get(), key, out),
         Reply::Moved(address) => addressed(b'M', address, out),
         Reply::Leader(address) => addressed(b'L', address, out),
         Reply::Error(reason) => {

@@ -5,6 +5,7 @@ use std::borrow::Borrow;
 use std::fmt;
 use std::sync::Arc;
 
+#[cfg(feature = "serde")]
 use serde::{Deserialize, Serialize};
 
 /// The longest key, in bytes of UTF-8.
@@ -15,8 +16,9 @@ pub const LEASE_SECONDS_MAX: u8 = 250;
 
 /// A lock's name: 1 to [`KEY_BYTES_MAX`] bytes of UTF-8 without space (0x20) and newline (0x0A).
 /// It is cheap to clone.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(try_from = "String", into = "String")]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[cfg_attr(feature = "serde", derive(Serialize, Deserialize))]
+#[cfg_attr(feature = "serde", serde(try_from = "String", into = "String"))]
 pub struct Key(Arc<str>);
 
 /// The reason why bytes are not a [`Key`].
@@ -42,6 +44,14 @@ impl Key {
     /// # Errors
     ///
     /// [`KeyError`], if they are not a key.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use ticketing_wire::Key;
+    /// assert!(Key::from_bytes(b"order-1").is_ok());
+    /// assert!(Key::from_bytes(b"order 1").is_err());
+    /// ```
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, KeyError> {
         if bytes.is_empty() {
             return Err(KeyError::Empty);
@@ -57,11 +67,25 @@ impl Key {
     }
 
     /// Returns the key as text.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use ticketing_wire::Key;
+    /// assert_eq!(Key::try_from("order-1").unwrap().as_str(), "order-1");
+    /// ```
     pub fn as_str(&self) -> &str {
         &self.0
     }
 
     /// Returns the key as a frame spells it.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use ticketing_wire::Key;
+    /// assert_eq!(Key::try_from("é").unwrap().as_bytes(), [0xc3, 0xa9]);
+    /// ```
     pub fn as_bytes(&self) -> &[u8] {
         self.0.as_bytes()
     }
@@ -79,6 +103,28 @@ impl TryFrom<String> for Key {
 
     fn try_from(text: String) -> Result<Self, KeyError> {
         Self::from_bytes(text.as_bytes())
+    }
+}
+
+impl TryFrom<&str> for Key {
+    type Error = KeyError;
+
+    fn try_from(text: &str) -> Result<Self, KeyError> {
+        Self::from_bytes(text.as_bytes())
+    }
+}
+
+impl TryFrom<&String> for Key {
+    type Error = KeyError;
+
+    fn try_from(text: &String) -> Result<Self, KeyError> {
+        Self::from_bytes(text.as_bytes())
+    }
+}
+
+impl From<&Key> for Key {
+    fn from(key: &Key) -> Self {
+        key.clone()
     }
 }
 
@@ -110,10 +156,35 @@ impl fmt::Display for Key {
 
 /// The fencing token of one grant. Each grant's token is greater than those of all grants before
 /// it, whatever their keys. 0 is never granted, but a release may name it, like any other number.
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
-)]
-pub struct Token(pub u64);
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
+#[cfg_attr(feature = "serde", derive(Serialize, Deserialize))]
+pub struct Token(u64);
+
+impl Token {
+    /// Makes the token with this number, for example of one that was stored.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use ticketing_wire::Token;
+    /// assert!(Token::new(8) > Token::new(7));
+    /// ```
+    pub const fn new(number: u64) -> Self {
+        Self(number)
+    }
+
+    /// Returns the token's number.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use ticketing_wire::Token;
+    /// assert_eq!(Token::new(7).get(), 7);
+    /// ```
+    pub const fn get(self) -> u64 {
+        self.0
+    }
+}
 
 impl fmt::Display for Token {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -123,14 +194,14 @@ impl fmt::Display for Token {
 
 /// The number that a client gives to one acquire, to know the answer by it. It proves nothing: a
 /// grant belongs to the client that knows its token.
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
-)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
+#[cfg_attr(feature = "serde", derive(Serialize, Deserialize))]
 pub struct Owner(pub u64);
 
 /// The duration of a grant in whole seconds: 1 to [`LEASE_SECONDS_MAX`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(try_from = "u8", into = "u8")]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[cfg_attr(feature = "serde", derive(Serialize, Deserialize))]
+#[cfg_attr(feature = "serde", serde(try_from = "u8", into = "u8"))]
 pub struct Lease(u8);
 
 /// The error for a number of seconds that is no lease: 0, or more than [`LEASE_SECONDS_MAX`].

@@ -161,9 +161,10 @@ impl PendingAcquires {
 
     /// Ends or changes the acquires whose deadline has passed.
     pub(super) fn tick(&mut self, now: Instant) -> Result<(), DisconnectReason> {
-        while let Some((deadline, owner)) = self.deadlines.first().copied()
-            && deadline <= now
-        {
+        while let Some((deadline, owner)) = self.deadlines.first().copied() {
+            if deadline > now {
+                break;
+            }
             self.happen(owner, AcquireEvent::Deadline, now)?;
         }
         Ok(())
@@ -175,7 +176,7 @@ impl PendingAcquires {
         let _ = self.happen(owner, AcquireEvent::CallerDropped, now);
     }
 
-    /// Ends the waiting of all callers, as the broker is being closed.
+    /// Ends the waiting of all callers, as the client is being closed.
     pub(super) fn close(&mut self, now: Instant) {
         let owners: Vec<_> = self.entries.keys().copied().collect();
         for owner in owners {

@@ -131,7 +131,7 @@ impl PendingRequests {
         self.acquires.cancel(owner, now);
     }
 
-    /// Ends the waiting of all callers of acquires, as the broker is being closed.
+    /// Ends the waiting of all callers of acquires, as the client is being closed.
     pub(crate) fn close(&mut self, now: Instant) {
         self.acquires.close(now);
     }
@@ -251,7 +251,7 @@ impl PendingRequests {
         let entry = self.acquires.remove(owner).expect("it has a state");
         if react(state, AcquireEvent::Granted) != AcquireAction::Deliver {
             self.releaser.release_in_background(key, token);
-            // Its place under the limit becomes free last, so a broker that is being closed waits
+            // Its place under the limit becomes free last, so a client that is being closed waits
             // for the release.
             return entry.fail(Error::Indeterminate);
         }

@@ -71,7 +71,7 @@ impl PendingReleases {
     pub(super) fn insert_probe(&mut self, now: Instant) -> u64 {
         self.insert_entry(PendingRelease {
             key: PROBE_KEY.parse().expect("the probe's key is valid"),
-            token: Token(0),
+            token: Token::new(0),
             deadline: now + RELEASE_TIMEOUT,
             sent: None,
             call: None,
@@ -104,9 +104,10 @@ impl PendingReleases {
     /// Ends the calls whose deadline has passed. The answer to a sent one is awaited a little
     /// longer; without it the session ends.
     pub(super) fn tick(&mut self, now: Instant) -> Result<(), DisconnectReason> {
-        while let Some((deadline, number)) = self.deadlines.first().copied()
-            && deadline <= now
-        {
+        while let Some((deadline, number)) = self.deadlines.first().copied() {
+            if deadline > now {
+                break;
+            }
             self.deadlines.remove(&(deadline, number));
             let Some(entry) = self.entries.get_mut(&number) else {
                 continue;
@@ -156,12 +157,14 @@ impl PendingReleases {
     /// Returns all calls, to be tried at the next leader. Those that were sent stay here, too, as
     /// an answer may come. The first answer of either leader is the caller's.
     pub(super) fn take_calls(&mut self) -> Vec<ReleaseCall> {
-        let unsent = self.entries.extract_if(.., |_, entry| entry.sent.is_none());
         let mut calls = Vec::new();
-        for (number, entry) in unsent {
-            self.deadlines.remove(&(entry.deadline, number));
-            calls.extend(entry.call);
-        }
+        self.entries.retain(|number, entry| {
+            if entry.sent.is_none() {
+                self.deadlines.remove(&(entry.deadline, *number));
+                calls.extend(entry.call.take());
+            }
+            entry.sent.is_some()
+        });
         for entry in self.entries.values_mut() {
             let caller = entry.call.as_ref().and_then(|call| {
                 let caller = call.caller.clone()?;

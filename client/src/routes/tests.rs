@@ -54,7 +54,7 @@ impl Fixture {
         match self.routes.choose(self.at(ms)) {
             Route::Session(session) => {
                 let chosen = session.clone();
-                let is_chosen = |node: &ConfiguredNode| match &node.connection {
+                let is_chosen = |node: &KnownNode| match &node.connection {
                     NodeConnection::Up(connected) => connected.session.same_channel(&chosen),
                     _ => false,
                 };

@@ -8,8 +8,8 @@ use crate::ReleaseOutcome;
 #[tokio::test(start_paused = true)]
 async fn an_acquire_is_sent_as_asked_and_its_grant_is_a_ticket() {
     let mut server = Server::alone();
-    let broker = server.broker();
-    let call = ask_with(&broker, "order-1", 2000, |acquire| {
+    let client = server.client();
+    let call = ask_with(&client, "order-1", 2000, |acquire| {
         acquire.lease(ms(6001)).wait(ms(4001))
     });
     let mut peer = server.accept().await;
@@ -23,7 +23,7 @@ async fn an_acquire_is_sent_as_asked_and_its_grant_is_a_ticket() {
     assert_ne!(acquire.owner.0, 0);
     peer.grant(42, &acquire).await;
     let ticket = outcome(call).await.unwrap();
-    assert_eq!(ticket.token(), Token(42));
+    assert_eq!(ticket.token(), Token::new(42));
     assert_eq!(ticket.key().as_str(), "order-1");
     assert_eq!(ticket.remaining(), ms(7000));
     assert!(ticket.valid_until() > std::time::Instant::now() + ms(6000));
@@ -34,10 +34,10 @@ async fn an_acquire_is_sent_as_asked_and_its_grant_is_a_ticket() {
 #[tokio::test(start_paused = true)]
 async fn a_late_connection_does_not_restart_the_wait() {
     let mut server = Server::alone();
-    let broker = server.broker();
+    let client = server.client();
     let connection = server.connection().await;
     let started = Instant::now();
-    let call = ask(&broker, "k", 3000);
+    let call = ask(&client, "k", 3000);
     tokio::time::sleep(ms(1200)).await;
     let mut peer = Peer::handshake(connection).await;
     assert_eq!(peer.acquire().await.wait.0, 2, "what remains, rounded up");
@@ -49,17 +49,17 @@ async fn a_late_connection_does_not_restart_the_wait() {
 #[tokio::test(start_paused = true)]
 async fn a_deadline_that_passes_before_anything_is_sent_ends_as_not_connected() {
     let mut server = Server::alone();
-    let broker = server.broker();
+    let client = server.client();
     let _never_challenged = server.connection().await;
     let started = Instant::now();
-    assert_error!(failure(ask(&broker, "k", 1000)).await, Error::NotConnected);
+    assert_error!(failure(ask(&client, "k", 1000)).await, Error::NotConnected);
     assert!((1000..1010).contains(&started.elapsed().as_millis()));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_wait_that_ends_without_the_lock_is_a_timeout_and_keeps_the_connection() {
-    let (_server, broker, mut peer) = connected().await;
-    let (short, long) = (ask(&broker, "k", 2000), ask(&broker, "l", 9000));
+    let (_server, client, mut peer) = connected().await;
+    let (short, long) = (ask(&client, "k", 2000), ask(&client, "l", 9000));
     let (asked, waiting) = (peer.acquire().await, peer.acquire().await);
     tokio::time::sleep(ms(1900)).await;
     let probe = peer.release().await;
@@ -67,16 +67,16 @@ async fn a_wait_that_ends_without_the_lock_is_a_timeout_and_keeps_the_connection
     peer.time_out(&asked).await;
     assert_error!(failure(short).await, Error::Timeout);
     peer.grant(1, &waiting).await;
-    assert_eq!(outcome(long).await.unwrap().token(), Token(1));
+    assert_eq!(outcome(long).await.unwrap().token(), Token::new(1));
     peer.expect_release(1).await;
-    assert_serves(&broker, &mut peer, 2).await;
+    assert_serves(&client, &mut peer, 2).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn an_immediate_try_sends_wait_0_and_has_5_s_for_its_answer() {
     let mut server = Server::alone();
-    let broker = server.broker();
-    let call = ask(&broker, "k", 0);
+    let client = server.client();
+    let call = ask(&client, "k", 0);
     tokio::time::sleep(ms(4900)).await;
     let mut peer = server.accept().await;
     let acquire = peer.acquire().await;
@@ -89,11 +89,11 @@ async fn an_immediate_try_sends_wait_0_and_has_5_s_for_its_answer() {
 async fn an_immediate_try_ends_within_5_s_whatever_the_server_does() {
     for challenged in [false, true] {
         let mut server = Server::alone();
-        let broker = server.broker();
+        let client = server.client();
         let started = Instant::now();
         let call = tokio::spawn({
-            let broker = broker.clone();
-            async move { broker.try_acquire("k").work_budget(ms(0)).await }
+            let client = client.clone();
+            async move { client.try_lock("k", ms(0)).await }
         });
         let connection = server.connection().await;
         let error = if challenged {
@@ -113,8 +113,8 @@ async fn an_immediate_try_ends_within_5_s_whatever_the_server_does() {
 
 #[tokio::test(start_paused = true)]
 async fn an_unsent_immediate_try_goes_to_another_connection_with_the_same_owner() {
-    let (mut server, broker, mut peer) = connected().await;
-    let call = ask(&broker, "k", 0);
+    let (mut server, client, mut peer) = connected().await;
+    let call = ask(&client, "k", 0);
     let refused = peer.acquire().await;
     peer.say(Reply::Error(Reason::NotActive)).await;
     peer.closed().await;
@@ -122,13 +122,13 @@ async fn an_unsent_immediate_try_goes_to_another_connection_with_the_same_owner(
     let acquire = peer.acquire().await;
     assert_eq!((acquire.owner, acquire.wait.0), (refused.owner, 0));
     peer.grant(1, &acquire).await;
-    assert_eq!(outcome(call).await.unwrap().token(), Token(1));
+    assert_eq!(outcome(call).await.unwrap().token(), Token::new(1));
 }
 
 #[tokio::test(start_paused = true)]
 async fn answers_find_their_calls_in_any_order() {
-    let (_server, broker, mut peer) = connected().await;
-    let calls: Vec<_> = (0..50).map(|_| ask(&broker, "k", 9000)).collect();
+    let (_server, client, mut peer) = connected().await;
+    let calls: Vec<_> = (0..50).map(|_| ask(&client, "k", 9000)).collect();
     let mut acquires: Vec<wire::Acquire> = Vec::new();
     for _ in &calls {
         acquires.push(peer.acquire().await);
@@ -164,8 +164,8 @@ async fn answers_find_their_calls_in_any_order() {
 #[tokio::test(start_paused = true)]
 async fn a_grant_counts_until_the_deadline_and_is_released_after_it() {
     for (after_ms, in_time) in [(1999, true), (2001, false)] {
-        let (_server, broker, mut peer) = connected().await;
-        let call = ask(&broker, "k", 2000);
+        let (_server, client, mut peer) = connected().await;
+        let call = ask(&client, "k", 2000);
         let acquire = peer.acquire().await;
         let probed = tokio::time::sleep(ms(after_ms));
         let probe = peer.release().await;
@@ -184,14 +184,14 @@ async fn a_grant_counts_until_the_deadline_and_is_released_after_it() {
                 peer.expect_release(7).await;
             }
         }
-        assert_serves(&broker, &mut peer, 8).await;
+        assert_serves(&client, &mut peer, 8).await;
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_grant_that_came_in_time_and_is_noticed_late_is_released() {
-    let (_server, broker, mut peer) = connected().await;
-    let mut call = Box::pin(broker.acquire("k").wait(ms(1000)).work_budget(ms(1000)));
+    let (_server, client, mut peer) = connected().await;
+    let mut call = Box::pin(client.lock("k", ms(1000)).wait(ms(1000)).into_future());
     let asked = tokio::select! {
         biased;
         ended = &mut call => panic!("{ended:?}"),
@@ -202,27 +202,27 @@ async fn a_grant_that_came_in_time_and_is_noticed_late_is_released() {
     tokio::time::sleep(ms(1001)).await;
     assert_error!(call.await.unwrap_err(), Error::Indeterminate);
     peer.expect_release(7).await;
-    assert_serves(&broker, &mut peer, 8).await;
+    assert_serves(&client, &mut peer, 8).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_late_refusal_keeps_the_connection() {
-    let (_server, broker, mut peer) = connected().await;
-    let call = ask(&broker, "k", 1000);
+    let (_server, client, mut peer) = connected().await;
+    let call = ask(&client, "k", 1000);
     let acquire = peer.acquire().await;
     assert_error!(failure(call).await, Error::Indeterminate);
     tokio::time::sleep(ms(1499)).await;
     peer.time_out(&acquire).await;
-    assert_serves(&broker, &mut peer, 1).await;
+    assert_serves(&client, &mut peer, 1).await;
     tokio::time::sleep(ms(3000)).await;
-    assert_serves(&broker, &mut peer, 2).await;
+    assert_serves(&client, &mut peer, 2).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_connection_that_stays_silent_after_a_deadline_is_closed() {
-    let (mut server, broker, mut peer) = connected_with(|builder| builder.probing(false)).await;
+    let (mut server, client, mut peer) = connected_with(|builder| builder.probing(false)).await;
     let started = Instant::now();
-    let (short, long) = (ask(&broker, "k", 1000), ask(&broker, "l", 9000));
+    let (short, long) = (ask(&client, "k", 1000), ask(&client, "l", 9000));
     peer.acquire().await;
     peer.acquire().await;
     assert_error!(failure(short).await, Error::Indeterminate);
@@ -230,25 +230,25 @@ async fn a_connection_that_stays_silent_after_a_deadline_is_closed() {
     peer.closed().await;
     assert_eq!(started.elapsed(), ms(2500));
     assert_error!(failure(long).await, Error::Indeterminate);
-    assert_serves(&broker, &mut server.accept().await, 1).await;
+    assert_serves(&client, &mut server.accept().await, 1).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn the_grant_of_a_dropped_future_is_released() {
-    let (_server, broker, mut peer) = connected().await;
-    let call = ask(&broker, "k", 9000);
+    let (_server, client, mut peer) = connected().await;
+    let call = ask(&client, "k", 9000);
     let acquire = peer.acquire().await;
     call.abort();
     assert!(call.await.unwrap_err().is_cancelled());
     peer.grant(7, &acquire).await;
     peer.expect_release(7).await;
-    assert_serves(&broker, &mut peer, 8).await;
+    assert_serves(&client, &mut peer, 8).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_dropped_future_without_an_answer_ends_the_connection() {
-    let (_server, broker, mut peer) = connected().await;
-    let call = ask(&broker, "k", 9000);
+    let (_server, client, mut peer) = connected().await;
+    let call = ask(&client, "k", 9000);
     peer.acquire().await;
     let started = Instant::now();
     call.abort();
@@ -258,8 +258,8 @@ async fn a_dropped_future_without_an_answer_ends_the_connection() {
 
 #[tokio::test(start_paused = true)]
 async fn a_dropped_future_costs_no_other_call_its_connection() {
-    let (_server, broker, mut peer) = connected().await;
-    let (dropped, other) = (ask(&broker, "k", 20_000), ask(&broker, "l", 9000));
+    let (_server, client, mut peer) = connected().await;
+    let (dropped, other) = (ask(&client, "k", 20_000), ask(&client, "l", 9000));
     let first = peer.acquire().await;
     let second = peer.acquire().await;
     assert_eq!((first.key.as_str(), second.key.as_str()), ("k", "l"));
@@ -274,13 +274,13 @@ async fn a_dropped_future_costs_no_other_call_its_connection() {
 
 #[tokio::test(start_paused = true)]
 async fn an_acquire_that_may_have_been_sent_is_not_sent_again() {
-    let (mut server, broker, mut peer) = connected().await;
-    let call = ask(&broker, "k", 5000);
+    let (mut server, client, mut peer) = connected().await;
+    let call = ask(&client, "k", 5000);
     peer.acquire().await;
     drop(peer);
     assert_error!(failure(call).await, Error::Indeterminate);
     // The first request on the next connection is another one.
-    assert_serves(&broker, &mut server.accept().await, 1).await;
+    assert_serves(&client, &mut server.accept().await, 1).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -290,8 +290,8 @@ async fn refusals_of_the_session_are_definitive_and_all_calls_on_it_go_on() {
         Reply::Error(Reason::NotActive),
         Reply::Moved("a:1".into()),
     ] {
-        let (mut server, broker, mut peer) = connected().await;
-        let (first, second) = (ask(&broker, "k", 5000), ask(&broker, "k", 5000));
+        let (mut server, client, mut peer) = connected().await;
+        let (first, second) = (ask(&client, "k", 5000), ask(&client, "k", 5000));
         let owners = [peer.acquire().await.owner, peer.acquire().await.owner];
         peer.say(refusal).await;
         peer.closed().await;
@@ -308,8 +308,8 @@ async fn refusals_of_the_session_are_definitive_and_all_calls_on_it_go_on() {
 
 #[tokio::test(start_paused = true)]
 async fn what_was_answered_before_a_refusal_stays_answered() {
-    let (mut server, broker, mut peer) = connected().await;
-    let (first, second) = (ask(&broker, "k", 5000), ask(&broker, "l", 5000));
+    let (mut server, client, mut peer) = connected().await;
+    let (first, second) = (ask(&client, "k", 5000), ask(&client, "l", 5000));
     let (granted, refused) = (peer.acquire().await, peer.acquire().await);
     peer.grant(1, &granted).await;
     peer.say(Reply::Moved("a:1".into())).await;
@@ -318,14 +318,14 @@ async fn what_was_answered_before_a_refusal_stays_answered() {
     let acquire = peer.acquire().await;
     assert_eq!(acquire.owner, refused.owner);
     peer.grant(2, &acquire).await;
-    assert_eq!(outcome(second).await.unwrap().token(), Token(2));
-    assert_eq!(held.token(), Token(1));
+    assert_eq!(outcome(second).await.unwrap().token(), Token::new(2));
+    assert_eq!(held.token(), Token::new(1));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_grant_without_a_request_is_released() {
-    let (_server, broker, mut peer) = connected().await;
-    let call = ask(&broker, "k", 5000);
+    let (_server, client, mut peer) = connected().await;
+    let call = ask(&client, "k", 5000);
     let acquire = peer.acquire().await;
     let strays = [
         wire::Acquire {
@@ -340,9 +340,12 @@ async fn a_grant_without_a_request_is_released() {
     for (token, stray) in (9..).zip(&strays) {
         peer.grant(token, stray).await;
         let release = peer.release().await;
-        assert_eq!((release.token, &release.key), (Token(token), &stray.key));
+        assert_eq!(
+            (release.token, &release.key),
+            (Token::new(token), &stray.key)
+        );
         peer.released(&release).await;
     }
     peer.grant(11, &acquire).await;
-    assert_eq!(outcome(call).await.unwrap().token(), Token(11));
+    assert_eq!(outcome(call).await.unwrap().token(), Token::new(11));
 }

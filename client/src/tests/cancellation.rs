@@ -60,7 +60,7 @@ struct Model {
 impl Model {
     fn grant(&mut self, acquire: &wire::Acquire) -> Reply {
         self.granted += 1;
-        self.held.insert(Token(self.granted));
+        self.held.insert(Token::new(self.granted));
         granted(self.granted, acquire)
     }
 
@@ -113,7 +113,7 @@ async fn connection(peer: &mut Peer, script: Script, model: &Shared) {
         };
         let Some(request) = request else { return };
         let scripted = match &request {
-            Request::Acquire(acquire) => acquire.key.as_str() == "k",
+            Request::Acquire(acquire) => acquire.key.as_str().starts_with('k'),
             Request::Release(release) => matches!(release.key.as_str(), "k" | "r"),
         };
         if let Request::Acquire(acquire) = &request {
@@ -121,6 +121,8 @@ async fn connection(peer: &mut Peer, script: Script, model: &Shared) {
             *model.asked.entry(acquire.owner.0).or_default() += 1;
         }
         match (script, request) {
+            // All permits of the semaphore are held at first.
+            (_, Request::Acquire(acquire)) if acquire.wait.0 == 0 => peer.time_out(&acquire).await,
             (Script::Move, _) if scripted && is_first => {
                 model.lock().unwrap().asked.clear();
                 return peer.say(Reply::Moved("a:1".into())).await;
@@ -205,6 +207,8 @@ async fn run_until(future: impl Future, drop: Drop) -> bool {
 enum Call {
     Acquire,
     WithLock,
+    Semaphore,
+    Campaign,
     Release,
     WaitReady,
     Close,
@@ -214,26 +218,34 @@ enum Call {
 async fn run(call: Call, script: Script, drop: Drop) -> bool {
     let case = format!("{call:?}, {script:?}, {drop:?}");
     let server = Server::alone();
-    let broker = server.broker();
+    let client = server.client();
     let model = Shared::default();
     let serving = tokio::spawn(serve(server, script, Arc::clone(&model)));
-    let other = ask(&broker, "b", 20_000);
-    let asked = broker.acquire("k").wait(ms(1000));
+    let other = ask(&client, "b", 20_000);
+    let asked = client.lock("k", ms(1000)).wait(ms(1000));
     let ended = match call {
-        Call::Acquire => run_until(asked.work_budget(ms(1000)), drop).await,
+        Call::Acquire => run_until(asked.into_future(), drop).await,
         Call::WithLock => {
-            let work = asked.with_lock(ms(1000), async |_| steps(20).await);
+            let work = asked.run(async |_| steps(20).await);
             run_until(work, drop).await
+        }
+        Call::Semaphore => {
+            let permit = client.semaphore("k", 3, ms(1000)).wait(ms(1000));
+            run_until(permit.into_future(), drop).await
+        }
+        Call::Campaign => {
+            let campaign = client.campaign("k", ms(30_000), ms(1000));
+            run_until(tokio::time::timeout(ms(1500), campaign), drop).await
         }
         Call::Release => {
             // A key whose acquire is answered whatever the script says, which is for the release.
-            let ticket = broker.acquire("r").work_budget(ms(1000)).await;
+            let ticket = client.lock("r", ms(1000)).await;
             run_until(ticket.unwrap().release(), drop).await
         }
-        Call::WaitReady => run_until(broker.wait_ready(ms(1000)), drop).await,
-        Call::Close => run_until(broker.close(), drop).await,
+        Call::WaitReady => run_until(client.wait_ready(ms(1000)), drop).await,
+        Call::Close => run_until(client.close(), drop).await,
     };
-    let is_closed = broker.dispatcher().is_closing();
+    let is_closed = client.dispatcher().is_closing();
     match outcome(other).await {
         Ok(ticket) => {
             let outcome = ticket.release().await;
@@ -247,9 +259,10 @@ async fn run(call: Call, script: Script, drop: Drop) -> bool {
         Err(error) => panic!("{case}: {error:?}"),
     }
     // Longer than every time limit.
-    tokio::time::sleep(ms(20_000)).await;
+    let is_campaign = matches!(call, Call::Campaign);
+    tokio::time::sleep(ms(if is_campaign { 300_000 } else { 20_000 })).await;
     assert!(
-        broker.dispatcher().limits.is_idle(),
+        client.dispatcher().limits.is_idle(),
         "{case}: something is left"
     );
     let model = model.lock().unwrap();
@@ -288,6 +301,16 @@ async fn an_acquire_can_be_dropped_at_any_moment() {
 #[tokio::test(start_paused = true)]
 async fn work_under_a_lock_can_be_dropped_at_any_moment() {
     drop_at_every_step(Call::WithLock).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_request_for_a_permit_can_be_dropped_at_any_moment() {
+    drop_at_every_step(Call::Semaphore).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_campaign_can_be_dropped_at_any_moment() {
+    drop_at_every_step(Call::Campaign).await;
 }
 
 #[tokio::test(start_paused = true)]

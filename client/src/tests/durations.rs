@@ -8,14 +8,14 @@ const fn nanos(seconds: u64, nanos: u32) -> Duration {
 
 /// Returns the wait and the lease in the frame that is sent for these, in seconds, or the error.
 async fn sent(wait: Duration, lease: Duration, budget: Duration) -> Result<(u8, u8), Error> {
-    let (_server, broker, mut peer) = connected().await;
-    let call = broker.acquire("k").wait(wait).lease(lease);
+    let (_server, client, mut peer) = connected().await;
+    let call = client.lock("k", budget).wait(wait).lease(lease);
     tokio::select! {
         biased;
-        ended = call.work_budget(budget) => match ended {
+        ended = call => match ended {
             Err(error) => {
                 // Nothing was sent.
-                drop(broker);
+                drop(client);
                 peer.closed().await;
                 Err(error)
             }
@@ -46,14 +46,14 @@ async fn durations_are_rounded_up_to_seconds_and_never_clamped() {
         match (sent(duration, some, ms(0)).await, as_wait) {
             (Ok((wait, _)), Some(expected)) => assert_eq!(wait, expected, "{duration:?}"),
             (Err(Error::UnsupportedDuration { what, min, max }), None) => {
-                assert_eq!((what, min, max), ("wait", 0, 255));
+                assert_eq!((what, min, max), ("wait", ms(0), ms(255_000)));
             }
             (result, _) => panic!("{duration:?}: {result:?}"),
         }
         match (sent(some, duration, ms(0)).await, as_lease) {
             (Ok((_, lease)), Some(expected)) => assert_eq!(lease, expected, "{duration:?}"),
             (Err(Error::UnsupportedDuration { what, min, max }), None) => {
-                assert_eq!((what, min, max), ("lease", 1, 250));
+                assert_eq!((what, min, max), ("lease", ms(1000), ms(250_000)));
             }
             (result, _) => panic!("{duration:?}: {result:?}"),
         }
@@ -82,20 +82,14 @@ async fn a_budget_is_at_most_the_lease_as_it_is_sent() {
     }
     for budget in [nanos(250, 1), Duration::MAX] {
         let error = sent(wait, nanos(250, 0), budget).await.unwrap_err();
-        assert_error!(
-            error,
-            Error::UnsupportedDuration {
-                what: "work budget",
-                max: 250,
-                ..
-            }
-        );
+        assert_eq!(error.to_string(), "work budget must be 0 to 250 seconds");
+        assert_error!(error, Error::UnsupportedDuration { .. });
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn keys_are_checked_before_anything_is_sent() {
-    let (_server, broker, mut peer) = connected().await;
+    let (_server, client, mut peer) = connected().await;
     let long = "k".repeat(128);
     for key in [
         "",
@@ -107,13 +101,13 @@ async fn keys_are_checked_before_anything_is_sent() {
         &"k".repeat(129),
         &"ü".repeat(65),
     ] {
-        let error = broker.acquire(key).work_budget(ms(0)).await.unwrap_err();
+        let error = client.lock(key, ms(0)).await.unwrap_err();
         assert_error!(error, Error::InvalidInput(_), key);
-        let error = broker.release(key, Token(1)).await.unwrap_err();
+        let error = client.release(key, Token::new(1)).await.unwrap_err();
         assert_error!(error, Error::InvalidInput(_), key);
     }
     for key in ["k", "a\tb", "在庫", "\0", &long] {
-        let (outcome, ()) = tokio::join!(broker.release(key, Token(1)), async {
+        let (outcome, ()) = tokio::join!(client.release(key, Token::new(1)), async {
             let release = peer.release().await;
             assert_eq!(release.key.as_str(), key);
             peer.released(&release).await;

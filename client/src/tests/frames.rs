@@ -1,6 +1,6 @@
 //! Connections that are cut inside a frame, replies in pieces, and what must not be said.
 
-use super::network::broker as brokers;
+use super::network::client as clients;
 use super::*;
 
 /// The bytes of the frame that asks for `k`.
@@ -12,14 +12,14 @@ async fn cut_after(taken: usize) -> (Result<Ticket, Error>, Server) {
     let network = Network::default();
     // Room for the digest, and from then on for exactly what is taken.
     let mut server = network.narrow_server("a:1", taken.max(1));
-    let broker = server.broker();
+    let client = server.client();
     let (connection, _) = server.challenge(0).await;
     if taken == 0 {
         drop(connection);
         // The session ends before the call is made, or with it on its way.
-        return (outcome(ask(&broker, "k", 2000)).await, server);
+        return (outcome(ask(&client, "k", 2000)).await, server);
     }
-    let call = ask(&broker, "k", 2000);
+    let call = ask(&client, "k", 2000);
     // All that fits is written; nothing of it is read.
     tokio::time::sleep(ms(1)).await;
     drop(connection);
@@ -38,10 +38,10 @@ async fn a_frame_of_which_a_byte_was_taken_leaves_the_outcome_open() {
 async fn a_frame_of_which_no_byte_was_taken_goes_to_the_next_connection() {
     let network = Network::default();
     let mut server = network.narrow_server("a:1", FRAME_BYTES);
-    let broker = server.broker();
+    let client = server.client();
     let mut peer = server.accept().await;
     // The first fills the connection; both are in the client's buffer.
-    let (first, second) = (ask(&broker, "k", 5000), ask(&broker, "k", 5000));
+    let (first, second) = (ask(&client, "k", 5000), ask(&client, "k", 5000));
     tokio::time::sleep(ms(1)).await;
     let taken = peer.acquire().await;
     drop(peer);
@@ -50,7 +50,7 @@ async fn a_frame_of_which_no_byte_was_taken_goes_to_the_next_connection() {
     let acquire = peer.acquire().await;
     assert_eq!(acquire.owner.0, taken.owner.0 + 1);
     peer.grant(1, &acquire).await;
-    assert_eq!(outcome(second).await.unwrap().token(), Token(1));
+    assert_eq!(outcome(second).await.unwrap().token(), Token::new(1));
 }
 
 #[tokio::test(start_paused = true)]
@@ -65,11 +65,11 @@ async fn a_call_without_a_byte_sent_survives_the_cut() {
 
 #[tokio::test(start_paused = true)]
 async fn replies_may_come_in_any_pieces() {
-    let (_server, broker, mut peer) = connected().await;
+    let (_server, client, mut peer) = connected().await;
     let length = 1 + 16 + 1 + 1;
     for at in 1..length {
         let token = 10 + at as u64;
-        let call = ask(&broker, "k", 5000);
+        let call = ask(&client, "k", 5000);
         let acquire = peer.acquire().await;
         let bytes = bytes_of(&granted(token, &acquire));
         assert_eq!(bytes.len(), length);
@@ -78,7 +78,7 @@ async fn replies_may_come_in_any_pieces() {
         assert!(!call.is_finished(), "split at {at}");
         peer.raw(&bytes[at..]).await;
         let ticket = outcome(call).await.unwrap();
-        assert_eq!(ticket.token(), Token(token));
+        assert_eq!(ticket.token(), Token::new(token));
         let (released, ()) = tokio::join!(ticket.release(), peer.expect_release(token));
         assert_eq!(released.unwrap(), crate::ReleaseOutcome::Released);
     }
@@ -86,8 +86,8 @@ async fn replies_may_come_in_any_pieces() {
 
 #[tokio::test(start_paused = true)]
 async fn many_replies_may_come_at_once_with_keep_alives_between_them() {
-    let (_server, broker, mut peer) = connected().await;
-    let calls: Vec<_> = (0..100).map(|_| ask(&broker, "k", 5000)).collect();
+    let (_server, client, mut peer) = connected().await;
+    let calls: Vec<_> = (0..100).map(|_| ask(&client, "k", 5000)).collect();
     let mut bytes = Vec::new();
     for token in 1..=100 {
         bytes.extend(bytes_of(&granted(token, &peer.acquire().await)));
@@ -119,20 +119,20 @@ async fn what_a_server_must_not_say_ends_the_session_and_leaves_the_outcome_open
         b"A\0\0\0\0\0\0\0\x01\0\0\0\0\0\0\0\x01no key\n",
         &oversized,
     ] {
-        let (mut server, broker, mut peer) = connected().await;
-        let call = ask(&broker, "k", 5000);
+        let (mut server, client, mut peer) = connected().await;
+        let call = ask(&client, "k", 5000);
         peer.acquire().await;
         peer.raw(bytes).await;
         peer.closed().await;
         assert_error!(failure(call).await, Error::Indeterminate, bytes);
-        assert_serves(&broker, &mut server.accept().await, 1).await;
+        assert_serves(&client, &mut server.accept().await, 1).await;
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_reason_that_is_not_known_ends_the_session_and_leaves_the_outcome_open() {
-    let (mut server, broker, mut peer) = connected().await;
-    let call = ask(&broker, "k", 5000);
+    let (mut server, client, mut peer) = connected().await;
+    let call = ask(&client, "k", 5000);
     peer.acquire().await;
     peer.raw(b"Enot today\n").await;
     peer.closed().await;
@@ -142,7 +142,7 @@ async fn a_reason_that_is_not_known_ends_the_session_and_leaves_the_outcome_open
     assert_error!(error, Error::UnknownReason { sent: true, .. });
 
     let mut peer = server.accept().await;
-    let asked_again = ask_with(&broker, "k", 1000, |acquire| acquire.ask_again(|| ()));
+    let asked_again = ask_with(&client, "k", 1000, |acquire| acquire.ask_again(|| ()));
     peer.acquire().await;
     peer.raw(b"Enot today\n").await;
     let mut peer = server.accept().await;
@@ -168,13 +168,13 @@ async fn a_reason_that_is_not_known_ends_the_session_and_leaves_the_outcome_open
 #[tokio::test(start_paused = true)]
 async fn an_answer_to_a_request_that_was_not_sent_yet_breaks_the_protocol() {
     // Owners are counted from 1, so this one is the call's.
-    let ([mut silent, mut other], broker) = brokers::<2>();
+    let ([mut silent, mut other], client) = clients::<2>();
     let mut peer = silent.accept().await;
     let mut second = other.accept().await;
     peer.raw(b"T\0\0\0\0\0\0\0\x01k\n").await;
     peer.closed().await;
     second.say(Reply::Leader(other.address.clone())).await;
-    assert_serves(&broker, &mut second, 1).await;
+    assert_serves(&client, &mut second, 1).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -182,27 +182,27 @@ async fn a_grant_for_a_request_that_was_not_sent_yet_is_released_and_the_request
     let network = Network::default();
     // Less than a frame at a time.
     let mut server = network.narrow_server("a:1", 4);
-    let broker = server.broker();
+    let client = server.client();
     let mut peer = server.accept().await;
-    let first = ask(&broker, "k", 5000);
+    let first = ask(&client, "k", 5000);
     tokio::time::sleep(ms(1)).await;
-    let second = ask(&broker, "q", 5000);
+    let second = ask(&client, "q", 5000);
     tokio::time::sleep(ms(1)).await;
     // The first one's frame is still being taken. Owners are counted from 1.
     peer.raw(b"A\0\0\0\0\0\0\0\x09\0\0\0\0\0\0\0\x02q\n").await;
     let acquire = peer.acquire().await;
     peer.grant(10, &acquire).await;
-    assert_eq!(outcome(first).await.unwrap().detach(), Token(10));
+    assert_eq!(outcome(first).await.unwrap().detach(), Token::new(10));
     let acquire = peer.acquire().await;
     peer.expect_release(9).await;
     peer.grant(11, &acquire).await;
-    assert_eq!(outcome(second).await.unwrap().detach(), Token(11));
+    assert_eq!(outcome(second).await.unwrap().detach(), Token::new(11));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_read_that_ends_inside_a_reply_leaves_the_outcome_open() {
-    let (mut server, broker, mut peer) = connected().await;
-    let call = ask(&broker, "k", 5000);
+    let (mut server, client, mut peer) = connected().await;
+    let call = ask(&client, "k", 5000);
     let acquire = peer.acquire().await;
     let bytes = bytes_of(&granted(1, &acquire));
     peer.raw(&bytes[..bytes.len() - 1]).await;

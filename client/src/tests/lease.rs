@@ -13,8 +13,8 @@ async fn granted_after(
     budget_ms: u64,
     probing: bool,
 ) -> (Result<Ticket, Error>, usize) {
-    let (_server, broker, mut peer) = connected_with(|builder| builder.probing(probing)).await;
-    let call = ask_with(&broker, "k", budget_ms, move |acquire| {
+    let (_server, client, mut peer) = connected_with(|builder| builder.probing(probing)).await;
+    let call = ask_with(&client, "k", budget_ms, move |acquire| {
         acquire.wait(ms(wait_s * 1000)).lease(ms(lease_s * 1000))
     });
     let acquire = peer.acquire().await;
@@ -24,7 +24,7 @@ async fn granted_after(
         let Some(Request::Release(probe)) = request else {
             panic!("{request:?}")
         };
-        assert_eq!(probe.token, Token(0));
+        assert_eq!(probe.token, Token::new(0));
         peer.not_current(&probe).await;
         probes += 1;
     }
@@ -72,8 +72,8 @@ async fn a_grant_without_anything_left_is_no_ticket_and_may_last() {
 
 #[tokio::test(start_paused = true)]
 async fn a_probe_without_an_answer_counts_for_nothing() {
-    let (_server, broker, mut peer) = connected().await;
-    let call = ask_with(&broker, "k", 1000, |acquire| {
+    let (_server, client, mut peer) = connected().await;
+    let call = ask_with(&client, "k", 1000, |acquire| {
         acquire.wait(ms(9000)).lease(ms(3000))
     });
     let acquire = peer.acquire().await;
@@ -91,8 +91,8 @@ async fn a_probe_without_an_answer_counts_for_nothing() {
 
 #[tokio::test(start_paused = true)]
 async fn a_probe_counts_from_its_sending_however_late_its_answer_is() {
-    let (_server, broker, mut peer) = connected().await;
-    let call = ask(&broker, "k", 9000);
+    let (_server, client, mut peer) = connected().await;
+    let call = ask(&client, "k", 9000);
     let acquire = peer.acquire().await;
     let probe = peer.release().await;
     tokio::time::sleep(ms(600)).await;
@@ -103,9 +103,9 @@ async fn a_probe_counts_from_its_sending_however_late_its_answer_is() {
 
 #[tokio::test(start_paused = true)]
 async fn an_answered_release_of_the_same_session_is_as_good_as_a_probe() {
-    let (_server, broker, mut peer) = connected().await;
-    let held = ticket(&broker, &mut peer, 1).await;
-    let call = ask(&broker, "k", 9000);
+    let (_server, client, mut peer) = connected().await;
+    let held = ticket(&client, &mut peer, 1).await;
+    let call = ask(&client, "k", 9000);
     let acquire = peer.acquire().await;
     tokio::time::sleep(ms(900)).await;
     let (released, ()) = tokio::join!(held.release(), peer.expect_release(1));
@@ -117,8 +117,8 @@ async fn an_answered_release_of_the_same_session_is_as_good_as_a_probe() {
 
 #[tokio::test(start_paused = true)]
 async fn lease_over_ends_when_nothing_is_left_of_the_lease() {
-    let (_server, broker, mut peer) = connected().await;
-    let ticket = ticket(&broker, &mut peer, 1).await;
+    let (_server, client, mut peer) = connected().await;
+    let ticket = ticket(&client, &mut peer, 1).await;
     let (over, started) = (ticket.lease_over(), Instant::now());
     let told = tokio::time::timeout(ms(60_000), over).await;
     assert!(told.is_ok(), "it is told at all");
@@ -128,13 +128,13 @@ async fn lease_over_ends_when_nothing_is_left_of_the_lease() {
 
 #[tokio::test(start_paused = true)]
 async fn work_under_a_lock_is_followed_by_the_release() {
-    let (_server, broker, mut peer) = connected().await;
+    let (_server, client, mut peer) = connected().await;
     // As a task, which has to be movable between threads.
     let work = tokio::spawn({
-        let broker = broker.clone();
+        let client = client.clone();
         async move {
-            let ask = broker.acquire("k").lease(ms(3000));
-            ask.with_lock(ms(1000), async |ticket| {
+            let ask = client.lock("k", ms(1000)).lease(ms(3000));
+            ask.run(async |ticket| {
                 tokio::time::sleep(ms(500)).await;
                 ticket.token()
             })
@@ -146,16 +146,16 @@ async fn work_under_a_lock_is_followed_by_the_release() {
     peer.grant(7, &acquire).await;
     peer.expect_release(7).await;
     assert_eq!(started.elapsed(), ms(500));
-    assert_eq!(soon("the end", work).await.unwrap().unwrap(), Token(7));
+    assert_eq!(soon("the end", work).await.unwrap().unwrap(), Token::new(7));
 }
 
 /// Does work that takes no time under a lock. `released` serves its release.
 async fn done_under_a_lock<F: Future<Output = ()>>(
     released: impl FnOnce(Server, Peer) -> F,
 ) -> Result<u8, Error> {
-    let (server, broker, mut peer) = connected().await;
-    let ask = broker.acquire("k").lease(ms(3000));
-    let work = ask.with_lock(ms(1000), async |_| 42);
+    let (server, client, mut peer) = connected().await;
+    let ask = client.lock("k", ms(1000)).lease(ms(3000));
+    let work = ask.run(async |_| 42);
     let served = async {
         let acquire = peer.acquire().await;
         peer.grant(7, &acquire).await;
@@ -201,10 +201,10 @@ async fn work_is_cancelled_when_the_lease_is_over() {
             self.0.set(Some(Instant::now()));
         }
     }
-    let (_server, broker, mut peer) = connected().await;
+    let (_server, client, mut peer) = connected().await;
     let (asked, cancelled) = (Instant::now(), std::cell::Cell::new(None));
-    let ask = broker.acquire("k").lease(ms(3000));
-    let work = ask.with_lock(ms(1000), async |_| {
+    let ask = client.lock("k", ms(1000)).lease(ms(3000));
+    let work = ask.run(async |_| {
         let _cancelled = Cancelled(&cancelled);
         std::future::pending::<()>().await;
     });

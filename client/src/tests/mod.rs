@@ -10,7 +10,9 @@ mod cancellation;
 mod closing;
 mod connection;
 mod durations;
+mod following;
 mod frames;
+mod leadership;
 mod lease;
 mod limits;
 mod network;
@@ -18,6 +20,8 @@ mod network;
 mod peer;
 mod release;
 mod runtimes;
+mod semaphore;
+mod surface;
 mod waits;
 
 use std::time::Duration;
@@ -29,7 +33,7 @@ use wire::{Reply, Token};
 
 use self::network::{Network, Server};
 use self::peer::{bytes_of, granted, soon};
-use crate::{Acquire, Broker, Builder, Error, Ticket};
+use crate::{Acquire, Client, ClientBuilder, Error, Ticket};
 
 type Peer = peer::Peer<DuplexStream>;
 
@@ -37,32 +41,34 @@ const fn ms(ms: u64) -> Duration {
     Duration::from_millis(ms)
 }
 
-/// Makes a server, a broker with its address, and the server's end of their connection.
-async fn connected() -> (Server, Broker, Peer) {
+/// Makes a server, a client with its address, and the server's end of their connection.
+async fn connected() -> (Server, Client, Peer) {
     connected_with(|builder| builder).await
 }
 
-async fn connected_with(set: impl FnOnce(Builder) -> Builder) -> (Server, Broker, Peer) {
+async fn connected_with(
+    set: impl FnOnce(ClientBuilder) -> ClientBuilder,
+) -> (Server, Client, Peer) {
     let mut server = Server::alone();
-    let broker = server.broker_with(set);
+    let client = server.client_with(set);
     let peer = server.accept().await;
-    (server, broker, peer)
+    (server, client, peer)
 }
 
 /// Asks in a task of its own. The lease is 30 s, the budget 1 s.
-fn ask(broker: &Broker, key: &'static str, wait_ms: u64) -> JoinHandle<Result<Ticket, Error>> {
-    ask_with(broker, key, 1000, move |acquire| acquire.wait(ms(wait_ms)))
+fn ask(client: &Client, key: &'static str, wait_ms: u64) -> JoinHandle<Result<Ticket, Error>> {
+    ask_with(client, key, 1000, move |acquire| acquire.wait(ms(wait_ms)))
 }
 
 /// Asks in a task of its own for what `set` makes of the request.
 fn ask_with(
-    broker: &Broker,
+    client: &Client,
     key: &'static str,
     budget_ms: u64,
-    set: impl FnOnce(Acquire<'_>) -> Acquire<'_> + Send + 'static,
+    set: impl FnOnce(Acquire) -> Acquire + Send + 'static,
 ) -> JoinHandle<Result<Ticket, Error>> {
-    let broker = broker.clone();
-    tokio::spawn(async move { set(broker.acquire(key)).work_budget(ms(budget_ms)).await })
+    let client = client.clone();
+    tokio::spawn(async move { set(client.lock(key, ms(budget_ms))).await })
 }
 
 async fn outcome(call: JoinHandle<Result<Ticket, Error>>) -> Result<Ticket, Error> {
@@ -77,19 +83,19 @@ async fn failure(call: JoinHandle<Result<Ticket, Error>>) -> Error {
 }
 
 /// Acquires `k` under this token.
-async fn ticket(broker: &Broker, peer: &mut Peer, token: u64) -> Ticket {
-    let call = ask(broker, "k", 5000);
+async fn ticket(client: &Client, peer: &mut Peer, token: u64) -> Ticket {
+    let call = ask(client, "k", 5000);
     let acquire = peer.acquire().await;
     assert_eq!(acquire.key.as_str(), "k");
     peer.grant(token, &acquire).await;
     let ticket = outcome(call).await.unwrap();
-    assert_eq!(ticket.token(), Token(token));
+    assert_eq!(ticket.token(), Token::new(token));
     ticket
 }
 
 /// Serves an acquire and its release, which shows that the connection works.
-async fn assert_serves(broker: &Broker, peer: &mut Peer, token: u64) {
-    let ticket = ticket(broker, peer, token).await;
+async fn assert_serves(client: &Client, peer: &mut Peer, token: u64) {
+    let ticket = ticket(client, peer, token).await;
     let (released, ()) = tokio::join!(ticket.release(), peer.expect_release(token));
     assert!(released.is_ok());
 }

@@ -15,7 +15,7 @@ use super::peer::soon;
 use crate::clock::Clock;
 use crate::dial::Transport;
 use crate::memory::{MemoryFuture, MemoryNetwork, MemoryStream};
-use crate::{Broker, Builder};
+use crate::{Client, ClientBuilder};
 
 /// The number of connections that can wait to be accepted.
 const BACKLOG: usize = 16;
@@ -92,12 +92,12 @@ impl Network {
         }
     }
 
-    /// Builds a broker in this network.
-    pub(crate) fn start(&self, builder: Builder) -> Broker {
+    /// Builds a client in this network.
+    pub(crate) fn start(&self, builder: ClientBuilder) -> Client {
         let transport = Transport::Memory(Arc::new(self.clone()));
         let clock = Clock::Paused(Instant::now());
-        let broker = builder.token("secret").start(transport, clock, || u32::MAX);
-        broker.unwrap()
+        let client = builder.token("secret").start(transport, clock, || u32::MAX);
+        client.unwrap()
     }
 }
 
@@ -127,13 +127,13 @@ impl Server {
         Network::default().server("a:1")
     }
 
-    /// Builds a broker that has only this address.
-    pub(crate) fn broker(&self) -> Broker {
-        self.broker_with(|builder| builder)
+    /// Builds a client that has only this address.
+    pub(crate) fn client(&self) -> Client {
+        self.client_with(|builder| builder)
     }
 
-    pub(crate) fn broker_with(&self, set: impl FnOnce(Builder) -> Builder) -> Broker {
-        let builder = Broker::builder().addresses([self.address.clone()]);
+    pub(crate) fn client_with(&self, set: impl FnOnce(ClientBuilder) -> ClientBuilder) -> Client {
+        let builder = Client::builder().addresses([self.address.clone()]);
         self.network.start(set(builder))
     }
 
@@ -173,11 +173,11 @@ impl Drop for Server {
     }
 }
 
-/// Starts servers at `a:1`, `b:1` and so on, and a broker that has all their addresses.
-pub(crate) fn broker<const N: usize>() -> ([Server; N], Broker) {
+/// Starts servers at `a:1`, `b:1` and so on, and a client that has all their addresses.
+pub(crate) fn client<const N: usize>() -> ([Server; N], Client) {
     let network = Network::default();
     let names = ["a:1", "b:1", "c:1"];
     let servers = std::array::from_fn(|index| network.server(names[index]));
-    let broker = network.start(Broker::builder().addresses(names[..N].to_vec()));
-    (servers, broker)
+    let client = network.start(Client::builder().addresses(names[..N].to_vec()));
+    (servers, client)
 }

@@ -3,14 +3,14 @@
 use tokio::io::AsyncWriteExt as _;
 use wire::Reason;
 
-use super::network::broker as brokers;
+use super::network::client as clients;
 use super::*;
 use crate::ReleaseOutcome;
 
 #[tokio::test(start_paused = true)]
 async fn a_grant_that_is_not_current_any_more_is_told() {
-    let (_server, broker, mut peer) = connected().await;
-    let ticket = ticket(&broker, &mut peer, 1).await;
+    let (_server, client, mut peer) = connected().await;
+    let ticket = ticket(&client, &mut peer, 1).await;
     let (outcome, ()) = tokio::join!(ticket.release(), async {
         let release = peer.release().await;
         peer.not_current(&release).await;
@@ -20,13 +20,13 @@ async fn a_grant_that_is_not_current_any_more_is_told() {
 
 #[tokio::test(start_paused = true)]
 async fn a_release_goes_on_after_a_lost_connection_and_a_refusal() {
-    let (mut server, broker, mut peer) = connected().await;
-    let ticket = ticket(&broker, &mut peer, 1).await;
+    let (mut server, client, mut peer) = connected().await;
+    let ticket = ticket(&client, &mut peer, 1).await;
     let (outcome, ()) = tokio::join!(ticket.release(), async {
-        assert_eq!(peer.release().await.token, Token(1));
+        assert_eq!(peer.release().await.token, Token::new(1));
         drop(peer);
         let mut peer = server.accept().await;
-        assert_eq!(peer.release().await.token, Token(1));
+        assert_eq!(peer.release().await.token, Token::new(1));
         peer.say(Reply::Error(Reason::NoLeader)).await;
         peer.closed().await;
         server.accept().await.expect_release(1).await;
@@ -36,8 +36,8 @@ async fn a_release_goes_on_after_a_lost_connection_and_a_refusal() {
 
 #[tokio::test(start_paused = true)]
 async fn a_grant_that_is_over_at_the_second_try_may_have_been_ended_by_the_first() {
-    let (mut server, broker, mut peer) = connected().await;
-    let ticket = ticket(&broker, &mut peer, 1).await;
+    let (mut server, client, mut peer) = connected().await;
+    let ticket = ticket(&client, &mut peer, 1).await;
     let (outcome, ()) = tokio::join!(ticket.release(), async {
         peer.release().await;
         drop(peer);
@@ -51,12 +51,12 @@ async fn a_grant_that_is_over_at_the_second_try_may_have_been_ended_by_the_first
 #[tokio::test(start_paused = true)]
 async fn a_refusal_leaves_a_release_undone_unless_its_node_led() {
     for had_led in [false, true] {
-        let ([mut first, mut leader], broker) = brokers();
+        let ([mut first, mut leader], client) = clients();
         let mut peer = first.accept().await;
         if had_led {
             peer.say(Reply::Leader(first.address.clone())).await;
         }
-        let (outcome, ()) = tokio::join!(broker.release("k", Token(1)), async {
+        let (outcome, ()) = tokio::join!(client.release("k", Token::new(1)), async {
             peer.release().await;
             peer.say(Reply::Moved(leader.address.clone())).await;
             let mut peer = leader.accept().await;
@@ -73,8 +73,8 @@ async fn a_refusal_leaves_a_release_undone_unless_its_node_led() {
 
 #[tokio::test(start_paused = true)]
 async fn a_release_without_an_answer_is_no_success_and_ends_the_connection_later() {
-    let (_server, broker, mut peer) = connected().await;
-    let ticket = ticket(&broker, &mut peer, 1).await;
+    let (_server, client, mut peer) = connected().await;
+    let ticket = ticket(&client, &mut peer, 1).await;
     let started = Instant::now();
     let (outcome, _) = tokio::join!(ticket.release(), peer.release());
     assert_error!(outcome.unwrap_err(), Error::Indeterminate);
@@ -85,8 +85,8 @@ async fn a_release_without_an_answer_is_no_success_and_ends_the_connection_later
 
 #[tokio::test(start_paused = true)]
 async fn a_release_that_could_not_be_sent_says_so() {
-    let (mut server, broker, mut peer) = connected().await;
-    let ticket = ticket(&broker, &mut peer, 1).await;
+    let (mut server, client, mut peer) = connected().await;
+    let ticket = ticket(&client, &mut peer, 1).await;
     drop(peer);
     let _never_challenged = server.connection().await;
     let outcome = soon("the end of the release", ticket.release()).await;
@@ -95,8 +95,8 @@ async fn a_release_that_could_not_be_sent_says_so() {
 
 #[tokio::test(start_paused = true)]
 async fn a_release_that_was_sent_once_stays_unknown_however_it_goes_on() {
-    let (mut server, broker, mut peer) = connected().await;
-    let ticket = ticket(&broker, &mut peer, 1).await;
+    let (mut server, client, mut peer) = connected().await;
+    let ticket = ticket(&client, &mut peer, 1).await;
     let (outcome, _connection) = tokio::join!(ticket.release(), async {
         peer.release().await;
         drop(peer);
@@ -107,11 +107,11 @@ async fn a_release_that_was_sent_once_stays_unknown_however_it_goes_on() {
 
 #[tokio::test(start_paused = true)]
 async fn a_dropped_ticket_and_a_dropped_release_still_release() {
-    let (mut server, broker, mut peer) = connected().await;
-    drop(ticket(&broker, &mut peer, 1).await);
+    let (mut server, client, mut peer) = connected().await;
+    drop(ticket(&client, &mut peer, 1).await);
     peer.expect_release(1).await;
 
-    let ticket = ticket(&broker, &mut peer, 2).await;
+    let ticket = ticket(&client, &mut peer, 2).await;
     let release = tokio::spawn(ticket.release());
     let asked = peer.release().await;
     release.abort();
@@ -123,13 +123,13 @@ async fn a_dropped_ticket_and_a_dropped_release_still_release() {
 
 #[tokio::test(start_paused = true)]
 async fn an_unanswered_release_follows_the_leader() {
-    let ([mut former, mut next], broker) = brokers();
+    let ([mut former, mut next], client) = clients();
     let mut old = former.accept().await;
     let mut new = next.accept().await;
     old.say(Reply::Leader(former.address.clone())).await;
-    let ticket = ticket(&broker, &mut old, 1).await;
+    let ticket = ticket(&client, &mut old, 1).await;
     let (outcome, ()) = tokio::join!(ticket.release(), async {
-        assert_eq!(old.release().await.token, Token(1));
+        assert_eq!(old.release().await.token, Token::new(1));
         new.say(Reply::Leader(next.address.clone())).await;
         new.expect_release(1).await;
     });
@@ -139,11 +139,11 @@ async fn an_unanswered_release_follows_the_leader() {
 #[tokio::test(start_paused = true)]
 async fn the_first_answer_to_a_release_counts_from_either_leader() {
     for is_former_first in [true, false] {
-        let ([mut former, mut next], broker) = brokers();
+        let ([mut former, mut next], client) = clients();
         let mut old = former.accept().await;
         let mut new = next.accept().await;
         old.say(Reply::Leader(former.address.clone())).await;
-        let ticket = ticket(&broker, &mut old, 1).await;
+        let ticket = ticket(&client, &mut old, 1).await;
         let (outcome, ()) = tokio::join!(ticket.release(), async {
             let release = old.release().await;
             new.say(Reply::Leader(next.address.clone())).await;
@@ -160,21 +160,21 @@ async fn the_first_answer_to_a_release_counts_from_either_leader() {
             }
         });
         assert_eq!(outcome.unwrap(), ReleaseOutcome::Released);
-        assert_serves(&broker, &mut new, 2).await;
+        assert_serves(&client, &mut new, 2).await;
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_lock_that_is_left_held_can_be_released_by_its_token() {
-    let (_server, broker, mut peer) = connected().await;
-    let token = ticket(&broker, &mut peer, 7).await.detach();
+    let (_server, client, mut peer) = connected().await;
+    let token = ticket(&client, &mut peer, 7).await.detach();
     assert!(
         tokio::time::timeout(ms(500), peer.next()).await.is_err(),
         "nothing is released"
     );
-    let (outcome, ()) = tokio::join!(broker.release("k", token), async {
+    let (outcome, ()) = tokio::join!(client.release("k", token), async {
         let release = peer.release().await;
-        assert_eq!((release.token, release.key.as_str()), (Token(7), "k"));
+        assert_eq!((release.token, release.key.as_str()), (Token::new(7), "k"));
         peer.released(&release).await;
     });
     assert_eq!(outcome.unwrap(), ReleaseOutcome::Released);
@@ -183,8 +183,8 @@ async fn a_lock_that_is_left_held_can_be_released_by_its_token() {
 #[tokio::test(start_paused = true)]
 async fn a_release_that_was_sent_with_a_refused_auth_token_surely_did_nothing() {
     let mut server = Server::alone();
-    let broker = server.broker();
-    let (outcome, ()) = tokio::join!(broker.release("k", Token(1)), async {
+    let client = server.client();
+    let (outcome, ()) = tokio::join!(client.release("k", Token::new(1)), async {
         let (mut stream, frame) = server.challenge(11).await;
         assert_eq!(frame[0], b'R');
         stream.write_all(b"Eauth_failed\n").await.unwrap();

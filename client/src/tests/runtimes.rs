@@ -1,4 +1,4 @@
-//! Callers in another runtime than the broker's, in none, and after the broker's has ended.
+//! Callers in another runtime than the client's, in none, and after the client's has ended.
 
 use std::future::Future;
 use std::pin::pin;
@@ -44,38 +44,38 @@ fn standing() -> Runtime {
     builder.enable_all().build().unwrap()
 }
 
-/// Builds and connects a broker in `home`. Returns it with a ticket and the server's end.
-fn connected_in(home: &Runtime) -> (Broker, Ticket, Peer) {
+/// Builds and connects a client in `home`. Returns it with a ticket and the server's end.
+fn connected_in(home: &Runtime) -> (Client, Ticket, Peer) {
     home.block_on(async {
-        let (_server, broker, mut peer) = connected().await;
-        let ticket = ticket(&broker, &mut peer, 1).await;
-        (broker, ticket, peer)
+        let (_server, client, mut peer) = connected().await;
+        let ticket = ticket(&client, &mut peer, 1).await;
+        (client, ticket, peer)
     })
 }
 
-/// Builds a broker in `home` that has no server.
-fn unconnected(home: &Runtime) -> Broker {
+/// Builds a client in `home` that has no server.
+fn unconnected(home: &Runtime) -> Client {
     let _home = home.enter();
-    Network::default().start(Broker::builder().addresses(["nowhere:1"]))
+    Network::default().start(Client::builder().addresses(["nowhere:1"]))
 }
 
 /// Asks in another thread and runtime.
-fn ask_elsewhere(broker: &Broker) -> thread::JoinHandle<Error> {
-    let broker = broker.clone();
+fn ask_elsewhere(client: &Client) -> thread::JoinHandle<Error> {
+    let client = client.clone();
     thread::spawn(move || {
         running().block_on(async {
-            let asked = broker.acquire("k").wait(ms(200_000)).work_budget(ms(0));
+            let asked = client.lock("k", ms(0)).wait(ms(200_000)).into_future();
             soon("the end of the call", asked).await.unwrap_err()
         })
     })
 }
 
 #[test]
-fn calls_that_are_under_way_end_with_the_broker_s_runtime() {
+fn calls_that_are_under_way_end_with_the_client_s_runtime() {
     for home in [running(), standing()] {
-        let (broker, _held, mut peer) = connected_in(&home);
+        let (client, _held, mut peer) = connected_in(&home);
         let unconnected = unconnected(&home);
-        let sent = ask_elsewhere(&broker);
+        let sent = ask_elsewhere(&client);
         home.block_on(peer.acquire());
         let unsent = ask_elsewhere(&unconnected);
         drop(home);
@@ -85,30 +85,30 @@ fn calls_that_are_under_way_end_with_the_broker_s_runtime() {
 }
 
 #[test]
-fn calls_end_at_once_when_the_broker_s_runtime_has_ended() {
+fn calls_end_at_once_when_the_client_s_runtime_has_ended() {
     for home in [running(), standing()] {
-        let (broker, held, _peer) = connected_in(&home);
+        let (client, held, _peer) = connected_in(&home);
         drop(home);
         let calls = async {
-            assert_error!(failure(ask(&broker, "k", 9000)).await, Error::Closed);
+            assert_error!(failure(ask(&client, "k", 9000)).await, Error::Closed);
             assert_error!(held.release().await.unwrap_err(), Error::Closed);
-            let released = broker.release("k", Token(1)).await;
+            let released = client.release("k", Token::new(1)).await;
             assert_error!(released.unwrap_err(), Error::Closed);
             assert_error!(
-                broker.wait_ready(ms(9000)).await.unwrap_err(),
+                client.wait_ready(ms(9000)).await.unwrap_err(),
                 Error::Closed
             );
-            broker.close().await;
-            assert!(!broker.is_connected());
+            client.close().await;
+            assert!(!client.is_connected());
         };
         running().block_on(soon("the end of all calls", calls));
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn calls_end_when_nothing_runs_the_broker_s_runtime() {
+async fn calls_end_when_nothing_runs_the_client_s_runtime() {
     // Whatever else this test does, it must not end a runtime in asynchronous code.
-    let (home, (broker, held, _peer)) = thread::spawn(|| {
+    let (home, (client, held, _peer)) = thread::spawn(|| {
         let home = standing();
         let connected = connected_in(&home);
         (home, connected)
@@ -116,17 +116,17 @@ async fn calls_end_when_nothing_runs_the_broker_s_runtime() {
     .join()
     .unwrap();
     let started = Instant::now();
-    assert_error!(failure(ask(&broker, "k", 9000)).await, Error::Indeterminate);
+    assert_error!(failure(ask(&client, "k", 9000)).await, Error::Indeterminate);
     assert_eq!(started.elapsed(), ms(11_000), "2 s late");
     assert_error!(held.release().await.unwrap_err(), Error::Indeterminate);
-    soon("the end", broker.close()).await;
+    soon("the end", client.close()).await;
     home.shutdown_background();
 }
 
 #[test]
 fn calls_can_be_awaited_outside_of_any_runtime() {
     let home = running();
-    let (broker, held, mut peer) = connected_in(&home);
+    let (client, held, mut peer) = connected_in(&home);
     let serving = home.spawn(async move {
         peer.expect_release(1).await;
         let acquire = peer.acquire().await;
@@ -135,21 +135,21 @@ fn calls_can_be_awaited_outside_of_any_runtime() {
         peer.closed().await;
     });
     assert_eq!(block_on(held.release()).unwrap(), ReleaseOutcome::Released);
-    block_on(broker.wait_ready(ms(9000))).unwrap();
-    let asked = broker.acquire("k");
-    let work = asked.with_lock(ms(0), async |ticket| ticket.token());
-    assert_eq!(block_on(work).unwrap(), Token(2));
-    block_on(broker.close());
+    block_on(client.wait_ready(ms(9000))).unwrap();
+    let asked = client.lock("k", ms(0));
+    let work = asked.run(async |ticket| ticket.token());
+    assert_eq!(block_on(work).unwrap(), Token::new(2));
+    block_on(client.close());
     home.block_on(serving).unwrap();
 }
 
 #[test]
 fn time_limits_hold_outside_of_any_runtime() {
     let home = running();
-    let broker = unconnected(&home);
-    let unready = block_on(broker.wait_ready(ms(10)));
+    let client = unconnected(&home);
+    let unready = block_on(client.wait_ready(ms(10)));
     assert_error!(unready.unwrap_err(), Error::NotConnected);
-    let (_broker, held, _peer) = connected_in(&home);
+    let (_client, held, _peer) = connected_in(&home);
     let over = held.lease_over();
     drop(home);
     block_on(over);

@@ -86,7 +86,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
         loop {
             match soon("the end of the connection", self.next()).await {
                 None => return,
-                Some(Request::Release(probe)) if probe.token == Token(0) => {}
+                Some(Request::Release(probe)) if probe.token == Token::new(0) => {}
                 Some(other) => panic!("expected the end of the connection, got {other:?}"),
             }
         }
@@ -132,14 +132,14 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
     /// Expects a probe and answers it.
     pub(crate) async fn expect_probe(&mut self) {
         let probe = self.release().await;
-        assert_eq!(probe.token, Token(0));
+        assert_eq!(probe.token, Token::new(0));
         self.not_current(&probe).await;
     }
 
     /// Expects a release of this token and answers it with `R`.
     pub(crate) async fn expect_release(&mut self, token: u64) {
         let release = self.release().await;
-        assert_eq!(release.token, Token(token));
+        assert_eq!(release.token, Token::new(token));
         self.released(&release).await;
     }
 }
@@ -153,7 +153,7 @@ pub(crate) fn bytes_of(reply: &Reply) -> Vec<u8> {
 /// Returns the reply that grants `acquire`.
 pub(crate) fn granted(token: u64, acquire: &Acquire) -> Reply {
     Reply::Granted {
-        token: Token(token),
+        token: Token::new(token),
         owner: acquire.owner,
         key: acquire.key.clone(),
     }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use client::{Broker, Error, ReleaseOutcome};
+use ticketing_client::{Client, Error, ReleaseOutcome};
 use tokio::runtime::{self, Runtime};
 use wire::Token;
 
@@ -25,30 +25,65 @@ fn calls_block_and_releases_go_on_in_the_background() {
         peer.expect_release(3).await;
         peer.closed().await;
     });
-    let builder = Broker::builder().addresses([address]).token("secret");
-    let broker = builder.build_blocking().unwrap();
-    broker.wait_ready(Duration::from_secs(5)).unwrap();
-    let asked = broker.acquire("k").wait(Duration::from_secs(5));
-    let ticket = asked.work_budget(Duration::from_secs(1)).unwrap();
-    assert_eq!(ticket.token(), Token(1));
+    let builder = Client::builder().addresses([address]).token("secret");
+    let client = builder.build_blocking().unwrap();
+    client.wait_ready(Duration::from_secs(5)).unwrap();
+    let asked = client
+        .lock("k", Duration::from_secs(1))
+        .wait(Duration::from_secs(5));
+    let ticket = asked.acquire().unwrap();
+    assert_eq!(ticket.token(), Token::new(1));
     assert!(ticket.remaining() > Duration::from_secs(20));
     assert_eq!(ticket.release().unwrap(), ReleaseOutcome::Released);
-    drop(broker.try_acquire("k").work_budget(Duration::ZERO).unwrap());
+    drop(client.try_lock("k", Duration::ZERO).acquire().unwrap());
     assert_eq!(
-        broker.release("k", Token(3)).unwrap(),
+        client.release("k", Token::new(3)).unwrap(),
         ReleaseOutcome::Released
     );
-    broker.close().unwrap();
+    client.close().unwrap();
+    runtime.block_on(server).unwrap();
+}
+
+#[test]
+fn work_permits_and_leadership_block_too() {
+    let runtime = Runtime::new().unwrap();
+    let (listener, address) = runtime.block_on(listener());
+    let server = runtime.spawn(async move {
+        let mut peer = Peer::handshake(listener.accept().await.unwrap().0).await;
+        for (token, key) in [(1, "k"), (2, "k#1"), (3, "k")] {
+            let acquire = peer.acquire().await;
+            assert_eq!(acquire.key.as_str(), key);
+            peer.grant(token, &acquire).await;
+            let release = peer.release().await;
+            match token {
+                2 => peer.not_current(&release).await,
+                _ => peer.released(&release).await,
+            }
+        }
+        peer
+    });
+    let builder = Client::builder().addresses([address]).token("secret");
+    let client = builder.probing(false).build_blocking().unwrap();
+    let budget = Duration::ZERO;
+    let token = client.with_lock("k", budget, |ticket| ticket.token());
+    assert_eq!(token.unwrap(), Token::new(1));
+    let lost = client.semaphore("k", 1, budget).run(|_| ());
+    assert!(matches!(lost, Err(Error::LockLost)), "{lost:?}");
+    let leadership = client
+        .campaign("k", Duration::from_secs(60), budget)
+        .unwrap();
+    assert!(!leadership.is_lost());
+    assert_eq!(leadership.resign().unwrap(), ReleaseOutcome::Released);
     runtime.block_on(server).unwrap();
 }
 
 /// Returns the error of a call that reaches no server. It shows whether the call was refused.
-fn call(broker: &client::blocking::Broker) -> Error {
-    broker.wait_ready(Duration::ZERO).unwrap_err()
+fn call(client: &ticketing_client::blocking::Client) -> Error {
+    client.wait_ready(Duration::ZERO).unwrap_err()
 }
 
-fn broker() -> client::blocking::Broker {
-    let builder = Broker::builder().addresses(["127.0.0.1:1"]);
+fn client() -> ticketing_client::blocking::Client {
+    let builder = Client::builder().addresses(["127.0.0.1:1"]);
     builder.build_blocking().unwrap()
 }
 
@@ -62,9 +97,9 @@ fn asynchronous_code_is_refused_and_can_go_on() {
     for runtime in runtimes() {
         let refused = |error| assert!(matches!(error, Error::InvalidInput(_)), "{error:?}");
         runtime.block_on(async {
-            refused(call(&broker()));
+            refused(call(&client()));
             let task = tokio::spawn(async {
-                let error = call(&broker());
+                let error = call(&client());
                 tokio::task::yield_now().await;
                 error
             });
@@ -78,11 +113,11 @@ fn threads_that_may_wait_can_call_though_they_belong_to_a_runtime() {
     let served = |error| assert!(matches!(error, Error::NotConnected), "{error:?}");
     for runtime in runtimes() {
         let _inside = runtime.enter();
-        served(call(&broker()));
-        let blocking = tokio::task::spawn_blocking(|| call(&broker()));
+        served(call(&client()));
+        let blocking = tokio::task::spawn_blocking(|| call(&client()));
         served(runtime.block_on(blocking).unwrap());
     }
     let runtime = Runtime::new().unwrap();
-    let task = runtime.spawn(async { tokio::task::block_in_place(|| call(&broker())) });
+    let task = runtime.spawn(async { tokio::task::block_in_place(|| call(&client())) });
     served(runtime.block_on(task).unwrap());
 }

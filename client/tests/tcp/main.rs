@@ -1,5 +1,6 @@
 //! The client over real sockets: dialling and TLS. `src/tests` tests all else in memory.
 
+#![cfg(feature = "tls")]
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 #[cfg(feature = "blocking")]
@@ -10,11 +11,11 @@ mod peer;
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::{Broker, Error, Tls};
 use rcgen::{CertifiedKey, generate_simple_self_signed};
+use rustls::ServerConfig;
 use rustls::crypto::ring;
-use rustls::{ClientConfig, RootCertStore, ServerConfig};
 use rustls_pki_types::PrivateKeyDer;
+use ticketing_client::{Client, Error, Tls};
 use tokio::net::TcpListener;
 use tokio_rustls::TlsAcceptor;
 use wire::Token;
@@ -27,11 +28,11 @@ async fn listener() -> (TcpListener, String) {
     (listener, address)
 }
 
-async fn try_lock(broker: &Broker) -> Result<Token, Error> {
-    let call = broker
-        .acquire("k")
+async fn try_lock(client: &Client) -> Result<Token, Error> {
+    let call = client
+        .lock("k", Duration::ZERO)
         .wait(Duration::from_secs(5))
-        .work_budget(Duration::ZERO);
+        .into_future();
     let ticket = soon("the end of the call", call).await?;
     Ok(ticket.detach())
 }
@@ -44,16 +45,16 @@ async fn an_address_that_refuses_does_not_matter() {
         address
     };
     let addresses = [gone, address];
-    let broker = Broker::builder().addresses(addresses).token("secret");
-    let broker = broker.build().unwrap();
-    let (token, _peer) = tokio::join!(try_lock(&broker), async {
+    let client = Client::builder().addresses(addresses).token("secret");
+    let client = client.build().unwrap();
+    let (token, _peer) = tokio::join!(try_lock(&client), async {
         let (stream, _) = listener.accept().await.unwrap();
         let mut peer = Peer::handshake(stream).await;
         let acquire = peer.acquire().await;
         peer.grant(1, &acquire).await;
         peer
     });
-    assert_eq!(token.unwrap(), Token(1));
+    assert_eq!(token.unwrap(), Token::new(1));
 }
 
 #[tokio::test]
@@ -68,30 +69,22 @@ async fn tls_is_spoken_with_a_server_that_proves_itself_and_with_no_other() {
         .with_single_cert(vec![cert.der().clone()], key)
         .unwrap();
     let acceptor = TlsAcceptor::from(Arc::new(config));
-    let mut roots = RootCertStore::empty();
-    roots.add(cert.der().clone()).unwrap();
-    let own = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
-        .with_safe_default_protocol_versions()
-        .unwrap()
-        .with_root_certificates(roots)
-        .with_no_client_auth();
     let stranger = generate_simple_self_signed(["127.0.0.1".into()]).unwrap();
     for (tls, expected) in [
         (Tls::from_pem(cert.pem().as_bytes()).unwrap(), true),
-        (Tls::new(Arc::new(own)), true),
         (
             Tls::from_pem(stranger.cert.pem().as_bytes()).unwrap(),
             false,
         ),
     ] {
         let (listener, address) = listener().await;
-        let broker = Broker::builder()
+        let client = Client::builder()
             .addresses([address])
             .token("secret")
             .tls(tls)
             .build()
             .unwrap();
-        let (outcome, accepted) = tokio::join!(try_lock(&broker), async {
+        let (outcome, accepted) = tokio::join!(try_lock(&client), async {
             let (stream, _) = listener.accept().await.unwrap();
             let stream = acceptor.accept(stream).await.ok()?;
             let mut peer = Peer::handshake(stream).await;
@@ -101,7 +94,7 @@ async fn tls_is_spoken_with_a_server_that_proves_itself_and_with_no_other() {
         });
         assert_eq!(accepted.is_some(), expected);
         match outcome {
-            Ok(token) => assert_eq!((token, expected), (Token(1), true)),
+            Ok(token) => assert_eq!((token, expected), (Token::new(1), true)),
             Err(error) => assert!(matches!(error, Error::Protocol) && !expected, "{error:?}"),
         }
     }

@@ -180,7 +180,7 @@ impl Keys {
 
     /// Returns the end of the first lease that ends after `stamp`.
     pub(super) fn first_end_after(&self, stamp: Stamp) -> Option<Stamp> {
-        let after = (stamp, Token(u64::MAX));
+        let after = (stamp, Token::new(u64::MAX));
         let mut later = self.ends.range(after..).map(|((end, _), _)| *end);
         later.find(|end| *end > stamp)
     }

@@ -44,7 +44,7 @@ fn lock_hash(key: &Key, held: &Held) -> u64 {
     let step = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(FNV_PRIME);
     let name = key.as_bytes().iter().fold(FNV_OFFSET, step);
     let rest = [
-        held.grant.token.0,
+        held.grant.token.get(),
         held.grant.deadline.0,
         u64::from(held.lease.seconds()),
     ];

@@ -238,7 +238,7 @@ impl LockTable {
             .checked_add(lease.nanos())
             .expect("now is at most STAMP_MAX, made for this");
         let grant = Grant {
-            token: Token(token),
+            token: Token::new(token),
             deadline: Stamp(deadline),
         };
         let held = Held { grant, lease };

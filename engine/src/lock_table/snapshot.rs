@@ -113,10 +113,10 @@ fn check(image: &Image) -> Result<(), &'static str> {
     if !tokens.is_sorted_by(|a, b| a < b) {
         return Err("two keys have one token");
     }
-    if tokens.first().is_some_and(|token| token.0 == 0)
+    if tokens.first().is_some_and(|token| token.get() == 0)
         || tokens
             .last()
-            .is_some_and(|token| token.0 > image.tokens_granted)
+            .is_some_and(|token| token.get() > image.tokens_granted)
     {
         return Err("a token was never granted");
     }

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::{Broker, Ticket};
+use client::{Client, Ticket};
 use tokio::sync::Mutex;
 use tokio::time::{sleep, timeout};
 
@@ -16,7 +16,7 @@ use super::worker::{Clients, Worker};
 use crate::raw_client::Session;
 use checker::Error;
 use checker::history::{ClientKind, Outcome, Refusal, UnknownReason};
-use workload::{Client, Member, Request, Step};
+use workload::{Member, Request, Step};
 
 /// How long after a wait, or after another node has come to lead, a client still waits for an
 /// answer.
@@ -25,7 +25,7 @@ const PATIENCE: Duration = Duration::from_secs(1);
 /// Carries out requests.
 enum Caller {
     /// With the product's client. It has the tickets of what the client holds, by their tokens.
-    Official(Broker, BTreeMap<u64, Ticket>),
+    Official(Client, BTreeMap<u64, Ticket>),
     /// With a session that others may share.
     Raw(Arc<Mutex<Option<Session>>>),
 }
@@ -50,7 +50,7 @@ pub(super) fn start(
 }
 
 /// Carries out the steps of one client until it is to stop and rests.
-async fn run(mut worker: Worker, mut caller: Caller, mut client: Box<dyn Client>) {
+async fn run(mut worker: Worker, mut caller: Caller, mut client: Box<dyn workload::Client>) {
     let mut outcomes = Vec::new();
     loop {
         match client.next(&outcomes) {
@@ -94,7 +94,7 @@ impl Caller {
 
 async fn ask_officially(
     worker: &Worker,
-    broker: &Broker,
+    broker: &Client,
     tickets: &mut BTreeMap<u64, Ticket>,
     request: Request,
 ) -> Outcome {
@@ -105,7 +105,7 @@ async fn ask_officially(
             lease_s,
         } => {
             let (outcome, ticket) = worker.acquire(broker, &key, wait_s, lease_s).await;
-            tickets.extend(ticket.map(|ticket| (ticket.token().0, ticket)));
+            tickets.extend(ticket.map(|ticket| (ticket.token().get(), ticket)));
             outcome
         }
         Request::Release { token, .. } => match tickets.remove(&token) {

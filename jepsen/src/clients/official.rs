@@ -2,16 +2,16 @@
 
 use std::time::Duration;
 
-use client::{Broker, ReleaseOutcome, Ticket, Tls};
+use client::{Client, ReleaseOutcome, Ticket, Tls};
 
 use crate::credentials::AUTH_TOKEN;
 use checker::Error;
 use checker::history::{Answer, Call, ClientKind, Name, Outcome, Recorder, Refusal, UnknownReason};
 
 /// Makes a client that trusts the certificate `pem`; without one, it uses no TLS.
-pub(crate) fn broker(nodes: &[String], pem: Option<&str>) -> Result<Broker, Error> {
+pub(crate) fn broker(nodes: &[String], pem: Option<&str>) -> Result<Client, Error> {
     let failed = |error| Error::of("making a client", error);
-    let mut builder = Broker::builder().addresses(nodes).token(AUTH_TOKEN);
+    let mut builder = Client::builder().addresses(nodes).token(AUTH_TOKEN);
     if let Some(pem) = pem {
         builder = builder.tls(Tls::from_pem(pem.as_bytes()).map_err(failed)?);
     }
@@ -22,7 +22,7 @@ pub(crate) fn broker(nodes: &[String], pem: Option<&str>) -> Result<Broker, Erro
 pub(crate) async fn acquire(
     recorder: &Recorder,
     client: u32,
-    broker: &Broker,
+    broker: &Client,
     key: &str,
     times: (u8, u8),
 ) -> (Outcome, Option<Ticket>) {
@@ -35,7 +35,7 @@ pub(crate) async fn acquire(
 
 /// Releases a ticket for the client with this number.
 pub(crate) async fn release(recorder: &Recorder, client: u32, ticket: Ticket) -> Outcome {
-    let call = release_call(ticket.key().as_str(), ticket.token().0);
+    let call = release_call(ticket.key().as_str(), ticket.token().get());
     let op = recorder.invoke(client, call);
     let outcome = give_back(ticket).await;
     recorder.finish(op, outcome);
@@ -65,15 +65,14 @@ pub(super) fn release_call(key: &str, token: u64) -> Call {
 
 /// Acquires `key` with this wait and lease, in seconds.
 pub(super) async fn ask(
-    broker: &Broker,
+    broker: &Client,
     key: &str,
     (wait_s, lease_s): (u8, u8),
 ) -> Result<Ticket, client::Error> {
     broker
-        .acquire(key)
+        .lock(key, Duration::ZERO)
         .wait(Duration::from_secs(wait_s.into()))
         .lease(Duration::from_secs(lease_s.into()))
-        .work_budget(Duration::ZERO)
         .await
 }
 
@@ -88,7 +87,7 @@ pub(super) fn acquired(
             let now = clock();
             let remaining = u64::try_from(ticket.remaining().as_nanos()).unwrap_or(0);
             Outcome::Ok(Answer::Granted {
-                token: ticket.token().0,
+                token: ticket.token().get(),
                 valid_until: Some(now + remaining),
             })
         }

@@ -75,7 +75,7 @@ pub(super) fn start(clients: &mut Clients) -> Result<(), Error> {
                 let key = format!("register-{name}");
                 while worker.goes_on() {
                     if let (_, Some(ticket)) = worker.acquire(&broker, &key, 6, LEASE_S).await {
-                        let token = ticket.token().0;
+                        let token = ticket.token().get();
                         if let Some(read) = store.access(name, fenced, token, None) {
                             let is_overlong = worker.random.u8(0..100) < OVERLONG_PERCENT;
                             let thinking_ms = if is_overlong { 1_200..2_500 } else { 1..60 };

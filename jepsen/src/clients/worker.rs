@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use client::{Broker, Ticket};
+use client::{Client, Ticket};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -32,7 +32,7 @@ pub(crate) struct ClientSetup {
 
 impl ClientSetup {
     /// Makes a new official client.
-    pub(crate) fn broker(&self) -> Result<Broker, Error> {
+    pub(crate) fn broker(&self) -> Result<Client, Error> {
         official::broker(&self.nodes, self.pem.as_deref())
     }
 }
@@ -121,7 +121,7 @@ impl Worker {
     /// Acquires with the official client. Returns the outcome, and the ticket of a grant.
     pub(super) async fn acquire(
         &self,
-        broker: &Broker,
+        broker: &Client,
         key: &str,
         wait_s: u8,
         lease_s: u8,

@@ -232,14 +232,14 @@ impl Load {
             Reply::Granted { token, owner, .. } => {
                 let lease = u64::from(LEASE_SECONDS_MAX) * S;
                 let grant = ExpectedGrant {
-                    token: token.0,
+                    token: token.get(),
                     until: called + lease,
                 };
                 self.expected().granted(owner.0, grant, now);
             }
             Reply::NotCurrent { token, .. } => {
                 let released = batch.iter().find_map(|item| match item {
-                    BatchItem::Release(key, grant) if grant.token == token.0 => {
+                    BatchItem::Release(key, grant) if grant.token == token.get() => {
                         Some((*key, *grant))
                     }
                     _ => None,
@@ -262,7 +262,7 @@ fn request(item: &BatchItem) -> Request {
             key: wire_key(*key),
         }),
         BatchItem::Release(key, grant) => Request::Release(Release {
-            token: Token(grant.token),
+            token: Token::new(grant.token),
             key: wire_key(*key),
         }),
     }

@@ -68,7 +68,7 @@ impl PendingCalls {
 
     /// Expects the answer to a release of no token that was sent behind the acquire `op`.
     pub(super) fn expect_arrival(&mut self, op: OpId, key: Key) {
-        let pending = self.releases.entry((Token(0), key)).or_default();
+        let pending = self.releases.entry((Token::new(0), key)).or_default();
         pending.push_back(PendingRelease::Arrival(op));
     }
 
@@ -114,7 +114,7 @@ impl PendingCalls {
         let was_expected = match &reply {
             Reply::Granted { token, owner, .. } => {
                 let answer = Answer::Granted {
-                    token: token.0,
+                    token: token.get(),
                     valid_until: None,
                 };
                 self.acquired(*owner, Outcome::Ok(answer))
@@ -223,7 +223,7 @@ mod tests {
 
     fn granted(owner: u64) -> Reply {
         Reply::Granted {
-            token: Token(9),
+            token: Token::new(9),
             owner: Owner(owner),
             key: "k".parse().unwrap(),
         }

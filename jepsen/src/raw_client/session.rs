@@ -173,7 +173,7 @@ impl Session {
             token,
             by: ClientKind::Raw,
         };
-        let (token, key) = (Token(token), parse(key));
+        let (token, key) = (Token::new(token), parse(key));
         let request = |_| {
             let key = key.clone();
             Request::Release(Release { token, key })
@@ -187,7 +187,7 @@ impl Session {
     /// Lets the history know when the acquire `op` has surely arrived: sends a release of no token
     /// behind it.
     pub(crate) async fn prove_arrival(&self, key: &str, op: OpId) {
-        let (token, key) = (Token(0), parse(key));
+        let (token, key) = (Token::new(0), parse(key));
         self.pending().expect_arrival(op, key.clone());
         self.write(Request::Release(Release { token, key })).await;
     }
@@ -409,7 +409,7 @@ mod tests {
     #[tokio::test]
     async fn what_was_delivered_to_a_client_that_vanished_is_known() {
         let granted = Reply::Granted {
-            token: Token(9),
+            token: Token::new(9),
             owner: Owner(1),
             key: parse("k"),
         };

@@ -178,7 +178,7 @@ async fn batches_are_told_in_order_from_the_activation_on() {
         let [Outcome::Acquired(Attempt::Granted(grant))] = applied.outcomes[..] else {
             panic!("not a grant: {applied:?}")
         };
-        assert_eq!(grant.token, Token(token));
+        assert_eq!(grant.token, Token::new(token));
     }
     assert!(process.told_nothing());
 }

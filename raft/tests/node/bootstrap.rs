@@ -10,12 +10,12 @@ use crate::cluster::{Cluster, Running, Settings};
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_single_node_bootstraps_its_cluster_and_serves() {
     let mut cluster = Cluster::started(1, Settings::default()).await;
-    assert_eq!(cluster.acquire("a").await.token.0, 1);
+    assert_eq!(cluster.acquire("a").await.token.get(), 1);
 
     drop(cluster.kill(0));
     cluster.start(0).await;
     assert_eq!(
-        cluster.acquire("b").await.token.0,
+        cluster.acquire("b").await.token.get(),
         2,
         "the counter survives a restart"
     );
@@ -24,7 +24,7 @@ async fn a_single_node_bootstraps_its_cluster_and_serves() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn three_empty_nodes_bootstrap_one_cluster() {
     let cluster = Cluster::started(3, Settings::default()).await;
-    assert_eq!(cluster.acquire("a").await.token.0, 1);
+    assert_eq!(cluster.acquire("a").await.token.get(), 1);
     cluster.until_equal().await;
     let clusters: Vec<_> = cluster
         .running()
@@ -266,7 +266,7 @@ async fn of_two_initiators_with_crossed_promises_only_one_succeeds() {
         .await;
     let other = if initiator == 0 { double } else { 0 };
     assert_eq!(voters(&cluster, other), [], "{}", cluster.show());
-    assert_eq!(cluster.acquire("a").await.token.0, 1);
+    assert_eq!(cluster.acquire("a").await.token.get(), 1);
 }
 
 /// Nodes 0 and 1 of three, where 1 has had the time to promise itself to 0, and 2 promises nothing

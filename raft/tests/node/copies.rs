@@ -86,7 +86,7 @@ async fn an_old_copy_is_refused_while_the_leader_lives() {
     stop(&mut cluster, copied).await;
     start_from(&mut cluster, copied, &kept).await;
     until_refused(&mut cluster, copied).await;
-    assert_eq!(cluster.acquire("after").await.token.0, 22);
+    assert_eq!(cluster.acquire("after").await.token.get(), 22);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

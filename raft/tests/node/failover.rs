@@ -44,7 +44,7 @@ async fn a_leader_that_restarts_at_once_costs_no_grant() {
     let mut cluster = Cluster::started(3, defaults()).await;
     let mut last = 0;
     for round in 0..5 {
-        let token = cluster.acquire(&format!("k{round}")).await.token.0;
+        let token = cluster.acquire(&format!("k{round}")).await.token.get();
         assert!(token > last);
         last = token;
         let (leader, _) = cluster.until_serving().await;

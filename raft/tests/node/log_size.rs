@@ -27,7 +27,7 @@ async fn a_log_of_few_large_entries_is_purged_by_its_size() {
     let cluster = Cluster::started(1, settings).await;
     let release = Command::Release {
         key: "k".repeat(wire::KEY_BYTES_MAX).parse().unwrap(),
-        token: Token(0),
+        token: Token::new(0),
         next: None,
     };
     for _ in 0..BATCHES {

@@ -75,7 +75,7 @@ async fn a_wiped_node_comes_back_under_a_new_id_and_is_a_voter() {
         .find(|n| *n != leader && *n != number)
         .unwrap_or(leader);
     drop(cluster.kill(other));
-    assert_eq!(cluster.acquire("next").await.token.0, 6);
+    assert_eq!(cluster.acquire("next").await.token.get(), 6);
 }
 
 /// Gives running nodes copies of what they have written so far, all at one moment: a node
@@ -128,7 +128,7 @@ async fn after_a_crash_of_all_a_majority_of_the_newest_voters_suffices() {
     for number in [new, old] {
         cluster.start(number).await;
     }
-    assert_eq!(cluster.acquire("b").await.token.0, 2);
+    assert_eq!(cluster.acquire("b").await.token.get(), 2);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -151,7 +151,11 @@ async fn a_replaced_node_that_comes_back_with_its_old_data_is_told_to_stop() {
         matches!(error, raft::node::Error::Replaced { .. }),
         "{error}"
     );
-    assert_eq!(cluster.acquire("b").await.token.0, 2, "the others go on");
+    assert_eq!(
+        cluster.acquire("b").await.token.get(),
+        2,
+        "the others go on"
+    );
     let (leader, _) = cluster.until_serving().await;
     assert_eq!(
         cluster.node(leader).status().term,
@@ -244,7 +248,7 @@ async fn an_operator_gives_a_learner_its_vote_and_takes_a_voter_out() {
             c.running().all(|(other, _)| gone(other)).then_some(())
         })
         .await;
-    assert_eq!(cluster.acquire("b").await.token.0, 2);
+    assert_eq!(cluster.acquire("b").await.token.get(), 2);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -294,7 +298,7 @@ async fn a_leader_that_dies_during_a_replacement_leaves_it_to_the_next() {
             all.then_some(())
         })
         .await;
-    assert_eq!(cluster.acquire("b").await.token.0, 2);
+    assert_eq!(cluster.acquire("b").await.token.get(), 2);
     cluster.until_equal().await;
 }
 

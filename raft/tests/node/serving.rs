@@ -19,7 +19,7 @@ async fn grants_survive_a_restart_of_all_nodes_at_once() {
     for number in 0..3 {
         cluster.start(number).await;
     }
-    assert_eq!(cluster.acquire("next").await.token.0, 11);
+    assert_eq!(cluster.acquire("next").await.token.get(), 11);
     let (number, _) = cluster.until_serving().await;
     let held = cluster
         .node(number)
@@ -166,7 +166,7 @@ async fn a_leader_hands_over_in_less_than_an_election_timeout() {
     assert!(took < cluster.settings.election_timeout(), "{took:?}");
     assert!(cluster.node(leader).is_over(epoch));
     assert_ne!(next, leader);
-    assert_eq!(cluster.acquire("b").await.token.0, 2);
+    assert_eq!(cluster.acquire("b").await.token.get(), 2);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -245,7 +245,7 @@ async fn shutdown_lets_the_port_and_the_data_go() {
         cluster.start(number).await;
         cluster.until_serving().await;
     }
-    assert_eq!(cluster.acquire("b").await.token.0, 2);
+    assert_eq!(cluster.acquire("b").await.token.get(), 2);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

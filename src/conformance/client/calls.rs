@@ -179,7 +179,7 @@ impl Calls {
     /// The client's fault, if it never had such a grant.
     pub(super) fn release(&mut self, release: &Release, node: usize) -> Result<Reply, String> {
         let (token, key) = (release.token, release.key.clone());
-        if token == Token(0) {
+        if token == Token::new(0) {
             return Ok(Reply::NotCurrent { token, key });
         }
         let call = self.0.values_mut().find(|call| {
@@ -242,13 +242,13 @@ impl Call {
     ) -> Reply {
         let (owner, asked_at) = self.answered(RequestState::Granted);
         self.grant = Some(Grant {
-            token: Token(token),
+            token: Token::new(token),
             sent_at: now,
             counted_from: answered.map_or(asked_at, |at| at.max(asked_at)),
             ended: false,
         });
         Reply::Granted {
-            token: Token(token),
+            token: Token::new(token),
             owner,
             key: self.wire_key(),
         }

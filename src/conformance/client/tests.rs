@@ -90,7 +90,7 @@ impl Client {
         self.send(
             session,
             &Request::Release(Release {
-                token: Token(token),
+                token: Token::new(token),
                 key: "a".parse().expect("it is a key"),
             }),
         )

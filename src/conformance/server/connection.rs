@@ -104,7 +104,7 @@ impl Connection {
     /// `N`, another one refuses.
     pub(super) async fn probe(&mut self) -> Result<Option<Reply>, String> {
         let probe = Request::Release(wire::Release {
-            token: Token(0),
+            token: Token::new(0),
             key: "probe".parse().expect("it is a key"),
         });
         let mut bytes = Vec::new();

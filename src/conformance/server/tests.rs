@@ -61,11 +61,11 @@ async fn fault(case: &str, answer: Answer) -> String {
 fn grant(request: Request, token: u64) -> Reply {
     match request {
         Request::Acquire(asked) => Reply::Granted {
-            token: Token(token),
+            token: Token::new(token),
             owner: asked.owner,
             key: asked.key,
         },
-        Request::Release(release) if release.token == Token(0) => Reply::NotCurrent {
+        Request::Release(release) if release.token == Token::new(0) => Reply::NotCurrent {
             token: release.token,
             key: release.key,
         },

@@ -70,7 +70,7 @@ fn check_request(request: &Request, frame: &Frame<'_>) -> Vec<&'static str> {
             assert_eq!(acquire.key.as_bytes(), frame.body);
         }
         Request::Release(release) => {
-            assert_eq!((frame.op, frame.number(0)), (b'R', release.token.0));
+            assert_eq!((frame.op, frame.number(0)), (b'R', release.token.get()));
             assert_eq!(release.key.as_bytes(), frame.body);
         }
     }
@@ -82,11 +82,11 @@ fn check_reply(reply: &Reply, frame: &Frame<'_>) -> Vec<&'static str> {
     wire::encode_reply(reply, &mut encoded);
     assert_eq!(encoded, whole(frame));
     let (op, numbers, body) = match reply {
-        Reply::Granted { token, owner, key } => (b'A', vec![token.0, owner.0], key.as_bytes()),
+        Reply::Granted { token, owner, key } => (b'A', vec![token.get(), owner.0], key.as_bytes()),
         Reply::TimedOut { owner, key } => (b'T', vec![owner.0], key.as_bytes()),
         Reply::Busy { owner, key } => (b'B', vec![owner.0], key.as_bytes()),
-        Reply::Released { token, key } => (b'R', vec![token.0], key.as_bytes()),
-        Reply::NotCurrent { token, key } => (b'N', vec![token.0], key.as_bytes()),
+        Reply::Released { token, key } => (b'R', vec![token.get()], key.as_bytes()),
+        Reply::NotCurrent { token, key } => (b'N', vec![token.get()], key.as_bytes()),
         Reply::Moved(address) => (b'M', vec![], address.as_bytes()),
         Reply::Leader(address) => (b'L', vec![], address.as_bytes()),
         Reply::Error(reason) => (b'E', vec![], reason.as_str().as_bytes()),

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use client::{Broker, Error, ReleaseOutcome, Ticket};
+use client::{Client, Error, ReleaseOutcome, Ticket};
 
 use crate::harness::raw::Received;
 use crate::harness::{Cluster, Ending, Frame, Raw, SETTLE};
@@ -80,10 +80,10 @@ fn calls_ride_through_nodes_that_are_killed_in_turn() {
     assert!(results.done > failed, "{results:?}");
 }
 
-fn broker(runtime: &tokio::runtime::Runtime, cluster: &Cluster) -> Broker {
+fn broker(runtime: &tokio::runtime::Runtime, cluster: &Cluster) -> Client {
     let _inside = runtime.enter();
     let addresses = cluster.nodes.iter().map(|node| node.address.clone());
-    let broker = Broker::builder().addresses(addresses).build();
+    let broker = Client::builder().addresses(addresses).build();
     broker.expect("the addresses are in order")
 }
 
@@ -103,7 +103,7 @@ fn kill_in_turn(cluster: &mut Cluster) {
 }
 
 async fn work(
-    broker: Broker,
+    broker: Client,
     keys: Arc<Vec<Guarded>>,
     task: usize,
     done: Arc<AtomicBool>,
@@ -131,17 +131,17 @@ async fn work(
     results
 }
 
-async fn operate(broker: &Broker, guarded: &Guarded, key: usize) -> Result<ReleaseOutcome, Error> {
+async fn operate(broker: &Client, guarded: &Guarded, key: usize) -> Result<ReleaseOutcome, Error> {
     let name = format!("ride-{key}");
-    let asked = broker.acquire(&name).wait(WAIT).lease(LEASE);
-    let ticket = asked.work_budget(LEASE / 3).await?;
+    let asked = broker.lock(&name, LEASE / 3).wait(WAIT).lease(LEASE);
+    let ticket = asked.await?;
     use_it(&ticket, guarded).await;
     ticket.release().await
 }
 
 /// The work under the lock, and the look at whether anybody else is at it.
 async fn use_it(ticket: &Ticket, guarded: &Guarded) {
-    let token = ticket.token().0;
+    let token = ticket.token().get();
     assert!(
         !guarded.held.swap(true, Ordering::SeqCst),
         "two holders of {ticket:?}"
@@ -196,10 +196,10 @@ fn a_crowd_that_loses_its_leader_does_not_make_a_second_election() {
     }
 }
 
-async fn lock_and_release(broker: Broker, index: usize) -> Result<ReleaseOutcome, Error> {
+async fn lock_and_release(broker: Client, index: usize) -> Result<ReleaseOutcome, Error> {
     let name = format!("crowd-{index}");
-    let asked = broker.acquire(&name).wait(SETTLE);
-    asked.work_budget(Duration::ZERO).await?.release().await
+    let asked = broker.lock(&name, Duration::ZERO).wait(SETTLE);
+    asked.await?.release().await
 }
 
 /// The leaders that a node names until then.

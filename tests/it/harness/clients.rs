@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use client::{Broker, Error, ReleaseOutcome, Ticket};
+use client::{Client, Error, ReleaseOutcome, Ticket};
 use tokio::runtime::Runtime;
 use tokio::task::JoinHandle;
 
@@ -44,7 +44,7 @@ const PROGRESS: u64 = 50;
 /// A running workload.
 pub(crate) struct Clients {
     runtime: Runtime,
-    broker: Broker,
+    broker: Client,
     held: Vec<Ticket>,
     tasks: Vec<JoinHandle<()>>,
     seen: Arc<Seen>,
@@ -81,15 +81,18 @@ impl Clients {
             .build()
             .expect("a runtime");
         let entered = runtime.enter();
-        let broker = Broker::builder().addresses(addresses).token(token).build();
+        let broker = Client::builder().addresses(addresses).token(token).build();
         let broker = broker.expect("the addresses are good");
         let seen = Arc::new(Seen::default());
         let held = (0..HELD)
             .map(|number| {
                 let key = held_key(number);
-                let asked = broker.acquire(&key).wait(WAIT).lease(HELD_LEASE);
+                let asked = broker
+                    .lock(&key, Duration::ZERO)
+                    .wait(WAIT)
+                    .lease(HELD_LEASE);
                 runtime
-                    .block_on(asked.work_budget(Duration::ZERO))
+                    .block_on(asked.into_future())
                     .expect("a free lock is granted")
             })
             .collect();
@@ -116,9 +119,9 @@ impl Clients {
             (self.seen.grants.load(Ordering::Relaxed) >= before + PROGRESS).then_some(())
         });
         for ticket in &self.held {
-            let asked = self.broker.acquire(ticket.key().as_str());
+            let asked = self.broker.lock(ticket.key().as_str(), Duration::ZERO);
             let asked = asked.wait(Duration::ZERO).lease(LEASE);
-            let answer = self.runtime.block_on(asked.work_budget(Duration::ZERO));
+            let answer = self.runtime.block_on(asked.into_future());
             if let Ok(second) = answer {
                 panic!(
                     "{when}: {:?} is held under {} and was granted under {}",
@@ -159,12 +162,12 @@ fn held_key(number: usize) -> String {
     format!("held{number}")
 }
 
-async fn work(broker: Broker, guarded: Arc<Guarded>, seen: Arc<Seen>) {
+async fn work(broker: Client, guarded: Arc<Guarded>, seen: Arc<Seen>) {
     while !seen.done.load(Ordering::Relaxed) {
-        let asked = broker.acquire(&guarded.name).wait(WAIT).lease(LEASE);
-        match asked.work_budget(WORK_MAX).await {
+        let asked = broker.lock(&guarded.name, WORK_MAX).wait(WAIT).lease(LEASE);
+        match asked.await {
             Ok(ticket) => {
-                let token = ticket.token().0;
+                let token = ticket.token().get();
                 if let Err(violation) = guarded.enter(token, ticket.remaining()) {
                     seen.report(violation);
                 }

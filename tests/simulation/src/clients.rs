@@ -7,13 +7,13 @@ use std::time::Duration;
 use checker::history::{
     Answer, Call, ClientKind, LAST_CLIENT, Name, Outcome, Recorder, Refusal, UnknownReason,
 };
-use client::{Broker, ReleaseOutcome, Ticket};
+use client::{Client, ReleaseOutcome, Ticket};
 use fastrand::Rng;
 use futures_util::future::join_all;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
-use workload::{Client, Member, Request, Step};
+use workload::{Member, Request, Step};
 
 use crate::network::Network;
 
@@ -41,8 +41,8 @@ pub(crate) struct ClientSetup {
 }
 
 impl ClientSetup {
-    fn broker(&self) -> Broker {
-        let builder = Broker::builder().addresses(&self.nodes);
+    fn broker(&self) -> Client {
+        let builder = Client::builder().addresses(&self.nodes);
         let built = builder.build_simulated(Arc::new(self.network.clone()));
         built.expect("the addresses are valid, and a runtime runs")
     }
@@ -66,7 +66,7 @@ pub(crate) fn draw_members(random: &mut Rng) -> Vec<Member> {
 
 /// Runs clients until all of them have come to their end. They are numbered from `first` on.
 pub(crate) async fn run(setup: ClientSetup, members: Vec<Member>, first: u32) {
-    let mut brokers: BTreeMap<u32, Broker> = BTreeMap::new();
+    let mut brokers: BTreeMap<u32, Client> = BTreeMap::new();
     let mut tasks = JoinSet::new();
     for (id, member) in (first..).zip(members) {
         // Those of the official kind share their connections.
@@ -87,7 +87,11 @@ pub(crate) async fn run(setup: ClientSetup, members: Vec<Member>, first: u32) {
 }
 
 /// Carries out the steps of one client until it is to stop and rests.
-async fn work(mut caller: Caller, mut client: Box<dyn Client>, mut stop: watch::Receiver<bool>) {
+async fn work(
+    mut caller: Caller,
+    mut client: Box<dyn workload::Client>,
+    mut stop: watch::Receiver<bool>,
+) {
     let mut outcomes = Vec::new();
     loop {
         let (ms, rests) = match client.next(&outcomes) {
@@ -136,7 +140,7 @@ pub(crate) async fn acquire_every_key(setup: ClientSetup) {
 /// Makes the calls of one client and records them.
 struct Caller {
     id: u32,
-    broker: Broker,
+    broker: Client,
     recorder: Arc<Recorder>,
     /// The grants that the client has, by token.
     tickets: BTreeMap<u64, Ticket>,
@@ -178,18 +182,17 @@ impl Caller {
             session: 0,
         };
         let op = self.recorder.invoke(self.id, call);
-        let acquire = self.broker.acquire(key);
+        let acquire = self.broker.lock(&**key, Duration::ZERO);
         let acquired = acquire
             .wait(Duration::from_secs(wait_s.into()))
             .lease(Duration::from_secs(lease_s.into()))
-            .work_budget(Duration::ZERO)
             .await;
         let outcome = match &acquired {
             Ok(ticket) => {
                 let now = self.recorder.now();
                 let remaining = u64::try_from(ticket.remaining().as_nanos()).unwrap_or(0);
                 Outcome::Ok(Answer::Granted {
-                    token: ticket.token().0,
+                    token: ticket.token().get(),
                     valid_until: Some(now + remaining),
                 })
             }
@@ -211,7 +214,7 @@ impl Caller {
             "acquire"
         );
         self.tickets
-            .extend(acquired.ok().map(|ticket| (ticket.token().0, ticket)));
+            .extend(acquired.ok().map(|ticket| (ticket.token().get(), ticket)));
         outcome
     }
 
@@ -224,7 +227,7 @@ impl Caller {
         let op = self.recorder.invoke(self.id, call);
         let released = match self.tickets.remove(&token) {
             Some(ticket) => ticket.release().await,
-            None => self.broker.release(key, client::Token(token)).await,
+            None => self.broker.release(&**key, client::Token::new(token)).await,
         };
         let outcome = match released {
             Ok(ReleaseOutcome::Released) => Outcome::Ok(Answer::Released),

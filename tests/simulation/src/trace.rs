@@ -12,7 +12,7 @@ use tracing_subscriber::fmt::time::FormatTime;
 use crate::context::{host, now_ms};
 
 /// The lines that are printed unless others are asked for.
-pub(crate) const FILTER: &str = "info,openraft=error,raft=debug,ticketing=debug,client=debug";
+pub(crate) const FILTER: &str = "info,openraft=error,raft=debug,ticketing=debug";
 
 /// The panics of this process. Some are caught by the product, and all are defects.
 static PANICS: Mutex<Vec<String>> = Mutex::new(Vec::new());

@@ -27,7 +27,7 @@ fn acquire_of(wait: u8, lease: u8, owner: u64, key: &str) -> Request {
 
 fn release_of(token: u64, key: &str) -> Request {
     Request::Release(Release {
-        token: Token(token),
+        token: Token::new(token),
         key: key_of(key),
     })
 }
@@ -259,7 +259,7 @@ fn requests() -> impl Strategy<Value = Request> {
             })
         }),
         (any::<u64>(), keys()).prop_map(|(token, key)| Request::Release(Release {
-            token: Token(token),
+            token: Token::new(token),
             key
         })),
     ]
@@ -267,11 +267,11 @@ fn requests() -> impl Strategy<Value = Request> {
 
 fn replies() -> impl Strategy<Value = Reply> {
     let owned = || (any::<u64>().prop_map(Owner), keys());
-    let tokened = || (any::<u64>().prop_map(Token), keys());
+    let tokened = || (any::<u64>().prop_map(Token::new), keys());
     prop_oneof![
         (1..=u64::MAX, owned()).prop_map(|(token, (owner, key))| {
             Reply::Granted {
-                token: Token(token),
+                token: Token::new(token),
                 owner,
                 key,
             }

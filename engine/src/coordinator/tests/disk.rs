@@ -45,7 +45,7 @@ fn acquires_are_turned_away_and_releases_go_on_while_the_disk_is_low() {
     }
     assert!(world.node().coordinator.gauges().closed.disk);
     let release = Release {
-        token: Token(1),
+        token: Token::new(1),
         key: key(),
     };
     world.handle(Event::Release {

@@ -38,7 +38,7 @@ fn outcome() -> Applied {
         now: Stamp(0),
         ended: Vec::new(),
         outcomes: vec![Outcome::Acquired(Attempt::Granted(Grant {
-            token: Token(1),
+            token: Token::new(1),
             deadline: Stamp(10),
         }))],
     }
@@ -90,7 +90,7 @@ fn an_outcome_of_another_batch_is_ignored() {
 fn the_outcome_itself_is_told() {
     let mut world = waiting();
     let granted = Reply::Granted {
-        token: Token(1),
+        token: Token::new(1),
         owner: Owner(5),
         key: "job".parse().expect("a key"),
     };

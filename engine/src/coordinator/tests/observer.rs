@@ -139,7 +139,7 @@ impl Observer {
             granted: BTreeMap::new(),
             owners_granted: BTreeSet::new(),
             told: BTreeMap::new(),
-            newest_told: [Token(0); NODES],
+            newest_told: [Token::new(0); NODES],
             releases: [0; NODES],
             answers: Answers::default(),
         }

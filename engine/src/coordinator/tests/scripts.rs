@@ -340,7 +340,7 @@ fn key(args: &mut ArgumentConsumer<'_>) -> Outcome<Key> {
 
 fn token(args: &mut ArgumentConsumer<'_>) -> Outcome<Token> {
     let text = args.take_key("token").ok_or("a token is missing")?;
-    Ok(Token(text.parse()?))
+    Ok(Token::new(text.parse()?))
 }
 
 fn number<T>(args: &mut ArgumentConsumer<'_>, name: &str, default: T) -> Outcome<T>

@@ -112,9 +112,11 @@ fn written(intents: Vec<(StampIntent, Vec<Intent>)>) -> Vec<Batch> {
             Intent::Release { key, token, next } => {
                 let key = key_of(key);
                 let token = match token {
-                    TokenIntent::Current => model.grant(&key).map_or(Token(0), |grant| grant.token),
-                    TokenIntent::Back(back) => Token(model.tokens.saturating_sub(back)),
-                    TokenIntent::Wild(token) => Token(token),
+                    TokenIntent::Current => {
+                        model.grant(&key).map_or(Token::new(0), |grant| grant.token)
+                    }
+                    TokenIntent::Back(back) => Token::new(model.tokens.saturating_sub(back)),
+                    TokenIntent::Wild(token) => Token::new(token),
                 };
                 Command::Release {
                     key,
@@ -225,7 +227,7 @@ impl Model {
         }
         self.tokens += 1;
         let grant = Grant {
-            token: Token(self.tokens),
+            token: Token::new(self.tokens),
             deadline: Stamp(self.now + lease.nanos()),
         };
         self.locks.push((key.clone(), grant));
@@ -319,7 +321,7 @@ proptest! {
             let newest = table.tokens_granted();
             let hand_over = |token| Command::Release {
                 key: key_of(0),
-                token: Token(token),
+                token: Token::new(token),
                 next: Some(lease_of(250)),
             };
             let commands = (newest..newest + batch_length).map(hand_over).collect();

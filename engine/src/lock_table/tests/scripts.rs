@@ -66,7 +66,7 @@ impl Runner for Script {
             }
             "release" => {
                 let key = next(&mut args)?.parse()?;
-                let token = Token(
+                let token = Token::new(
                     args.take_key("token")
                         .ok_or("a token is missing")?
                         .parse()?,
@@ -132,7 +132,7 @@ impl Script {
         let next = lease(args, "next")?;
         let release = |token| Command::Release {
             key: key.clone(),
-            token: Token(token),
+            token: Token::new(token),
             next,
         };
         let output = self.apply((token..token + times).map(release).collect());

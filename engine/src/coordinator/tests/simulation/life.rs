@@ -104,7 +104,7 @@ impl Life {
             sessions_opened: 0,
             owners: 0,
             stopped: [false; NODES],
-            first_tokens: [Token(0); NODES],
+            first_tokens: [Token::new(0); NODES],
             worked: 0,
             elections: 0,
             grants: BTreeMap::new(),
@@ -302,9 +302,9 @@ impl Life {
         let chosen = token.and_then(|back| newest.nth(back));
         let (token, key) = match chosen {
             Some((token, granted)) => (*token, granted.key.clone()),
-            None => (Token(0), self.keys[key].clone()),
+            None => (Token::new(0), self.keys[key].clone()),
         };
-        if token.0 > self.world.node().table().tokens_granted() {
+        if token.get() > self.world.node().table().tokens_granted() {
             // Another node has applied the grant before this one. A client could only guess the
             // token, and the limits have no rule for the place of an acquire behind such a release.
             return;
@@ -354,7 +354,8 @@ impl Life {
 
     fn apply(&mut self) -> bool {
         if self.world.is_about_to_serve() {
-            self.first_tokens[self.world.here] = Token(self.world.node().table().tokens_granted());
+            self.first_tokens[self.world.here] =
+                Token::new(self.world.node().table().tokens_granted());
             self.ending(|world| world.apply().expect("there is an entry").effects);
             return true;
         }

@@ -1,0 +1,63 @@
+//! A tower middleware that limits the calls of a service across all processes that use it.
+//!
+//! Start a local cluster (`ticketing dev`), then `cargo run -p ticketing-client --example tower`.
+
+use std::pin::Pin;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use ticketing_client::{Acquire, Client, Error};
+use tokio::task::JoinSet;
+use tower::{Service, ServiceBuilder, ServiceExt as _};
+
+/// Calls `inner` while it holds what `acquire` asks for.
+#[derive(Clone)]
+struct Locked<S> {
+    inner: S,
+    acquire: Acquire,
+}
+
+impl<S, R> Service<R> for Locked<S>
+where
+    S: Service<R, Response: Send, Error: From<Error> + Send, Future: Send> + Clone + Send + 'static,
+    R: Send + 'static,
+{
+    type Response = S::Response;
+    type Error = S::Error;
+    type Future = Pin<Box<dyn Future<Output = Result<S::Response, S::Error>> + Send>>;
+
+    /// Is always ready: a call that waits for the lock reserves nothing of the inner service.
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), S::Error>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, request: R) -> Self::Future {
+        let Self { inner, acquire } = self.clone();
+        Box::pin(async move { acquire.run(async |_| inner.oneshot(request).await).await? })
+    }
+}
+
+async fn export(number: u32) -> Result<(), Error> {
+    println!("export {number} begins");
+    tokio::time::sleep(Duration::from_millis(500)).await;
+    println!("export {number} ends");
+    Ok(())
+}
+
+#[tokio::main(flavor = "current_thread")]
+async fn main() -> Result<(), Error> {
+    let addresses = ["127.0.0.1:5225", "127.0.0.1:5226", "127.0.0.1:5227"];
+    let client = Client::builder().addresses(addresses).build()?;
+    let service = ServiceBuilder::new()
+        .layer_fn(|inner| Locked {
+            inner,
+            acquire: client.semaphore("exports", 2, Duration::from_secs(5)),
+        })
+        .service_fn(export);
+    let calls: JoinSet<_> = (1..=6)
+        .map(|number| service.clone().oneshot(number))
+        .collect();
+    let outcomes = calls.join_all().await;
+    client.close().await;
+    outcomes.into_iter().collect()
+}

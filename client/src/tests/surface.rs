@@ -1,0 +1,109 @@
+//! The public API as a whole: its traits, its examples, and the blocking twin of each method.
+
+use super::*;
+use crate::{Key, Leadership};
+
+const BLOCKING: &str = include_str!("../blocking.rs");
+const ASYNCHRONOUS: [&str; 6] = [
+    include_str!("../acquire.rs"),
+    include_str!("../client.rs"),
+    include_str!("../error.rs"),
+    include_str!("../leadership.rs"),
+    include_str!("../ticket.rs"),
+    include_str!("../tls.rs"),
+];
+
+/// A documented public method in a source file.
+struct Method<'a> {
+    of: &'a str,
+    name: &'a str,
+    /// Documentation and signature.
+    head: &'a str,
+}
+
+fn methods(source: &str) -> Vec<Method<'_>> {
+    let mut found = Vec::new();
+    for block in source.split("\nimpl ").skip(1) {
+        for item in block.split("\n    }\n") {
+            let mut keywords = ["    pub fn ", "    pub async fn "].into_iter();
+            let Some((_, rest)) = keywords.find_map(|keyword| item.split_once(keyword)) else {
+                continue;
+            };
+            found.push(Method {
+                of: block.split(' ').next().unwrap(),
+                name: rest.split(['(', '<']).next().unwrap(),
+                head: &item[..item.len() - rest.len() + rest.find('{').unwrap()],
+            });
+        }
+    }
+    found.retain(|method| !method.head.contains("#[doc(hidden)]"));
+    assert!(!found.is_empty());
+    found
+}
+
+#[test]
+fn every_public_method_has_an_example_that_calls_it() {
+    for Method { of, name, head } in ASYNCHRONOUS.into_iter().chain([BLOCKING]).flat_map(methods) {
+        let example = head.split("```").nth(1).unwrap_or_default();
+        assert!(example.contains(&format!("{name}(")), "{of}::{name}");
+    }
+}
+
+#[test]
+fn the_blocking_client_has_every_method() {
+    let blocking = methods(BLOCKING);
+    for Method { of, name, head } in ASYNCHRONOUS.into_iter().flat_map(methods) {
+        // The other methods are those of shared types, or are reached through `Deref`.
+        let waits = head.contains("pub async fn") || head.contains("-> impl Future");
+        if waits || matches!(of, "Client" | "Acquire") {
+            let has_twin = blocking
+                .iter()
+                .any(|twin| (twin.of, twin.name) == (of, name));
+            assert!(has_twin, "{of}::{name}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn types_are_send_and_sync_and_futures_are_send() {
+    fn shared<T: Send + Sync + std::fmt::Debug + 'static>() {}
+    fn sendable(_: impl Future + Send) {}
+
+    shared::<(
+        Client,
+        ClientBuilder,
+        Acquire,
+        Ticket,
+        Leadership,
+        Error,
+        Key,
+        Token,
+    )>();
+    #[cfg(feature = "tls")]
+    shared::<crate::Tls>();
+    #[cfg(feature = "blocking")]
+    {
+        use crate::blocking::{Acquire, Client, Leadership, Ticket};
+        shared::<(Client, Acquire, Ticket, Leadership)>();
+    }
+    let client = Server::alone().client();
+    sendable(async {
+        let (text, key) = ("k".to_owned(), Key::try_from("k").unwrap());
+        client.wait_ready(ms(0)).await?;
+        let _ = client.lock(&text, ms(0)).await?.release().await?;
+        let _ = client.campaign(&key, ms(1), ms(0)).await?.resign().await?;
+        client.with_lock("k", ms(0), async |_| ()).await?;
+        let _ = client.release(text, Token::new(1)).await?;
+        client.close().await;
+        client.lock(key, ms(0)).await
+    });
+}
+
+#[cfg(feature = "serde")]
+#[test]
+fn keys_and_tokens_are_serialized_as_text_and_number() {
+    let read = serde_json::from_str::<(Key, Token)>;
+    let grant = read(r#"["k",7]"#).unwrap();
+    assert_eq!(serde_json::to_string(&grant).unwrap(), r#"["k",7]"#);
+    assert!(read(r#"["no key",7]"#).is_err());
+}
