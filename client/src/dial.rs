@@ -53,6 +53,7 @@ pub(crate) enum Transport {
 
 /// Makes connections and authenticates on them.
 pub(crate) struct Dialer {
+    #[cfg_attr(not(feature = "tls"), allow(dead_code, reason = "it is always TCP"))]
     pub(crate) transport: Transport,
     pub(crate) auth_token: AuthToken,
 }
