@@ -191,6 +191,9 @@ async fn start_node(
         storage,
         snapshot_entries: cluster.snapshot_entries,
         downgrade_period: cluster.downgrade_period,
+        token_floor: cluster.token_floor,
+        replace_after: cluster.replace_after,
+        scrub_period: cluster.scrub_period,
         clock: Arc::new(MonotonicClock),
     })
     .await?;
@@ -226,7 +229,8 @@ fn start_admin(
     Ok(admin)
 }
 
-fn peer(address: &PeerAddress) -> Peer {
+/// Returns a node's addresses as the membership has them.
+pub(crate) fn peer(address: &PeerAddress) -> Peer {
     Peer {
         client: address.client.clone(),
         raft: address.raft.clone(),

@@ -101,6 +101,21 @@ spec:
             description: >-
               {{ $labels.pod }}{{ $labels.instance }} goes on with the files that it has. Make room
               before it needs more.
+        - alert: TicketingDiskDamage
+          expr: increase(ticketing_notices_total{topic="damage"}[1h]) > 0
+          labels:
+            severity: warning
+          annotations:
+            summary: A node has found a damaged file
+            description: Have the disk of {{ $labels.pod }}{{ $labels.instance }} checked.
+        - alert: TicketingNotice
+          expr: max by (namespace, job, topic) (ticketing_notice) == 1
+          for: 1m
+          labels:
+            severity: warning
+          annotations:
+            summary: The cluster has a notice for its operator
+            description: The topic is {{ $labels.topic }}; "ticketing status" says what to do.
         - alert: TicketingDiskSlow
           expr: >-
             histogram_quantile(0.99, sum by (namespace, job, instance, pod, le)

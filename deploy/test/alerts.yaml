@@ -118,6 +118,31 @@ tests:
                 The newest token is far below earlier ones: a cluster was bootstrapped on empty disks.
                 Stores that check tokens refuse the new holders until their own records are reset.
 
+  - name: damage that is repaired at once, and an update that is not finished
+    interval: 30s
+    input_series:
+      - series: ticketing_notices_total{namespace="n", job="j", pod="ticketing-0", topic="damage"}
+        values: 0x4 1x20
+      - series: ticketing_notice{namespace="n", job="j", pod="ticketing-0", topic="versions"}
+        values: 0x4 1x20
+    alert_rule_test:
+      - {eval_time: 2m, alertname: TicketingDiskDamage, exp_alerts: []}
+      - {eval_time: 2m, alertname: TicketingNotice, exp_alerts: []}
+      - eval_time: 5m
+        alertname: TicketingDiskDamage
+        exp_alerts:
+          - exp_labels: {severity: warning, namespace: n, job: j, pod: ticketing-0, topic: damage}
+            exp_annotations:
+              summary: A node has found a damaged file
+              description: Have the disk of ticketing-0 checked.
+      - eval_time: 5m
+        alertname: TicketingNotice
+        exp_alerts:
+          - exp_labels: {severity: warning, namespace: n, job: j, topic: versions}
+            exp_annotations:
+              summary: The cluster has a notice for its operator
+              description: The topic is versions; "ticketing status" says what to do.
+
   - name: a disk that fills
     interval: 30s
     input_series:

@@ -41,7 +41,7 @@
 //! in the log; the status tells them.
 
 use crate::feed::{Activation, LeaderEpoch};
-use crate::lock_table::{Applied, Batch, LockTable, Stamp};
+use crate::lock_table::{Applied, Batch, LockTable, Stamp, TokenFloor};
 
 /// See the module's documentation. All times are the process's monotonic clock, in nanoseconds.
 #[derive(Clone, Debug)]
@@ -88,6 +88,21 @@ impl Applier {
         (applied, own.map(|(_, epoch)| epoch))
     }
 
+    /// Applies a floor that had come by `now`; see [`LockTable::raise`].
+    pub fn raise(&mut self, now: u64, floor: TokenFloor) {
+        if self.table.raise(floor) {
+            // The time since the last stamp would otherwise count as quarantine. Cluster time may
+            // always stand still.
+            self.moved_at = now;
+        }
+    }
+
+    /// Returns the nanoseconds of quarantine that are left at `now`.
+    pub fn quarantine_left(&self, now: u64) -> u64 {
+        let end = self.table.quarantine_end();
+        end.0.saturating_sub(self.cluster_time(now).0)
+    }
+
     /// The process with this origin begins to lead in `term`. Returns the message to the
     /// coordinator if that is this process.
     pub fn activate(
@@ -113,5 +128,30 @@ impl Applier {
     /// Goes on from the table of a snapshot, which came by `now`.
     pub fn install(&mut self, now: u64, table: LockTable) {
         *self = Self::new(now, self.origin, table);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use support::format_version::VERSION_MAX;
+
+    use super::*;
+
+    const SECOND: u64 = 1_000_000_000;
+
+    #[test]
+    fn a_quarantine_counts_from_its_entry_and_is_in_snapshots() {
+        let mut applier = Applier::new(0, 1, LockTable::new(9));
+        let floor = TokenFloor {
+            token: 7,
+            quarantine_seconds: 250,
+        };
+        applier.raise(1_000 * SECOND, floor);
+        applier.raise(1_040 * SECOND, floor);
+        assert_eq!(applier.quarantine_left(1_050 * SECOND), 200 * SECOND);
+
+        let snapshot = applier.table().image().encode(VERSION_MAX);
+        applier.install(2_000 * SECOND, LockTable::decode(&snapshot).unwrap());
+        assert_eq!(applier.quarantine_left(2_000 * SECOND), 250 * SECOND);
     }
 }

@@ -118,7 +118,9 @@ impl Witness {
                 self.held.insert(key.clone(), held);
             }
             Attempt::Held(grant) => assert_eq!(held, Some(grant.token)),
-            Attempt::KeysFull | Attempt::TokensExhausted => assert_eq!(held, None),
+            Attempt::KeysFull | Attempt::Quarantined | Attempt::TokensExhausted => {
+                assert_eq!(held, None)
+            }
         }
         assert!(self.held.len() <= self.active_keys_max);
     }

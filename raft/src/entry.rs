@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::type_config::Payload;
 use engine::LeaderEpoch;
-use engine::lock_table::Batch;
+use engine::lock_table::{Batch, TokenFloor};
 use support::codec::{self, Format};
 
 const FORMAT: Format = Format {
@@ -31,6 +31,8 @@ pub enum EntryContent {
         /// The cap on active keys that the proposing build has. The first one in the log counts
         /// for good.
         active_keys_max: u32,
+        /// The floor that the proposing node was started with.
+        token_floor: TokenFloor,
     },
     /// From here on the log may have entries in this format version. See
     /// [`format_version`](crate::format_version).
@@ -67,6 +69,7 @@ mod tests {
             origin: 7,
             epoch: LeaderEpoch(3),
             active_keys_max: 65_536,
+            token_floor: TokenFloor::default(),
         }
     }
 

@@ -157,10 +157,12 @@
 //! | partition | the side with a majority goes on; a leader on the other side stops serving within an election timeout |
 //! | a process is paused | another node leads; when the paused one wakes, its epoch ends before its first answer |
 //! | a clock is set | nothing: only monotonic clocks are read, and none is compared with another host's |
-//! | slow disk | answers take longer and batches grow; heartbeats go on beside the writes |
+//! | slow disk | answers take longer and batches grow; heartbeats go on beside the writes; a leader gives way to a voter with a faster disk |
 //! | full disk | the log lives on a reserve: releases go on, acquires are turned away, and the log is purged at once |
 //! | a write or a sync fails | the node stops: a disk that failed once is not believed again |
-//! | lost disk | the node joins as a new one, and replaces its former self after ten election timeouts |
+//! | lost disk | the node joins as a new one, and replaces its former self after a delay, at most one in an hour |
+//! | damaged files | a running node finds them and writes its state anew; a start refuses them |
+//! | a majority is lost for good | an operator begins a new cluster above the old tokens: [`recovery`], [`backup`] |
 //! | old copy of a data directory | the other nodes refuse it, and it stops with a line that says so |
 //! | a build that is too old | its data directory and the other nodes refuse it, and it stops with a line that says so |
 //! | a defect: a task panics, an entry can't be read | the node stops; a replica that skips an entry would differ from the others |
@@ -174,18 +176,18 @@
 //!   all of them.
 //! - *Protection from liars.* Nodes that share the secret trust each other, also one that was taken
 //!   over.
-//! - *A way out when a majority is lost for good.* Its newest grants are lost as well, and no tool
-//!   knows them.
 //!
 //! # Where to go on
 //!
 //! [`node`] for the map of its folders, [`state_machine`] for time and leases, [`transport`] for
 //! the connections, and the [`engine`] crate for the locks themselves.
 
+pub mod backup;
 mod entry;
 pub mod format_version;
 mod incarnation;
 pub mod node;
+pub mod recovery;
 mod replica;
 mod runtime;
 pub mod state_machine;

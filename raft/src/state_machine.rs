@@ -31,6 +31,7 @@ mod tests;
 use std::fmt::Display;
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt};
@@ -41,6 +42,7 @@ use openraft::type_config::alias::{EntryOf, SnapshotMetaOf, SnapshotOf, StoredMe
 use storage::SnapshotStore;
 use tokio::sync::{mpsc, watch};
 
+pub(crate) use current_snapshot::META_FORMAT;
 pub use current_snapshot::SnapshotMetrics;
 
 use crate::entry::EntryContent;
@@ -119,6 +121,16 @@ impl StateMachine {
         self.applier.table().list(prefix, count_max, now)
     }
 
+    /// Returns the time until the quarantine ends; zero if there is none.
+    pub(crate) fn quarantine_left(&self) -> Duration {
+        Duration::from_nanos(self.applier.quarantine_left(self.clock.now()))
+    }
+
+    /// Returns the last applied entry, and the lock table after it.
+    pub(crate) fn image(&self) -> (Option<LogId>, Image) {
+        (self.last_applied, self.applier.table().image())
+    }
+
     /// Applies one entry. Returns the message to the coordinator, if there is one.
     async fn apply_entry(&mut self, entry: EntryOf<TypeConfig>) -> io::Result<Option<Feed>> {
         let log_id = entry.log_id;
@@ -151,7 +163,9 @@ impl StateMachine {
                 origin,
                 epoch,
                 active_keys_max,
+                token_floor,
             } => {
+                self.applier.raise(self.clock.now(), token_floor);
                 let activated = self.applier.activate(term, origin, epoch, active_keys_max);
                 Ok(activated.map(Feed::Activated))
             }

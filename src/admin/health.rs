@@ -191,6 +191,7 @@ mod tests {
                 responds: true,
                 overview,
                 metrics: metrics(),
+                notices: Vec::new(),
             }),
             address: "a:1".to_owned(),
             connections: 0,

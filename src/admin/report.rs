@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use engine::lock_table::{Listing, Summary};
 use raft::Node;
-use raft::node::{Metrics, Overview};
+use raft::node::{Metrics, Notice, Overview};
 use support::admission::ConnectionSlots;
 use support::reloadable::Reloadable;
 use tokio::time::{sleep, timeout};
@@ -67,6 +67,7 @@ pub(super) struct RaftReport {
     pub(super) responds: bool,
     pub(super) overview: Overview,
     pub(super) metrics: Metrics,
+    pub(super) notices: Vec<Notice>,
 }
 
 impl NodeReport {
@@ -106,6 +107,7 @@ impl NodeView {
             responds: responds.unwrap_or(false),
             overview: node.overview(),
             metrics: node.metrics(),
+            notices: node.notices(),
         })
     }
 

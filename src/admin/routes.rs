@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::UNIX_EPOCH;
 
 use axum::extract::{Path, Query, RawQuery, Request, State};
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
@@ -12,6 +13,7 @@ use axum::{Extension, Router};
 use raft::Node;
 use raft::node::OperatorRefusal;
 use serde::{Deserialize, Serialize};
+use tokio::sync::Semaphore;
 use wire::{Key, Token};
 
 use super::access::{AccessDenied, AccessPolicy, Permission};
@@ -25,6 +27,8 @@ struct Endpoint {
     access: AccessPolicy,
     hosts: Vec<String>,
     view: NodeView,
+    /// Held while a backup is made, which takes the memory of a whole lock table.
+    backup: Semaphore,
 }
 
 type EndpointState = State<Arc<Endpoint>>;
@@ -47,12 +51,14 @@ pub(super) fn router(access: AccessPolicy, hosts: Vec<String>, view: NodeView) -
         access,
         hosts,
         view,
+        backup: Semaphore::new(1),
     });
     Router::new()
         .route("/livez", get(livez))
         .route("/readyz", get(readyz))
         .route("/metrics", get(metrics_page))
         .route("/v1/status", get(v1_status))
+        .route("/v1/snapshot", get(v1_snapshot))
         .route("/v1/locks", get(v1_locks))
         .route("/v1/locks/release", post(v1_lock_release))
         .route("/v1/leader/transfer", post(v1_leader_transfer))
@@ -128,6 +134,30 @@ async fn v1_status(State(endpoint): EndpointState, headers: HeaderMap) -> Respon
         return deny(denied);
     }
     json(&status::status(&endpoint.view.report().await))
+}
+
+async fn v1_snapshot(State(endpoint): EndpointState, headers: HeaderMap) -> Response {
+    if let Err(denied) = endpoint.check(Permission::Change, &headers) {
+        return deny(denied);
+    }
+    let Some(node) = &endpoint.view.node else {
+        return sentence(StatusCode::CONFLICT, "in single mode nothing is kept");
+    };
+    let Ok(_one_at_a_time) = endpoint.backup.try_acquire() else {
+        return busy();
+    };
+    let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
+    let Some(backup) = node.backup(now).await else {
+        return sentence(
+            StatusCode::SERVICE_UNAVAILABLE,
+            "this node has no state to save",
+        );
+    };
+    // Beside this thread, which answers the probes of health.
+    match tokio::task::spawn_blocking(move || backup.encode()).await {
+        Ok(bytes) => bytes.into_response(),
+        Err(error) => sentence(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
+    }
 }
 
 /// The parameters of `/v1/locks`.

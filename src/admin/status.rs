@@ -3,6 +3,8 @@
 //! Ids and hashes are text in hexadecimal: many readers of JSON keep numbers as floating point, and
 //! would round them. Fields about the cluster are null in single mode.
 
+use std::collections::BTreeMap;
+
 use raft::node::{Overview, Role};
 use serde::{Deserialize, Serialize};
 
@@ -31,6 +33,8 @@ pub struct NodeStatus {
     pub active: bool,
     /// True if the node is ready, as `/readyz` says.
     pub ready: bool,
+    /// The conditions that an operator should know of, by topic.
+    pub notices: BTreeMap<String, String>,
     /// The current term.
     pub term: Option<u64>,
     /// Client address of the leader, as far as this node knows now.
@@ -122,6 +126,7 @@ pub(super) fn status(report: &NodeReport) -> NodeStatus {
     let active = report.active();
     let table = report.table();
     let progress = overview.map(|overview| &overview.progress);
+    let notices = report.raft.iter().flat_map(|raft| &raft.notices);
     NodeStatus {
         version: env!("CARGO_PKG_VERSION").to_owned(),
         mode: overview.map_or(Mode::Single, |_| Mode::Cluster),
@@ -134,6 +139,9 @@ pub(super) fn status(report: &NodeReport) -> NodeStatus {
         role: overview.map(role),
         active,
         ready: health::is_ready(&health::readiness(report)),
+        notices: notices
+            .filter_map(|notice| Some((notice.topic.name().to_owned(), notice.text.clone()?)))
+            .collect(),
         term: overview.map(|overview| overview.term),
         leader: overview.and_then(|overview| known_leader(overview, active)),
         members: overview.map(|overview| overview.members.iter().map(member).collect()),

@@ -31,8 +31,8 @@ pub(super) const ADMIN_TOKEN_VARIABLE: &str = "TICKETING_ADMIN_TOKEN";
 /// Most nodes that are asked.
 const NODES_MAX: usize = 32;
 
-/// Largest answer that is read, in bytes: a thousand locks with the longest keys are a third of it.
-const ANSWER_BYTES_MAX: usize = 1024 * 1024;
+/// Largest answer that is read, in bytes: a backup of a full lock table.
+pub(super) const ANSWER_BYTES_MAX: usize = raft::node::SNAPSHOT_BYTES_MAX as usize + 1024;
 
 /// How long a node may take to change something. Its endpoint gives up before.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(12);
@@ -168,6 +168,17 @@ impl AdminClient {
         request(Method::POST, address, path, token, time).await
     }
 
+    /// Asks one node for a large answer, and returns it, whatever it is.
+    pub(super) async fn download(&self, address: &str, path: &str) -> Result<HttpAnswer, String> {
+        get(
+            address,
+            path,
+            self.token.as_deref(),
+            self.timeout.max(CHANGE_TIMEOUT),
+        )
+        .await
+    }
+
     /// Asks one node for `path`.
     pub(super) async fn ask<T: DeserializeOwned>(
         &self,
@@ -192,6 +203,8 @@ fn decode<T: DeserializeOwned>(answer: HttpAnswer) -> Result<T, String> {
 pub(super) struct HttpAnswer {
     pub(super) status: StatusCode,
     pub(super) text: String,
+    /// The same as it was sent.
+    pub(super) body: Bytes,
     /// True if the same request may succeed a little later.
     pub(super) will_pass: bool,
 }
@@ -255,6 +268,7 @@ async fn exchange(
         Ok(HttpAnswer {
             status,
             text,
+            body,
             will_pass,
         })
     };

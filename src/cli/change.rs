@@ -38,6 +38,14 @@ impl Failure {
         }
     }
 
+    /// The command line or a setting is wrong.
+    pub(super) fn usage(line: impl Into<String>) -> Self {
+        Self {
+            code: EXIT_USAGE,
+            line: line.into(),
+        }
+    }
+
     /// No node that leads answers.
     pub(super) fn unavailable(line: impl Into<String>) -> Self {
         Self {

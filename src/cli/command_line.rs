@@ -6,8 +6,8 @@ use clap::{CommandFactory as _, Parser, Subcommand};
 use super::exit::EXIT_USAGE;
 use super::lock::{launch, supervisor};
 use super::{
-    acquire, bench, config, conformance, dev, health, inspect, leader, lock, locks, members,
-    reference, release, serve, status,
+    acquire, bench, config, conformance, data, dev, health, inspect, leader, lock, locks, members,
+    recover, reference, release, serve, snapshot, status,
 };
 use crate::VERSION;
 
@@ -49,6 +49,14 @@ enum Subcommands {
     /// Change which node leads
     #[command(subcommand)]
     Leader(leader::LeaderCommand),
+    /// Save the state of a cluster to a file, inspect such a file, or restore it
+    #[command(subcommand)]
+    Snapshot(snapshot::SnapshotCommand),
+    /// Look into the data directory of a stopped node
+    #[command(subcommand)]
+    Data(data::DataCommand),
+    /// Begin a new cluster on one stopped node, when a majority is lost for good
+    Recover(recover::RecoverArgs),
     /// Ask one node whether it is ready, or live: exit code 0 or 1, for probes
     Health(health::HealthArgs),
     /// Print the completions for a shell
@@ -99,6 +107,9 @@ fn dispatch(command: Subcommands) -> u8 {
         Subcommands::Inspect(args) => inspect::run(&args),
         Subcommands::Members(args) => members::run(&args),
         Subcommands::Leader(command) => leader::run(&command),
+        Subcommands::Snapshot(command) => snapshot::run(&command),
+        Subcommands::Data(command) => data::run(&command),
+        Subcommands::Recover(args) => recover::run(&args),
         Subcommands::Health(args) => health::run(&args),
         Subcommands::Completions(args) => reference::completions(&args, definition()),
         Subcommands::Man(args) => reference::man(&args, definition()),

@@ -37,7 +37,8 @@ pub struct MembersArgs {
 
 #[derive(Subcommand, Debug)]
 enum MembersCommand {
-    /// Give a node its vote, once it has joined as a learner and has caught up
+    /// Give a node its vote, once it has joined as a learner and has caught up; it replaces a
+    /// voter with the same address
     #[command(visible_alias = "promote")]
     Add(MemberChangeArgs),
     /// Take a node out of the cluster; stop its process first
@@ -197,13 +198,21 @@ fn plan(change: MemberChange, member: &MemberStatus, members: &[MemberStatus]) -
     let is_other_voter =
         |other: &&MemberStatus| other.kind == MemberKind::Voter && other.node_id != *id;
     let voters = members.iter().filter(is_other_voter).count();
-    match change {
-        MemberChange::Promote => format!(
+    let replaced = members
+        .iter()
+        .filter(is_other_voter)
+        .find(|other| other.address == *address);
+    match (change, replaced) {
+        (MemberChange::Promote, Some(old)) => format!(
+            "{address} ({id}) replaces voter {}, whose data is never admitted again",
+            old.node_id
+        ),
+        (MemberChange::Promote, None) => format!(
             "{address} ({id}) gets a vote: {} voters then, of which {} must be there",
             voters + 1,
             majority(voters + 1)
         ),
-        MemberChange::Remove => {
+        (MemberChange::Remove, _) => {
             let runs = member.last_contact_ms.is_some_and(|ms| ms < RUNS_WITHIN_MS);
             let warning = if runs {
                 "\nIts process runs: stop it first"
@@ -334,7 +343,12 @@ mod tests {
         assert!(plan(MemberChange::Remove, &members[1], &members).ends_with("stop it first"));
         assert_eq!(
             plan(MemberChange::Promote, &members[3], &members),
-            "c:1 (1c) gets a vote: 4 voters then, of which 3 must be there"
+            "c:1 (1c) replaces voter 0c, whose data is never admitted again"
+        );
+        let new = member("0d", "d:1", MemberKind::Learner, Some(20));
+        assert_eq!(
+            plan(MemberChange::Promote, &new, &members),
+            "d:1 (0d) gets a vote: 4 voters then, of which 3 must be there"
         );
     }
 

@@ -12,8 +12,8 @@ use crate::{VERSION, node};
 /// Worker threads of the front end. Raft and the disk have threads of their own.
 const WORKER_THREADS: usize = 2;
 
-/// Log level when `RUST_LOG` is not set. Libraries log only what a person should look at.
-const DEFAULT_LOG: &str = "info,openraft=error";
+/// Log level when `RUST_LOG` is not set. The node itself reports an error that stops openraft.
+const DEFAULT_LOG: &str = "info,openraft=off";
 
 /// The arguments of `serve`.
 #[derive(clap::Args, Debug)]

@@ -4,6 +4,7 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use engine::lock_table::TokenFloor;
 use raft::transport::PeerCredentials;
 use support::secret::Secret;
 
@@ -11,13 +12,14 @@ use super::peers::{PeerAddress, parse_peers};
 use super::reader::{ConfigError, Reader, SECRET_BYTES_MIN, shortest};
 use super::settings::{
     CLUSTER_BOOTSTRAP, CLUSTER_DOWNGRADE_MINUTES, CLUSTER_ELECTION_TIMEOUT_MS,
-    CLUSTER_HEARTBEAT_MS, CLUSTER_PEERS, CLUSTER_SECRET, CLUSTER_SECRET_FILE, CLUSTER_SELF,
+    CLUSTER_HEARTBEAT_MS, CLUSTER_PEERS, CLUSTER_QUARANTINE_SECONDS, CLUSTER_REPLACE_AFTER,
+    CLUSTER_SCRUB_SECONDS, CLUSTER_SECRET, CLUSTER_SECRET_FILE, CLUSTER_SELF, CLUSTER_TOKEN_FLOOR,
     DATA_DIR, SNAPSHOT_ENTRIES, Setting,
 };
 
 /// Settings that mean something to a cluster's node only. With one of them a server that knows no
 /// peers is a mistake: it would start in single mode, and keep nothing.
-const CLUSTER_ONLY: [&Setting; 9] = [
+const CLUSTER_ONLY: [&Setting; 13] = [
     DATA_DIR,
     CLUSTER_SELF,
     CLUSTER_SECRET,
@@ -27,6 +29,10 @@ const CLUSTER_ONLY: [&Setting; 9] = [
     CLUSTER_ELECTION_TIMEOUT_MS,
     SNAPSHOT_ENTRIES,
     CLUSTER_DOWNGRADE_MINUTES,
+    CLUSTER_REPLACE_AFTER,
+    CLUSTER_TOKEN_FLOOR,
+    CLUSTER_QUARANTINE_SECONDS,
+    CLUSTER_SCRUB_SECONDS,
 ];
 
 /// The configuration of a cluster's node.
@@ -50,6 +56,12 @@ pub struct Cluster {
     pub snapshot_entries: u64,
     /// The time for which an update can be taken back.
     pub downgrade_period: Duration,
+    /// The time that an empty node waits for the place of a voter.
+    pub replace_after: Duration,
+    /// The protection against the grants of an earlier cluster.
+    pub token_floor: TokenFloor,
+    /// The time in which the data directory is read once.
+    pub scrub_period: Duration,
 }
 
 /// Reads them; `None` in single mode.
@@ -106,6 +118,12 @@ pub(super) fn cluster(reader: &Reader<'_>, bind: IpAddr) -> Result<Option<Cluste
         election_timeout_ms,
         snapshot_entries: reader.number(SNAPSHOT_ENTRIES)?,
         downgrade_period: Duration::from_secs(60 * downgrade_minutes),
+        replace_after: Duration::from_secs(reader.number(CLUSTER_REPLACE_AFTER)?),
+        token_floor: TokenFloor {
+            token: reader.number(CLUSTER_TOKEN_FLOOR)?,
+            quarantine_seconds: reader.number(CLUSTER_QUARANTINE_SECONDS)?,
+        },
+        scrub_period: Duration::from_secs(reader.number(CLUSTER_SCRUB_SECONDS)?),
     }))
 }
 

@@ -4,6 +4,8 @@
 
 use std::ops::RangeInclusive;
 
+use engine::lock_table::TOKEN_FLOOR_MAX;
+
 use SettingValue::{Choice, Number, Secret, Switch, Text};
 
 /// Every variable of a setting may begin with this.
@@ -113,6 +115,19 @@ settings! {
         Number("MINUTES", 0..=10_080), "60",
         "How long an update can be taken back: the formats of a new version are written when all \
          members have run it for so long; 0: at once";
+    CLUSTER_REPLACE_AFTER = "cluster-replace-after", "CLUSTER_REPLACE_AFTER",
+        Number("SECONDS", 0..=604_800), "300",
+        "How long an empty node waits before it replaces the voter with its address, at most one \
+         in an hour; 0: at once, and any number of them";
+    CLUSTER_TOKEN_FLOOR = "cluster-token-floor", "CLUSTER_TOKEN_FLOOR",
+        Number("TOKEN", 0..=TOKEN_FLOOR_MAX), "0",
+        "Every new token is greater than this: for a cluster that follows a lost one";
+    CLUSTER_QUARANTINE_SECONDS = "cluster-quarantine-seconds", "CLUSTER_QUARANTINE_SECONDS",
+        Number("SECONDS", 0..=250), "250",
+        "How long nothing is granted after --cluster-token-floor has moved the token counter";
+    CLUSTER_SCRUB_SECONDS = "cluster-scrub-seconds", "CLUSTER_SCRUB_SECONDS",
+        Number("SECONDS", 1..=604_800), "600",
+        "Time in which a node reads its data directory once, to find and repair damage";
     MAX_WAITERS = "max-waiters", "MAX_WAITERS", Number("N", 1..=16_384), "2048",
         "Waiters per key";
     MAX_TOTAL_WAITERS = "max-total-waiters", "MAX_TOTAL_WAITERS", Number("N", 1..=65_536), "16384",

@@ -59,8 +59,7 @@ impl DataDirectory {
         check_vote(&wal, &metadata)?;
         check_snapshot(&wal, &metadata)?;
         let snapshots = SnapshotStore::on_disk(Arc::clone(&metadata));
-        // Verifies the current one.
-        snapshots.load()?;
+        snapshots.verify()?;
         let vote_copy = VoteCopy::start(Arc::clone(&metadata))
             .map_err(|error| Error::io("start threads for", &wal.path(), error))?;
         Ok(DataDirectory {
@@ -77,6 +76,14 @@ impl DataDirectory {
     pub(crate) fn step(&self) {
         self.wal.step();
         self.vote_copy.step();
+    }
+
+    /// See [`Storage::begin_cluster`](crate::Storage::begin_cluster).
+    pub(crate) fn begin_cluster(&self, id: u128, meta: &[u8], data: &[u8]) -> Result<(), Error> {
+        self.snapshots.save_with(meta, data, |metadata| {
+            metadata.cluster_id = Some(id);
+            metadata.values.clear();
+        })
     }
 
     /// Returns the number of the current snapshot; 0 if there is none.

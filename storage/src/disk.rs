@@ -85,6 +85,16 @@ pub(crate) fn open_preallocated(
     Ok(file)
 }
 
+/// Opens a file so that the next reads come from the disk.
+pub(crate) fn open_uncached(
+    directory: &dyn Directory,
+    name: &str,
+) -> io::Result<Arc<dyn DiskFile>> {
+    let file = directory.open(name)?;
+    file.drop_cache()?;
+    Ok(file)
+}
+
 /// Writes zeros to a range of a file, part by part. Calls `go_on` after each part, and stops early
 /// if that returns false. Returns true if it wrote them all.
 pub(crate) fn write_zeros(

@@ -94,6 +94,16 @@ impl std::fmt::Display for At {
 pub(crate) struct UnknownVersion(pub(crate) u8);
 
 impl Error {
+    /// Returns the message without the advice to rebuild the node.
+    pub fn finding(&self) -> String {
+        match self {
+            Error::Corrupted { path, offset, what } => {
+                format!("{}{}: {what}", path.display(), At(*offset))
+            }
+            other => other.to_string(),
+        }
+    }
+
     /// Makes the error for a refused operation on a file.
     pub(crate) fn io(action: &'static str, path: &Path, source: io::Error) -> Error {
         Error::Io {

@@ -20,18 +20,15 @@ impl Failure {
         Failure(Arc::new(watch::Sender::new(None)))
     }
 
-    /// Records the first failure; later ones change nothing.
+    /// Records the first failure; later ones change nothing. The owner of the store reports it.
     pub(crate) fn set(&self, why: &str) {
-        let first = self.0.send_if_modified(|failure| {
+        self.0.send_if_modified(|failure| {
             let first = failure.is_none();
             if first {
                 *failure = Some(why.to_owned());
             }
             first
         });
-        if first {
-            tracing::error!(why, "storage has failed; nothing is acknowledged any more");
-        }
     }
 
     /// Records an error as the failure, and returns it.

@@ -33,6 +33,7 @@
 //! | `metadata`, `vote_copy` | ids, small values, the copy of the vote |
 //! | `snapshots` | the newest snapshot |
 //! | `data_directory` | all of these together, checked against each other |
+//! | `scrub` | finds and repairs damage while the store is open |
 //! | `log` | Raft's log and vote on the WAL |
 //! | `store` | [`Storage`], the interface for the other crates |
 //! | [`memory`] | log and snapshots in memory, for tests |
@@ -61,8 +62,8 @@
 //! # Left out
 //!
 //! Encryption and compression, which are up to the disk and the state machine; more than one log
-//! per directory; repair of damaged files. The peers have the data, and a node that guesses does
-//! harm.
+//! per directory; repair of damage that a start finds. The peers have the data, and a node that
+//! guesses does harm.
 //!
 //! [`save_vote`]: openraft::storage::RaftLogStorage::save_vote
 
@@ -74,6 +75,7 @@ mod format;
 mod log;
 pub mod memory;
 mod metadata;
+mod scrub;
 #[cfg(test)]
 mod simulation;
 mod snapshots;
@@ -85,6 +87,7 @@ mod wal;
 pub use disk::simulated::{Crash, SimulatedDisk};
 pub use error::{Error, REBUILD_ADVICE};
 pub use log::LogStore;
+pub use scrub::StoredPart;
 pub use snapshots::{SnapshotStore, StoredSnapshot};
 pub use store::{Options, SEGMENT_BYTES, Storage};
-pub use wal::{DiskReserve, LogMetrics, SPARE_SEGMENTS};
+pub use wal::{DiskReserve, LogMetrics, RecentSyncs, SPARE_SEGMENTS};

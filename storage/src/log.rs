@@ -121,7 +121,9 @@ where
                 .map(|(location, index)| read_entry::<C>(location, index))
                 .collect()
         });
-        let mut entries = from_disk.await.map_err(io::Error::other)??;
+        let entries = from_disk.await.map_err(io::Error::other)?;
+        // Raft stops at this error; the store's failure is what the operator is told.
+        let mut entries = entries.map_err(|error| self.directory.failure.fail(error))?;
         entries.extend(plan.cached);
         Ok(entries)
     }

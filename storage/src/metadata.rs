@@ -258,6 +258,22 @@ impl MetadataStore {
         self.write(version, metadata)
     }
 
+    /// Verifies that the disk has the current metadata.
+    pub(crate) fn verify(&self) -> Result<(), Error> {
+        let _no_change = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
+        let Some(current) = self.current() else {
+            return Ok(());
+        };
+        let name = file_name(current.generation);
+        let path = self.directory.path(name);
+        let file = disk::open_uncached(&*self.directory, name);
+        let file = file.map_err(|error| Error::io("read", &path, error))?;
+        match read(&*self.directory, name, &*file)? {
+            Some((_, found)) if found == *current => Ok(()),
+            _ => Err(Error::corrupted(&path, "the metadata is not whole")),
+        }
+    }
+
     /// Stores a named value. All of them may have [`VALUES_BYTES_MAX`] bytes.
     pub(crate) fn put(&self, name: &str, value: &[u8]) -> Result<(), Error> {
         self.change(|metadata| {

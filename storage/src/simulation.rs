@@ -12,7 +12,8 @@ use crate::data_directory::DataDirectory;
 use crate::disk::Directory;
 use crate::disk::simulated::SimulatedDisk;
 use crate::error::Error;
-use crate::wal::{NumberedVote, SEGMENT_BYTES_MIN};
+use crate::scrub::StoredPart;
+use crate::wal::{Completion, NumberedVote, Op, SEGMENT_BYTES_MIN, WriteRequest};
 
 const ROUNDS: u64 = 300;
 /// Cuts in the life of one store.
@@ -220,5 +221,151 @@ fn a_read_that_fails_at_the_start_is_not_reported_as_damage() {
                 return;
             }
         }
+    }
+}
+
+#[test]
+fn a_new_cluster_begins_wholly_or_not_at_all_wherever_the_power_is_cut() {
+    let known = |value: Option<Vec<u8>>, snapshot| Known {
+        value,
+        snapshot: Some(vec![snapshot; 3_000]),
+    };
+    let before = (Some(1), known(Some(vec![1; 1_000]), 1));
+    let after = (Some(2), known(None, 2));
+    let mut outcomes = [0, 0];
+    for seed in 0..ROUNDS {
+        let disk = SimulatedDisk::new(seed);
+        let store = open(&disk).unwrap();
+        store.begin_cluster(1, b"", &[1; 3_000]).unwrap();
+        store.metadata.put("value", &[1; 1_000]).unwrap();
+        disk.cut_after(seed % 60);
+        store.begin_cluster(2, b"", &[2; 3_000]).unwrap();
+        let is_acknowledged = !disk.has_crashed();
+        let store = open(&disk.cut().disk).unwrap();
+        let left = (store.metadata.current().unwrap().cluster_id, found(&store));
+        assert!(
+            left == after || (left == before && !is_acknowledged),
+            "seed {seed}"
+        );
+        outcomes[usize::from(left == after)] += 1;
+    }
+    assert!(!outcomes.contains(&0), "{outcomes:?}");
+}
+
+fn write(store: &DataDirectory, ops: Vec<Op>) {
+    let (sender, durable) = std::sync::mpsc::channel();
+    let done = Completion::new(move |result| sender.send(result).unwrap());
+    store
+        .wal
+        .queue()
+        .submit(WriteRequest { ops, done })
+        .unwrap();
+    durable.recv().unwrap().unwrap();
+}
+
+/// Makes a store with a vote, a snapshot, and entries 0 to 19 in two segments.
+fn filled(disk: &SimulatedDisk) -> DataDirectory {
+    let store = open(disk).unwrap();
+    write(
+        &store,
+        vec![Op::Vote(NumberedVote {
+            number: 1,
+            bytes: vec![7],
+        })],
+    );
+    let entry = |index| Op::Entry {
+        index,
+        bytes: vec![1; 1_000],
+    };
+    write(&store, (0..20).map(entry).collect());
+    store.snapshots.save(b"", &[1; SNAPSHOT]).unwrap();
+    store
+}
+
+fn repair(store: &DataDirectory, part: StoredPart) {
+    store.begin_repair(part).unwrap();
+    store.snapshots.save(b"", &[2; SNAPSHOT]).unwrap();
+    write(
+        store,
+        vec![Op::Purge {
+            index: 19,
+            id: vec![19],
+            snapshot: store.snapshot_number(),
+            oldest: 0,
+        }],
+    );
+}
+
+fn damaged_parts(store: &DataDirectory) -> Vec<StoredPart> {
+    let mut parts = store.parts();
+    parts.retain(|part| store.verify(*part).is_err());
+    parts
+}
+
+#[test]
+fn damage_that_a_start_refuses_is_found_and_repaired_while_the_store_is_open() {
+    for (directory, name, bytes, part) in [
+        ("meta", "record.0", 20..21, StoredPart::Metadata),
+        ("wal", "watermark", 0..5_000, StoredPart::Metadata),
+        ("meta", "snapshot.1", 50..51, StoredPart::Snapshot),
+        (
+            "wal",
+            "0000000000000001.log",
+            9_000..9_008,
+            StoredPart::Segment(1),
+        ),
+        (
+            "wal",
+            "0000000000000002.log",
+            40..48,
+            StoredPart::Segment(2),
+        ),
+        (
+            "wal",
+            "0000000000000002.log",
+            3_000..3_008,
+            StoredPart::Segment(2),
+        ),
+    ] {
+        let disk = SimulatedDisk::new(1);
+        let store = filled(&disk);
+        assert_eq!(damaged_parts(&store), []);
+        let file = disk.directory(directory).open(name).unwrap();
+        let mut content = vec![0_u8; bytes.len()];
+        file.read_at(bytes.start as u64, &mut content).unwrap();
+        content.iter_mut().for_each(|byte| *byte = !*byte);
+        file.write_at(bytes.start as u64, &content).unwrap();
+        file.sync().unwrap();
+        assert!(open(&disk.copy()).is_err(), "{name}");
+        assert_eq!(damaged_parts(&store), [part], "{name}");
+
+        repair(&store, part);
+        assert_eq!(damaged_parts(&store), [], "{name}");
+        let store = open(&disk.cut().disk).unwrap();
+        assert_eq!(store.wal.recovered().vote.as_ref().unwrap().bytes, [7]);
+    }
+}
+
+#[test]
+fn a_repair_loses_nothing_wherever_the_power_is_cut() {
+    for seed in 0..ROUNDS {
+        let disk = SimulatedDisk::new(seed);
+        let store = filled(&disk);
+        disk.cut_after(seed % 60);
+        repair(&store, StoredPart::Segment(2));
+        // This segment has no entry, so it goes without a new snapshot.
+        store.begin_repair(StoredPart::Segment(3)).unwrap();
+        write(&store, Vec::new());
+        assert_eq!(store.wal.segments(), [4]);
+
+        let store = open(&disk.cut().disk).unwrap_or_else(|error| panic!("seed {seed}: {error}"));
+        let log = store.wal.recovered();
+        assert_eq!(log.vote.as_ref().unwrap().bytes, [7]);
+        let entries = log.entries.unwrap();
+        let is_in_snapshot = found(&store).snapshot == Some(vec![2; SNAPSHOT]);
+        assert!(
+            entries.next == 20 && (entries.first == 0 || is_in_snapshot),
+            "seed {seed}"
+        );
     }
 }

@@ -22,7 +22,7 @@ use support::format_version::WrittenVersion;
 
 use crate::disk::{DiskFile, PART_BYTES, open_preallocated};
 use crate::error::Error;
-use crate::metadata::{CurrentSnapshot, MetadataStore, SNAPSHOT_META_BYTES_MAX};
+use crate::metadata::{CurrentSnapshot, Metadata, MetadataStore, SNAPSHOT_META_BYTES_MAX};
 
 /// Largest snapshot in bytes.
 const SNAPSHOT_BYTES_MAX: usize = 1 << 30;
@@ -88,6 +88,16 @@ impl SnapshotStore {
     ///
     /// `meta` may have up to 32 KiB, `data` up to 1 GiB.
     pub fn save(&self, meta: &[u8], data: &[u8]) -> Result<(), Error> {
+        self.save_with(meta, data, |_| ())
+    }
+
+    /// The same, with a change of the metadata in the same atomic step.
+    pub(crate) fn save_with(
+        &self,
+        meta: &[u8],
+        data: &[u8],
+        change: impl FnOnce(&mut Metadata),
+    ) -> Result<(), Error> {
         match &*self.0 {
             Backend::Memory(stored, _) => {
                 let new = StoredSnapshot {
@@ -99,7 +109,7 @@ impl SnapshotStore {
             }
             Backend::Disk(metadata, lock) => {
                 let _guard = lock.lock().unwrap_or_else(PoisonError::into_inner);
-                save(metadata, meta, data)
+                save(metadata, meta, data, change)
             }
         }
     }
@@ -124,7 +134,8 @@ impl SnapshotStore {
         Ok(())
     }
 
-    /// Returns the current snapshot after verifying its checksum. Blocks on the disk.
+    /// Returns the current snapshot after verifying its checksum. An error fails the store. Blocks
+    /// on the disk.
     pub fn load(&self) -> Result<Option<StoredSnapshot>, Error> {
         match &*self.0 {
             Backend::Memory(stored, _) => Ok(stored
@@ -133,13 +144,27 @@ impl SnapshotStore {
                 .clone()),
             Backend::Disk(metadata, lock) => {
                 let _guard = lock.lock().unwrap_or_else(PoisonError::into_inner);
-                load(metadata)
+                load(metadata).map_err(|error| metadata.failure().fail(error))
             }
         }
     }
+
+    /// Verifies the current snapshot. Damage does not fail the store: the next save repairs it.
+    pub(crate) fn verify(&self) -> Result<(), Error> {
+        let Backend::Disk(metadata, lock) = &*self.0 else {
+            return Ok(());
+        };
+        let _guard = lock.lock().unwrap_or_else(PoisonError::into_inner);
+        load(metadata).map(drop)
+    }
 }
 
-fn save(metadata: &MetadataStore, meta: &[u8], data: &[u8]) -> Result<(), Error> {
+fn save(
+    metadata: &MetadataStore,
+    meta: &[u8],
+    data: &[u8],
+    change: impl FnOnce(&mut Metadata),
+) -> Result<(), Error> {
     if meta.len() > SNAPSHOT_META_BYTES_MAX || data.len() > SNAPSHOT_BYTES_MAX {
         let (meta, data) = (meta.len(), data.len());
         return Err(Error::Refused(format!(
@@ -159,6 +184,7 @@ fn save(metadata: &MetadataStore, meta: &[u8], data: &[u8]) -> Result<(), Error>
         return Err(failure.fail(Error::corrupted(&path, what)));
     }
     metadata.change(|metadata| {
+        change(metadata);
         metadata.snapshot = Some(CurrentSnapshot {
             number,
             meta: meta.to_vec(),
@@ -209,6 +235,7 @@ fn load(metadata: &MetadataStore) -> Result<Option<StoredSnapshot>, Error> {
         return Err(damaged());
     }
     let mut data = vec![0; snapshot.bytes as usize];
+    file.drop_cache().map_err(failed)?;
     file.read_at(0, &mut data).map_err(failed)?;
     if crc32fast::hash(&data) != snapshot.checksum {
         return Err(damaged());

@@ -29,6 +29,7 @@ use crate::error::Error;
 use crate::format;
 use crate::log::{LogStore, SubmittedLog};
 use crate::metadata::Metadata;
+use crate::scrub::StoredPart;
 use crate::snapshots::SnapshotStore;
 use crate::wal::{DiskReserve, LogMetrics, SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN};
 
@@ -143,6 +144,29 @@ impl Storage {
                 "cluster id {id:032x} for a node of cluster {other:032x}"
             ))),
         })
+    }
+
+    /// Moves this node to a new cluster that begins with this snapshot, and drops all small values.
+    /// It is one write of the metadata: a crash leaves all of it or nothing. Blocks on the disk.
+    pub fn begin_cluster(&self, id: u128, meta: &[u8], data: &[u8]) -> Result<(), Error> {
+        self.directory.begin_cluster(id, meta, data)
+    }
+
+    /// Returns the parts that a start would need now.
+    pub fn parts(&self) -> Vec<StoredPart> {
+        self.directory.parts()
+    }
+
+    /// Reads a part from the disk, if it is still needed. An error names its damage, and does not
+    /// fail the store. Blocks on the disk.
+    pub fn verify(&self, part: StoredPart) -> Result<(), Error> {
+        self.directory.verify(part)
+    }
+
+    /// Begins the repair of a part. A new snapshot, and a purge of the log up to it, complete it.
+    /// An error has failed the store. Blocks on the disk.
+    pub fn begin_repair(&self, part: StoredPart) -> Result<(), Error> {
+        self.directory.begin_repair(part)
     }
 
     /// Returns the format version that this node writes. It does not keep the directory open.

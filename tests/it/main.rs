@@ -14,5 +14,6 @@ mod faults;
 mod harness;
 mod next_version;
 mod protocol;
+mod recovery;
 mod security;
 mod timing;

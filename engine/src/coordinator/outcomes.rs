@@ -28,7 +28,7 @@ impl From<Attempt> for Answer {
             Attempt::Granted(grant) => Self::Granted(grant.token),
             // Not seen: the coordinator asks only for keys that are free by then.
             Attempt::Held(_) => Self::TimedOut,
-            Attempt::KeysFull => Self::Busy,
+            Attempt::KeysFull | Attempt::Quarantined => Self::Busy,
             Attempt::TokensExhausted => Self::Exhausted,
         }
     }

@@ -45,6 +45,15 @@ pub enum Command {
     },
 }
 
+/// The protection of a cluster against the grants of an earlier one, which it does not know.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TokenFloor {
+    /// Every new token is greater than this one.
+    pub token: u64,
+    /// The time without grants in which the earlier cluster's leases end.
+    pub quarantine_seconds: u8,
+}
+
 /// A lock given out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Grant {
@@ -72,6 +81,8 @@ pub enum Attempt {
     Held(Grant),
     /// The cap on active keys is reached and this would be a new one.
     KeysFull,
+    /// Holders of an earlier cluster may still be at work; see [`TokenFloor`].
+    Quarantined,
     /// The token counter has come to its end, or the batch's stamp is beyond
     /// [`STAMP_MAX`](super::STAMP_MAX): nothing can be granted any more.
     TokensExhausted,

@@ -30,11 +30,14 @@ impl Fingerprint {
         self,
         now: Stamp,
         tokens_granted: u64,
+        quarantine_end: Stamp,
         active_keys_max: Option<u32>,
     ) -> u64 {
         // No cap and a cap of any size are told apart by the bit above the cap's own.
         let cap = active_keys_max.map_or(1 << 32, u64::from);
-        [now.0, tokens_granted, cap].into_iter().fold(self.0, chain)
+        [now.0, tokens_granted, quarantine_end.0, cap]
+            .into_iter()
+            .fold(self.0, chain)
     }
 }
 

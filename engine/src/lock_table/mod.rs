@@ -17,6 +17,9 @@
 //!   be added. A batch with a greater stamp does not move the clock and gets no grants (its
 //!   releases still count), so one mad stamp can neither end all leases nor make one that has no
 //!   end in time.
+//! - **A cluster that follows a lost one repeats none of its grants,** if it is given a
+//!   [`TokenFloor`]: the counter jumps to the floor, and nothing is granted until cluster time has
+//!   passed the quarantine. Both are state, so no restart or change of leader shortens it.
 //! - **The cap on active keys is state,** set once by the log, never a constant that two versions
 //!   could disagree about.
 //!
@@ -38,6 +41,7 @@ use wire::{Key, LEASE_SECONDS_MAX, Lease, Token};
 
 pub use command::{
     Applied, Attempt, Batch, Command, Grant, Listed, Listing, Lock, Outcome, Stamp, Summary,
+    TokenFloor,
 };
 pub use snapshot::{Image, format_version};
 
@@ -51,6 +55,10 @@ pub const STAMP_MAX: Stamp = Stamp(u64::MAX - LEASE_SECONDS_MAX as u64 * 1_000_0
 /// The cap on active keys of a new cluster, and of single mode.
 pub const ACTIVE_KEYS_MAX: u32 = 65_536;
 
+/// The greatest [`TokenFloor`] that operators may ask for. It leaves as many tokens again below the
+/// end of a signed 64-bit column.
+pub const TOKEN_FLOOR_MAX: u64 = 1 << 62;
+
 /// The replicated state: every grant, the token counter and the clock.
 #[derive(Clone, Debug, Default)]
 pub struct LockTable {
@@ -58,6 +66,8 @@ pub struct LockTable {
     now: Stamp,
     /// The token counter: how many grants were ever made, and so the newest token.
     tokens_granted: u64,
+    /// Nothing is granted before this stamp.
+    quarantine_end: Stamp,
     /// At most this many keys are held at once. Nothing is granted before it is set.
     active_keys_max: Option<u32>,
     /// Every key that is held. Ordered, so that walking it is the same on every node.
@@ -81,6 +91,24 @@ impl LockTable {
     /// Sets the cap on active keys, once: a table that has one keeps it.
     pub fn fix_active_keys_max(&mut self, active_keys_max: u32) {
         self.active_keys_max.get_or_insert(active_keys_max);
+    }
+
+    /// Moves the token counter up to the floor and begins the quarantine. Returns false, and
+    /// changes nothing, if the counter is there already: a floor takes effect once.
+    pub fn raise(&mut self, floor: TokenFloor) -> bool {
+        if floor.token <= self.tokens_granted {
+            return false;
+        }
+        self.tokens_granted = floor.token;
+        let nanos = u64::from(floor.quarantine_seconds) * 1_000_000_000;
+        let end = Stamp(self.now.0.saturating_add(nanos));
+        self.quarantine_end = self.quarantine_end.max(end);
+        true
+    }
+
+    /// The stamp before which nothing is granted.
+    pub fn quarantine_end(&self) -> Stamp {
+        self.quarantine_end
     }
 
     /// Moves the clock to the batch's stamp, ends every lock that is due, then carries out the
@@ -169,8 +197,12 @@ impl LockTable {
     /// when their states differ. It finds a replica that went astray by a defect; it is no
     /// protection against a client that chooses keys. Costs the same however many locks there are.
     pub fn state_hash(&self) -> u64 {
-        self.fingerprint
-            .of_state(self.now, self.tokens_granted, self.active_keys_max)
+        self.fingerprint.of_state(
+            self.now,
+            self.tokens_granted,
+            self.quarantine_end,
+            self.active_keys_max,
+        )
     }
 
     /// The table in numbers.
@@ -222,6 +254,9 @@ impl LockTable {
             Entry::Occupied(held) => return Attempt::Held(held.get().grant),
             Entry::Vacant(vacant) => vacant,
         };
+        if self.now < self.quarantine_end {
+            return Attempt::Quarantined;
+        }
         if self
             .active_keys_max
             .is_none_or(|max| active_keys >= max as usize)

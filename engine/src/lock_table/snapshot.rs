@@ -31,6 +31,7 @@ const CHECKSUM_BYTES: usize = 4;
 pub struct Image {
     now: Stamp,
     tokens_granted: u64,
+    quarantine_end: Stamp,
     active_keys_max: Option<u32>,
     /// In order of key.
     locks: Vec<HeldKey>,
@@ -66,6 +67,7 @@ impl LockTable {
         Image {
             now: self.now,
             tokens_granted: self.tokens_granted,
+            quarantine_end: self.quarantine_end,
             active_keys_max: self.active_keys_max,
             locks: self.locks.iter().map(held_key).collect(),
         }
@@ -159,6 +161,7 @@ impl From<Image> for LockTable {
         Self {
             now: image.now,
             tokens_granted,
+            quarantine_end: image.quarantine_end,
             active_keys_max: image.active_keys_max,
             locks,
             deadlines,

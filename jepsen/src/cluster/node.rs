@@ -89,6 +89,7 @@ impl Node {
             .arg(self.disk.data_dir())
             .env("AUTH_TOKEN", AUTH_TOKEN)
             .env("CLUSTER_SECRET", CLUSTER_SECRET)
+            .env("CLUSTER_REPLACE_AFTER", "0")
             .env("ADMIN_BIND", admin_address_of(self.host))
             .env("ADMIN_TOKEN", ADMIN_TOKEN)
             .envs(&settings.variables)

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use engine::lock_table::TokenFloor;
 use openraft::{Config as RaftConfig, SnapshotPolicy};
 use storage::Storage;
 use support::clock::Clock;
@@ -78,6 +79,13 @@ pub struct Config {
     /// The time for which all members must read a newer format version before it is written. For so
     /// long an update can be taken back.
     pub downgrade_period: Duration,
+    /// The floor that the token counter is raised to when this node leads.
+    pub token_floor: TokenFloor,
+    /// The time that an empty node waits before it replaces the voter with its address. With zero
+    /// there is no limit on the rate of replacements either.
+    pub replace_after: Duration,
+    /// The time between two readings of the data directory in search of damage.
+    pub scrub_period: Duration,
     /// The clock of leases.
     pub clock: Arc<dyn Clock>,
 }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use engine::lock_table::TokenFloor;
 use openraft::async_runtime::watch::WatchReceiver;
 use tokio::sync::Mutex;
 
@@ -11,6 +12,8 @@ use super::contact::RaftMetrics;
 use super::control::{ANSWER_TIMEOUT, Answer, Identity, Request};
 use super::durable_values::DurableValues;
 use super::leadership::LeadershipRecord;
+use super::notices::Notices;
+use super::replacement_limit::ReplacementLimit;
 use crate::state_machine::RaftHandle;
 use crate::transport::{self, Dialer};
 use crate::type_config::Peer;
@@ -25,12 +28,16 @@ pub(crate) struct NodeContext {
     /// `peers` in the canonical form that nodes compare.
     pub(crate) initial_members: String,
     pub(crate) bootstrap: Bootstrap,
+    pub(crate) token_floor: TokenFloor,
     pub(crate) election_timeout: Duration,
     pub(crate) values: DurableValues,
     pub(crate) identity: Arc<transport::Identity>,
     pub(crate) dialer: Dialer,
     pub(crate) raft: RaftHandle,
     pub(crate) leadership: Arc<LeadershipRecord>,
+    pub(crate) notices: Notices,
+    pub(crate) replacement_limit: std::sync::Mutex<ReplacementLimit>,
+    pub(crate) log_metrics: Arc<storage::LogMetrics>,
     /// Held while a membership change that this node began is under way.
     pub(crate) membership_change: Arc<Mutex<()>>,
 }

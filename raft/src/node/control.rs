@@ -10,6 +10,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use engine::lock_table::TokenFloor;
 use openraft::type_config::alias::StoredMembershipOf;
 use serde::{Deserialize, Serialize};
 use support::codec;
@@ -64,6 +65,8 @@ pub(crate) enum Request {
         /// The leader's id.
         leader: u64,
     },
+    /// Asks how long the receiver's disk takes for a sync.
+    SyncTime,
 }
 
 /// An answer to a [`Request`].
@@ -96,6 +99,8 @@ pub(crate) enum Answer {
     },
     /// Not now, or never. The reason is for people.
     Refused(String),
+    /// To [`Request::SyncTime`]: the longest of the newest syncs, if there were enough.
+    SyncTime(Option<Duration>),
 }
 
 /// Numbers the attempts to bootstrap a cluster. The greater one wins.
@@ -131,6 +136,10 @@ pub(crate) struct Identity {
     pub(crate) cluster: Option<u128>,
     /// The greatest ballot that it has promised.
     pub(crate) promised: Ballot,
+    /// The floor that it was started with.
+    pub(crate) token_floor: TokenFloor,
+    /// The version of its program.
+    pub(crate) version: String,
 }
 
 /// The answer to a node that asks to join.
@@ -189,6 +198,7 @@ impl Request {
             Self::WhoAreYou | Self::Decided { .. } | Self::Lost { .. } | Self::Incarnations(_) => {
                 true
             }
+            Self::SyncTime => true,
             Self::Promise {
                 initial_members, ..
             } => initial_members.len() <= INITIAL_MEMBERS_BYTES_MAX,

@@ -20,7 +20,7 @@ pub enum Error {
     Storage(Arc<storage::Error>),
     /// A write or a sync failed while the node ran. A disk that failed once cannot be believed
     /// about what it dropped, so nothing more is acknowledged.
-    #[error("storage failed: {0}")]
+    #[error("this node stops because its storage failed: {0}")]
     StorageFailed(String),
     /// Two nodes were started with different `CLUSTER_PEERS`. Lists that overlap could bootstrap
     /// two clusters, so there is none.

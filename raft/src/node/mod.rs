@@ -14,14 +14,18 @@
 //! |---|---|
 //! | `lifecycle` | how a node starts, is watched, and stops |
 //! | `peer_service` | the answers to peers' control requests |
+//! | `scrub`, `slow_disk` | what the node does about damaged files and slow syncs |
 //! | `operator` | what an operator may have the node do |
 //! | `overview`, `metrics` | what an operator may know of it |
 //! | `membership` | who belongs to the cluster: joining, replacement, removal |
 //! | `bootstrap` | how empty nodes form a new cluster, and why only one |
 //! | `incarnations` | how an old copy of a data directory is kept out |
 //! | `upgrade` | when the cluster writes in a newer format version |
+//! | `mixed_versions`, `quarantine` | two conditions that operators are told of |
 //! | `log_size` | when a snapshot is made, and what is purged behind it |
 //! | `context` | what the tasks of a node share |
+//! | `notices` | the conditions that an operator should know of |
+//! | `replacement_limit` | how long an empty node waits for the place of a voter |
 //! | `leadership` | when this process may serve, what it proposes, how a dead leader is replaced |
 //! | `control` | the requests that nodes send each other besides Raft's |
 //! | `contact`, `quorum` | what a leader knows of its followers; majorities |
@@ -44,10 +48,16 @@ mod lifecycle;
 mod log_size;
 mod membership;
 mod metrics;
+mod mixed_versions;
+mod notices;
 mod operator;
 mod overview;
 mod peer_service;
+mod quarantine;
 mod quorum;
+mod replacement_limit;
+mod scrub;
+mod slow_disk;
 #[cfg(test)]
 mod tests;
 mod upgrade;
@@ -65,6 +75,7 @@ pub use config::{
 pub use error::Error;
 pub use log_size::{DATA_BYTES_MAX, SNAPSHOT_BYTES_MAX};
 pub use metrics::{DiskSpace, Metrics};
+pub use notices::{Notice, Topic};
 pub use operator::OperatorRefusal;
 pub use overview::{Member, Overview, Role};
 
@@ -72,6 +83,7 @@ use bootstrap::initial_members;
 use lifecycle::assembly::Handles;
 use lifecycle::thread::NodeThread;
 
+use crate::backup::Backup;
 use crate::status::Status;
 
 /// A running node.
@@ -166,6 +178,28 @@ impl Node {
     /// Returns the lock table as of the newest applied entry, in numbers.
     pub fn summary(&self) -> Summary {
         self.handles.progress.borrow().table
+    }
+
+    /// Returns the state of every [`Topic`]; nothing when the node has stopped.
+    pub fn notices(&self) -> Vec<Notice> {
+        let context = self.handles.context.upgrade();
+        context.map_or_else(Vec::new, |context| context.notices.all())
+    }
+
+    /// Returns the state as of the newest applied entry, with `saved_at` in seconds since 1970.
+    /// `None` if nothing is applied yet, or Raft has stopped.
+    pub async fn backup(&self, saved_at: u64) -> Option<Backup> {
+        let Handles { raft, identity, .. } = &self.handles;
+        let image =
+            raft.with_state_machine(|machine| Box::pin(std::future::ready(machine.image())));
+        let (applied, image) = image.await.ok()?;
+        Some(Backup {
+            cluster_id: identity.cluster_id()?,
+            index: applied?.index(),
+            saved_at,
+            version: identity.versions().writes,
+            image,
+        })
     }
 
     /// Reads the metrics of this node.

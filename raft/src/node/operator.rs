@@ -30,6 +30,7 @@ use super::contact::{
 use super::context::NodeContext;
 use super::leadership::LeadershipRecord;
 use super::membership::change::{self, MembershipChange};
+use super::membership::replacement;
 use super::quorum;
 use crate::state_machine::RaftHandle;
 
@@ -74,6 +75,9 @@ pub enum OperatorRefusal {
     /// It does not have the log yet.
     #[error("{0:016x} has not caught up yet")]
     Behind(u64),
+    /// The voter that a learner would replace is not lost.
+    #[error("voter {0:016x} has the same address, and runs")]
+    Runs(u64),
     /// A leader does not remove itself.
     #[error("this node leads: transfer the lead, and ask the new leader to remove it")]
     Own,
@@ -158,7 +162,8 @@ fn check_successor(
     is_there.then_some(id).ok_or(OperatorRefusal::Silent(id))
 }
 
-/// Gives the learner `id` a vote. Returns when the change is under way.
+/// Gives the learner `id` a vote, in place of a voter with its address. Returns when the change is
+/// under way.
 pub(crate) fn promote(context: &NodeContext, id: u64) -> Result<(), OperatorRefusal> {
     let change = context.read_metrics(|m| promotion(m, id, context.election_timeout))?;
     begin(context, change)
@@ -191,7 +196,16 @@ fn promotion(
     if !has_caught_up(metrics, id) {
         return Err(OperatorRefusal::Behind(id));
     }
-    Ok(ChangeMembers::AddVoterIds(BTreeSet::from([id])))
+    // Two voters at one address could never both be there.
+    let replaced = replacement::replaced_by(metrics, id);
+    match replaced
+        .iter()
+        .find(|old| replacement::runs(metrics, **old, recent))
+    {
+        Some(old) => Err(OperatorRefusal::Runs(*old)),
+        None if replaced.is_empty() => Ok(ChangeMembers::AddVoterIds(BTreeSet::from([id]))),
+        None => Ok(replacement::replace(id, replaced)),
+    }
 }
 
 fn removal(
@@ -211,10 +225,7 @@ fn removal(
     if !voters.remove(&id) {
         return Ok(ChangeMembers::RemoveNodes(one));
     }
-    let is_there = |voter: &u64| {
-        let heard = last_contact(metrics, *voter);
-        *voter == metrics.id || heard.is_some_and(|age| age < recent)
-    };
+    let is_there = |voter: &u64| replacement::runs(metrics, *voter, recent);
     let there: BTreeSet<u64> = voters.iter().copied().filter(is_there).collect();
     if !quorum::is_majority(&[voters], &there) {
         return Err(OperatorRefusal::Needed(id));

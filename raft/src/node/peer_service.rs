@@ -70,7 +70,10 @@ impl Responder {
         self.try_answer(from, request)
             .await
             .unwrap_or_else(|error| {
-                tracing::error!(%error, "a peer is not answered");
+                // The failure of the store ends the node, and is reported then.
+                if self.context.values.failed().borrow().is_none() {
+                    tracing::error!(%error, "a peer is not answered");
+                }
                 Answer::Refused(error.to_string())
             })
     }
@@ -86,6 +89,10 @@ impl Responder {
                 // The initiator needs this node's vote at once, so the answer waits for it.
                 context.identity.taking_part().await;
                 answers::promise(context, from, ballot, &initial_members).await
+            }
+            Request::SyncTime => {
+                let times = context.log_metrics.recent_syncs.range();
+                Ok(Answer::SyncTime(times.map(|times| *times.end())))
             }
             Request::Confirm(cluster) => answers::confirm(context, cluster).await,
             Request::Decided { cluster } => answers::decided(context, cluster).await,

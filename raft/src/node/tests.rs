@@ -45,6 +45,9 @@ async fn cluster() -> (Vec<Node>, Vec<impl Sized>, tempfile::TempDir) {
             storage: Storage::open(&data, Options::default()).unwrap(),
             snapshot_entries: 10_000,
             downgrade_period: Duration::ZERO,
+            token_floor: Default::default(),
+            replace_after: Duration::ZERO,
+            scrub_period: Duration::from_secs(10),
             clock: Arc::new(MonotonicClock),
         };
         let (node, feed) = Node::start(config).await.unwrap();

@@ -22,7 +22,7 @@ use engine::lock_table::{self, Image, LockTable};
 use support::codec::Format;
 use support::machine::spawn_blocking;
 
-const META_FORMAT: Format = Format {
+pub(crate) const META_FORMAT: Format = Format {
     what: "a snapshot's description",
 };
 

@@ -54,6 +54,7 @@ impl Process {
             origin,
             epoch,
             active_keys_max: 100,
+            token_floor: Default::default(),
         };
         self.apply(term, entry.encode(VERSION_MIN)).await.unwrap();
     }
@@ -322,6 +323,7 @@ async fn the_first_activation_fixes_the_cap_on_keys() {
             origin: ORIGIN,
             epoch,
             active_keys_max,
+            token_floor: Default::default(),
         };
         process
             .apply(1, activate.encode(VERSION_MIN))
@@ -385,6 +387,7 @@ async fn a_slow_listener_misses_nothing() {
         origin: ORIGIN,
         epoch: LeaderEpoch(1),
         active_keys_max: 9,
+        token_floor: Default::default(),
     }
     .encode(VERSION_MIN);
     let payloads = std::iter::once(activate).chain((1..=count).map(|n| batch(n, Vec::new())));

@@ -228,6 +228,9 @@ impl Cluster {
             storage: opened.await?,
             snapshot_entries: self.settings.snapshot_entries,
             downgrade_period: Duration::ZERO,
+            token_floor: Default::default(),
+            replace_after: Duration::ZERO,
+            scrub_period: Duration::from_secs(10),
             clock: Arc::new(self.settings.clock.clone()),
         })
         .await?;

@@ -33,6 +33,9 @@ async fn alone(data: &std::path::Path) -> (Arc<Node>, Replica) {
         storage: Storage::open(data, Options::default()).unwrap(),
         snapshot_entries: SNAPSHOT_ENTRIES,
         downgrade_period: Duration::ZERO,
+        token_floor: Default::default(),
+        replace_after: Duration::ZERO,
+        scrub_period: Duration::from_secs(10),
         clock: Arc::new(MonotonicClock),
     })
     .await

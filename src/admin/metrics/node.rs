@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use engine::lock_table::Summary;
-use raft::node::{Member, Metrics, Overview};
+use raft::node::{Member, Metrics, Notice, Overview};
 
 use super::page::{Page, Unit};
 use crate::admin::report::RaftReport;
@@ -24,6 +24,7 @@ pub(super) fn add(page: &mut Page, raft: &RaftReport, active: bool) {
     let overview = &raft.overview;
     leadership(page, overview, active);
     members(page, overview);
+    notices(page, &raft.notices);
     log(page, overview, &raft.metrics);
     peers(page, &raft.metrics);
     snapshots(page, overview, &raft.metrics);
@@ -61,6 +62,25 @@ fn leadership(page: &mut Page, overview: &Overview, active: bool) {
         "ticketing_leader_changes_total",
         "How many times this node came to know another leader than before.",
         overview.leader_changes,
+    );
+}
+
+fn notices(page: &mut Page, notices: &[Notice]) {
+    page.labelled_gauge(
+        "ticketing_notice",
+        "1 while the status has a notice of this topic.",
+        "topic",
+        notices
+            .iter()
+            .map(|notice| (notice.topic.name(), notice.text.is_some())),
+    );
+    page.labelled_counter(
+        "ticketing_notices_total",
+        "How many times a notice of this topic began.",
+        "topic",
+        notices
+            .iter()
+            .map(|notice| (notice.topic.name(), notice.count)),
     );
 }
 

@@ -5,6 +5,7 @@
 //! different clusters, equal indices with different states.
 
 mod inconsistencies;
+mod notices;
 mod report;
 #[cfg(test)]
 mod tests;

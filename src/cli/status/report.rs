@@ -3,6 +3,7 @@
 use serde::Serialize;
 
 use super::inconsistencies::{self, short};
+use super::notices;
 use crate::admin::{MemberKind, MemberStatus, Mode, NodeRole, NodeStatus};
 use crate::cli::text_table::{Align, TextTable, brief, grouped};
 
@@ -59,6 +60,7 @@ pub(super) fn lines(nodes: &[NodeAnswer]) -> Vec<Line> {
     lines.extend(
         inconsistencies::find(&known)
             .into_iter()
+            .chain(notices::lines(&known))
             .map(|text| Line(Tone::Alarm, text)),
     );
     lines

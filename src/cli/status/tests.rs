@@ -31,6 +31,7 @@ fn node(number: u64, role: NodeRole) -> NodeAnswer {
         role: Some(role),
         active: leads,
         ready: true,
+        notices: Default::default(),
         term: Some(7),
         leader: Some("127.0.0.1:5225".to_owned()),
         members: Some(members),
@@ -100,6 +101,15 @@ fn nothing_is_hidden_when_no_node_answers_or_none_leads() {
         text.contains("no leader") && text.contains("follower  no"),
         "{text}"
     );
+}
+
+#[test]
+fn versions_that_differ_are_shown_with_their_nodes() {
+    let mut updated = node(6, NodeRole::Follower);
+    updated.status.as_mut().expect("there").version = "0.2.0".to_owned();
+    let text = shown(&[node(5, NodeRole::Leader), updated]);
+    let expected = "version 0.1.0 runs on 127.0.0.1:5225\nversion 0.2.0 runs on 127.0.0.1:5226";
+    assert!(text.ends_with(expected), "{text}");
 }
 
 #[test]

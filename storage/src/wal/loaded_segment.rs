@@ -143,6 +143,16 @@ impl LoadedSegment {
         })
     }
 
+    /// Refuses a segment whose records end before offset `durable`, or before record `next`.
+    pub(crate) fn check_reaches(&self, durable: u64, next: u64) -> Result<(), Error> {
+        let (end, sequence) = self.end();
+        if (end as u64) < durable || sequence < next {
+            let what = format!("record {sequence} is not whole");
+            return Err(Error::damaged(&self.path, end as u64, what));
+        }
+        Ok(())
+    }
+
     /// Refuses the log if records are lost at the end of this segment, its newest one. Otherwise
     /// returns the length of the stray records after the end.
     pub(crate) fn check_end(&self, watermark: Watermark) -> Result<usize, Error> {

@@ -17,12 +17,13 @@
 //! | [`disk_reserve`] | spare segments for a full disk |
 //! | [`segment_pool`] | prepares and recycles segments in the background |
 //! | [`loaded_segment`], [`unused_files`], [`recovery`] | opens a log: torn or damaged? |
-//! | [`queue`], [`writer`] | the one IO thread |
+//! | [`queue`], [`recent_syncs`], [`writer`] | the one IO thread |
 
 mod disk_reserve;
 mod index;
 mod loaded_segment;
 mod queue;
+mod recent_syncs;
 mod record;
 mod recovery;
 mod salt;
@@ -45,6 +46,7 @@ use crate::disk::Directory;
 use crate::error::Error;
 use crate::failure::Failure;
 use index::{Position, WalState};
+use loaded_segment::{Beginning, LoadedSegment};
 use queue::WriteQueue;
 use segment::Segment;
 use segment_pool::SegmentPool;
@@ -52,6 +54,7 @@ use writer::{LiveSegments, Writer};
 
 pub use disk_reserve::{DiskReserve, SPARE_SEGMENTS};
 pub(crate) use queue::{Completion, WriteRequest};
+pub use recent_syncs::RecentSyncs;
 pub(crate) use record::{NumberedVote, Op, SMALL_BYTES_MAX};
 pub(crate) use recovery::{create, is_used};
 pub(crate) use segment::{SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN};
@@ -60,6 +63,7 @@ pub use writer::LogMetrics;
 
 /// An open log. Dropping it writes the rest of the queue and ends its threads.
 pub(crate) struct Wal {
+    store_id: u128,
     directory: Arc<dyn Directory>,
     segment_bytes: u32,
     queue: Arc<WriteQueue>,
@@ -117,6 +121,7 @@ impl Wal {
         let live = Arc::new(Mutex::new(LiveSegments {
             index: log.index,
             segments: log.segments,
+            abandoned: 0,
         }));
         let watermark = Arc::new(Mutex::new(log.watermark));
         let metrics = Arc::new(LogMetrics::default());
@@ -145,6 +150,7 @@ impl Wal {
             (Some(thread), None)
         };
         Ok(Wal {
+            store_id,
             directory,
             segment_bytes,
             queue,
@@ -200,6 +206,72 @@ impl Wal {
 
     fn live(&self) -> MutexGuard<'_, LiveSegments> {
         self.live.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns the numbers of the segments that a start would need.
+    pub(crate) fn segments(&self) -> Vec<u64> {
+        self.live().segments.keys().copied().collect()
+    }
+
+    /// Verifies that the disk has all durable records of a segment, if it is still needed.
+    pub(crate) fn verify(&self, number: u64) -> Result<(), Error> {
+        let directory = &*self.directory;
+        // Read first: the writer may add to the segment meanwhile, but not before this offset.
+        let durable = self
+            .watermark
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .watermark();
+        // A segment that is held is not recycled.
+        let live = self.live();
+        let [segment, _next] =
+            [number, number + 1].map(|number| live.segments.get(&number).cloned());
+        drop(live);
+        let Some(segment) = segment.filter(|_| number <= durable.segment) else {
+            return Ok(());
+        };
+        let failed = |error| Error::io("read", &directory.path(&segment::name(number)), error);
+        segment.file.drop_cache().map_err(failed)?;
+        let loaded = LoadedSegment::read(directory, self.store_id, number)?;
+        if number == durable.segment {
+            return loaded.check_reaches(durable.offset, 0);
+        }
+        // A head that can't be read is damage of the next segment, whose repair drops this one too.
+        let next = Beginning::read(directory, number + 1)
+            .ok()
+            .and_then(|next| next.head);
+        loaded.check_reaches(0, next.map_or(0, |head| head.sequence))
+    }
+
+    /// Verifies that the disk has a whole watermark.
+    pub(crate) fn verify_watermark(&self) -> Result<(), Error> {
+        let watermark = self
+            .watermark
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        let failed = |error| Error::io("read", &self.directory.path(watermark::NAME), error);
+        watermark.file().drop_cache().map_err(failed)?;
+        WatermarkFile::open(&*self.directory).map(drop)
+    }
+
+    /// Adds no more records to a segment, so that it is dropped when its entries are purged.
+    pub(crate) fn abandon(&self, number: u64) -> Result<(), Error> {
+        let mut live = self.live();
+        live.abandoned = live.abandoned.max(number);
+        let purged = live.index.state().purged.clone();
+        drop(live);
+        // They may be purged already, and only a purge drops segments. Repeating one loses nothing.
+        let Some(purged) = purged else {
+            return Ok(());
+        };
+        let ops = vec![Op::Purge {
+            index: purged.index,
+            id: purged.id,
+            snapshot: purged.snapshot,
+            oldest: 0,
+        }];
+        let done = Completion::none();
+        self.queue.submit(WriteRequest { ops, done }).map(drop)
     }
 
     /// Returns the bytes of log after entry `after`; all of them if that entry is purged or `None`.

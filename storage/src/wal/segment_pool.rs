@@ -320,8 +320,10 @@ impl Shared {
     fn recycle(&self, segment: Segment, spares: &mut SpareFiles) {
         let name = segment::name(segment.number);
         let place = spares.iter().position(Option::is_none);
+        // The file is asked, because damage may have changed its length.
+        let fits = segment.file.length().ok() == Some(self.segment_bytes.into());
         let done = match place {
-            Some(place) if segment.bytes == self.segment_bytes => {
+            Some(place) if fits => {
                 let renamed = self.directory.rename(&name, &segment::spare_name(place));
                 spares[place] = Some(segment.file).filter(|_| renamed.is_ok());
                 renamed

@@ -16,6 +16,7 @@ use support::metrics::{Counter, DurationHistogram};
 
 use super::index::Index;
 use super::queue::{WriteQueue, WriteRequest};
+use super::recent_syncs::RecentSyncs;
 use super::record::{self, Op, RecordHeader};
 use super::segment::{self, Head, Segment};
 use super::segment_pool::SegmentPool;
@@ -30,6 +31,8 @@ pub struct LogMetrics {
     pub appends: DurationHistogram,
     /// Time of the sync alone.
     pub syncs: DurationHistogram,
+    /// The times of the newest syncs.
+    pub recent_syncs: RecentSyncs,
     /// Written bytes, headers of records included.
     pub bytes: Counter,
 }
@@ -40,6 +43,8 @@ pub struct LogMetrics {
 pub(crate) struct LiveSegments {
     pub(crate) index: Index,
     pub(crate) segments: BTreeMap<u64, Arc<Segment>>,
+    /// No record is added to this segment or an earlier one: it is damaged.
+    pub(crate) abandoned: u64,
 }
 
 /// The state of the IO thread.
@@ -110,9 +115,13 @@ impl Writer {
         self.flush()
     }
 
-    /// Puts an operation into the buffer; begins the next segment first if this one is full.
+    /// Puts an operation into the buffer; begins the next segment first if this one is full or
+    /// abandoned.
     fn add(&mut self, op: &Op) -> Result<(), Error> {
-        if self.offset() + op.record_bytes() > self.segment.bytes as usize {
+        let live = self.live.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_abandoned = self.segment.number <= live.abandoned;
+        drop(live);
+        if is_abandoned || self.offset() + op.record_bytes() > self.segment.bytes as usize {
             self.flush()?;
             self.begin_next_segment()?;
         }
@@ -168,7 +177,9 @@ impl Writer {
             .map_err(|error| self.failed("write to", error))?;
         let begun = Instant::now();
         file.sync().map_err(|error| self.failed("sync", error))?;
-        self.metrics.syncs.observe(begun.elapsed());
+        let took = begun.elapsed();
+        self.metrics.syncs.observe(took);
+        self.metrics.recent_syncs.observe(took);
         self.metrics.bytes.add(self.buffer.len() as u64);
         self.synced = end;
         self.buffer.clear();

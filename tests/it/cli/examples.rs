@@ -21,7 +21,7 @@ ticketing() { "$BINARY" "$@"; }
 cargo() { while [ "$1" != -- ]; do shift; done; shift; "$BINARY" "$@"; }
 "#;
 
-const DOCUMENTS: [(&str, &str); 6] = [
+const DOCUMENTS: [(&str, &str); 7] = [
     ("README.md", include_str!("../../../README.md")),
     ("docs/CLI.md", include_str!("../../../docs/CLI.md")),
     (
@@ -31,6 +31,10 @@ const DOCUMENTS: [(&str, &str); 6] = [
     (
         "docs/OPERATIONS.md",
         include_str!("../../../docs/OPERATIONS.md"),
+    ),
+    (
+        "docs/RECOVERY.md",
+        include_str!("../../../docs/RECOVERY.md"),
     ),
     ("docs/TESTING.md", include_str!("../../../docs/TESTING.md")),
     (
@@ -210,6 +214,26 @@ const EXAMPLES: &[(&str, &str, Trial)] = &[
             says: "\"jobs/nightly\" is released",
             takes: None,
         },
+    ),
+    (
+        "docs/RECOVERY.md",
+        "ticketing data inspect",
+        Trial::Elsewhere("recovery::new_cluster"),
+    ),
+    (
+        "docs/RECOVERY.md",
+        "ticketing snapshot save",
+        Trial::Elsewhere("recovery::new_cluster"),
+    ),
+    (
+        "docs/RECOVERY.md",
+        "ticketing snapshot restore",
+        Trial::Elsewhere("recovery::new_cluster"),
+    ),
+    (
+        "docs/RECOVERY.md",
+        "ticketing recover --tokens-from",
+        Trial::Elsewhere("recovery::new_cluster"),
     ),
     (
         "docs/TESTING.md",

@@ -110,6 +110,7 @@ impl StatefulSet {
             .arg("serve")
             .env("SOCKET_BIND", address.to_string())
             .env("ADMIN_BIND", pod.admin())
+            .env("CLUSTER_REPLACE_AFTER", "1")
             .env("CLUSTER_SELF", own)
             .env("CLUSTER_PEERS", addresses().join(","))
             .env("CLUSTER_SECRET", "a secret that is long enough")

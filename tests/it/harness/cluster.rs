@@ -232,7 +232,7 @@ fn admin_bind(address: &str) -> Vec<(String, String)> {
     vec![("ADMIN_BIND".to_owned(), address.to_owned())]
 }
 
-/// A cluster of server processes with default settings.
+/// A cluster of server processes with default settings, except that replacements do not wait.
 #[derive(Debug)]
 pub(crate) struct Cluster {
     /// Its nodes, in the order of the peer list.
@@ -282,6 +282,8 @@ impl Cluster {
             let name = format!("node-{}", index + 1);
             let data_dir = dir.path().join(&name);
             let address = format!("127.0.0.1:{client}");
+            let mut environment = admin_bind(&admin);
+            environment.push(("CLUSTER_REPLACE_AFTER".to_owned(), "0".to_owned()));
             let own = [
                 ("--port", client.to_string()),
                 ("--cluster-self", address.clone()),
@@ -300,7 +302,7 @@ impl Cluster {
                 flags: own
                     .chain(flags.iter().map(|flag| (*flag).to_owned()))
                     .collect(),
-                environment: admin_bind(&admin),
+                environment,
                 admin,
                 data_dir,
                 process: None,

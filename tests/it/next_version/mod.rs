@@ -127,6 +127,16 @@ fn next_version_is_taken_back_and_then_kept_without_losing_a_lock() {
     for node in &mut cluster.nodes {
         node.set_flag(DOWNGRADE_MINUTES, "0");
     }
+    let first = &mut cluster.nodes[0];
+    assert!(first.stop().success());
+    first.set_binary(Some(&next));
+    first.start();
+    eventually("a warning that the versions differ", SETTLE, || {
+        status(first)["notices"]["versions"]
+            .as_str()?
+            .contains("(format 1)")
+            .then_some(())
+    });
     update(
         &mut cluster,
         Some(&next),

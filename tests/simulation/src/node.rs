@@ -124,6 +124,9 @@ impl NodeHost {
             storage: storage.clone(),
             snapshot_entries: self.snapshot_entries,
             downgrade_period: DOWNGRADE_PERIOD,
+            token_floor: Default::default(),
+            replace_after: Duration::ZERO,
+            scrub_period: Duration::from_secs(10),
             clock: Arc::clone(&clock) as _,
         };
         let server = ServerConfig {

@@ -258,7 +258,8 @@ impl Observer {
                     let key = key.clone();
                     self.granted.insert(grant.token, Granted { key, owner });
                 }
-                Some(Attempt::KeysFull | Attempt::TokensExhausted) | None => {}
+                Some(Attempt::KeysFull | Attempt::Quarantined | Attempt::TokensExhausted)
+                | None => {}
             }
         }
     }

@@ -7,7 +7,7 @@
 //! - `pass KEY token=N next=S times=N`: one batch of so many hand-overs; shows the last
 //! - `begin`, commands, `apply`: one batch of several commands
 //! - `stamp T`: an empty batch
-//! - `cap N`: what an activation does
+//! - `cap N`, `floor TOKEN SECONDS`: what an activation does
 //! - `held`, `state`: what the table holds
 //! - `snapshot`: the table is replaced by what its snapshot decodes to
 //!
@@ -23,6 +23,7 @@ use wire::{Key, Lease, Token};
 
 use crate::lock_table::{
     Applied, Attempt, Batch, Command, Grant, Image, LockTable, Outcome, STAMP_MAX, Stamp,
+    TokenFloor,
 };
 use crate::testscripts::{parse_time, play, time};
 
@@ -58,6 +59,13 @@ impl Runner for Script {
             "cap" => {
                 self.table.fix_active_keys_max(next(&mut args)?.parse()?);
                 format!("cap {:?}\n", self.table.active_keys_max())
+            }
+            "floor" => {
+                let floor = TokenFloor {
+                    token: next(&mut args)?.parse()?,
+                    quarantine_seconds: next(&mut args)?.parse()?,
+                };
+                format!("raised {}\n", self.table.raise(floor))
             }
             "acquire" => {
                 let key = next(&mut args)?.parse()?;
@@ -221,6 +229,7 @@ fn attempt(result: &Attempt) -> String {
     match result {
         Attempt::Granted(granted) => format!("granted {}", grant(*granted)),
         Attempt::Held(held) => format!("held under {}", grant(*held)),
+        Attempt::Quarantined => "quarantined".to_owned(),
         Attempt::KeysFull => "keys full".to_owned(),
         Attempt::TokensExhausted => "tokens exhausted".to_owned(),
     }

@@ -9,6 +9,7 @@ use crate::node::config::Bootstrap;
 use crate::node::context::NodeContext;
 use crate::node::control::{ANSWER_TIMEOUT, Answer, Ballot, Identity, NewCluster};
 use crate::node::error::Error;
+use crate::node::mixed_versions;
 
 /// Says which node this is.
 pub(crate) fn identity(context: &NodeContext) -> Result<Answer, Error> {
@@ -18,6 +19,8 @@ pub(crate) fn identity(context: &NodeContext) -> Result<Answer, Error> {
         initial_members: context.initial_members.clone(),
         cluster: context.identity.cluster_id(),
         promised: acceptor(context)?.promised,
+        token_floor: context.token_floor,
+        version: mixed_versions::own(),
     }))
 }
 

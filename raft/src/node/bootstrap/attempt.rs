@@ -87,6 +87,15 @@ pub(crate) async fn round(context: &NodeContext) -> Result<BootstrapRound, Error
             "CLUSTER_BOOTSTRAP=never, and no peer belongs to a cluster",
         );
     }
+    // Any of them may be the first leader, whose floor counts.
+    let differs = |(_, identity): &&(&Peer, Identity)| identity.token_floor != context.token_floor;
+    if let Some((peer, _)) = present.iter().find(differs) {
+        return BootstrapRound::needs_operator(format!(
+            "CLUSTER_TOKEN_FLOOR or CLUSTER_QUARANTINE_SECONDS differs at {}: a new cluster begins \
+             when they are the same on all nodes",
+            peer.client
+        ));
+    }
     if !missing.is_empty() {
         return BootstrapRound::waiting(no_answer(&missing));
     }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use engine::lock_table::TokenFloor;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::{Instant, RaftState, ServerState, TokioInstant};
 use support::clock::Clock;
@@ -22,6 +23,7 @@ pub(crate) struct Monitor {
     pub(crate) raft: RaftHandle,
     pub(crate) leadership: Arc<LeadershipRecord>,
     pub(crate) proposals: Proposals,
+    pub(crate) token_floor: TokenFloor,
     /// The clock that [`LeadershipRecord::expire`] is asked with.
     pub(crate) clock: Arc<dyn Clock>,
     /// When this process started. What was heard before names no leader.
@@ -57,7 +59,7 @@ impl Monitor {
             let waits_for_quorum = view.leading && view.leads_until.is_none();
             if let Some(begun) = self.leadership.observe(&view) {
                 tracing::info!(term = begun.term, epoch = begun.epoch.0, "leading");
-                self.proposals.activate(begun.epoch);
+                self.proposals.activate(begun.epoch, self.token_floor);
             }
             tokio::select! {
                 () = tokio::time::sleep(self.period) => {}

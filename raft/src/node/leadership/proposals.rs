@@ -9,7 +9,7 @@
 use std::sync::Arc;
 
 use engine::feed::LeaderEpoch;
-use engine::lock_table::{ACTIVE_KEYS_MAX, Batch};
+use engine::lock_table::{ACTIVE_KEYS_MAX, Batch, TokenFloor};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use openraft::errors::{ClientWriteError, ForwardReason, ForwardToLeader};
@@ -129,11 +129,12 @@ impl Proposals {
     }
 
     /// Proposes the entry with which `epoch` begins.
-    pub(crate) fn activate(&self, epoch: LeaderEpoch) {
+    pub(crate) fn activate(&self, epoch: LeaderEpoch, token_floor: TokenFloor) {
         let entry = EntryContent::Activate {
             origin: self.origin,
             epoch,
             active_keys_max: ACTIVE_KEYS_MAX,
+            token_floor,
         };
         let payload = entry.encode(self.written.get());
         self.push(Proposal { epoch, payload });

@@ -25,11 +25,13 @@ use crate::node::leadership::monitor::Monitor;
 use crate::node::leadership::proposals::{Proposals, proposals};
 use crate::node::log_size::LogSizeLimit;
 use crate::node::membership::follow::{follow_membership, look_up_members};
-use crate::node::membership::joining;
 use crate::node::membership::removed_nodes::RemovedNodes;
+use crate::node::membership::{joining, replacement};
 use crate::node::metrics::MetricSources;
+use crate::node::notices::Notices;
 use crate::node::peer_service::{PeerService, Responder};
 use crate::node::upgrade;
+use crate::node::{mixed_versions, quarantine, scrub, slow_disk};
 use crate::state_machine::{Progress, RaftHandle, StateMachine};
 use crate::transport::{Identity, LeaderStreamEnded, PeerNetwork, PeerServer};
 
@@ -81,6 +83,7 @@ pub(crate) async fn assemble(config: Config, origin: u64) -> Result<Assembled, E
     let (storage, clock) = (config.storage.clone(), Arc::clone(&config.clock));
     let period = Duration::from_millis((config.heartbeat_ms / LOOKS_PER_HEARTBEAT).max(1));
     let (kept_entries, downgrade_period) = (config.kept_entries(), config.downgrade_period);
+    let scrub_period = config.scrub_period;
     let core = start_raft(config, origin).await?;
     let (context, peers, progress) = (core.context, core.peers, core.progress);
     let (raft, leadership) = (&context.raft, &context.leadership);
@@ -92,6 +95,7 @@ pub(crate) async fn assemble(config: Config, origin: u64) -> Result<Assembled, E
         raft: raft.clone(),
         leadership: Arc::clone(leadership),
         proposals: proposals.clone(),
+        token_floor: context.token_floor,
         clock,
         started: core.started,
         election_timeout: context.election_timeout,
@@ -100,6 +104,7 @@ pub(crate) async fn assemble(config: Config, origin: u64) -> Result<Assembled, E
         catch_up: CatchUp::default(),
         reserve: storage.reserve(),
     };
+    let scrub = scrub::run(Arc::clone(&context), storage.clone(), scrub_period);
     let log_size = LogSizeLimit {
         storage,
         raft: raft.clone(),
@@ -113,6 +118,13 @@ pub(crate) async fn assemble(config: Config, origin: u64) -> Result<Assembled, E
     tasks.spawn("limit on the log's size", log_size.run());
     let upgrade = upgrade::decide(Arc::clone(&context), proposals.clone(), downgrade_period);
     tasks.spawn("look at the format versions", upgrade);
+    tasks.spawn("scrub", scrub);
+    let versions = mixed_versions::watch(Arc::clone(&context), downgrade_period);
+    tasks.spawn("watch on the versions", versions);
+    tasks.spawn(
+        "watch on the quarantine",
+        quarantine::watch(Arc::clone(&context)),
+    );
     start_peer_tasks(&mut tasks, &context, peers);
 
     let (failure_sender, failure) = watch::channel(None);
@@ -173,6 +185,10 @@ async fn start_raft(config: Config, origin: u64) -> Result<Core, Error> {
         own: config.own,
         peers: config.peers,
         bootstrap: config.bootstrap,
+        token_floor: config.token_floor,
+        notices: Notices::default(),
+        replacement_limit: replacement::load(&values, config.replace_after)?.into(),
+        log_metrics: storage.log_metrics(),
         election_timeout: Duration::from_millis(config.election_timeout_ms),
         values,
         identity,
@@ -231,6 +247,14 @@ fn start_peer_tasks(tasks: &mut Tasks, context: &Arc<NodeContext>, peers: Peers)
     tasks.spawn("look-up of members", look_up);
     let follow = follow_membership(Arc::clone(context), peers.removed_nodes);
     tasks.spawn_fallible("watch on the members", follow);
+    tasks.spawn_fallible(
+        "watch on replacements",
+        replacement::watch(Arc::clone(context)),
+    );
+    tasks.spawn(
+        "watch for a slow disk",
+        slow_disk::watch(Arc::clone(context)),
+    );
     let storage = watch_storage(Arc::clone(context));
     tasks.spawn_fallible("watch on the storage", storage);
     let outdated = upgrade::outdated(Arc::clone(context));

@@ -31,7 +31,11 @@ impl RunningNode {
     /// Waits for a reason for which this node must stop.
     pub(crate) async fn failure(&mut self) -> Error {
         match self.tasks.first_end().await {
-            TaskEnd::Failed(error) => error,
+            // A task that meets a failed store has only a consequence to tell.
+            TaskEnd::Failed(error) => {
+                let failed = self.context.values.failed().borrow().clone();
+                failed.map_or(error, Error::StorageFailed)
+            }
             TaskEnd::Ended(name) => self.why_raft_stopped().await.unwrap_or_else(|| {
                 Error::Consensus(format!("its {name} ended without saying why"))
             }),
@@ -55,9 +59,8 @@ impl RunningNode {
         stopped.then(|| Error::Consensus("it ended without saying why".into()))
     }
 
-    /// Reports the reason, and ends the leader epoch for good.
+    /// Hands the reason to the node's owner, which reports it, and ends the leader epoch for good.
     pub(crate) fn fail(&self, error: Error) {
-        tracing::error!(%error, "this node must stop");
         self.context.leadership.stop();
         self.failure.send_replace(Some(error));
     }

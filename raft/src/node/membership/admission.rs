@@ -4,8 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use openraft::ChangeMembers;
+use tokio::time::Instant;
 
 use super::change::{self, MembershipChange};
+use super::replacement;
 use crate::node::contact::{
     RaftMetrics, check_quorum, has_caught_up, is_membership_changing, last_contact,
 };
@@ -31,14 +33,17 @@ pub(crate) async fn admit(
     peer: Peer,
     was_voter: bool,
 ) -> JoinAnswer {
-    let joining = JoiningNode {
-        id,
-        peer: &peer,
-        was_voter,
-    };
     let led_for = context.leadership.led_for();
-    let decision =
-        context.read_metrics(|metrics| decide(metrics, joining, context.election_timeout, led_for));
+    let decision = context.read_metrics(|metrics| {
+        let wait = replacement::limit(context, metrics).wait(Instant::now(), id);
+        let joining = JoiningNode {
+            id,
+            peer: &peer,
+            was_voter,
+            may_replace: wait.is_none(),
+        };
+        decide(metrics, joining, context.election_timeout, led_for)
+    });
     let change = match decision {
         JoinDecision::Answer(answer) => return answer,
         JoinDecision::Change(change) => change,
@@ -67,6 +72,8 @@ struct JoiningNode<'a> {
     id: u64,
     peer: &'a Peer,
     was_voter: bool,
+    /// True if it has waited long enough for the place of a voter.
+    may_replace: bool,
 }
 
 fn decide(
@@ -79,6 +86,7 @@ fn decide(
         id,
         peer,
         was_voter,
+        may_replace,
     } = joining;
     let answer = JoinDecision::Answer;
     let wait = |why: &str| answer(JoinAnswer::Wait(why.into()));
@@ -131,10 +139,10 @@ fn decide(
     if !has_caught_up(metrics, id) {
         return wait("it is catching up");
     }
-    JoinDecision::Change(ChangeMembers::Batch(vec![
-        ChangeMembers::AddVoterIds(BTreeSet::from([id])),
-        ChangeMembers::RemoveVoters(replaced),
-    ]))
+    if !may_replace {
+        return wait("the replacement of the voter with this address is delayed");
+    }
+    JoinDecision::Change(replacement::replace(id, replaced))
 }
 
 /// Returns for how long this leader has heard nothing from `id`. It can't know of the time before
@@ -214,6 +222,7 @@ mod tests {
                 id,
                 peer: &peer,
                 was_voter,
+                may_replace: true,
             },
             ELECTION_TIMEOUT,
             LED_LONG,
@@ -284,6 +293,7 @@ mod tests {
             id: 50,
             peer: &peer,
             was_voter: false,
+            may_replace: true,
         };
         let led_for = replaceable_after(ELECTION_TIMEOUT) / 2;
         assert!(waits(&decide(&metrics, joining, ELECTION_TIMEOUT, led_for)));

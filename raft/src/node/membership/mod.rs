@@ -4,6 +4,7 @@
 //! |---|---|
 //! | [`joining`] | this node's side: how it becomes a member, and notices that it is none any more |
 //! | [`admission`] | the leader's side: what it does about a node that asks to join |
+//! | [`replacement`] | learners that wait for the place of a voter |
 //! | [`change`] | the one way to change the membership |
 //! | [`removed_nodes`] | the ids that were removed, whose votes do not count |
 //! | [`follow`] | what each node does when the membership has changed |
@@ -20,6 +21,8 @@
 //! - *A replacement of a voter that is alive* (two processes with one address, a cut link). A
 //!   replacement needs both: the old id silent for ten election timeouts, and an address that
 //!   reaches the new id.
+//! - *A node that was started without its volume by mistake.* It stays a learner for a while:
+//!   [`replacement_limit`](super::replacement_limit).
 //! - *A replaced node comes back with its old data.* Once a voter and no member any more: refused.
 //! - *A data directory at the wrong place.* The members dial a node where the membership has it, so
 //!   one that was started under another address would be alone for good; and one whose peers are
@@ -43,3 +46,4 @@ pub(crate) mod change;
 pub(crate) mod follow;
 pub(crate) mod joining;
 pub(crate) mod removed_nodes;
+pub(crate) mod replacement;

@@ -1,0 +1,85 @@
+//! The conditions of a node that an operator should know of.
+//!
+//! Each is logged when it begins and when it is over. Meanwhile the status and the metrics have it.
+
+use std::sync::{Mutex, PoisonError};
+
+/// A kind of condition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Topic {
+    /// The cluster grants nothing until the leases of an earlier one are over.
+    Quarantine,
+    /// An empty node waits for the place of a voter.
+    Replacement,
+    /// The members have run different versions for long.
+    Versions,
+    /// A file of this node is damaged.
+    Damage,
+}
+
+impl Topic {
+    const ALL: [Self; 4] = [
+        Self::Quarantine,
+        Self::Replacement,
+        Self::Versions,
+        Self::Damage,
+    ];
+
+    /// Returns the word for it in the log, the status and the metrics.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Quarantine => "quarantine",
+            Self::Replacement => "replacement",
+            Self::Versions => "versions",
+            Self::Damage => "damage",
+        }
+    }
+}
+
+/// The state of one topic.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Notice {
+    /// The kind of condition.
+    pub topic: Topic,
+    /// A description for people, while the condition holds.
+    pub text: Option<String>,
+    /// The number of times that it began since the process started.
+    pub count: u64,
+}
+
+/// One notice for each topic.
+pub(crate) struct Notices(Mutex<[Notice; Topic::ALL.len()]>);
+
+impl Default for Notices {
+    fn default() -> Self {
+        Self(Mutex::new(Topic::ALL.map(|topic| Notice {
+            topic,
+            text: None,
+            count: 0,
+        })))
+    }
+}
+
+impl Notices {
+    /// Sets the description of a condition; `None` if it does not hold.
+    pub(crate) fn set(&self, topic: Topic, text: Option<String>) {
+        let mut notices = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let notice = &mut notices[topic as usize];
+        match (&notice.text, &text) {
+            (None, Some(text)) => {
+                notice.count += 1;
+                tracing::warn!(topic = topic.name(), "notice: {text}");
+            }
+            (Some(_), None) => tracing::info!(topic = topic.name(), "the notice is over"),
+            _ => {}
+        }
+        notice.text = text;
+    }
+
+    pub(crate) fn all(&self) -> Vec<Notice> {
+        self.0
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .to_vec()
+    }
+}

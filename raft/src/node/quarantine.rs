@@ -1,0 +1,32 @@
+//! Tells operators of a quarantine. The [lock table](engine::lock_table) enforces it.
+
+use std::future::ready;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::sleep;
+
+use super::context::NodeContext;
+use super::notices::Topic;
+
+/// Time between two looks.
+const LOOK_PERIOD: Duration = Duration::from_secs(1);
+
+/// Keeps the notice true. Returns when Raft has stopped.
+pub(crate) async fn watch(context: Arc<NodeContext>) {
+    loop {
+        let left = context
+            .raft
+            .with_state_machine(|machine| Box::pin(ready(machine.quarantine_left())));
+        let Ok(left) = left.await else { return };
+        let text = (!left.is_zero()).then(|| {
+            format!(
+                "acquires are answered \"busy\" for {:.0} s more, until the leases of the earlier \
+                 cluster are over",
+                left.as_secs_f64().ceil()
+            )
+        });
+        context.notices.set(Topic::Quarantine, text);
+        sleep(LOOK_PERIOD).await;
+    }
+}

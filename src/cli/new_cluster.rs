@@ -1,0 +1,108 @@
+//! The part that `recover` and `snapshot restore` share: one stopped node becomes a new cluster
+//! whose tokens are above those of the old one. [`raft::recovery`] has the argument.
+
+use clap::{Args, value_parser};
+use engine::lock_table::{LockTable, TOKEN_FLOOR_MAX, TokenFloor};
+use wire::LEASE_SECONDS_MAX;
+
+use super::admin_client::OutputFormat;
+use super::change::{ConfirmArgs, Failure};
+use super::server_settings::ServerSettings;
+use super::stopped_node::StoppedNode;
+use crate::config::Cluster;
+use crate::node::peer;
+
+/// The arguments that describe the new cluster.
+#[derive(Args, Debug)]
+pub(super) struct NewClusterArgs {
+    /// How far the token counter is moved ahead: more than the old cluster can have granted since
+    #[arg(long, value_name = "N", default_value_t = 1_000_000,
+          value_parser = value_parser!(u64).range(1..=TOKEN_FLOOR_MAX))]
+    tokens_ahead: u64,
+    /// Every new token is greater than this one, too
+    #[arg(long, value_name = "TOKEN", value_parser = value_parser!(u64).range(1..=TOKEN_FLOOR_MAX))]
+    tokens_from: Option<u64>,
+    /// How long the new cluster grants nothing: the longest lease that an old holder may have left
+    #[arg(long, value_name = "SECONDS", default_value_t = LEASE_SECONDS_MAX,
+          num_args = 0..=1, default_missing_value = "250",
+          value_parser = value_parser!(u8).range(..=i64::from(LEASE_SECONDS_MAX)))]
+    quarantine: u8,
+    #[command(flatten)]
+    confirm: ConfirmArgs,
+    /// Print one JSON object
+    #[arg(long)]
+    json: bool,
+    #[command(flatten, next_help_heading = "Settings of the node, as for `serve`")]
+    settings: ServerSettings,
+}
+
+impl NewClusterArgs {
+    /// Returns the settings of the node.
+    pub(super) fn cluster(&self) -> Result<Cluster, Failure> {
+        let config = self
+            .settings
+            .resolve()
+            .map_err(|error| Failure::usage(error.to_string()))?;
+        config.cluster.ok_or_else(|| {
+            Failure::usage("give the node's settings: DATA_DIR, CLUSTER_SELF and CLUSTER_PEERS")
+        })
+    }
+
+    /// Shows the plan for a cluster that goes on from `table`, and carries it out if that was
+    /// confirmed. `node` is `None` if there is no data directory yet. Returns the exit code.
+    pub(super) async fn begin(
+        &self,
+        cluster: &Cluster,
+        node: Option<StoppedNode>,
+        table: Option<LockTable>,
+    ) -> Result<u8, Failure> {
+        let known = table.as_ref().map(LockTable::tokens_granted);
+        let ahead = known.map(|known| known.saturating_add(self.tokens_ahead));
+        let Some(token) = ahead.max(self.tokens_from) else {
+            return Err(Failure::usage(format!(
+                "{} has no data: --tokens-from must name a token above all that were granted",
+                cluster.data_dir.display()
+            )));
+        };
+        let floor = TokenFloor {
+            token,
+            quarantine_seconds: self.quarantine,
+        };
+        let change = async {
+            let StoppedNode { storage, mut state } = match node {
+                Some(node) => node,
+                None => StoppedNode::open(&cluster.data_dir).await?,
+            };
+            state.table = table.unwrap_or_default();
+            state.table.raise(floor);
+            let id = state.begin_cluster(&storage, peer(&cluster.own)).await;
+            let id = id.map_err(|error| Failure::refused(error.to_string()))?;
+            Ok(format!(
+                "cluster {id:032x} is ready. Start this node, then the others with empty data \
+                 directories, and give each its vote with `ticketing members add`"
+            ))
+        };
+        let output = if self.json {
+            OutputFormat::Json
+        } else {
+            OutputFormat::Table
+        };
+        let plan = plan(cluster, known, floor);
+        Ok(self.confirm.carry_out(output, &plan, change).await)
+    }
+}
+
+fn plan(cluster: &Cluster, known: Option<u64>, floor: TokenFloor) -> String {
+    let (own, dir) = (&cluster.own.client, cluster.data_dir.display());
+    let known = known.map_or("none".to_owned(), |token| token.to_string());
+    let (token, seconds) = (floor.token, floor.quarantine_seconds);
+    format!(
+        "{own} ({dir}) becomes the only member of a new cluster. This can't be undone.\n\
+         Its tokens are greater than {token} (newest known token: {known}).\n\
+         It grants nothing for {seconds} s after its start.\n\
+         Risks:\n\
+         - If a majority of the old cluster runs, now or later, both grant the same locks.\n\
+         - If the old cluster granted a token above {token}, tokens are granted twice.\n\
+         - If an old holder has more than {seconds} s of lease left, a lock can get two holders."
+    )
+}

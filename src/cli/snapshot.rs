@@ -1,0 +1,165 @@
+//! `ticketing snapshot`: saves the state of a cluster to a file, inspects it, and restores it.
+
+use std::fmt::Display;
+use std::fs::{self, File};
+use std::io::{self, Read, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, UNIX_EPOCH};
+
+use clap::{Args, Subcommand};
+use engine::lock_table::LockTable;
+use raft::backup::Backup;
+
+use super::admin_client::{ANSWER_BYTES_MAX, AdminArgs, OutputFormat};
+use super::answering_nodes::AnsweringNodes;
+use super::change::Failure;
+use super::facts;
+use super::new_cluster::NewClusterArgs;
+use super::run::block_on;
+use super::stopped_node::StoppedNode;
+
+/// The last second of the year 9999, which is the last that can be printed.
+const SAVED_AT_MAX: u64 = 253_402_300_799;
+
+/// The subcommands of `snapshot`.
+#[derive(Subcommand, Debug)]
+pub enum SnapshotCommand {
+    /// Save the token counter and the locks of a running cluster; needs the admin token
+    Save(SaveArgs),
+    /// Verify a saved file and show what it has
+    Inspect {
+        /// The file
+        file: PathBuf,
+        /// Print one JSON object
+        #[arg(long)]
+        json: bool,
+    },
+    /// Begin a new cluster from a saved file, in the empty data directory of one stopped node
+    Restore(RestoreArgs),
+}
+
+/// The arguments of `snapshot save`.
+#[derive(Args, Debug)]
+pub struct SaveArgs {
+    /// The file; one that exists is replaced when the new one is whole
+    file: PathBuf,
+    #[command(flatten)]
+    admin: AdminArgs,
+}
+
+/// The arguments of `snapshot restore`.
+#[derive(Args, Debug)]
+pub struct RestoreArgs {
+    /// The file
+    file: PathBuf,
+    #[command(flatten)]
+    new: NewClusterArgs,
+}
+
+/// Runs one subcommand; returns the exit code.
+pub fn run(command: &SnapshotCommand) -> u8 {
+    block_on(async {
+        let done = match command {
+            SnapshotCommand::Save(args) => save(args).await.map(|()| 0),
+            SnapshotCommand::Inspect { file, json } => {
+                read(file).map(|backup| show(backup, *json)).map(|()| 0)
+            }
+            SnapshotCommand::Restore(args) => restore(args).await,
+        };
+        Ok(done.unwrap_or_else(|failure| failure.report()))
+    })
+}
+
+async fn save(args: &SaveArgs) -> Result<(), Failure> {
+    let client = args.admin.client().map_err(Failure::usage)?;
+    let nodes = AnsweringNodes::ask(&client)
+        .await
+        .map_err(Failure::unavailable)?;
+    // A node that was cut off would replace a good backup by an old state with a new date.
+    let Some(node) = nodes.ready() else {
+        return Err(Failure::unavailable(
+            "no node is ready, so none is known to be up to date",
+        ));
+    };
+    let address = &node.admin;
+    let answer = client.download(address, "/v1/snapshot").await;
+    let answer = answer.map_err(|error| Failure::unavailable(format!("{address}: {error}")))?;
+    if !answer.status.is_success() {
+        return Err(Failure::of(address, &answer));
+    }
+    let backup = Backup::decode(&answer.body).map_err(|error| failure(address, error))?;
+    write(&args.file, &answer.body).map_err(|error| failure(args.file.display(), error))?;
+    show(backup, args.admin.output() == OutputFormat::Json);
+    Ok(())
+}
+
+/// Replaces a file durably. A crash leaves the old one or the new one.
+fn write(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    if path.metadata().is_ok_and(|found| !found.is_file()) {
+        return Err(io::Error::other("it is no regular file"));
+    }
+    let path = std::path::absolute(path)?;
+    let temporary = path.with_extension(format!("{:x}.tmp", getrandom::u64()?));
+    // It has the tokens that release the locks.
+    let mut file = File::options()
+        .write(true)
+        .create_new(true)
+        .mode(0o600)
+        .open(&temporary)?;
+    let written = file
+        .write_all(bytes)
+        .and_then(|()| file.sync_all())
+        .and_then(|()| fs::rename(&temporary, &path));
+    if written.is_err() {
+        // The first error is the one to report.
+        let _ = fs::remove_file(&temporary);
+    }
+    written?;
+    File::open(path.parent().unwrap_or(&path))?.sync_all()
+}
+
+fn read(path: &Path) -> Result<Backup, Failure> {
+    let mut bytes = Vec::new();
+    File::open(path)
+        .and_then(|file| file.take(ANSWER_BYTES_MAX as u64).read_to_end(&mut bytes))
+        .map_err(|error| failure(path.display(), error))?;
+    Backup::decode(&bytes).map_err(|error| failure(path.display(), error))
+}
+
+fn show(backup: Backup, json: bool) {
+    let saved_at = UNIX_EPOCH + Duration::from_secs(backup.saved_at.min(SAVED_AT_MAX));
+    let table = LockTable::from(backup.image);
+    let found = [
+        ("cluster_id", format!("{:032x}", backup.cluster_id).into()),
+        (
+            "saved_at",
+            humantime::format_rfc3339_seconds(saved_at)
+                .to_string()
+                .into(),
+        ),
+        ("format_version", backup.version.into()),
+        ("last_index", backup.index.into()),
+        ("last_token", table.tokens_granted().into()),
+        ("locks_held", table.active_keys().into()),
+    ];
+    facts::print(&found, json);
+}
+
+async fn restore(args: &RestoreArgs) -> Result<u8, Failure> {
+    let cluster = args.new.cluster()?;
+    let backup = read(&args.file)?;
+    let node = StoppedNode::find(&cluster.data_dir).await?;
+    if node.as_ref().is_some_and(|node| node.state.last.is_some()) {
+        let why = "it has data, which may be newer than the backup: go on from that with \
+                   `ticketing recover`, or restore into an empty directory";
+        return Err(failure(cluster.data_dir.display(), why));
+    }
+    args.new
+        .begin(&cluster, node, Some(backup.image.into()))
+        .await
+}
+
+fn failure(subject: impl Display, error: impl Display) -> Failure {
+    Failure::refused(format!("{subject}: {error}"))
+}

@@ -1,0 +1,35 @@
+//! The lines about versions that differ, and the notices of the nodes.
+
+use std::collections::BTreeMap;
+
+use crate::admin::NodeStatus;
+
+/// Returns a line for each version if there are several, and one for each topic of notices.
+pub(super) fn lines(known: &[&NodeStatus]) -> Vec<String> {
+    let mut versions: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    let mut topics: BTreeMap<&str, (&str, Vec<&str>)> = BTreeMap::new();
+    for status in known {
+        versions
+            .entry(&status.version)
+            .or_default()
+            .push(&status.address);
+        for (topic, text) in &status.notices {
+            let (shown, nodes) = topics.entry(topic).or_insert((text, Vec::new()));
+            nodes.push(&status.address);
+            // Each node counts times by itself, and those of the leader decide.
+            if status.active {
+                *shown = text;
+            }
+        }
+    }
+    if versions.len() == 1 {
+        versions.clear();
+    }
+    let versions = versions
+        .iter()
+        .map(|(version, nodes)| format!("version {version} runs on {}", nodes.join(", ")));
+    let topics = topics
+        .iter()
+        .map(|(topic, (text, nodes))| format!("{topic} (seen by {}): {text}", nodes.join(", ")));
+    versions.chain(topics).collect()
+}

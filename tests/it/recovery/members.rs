@@ -1,0 +1,117 @@
+//! Members come, go and are replaced.
+
+use std::fs;
+
+use super::*;
+
+fn await_members(cluster: &Cluster, voters: usize, learners: usize) {
+    eventually(
+        &format!("{voters} voters, {learners} learners"),
+        SETTLE,
+        || {
+            let shown = run(cluster, &["members"]).output;
+            let counted = ["voter", "learner"].map(|kind| shown.matches(kind).count());
+            (counted == [voters, learners]).then_some(())
+        },
+    );
+}
+
+#[test]
+fn three_nodes_become_five_and_three_again_under_load_and_lose_nothing() {
+    let mut cluster = prepare(5, &["--snapshot-entries", "100"]);
+    let first = &mut cluster.nodes[..3];
+    let peers: Vec<_> = first
+        .iter()
+        .map(|node| format!("{}={}", node.address, node.peer_address))
+        .collect();
+    for node in first {
+        node.set_flag("--cluster-peers", &peers.join(","));
+        node.spawn();
+    }
+    cluster.settle();
+    let clients = start_clients(&cluster);
+    clients.check("with three nodes");
+    for node in [3, 4] {
+        cluster.nodes[node].start();
+        add(&cluster, node);
+        clients.check("after a node was added");
+    }
+    await_members(&cluster, 5, 0);
+    for node in [0, 1] {
+        cluster.nodes[node].stop();
+        run_until_done(
+            &cluster,
+            &["members", "remove", &cluster.nodes[node].address, "--yes"],
+        );
+        clients.check("after a node was removed");
+    }
+    await_members(&cluster, 3, 0);
+    cluster.nodes[2].kill();
+    clients.check("with the two new nodes alone");
+    clients.finish();
+}
+
+#[test]
+fn a_node_without_its_volume_waits_and_is_a_voter_as_before_when_the_volume_is_back() {
+    let mut cluster = start(&["--cluster-replace-after", "300"]);
+    let (key, _) = grant(&mut cluster, "held");
+    let volume = cluster.dir().join("volume");
+    let node = &mut cluster.nodes[2];
+    node.kill();
+    fs::rename(node.data_dir(), &volume).expect("it can be moved");
+    node.start();
+    await_log(
+        node,
+        "the replacement of the voter with this address is delayed",
+    );
+    let word = format!("`ticketing members add {} --yes`", node.address);
+    await_log(node, &word);
+    assert!(await_status(&cluster, &word).contains("(CLUSTER_REPLACE_AFTER)"));
+
+    let node = &mut cluster.nodes[2];
+    node.kill();
+    node.wipe();
+    fs::rename(&volume, node.data_dir()).expect("it can be moved");
+    node.start();
+    await_ready(node);
+    await_members(&cluster, 3, 0);
+    cluster.nodes[0].kill();
+    assert_held(&mut cluster, &key);
+}
+
+#[test]
+fn a_second_replacement_needs_an_operator_also_after_a_restart_of_all_nodes() {
+    let mut cluster = start(&["--cluster-replace-after", "1"]);
+    let (key, _) = grant(&mut cluster, "held");
+    for node in [2, 1] {
+        cluster.nodes.iter().for_each(await_ready);
+        await_members(&cluster, 3, 0);
+        // The change before is committed when an entry behind it is.
+        grant(&mut cluster, "later");
+        cluster.nodes[node].kill();
+        cluster.nodes[node].wipe();
+        cluster.nodes[node].start();
+    }
+    await_log(
+        &cluster.nodes[1],
+        "the replacement of the voter with this address is delayed",
+    );
+    for node in [0, 2] {
+        eventually("the notice", SETTLE, || {
+            let notices = status(&cluster.nodes[node])["notices"].to_string();
+            notices
+                .contains("an hour after the last replacement")
+                .then_some(())
+        });
+    }
+    kill_all(&mut cluster);
+    cluster.start_all();
+    await_status(&cluster, "an hour after the last replacement");
+    await_members(&cluster, 3, 1);
+
+    add(&cluster, 1);
+    await_members(&cluster, 3, 0);
+    grant(&mut cluster, "last");
+    cluster.nodes[0].kill();
+    assert_held(&mut cluster, &key);
+}
