@@ -55,6 +55,13 @@ spec:
             description: >-
               The newest token is far below earlier ones: a cluster was bootstrapped on empty disks.
               Stores that check tokens refuse the new holders until their own records are reset.
+        - alert: TicketingDiverged
+          expr: sum by (namespace, job) (increase(ticketing_state_mismatches_total[1h])) > 0
+          labels:
+            severity: critical
+          annotations:
+            summary: Nodes have different lock tables
+            description: The node that differs from the majority stops. Keep its data, and rebuild it.
         - alert: TicketingMemberMissing
           expr: >-
             count by (namespace, job) (ticketing_build_info)

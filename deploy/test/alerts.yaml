@@ -143,6 +143,23 @@ tests:
               summary: The cluster has a notice for its operator
               description: The topic is versions; "ticketing status" says what to do.
 
+  - name: a node diverges and stops before it is scraped
+    interval: 30s
+    input_series:
+      - series: ticketing_state_mismatches_total{namespace="n", job="j", pod="ticketing-0"}
+        values: 0x10 stale
+      - series: ticketing_state_mismatches_total{namespace="n", job="j", pod="ticketing-1"}
+        values: 0x10 1x20
+    alert_rule_test:
+      - {eval_time: 4m, alertname: TicketingDiverged, exp_alerts: []}
+      - eval_time: 7m
+        alertname: TicketingDiverged
+        exp_alerts:
+          - exp_labels: {severity: critical, namespace: n, job: j}
+            exp_annotations:
+              summary: Nodes have different lock tables
+              description: The node that differs from the majority stops. Keep its data, and rebuild it.
+
   - name: a disk that fills
     interval: 30s
     input_series:

@@ -25,6 +25,7 @@
 //! must go on reading from the receiver or drop it, also while the node is stopping.
 
 mod current_snapshot;
+mod hashes;
 #[cfg(test)]
 mod tests;
 
@@ -44,6 +45,7 @@ use tokio::sync::{mpsc, watch};
 
 pub(crate) use current_snapshot::META_FORMAT;
 pub use current_snapshot::SnapshotMetrics;
+pub(crate) use hashes::{StateHash, StateHashes};
 
 use crate::entry::EntryContent;
 use crate::type_config::{LogId, Payload, TypeConfig};
@@ -71,6 +73,7 @@ pub struct StateMachine {
     feed: mpsc::Sender<Feed>,
     current_snapshot: CurrentSnapshot,
     progress: watch::Sender<Progress>,
+    hashes: Arc<StateHashes>,
 }
 
 /// How far this node has applied the log, and to what effect.
@@ -106,6 +109,7 @@ impl StateMachine {
             feed,
             current_snapshot: CurrentSnapshot::new(snapshots),
             progress,
+            hashes: Arc::default(),
         };
         (machine, feed_receiver, progress_receiver)
     }
@@ -113,6 +117,11 @@ impl StateMachine {
     /// The metrics of snapshots, as they are counted.
     pub fn snapshot_metrics(&self) -> Arc<SnapshotMetrics> {
         self.current_snapshot.metrics()
+    }
+
+    /// Returns the hashes of the table after the newest entries, as they are recorded.
+    pub(crate) fn hashes(&self) -> Arc<StateHashes> {
+        Arc::clone(&self.hashes)
     }
 
     /// See [`LockTable::list`]. Cluster time is taken to have gone on since it last moved here.
@@ -143,6 +152,7 @@ impl StateMachine {
             }
         };
         self.last_applied = Some(log_id);
+        self.record_hash();
         Ok(message)
     }
 
@@ -179,6 +189,13 @@ impl StateMachine {
                 self.current_snapshot.raise_version(version).await?;
                 Ok(None)
             }
+        }
+    }
+
+    fn record_hash(&self) {
+        if let Some(LogId { index, .. }) = self.last_applied {
+            let hash = self.applier.table().state_hash();
+            self.hashes.record(StateHash { index, hash });
         }
     }
 
@@ -251,6 +268,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         self.applier.install(self.clock.now(), table);
         self.last_applied = meta.last_log_id;
         self.membership = meta.last_membership.clone();
+        self.record_hash();
         self.publish();
         Ok(())
     }

@@ -156,6 +156,7 @@ mod tests {
             peer_dials_failed: 0,
             peer_calls_failed: 0,
             peers_pushed_out: 0,
+            state_mismatches: 0,
             snapshot_builds: none(),
             snapshots_received: 0,
             snapshot_bytes: 0,

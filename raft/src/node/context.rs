@@ -14,7 +14,7 @@ use super::durable_values::DurableValues;
 use super::leadership::LeadershipRecord;
 use super::notices::Notices;
 use super::replacement_limit::ReplacementLimit;
-use crate::state_machine::RaftHandle;
+use crate::state_machine::{RaftHandle, StateHashes};
 use crate::transport::{self, Dialer};
 use crate::type_config::Peer;
 
@@ -34,6 +34,7 @@ pub(crate) struct NodeContext {
     pub(crate) identity: Arc<transport::Identity>,
     pub(crate) dialer: Dialer,
     pub(crate) raft: RaftHandle,
+    pub(crate) hashes: Arc<StateHashes>,
     pub(crate) leadership: Arc<LeadershipRecord>,
     pub(crate) notices: Notices,
     pub(crate) replacement_limit: std::sync::Mutex<ReplacementLimit>,

@@ -1,5 +1,5 @@
 //! The requests that nodes send each other besides Raft's: to bootstrap, to join, to compare
-//! incarnations, and to ask whether the leader is lost.
+//! incarnations and lock tables, and to ask whether the leader is lost.
 //!
 //! The transport carries them without looking into them, also between nodes that belong to no
 //! cluster yet. A request that does not decode is refused. Of its content a node believes only what
@@ -17,6 +17,7 @@ use support::codec;
 
 use super::config::INITIAL_MEMBERS_MAX;
 use crate::incarnation::IncarnationsByNode;
+use crate::state_machine::StateHash;
 use crate::transport::CONTROL_BYTES_MAX;
 use crate::type_config::{Peer, TypeConfig};
 
@@ -67,6 +68,8 @@ pub(crate) enum Request {
     },
     /// Asks how long the receiver's disk takes for a sync.
     SyncTime,
+    /// Tells the sender's hash at an index, and asks for the receiver's.
+    StateHash(StateHash),
 }
 
 /// An answer to a [`Request`].
@@ -101,6 +104,13 @@ pub(crate) enum Answer {
     Refused(String),
     /// To [`Request::SyncTime`]: the longest of the newest syncs, if there were enough.
     SyncTime(Option<Duration>),
+    /// To [`Request::StateHash`].
+    StateHash {
+        /// The id of the node that answers.
+        id: u64,
+        /// Its hash at that index, if it knows it.
+        hash: Option<u64>,
+    },
 }
 
 /// Numbers the attempts to bootstrap a cluster. The greater one wins.
@@ -198,7 +208,7 @@ impl Request {
             Self::WhoAreYou | Self::Decided { .. } | Self::Lost { .. } | Self::Incarnations(_) => {
                 true
             }
-            Self::SyncTime => true,
+            Self::SyncTime | Self::StateHash(_) => true,
             Self::Promise {
                 initial_members, ..
             } => initial_members.len() <= INITIAL_MEMBERS_BYTES_MAX,

@@ -90,6 +90,13 @@ pub enum Error {
         /// This node's id.
         id: u64,
     },
+    /// A majority of the voters has another lock table after the same entries.
+    #[error(
+        "this node has diverged: most nodes have another lock table after the same entries. Keep a \
+         copy of its data directory for a report, and test the machine's memory. {}",
+        storage::REBUILD_ADVICE
+    )]
+    Diverged,
     /// Most of the other nodes refuse this one: they write in a format version that it does not
     /// read.
     #[error("the cluster writes format version {written}, and {}", Advice(*.written))]

@@ -7,7 +7,7 @@ use support::admission::ConnectionSlots;
 use support::metrics::Histogram;
 
 use super::leadership::proposals::ProposalMetrics;
-use crate::state_machine::SnapshotMetrics;
+use crate::state_machine::{SnapshotMetrics, StateHashes};
 use crate::transport::PeerMetrics;
 
 /// Where the metrics of a node's parts are counted. Holding this keeps nothing open.
@@ -19,6 +19,7 @@ pub(crate) struct MetricSources {
     pub(crate) peers: Arc<PeerMetrics>,
     pub(crate) slots: ConnectionSlots,
     pub(crate) snapshots: Arc<SnapshotMetrics>,
+    pub(crate) hashes: Arc<StateHashes>,
 }
 
 /// The metrics since the process started. Durations are in nanoseconds.
@@ -47,6 +48,8 @@ pub struct Metrics {
     pub peer_calls_failed: u64,
     /// Connections to the peer port that gave way to others before they had proved the secret.
     pub peers_pushed_out: u64,
+    /// Comparisons in which another node had another lock table.
+    pub state_mismatches: u64,
     /// Encoding and writing a snapshot of this node's own.
     pub snapshot_builds: Histogram,
     /// Snapshots that came from a leader.
@@ -78,6 +81,7 @@ impl MetricSources {
             peers,
             slots,
             snapshots,
+            hashes,
         } = self;
         // Ends are read before beginnings, so that there are never more of them.
         let (applied, lost) = (proposals.applied.get(), proposals.lost.get());
@@ -98,6 +102,7 @@ impl MetricSources {
             peer_dials_failed: peers.dials_failed.get(),
             peer_calls_failed: peers.calls_failed.get(),
             peers_pushed_out: slots.evicted(),
+            state_mismatches: hashes.mismatches.get(),
             snapshot_builds: snapshots.builds.read(),
             snapshots_received: snapshots.received.get(),
             snapshot_bytes: snapshots.newest_bytes.load(Ordering::Relaxed),

@@ -40,6 +40,7 @@ mod config;
 mod contact;
 mod context;
 mod control;
+mod divergence;
 mod durable_values;
 mod error;
 mod incarnations;

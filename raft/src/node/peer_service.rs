@@ -8,6 +8,7 @@ use futures_util::future::BoxFuture;
 use super::bootstrap::{answers, participant};
 use super::context::NodeContext;
 use super::control::{Answer, Request};
+use super::divergence;
 use super::error::Error;
 use super::incarnations::rounds::Incarnations;
 use super::leadership::failover::Failover;
@@ -104,6 +105,7 @@ impl Responder {
                 let answer = self.incarnations.answer(from, news).await;
                 answer.map(Answer::Incarnations)
             }
+            Request::StateHash(theirs) => Ok(divergence::answer(context, from, theirs)),
             Request::Lost { term, leader } => Ok(Answer::Lost {
                 lost: self.failover.has_lost(term, leader).await,
             }),

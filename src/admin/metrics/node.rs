@@ -212,6 +212,11 @@ fn peers(page: &mut Page, metrics: &Metrics) {
         Unit::Nanos,
     );
     page.counter(
+        "ticketing_state_mismatches_total",
+        "Comparisons in which another node had another lock table after the same entry.",
+        metrics.state_mismatches,
+    );
+    page.counter(
         "ticketing_peer_dials_failed_total",
         "Connections to peers that could not be made.",
         metrics.peer_dials_failed,

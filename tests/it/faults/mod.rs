@@ -5,6 +5,7 @@
 mod client;
 mod copies;
 mod crash;
+mod diverged;
 mod flood;
 mod pause;
 mod queues;

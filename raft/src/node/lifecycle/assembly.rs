@@ -14,6 +14,7 @@ use super::tasks::Tasks;
 use crate::node::bootstrap::initial_members;
 use crate::node::config::Config;
 use crate::node::context::NodeContext;
+use crate::node::divergence;
 use crate::node::durable_values::DurableValues;
 use crate::node::error::Error;
 use crate::node::incarnations::rounds::Incarnations;
@@ -159,6 +160,7 @@ async fn start_raft(config: Config, origin: u64) -> Result<Core, Error> {
     let storage = config.storage;
     let id = storage.node_id();
     let values = DurableValues::new(storage.clone());
+    divergence::check_start(&values)?;
     let identity = load_identity(&values, id, storage.cluster_id(), config.credentials)?;
     let identity = Arc::new(identity);
     let peers = start_transport(config.listener, &identity, RemovedNodes::load(&values)?)?;
@@ -172,6 +174,7 @@ async fn start_raft(config: Config, origin: u64) -> Result<Core, Error> {
         peers: peers.network.metrics(),
         slots: peers.server.slots().clone(),
         snapshots: state_machine.snapshot_metrics(),
+        hashes: state_machine.hashes(),
     };
     let (network, log) = (peers.network.clone(), storage.log_store()?);
     let raft = RaftHandle::new(id, raft_config, network, log, state_machine).await;
@@ -194,6 +197,7 @@ async fn start_raft(config: Config, origin: u64) -> Result<Core, Error> {
         identity,
         dialer: peers.network.dialer().clone(),
         raft,
+        hashes: Arc::clone(&metric_sources.hashes),
         leadership: Arc::default(),
         membership_change: Arc::default(),
     };
@@ -257,6 +261,8 @@ fn start_peer_tasks(tasks: &mut Tasks, context: &Arc<NodeContext>, peers: Peers)
     );
     let storage = watch_storage(Arc::clone(context));
     tasks.spawn_fallible("watch on the storage", storage);
+    let comparison = divergence::watch(Arc::clone(context));
+    tasks.spawn_fallible("comparison of lock tables", comparison);
     let outdated = upgrade::outdated(Arc::clone(context));
     tasks.spawn_fallible("watch for a newer format version", outdated);
     let (starting, forgetful) = (

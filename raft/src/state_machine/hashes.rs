@@ -1,0 +1,52 @@
+//! The hashes that the lock table had after the newest entries, for comparing replicas.
+
+use std::collections::VecDeque;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use serde::{Deserialize, Serialize};
+use support::metrics::Counter;
+
+/// Most hashes that are kept: 1 MiB, and some 16 s of the log at full load.
+const HASHES_MAX: usize = 65_536;
+
+/// The hash of the lock table after one entry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct StateHash {
+    pub(crate) index: u64,
+    pub(crate) hash: u64,
+}
+
+/// The newest hashes of this node.
+#[derive(Debug, Default)]
+pub(crate) struct StateHashes {
+    /// In order of index.
+    newest: Mutex<VecDeque<StateHash>>,
+    /// Comparisons in which another node had another hash.
+    pub(crate) mismatches: Counter,
+}
+
+impl StateHashes {
+    /// Adds the hash after the newest entry.
+    pub(super) fn record(&self, state: StateHash) {
+        let mut newest = self.lock();
+        if newest.len() == HASHES_MAX {
+            newest.pop_front();
+        }
+        newest.push_back(state);
+    }
+
+    pub(crate) fn last(&self) -> Option<StateHash> {
+        self.lock().back().copied()
+    }
+
+    /// Returns the hash after the entry `index`, if it is among those that are kept.
+    pub(crate) fn at(&self, index: u64) -> Option<u64> {
+        let newest = self.lock();
+        let position = newest.binary_search_by_key(&index, |state| state.index);
+        Some(newest[position.ok()?].hash)
+    }
+
+    fn lock(&self) -> MutexGuard<'_, VecDeque<StateHash>> {
+        self.newest.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
