@@ -6,6 +6,7 @@ pub mod cli;
 pub mod config;
 pub mod conformance;
 pub mod driver;
+mod escape;
 pub mod node;
 pub mod reload;
 pub mod server;

@@ -21,6 +21,7 @@ use super::health::{self, Check};
 use super::locks::{self, LOCKS_DEFAULT, LOCKS_MAX};
 use super::report::NodeView;
 use super::{hosts, metrics, status};
+use crate::escape;
 
 /// The state that the handlers share.
 struct Endpoint {
@@ -382,11 +383,11 @@ pub(super) fn busy() -> Response {
 }
 
 fn sentence(status: StatusCode, line: impl Into<String>) -> Response {
-    (status, line.into() + "\n").into_response()
+    (status, escape::lines(&line.into()) + "\n").into_response()
 }
 
 fn json(value: &impl Serialize) -> Response {
     let text = serde_json::to_string(value).expect("plain data always encodes");
     let json = HeaderValue::from_static("application/json");
-    ([(header::CONTENT_TYPE, json)], text + "\n").into_response()
+    ([(header::CONTENT_TYPE, json)], escape::lines(&text) + "\n").into_response()
 }

@@ -12,6 +12,7 @@ use super::connect::ConnectArgs;
 use super::lock_request::LockRequestArgs;
 use super::run::{block_on, or_usage};
 use super::signals::Signals;
+use crate::escape;
 
 /// How a grant is printed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -103,6 +104,6 @@ fn text(ticket: &Ticket, lease: Duration, format: GrantFormat) -> String {
 
 fn print(text: &str) -> io::Result<()> {
     let mut out = io::stdout().lock();
-    out.write_all(text.as_bytes())?;
+    out.write_all(escape::lines(text).as_bytes())?;
     out.flush()
 }

@@ -89,7 +89,7 @@ fn lines(locks: &Locks) -> Vec<String> {
     ]);
     for lock in &locks.locks {
         table.row(vec![
-            printable(&lock.key),
+            lock.key.clone(),
             // As `release` takes it.
             lock.token.to_string(),
             format!("{} s", lock.lease_seconds),
@@ -105,15 +105,6 @@ fn lines(locks: &Locks) -> Vec<String> {
         ));
     }
     lines
-}
-
-/// Escapes control characters: a key may hold any, and must not steer the operator's terminal.
-fn printable(key: &str) -> String {
-    let escape = |c: char| {
-        let escaped = c.is_control().then(|| c.escape_default().to_string());
-        escaped.unwrap_or_else(|| c.to_string())
-    };
-    key.chars().map(escape).collect()
 }
 
 #[cfg(test)]

@@ -5,8 +5,10 @@ use std::fmt::Arguments;
 use std::io::{self, Write as _};
 
 use super::exit::{EXIT_FAILURE, EXIT_USAGE};
+use crate::escape;
 
-/// `println!` that survives a closed pipe (`ticketing dev | head`).
+/// `println!` that escapes what could steer a terminal, and survives a closed pipe
+/// (`ticketing dev | head`).
 macro_rules! say {
     ($($argument:tt)*) => { $crate::cli::run::say(format_args!($($argument)*)) };
 }
@@ -19,11 +21,17 @@ macro_rules! complain {
 /// Writes one line to standard output. A closed pipe is the reader's choice and no reason to stop:
 /// a local cluster goes on serving without a reader.
 pub(super) fn say(line: Arguments<'_>) {
+    say_unescaped(&escape::lines(&line.to_string()));
+}
+
+/// Likewise for a line with colours, whose text the caller has escaped.
+pub(super) fn say_unescaped(line: &str) {
     let _ = writeln!(io::stdout().lock(), "{line}");
 }
 
 /// Writes one line to standard error; a closed one is no reason to panic.
 pub(super) fn complain(line: Arguments<'_>) {
+    let line = escape::lines(&line.to_string());
     let _ = writeln!(io::stderr().lock(), "ticketing: {line}");
 }
 

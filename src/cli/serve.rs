@@ -1,12 +1,11 @@
 //! `ticketing serve`: one node, in the foreground.
 
-use std::io::IsTerminal;
-
 use tracing_subscriber::EnvFilter;
 
 use super::exit::{EXIT_FAILURE, EXIT_USAGE};
 use super::server_settings::ServerSettings;
 use crate::config::{Config, LogFormat, ShownSetting};
+use crate::escape::LogWriter;
 use crate::{VERSION, node};
 
 /// Worker threads of the front end. Raft and the disk have threads of their own.
@@ -100,8 +99,9 @@ fn start_log(format: LogFormat) {
     let filter = filter.unwrap_or_else(|| EnvFilter::new(DEFAULT_LOG));
     let log = tracing_subscriber::fmt()
         .with_env_filter(filter)
-        .with_writer(std::io::stderr)
-        .with_ansi(std::io::stderr().is_terminal())
+        .with_writer(|| LogWriter(std::io::stderr()))
+        // The writer can't tell colours from what a peer has sent.
+        .with_ansi(false)
         // A line that can't be written (a full disk, a closed pipe) is lost. An error about it
         // would panic in the middle of the logged work.
         .log_internal_errors(false);

@@ -1,5 +1,7 @@
 //! Columns of text that line up.
 
+use crate::escape;
+
 /// The side of its column that a text stands at.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Align {
@@ -22,9 +24,10 @@ impl TextTable {
         }
     }
 
-    /// Adds a row; a shorter one ends with free text that does not widen its column.
+    /// Adds a row, escaped; a shorter one ends with free text that does not widen its column.
     pub(super) fn row(&mut self, cells: Vec<String>) {
-        self.rows.push(cells);
+        self.rows
+            .push(cells.iter().map(|cell| escape::inline(cell)).collect());
     }
 
     /// Returns the lines, head first, without blanks at their ends.

@@ -13,6 +13,7 @@
 
 use std::any::Any;
 use std::fs::{self, File};
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -258,12 +259,29 @@ fn create_directory(path: &Path) -> Result<OsDirectory, Error> {
     let failed = |error| Error::io("create", path, error);
     let new: Vec<_> = path.ancestors().take_while(|path| !path.exists()).collect();
     fs::create_dir_all(path).map_err(failed)?;
+    make_private(path).map_err(failed)?;
     for path in new {
         let parent = path.parent().filter(|path| !path.as_os_str().is_empty());
         let parent = OsDirectory(parent.unwrap_or(Path::new(".")).to_owned());
         parent.sync().map_err(failed)?;
     }
     Ok(OsDirectory(path.to_owned()))
+}
+
+/// Gives an empty directory the mode 0700. One with content keeps its mode: it may be `/var/lib`,
+/// named by mistake. So does one of another user, such as a pod's volume; the directories that are
+/// made in it hold all data.
+fn make_private(path: &Path) -> std::io::Result<()> {
+    let mode = fs::metadata(path)?.permissions().mode();
+    let mut entries = fs::read_dir(path)?.flatten();
+    let is_empty = entries.all(|entry| entry.file_name() == "lost+found");
+    let private = fs::Permissions::from_mode(mode & 0o700);
+    let is_closed = is_empty && fs::set_permissions(path, private).is_ok();
+    if !is_closed && mode & 0o007 != 0 {
+        let path = path.display();
+        tracing::warn!(%path, "a directory of this node is open to all users: chmod 700 it");
+    }
+    Ok(())
 }
 
 /// Takes the lock of the directory; waits for another process to release it.

@@ -17,7 +17,7 @@ use serde::Serialize;
 
 use super::admin_client::{AdminArgs, OutputFormat};
 use super::exit::EXIT_FAILURE;
-use super::run::{block_on, or_usage};
+use super::run::{block_on, or_usage, say_unescaped};
 use crate::admin::NodeStatus;
 use report::NodeAnswer;
 
@@ -63,7 +63,7 @@ pub fn run(args: &StatusArgs) -> u8 {
                 let colours = std::io::stdout().is_terminal()
                     && std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty());
                 for line in report::lines(&nodes) {
-                    say!("{}", line.text(colours));
+                    say_unescaped(&line.text(colours));
                 }
             }
         }

@@ -6,6 +6,7 @@ use super::inconsistencies::{self, short};
 use super::notices;
 use crate::admin::{MemberKind, MemberStatus, Mode, NodeRole, NodeStatus};
 use crate::cli::text_table::{Align, TextTable, brief, grouped};
+use crate::escape;
 
 /// The answer of one node.
 #[derive(Clone, Debug, Serialize)]
@@ -32,8 +33,9 @@ pub(super) struct Line(Tone, String);
 impl Line {
     pub(super) fn text(&self, colours: bool) -> String {
         let Self(tone, text) = self;
+        let text = escape::inline(text);
         let code = match tone {
-            Tone::Plain => return text.clone(),
+            Tone::Plain => return text,
             Tone::Faint => "2",
             Tone::Strong => "1",
             Tone::Alarm => "31",
@@ -41,7 +43,7 @@ impl Line {
         if colours {
             format!("\u{1b}[{code}m{text}\u{1b}[0m")
         } else {
-            text.clone()
+            text
         }
     }
 }

@@ -105,3 +105,22 @@ fn a_server_that_aborts_dumps_no_core() {
     assert_eq!(status.signal(), Some(Signal::ABORT.as_raw()));
     assert!(!status.core_dumped());
 }
+
+#[test]
+fn the_data_directory_is_its_owners_alone() {
+    let mut cluster = Cluster::prepare(gate::shared(), 1, &[]);
+    let node = &mut cluster.nodes[0];
+    let dir = node.data_dir().to_owned();
+    let open = || fs::set_permissions(&dir, Permissions::from_mode(0o755)).unwrap();
+    fs::create_dir(&dir).unwrap();
+    open();
+    node.start();
+    for name in [".", "wal", "meta"] {
+        let mode = fs::metadata(dir.join(name)).unwrap().permissions().mode();
+        assert_eq!(mode & 0o777, 0o700, "{name}");
+    }
+    node.kill();
+    open();
+    node.start();
+    assert_eq!(node.log().matches("chmod 700").count(), 1);
+}
