@@ -9,7 +9,7 @@
 # A node announces the address that clients reach it at: CLUSTER_PEERS holds, for each node,
 # the client address and, behind `=`, the peer address. A client on this machine sees 127.0.0.1
 # and a port that is the same inside and outside; nodes see each other by the names peer-1 to
-# peer-3, which exist on the private network alone.
+# peer-3, which exist on the private network alone, and listen for peers on that network only.
 
 x-environment: &environment
   CLUSTER_PEERS: >-
@@ -54,6 +54,7 @@ services:
       <<: *environment
       SERVER_PORT: "5225"
       CLUSTER_SELF: ${TICKETING_HOST_1:-127.0.0.1}:5225
+      CLUSTER_PEER_BIND: peer-1
       ADMIN_BIND: 0.0.0.0:7225
     ports:
       - "${TICKETING_PUBLISH:-127.0.0.1}:5225:5225"
@@ -71,6 +72,7 @@ services:
       <<: *environment
       SERVER_PORT: "5226"
       CLUSTER_SELF: ${TICKETING_HOST_2:-127.0.0.1}:5226
+      CLUSTER_PEER_BIND: peer-2
       ADMIN_BIND: 0.0.0.0:7226
     ports:
       - "${TICKETING_PUBLISH:-127.0.0.1}:5226:5226"
@@ -88,6 +90,7 @@ services:
       <<: *environment
       SERVER_PORT: "5227"
       CLUSTER_SELF: ${TICKETING_HOST_3:-127.0.0.1}:5227
+      CLUSTER_PEER_BIND: peer-3
       ADMIN_BIND: 0.0.0.0:7227
     ports:
       - "${TICKETING_PUBLISH:-127.0.0.1}:5227:5227"

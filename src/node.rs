@@ -21,7 +21,7 @@
 //! answer probes. The panic of a session's task ends that session only.
 
 use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -87,7 +87,7 @@ pub async fn run(mut config: Config) -> Result<(), Error> {
     let mut signals = StopSignals::new().map_err(Error::Runtime)?;
     let files = reload::start(std::mem::take(&mut config.watched)).map_err(Error::Runtime)?;
     let node = match &config.cluster {
-        Some(cluster) => Some(start_node(config.bind, cluster).await?),
+        Some(cluster) => Some(start_node(cluster).await?),
         None => None,
     };
     let listener = listen(SocketAddr::new(config.bind, config.port), "clients").await?;
@@ -159,10 +159,7 @@ async fn admin_failure(admin: Option<&mut Admin>) {
     }
 }
 
-async fn start_node(
-    bind: IpAddr,
-    cluster: &config::Cluster,
-) -> Result<(Arc<Node>, Replica), Error> {
+async fn start_node(cluster: &config::Cluster) -> Result<(Arc<Node>, Replica), Error> {
     let dir = cluster.data_dir.clone();
     let options = Options {
         snapshot_bytes: SNAPSHOT_BYTES_MAX,
@@ -170,7 +167,7 @@ async fn start_node(
     };
     let opened = tokio::task::spawn_blocking(move || Storage::open(&dir, options)).await;
     let storage = opened.map_err(|error| Error::Runtime(error.into()))??;
-    let address = SocketAddr::new(bind, cluster.own.raft_port());
+    let address = SocketAddr::new(cluster.bind, cluster.own.raft_port());
     let listener = listen(address, "peers")
         .await?
         .into_std()

@@ -143,6 +143,22 @@ spec:
           annotations:
             summary: A limit is reached
             description: New requests are answered "busy" for want of room for {{ $labels.gate }}.
+        - alert: TicketingCertificateEnding
+          expr: ticketing_certificate_remaining_seconds < 14 * 86400
+          for: 5m
+          labels:
+            severity: warning
+          annotations:
+            summary: A certificate ends within two weeks
+            description: Renew --{{ $labels.file }} of {{ $labels.pod }}{{ $labels.instance }}.
+        - alert: TicketingReloadRefused
+          expr: ticketing_reloads_refused > 0
+          for: 5m
+          labels:
+            severity: warning
+          annotations:
+            summary: A changed secret or certificate is not in use
+            description: The log of {{ $labels.pod }}{{ $labels.instance }} says what is wrong with it.
         - alert: TicketingAuthFailures
           expr: >-
             sum by (namespace, job)

@@ -160,6 +160,35 @@ tests:
               summary: Nodes have different lock tables
               description: The node that differs from the majority stops. Keep its data, and rebuild it.
 
+  - name: a certificate nears its end, is renewed with a wrong file, and then with a right one
+    interval: 1m
+    input_series:
+      - series: ticketing_certificate_remaining_seconds{pod="ticketing-0", file="tls-cert"}
+        values: 1210200-60x30 7776000-60x10
+      - series: ticketing_certificate_remaining_seconds{pod="ticketing-0", file="peer-tls-ca"}
+        values: 300000000-60x41
+      - series: ticketing_reloads_refused{pod="ticketing-0"}
+        values: 0x19 1x10 0x10
+    alert_rule_test:
+      - {eval_time: 9m, alertname: TicketingCertificateEnding, exp_alerts: []}
+      - eval_time: 18m
+        alertname: TicketingCertificateEnding
+        exp_alerts:
+          - exp_labels: {severity: warning, pod: ticketing-0, file: tls-cert}
+            exp_annotations:
+              summary: A certificate ends within two weeks
+              description: Renew --tls-cert of ticketing-0.
+      - {eval_time: 22m, alertname: TicketingReloadRefused, exp_alerts: []}
+      - eval_time: 28m
+        alertname: TicketingReloadRefused
+        exp_alerts:
+          - exp_labels: {severity: warning, pod: ticketing-0}
+            exp_annotations:
+              summary: A changed secret or certificate is not in use
+              description: The log of ticketing-0 says what is wrong with it.
+      - {eval_time: 35m, alertname: TicketingCertificateEnding, exp_alerts: []}
+      - {eval_time: 35m, alertname: TicketingReloadRefused, exp_alerts: []}
+
   - name: a disk that fills
     interval: 30s
     input_series:

@@ -110,7 +110,7 @@ def check_references(overlay, objects, settings):
     unknown = environment.keys() - settings - HELPERS
     expect(not unknown, f"{overlay}: the binary does not read {unknown}")
     for name, value in environment.items():
-        if name.endswith("_FILE") or name in ("TLS_CERT", "TLS_KEY"):
+        if name.endswith(("_FILE", "TLS_CERT", "TLS_KEY", "TLS_CA")):
             expect(any(value.startswith(path + "/") for path in mounts.values()),
                    f"{overlay}: {name} is outside of every volume")
     # As the kubelet would: the pods' names are the members of the cluster.
@@ -127,7 +127,10 @@ def check_references(overlay, objects, settings):
            f"{overlay}: no time to hand the lead over")
     certificates = [o for o in objects if o["kind"] == "Certificate"]
     for volume in pod["volumes"]:
-        if volume["name"] == "tls":
+        if "secret" in volume:
+            expect(volume["secret"].get("defaultMode") == 0o440,
+                   f"{overlay}: a server refuses or can't read the files of {volume['name']}")
+        if volume["name"] in ("tls", "peer-tls"):
             (certificate,) = [c for c in certificates
                               if c["spec"]["secretName"] == volume["secret"]["secretName"]]
             namespace = stateful_set["metadata"]["namespace"]

@@ -153,6 +153,8 @@ mod tests {
             log_bytes: 0,
             disk_space: DiskSpace::default(),
             peer_round_trips: none(),
+            peer_dials_with_tls: 0,
+            peer_dials_without_tls: 0,
             peer_dials_failed: 0,
             peer_calls_failed: 0,
             peers_pushed_out: 0,

@@ -1,6 +1,6 @@
 //! The settings of cluster mode.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, ToSocketAddrs as _};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -14,16 +14,23 @@ use super::settings::{
     CLUSTER_BOOTSTRAP, CLUSTER_DOWNGRADE_MINUTES, CLUSTER_ELECTION_TIMEOUT_MS,
     CLUSTER_HEARTBEAT_MS, CLUSTER_PEERS, CLUSTER_QUARANTINE_SECONDS, CLUSTER_REPLACE_AFTER,
     CLUSTER_SCRUB_SECONDS, CLUSTER_SECRET, CLUSTER_SECRET_FILE, CLUSTER_SELF, CLUSTER_TOKEN_FLOOR,
-    DATA_DIR, SNAPSHOT_ENTRIES, Setting,
+    DATA_DIR, PEER_BIND, PEER_TLS, PEER_TLS_CA, PEER_TLS_CERT, PEER_TLS_KEY, SNAPSHOT_ENTRIES,
+    Setting,
 };
+use super::tls;
 
 /// Settings that mean something to a cluster's node only. With one of them a server that knows no
 /// peers is a mistake: it would start in single mode, and keep nothing.
-const CLUSTER_ONLY: [&Setting; 13] = [
+const CLUSTER_ONLY: &[&Setting] = &[
     DATA_DIR,
     CLUSTER_SELF,
     CLUSTER_SECRET,
     CLUSTER_SECRET_FILE,
+    PEER_BIND,
+    PEER_TLS,
+    PEER_TLS_CERT,
+    PEER_TLS_KEY,
+    PEER_TLS_CA,
     CLUSTER_BOOTSTRAP,
     CLUSTER_HEARTBEAT_MS,
     CLUSTER_ELECTION_TIMEOUT_MS,
@@ -42,6 +49,8 @@ pub struct Cluster {
     pub data_dir: PathBuf,
     /// This node's entry of `peers`.
     pub own: PeerAddress,
+    /// The address to listen on for peers.
+    pub bind: IpAddr,
     /// The initial members, this node among them, in the order given.
     pub peers: Vec<PeerAddress>,
     /// The credentials of this node. The secret is empty only when all peers are on loopback.
@@ -67,7 +76,7 @@ pub struct Cluster {
 /// Reads them; `None` in single mode.
 pub(super) fn cluster(reader: &Reader<'_>, bind: IpAddr) -> Result<Option<Cluster>, ConfigError> {
     if reader.given(CLUSTER_PEERS).is_none() {
-        let given = reader.names_given(&CLUSTER_ONLY);
+        let given = reader.names_given(CLUSTER_ONLY);
         if given.is_empty() {
             return Ok(None);
         }
@@ -94,10 +103,12 @@ pub(super) fn cluster(reader: &Reader<'_>, bind: IpAddr) -> Result<Option<Cluste
     })?;
     let data_dir = reader.path(DATA_DIR);
     let data_dir = data_dir.ok_or_else(|| reader.refuse(DATA_DIR, "a cluster needs it"))?;
+    let bind = peer_bind(reader)?.unwrap_or(bind);
     let is_local = bind.is_loopback() && peers.iter().all(PeerAddress::is_loopback);
     let secrets = move |reader: &Reader<'_>| cluster_secrets(reader, is_local);
     let credentials = PeerCredentials {
         secrets: reader.reloadable(&[CLUSTER_SECRET_FILE], secrets)?,
+        tls: tls::for_peers(reader, own.raft.clone())?,
     };
     let heartbeat_ms = reader.number(CLUSTER_HEARTBEAT_MS)?;
     let election_timeout_ms = reader.number(CLUSTER_ELECTION_TIMEOUT_MS)?;
@@ -111,6 +122,7 @@ pub(super) fn cluster(reader: &Reader<'_>, bind: IpAddr) -> Result<Option<Cluste
     Ok(Some(Cluster {
         data_dir,
         own,
+        bind,
         peers,
         credentials,
         bootstrap: reader.choice(CLUSTER_BOOTSTRAP)? == "auto",
@@ -125,6 +137,21 @@ pub(super) fn cluster(reader: &Reader<'_>, bind: IpAddr) -> Result<Option<Cluste
         },
         scrub_period: Duration::from_secs(reader.number(CLUSTER_SCRUB_SECONDS)?),
     }))
+}
+
+/// Reads the address for peers. A container knows its address on a network only by a name.
+fn peer_bind(reader: &Reader<'_>) -> Result<Option<IpAddr>, ConfigError> {
+    let Some(host) = reader.given(PEER_BIND) else {
+        return Ok(None);
+    };
+    let addresses = (host.as_str(), 0).to_socket_addrs();
+    let address = addresses.into_iter().flatten().next().ok_or_else(|| {
+        reader.refuse(
+            PEER_BIND,
+            "it must be an IP address or a name that resolves, without a port",
+        )
+    })?;
+    Ok(Some(address.ip()))
 }
 
 fn cluster_secrets(reader: &Reader<'_>, is_local: bool) -> Result<Vec<Secret>, ConfigError> {

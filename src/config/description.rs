@@ -63,7 +63,7 @@ impl Config {
     /// Returns the address for peers; `None` in single mode.
     pub fn peer_address(&self) -> Option<SocketAddr> {
         let cluster = self.cluster.as_ref()?;
-        Some(SocketAddr::new(self.bind, cluster.own.raft_port()))
+        Some(SocketAddr::new(cluster.bind, cluster.own.raft_port()))
     }
 
     /// Returns the name of the mode.

@@ -73,7 +73,7 @@ macro_rules! settings {
 
 settings! {
     BIND = "bind", "SOCKET_BIND", Text("IP"), "127.0.0.1",
-        "Address to listen on, for clients and for peers";
+        "Address to listen on, for clients and, without --peer-bind, for peers";
     PORT = "port", "SERVER_PORT", Number("PORT", 1..=65_535), "5225",
         "Port for clients";
     AUTH_TOKEN = "auth-token", "AUTH_TOKEN", Secret("TOKEN"), "",
@@ -99,6 +99,16 @@ settings! {
         "Secret that peers prove to know; needed when a peer is not on loopback";
     CLUSTER_SECRET_FILE = "cluster-secret-file", "CLUSTER_SECRET_FILE", Text("FILE"), "",
         "File whose first line is the cluster secret; a second line is another valid one";
+    PEER_BIND = "peer-bind", "CLUSTER_PEER_BIND", Text("HOST"), "",
+        "Address to listen on for peers, or a name that is resolved at the start";
+    PEER_TLS = "peer-tls", "CLUSTER_PEER_TLS", Choice("off|allow|require"), "off",
+        "Mutual TLS between nodes; with allow, a peer without it is served too";
+    PEER_TLS_CERT = "peer-tls-cert", "CLUSTER_PEER_TLS_CERT", Text("FILE"), "",
+        "Certificate chain (PEM) for the host of this node's peer address, as server and client";
+    PEER_TLS_KEY = "peer-tls-key", "CLUSTER_PEER_TLS_KEY", Text("FILE"), "",
+        "Private key (PEM) of --peer-tls-cert";
+    PEER_TLS_CA = "peer-tls-ca", "CLUSTER_PEER_TLS_CA", Text("FILE"), "",
+        "Authority (PEM) that signs the certificates of nodes; two while it is changed";
     CLUSTER_BOOTSTRAP = "cluster-bootstrap", "CLUSTER_BOOTSTRAP", Choice("auto|never"), "auto",
         "With auto, empty nodes that all agree bootstrap a new cluster";
     CLUSTER_HEARTBEAT_MS = "cluster-heartbeat-ms", "CLUSTER_HEARTBEAT_MS",

@@ -8,7 +8,7 @@ use support::metrics::Histogram;
 
 use super::leadership::proposals::ProposalMetrics;
 use crate::state_machine::{SnapshotMetrics, StateHashes};
-use crate::transport::PeerMetrics;
+use crate::transport::{DialMetrics, PeerMetrics};
 
 /// Where the metrics of a node's parts are counted. Holding this keeps nothing open.
 #[derive(Clone)]
@@ -17,6 +17,7 @@ pub(crate) struct MetricSources {
     pub(crate) log: Arc<storage::LogMetrics>,
     pub(crate) reserve: Arc<storage::DiskReserve>,
     pub(crate) peers: Arc<PeerMetrics>,
+    pub(crate) dials: Arc<DialMetrics>,
     pub(crate) slots: ConnectionSlots,
     pub(crate) snapshots: Arc<SnapshotMetrics>,
     pub(crate) hashes: Arc<StateHashes>,
@@ -42,6 +43,10 @@ pub struct Metrics {
     pub disk_space: DiskSpace,
     /// From an append request to its answer.
     pub peer_round_trips: Histogram,
+    /// Connections to peers that were opened with TLS.
+    pub peer_dials_with_tls: u64,
+    /// Connections to peers that were opened without TLS.
+    pub peer_dials_without_tls: u64,
     /// Dials that came to nothing.
     pub peer_dials_failed: u64,
     /// Requests to peers that ended with an error.
@@ -79,6 +84,7 @@ impl MetricSources {
             log,
             reserve,
             peers,
+            dials,
             slots,
             snapshots,
             hashes,
@@ -99,6 +105,8 @@ impl MetricSources {
                 is_low: reserve.is_low(),
             },
             peer_round_trips: peers.round_trips.read(),
+            peer_dials_with_tls: dials.with_tls.get(),
+            peer_dials_without_tls: dials.without_tls.get(),
             peer_dials_failed: peers.dials_failed.get(),
             peer_calls_failed: peers.calls_failed.get(),
             peers_pushed_out: slots.evicted(),

@@ -59,6 +59,16 @@ impl PeerHandler for PeerService {
         .boxed()
     }
 
+    fn peer_addresses(&self, id: u64) -> Option<Vec<String>> {
+        let context = &self.node.get()?.context;
+        let members = context.read_metrics(|metrics| metrics.membership_config.clone());
+        if let Some(member) = members.membership().get_node(&id) {
+            return Some(vec![member.raft.clone()]);
+        }
+        let known = members.nodes().map(|(_, peer)| peer).chain(&context.peers);
+        Some(known.map(|peer| peer.raft.clone()).collect())
+    }
+
     fn admits_vote(&self, id: u64) -> bool {
         let node = self.node.get();
         self.removed_nodes.admits_vote(id)

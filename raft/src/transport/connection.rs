@@ -5,20 +5,21 @@
 //! hand-over between tasks.
 
 use std::io;
-use std::pin::{Pin, pin};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
 use socket2::TcpKeepalive;
 use support::net::TcpStream;
-use tokio::io::{AsyncReadExt, AsyncWrite};
+use tokio::io::AsyncReadExt;
 
-use super::error::Error;
+use super::error::{Error, Refusal};
 use super::frame::{
     FRAME_BYTES_MAX, FrameDecoder, FrameTooLong, HANDSHAKE_FRAME_BYTES_MAX, write_frame,
 };
 use super::seal::{Seal, TAG_BYTES};
+use super::stream::PeerStream;
+use super::tls::{self, PeerTls};
 
 /// Idle time after which the kernel probes the peer, and the pause between two probes. Requests
 /// have timeouts of their own, which are shorter; this one is for connections without a request.
@@ -30,7 +31,7 @@ const WRITE_BUFFER_KEPT_BYTES_MAX: usize = 256 * 1024;
 /// One connection to a peer.
 #[derive(Debug)]
 pub(super) struct Connection {
-    stream: TcpStream,
+    stream: PeerStream,
     decoder: FrameDecoder,
     /// Seals all frames once both sides have authenticated.
     seal: Option<Seal>,
@@ -40,21 +41,52 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    /// Wraps a socket whose peer has not authenticated yet.
-    pub(super) fn new(stream: impl Into<TcpStream>) -> io::Result<Self> {
-        let stream = stream.into();
-        let keepalive = TcpKeepalive::new()
-            .with_time(KEEPALIVE)
-            .with_interval(KEEPALIVE);
-        // Answers are small and waited for; nothing is gained by collecting them in the kernel.
-        stream.set_options(&keepalive)?;
-        Ok(Self {
+    /// Begins a connection on a socket that was dialled to `address`, with TLS if that is given.
+    pub(super) async fn dialled(
+        socket: TcpStream,
+        address: &str,
+        tls: Option<&PeerTls>,
+    ) -> Result<Self, Error> {
+        set_options(&socket)?;
+        Ok(Self::new(match tls {
+            Some(tls) => PeerStream::Tls(Box::new(Box::pin(tls.connect(address, socket)).await?)),
+            None => PeerStream::Plain(socket),
+        }))
+    }
+
+    /// Begins a connection on a socket that was accepted, with TLS if the dialer begins with it.
+    /// No buffer is allocated before its first byte.
+    pub(super) async fn accepted(
+        mut socket: TcpStream,
+        tls: Option<&PeerTls>,
+    ) -> Result<Self, Error> {
+        set_options(&socket)?;
+        let first = socket.read_u8().await?;
+        if first != tls::FIRST_BYTE {
+            let mut connection = Self::new(PeerStream::Plain(socket));
+            connection.decoder.read_buffer().extend([first]);
+            return Ok(connection);
+        }
+        match Box::pin(tls.ok_or(Refusal::TlsOff)?.accept(socket)).await {
+            Ok(stream) => Ok(Self::new(PeerStream::Tls(Box::new(stream)))),
+            Err(error) if error.kind() == io::ErrorKind::InvalidData => Err(Error::Tls(error)),
+            Err(error) => Err(Error::Lost(error)),
+        }
+    }
+
+    fn new(stream: PeerStream) -> Self {
+        Self {
             stream,
             decoder: FrameDecoder::new(HANDSHAKE_FRAME_BYTES_MAX),
             seal: None,
             write_buffer: Vec::new(),
             written: 0,
-        })
+        }
+    }
+
+    /// Returns the stream, which knows the peer's certificate.
+    pub(super) fn stream(&self) -> &PeerStream {
+        &self.stream
     }
 
     /// Seals all frames from now on and allows larger ones, because the peer has proved that it
@@ -97,7 +129,7 @@ impl Connection {
     pub(super) fn poll_flush(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Error>> {
         while self.queued_bytes() > 0 {
             let rest = &self.write_buffer[self.written..];
-            match ready!(Pin::new(&mut self.stream).poll_write(cx, rest))? {
+            match ready!(self.stream.writer().poll_write(cx, rest))? {
                 0 => return Poll::Ready(Err(Error::unexpected_end("nothing can be written"))),
                 bytes => self.written += bytes,
             }
@@ -107,7 +139,8 @@ impl Connection {
         if self.write_buffer.capacity() > WRITE_BUFFER_KEPT_BYTES_MAX {
             self.write_buffer.shrink_to(0);
         }
-        Poll::Ready(Ok(()))
+        // TLS keeps what the socket did not take.
+        self.stream.writer().poll_flush(cx).map_err(Error::Lost)
     }
 
     /// Reads the next frame. `None` if the peer closed the connection between two frames; an end
@@ -124,9 +157,7 @@ impl Connection {
                 };
                 return Poll::Ready(Ok(Some(content)));
             }
-            // `read_buf` loses nothing when it is dropped while pending.
-            let read = pin!(self.stream.read_buf(self.decoder.read_buffer()));
-            if ready!(read.poll(cx))? == 0 {
+            if ready!(self.stream.poll_read(cx, self.decoder.read_buffer()))? == 0 {
                 return Poll::Ready(if self.decoder.is_between_frames() {
                     Ok(None)
                 } else {
@@ -169,9 +200,14 @@ impl Connection {
     /// Returns true if nothing waits to be written or read and, as far as the kernel knows, the
     /// peer has not closed the connection.
     pub(super) fn is_idle(&self) -> bool {
-        let unread = self.stream.try_read(&mut [0; 1]);
-        self.queued_bytes() == 0
-            && self.decoder.is_between_frames()
-            && unread.is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock)
+        self.queued_bytes() == 0 && self.decoder.is_between_frames() && self.stream.is_idle()
     }
+}
+
+fn set_options(socket: &TcpStream) -> io::Result<()> {
+    let keepalive = TcpKeepalive::new()
+        .with_time(KEEPALIVE)
+        .with_interval(KEEPALIVE);
+    // Answers are small and waited for; nothing is gained by collecting them in the kernel.
+    socket.set_options(&keepalive)
 }

@@ -1,7 +1,11 @@
 //! The credentials with which a node authenticates to its peers.
 
+use std::sync::Arc;
+
 use support::reloadable::Reloadable;
 use support::secret::Secret;
+
+use super::tls::PeerTls;
 
 /// The credentials of a node. Each handshake takes those that are current.
 #[derive(Clone, Debug)]
@@ -9,6 +13,8 @@ pub struct PeerCredentials {
     /// The secret that all nodes share. While it is changed, the new one stands before the old one.
     /// An empty one protects nothing.
     pub secrets: Reloadable<Vec<Secret>>,
+    /// The certificate and the authorities; `None` if TLS is off.
+    pub tls: Option<Reloadable<PeerTls>>,
 }
 
 impl PeerCredentials {
@@ -17,6 +23,12 @@ impl PeerCredentials {
         let secrets = secrets.iter().map(|one| Secret(one.as_ref().to_vec()));
         Self {
             secrets: Vec::from_iter(secrets).into(),
+            tls: None,
         }
+    }
+
+    /// Returns the current settings of TLS.
+    pub(super) fn current_tls(&self) -> Option<Arc<PeerTls>> {
+        self.tls.as_ref().map(Reloadable::get)
     }
 }

@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use support::format_version::VERSION_MAX;
 use support::log_limiter::LogLimiter;
+use support::metrics::Counter;
 use support::net::TcpStream;
 use support::secret::Secret;
 use tokio::net::lookup_host;
@@ -25,6 +26,7 @@ use super::control;
 use super::error::{Error, Refusal};
 use super::handshake::{self, ConnectionKind};
 use super::identity::Identity;
+use super::tls::{PeerTls, TlsMode};
 
 /// Time limit for the name, the connection and the handshake together.
 const DIAL_TIMEOUT: Duration = Duration::from_millis(1000);
@@ -46,11 +48,19 @@ pub enum ProbeResult {
     Unknown,
 }
 
+/// The numbers of authenticated connections that were opened.
+#[derive(Debug, Default)]
+pub(crate) struct DialMetrics {
+    pub(crate) with_tls: Counter,
+    pub(crate) without_tls: Counter,
+}
+
 /// Opens authenticated connections to peers.
 #[derive(Clone, Debug)]
 pub struct Dialer {
     own: Arc<Identity>,
     log: Arc<LogLimiter>,
+    metrics: Arc<DialMetrics>,
 }
 
 impl Dialer {
@@ -59,6 +69,7 @@ impl Dialer {
         Self {
             own: identity,
             log: Arc::default(),
+            metrics: Arc::default(),
         }
     }
 
@@ -105,17 +116,25 @@ impl Dialer {
         if kind != ConnectionKind::Control && !self.own.takes_part() {
             return Err(Error::Refused(Refusal::NotReady));
         }
+        let tls = self.own.credentials().current_tls();
         let dialled = async {
-            let own = &self.own;
-            // The oldest first; see the handshake's documentation.
-            for Secret(secret) in own.credentials().secrets.get().iter().rev() {
-                let mut connection = Connection::new(connect(address).await?)?;
-                match handshake::dial(&mut connection, own, secret, kind, expected_node_id).await {
-                    Err(Error::Refused(Refusal::Secret)) => {}
-                    ended => return ended.map(|()| connection),
-                }
+            let open = |tls| self.open(address, kind, expected_node_id, tls);
+            let Some(tls) = &tls else {
+                return open(None).await;
+            };
+            let error = match open(Some(tls)).await {
+                // The acceptor's verdict on this node's certificate comes with the first read.
+                Err(Error::Lost(error)) => Error::Tls(error),
+                Err(error @ Error::Refused(Refusal::CertificateName)) => error,
+                ended => return ended,
+            };
+            if tls.mode == TlsMode::Require {
+                return Err(error);
             }
-            Err(Error::Refused(Refusal::Secret))
+            if let Some(dropped) = self.log.admit_text(&format!("{address}: {error}")) {
+                tracing::warn!(address, %error, dropped, "dialling a peer without TLS");
+            }
+            open(None).await
         };
         let dialled = timeout(DIAL_TIMEOUT, dialled)
             .await
@@ -127,14 +146,45 @@ impl Dialer {
             }
             Err(_) => {}
         }
-        if let Err(error @ (Error::Refused(_) | Error::Untrusted(_) | Error::Malformed(_))) =
-            &dialled
+        if let Err(
+            error @ (Error::Refused(_) | Error::Untrusted(_) | Error::Malformed(_) | Error::Tls(_)),
+        ) = &dialled
             && !error.is_transient()
             && let Some(dropped) = self.log.admit_text(&format!("{address}: {error}"))
         {
             tracing::warn!(address, %error, dropped, "no handshake with a peer");
         }
         dialled
+    }
+
+    /// Connects and runs the handshake, under one secret after the other.
+    async fn open(
+        &self,
+        address: &str,
+        kind: ConnectionKind,
+        expected_node_id: Option<u64>,
+        tls: Option<&PeerTls>,
+    ) -> Result<Connection, Error> {
+        let own = &self.own;
+        // The oldest first; see the handshake's documentation.
+        for Secret(secret) in own.credentials().secrets.get().iter().rev() {
+            let mut connection = Connection::dialled(connect(address).await?, address, tls).await?;
+            match handshake::dial(&mut connection, own, secret, kind, expected_node_id).await {
+                Err(Error::Refused(Refusal::Secret)) => continue,
+                ended => ended?,
+            }
+            match tls {
+                Some(_) => self.metrics.with_tls.add_one(),
+                None => self.metrics.without_tls.add_one(),
+            }
+            return Ok(connection);
+        }
+        Err(Error::Refused(Refusal::Secret))
+    }
+
+    /// Returns the metrics that all clones of this dialer share.
+    pub(crate) fn metrics(&self) -> Arc<DialMetrics> {
+        Arc::clone(&self.metrics)
     }
 }
 

@@ -31,6 +31,9 @@ pub enum Error {
     /// The connection failed, or ended inside a message or before an answer.
     #[error("connection lost: {0}")]
     Lost(#[from] io::Error),
+    /// No TLS session came about.
+    #[error("TLS failed: {0}")]
+    Tls(io::Error),
     /// One of the two refuses the other.
     #[error("refused: {0}")]
     Refused(#[from] Refusal),
@@ -133,4 +136,16 @@ pub enum Refusal {
         /// The node with the old copy.
         node_id: u64,
     },
+    /// The dialer does not use TLS, and the acceptor requires it.
+    #[error("one of the nodes requires TLS, and the other one dials without: see --peer-tls")]
+    TlsRequired,
+    /// The dialer begins with TLS, and the acceptor has none.
+    #[error("the peer dials with TLS, and --peer-tls is off here")]
+    TlsOff,
+    /// The dialer's certificate is not for a host that it may be at.
+    #[error(
+        "the dialer's certificate is not for its host in the membership or, if it is new, for a \
+         host in the acceptor's CLUSTER_PEERS"
+    )]
+    CertificateName,
 }

@@ -28,6 +28,7 @@
 //! |---|---|
 //! | `frame` | length-prefixed frames, as plain data |
 //! | `error` | why a request failed, and why a connection is refused |
+//! | `tls`, `stream` | mutual TLS, and the bytes of a connection with or without it |
 //! | `credentials`, `identity` | who this node is, how it proves that, and who the peer is |
 //! | `seal` | encrypts the frames after the handshake, and notices changed ones |
 //! | `connection` | frames over one TCP connection |
@@ -56,8 +57,8 @@
 //! # What the secret does not protect
 //!
 //! It proves no more than the knowledge of one secret that all nodes share, so a stolen secret lets
-//! its thief be any node, and read what was recorded before. The CRC-32 over a snapshot is against
-//! damage, not against forgery; that is what the tags of the frames are for.
+//! its thief be any node, and read what was recorded before, unless `tls` is required. The CRC-32
+//! over a snapshot is against damage, not against forgery; that is what the frames' tags are for.
 
 mod append_entries;
 mod connection;
@@ -73,14 +74,18 @@ mod network;
 mod seal;
 mod server;
 mod snapshot;
+mod stream;
 #[cfg(test)]
 mod tests;
+mod tls;
 
 pub use control::{CONTROL_BYTES_MAX, PeerHandler};
 pub use credentials::PeerCredentials;
+pub(crate) use dialer::DialMetrics;
 pub use dialer::{Dialer, ProbeResult};
 pub use error::{Error, Refusal};
 pub use frame::FrameTooLong;
 pub use identity::{ClusterIdDiffers, Identity, PeerIdentity};
 pub use network::{PeerClient, PeerMetrics, PeerNetwork};
 pub use server::{LeaderStreamEnded, PeerServer};
+pub use tls::{PeerTls, TlsMode};

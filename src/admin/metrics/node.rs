@@ -216,6 +216,15 @@ fn peers(page: &mut Page, metrics: &Metrics) {
         "Comparisons in which another node had another lock table after the same entry.",
         metrics.state_mismatches,
     );
+    page.labelled_counter(
+        "ticketing_peer_dials_total",
+        "Connections to peers that this node opened, with and without TLS.",
+        "tls",
+        [
+            ("yes", metrics.peer_dials_with_tls),
+            ("no", metrics.peer_dials_without_tls),
+        ],
+    );
     page.counter(
         "ticketing_peer_dials_failed_total",
         "Connections to peers that could not be made.",

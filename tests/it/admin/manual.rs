@@ -5,6 +5,7 @@ use std::fmt::Write;
 
 use ticketing::config::SETTINGS;
 
+use crate::harness::certificates::{Authority, TlsFiles};
 use crate::harness::metrics::{PREFIXES, Page};
 use crate::harness::{Cluster, SETTLE, eventually, gate};
 
@@ -77,7 +78,9 @@ fn documented() -> BTreeSet<String> {
 #[test]
 fn the_manual_has_a_row_for_every_metric_and_no_other() {
     // A leader that has made a snapshot and purged its log shows everything that there is.
-    let mut cluster = Cluster::start_with(3, &["--snapshot-entries", "16"]);
+    let tls = TlsFiles::new(&Authority::new());
+    let flags = [&tls.for_peers("require")[..], &["--snapshot-entries", "16"]].concat();
+    let mut cluster = Cluster::start_with(3, &flags);
     let leader = cluster.settle();
     let mut session = cluster.session(leader);
     for owner in 0..200 {

@@ -21,7 +21,7 @@ ticketing() { "$BINARY" "$@"; }
 cargo() { while [ "$1" != -- ]; do shift; done; shift; "$BINARY" "$@"; }
 "#;
 
-const DOCUMENTS: [(&str, &str); 7] = [
+const DOCUMENTS: [(&str, &str); 8] = [
     ("README.md", include_str!("../../../README.md")),
     ("docs/CLI.md", include_str!("../../../docs/CLI.md")),
     (
@@ -35,6 +35,10 @@ const DOCUMENTS: [(&str, &str); 7] = [
     (
         "docs/RECOVERY.md",
         include_str!("../../../docs/RECOVERY.md"),
+    ),
+    (
+        "docs/ROTATION.md",
+        include_str!("../../../docs/ROTATION.md"),
     ),
     ("docs/TESTING.md", include_str!("../../../docs/TESTING.md")),
     (
@@ -234,6 +238,11 @@ const EXAMPLES: &[(&str, &str, Trial)] = &[
         "docs/RECOVERY.md",
         "ticketing recover --tokens-from",
         Trial::Elsewhere("recovery::new_cluster"),
+    ),
+    (
+        "docs/ROTATION.md",
+        "key=",
+        Trial::Elsewhere("security::peers"),
     ),
     (
         "docs/TESTING.md",

@@ -27,6 +27,9 @@ const CALL_MAX: Duration = Duration::from_secs(120);
 const NODES: usize = 3;
 const FIRST_PORT: usize = 5225;
 
+/// The peer port of each container.
+const PEER_PORT: usize = 6225;
+
 #[test]
 #[ignore = "needs a container engine"]
 fn containers_lose_no_lock_when_the_leader_is_cut_off_or_killed_and_when_all_restart() {
@@ -41,6 +44,14 @@ fn containers_lose_no_lock_when_the_leader_is_cut_off_or_killed_and_when_all_res
     let addresses: Vec<_> = (1..=NODES).map(address).collect();
     let clients = Clients::start(&addresses, &project.auth_token);
     clients.check("after the start");
+
+    let on_clients = format!("(index .NetworkSettings.Networks \"{PROJECT}_clients\").IPAddress");
+    let on_clients = project.inspect(1, &format!("{{{{{on_clients}}}}}"));
+    let is_open = |port| Raw::open(&format!("{on_clients}:{port}")).is_ok();
+    assert!(
+        is_open(FIRST_PORT) && !is_open(PEER_PORT),
+        "the network of clients has their port alone"
+    );
 
     let cut = project.leader();
     let started = project.inspect(cut, "{{.State.StartedAt}}");

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 
+use crate::harness::certificates::{Authority, TlsFiles};
 use crate::harness::metrics::Page;
 use crate::harness::{Cluster, PATIENCE, eventually};
 
@@ -17,7 +18,8 @@ fn names(text: &str) -> BTreeSet<String> {
 
 #[test]
 fn alerts_and_dashboard_ask_for_metrics_that_there_are() {
-    let mut cluster = Cluster::start(3);
+    let tls = TlsFiles::new(&Authority::new());
+    let mut cluster = Cluster::start_with(3, &tls.for_peers("require"));
     let leader = cluster.settle();
     for file in ["alerts.yaml", "dashboard.json"] {
         let path = Path::new(env!("CARGO_MANIFEST_DIR"))

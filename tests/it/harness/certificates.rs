@@ -59,8 +59,13 @@ impl TlsFiles {
 
     /// Writes a new key, and a certificate that ends when `year` begins.
     pub(crate) fn issue(&self, authority: &Authority, year: i32) {
+        self.issue_for("127.0.0.1", authority, year);
+    }
+
+    /// Likewise, for another address.
+    pub(crate) fn issue_for(&self, host: &str, authority: &Authority, year: i32) {
         let key = KeyPair::generate().expect("a key");
-        let names = ["localhost", "127.0.0.1"].map(str::to_owned);
+        let names = ["localhost", host].map(str::to_owned);
         let mut params = CertificateParams::new(names).expect("valid names");
         params.not_after = date_time_ymd(year, 1, 1);
         let certificate = params.signed_by(&key, &authority.0).expect("a certificate");
@@ -72,6 +77,20 @@ impl TlsFiles {
     pub(crate) fn trust(&self, authorities: &[&Authority]) {
         let all: String = authorities.iter().map(|one| one.0.pem()).collect();
         secret::write(&self.ca, all).expect("it can be written");
+    }
+
+    /// Returns the flags of a node that shows the certificate to its peers.
+    pub(crate) fn for_peers(&self, mode: &'static str) -> [&str; 8] {
+        [
+            "--peer-tls",
+            mode,
+            "--peer-tls-cert",
+            &self.cert,
+            "--peer-tls-key",
+            &self.key,
+            "--peer-tls-ca",
+            &self.ca,
+        ]
     }
 
     /// Returns the flags of a server that shows the certificate to clients.

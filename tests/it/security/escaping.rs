@@ -13,7 +13,10 @@ const HOSTILE: &str = "evil\u{1b}[2J\u{9b}\u{202e}\u{2066}\u{7f}";
 
 fn assert_escaped(text: &str) {
     let is_plain = |c: char| c.is_ascii_graphic() || c == ' ' || c == '\n';
-    assert!(text.contains("evil\\") && text.chars().all(is_plain), "{text:?}");
+    assert!(
+        text.contains("evil\\") && text.chars().all(is_plain),
+        "{text:?}"
+    );
 }
 
 /// Runs a command until it prints the hostile text, which must be escaped.

@@ -1,5 +1,7 @@
 //! Secrets and certificates: how they are changed, and whom they keep out.
 
+mod escaping;
+mod peers;
 mod reload;
 mod secrets;
 mod web_pages;
@@ -8,6 +10,19 @@ use rustix::process::Signal;
 
 use crate::harness::process::{binary, output};
 use crate::harness::{SETTLE, Server, eventually};
+
+/// The flags of a node that is only checked.
+const NODE: [&str; 4] = [
+    "--cluster-peers=127.0.0.1:1",
+    "--cluster-self=127.0.0.1:1",
+    "--data-dir=/nowhere",
+    "--admin-bind=127.0.0.1:2",
+];
+
+/// Waits until the server has logged `text`.
+fn await_line(server: &Server, text: &str) {
+    eventually(text, SETTLE, || server.log().contains(text).then_some(()));
+}
 
 /// Sends SIGHUP, and waits until the server has looked at all its files: it has when it answers a
 /// second signal.

@@ -2,8 +2,9 @@
 
 use std::fs;
 use std::os::unix::fs::symlink;
+use std::time::SystemTime;
 
-use super::{check, reload, secret_file};
+use super::{await_line, check, reload, secret_file};
 use crate::harness::certificates::{Authority, TlsFiles};
 use crate::harness::http::request;
 use crate::harness::metrics::Page;
@@ -79,11 +80,7 @@ fn the_cluster_secret_is_rotated_without_a_restart() {
     node.kill();
     node.set_flag("--cluster-secret-file", &other);
     node.start();
-    eventually("the refusal", SETTLE, || {
-        node.log()
-            .contains("the cluster secrets differ")
-            .then_some(())
-    });
+    await_line(node, "the cluster secrets differ");
     fs::write(&other, "new\n").unwrap();
     cluster.settle();
 }
@@ -109,4 +106,9 @@ fn a_new_certificate_is_shown_unless_it_is_expired_or_has_another_key() {
     files.issue(&new, 3000);
     reload(&server);
     assert_eq!(trusted(), [false, true]);
+    let end = humantime::parse_rfc3339("3000-01-01T00:00:00Z").unwrap();
+    let left = || end.duration_since(SystemTime::now()).unwrap().as_secs_f64();
+    let (before, page, after) = (left(), Page::of(&server.admin), left());
+    let shown = page.get("ticketing_certificate_remaining_seconds{file=\"tls-cert\"}");
+    assert!((after..=before).contains(&shown), "{shown}");
 }

@@ -7,20 +7,12 @@ use std::os::unix::process::ExitStatusExt as _;
 use rustix::process::{Resource, Rlimit, Signal, getrlimit, prlimit};
 use ticketing::config::{Config, Setting, Source};
 
-use super::{check, reload, secret_file};
+use super::{NODE, check, reload, secret_file};
 use crate::harness::certificates::{Authority, TlsFiles};
 use crate::harness::http::request;
 use crate::harness::{Cluster, Raw, SETTLE, Server, gate, release};
 
 const SECRET: &str = "hunter2-hunter2-hunter2";
-
-/// The flags of a node that is only checked.
-const NODE: [&str; 4] = [
-    "--cluster-peers=127.0.0.1:1",
-    "--cluster-self=127.0.0.1:1",
-    "--data-dir=/nowhere",
-    "--admin-bind=127.0.0.1:2",
-];
 
 fn assert_hidden(text: &str) {
     let as_numbers = format!("{:?}", SECRET.as_bytes());
@@ -36,6 +28,7 @@ fn a_file_with_a_secret_is_refused_if_all_users_can_get_at_it() {
         (&["--admin-token-file", &token], &token),
         (&["--cluster-secret-file", &token], &token),
         (&tls.for_clients(), &tls.key),
+        (&tls.for_peers("require"), &tls.key),
     ] {
         let flags = [&NODE, flags].concat();
         for mode in [0o644, 0o602] {

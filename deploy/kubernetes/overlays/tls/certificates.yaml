@@ -1,5 +1,5 @@
-# An authority of the service's own. Where there is one already, remove the first three and name
-# its issuer in the last. Clients trust `ca.crt` of the secret ticketing-tls.
+# An authority of the service's own. Where there is one already, remove the second and third and
+# name its issuer in the last. Clients trust `ca.crt` of the secret ticketing-tls.
 apiVersion: cert-manager.io/v1
 kind: Issuer
 metadata:
@@ -32,8 +32,7 @@ spec:
   ca:
     secretName: ticketing-ca
 ---
-# A node reads its certificate when it starts: restart the set, one node after the other, within
-# the month between the renewal and the end.
+# The nodes take a renewed certificate over while they run.
 apiVersion: cert-manager.io/v1
 kind: Certificate
 metadata:

@@ -172,6 +172,7 @@ async fn start_raft(config: Config, origin: u64) -> Result<Core, Error> {
         log: storage.log_metrics(),
         reserve: storage.reserve(),
         peers: peers.network.metrics(),
+        dials: peers.network.dialer().metrics(),
         slots: peers.server.slots().clone(),
         snapshots: state_machine.snapshot_metrics(),
         hashes: state_machine.hashes(),

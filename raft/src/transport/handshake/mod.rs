@@ -56,7 +56,8 @@
 //!
 //! # What this does not protect
 //!
-//! All nodes share one secret: a node that knows it can claim any node id.
+//! All nodes share one secret: a node that knows it can claim any node id, unless
+//! [`tls`](super::tls) ties the ids of members to their hosts.
 
 mod messages;
 mod proof;
@@ -96,6 +97,7 @@ pub(crate) async fn dial(
     kind: ConnectionKind,
     expected_node_id: Option<u64>,
 ) -> Result<(), Error> {
+    let secret = &proof::bind(secret, connection.stream().exporter());
     let hello = Hello::new(own, kind, expected_node_id, Nonce::random()?);
     send(connection, &hello).await?;
     let challenge: Challenge = receive_answer(connection).await?;
@@ -114,12 +116,13 @@ pub(crate) async fn dial(
 }
 
 /// Runs the acceptor's side. `is_raft_ready` and `admit` are called once the dialer has proved the
-/// secret; `admit` may still refuse it. A refusal is sent to the dialer and returned as an error.
+/// secret; `admit` gets its id and may still refuse it. A refusal is sent to the dialer and
+/// returned as an error.
 pub(crate) async fn accept(
     connection: &mut Connection,
     own: &Identity,
     is_raft_ready: impl FnOnce() -> bool,
-    admit: impl FnOnce() -> Result<(), Refusal>,
+    admit: impl FnOnce(u64) -> Result<(), Refusal>,
 ) -> Result<AuthenticatedDialer, Error> {
     let hello = Hello::decode(&connection.expect_frame().await?)?;
     let challenge = match Challenge::answer(own, &hello, Nonce::random()?) {
@@ -132,14 +135,15 @@ pub(crate) async fn accept(
     let proof: Vec<u8> = codec::decode(&frame, HANDSHAKE_FRAME_BYTES_MAX)?;
     let proof = Proof::decode(&proof)?;
     let secrets = own.credentials().secrets.get();
-    let mut secrets = secrets.iter().map(|secret| &secret.0);
-    let Some(secret) = secrets.find(|one| proof.is_valid(one, Role::Dialer, &hello, &challenge))
+    let exporter = connection.stream().exporter();
+    let mut secrets = secrets.iter().map(|one| proof::bind(&one.0, exporter));
+    let Some(secret) = &secrets.find(|one| proof.is_valid(one, Role::Dialer, &hello, &challenge))
     else {
         return refuse(connection, Refusal::Secret).await;
     };
     let checked = check_dialer(&hello, &challenge, is_raft_ready())
         .and_then(|()| proof.check_incarnation(own, hello.kind, hello.node_id))
-        .and_then(|()| admit());
+        .and_then(|()| admit(hello.node_id));
     if let Err(refusal) = checked {
         return refuse(connection, refusal).await;
     }

@@ -93,6 +93,16 @@ impl Proof {
     }
 }
 
+/// Returns the secret for the proofs and keys of one connection. With TLS it depends on the
+/// session's `exporter`, so that a proof is valid in no other session.
+pub(super) fn bind(secret: &[u8], exporter: Option<[u8; 32]>) -> Vec<u8> {
+    let Some(exporter) = exporter else {
+        return secret.to_vec();
+    };
+    let mac = keyed(secret, b"ticketing secret: in TLS").chain_update(exporter);
+    mac.finalize().into_bytes().to_vec()
+}
+
 /// Creates the seal for the frames that `role` sends and receives after this handshake. Both nonces
 /// are part of the keys, so no two connections have the same.
 pub(super) fn seal(secret: &[u8], role: Role, hello: &Hello, challenge: &Challenge) -> Seal {

@@ -36,6 +36,7 @@ use super::error::{Error, Refusal};
 use super::handshake::{self, AuthenticatedDialer, ConnectionKind};
 use super::identity::{Identity, PeerIdentity};
 use super::snapshot;
+use super::tls::{self, TlsMode};
 use crate::type_config::{TypeConfig, Vote};
 use leader_streams::LeaderStreams;
 use raft_connection::RaftConnection;
@@ -228,27 +229,64 @@ where
         mut slot: ConnectionSlot,
         eviction: Eviction,
     ) -> Result<(), Error> {
-        let mut connection = Connection::new(stream)?;
-        let is_raft_ready = || self.raft.get().is_some() && self.own.takes_part();
-        let admit = || slot.establish().then_some(()).ok_or(Refusal::Busy);
-        let accepted = handshake::accept(&mut connection, &self.own, is_raft_ready, admit);
+        let accepted = Box::pin(self.authenticate(stream, &mut slot));
         let accepted = eviction
             .run_until_evicted(timeout(HANDSHAKE_TIMEOUT, accepted))
             .await;
+        let (connection, dialer) = accepted
+            .ok_or(Error::Refused(Refusal::Busy))?
+            .unwrap_or(Err(Error::Timeout(HANDSHAKE_TIMEOUT)))?;
+        // In a box, so that the task of a connection that never authenticates is small.
+        Box::pin(self.serve_authenticated(connection, dialer, address)).await
+    }
+
+    /// Runs TLS, if the dialer begins with it, and the handshake.
+    async fn authenticate(
+        &self,
+        stream: TcpStream,
+        slot: &mut ConnectionSlot,
+    ) -> Result<(Box<Connection>, AuthenticatedDialer), Error> {
+        let tls = self.own.credentials().current_tls();
+        let mut connection = Box::new(Connection::accepted(stream, tls.as_deref()).await?);
+        let certificate = connection.stream().certificate().cloned();
+        if certificate.is_none() && tls.is_some_and(|tls| tls.mode == TlsMode::Require) {
+            handshake::turn_away(&mut connection, Refusal::TlsRequired).await?;
+            return Err(Refusal::TlsRequired.into());
+        }
+        let is_raft_ready = || self.raft.get().is_some() && self.own.takes_part();
+        let admit = |node_id| {
+            if let Some(certificate) = &certificate {
+                let addresses = self.handler.peer_addresses(node_id);
+                let addresses = addresses.ok_or(Refusal::NotReady)?;
+                if !addresses.iter().any(|one| tls::is_for(certificate, one)) {
+                    return Err(Refusal::CertificateName);
+                }
+            }
+            slot.establish().then_some(()).ok_or(Refusal::Busy)
+        };
+        let accepted = handshake::accept(&mut connection, &self.own, is_raft_ready, admit);
+        let dialer = Box::pin(accepted).await?;
+        Ok((connection, dialer))
+    }
+
+    async fn serve_authenticated(
+        &self,
+        mut connection: Box<Connection>,
+        dialer: AuthenticatedDialer,
+        address: SocketAddr,
+    ) -> Result<(), Error> {
         let AuthenticatedDialer {
             kind,
             node_id,
             cluster_id,
-        } = accepted
-            .ok_or(Error::Refused(Refusal::Busy))?
-            .unwrap_or(Err(Error::Timeout(HANDSHAKE_TIMEOUT)))?;
+        } = dialer;
         tracing::debug!(%address, node_id, ?kind, "peer connected");
 
         match (kind, self.raft.get()) {
             (ConnectionKind::Raft, Some(raft)) => {
                 let (raft, handler) = (raft.clone(), Arc::clone(&self.handler));
                 let streams = self.leader_streams.clone();
-                RaftConnection::new(connection, node_id, raft, handler, streams, IDLE_TIMEOUT)
+                RaftConnection::new(*connection, node_id, raft, handler, streams, IDLE_TIMEOUT)
                     .serve()
                     .await
             }
@@ -290,5 +328,9 @@ where
 }
 
 async fn turn_away(stream: TcpStream) -> Result<(), Error> {
-    handshake::turn_away(&mut Connection::new(stream)?, Refusal::Busy).await
+    handshake::turn_away(
+        &mut Connection::accepted(stream, None).await?,
+        Refusal::Busy,
+    )
+    .await
 }

@@ -11,3 +11,4 @@ mod nodes;
 mod scripted;
 mod server;
 mod snapshots;
+mod tls;

@@ -142,6 +142,10 @@ impl PeerHandler for EchoHandler {
         std::future::ready(answer).boxed()
     }
 
+    fn peer_addresses(&self, _: u64) -> Option<Vec<String>> {
+        Some(vec!["127.0.0.1:1".to_owned()])
+    }
+
     fn admits_vote(&self, _node_id: u64) -> bool {
         self.admits_votes.load(Ordering::SeqCst)
     }

@@ -153,8 +153,8 @@ pub(super) struct ScriptedConnection(pub(super) Connection);
 impl ScriptedConnection {
     /// Runs the follower's side of the handshake.
     pub(super) async fn authenticate(socket: TcpStream) -> Self {
-        let mut connection = Connection::new(socket).unwrap();
-        handshake::accept(&mut connection, &identity(FOLLOWER), || true, || Ok(()))
+        let mut connection = Connection::accepted(socket.into(), None).await.unwrap();
+        handshake::accept(&mut connection, &identity(FOLLOWER), || true, |_| Ok(()))
             .await
             .unwrap();
         Self(connection)

@@ -1,0 +1,128 @@
+//! Mutual TLS 1.3 between nodes, below the [`handshake`](super::handshake).
+//!
+//! Faults answered, beyond those that the cluster's secret answers:
+//!
+//! - *A stolen or guessed secret.* A node also needs a certificate of the cluster's authority. A
+//!   recording helps neither to guess the secret nor, with the secret, to read what was sent.
+//! - *A certificate of that authority for another host.* The dialer checks the name that it dials.
+//!   The acceptor checks the dialer's certificate against the host of the member that it claims to
+//!   be ([`PeerHandler::peer_addresses`](super::PeerHandler::peer_addresses)).
+//! - *A stolen certificate on the path.* Its holder has one TLS session with each node. The proofs
+//!   of the secret depend on the exporter of their session, so they are worthless in the other.
+//! - *An authority that was taken out.* No session is resumed, so each connection is checked.
+//!
+//! With [`TlsMode::Allow`] an attacker on the path can make TLS fail. Then the secret alone
+//! protects the connection. Lists of revoked certificates are not read.
+
+use std::io;
+use std::sync::Arc;
+
+use rustls::client::danger::ServerCertVerifier as _;
+use rustls::client::{Resumption, WebPkiServerVerifier, verify_server_name};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+use rustls::server::{ParsedCertificate, VerifierBuilderError, WebPkiClientVerifier};
+use rustls::version::TLS13;
+use rustls::{ClientConfig, RootCertStore, ServerConfig};
+use support::net::TcpStream;
+use support::tls::crypto_provider;
+use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
+
+/// The first byte of a TLS connection. Without TLS it is 0, from a frame's length.
+pub(super) const FIRST_BYTE: u8 = 0x16;
+
+/// The treatment of peers that have no working TLS.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TlsMode {
+    /// They are dialled and accepted without it. For the time in which TLS is turned on or off.
+    Allow,
+    /// They are refused.
+    Require,
+}
+
+/// A node's certificate and the authorities that it trusts, for both ends of a connection.
+#[derive(Debug)]
+pub struct PeerTls {
+    pub(super) mode: TlsMode,
+    client: Arc<ClientConfig>,
+    server: Arc<ServerConfig>,
+}
+
+impl PeerTls {
+    /// Sets TLS up for the peer address `own` (`host:port`). Fails if the key is not the
+    /// certificate's, or if a peer with the same `authorities` would refuse the certificate: a node
+    /// must not shut itself out by a wrong file.
+    pub fn new(
+        mode: TlsMode,
+        own: &str,
+        chain: Vec<CertificateDer<'static>>,
+        key: PrivateKeyDer<'static>,
+        authorities: Vec<CertificateDer<'static>>,
+    ) -> Result<Self, rustls::Error> {
+        let mut roots = RootCertStore::empty();
+        for authority in authorities {
+            roots.add(authority)?;
+        }
+        let roots = Arc::new(roots);
+        let unusable = |error: VerifierBuilderError| rustls::Error::General(error.to_string());
+        let dialers = WebPkiClientVerifier::builder_with_provider(roots.clone(), crypto_provider());
+        let dialers = dialers.build().map_err(unusable)?;
+        let acceptors = WebPkiServerVerifier::builder_with_provider(roots, crypto_provider());
+        let acceptors = acceptors.build().map_err(unusable)?;
+
+        let (leaf, issuers) = chain
+            .split_first()
+            .ok_or(rustls::Error::NoCertificatesPresented)?;
+        dialers.verify_client_cert(leaf, issuers, UnixTime::now())?;
+        acceptors.verify_server_cert(leaf, issuers, &host(own)?, &[], UnixTime::now())?;
+
+        let mut client = ClientConfig::builder_with_provider(crypto_provider())
+            .with_protocol_versions(&[&TLS13])?
+            .with_webpki_verifier(acceptors)
+            .with_client_auth_cert(chain.clone(), key.clone_key())?;
+        client.resumption = Resumption::disabled();
+        let mut server = ServerConfig::builder_with_provider(crypto_provider())
+            .with_protocol_versions(&[&TLS13])?
+            .with_client_cert_verifier(dialers)
+            .with_single_cert(chain, key)?;
+        server.send_tls13_tickets = 0;
+        Ok(Self {
+            mode,
+            client: Arc::new(client),
+            server: Arc::new(server),
+        })
+    }
+
+    /// Runs the dialer's side with the node at `address`.
+    pub(super) async fn connect(
+        &self,
+        address: &str,
+        socket: TcpStream,
+    ) -> io::Result<TlsStream<TcpStream>> {
+        let name = host(address).map_err(io::Error::other)?;
+        let connector = TlsConnector::from(Arc::clone(&self.client));
+        Ok(connector.connect(name, socket).await?.into())
+    }
+
+    /// Runs the acceptor's side on a socket from which [`FIRST_BYTE`] has been read.
+    pub(super) async fn accept(&self, socket: TcpStream) -> io::Result<TlsStream<TcpStream>> {
+        let acceptor = TlsAcceptor::from(Arc::clone(&self.server));
+        let accepted = acceptor.accept_with(socket, |session| {
+            let read = session.read_tls(&mut &[FIRST_BYTE][..]);
+            read.expect("a new session has room for a byte");
+        });
+        Ok(accepted.await?.into())
+    }
+}
+
+/// Returns true if the certificate is for the host of `address` (`host:port`).
+pub(super) fn is_for(certificate: &CertificateDer<'_>, address: &str) -> bool {
+    ParsedCertificate::try_from(certificate)
+        .and_then(|parsed| verify_server_name(&parsed, &host(address)?))
+        .is_ok()
+}
+
+fn host(address: &str) -> Result<ServerName<'static>, rustls::Error> {
+    let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
+    let host = host.trim_matches(['[', ']']).to_owned();
+    ServerName::try_from(host).map_err(|_| rustls::Error::UnsupportedNameType)
+}
