@@ -163,7 +163,8 @@ fn turn_away<S: Socket>(socket: S, context: &ConnectionContext) {
     }
 }
 
-/// Serves a connection from the accept to its end.
+/// Serves a connection from the accept to its end. The state of TLS and of the session is in boxes,
+/// so that a connection pays for it only when it gets so far.
 async fn serve<S: Socket>(
     socket: S,
     client: SocketAddr,
@@ -178,17 +179,20 @@ async fn serve<S: Socket>(
         None => {
             let handshake = authenticate(stream, client, deadline, &context, inbox);
             let handshake = eviction.run_until_evicted(handshake).await;
-            run_session(handshake, client, slot, &context).await;
+            Box::pin(run_session(handshake, client, slot, &context)).await;
         }
         Some(tls) => {
-            let acceptor = &TlsAcceptor::from(tls.get());
-            let handshake = async {
-                let (stream, inbox) =
-                    accept_tls(stream, client, deadline, &context, acceptor, inbox).await?;
-                authenticate(stream, client, deadline, &context, inbox).await
-            };
-            let handshake = eviction.run_until_evicted(handshake).await;
-            run_session(handshake, client, slot, &context).await;
+            Box::pin(async {
+                let acceptor = &TlsAcceptor::from(tls.get());
+                let handshake = async {
+                    let (stream, inbox) =
+                        accept_tls(stream, client, deadline, &context, acceptor, inbox).await?;
+                    authenticate(stream, client, deadline, &context, inbox).await
+                };
+                let handshake = eviction.run_until_evicted(handshake).await;
+                Box::pin(run_session(handshake, client, slot, &context)).await;
+            })
+            .await
         }
     }
 }
@@ -287,5 +291,19 @@ async fn run_session<T: ClientStream>(
         }
         Some(None) => {}
         Some(Some(_)) | None => context.metrics.record(client, ClientFailure::Evicted),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_task_of_a_connection_that_has_not_authenticated_is_small() {
+        fn task_bytes<A, B, C, D, E, F, Task>(_: impl Fn(A, B, C, D, E, F) -> Task) -> usize {
+            size_of::<Task>()
+        }
+        let bytes = task_bytes(serve::<TcpStream>);
+        assert!(bytes <= 4096, "{bytes}");
     }
 }

@@ -1,23 +1,31 @@
 //! The bytes that a client has sent and that are not decoded yet, in a buffer of fixed size.
 
-/// Size of the buffer. It holds any frame and any handshake line.
+use wire::HANDSHAKE_LINE_BYTES_MAX;
+
+/// Size of the buffer of a session. It holds any frame.
 const BUFFER_BYTES: usize = 4096;
 
 /// A read buffer of fixed size.
 #[derive(Debug)]
 pub(super) struct ReadBuffer {
-    bytes: Box<[u8]>,
+    bytes: Vec<u8>,
     start: usize,
     end: usize,
 }
 
 impl ReadBuffer {
+    /// Makes a buffer that holds one handshake line.
     pub(super) fn new() -> Self {
         Self {
-            bytes: vec![0; BUFFER_BYTES].into_boxed_slice(),
+            bytes: vec![0; HANDSHAKE_LINE_BYTES_MAX + 1],
             start: 0,
             end: 0,
         }
+    }
+
+    /// Makes room for the frames of a client that has authenticated.
+    pub(super) fn grow(&mut self) {
+        self.bytes.resize(BUFFER_BYTES, 0);
     }
 
     /// Returns the bytes that are not decoded.
@@ -59,6 +67,8 @@ mod tests {
     #[test]
     fn the_buffer_takes_in_more_once_something_was_consumed() {
         let mut buffer = ReadBuffer::new();
+        assert_eq!(buffer.room().len(), 257);
+        buffer.grow();
         assert_eq!(buffer.room().len(), BUFFER_BYTES);
         buffer.room()[..3].copy_from_slice(b"abc");
         buffer.filled(3);

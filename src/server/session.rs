@@ -125,10 +125,11 @@ impl<T: ClientStream> Session<T> {
         id: SessionId,
         client: SocketAddr,
         stream: T,
-        received: ReadBuffer,
+        mut received: ReadBuffer,
         inbox: Inbox,
         metrics: Arc<ServerMetrics>,
     ) -> Self {
+        received.grow();
         Self {
             id,
             client,

@@ -132,7 +132,8 @@ pub(super) async fn shut_down<T: ClientStream>(stream: &mut T, flushed: bool) {
 
 /// Discards input, for a bounded time, until the client has closed its side.
 pub(super) async fn discard<R: AsyncRead + Unpin>(raw: &mut R) {
-    let mut bytes = [0; DISCARD_BYTES];
+    // On the heap, else it would be a part of every connection's task.
+    let mut bytes = vec![0; DISCARD_BYTES];
     let until = Instant::now() + DISCARD_TIMEOUT;
     while let Ok(Ok(1..)) = timeout_at(until, raw.read(&mut bytes)).await {}
 }
