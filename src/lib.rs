@@ -7,9 +7,11 @@ pub mod config;
 pub mod conformance;
 pub mod driver;
 mod escape;
+pub mod identities;
 pub mod node;
 pub mod reload;
 pub mod server;
+mod warnings;
 
 /// The version, with the commit and the target of the build.
 pub const VERSION: &str = concat!(

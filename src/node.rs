@@ -118,7 +118,11 @@ pub async fn run(mut config: Config) -> Result<(), Error> {
     // The last line of a start: from here on nothing is missing.
     let mode = if node.is_some() { "cluster" } else { "single" };
     tracing::info!(address = %server.local_addr(), mode, "serving clients");
+    let cluster = config.cluster.as_ref();
+    let election_timeout = cluster.map(|c| Duration::from_millis(c.election_timeout_ms));
+    let driver = server.view().driver().clone();
     tokio::select! {
+        never = crate::warnings::log(driver, node.clone().zip(election_timeout)) => match never {},
         signal = signals.next() => tracing::info!(signal, "stopping"),
         error = failure(node.as_deref()) => return Err(error.into()),
         () = server.failed() => return Err(Error::Server),
@@ -236,7 +240,7 @@ pub(crate) fn peer(address: &PeerAddress) -> Peer {
 
 fn server_config(config: &Config, clock: Arc<dyn Clock>) -> ServerConfig {
     ServerConfig {
-        tokens: config.tokens.clone(),
+        identities: config.identities.clone(),
         tls: config.tls.clone(),
         connections_max: config.limits.connections,
         own: config.cluster.as_ref().map(|c| c.own.client.clone()),

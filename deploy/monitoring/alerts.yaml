@@ -43,6 +43,18 @@ spec:
             description: >-
               No node has reported for a day. Either none runs, or Prometheus was never told where
               their admin endpoints are.
+        # Prometheus knows the nodes and reaches none. This needs no earlier report, but a job with
+        # "ticketing" in its name.
+        - alert: TicketingUnreachable
+          expr: >-
+            max by (namespace, job) (up{job=~".*ticketing.*"}) == 0
+            unless max by (namespace, job) (last_over_time(ticketing_build_info[1d]))
+          for: 1m
+          labels:
+            severity: critical
+          annotations:
+            summary: No node of a cluster can be scraped
+            description: No node of this cluster has reported for a day, or ever.
         - alert: TicketingTokensStartedOver
           expr: >-
             max by (namespace, job) (ticketing_tokens_granted_total)
@@ -159,6 +171,26 @@ spec:
           annotations:
             summary: A changed secret or certificate is not in use
             description: The log of {{ $labels.pod }}{{ $labels.instance }} says what is wrong with it.
+        - alert: TicketingConnectionsNearLimit
+          expr: ticketing_connections / ticketing_connections_max > 0.8
+          for: 5m
+          labels:
+            severity: warning
+          annotations:
+            summary: Connections are near their limit
+            description: >-
+              {{ $labels.pod }}{{ $labels.instance }} uses {{ $value | humanizePercentage }} of
+              MAX_CONNECTIONS. Clients beyond it are turned away.
+        - alert: TicketingLeasesExpire
+          expr: sum by (namespace, job) (increase(ticketing_leases_expired_total[10m])) > 10
+          for: 15m
+          labels:
+            severity: warning
+          annotations:
+            summary: Many leases end without a release
+            description: >-
+              Holders crash, or their work takes longer than their lease. The leader's log names
+              keys and holders.
         - alert: TicketingAuthFailures
           expr: >-
             sum by (namespace, job)

@@ -78,6 +78,60 @@ tests:
                 their admin endpoints are.
       - {eval_time: 6m, alertname: TicketingDown, exp_alerts: []}
 
+  - name: one cluster never came up, while another one runs
+    interval: 10s
+    input_series:
+      - series: up{namespace="n", job="ticketing", pod="ticketing-0"}
+        values: 0x30
+      - series: up{namespace="other", job="ticketing", pod="ticketing-0"}
+        values: 0x30
+      - series: up{namespace="other", job="ticketing", pod="ticketing-1"}
+        values: 1x30
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: TicketingUnreachable
+        exp_alerts:
+          - exp_labels: {severity: critical, namespace: n, job: ticketing}
+            exp_annotations:
+              summary: No node of a cluster can be scraped
+              description: No node of this cluster has reported for a day, or ever.
+
+  - name: connections near the limit
+    interval: 1m
+    input_series:
+      - series: ticketing_connections{pod="ticketing-0"}
+        values: 800x10 900x10
+      - series: ticketing_connections_max{pod="ticketing-0"}
+        values: 1000x20
+    alert_rule_test:
+      - {eval_time: 12m, alertname: TicketingConnectionsNearLimit, exp_alerts: []}
+      - eval_time: 18m
+        alertname: TicketingConnectionsNearLimit
+        exp_alerts:
+          - exp_labels: {severity: warning, pod: ticketing-0}
+            exp_annotations:
+              summary: Connections are near their limit
+              description: >-
+                ticketing-0 uses 90% of MAX_CONNECTIONS. Clients beyond it are turned away.
+
+  - name: leases that expire all the time, and those of one host that crashed
+    interval: 1m
+    input_series:
+      - series: ticketing_leases_expired_total{namespace="n", job="j"}
+        values: 0+5x30
+      - series: ticketing_leases_expired_total{namespace="once", job="j"}
+        values: 0x12 500x18
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: TicketingLeasesExpire
+        exp_alerts:
+          - exp_labels: {severity: warning, namespace: n, job: j}
+            exp_annotations:
+              summary: Many leases end without a release
+              description: >-
+                Holders crash, or their work takes longer than their lease. The leader's log names
+                keys and holders.
+
   - name: a voter that nobody can ask any more
     interval: 5s
     input_series:

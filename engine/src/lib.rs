@@ -148,6 +148,7 @@ pub mod applier;
 pub mod consensus;
 pub mod coordinator;
 pub mod feed;
+pub mod identity;
 pub mod lock_table;
 pub mod single;
 #[cfg(test)]

@@ -8,78 +8,139 @@
 //!
 //! Names of locks are data of the service's users, so beyond the machine they are shown only to
 //! clients with the token; health and metrics contain none. Tokens are compared in constant time.
+//!
+//! The admin token allows everything. The token of a named identity can stand in its place, and
+//! allows what the identity's rights and prefixes do. The one auth token of clients allows nothing.
+
+use std::sync::Arc;
 
 use axum::http::StatusCode;
+use engine::identity::{Denial, Identity, Right};
 use subtle::{Choice, ConstantTimeEq};
+use support::log_limiter::LogLimiter;
 use support::reloadable::Reloadable;
 
 use crate::config::Secret;
+use crate::identities::{ADMIN_NAME, Identities};
 
 /// The beginning of the header field that carries the token.
 const SCHEME: &str = "Bearer ";
 
 /// A permission that a request needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Permission {
-    /// To read names, members and numbers.
+pub(super) enum Permission<'a> {
+    /// To name any host in the request. Each valid token allows it: no web page has one.
+    AnyHost,
+    /// To read members and numbers.
     Read,
-    /// To change something.
+    /// To list the locks whose keys begin with this.
+    List(&'a str),
+    /// To save a backup, which holds all keys.
+    Backup,
+    /// To release the lock with this key.
+    ForceRelease(&'a str),
+    /// To change the cluster.
     Change,
+}
+
+impl Permission<'_> {
+    fn check(self, identity: &Identity) -> Result<(), Denial> {
+        match self {
+            Self::AnyHost => Ok(()),
+            Self::Read => identity.check_right(Right::Read),
+            Self::List(prefix) => identity.check(Right::Read, prefix),
+            Self::ForceRelease(key) => identity.check(Right::ForceRelease, key),
+            Self::Backup => identity.check(Right::Members, ""),
+            Self::Change => identity.check_right(Right::Members),
+        }
+    }
 }
 
 /// Decides which requests are allowed.
 pub(super) struct AccessPolicy {
     tokens: Reloadable<Vec<Secret>>,
+    identities: Reloadable<Identities>,
     loopback: bool,
+    denial_log: LogLimiter,
 }
 
 /// The answer to a request that is refused: a status and a sentence.
-pub(super) type AccessDenied = (StatusCode, &'static str);
+pub(super) type AccessDenied = (StatusCode, String);
 
 impl AccessPolicy {
-    pub(super) fn new(tokens: Reloadable<Vec<Secret>>, loopback: bool) -> Self {
-        Self { tokens, loopback }
+    pub(super) fn new(
+        tokens: Reloadable<Vec<Secret>>,
+        identities: Reloadable<Identities>,
+        loopback: bool,
+    ) -> Self {
+        Self {
+            tokens,
+            identities,
+            loopback,
+            denial_log: LogLimiter::default(),
+        }
     }
 
-    /// Checks a request that came with this `Authorization` field.
+    /// Checks a request that came with this `Authorization` field. Returns the name of its
+    /// identity, if it needs one.
     pub(super) fn check(
         &self,
-        needed: Permission,
+        needed: Permission<'_>,
         authorization: Option<&[u8]>,
-    ) -> Result<(), AccessDenied> {
-        if needed == Permission::Read && self.loopback {
-            return Ok(());
+    ) -> Result<Option<Arc<str>>, AccessDenied> {
+        let only_reads = matches!(needed, Permission::Read | Permission::List(_));
+        if only_reads && self.loopback {
+            return Ok(None);
         }
-        let tokens = self.tokens.get();
-        if tokens.is_empty() {
-            let sentence = match needed {
-                Permission::Read => {
-                    "status and locks are shown beyond loopback only with a token: set ADMIN_TOKEN \
-                     or ADMIN_TOKEN_FILE on the server"
-                }
-                Permission::Change => {
-                    "this is off without a token: set ADMIN_TOKEN or ADMIN_TOKEN_FILE on the server"
-                }
+        let (tokens, identities) = (self.tokens.get(), self.identities.get());
+        if tokens.is_empty() && identities.named().is_empty() {
+            let off = match only_reads {
+                true => "status and locks are shown beyond loopback only with a token",
+                false => "this is off without a token",
             };
+            let sentence = format!("{off}: set ADMIN_TOKEN or ADMIN_TOKEN_FILE on the server");
             return Err((StatusCode::FORBIDDEN, sentence));
         }
-        // All are compared, so the time does not tell which one is meant.
-        let is_valid = |shown: &[u8]| {
-            let equal = tokens.iter().map(|token| shown.ct_eq(&token.0));
-            equal.fold(Choice::from(0), |one, other| one | other).into()
-        };
         let shown = authorization.and_then(|field| field.strip_prefix(SCHEME.as_bytes()));
-        match shown {
-            Some(shown) if is_valid(shown) => Ok(()),
-            Some(_) => Err((
-                StatusCode::UNAUTHORIZED,
-                "the bearer token is not the server's admin token",
-            )),
-            None => Err((
-                StatusCode::UNAUTHORIZED,
-                "this needs the server's admin token: Authorization: Bearer TOKEN",
-            )),
+        let Some(shown) = shown else {
+            let sentence = "this needs the server's admin token: Authorization: Bearer TOKEN";
+            return Err((StatusCode::UNAUTHORIZED, sentence.to_owned()));
+        };
+        // All are compared, so the time does not tell which one is meant.
+        let equal = tokens.iter().map(|token| shown.ct_eq(&token.0));
+        if equal.fold(Choice::from(0), |one, other| one | other).into() {
+            return Ok(Some(ADMIN_NAME.into()));
         }
+        let Some(identity) = identities.of_bearer(shown) else {
+            let sentence = "the bearer token is not the server's admin token";
+            return Err((StatusCode::UNAUTHORIZED, sentence.to_owned()));
+        };
+        match needed.check(identity) {
+            Ok(()) => Ok(Some(Arc::clone(&identity.name))),
+            Err(denial) => Err(self.deny(identity, needed, denial)),
+        }
+    }
+
+    /// Logs a request that its identity may not make, and words the answer.
+    fn deny(&self, identity: &Identity, request: Permission<'_>, denial: Denial) -> AccessDenied {
+        let (identity, prefixes) = (&*identity.name, &identity.prefixes);
+        if let Some(dropped) = self.denial_log.admit() {
+            let reason = denial.as_str();
+            tracing::warn!(
+                identity,
+                ?request,
+                reason,
+                dropped,
+                "an admin request is denied"
+            );
+        }
+        let sentence = match denial {
+            Denial::Prefix => {
+                format!("{identity} may do this only within the prefixes {prefixes:?}")
+            }
+            _ => format!("{identity} does not have the right to do this"),
+        };
+        (StatusCode::FORBIDDEN, sentence)
     }
 }
 
@@ -89,9 +150,11 @@ mod tests {
 
     fn verdict(tokens: &[&str], loopback: bool, needed: Permission, shown: Option<&str>) -> u16 {
         let tokens = tokens.iter().map(|&token| Secret(token.into()));
-        let policy = AccessPolicy::new(Vec::from_iter(tokens).into(), loopback);
+        // The auth token of clients is no admin token.
+        let clients = Identities::unnamed(["x", "tt", ""].map(wire::AuthToken::new));
+        let policy = AccessPolicy::new(Vec::from_iter(tokens).into(), clients.into(), loopback);
         match policy.check(needed, shown.map(str::as_bytes)) {
-            Ok(()) => 200,
+            Ok(_) => 200,
             Err((status, _)) => status.as_u16(),
         }
     }

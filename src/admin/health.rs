@@ -139,6 +139,7 @@ mod tests {
             coordinator: CoordinatorMetrics::default(),
             replies: ReplyMetrics::default(),
             table: Summary::default(),
+            identities: Vec::new(),
         }
     }
 
@@ -198,6 +199,8 @@ mod tests {
             }),
             address: "a:1".to_owned(),
             connections: 0,
+            connections_max: 1,
+            identities_hash: None,
             admin_evicted: 0,
             stopping: false,
         }

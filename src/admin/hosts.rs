@@ -25,7 +25,7 @@ pub(super) fn check(
 ) -> Result<(), AccessDenied> {
     if headers.contains_key(header::ORIGIN) {
         let sentence = "requests of web pages are refused: this one has an Origin";
-        return Err((StatusCode::FORBIDDEN, sentence));
+        return Err((StatusCode::FORBIDDEN, sentence.to_owned()));
     }
     let mut hosts = headers.get_all(header::HOST).iter();
     if any_host || hosts.all(|host| is_expected(host.as_bytes(), names)) {
@@ -33,7 +33,7 @@ pub(super) fn check(
     }
     let sentence = "the server does not know this host name: add it to ADMIN_HOSTS there, ask by \
                     IP address, or show the admin token";
-    Err((StatusCode::FORBIDDEN, sentence))
+    Err((StatusCode::FORBIDDEN, sentence.to_owned()))
 }
 
 fn is_expected(field: &[u8], names: &[String]) -> bool {

@@ -17,7 +17,7 @@
 //! - *A node that is stuck and reports that it is well.* Health is judged from answers that were
 //!   given for this very request, never from earlier ones (`report`), and the conditions of "ready"
 //!   are listed in one pure function (`health`).
-//! - *Clients without permission.* One pure function decides what a request may read and change
+//! - *Clients without permission.* One function decides what a request may read and change
 //!   (`access`), another one keeps web pages out (`hosts`).
 //!
 //! Liveness asks one thing only: does the coordinator's task answer? Nothing about the cluster
@@ -45,7 +45,7 @@ use raft::Node;
 use support::reloadable::Reloadable;
 use tokio::sync::oneshot;
 
-pub use locks::{LOCKS_DEFAULT, LOCKS_MAX, ListedLock, Locks};
+pub use locks::{LOCKS_DEFAULT, LOCKS_MAX, ListedClient, ListedLock, ListedWaiter, Locks};
 pub use status::{MemberKind, MemberStatus, Mode, NodeRole, NodeStatus};
 
 use crate::config::Secret;
@@ -91,7 +91,7 @@ impl Admin {
             files: config.files,
         };
         let slots = view.slots.clone();
-        let access = AccessPolicy::new(config.tokens, loopback);
+        let access = AccessPolicy::new(config.tokens, view.server.identities().clone(), loopback);
         let routes = routes::router(access, config.hosts, view);
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use engine::coordinator::Inspection;
 use engine::lock_table::{Listing, Summary};
 use raft::Node;
 use raft::node::{Metrics, Notice, Overview};
@@ -55,6 +56,10 @@ pub(super) struct NodeReport {
     pub(super) address: String,
     /// Open client connections.
     pub(super) connections: usize,
+    /// Most client connections.
+    pub(super) connections_max: usize,
+    /// The hash of the identities file, if there is one.
+    pub(super) identities_hash: Option<String>,
     /// Connections to the admin endpoint that were evicted.
     pub(super) admin_evicted: u64,
     /// True once a planned stop has begun.
@@ -95,6 +100,8 @@ impl NodeView {
             raft,
             address: self.address.clone(),
             connections: self.server.connections(),
+            connections_max: self.server.connections_max(),
+            identities_hash: self.server.identities().get().hash().map(str::to_owned),
             admin_evicted: self.slots.evicted(),
             stopping: self.server.is_stopping(),
         }
@@ -117,19 +124,19 @@ impl NodeView {
         report.is_ok_and(|report| report.is_some())
     }
 
-    /// Lists the first `count_max` held locks whose keys begin with `prefix`, and how many acquires
-    /// queue here for each. Returns `None` if there is no answer in time.
+    /// Lists the first `count_max` held locks whose keys begin with `prefix`, with the holder and
+    /// the queue of each. Returns `None` if there is no answer in time.
     pub(super) async fn locks(
         &self,
         prefix: String,
         count_max: usize,
-    ) -> Option<(Listing, Vec<usize>)> {
+    ) -> Option<(Listing, Vec<Inspection>)> {
         let driver = self.server.driver();
         let both = async {
             let listing = driver.locks(prefix, count_max).await?;
-            let keys: Vec<Key> = listing.locks.iter().map(|l| l.lock.key.clone()).collect();
-            let waiters = driver.waiters(keys).await?;
-            Some((listing, waiters))
+            let locks = listing.locks.iter().map(|listed| listed.lock.clone());
+            let inspections = driver.inspect(locks.collect()).await?;
+            Some((listing, inspections))
         };
         timeout(ANSWER_TIMEOUT, both).await.ok().flatten()
     }

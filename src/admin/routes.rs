@@ -78,7 +78,7 @@ async fn refuse_web_pages(
 ) -> Response {
     let headers = request.headers();
     let any_host =
-        is_health(request.uri().path()) || endpoint.check(Permission::Change, headers).is_ok();
+        is_health(request.uri().path()) || endpoint.check(Permission::AnyHost, headers).is_ok();
     match hosts::check(headers, &endpoint.hosts, any_host) {
         Ok(()) => next.run(request).await,
         Err(denied) => deny(denied),
@@ -138,7 +138,7 @@ async fn v1_status(State(endpoint): EndpointState, headers: HeaderMap) -> Respon
 }
 
 async fn v1_snapshot(State(endpoint): EndpointState, headers: HeaderMap) -> Response {
-    if let Err(denied) = endpoint.check(Permission::Change, &headers) {
+    if let Err(denied) = endpoint.check(Permission::Backup, &headers) {
         return deny(denied);
     }
     let Some(node) = &endpoint.view.node else {
@@ -174,7 +174,7 @@ async fn v1_locks(
     headers: HeaderMap,
     Query(query): Query<LocksQuery>,
 ) -> Response {
-    if let Err(denied) = endpoint.check(Permission::Read, &headers) {
+    if let Err(denied) = endpoint.check(Permission::List(&query.prefix), &headers) {
         return deny(denied);
     }
     let limit = match query.limit {
@@ -188,7 +188,7 @@ async fn v1_locks(
         },
     };
     match endpoint.view.locks(query.prefix, limit).await {
-        Some((listing, waiters)) => json(&locks::locks(listing, &waiters)),
+        Some((listing, inspections)) => json(&locks::locks(listing, &inspections)),
         None => no_listing(),
     }
 }
@@ -214,9 +214,11 @@ async fn v1_lock_release(
     headers: HeaderMap,
     Query(query): Query<ReleaseQuery>,
 ) -> Response {
-    if let Err(denied) = endpoint.check(Permission::Change, &headers) {
-        return deny(denied);
-    }
+    let identity = match endpoint.check(Permission::ForceRelease(&query.key), &headers) {
+        Ok(identity) => identity,
+        Err(denied) => return deny(denied),
+    };
+    let identity = identity.as_deref();
     let ReleaseQuery { key, token, reason } = query;
     if reason.trim().is_empty() || reason.len() > REASON_BYTES_MAX {
         let line = format!("a reason of 1 to {REASON_BYTES_MAX} bytes is needed, for the log");
@@ -241,7 +243,7 @@ async fn v1_lock_release(
         let line = format!("{token} is not the current token of {key:?}");
         return sentence(StatusCode::CONFLICT, line);
     }
-    tracing::warn!(%client, key, token, reason, "an operator releases a lock by force");
+    tracing::warn!(identity, %client, key, token, reason, "an operator releases a lock by force");
     if endpoint.view.release(&name, Token::new(token)).await {
         sentence(StatusCode::OK, "released")
     } else {
@@ -264,9 +266,11 @@ async fn v1_leader_transfer(
     headers: HeaderMap,
     Query(query): Query<TransferQuery>,
 ) -> Response {
-    if let Err(denied) = endpoint.check(Permission::Change, &headers) {
-        return deny(denied);
-    }
+    let identity = match endpoint.check(Permission::Change, &headers) {
+        Ok(identity) => identity,
+        Err(denied) => return deny(denied),
+    };
+    let identity = identity.as_deref();
     let Some(node) = &endpoint.view.node else {
         return sentence(StatusCode::CONFLICT, "in single mode there is no lead");
     };
@@ -275,7 +279,7 @@ async fn v1_leader_transfer(
     if query.to.is_some() && to.is_none() {
         return no_node_id(successor);
     }
-    tracing::info!(%client, successor, "an operator asks for a transfer of the lead");
+    tracing::info!(identity, %client, successor, "an operator asks for a transfer of the lead");
     match node.transfer(to).await {
         Ok(leader) => json(&Transferred { leader }),
         Err(refusal) => refuse(&refusal),
@@ -329,9 +333,11 @@ fn change_member(
     id: &str,
     change: fn(&Node, u64) -> Result<(), OperatorRefusal>,
 ) -> Response {
-    if let Err(denied) = endpoint.check(Permission::Change, headers) {
-        return deny(denied);
-    }
+    let identity = match endpoint.check(Permission::Change, headers) {
+        Ok(identity) => identity,
+        Err(denied) => return deny(denied),
+    };
+    let identity = identity.as_deref();
     let Some(node) = &endpoint.view.node else {
         return sentence(StatusCode::CONFLICT, "in single mode there are no members");
     };
@@ -339,9 +345,10 @@ fn change_member(
         return no_node_id(id);
     };
     tracing::info!(
+        identity,
         %client,
         what,
-        node = id,
+        node = format!("{number:016x}"),
         "an operator asks for a change of the membership"
     );
     match change(node, number) {
@@ -358,7 +365,11 @@ struct Transferred {
 }
 
 impl Endpoint {
-    fn check(&self, needed: Permission, headers: &HeaderMap) -> Result<(), AccessDenied> {
+    fn check(
+        &self,
+        needed: Permission,
+        headers: &HeaderMap,
+    ) -> Result<Option<Arc<str>>, AccessDenied> {
         let authorization = headers.get(header::AUTHORIZATION);
         self.access
             .check(needed, authorization.map(HeaderValue::as_bytes))

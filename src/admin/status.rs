@@ -59,6 +59,8 @@ pub struct NodeStatus {
     pub tokens_granted: u64,
     /// Open client connections of this node.
     pub connections: u64,
+    /// The first 16 hexadecimal digits of the SHA-256 of the identities file; null without one.
+    pub identities_hash: Option<String>,
     /// Hash of the state at `applied_index`: equal on all nodes that have applied the same entries.
     /// 16 hexadecimal digits.
     pub state_hash: String,
@@ -154,6 +156,7 @@ pub(super) fn status(report: &NodeReport) -> NodeStatus {
         waiters: driver.map_or(0, |driver| driver.gauges.waiters as u64),
         tokens_granted: table.tokens_granted,
         connections: report.connections as u64,
+        identities_hash: report.identities_hash.clone(),
         state_hash: hex(table.state_hash),
     }
 }

@@ -28,6 +28,9 @@ const TOKEN_FILE_VARIABLE: &str = "TICKETING_ADMIN_TOKEN_FILE";
 /// of the machine sees command lines.
 pub(super) const ADMIN_TOKEN_VARIABLE: &str = "TICKETING_ADMIN_TOKEN";
 
+/// How long a node may take to answer unless a flag says otherwise, in milliseconds.
+const TIMEOUT_MS_DEFAULT: u64 = 2000;
+
 /// Most nodes that are asked.
 const NODES_MAX: usize = 32;
 
@@ -49,7 +52,7 @@ pub(super) struct AdminArgs {
     #[arg(long, value_name = "FILE")]
     admin_token_file: Option<PathBuf>,
     /// How long to wait for each node, in milliseconds, 1 to 60000
-    #[arg(long, value_name = "MS", default_value_t = 2000,
+    #[arg(long, value_name = "MS", default_value_t = TIMEOUT_MS_DEFAULT,
           value_parser = clap::value_parser!(u64).range(1..=60_000))]
     timeout_ms: u64,
     /// A table for people, or JSON
@@ -137,6 +140,19 @@ impl AdminArgs {
 }
 
 impl AdminClient {
+    /// Returns a client for a subcommand without these arguments, if the environment names the
+    /// endpoints. With `is_dev`, those of `ticketing dev` are the default.
+    pub(super) fn from_environment(is_dev: bool) -> Option<Result<Self, String>> {
+        let args = AdminArgs {
+            admin: Vec::new(),
+            admin_token_file: None,
+            timeout_ms: TIMEOUT_MS_DEFAULT,
+            output: OutputFormat::Table,
+            json: false,
+        };
+        (is_dev || variable(ADDRESSES_VARIABLE).is_some()).then(|| args.client())
+    }
+
     /// Asks every node for `path`, all at the same time; returns their answers in the order of the
     /// addresses.
     pub(super) async fn ask_all<T: DeserializeOwned + Send + 'static>(

@@ -79,6 +79,24 @@ impl AnsweringNodes {
         }
     }
 
+    /// Asks for a node whose locks are the cluster's: the leader, or else a node that hears it and
+    /// has caught up. A node without a quorum may show an old state, or none after its start.
+    pub(super) async fn up_to_date(client: &AdminClient) -> Result<AnsweringNode, String> {
+        let deadline = Instant::now() + LEADER_TIMEOUT;
+        loop {
+            let mut nodes = Self::ask(client).await?.0.into_iter();
+            if let Some(node) = nodes.find(|node| node.status.active || node.status.ready) {
+                return Ok(node);
+            }
+            if Instant::now() >= deadline {
+                let line = "it is not known which keys are held: no node that was asked has a \
+                            quorum and is ready. `ticketing status` shows which ones are there";
+                return Err(line.into());
+            }
+            sleep(LEADER_CHECK_INTERVAL).await;
+        }
+    }
+
     /// Returns the client address of the leader if that is none of these nodes.
     fn unlisted_leader(&self) -> Option<&str> {
         let named = self

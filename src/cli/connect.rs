@@ -19,6 +19,8 @@ const AUTH_TOKEN_FILE_VARIABLE: &str = "TICKETING_AUTH_TOKEN_FILE";
 
 const CA_VARIABLE: &str = "TICKETING_CA";
 
+const FOLLOW_VARIABLE: &str = "TICKETING_FOLLOW";
+
 /// The arguments that all client subcommands share.
 #[derive(clap::Args, Clone, Debug)]
 pub struct ConnectArgs {
@@ -26,6 +28,10 @@ pub struct ConnectArgs {
     /// default 127.0.0.1:5225,127.0.0.1:5226,127.0.0.1:5227]
     #[arg(long, value_name = "HOST:PORT,...")]
     addrs: Option<String>,
+    /// Also connect to the leader that the nodes name, so that one node or the name of a service is
+    /// enough in --addrs [env TICKETING_FOLLOW=true]
+    #[arg(long)]
+    follow: bool,
     /// File whose first line is the auth token [env TICKETING_AUTH_TOKEN_FILE, or the token itself
     /// in env TICKETING_AUTH_TOKEN]
     #[arg(long, value_name = "FILE")]
@@ -41,6 +47,7 @@ impl ConnectArgs {
     pub fn broker(&self) -> Result<Client, String> {
         let (addresses, auth_token) = (self.addresses()?, self.auth_token()?);
         let mut builder = Client::builder().addresses(addresses).token(auth_token);
+        builder = builder.follow_leader(self.follows()?);
         if let Some((name, path)) = self.authorities() {
             let tls = Tls::from_pem_file(&path);
             let tls = tls.map_err(|e| format!("{name} is {:?}: {e}", path.display().to_string()));
@@ -56,6 +63,26 @@ impl ConnectArgs {
             Some((name, _)) => Err(format!("{name} is set: this speaks no TLS")),
             None => Ok((self.addresses()?, self.auth_token()?)),
         }
+    }
+
+    /// Returns true if the leader's address is dialled even when it is not listed.
+    pub(super) fn follows(&self) -> Result<bool, String> {
+        let Some(value) = variable(FOLLOW_VARIABLE).filter(|_| !self.follow) else {
+            return Ok(self.follow);
+        };
+        match value.to_str() {
+            Some("true" | "1" | "yes") => Ok(true),
+            Some("false" | "0" | "no") => Ok(false),
+            _ => Err(format!(
+                "{FOLLOW_VARIABLE} is {value:?}: it must be true or false"
+            )),
+        }
+    }
+
+    /// Returns true if the servers are where `ticketing dev` listens.
+    pub(super) fn is_dev(&self) -> bool {
+        let is_dev = |address: &String| DEV_ADDRESSES.split(',').any(|dev| dev == address);
+        self.addresses().is_ok_and(|all| all.iter().all(is_dev))
     }
 
     fn auth_token(&self) -> Result<Vec<u8>, String> {
@@ -94,6 +121,6 @@ impl ConnectArgs {
 pub(super) fn unlisted_leader(broker: &Client) -> Option<String> {
     let leader = broker.unlisted_leader()?;
     Some(format!(
-        "the leader is at {leader}, which is not among --addrs"
+        "the leader is at {leader}, which is not among --addrs: add it, or give --follow"
     ))
 }

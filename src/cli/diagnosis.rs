@@ -59,6 +59,8 @@ enum Finding {
     WrongName(String),
     #[error("its certificate has expired")]
     Expired,
+    #[error("its certificate is not valid yet: is the clock of this machine right?")]
+    NotValidYet,
     #[error("TLS: {0}")]
     Tls(String),
     #[error("this is an HTTP port, perhaps the admin endpoint's: clients have a port of their own")]
@@ -73,7 +75,8 @@ enum Finding {
 /// Returns a line about an error of a call. If that says that no server serves, the line has what
 /// is wrong with each address.
 pub(super) async fn explain(args: &ConnectArgs, broker: &Client, error: &Error) -> String {
-    match (error, unlisted_leader(broker)) {
+    let follows = args.follows() == Ok(true);
+    match (error, unlisted_leader(broker).filter(|_| !follows)) {
         (Error::NotConnected | Error::NoLeader, Some(leader)) => return leader,
         (_, Some(leader)) => return format!("{error}: {leader}"),
         (Error::NotConnected | Error::NoLeader | Error::Protocol, None) => {}
@@ -85,6 +88,7 @@ pub(super) async fn explain(args: &ConnectArgs, broker: &Client, error: &Error) 
     let tls = args.authorities().and_then(|(_, path)| connector(&path));
     let tasks: Vec<_> = addresses
         .into_iter()
+        .chain(broker.unlisted_leader().filter(|_| follows))
         .map(|address| {
             let tls = tls.clone();
             tokio::spawn(async move { (examine(&address, tls.as_ref()).await, address) })
@@ -192,12 +196,13 @@ async fn speaks_tls(resolved: &[SocketAddr]) -> bool {
 fn refused_by_tls(error: &io::Error) -> Finding {
     use CertificateError::{
         BadSignature, Expired, ExpiredContext, NotValidForName, NotValidForNameContext,
-        UnknownIssuer,
+        NotValidYet, NotValidYetContext, UnknownIssuer,
     };
     match certificate_error(error) {
         // An authority that was made anew has its old name and another key.
         Some(UnknownIssuer | BadSignature) => return Finding::WrongAuthority,
         Some(Expired | ExpiredContext { .. }) => return Finding::Expired,
+        Some(NotValidYet | NotValidYetContext { .. }) => return Finding::NotValidYet,
         Some(NotValidForName) => return Finding::WrongName("another name".to_owned()),
         Some(NotValidForNameContext { presented, .. }) => {
             let names: Vec<_> = presented.iter().map(|name| bare_name(name)).collect();

@@ -16,6 +16,7 @@ use wire::LEASE_SECONDS_MAX;
 use super::connect::ConnectArgs;
 use super::diagnosis::explain;
 use super::exit::{EXIT_NOT_ACQUIRED, error_code, signal_code};
+use super::holder;
 use super::signals::Signals;
 
 /// The time after which a wait is told on standard error.
@@ -42,7 +43,7 @@ pub(super) struct LockRequestArgs {
     #[arg(long)]
     once: bool,
     /// The exit code when others hold the lock until the wait is over, instead of 75
-    #[arg(long, value_name = "CODE")]
+    #[arg(long, visible_alias = "skip-code", value_name = "CODE")]
     conflict_exit_code: Option<u8>,
 }
 
@@ -66,7 +67,7 @@ impl LockRequestArgs {
             biased;
             signal = signals.next() => Err(signal_code(signal.signal.as_raw())),
             outcome = async {
-                match self.ask(broker, key, budget).await {
+                match self.ask(connect, broker, key, budget).await {
                     Ok(ticket) => Ok(ticket),
                     Err(error) => Err(self.refused(&error, connect, broker, key).await),
                 }
@@ -88,7 +89,13 @@ impl LockRequestArgs {
     }
 
     /// Asks for the lock, and says so when that takes a while.
-    async fn ask(&self, broker: &Client, key: &str, budget: Duration) -> Result<Ticket, Error> {
+    async fn ask(
+        &self,
+        connect: &ConnectArgs,
+        broker: &Client,
+        key: &str,
+        budget: Duration,
+    ) -> Result<Ticket, Error> {
         let wait = Duration::from_secs(self.wait.into());
         let ticket = async {
             // The wait for the lock begins when there is a server to ask.
@@ -117,6 +124,11 @@ impl LockRequestArgs {
         }
         if broker.is_connected() {
             complain!("waiting for the lock {key:?}, for up to {} s", self.wait);
+            tokio::select! {
+                biased;
+                outcome = &mut ticket => return outcome,
+                Some(line) = holder::line(connect, key) => complain!("{line}"),
+            }
         } else {
             complain!("waiting for the lock {key:?}: no server can be reached yet");
         }
@@ -133,7 +145,12 @@ impl LockRequestArgs {
         let code = error_code(error);
         let reason = explain(connect, broker, error).await;
         if code == EXIT_NOT_ACQUIRED {
-            complain!("the lock {key:?} was not acquired: {reason}");
+            let cause = match error {
+                Error::Timeout => ", and others held it",
+                Error::Busy => ", or this identity may not have it",
+                _ => "",
+            };
+            complain!("the lock {key:?} was not acquired: {reason}{cause}");
         } else {
             complain!("{reason}");
         }

@@ -1,7 +1,7 @@
 //! `ticketing locks`: the keys that are held, for how much longer, and how many wait for each.
 //!
-//! Every node knows the locks; only the leader knows the waiters. So the leader is asked if one of
-//! the nodes leads, else the first node that answers.
+//! Every node knows the locks; only the leader knows holders and waiters. So the leader is asked if
+//! one of the nodes leads, else one that has caught up with it. Without a quorum nothing is shown.
 
 use clap::Args;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
@@ -27,7 +27,7 @@ pub struct LocksArgs {
     limit: u64,
 }
 
-/// Asks and shows; the exit code is 0 if a node answered, else 69.
+/// Asks and shows; the exit code is 0 if a node with a quorum answered, else 69.
 pub fn run(args: &LocksArgs) -> u8 {
     let client = match or_usage(args.admin.client()) {
         Ok(client) => client,
@@ -48,8 +48,21 @@ pub fn run(args: &LocksArgs) -> u8 {
 }
 
 async fn ask(client: &AdminClient, args: &LocksArgs) -> Result<Locks, String> {
-    let nodes = AnsweringNodes::ask(client).await?;
-    list(client, nodes.best(), &args.prefix, args.limit).await
+    let node = node_to_ask(client).await?;
+    list(client, &node, &args.prefix, args.limit).await
+}
+
+/// Finds a node that knows the locks, and says so if that is not the leader.
+pub(super) async fn node_to_ask(client: &AdminClient) -> Result<AnsweringNode, String> {
+    let node = AnsweringNodes::up_to_date(client).await?;
+    if !node.status.active {
+        complain!(
+            "no node that was asked leads: this is what {} knows, and it knows neither holders \
+             nor waiters",
+            node.status.address
+        );
+    }
+    Ok(node)
 }
 
 /// Lists the locks of `node` whose keys begin with `prefix`.
@@ -86,8 +99,10 @@ fn lines(locks: &Locks) -> Vec<String> {
         ("LEASE", Align::Right),
         ("LEFT", Align::Right),
         ("WAITERS", Align::Right),
+        ("HOLDER", Align::Left),
     ]);
     for lock in &locks.locks {
+        let holder = lock.holder.as_ref();
         table.row(vec![
             lock.key.clone(),
             // As `release` takes it.
@@ -95,6 +110,7 @@ fn lines(locks: &Locks) -> Vec<String> {
             format!("{} s", lock.lease_seconds),
             brief(lock.remaining_ms),
             grouped(lock.waiters),
+            holder.map_or("?".to_owned(), ToString::to_string),
         ]);
     }
     let mut lines = table.lines();
@@ -118,7 +134,10 @@ mod tests {
             token: 12_345,
             lease_seconds: 30,
             remaining_ms: 12_340,
+            held_ms: 17_660,
             waiters: 2,
+            holder: None,
+            queue: Vec::new(),
         }
     }
 
@@ -129,9 +148,9 @@ mod tests {
             more: true,
         };
         let expected = [
-            "KEY                  TOKEN  LEASE    LEFT  WAITERS",
-            "在庫                   12345   30 s  12.3 s        2",
-            "a\\u{1b}[2Jb\\t\\u{9b}  12345   30 s  12.3 s        2",
+            "KEY                  TOKEN  LEASE    LEFT  WAITERS  HOLDER",
+            "在庫                   12345   30 s  12.3 s        2  ?",
+            "a\\u{1b}[2Jb\\t\\u{9b}  12345   30 s  12.3 s        2  ?",
             "and more: --limit shows up to 1,000, --prefix narrows the list",
         ];
         let shown = lines(&locks);

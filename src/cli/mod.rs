@@ -23,6 +23,7 @@ pub mod exit;
 mod facts;
 mod forced_release;
 pub mod health;
+mod holder;
 pub mod inspect;
 pub mod leader;
 pub mod lock;

@@ -43,7 +43,10 @@ async fn release(args: &ReleaseArgs, token: u64) -> io::Result<u8> {
     Ok(match broker.release(&args.key, Token::new(token)).await {
         Ok(ReleaseOutcome::Released) => 0,
         Ok(ReleaseOutcome::NotCurrent) => {
-            complain!("{token} is not the current token of {:?}", args.key);
+            complain!(
+                "{token} is not the current token of {:?}, or this identity may not release it",
+                args.key
+            );
             EXIT_NOT_CURRENT
         }
         Ok(ReleaseOutcome::Over) => {

@@ -34,10 +34,11 @@ pub use variables::{check_variables, from_environment, is_own_variable, overridd
 
 pub(crate) use settings::{ADMIN_BIND, PORT};
 
+use crate::identities::Identities;
 use crate::reload::WatchedFiles;
 use reader::{Reader, SECRET_BYTES_MIN, shortest};
 use settings::{
-    ALLOW_NO_AUTH, AUTH_TOKEN, AUTH_TOKEN_FILE, BIND, LOG_FORMAT, MAX_CONNECTIONS,
+    ALLOW_NO_AUTH, AUTH_TOKEN, AUTH_TOKEN_FILE, BIND, IDENTITIES_FILE, LOG_FORMAT, MAX_CONNECTIONS,
     MAX_TOTAL_WAITERS, MAX_WAITERS,
 };
 
@@ -48,8 +49,8 @@ pub struct Config {
     pub bind: IpAddr,
     /// Port for clients.
     pub port: u16,
-    /// Valid tokens, 1 or 2; the empty one where no authentication is configured.
-    pub tokens: Reloadable<Vec<AuthToken>>,
+    /// The valid auth tokens, and what each allows. The empty token where none is configured.
+    pub identities: Reloadable<Identities>,
     /// TLS for clients; `None` is plaintext.
     pub tls: Option<Reloadable<rustls::ServerConfig>>,
     /// Cluster mode; `None` is single mode.
@@ -105,7 +106,9 @@ impl Config {
         Ok(Self {
             bind,
             port,
-            tokens: reader.reloadable(&[AUTH_TOKEN_FILE], move |reader| tokens(reader, bind))?,
+            identities: reader.reloadable(&[AUTH_TOKEN_FILE, IDENTITIES_FILE], move |reader| {
+                identities(reader, bind)
+            })?,
             tls,
             cluster: cluster::cluster(&reader, bind)?,
             limits: Limits {
@@ -122,6 +125,17 @@ impl Config {
             watched: reader.watched.take(),
         })
     }
+}
+
+fn identities(reader: &Reader<'_>, bind: IpAddr) -> Result<Identities, ConfigError> {
+    let Some(path) = reader.secret_path(IDENTITIES_FILE)? else {
+        return tokens(reader, bind).map(Identities::unnamed);
+    };
+    let read = match reader.names_given(&[AUTH_TOKEN, AUTH_TOKEN_FILE]).first() {
+        Some(other) => Err(format!("{other} is set too: move that token into the file")),
+        None => support::secret::read_file(&path).and_then(|bytes| Identities::parse(&bytes)),
+    };
+    read.map_err(|error| reader.refuse(IDENTITIES_FILE, error))
 }
 
 fn tokens(reader: &Reader<'_>, bind: IpAddr) -> Result<Vec<AuthToken>, ConfigError> {

@@ -80,6 +80,8 @@ settings! {
         "Token that clients prove to know; empty: none";
     AUTH_TOKEN_FILE = "auth-token-file", "AUTH_TOKEN_FILE", Text("FILE"), "",
         "File whose first line is the token; a second line is another valid one";
+    IDENTITIES_FILE = "identities-file", "IDENTITIES_FILE", Text("FILE"), "",
+        "File of named tokens with their prefixes, rights and limits, instead of one auth token";
     ALLOW_NO_AUTH = "allow-no-auth", "ALLOW_NO_AUTH", Switch, "false",
         "Listen beyond loopback without a token, or with one shorter than 16 bytes";
     ALLOW_READABLE_SECRETS = "allow-readable-secrets", "ALLOW_READABLE_SECRETS", Switch, "false",

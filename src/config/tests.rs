@@ -23,7 +23,7 @@ fn defaults_are_single_mode_on_loopback() {
         (config.bind.to_string(), config.port),
         ("127.0.0.1".to_owned(), 5225)
     );
-    assert_eq!(*config.tokens.get(), [AuthToken::default()]);
+    assert_eq!(config.identities.get().tokens(), [AuthToken::default()]);
     assert!(config.cluster.is_none() && config.tls.is_none() && config.warnings.is_empty());
     let limits = Limits {
         waiters_per_key: 2048,
@@ -119,7 +119,7 @@ fn without_peers_no_setting_of_a_cluster_is_ignored() {
     let named = "DATA_DIR, CLUSTER_SECRET_FILE, CLUSTER_BOOTSTRAP";
     refused(&forgotten, &line(named));
     let others = [
-        "bind", "port", "max-", "auth-", "allow-", "tls-", "admin-", "log-",
+        "bind", "port", "max-", "auth-", "ident", "allow-", "tls-", "admin-", "log-",
     ];
     for setting in SETTINGS {
         let is_for_all = others.iter().any(|prefix| setting.flag.starts_with(prefix));
@@ -150,9 +150,9 @@ fn a_token_file_holds_one_or_two_tokens() {
     let path = dir.path().join("tokens");
     let file = path.to_str().expect("UTF-8");
     support::secret::write(&path, "new-token\nold-token\n").expect("written");
-    let tokens = resolve(&[("auth-token-file", file)]).expect("valid").tokens;
+    let config = resolve(&[("auth-token-file", file)]).expect("valid");
     assert_eq!(
-        *tokens.get(),
+        config.identities.get().tokens(),
         ["new-token", "old-token"].map(AuthToken::new)
     );
     std::fs::write(&path, "a\nb\nc\n").expect("written");

@@ -8,6 +8,7 @@ use tokio::sync::{Semaphore, mpsc};
 use wire::{Key, Reason, Request, Token};
 
 use super::outbox::Outbox;
+use super::requesters::ProvenClient;
 
 /// A message of a session.
 #[derive(Debug)]
@@ -18,6 +19,8 @@ pub(crate) enum SessionMessage {
         session: SessionId,
         /// Takes the session's replies.
         outbox: Arc<Outbox>,
+        /// Its client.
+        client: ProvenClient,
     },
     /// The requests of one read, in order. Each release has taken its permit of the release lane.
     Requests {

@@ -41,6 +41,7 @@ mod metrics;
 mod outbox;
 mod outboxes;
 mod queries;
+mod requesters;
 mod task;
 
 #[cfg(test)]
@@ -52,19 +53,24 @@ use std::time::Duration;
 use engine::coordinator::{Coordinator, Effect, Event, Limits, SessionId};
 use engine::{Consensus, Feed};
 use support::clock::Clock;
+use support::reloadable::Reloadable;
 use support::timer::LazyTimer;
 use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::time::Instant;
-use wire::{Key, Request, Token};
+use wire::{Key, Reason, Reply, Request, Token};
 
+use crate::identities::Identities;
 use outboxes::Outboxes;
-use queries::{QUERIES_MAX, Query};
+use queries::{INSPECTED_WAITERS_MAX, QUERIES_MAX, Query};
+use requesters::Requesters;
 use task::{QUIESCE_TIMEOUT, StopPhase};
 
 pub(crate) use inbox::{DriverGone, Inbox, SessionMessage};
 pub use metrics::ReplyMetrics;
 pub(crate) use outbox::{Outbox, OutboxContents};
 pub use queries::{DriverReport, Queries};
+pub use requesters::IdentityReport;
+pub(crate) use requesters::ProvenClient;
 pub(crate) use task::DriverTask;
 
 /// Most batches that are proposed and not applied yet. Enough to keep network, disk and state
@@ -99,6 +105,7 @@ pub(crate) fn start(
     consensus: impl Consensus,
     own: Option<String>,
     limits: Limits,
+    identities: Reloadable<Identities>,
     clock: Arc<dyn Clock>,
 ) -> (Inbox, DriverTask) {
     let (message_sender, messages) = mpsc::channel(MESSAGES_MAX);
@@ -112,6 +119,7 @@ pub(crate) fn start(
         consensus,
         release_lane: Arc::clone(&release_lane),
         outboxes: Outboxes::default(),
+        requesters: Requesters::new(identities),
         metrics: ReplyMetrics::default(),
         phase: StopPhase::Serving,
         stopped: false,
@@ -135,6 +143,7 @@ struct Driver<C> {
     consensus: C,
     release_lane: Arc<Semaphore>,
     outboxes: Outboxes,
+    requesters: Requesters,
     metrics: ReplyMetrics,
     phase: StopPhase,
     /// True once the sessions were told to close. A new one is told so at once.
@@ -210,6 +219,9 @@ impl<C: Consensus> Driver<C> {
         if let Some(status) = status {
             self.handle(now, Event::Status(status));
         }
+        for event in self.requesters.follow_reload() {
+            self.handle(now, event);
+        }
         if let Wake::Query(query) = wake {
             self.answer(now, query);
         }
@@ -250,12 +262,17 @@ impl<C: Consensus> Driver<C> {
                     coordinator: self.coordinator.metrics().clone(),
                     replies: self.metrics.clone(),
                     table: self.consensus.summary(now),
+                    identities: self.requesters.report(&self.coordinator),
                 };
                 let _ = answer.send(report);
             }
-            Query::Waiters { keys, answer } => {
-                let waiters = keys.iter().map(|key| self.coordinator.waiters(key));
-                let _ = answer.send(waiters.collect());
+            Query::Inspect { locks, answer } => {
+                let queue_max = INSPECTED_WAITERS_MAX / locks.len().max(1);
+                let inspections = locks.iter().map(|lock| {
+                    let token = lock.grant.token;
+                    self.coordinator.inspect(now, &lock.key, token, queue_max)
+                });
+                let _ = answer.send(inspections.collect());
             }
             Query::Locks {
                 prefix,
@@ -280,9 +297,17 @@ impl<C: Consensus> Driver<C> {
 
     fn handle_message(&mut self, now: u64, message: SessionMessage) {
         match message {
-            SessionMessage::Opened { session, outbox } => {
+            SessionMessage::Opened {
+                session,
+                outbox,
+                client,
+            } => {
                 self.outboxes.open(session, outbox);
-                self.handle(now, Event::Opened(session));
+                let Some(requester) = self.requesters.open(session, client) else {
+                    let withdrawn = Reply::Error(Reason::AuthFailed);
+                    return self.outboxes.end(session, Some(withdrawn));
+                };
+                self.handle(now, Event::Opened(session, requester));
                 if self.stopped {
                     self.outboxes.refuse(session);
                 }
@@ -303,6 +328,7 @@ impl<C: Consensus> Driver<C> {
                 undelivered,
             } => {
                 self.outboxes.remove(session);
+                self.requesters.remove(session);
                 self.handle(now, Event::Closed(session));
                 for (key, token) in undelivered {
                     self.handle(now, Event::Undelivered { key, token });
@@ -365,6 +391,15 @@ impl<C: Consensus> Driver<C> {
                     self.outboxes.end(session, None);
                 }
                 Effect::ReleaseSettled => settled_releases += 1,
+                Effect::Denied {
+                    requester,
+                    request,
+                    key,
+                    denial,
+                } => self.requesters.denied(&requester, request, &key, denial),
+                Effect::Expired { key, token, holder } => {
+                    self.requesters.expired(&key, token, holder.as_deref());
+                }
             }
         }
         self.release_lane.add_permits(settled_releases);

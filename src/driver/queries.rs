@@ -6,15 +6,19 @@
 //! that does not depend on the number of sessions, waiters or locks. An answer shows that the
 //! driver works.
 
-use engine::coordinator::{CoordinatorGauges, CoordinatorMetrics};
-use engine::lock_table::{Listing, Summary};
+use engine::coordinator::{CoordinatorGauges, CoordinatorMetrics, Inspection};
+use engine::lock_table::{Listing, Lock, Summary};
 use tokio::sync::{mpsc, oneshot};
 use wire::{Key, Token};
 
 use super::metrics::ReplyMetrics;
+use super::requesters::IdentityReport;
 
 /// Most queries that wait for the driver. A caller with one more waits itself.
 pub(super) const QUERIES_MAX: usize = 16;
+
+/// Most waiters in one answer; each of its locks gets an equal share.
+pub(super) const INSPECTED_WAITERS_MAX: usize = 2048;
 
 /// The driver at one moment.
 #[derive(Clone, Debug)]
@@ -29,14 +33,16 @@ pub struct DriverReport {
     pub replies: ReplyMetrics,
     /// The lock table, in numbers.
     pub table: Summary,
+    /// The identities of the identities file, in order of name; none without such a file.
+    pub identities: Vec<IdentityReport>,
 }
 
 /// A query, and where its answer goes.
 pub(super) enum Query {
     Report(oneshot::Sender<DriverReport>),
-    Waiters {
-        keys: Vec<Key>,
-        answer: oneshot::Sender<Vec<usize>>,
+    Inspect {
+        locks: Vec<Lock>,
+        answer: oneshot::Sender<Vec<Inspection>>,
     },
     Locks {
         prefix: String,
@@ -60,9 +66,9 @@ impl Queries {
         self.ask(Query::Report).await
     }
 
-    /// Returns the number of acquires that queue here for each of `keys`.
-    pub async fn waiters(&self, keys: Vec<Key>) -> Option<Vec<usize>> {
-        self.ask(|answer| Query::Waiters { keys, answer }).await
+    /// Returns the holder and the queue of each of `locks`, as far as this node knows them.
+    pub async fn inspect(&self, locks: Vec<Lock>) -> Option<Vec<Inspection>> {
+        self.ask(|answer| Query::Inspect { locks, answer }).await
     }
 
     /// Lists the first `count_max` held locks whose keys begin with `prefix`, in order of key.

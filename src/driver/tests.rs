@@ -5,20 +5,24 @@ use std::task::{Context, Waker};
 use engine::SingleNode;
 use support::clock::ManualClock;
 use tokio::time::timeout;
-use wire::{Acquire, Lease, Owner, Release, Reply, Wait};
+use wire::{Acquire, AuthToken, Lease, Owner, Release, Reply, Wait};
 
 use super::*;
 
 const SESSION: SessionId = SessionId(1);
 
 fn start_single() -> (Inbox, DriverTask) {
+    start_for(Identities::unnamed([AuthToken::default()]))
+}
+
+fn start_for(identities: Identities) -> (Inbox, DriverTask) {
     let limits = Limits {
         waiters_per_key_max: 10,
         waiters_max: 10,
         acquires_in_flight_max: 4096,
     };
     let clock = Arc::new(ManualClock::default());
-    start(SingleNode::new(0), None, limits, clock)
+    start(SingleNode::new(0), None, limits, identities.into(), clock)
 }
 
 fn open(inbox: &Inbox, session: SessionId) -> Arc<Outbox> {
@@ -26,6 +30,10 @@ fn open(inbox: &Inbox, session: SessionId) -> Arc<Outbox> {
     let opened = SessionMessage::Opened {
         session,
         outbox: Arc::clone(&outbox),
+        client: ProvenClient {
+            address: ([127, 0, 0, 1], 1).into(),
+            token: AuthToken::default(),
+        },
     };
     inbox.messages.try_send(opened).unwrap();
     outbox
@@ -113,4 +121,14 @@ async fn a_release_of_a_session_that_was_told_to_close_gives_its_permit_back() {
     let permits = inbox.release_lane.acquire_many(all);
     let permits = timeout(Duration::from_secs(10), permits).await;
     assert!(permits.is_ok_and(|permits| permits.is_ok()));
+}
+
+#[tokio::test]
+async fn a_token_that_was_withdrawn_during_the_handshake_gets_nothing() {
+    let file = "[[identity]]\nname='a'\ntokens=['0123456789abcdef']\nprefixes=['']\nrights=[]";
+    let (inbox, task) = start_for(Identities::parse(file.as_bytes()).unwrap());
+    let outbox = open(&inbox, SESSION);
+    request(&inbox, SESSION, vec![acquire(7)]);
+    task.queries().report().await.unwrap();
+    assert_eq!(replies(&outbox), [Reply::Error(Reason::AuthFailed)]);
 }

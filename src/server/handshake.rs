@@ -26,13 +26,14 @@ pub(super) enum HandshakeError {
     NoRandomness,
 }
 
-/// Challenges the client and checks its answer. Returns the bytes that the client sent behind it.
-/// Refuses the client with `E not_active` when `stopped` resolves before the answer is there.
+/// Challenges the client and checks its answer. Returns the token that it has proven, and the bytes
+/// that it sent behind the answer. Refuses the client with `E not_active` when `stopped` resolves
+/// before the answer is there.
 pub(super) async fn authenticate<T: ClientStream>(
     stream: &mut T,
     tokens: &[AuthToken],
     stopped: impl Future<Output = ()>,
-) -> Result<ReadBuffer, HandshakeError> {
+) -> Result<(AuthToken, ReadBuffer), HandshakeError> {
     let mut stopped = pin!(stopped);
     let nonce = nonce()?;
     send(stream, &nonce.challenge()).await?;
@@ -40,13 +41,9 @@ pub(super) async fn authenticate<T: ClientStream>(
     let verdict = loop {
         match decode_line(received.pending()) {
             Decode::Complete(answer, consumed) => {
-                let proven = wire::verify(answer, &nonce, tokens);
+                let proven = wire::identify(answer, &nonce, tokens);
                 received.consume(consumed);
-                break if proven {
-                    Ok(())
-                } else {
-                    Err(Reason::AuthFailed)
-                };
+                break proven.ok_or(Reason::AuthFailed);
             }
             Decode::Refused(reason) => break Err(reason),
             Decode::Incomplete(_) => tokio::select! {
@@ -59,7 +56,7 @@ pub(super) async fn authenticate<T: ClientStream>(
         }
     };
     match verdict {
-        Ok(()) => Ok(received),
+        Ok(position) => Ok((tokens[position].clone(), received)),
         Err(reason) => {
             let mut last = Vec::new();
             encode_reply(&Reply::Error(reason), &mut last);

@@ -32,6 +32,7 @@ use super::read_buffer::ReadBuffer;
 use super::session::Session;
 use super::stream::{ClientStream, CountingSocket, Socket, discard, shut_down};
 use crate::driver::Inbox;
+use crate::identities::Identities;
 
 /// From the accept to the end of the authentication, TLS included.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -52,7 +53,7 @@ const KEEPALIVE_PROBES: u32 = 10;
 
 /// Settings, metrics and slots that all connections share.
 pub(super) struct ConnectionContext {
-    tokens: Reloadable<Vec<AuthToken>>,
+    identities: Reloadable<Identities>,
     tls: Option<Reloadable<rustls::ServerConfig>>,
     metrics: Arc<ServerMetrics>,
     stopping: watch::Receiver<bool>,
@@ -63,14 +64,14 @@ pub(super) struct ConnectionContext {
 
 impl ConnectionContext {
     pub(super) fn new(
-        tokens: Reloadable<Vec<AuthToken>>,
+        identities: Reloadable<Identities>,
         tls: Option<Reloadable<rustls::ServerConfig>>,
         connections_max: usize,
         metrics: Arc<ServerMetrics>,
         stopping: watch::Receiver<bool>,
     ) -> Self {
         Self {
-            tokens,
+            identities,
             tls,
             metrics,
             stopping,
@@ -228,6 +229,7 @@ async fn accept_tls<S: Socket>(
 
 /// A connection whose client has authenticated.
 struct Authenticated<T> {
+    token: AuthToken,
     stream: T,
     /// The bytes that the client sent behind the handshake.
     received: ReadBuffer,
@@ -243,11 +245,13 @@ async fn authenticate<T: ClientStream>(
     context: &ConnectionContext,
     inbox: Inbox,
 ) -> Option<Authenticated<T>> {
-    let tokens = context.tokens.get();
-    let authenticated = handshake::authenticate(&mut stream, &tokens, context.stopped());
+    let identities = context.identities.get();
+    let authenticated =
+        handshake::authenticate(&mut stream, identities.tokens(), context.stopped());
     let failure = match timeout_at(deadline, authenticated).await {
-        Ok(Ok(received)) => {
+        Ok(Ok((token, received))) => {
             return Some(Authenticated {
+                token,
                 stream,
                 received,
                 inbox,
@@ -280,6 +284,7 @@ async fn run_session<T: ClientStream>(
         Some(Some(authenticated)) if slot.establish() => {
             context.metrics.sessions.add_one();
             let Authenticated {
+                token,
                 stream,
                 received,
                 inbox,
@@ -287,7 +292,7 @@ async fn run_session<T: ClientStream>(
             let id = SessionId(context.next_session.fetch_add(1, Ordering::Relaxed));
             let metrics = Arc::clone(&context.metrics);
             let session = Session::new(id, client, stream, received, inbox, metrics);
-            session.run().await;
+            session.run(token).await;
         }
         Some(None) => {}
         Some(Some(_)) | None => context.metrics.record(client, ClientFailure::Evicted),

@@ -42,9 +42,9 @@ use support::reloadable::Reloadable;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
-use wire::AuthToken;
 
 use crate::driver::{self, DriverTask, Queries};
+use crate::identities::Identities;
 use listener::ConnectionContext;
 
 pub use metrics::ServerMetrics;
@@ -55,9 +55,8 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// Settings of a [`Server`].
 pub struct ServerConfig {
-    /// The accepted tokens: one, or two while they are being rotated. The empty token if clients
-    /// need none.
-    pub tokens: Reloadable<Vec<AuthToken>>,
+    /// The accepted auth tokens, and what each allows.
+    pub identities: Reloadable<Identities>,
     /// Makes every connection a TLS connection, if set.
     pub tls: Option<Reloadable<rustls::ServerConfig>>,
     /// Most connections at a time, those in their handshake included.
@@ -90,9 +89,15 @@ impl Server {
         let address = listener.local_addr()?;
         let metrics = Arc::new(ServerMetrics::default());
         let (stopping, stops) = watch::channel(false);
-        let (inbox, driver) = driver::start(consensus, config.own, config.limits, config.clock);
+        let (inbox, driver) = driver::start(
+            consensus,
+            config.own,
+            config.limits,
+            config.identities.clone(),
+            config.clock,
+        );
         let context = ConnectionContext::new(
-            config.tokens,
+            config.identities.clone(),
             config.tls,
             config.connections_max,
             Arc::clone(&metrics),
@@ -102,6 +107,8 @@ impl Server {
             driver: driver.queries(),
             metrics,
             slots: context.slots(),
+            connections_max: config.connections_max,
+            identities: config.identities,
             stopping: stops,
         };
         let accepting = tokio::spawn(listener::accept_all(listener, Arc::new(context), inbox));
@@ -165,6 +172,8 @@ pub struct ServerView {
     driver: Queries,
     metrics: Arc<ServerMetrics>,
     slots: ConnectionSlots,
+    connections_max: usize,
+    identities: Reloadable<Identities>,
     stopping: watch::Receiver<bool>,
 }
 
@@ -182,6 +191,16 @@ impl ServerView {
     /// Returns the number of open connections, those in their handshake included.
     pub fn connections(&self) -> usize {
         self.slots.used()
+    }
+
+    /// Returns the most connections that can be open.
+    pub fn connections_max(&self) -> usize {
+        self.connections_max
+    }
+
+    /// Returns the identities of the server's clients.
+    pub fn identities(&self) -> &Reloadable<Identities> {
+        &self.identities
     }
 
     /// Returns true once a planned stop has begun.

@@ -55,14 +55,14 @@ use engine::coordinator::SessionId;
 use support::timer::LazyTimer;
 use tokio::io::ReadBuf;
 use tokio::sync::{AcquireError, OwnedSemaphorePermit, Semaphore};
-use wire::{Decode, Key, Reason, Reply, Request, Token, decode_request};
+use wire::{AuthToken, Decode, Key, Reason, Reply, Request, Token, decode_request};
 
 use super::metrics::{ClientFailure, ServerMetrics};
 use super::read_buffer::ReadBuffer;
 use super::stream::{ClientStream, discard, shut_down};
 use super::timeouts::{SessionTimeout, Timeouts};
 use super::write_buffer::{REPLIES_PER_WRITE_MAX, WriteBuffer};
-use crate::driver::{DriverGone, Inbox, Outbox, OutboxContents, SessionMessage};
+use crate::driver::{DriverGone, Inbox, Outbox, OutboxContents, ProvenClient, SessionMessage};
 
 /// With more unsent replies than this, a session is not read from.
 const UNSENT_REPLIES_MAX: usize = 256;
@@ -147,9 +147,9 @@ impl<T: ClientStream> Session<T> {
         }
     }
 
-    /// Serves the client until the connection ends.
-    pub(super) async fn run(mut self) {
-        let Ok(served) = catch_panic(self.serve()).await else {
+    /// Serves the client, which has proven `token`, until the connection ends.
+    pub(super) async fn run(mut self, token: AuthToken) {
+        let Ok(served) = catch_panic(self.serve(token)).await else {
             return self.abandon().await;
         };
         let flushed = served.unwrap_or(false);
@@ -178,10 +178,14 @@ impl<T: ClientStream> Session<T> {
     }
 
     /// Serves the client. Returns true if all replies are flushed.
-    async fn serve(&mut self) -> Result<bool, DriverGone> {
+    async fn serve(&mut self, token: AuthToken) -> Result<bool, DriverGone> {
         let opened = SessionMessage::Opened {
             session: self.id,
             outbox: Arc::clone(&self.outbox),
+            client: ProvenClient {
+                address: self.client,
+                token,
+            },
         };
         self.inbox.send(opened).await?;
         // The first frames may have come right behind the handshake.

@@ -31,14 +31,7 @@ pub fn read(direct: Option<(&str, Vec<u8>)>, file: Option<&Path>) -> Result<Vec<
         (None, None) => return Ok(Vec::new()),
         (None, Some(path)) => path,
     };
-    let text = match fs::metadata(path) {
-        Ok(meta) if meta.len() > FILE_BYTES_MAX => {
-            return Err(format!("the file has more than {FILE_BYTES_MAX} bytes"));
-        }
-        Ok(_) => fs::read(path),
-        Err(error) => Err(error),
-    };
-    let text = text.map_err(|error| format!("cannot read it: {error}"))?;
+    let text = read_file(path)?;
     let lines = text.split(|&byte| byte == b'\n');
     let lines = lines.map(|line| line.strip_suffix(b"\r").unwrap_or(line));
     let lines = lines.filter(|line| !line.is_empty());
@@ -47,6 +40,18 @@ pub fn read(direct: Option<(&str, Vec<u8>)>, file: Option<&Path>) -> Result<Vec<
         return Err("it holds no token or secret".to_owned());
     }
     Ok(secrets)
+}
+
+/// Reads a small file as a whole. An error is half a sentence about it.
+pub fn read_file(path: &Path) -> Result<Vec<u8>, String> {
+    let text = match fs::metadata(path) {
+        Ok(meta) if meta.len() > FILE_BYTES_MAX => {
+            return Err(format!("the file has more than {FILE_BYTES_MAX} bytes"));
+        }
+        Ok(_) => fs::read(path),
+        Err(error) => Err(error),
+    };
+    text.map_err(|error| format!("cannot read it: {error}"))
 }
 
 /// Writes a file. If it is new, only its owner can read it.

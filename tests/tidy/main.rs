@@ -10,6 +10,7 @@
 
 mod circles;
 mod lexer;
+mod log_lines;
 mod modules;
 mod words;
 
@@ -35,6 +36,8 @@ enum Rule {
     Summary,
     /// A thing has one name.
     Retired,
+    /// The page about the log explains each of its lines.
+    LogLine,
 }
 
 /// One place that breaks a rule.
@@ -87,6 +90,7 @@ fn check(sources: &[Source]) -> Vec<Finding> {
     let mut findings = circles::check(sources, &tokens);
     for (source, tokens) in sources.iter().zip(&tokens) {
         words::check(source, tokens, &mut findings);
+        log_lines::check(source, tokens, &mut findings);
     }
     findings.sort();
     findings.dedup();

@@ -12,7 +12,7 @@ use std::fmt;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use sha2::{Digest as _, Sha256};
-use subtle::{Choice, ConstantTimeEq as _};
+use subtle::{Choice, ConditionallySelectable as _, ConstantTimeEq as _};
 
 use crate::{Decode, Reason};
 
@@ -123,17 +123,22 @@ pub fn digest(token: &AuthToken, nonce: &Nonce) -> [u8; DIGEST_BYTES] {
     text
 }
 
-/// Returns whether `answer`, a line without its newline, proves one of `tokens`. It is compared in
-/// full with all of them, so the time that this takes depends on neither which token matched nor
-/// how much of a digest did.
+/// Returns whether `answer`, a line without its newline, proves one of `tokens`; see [`identify`].
 pub fn verify(answer: &[u8], nonce: &Nonce, tokens: &[AuthToken]) -> bool {
-    let none = Choice::from(0);
-    tokens
-        .iter()
-        .fold(none, |found, token| {
-            found | digest(token, nonce).ct_eq(answer)
-        })
-        .into()
+    identify(answer, nonce, tokens).is_some()
+}
+
+/// Returns the position of the token that `answer`, a line without its newline, proves. It is
+/// compared in full with all of them, so the time that this takes depends on neither which token
+/// matched nor how much of a digest did.
+pub fn identify(answer: &[u8], nonce: &Nonce, tokens: &[AuthToken]) -> Option<usize> {
+    let (mut found, mut position) = (Choice::from(0), 0_u64);
+    for (candidate, token) in (0..).zip(tokens) {
+        let matches = digest(token, nonce).ct_eq(answer);
+        position.conditional_assign(&candidate, matches);
+        found |= matches;
+    }
+    bool::from(found).then_some(position as usize)
 }
 
 #[cfg(test)]

@@ -13,7 +13,7 @@ pub use frame::{
 };
 pub use handshake::{
     AuthToken, DIGEST_BYTES, HANDSHAKE_LINE_BYTES_MAX, NONCE_BYTES, NONCE_RANDOM_BYTES, Nonce,
-    decode_challenge, decode_line, digest, verify,
+    decode_challenge, decode_line, digest, identify, verify,
 };
 pub use types::{
     KEY_BYTES_MAX, Key, KeyError, LEASE_SECONDS_MAX, Lease, LeaseError, Owner, Token, Wait,

@@ -1,6 +1,9 @@
 //! The coordinator's input and output.
 
+use std::sync::Arc;
+
 use crate::feed::{Activation, LeaderEpoch, Status};
+use crate::identity::{Denial, Requester, Right};
 use crate::lock_table::Applied;
 use wire::{Acquire, Key, Reason, Release, Reply, Token};
 
@@ -12,7 +15,9 @@ pub struct SessionId(pub u64);
 #[derive(Clone, Debug)]
 pub enum Event {
     /// A connection came through its handshake.
-    Opened(SessionId),
+    Opened(SessionId, Arc<Requester>),
+    /// The identity of a session was changed: its later requests are judged by the new one.
+    IdentityChanged(SessionId, Arc<Requester>),
     /// A session asks for a lock.
     Acquire {
         /// The requester.
@@ -31,8 +36,9 @@ pub enum Event {
         release: Release,
     },
     /// The session's input is over: no more requests will come. With `last` the input was
-    /// malformed: what was asked before and needs no waiting is still answered, then `last` is
-    /// sent. Without it the client closed its side: undecided acquires are given back when granted.
+    /// malformed, or its auth token was withdrawn: what was asked before and needs no waiting is
+    /// still answered, then `last` is sent. Without it the client closed its side: undecided
+    /// acquires are given back when granted.
     InputEnded {
         /// The session.
         session: SessionId,
@@ -81,4 +87,24 @@ pub enum Effect {
     /// A release is settled: its place in the release lane is free again. Exactly one for each
     /// [`Event::Release`].
     ReleaseSettled,
+    /// Count and log a request that its identity may not make. Its reply is an effect of its own.
+    Denied {
+        /// The client that asked.
+        requester: Arc<Requester>,
+        /// The kind of request.
+        request: Right,
+        /// The lock's name.
+        key: Key,
+        /// The reason.
+        denial: Denial,
+    },
+    /// Log a grant that has ended by its lease.
+    Expired {
+        /// The lock's name.
+        key: Key,
+        /// The grant.
+        token: Token,
+        /// The client that got it; `None` if it was made before this epoch.
+        holder: Option<Arc<Requester>>,
+    },
 }

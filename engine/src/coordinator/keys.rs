@@ -10,7 +10,9 @@
 
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::Arc;
 
+use crate::identity::Requester;
 use crate::lock_table::{Grant, Stamp};
 use wire::{Key, Token};
 
@@ -42,10 +44,20 @@ pub(super) enum ReleaseProgress {
     Proposed,
 }
 
+/// A grant that has ended.
+#[derive(Debug)]
+pub(super) struct EndedGrant {
+    pub(super) held: MirroredGrant,
+    /// See [`KeyState::holder`].
+    pub(super) holder: Option<Arc<Requester>>,
+}
+
 /// Everything about one key.
 #[derive(Clone, Debug, Default)]
 pub(super) struct KeyState {
     pub(super) held: Option<MirroredGrant>,
+    /// The client that got `held`, if that was granted in this epoch.
+    pub(super) holder: Option<Arc<Requester>>,
     /// Unanswered acquires, in order of arrival; the first may be under way.
     pub(super) queue: BTreeSet<WaiterId>,
     /// The number of those in `queue` that are counted as waiters.
@@ -147,23 +159,25 @@ impl Keys {
     }
 
     /// Notes that `key` is not held under `token` any more; returns the grant, if it was.
-    pub(super) fn free(&mut self, key: &Key, token: Token) -> Option<MirroredGrant> {
+    pub(super) fn free(&mut self, key: &Key, token: Token) -> Option<EndedGrant> {
         let state = self.states.get_mut(key)?;
         let held = state.held.take_if(|held| held.grant.token == token)?;
         self.ends.remove(&(held.grant.deadline, token));
-        Some(held)
+        let holder = state.holder.take();
+        Some(EndedGrant { held, holder })
     }
 
     /// Frees one key whose lease is over at cluster time `now`, the earliest first; how it was
     /// held.
-    pub(super) fn end_one(&mut self, now: Stamp) -> Option<(Key, MirroredGrant)> {
+    pub(super) fn end_one(&mut self, now: Stamp) -> Option<(Key, EndedGrant)> {
         let first = self.ends.first_entry()?;
         if first.key().0 > now {
             return None;
         }
         let key = first.remove();
-        let held = self.entry(&key).held.take();
-        held.map(|held| (key, held))
+        let state = self.entry(&key);
+        let (held, holder) = (state.held.take()?, state.holder.take());
+        Some((key, EndedGrant { held, holder }))
     }
 
     /// Forgets `key` if there is nothing to know about it, and gives memory back after a crowd.

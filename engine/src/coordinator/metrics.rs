@@ -30,10 +30,23 @@ pub struct CoordinatorMetrics {
     pub expired: u64,
     /// Grants that no client could be told of, and that the coordinator releases itself.
     pub given_back: u64,
+    /// Acquires that met a limit while a gate was closed, by gate.
+    pub busy: BusyByGate,
     /// From an acquire's arrival to its grant, in nanoseconds; only of those that were granted.
     pub waits: Histogram,
     /// From a grant to its release or the end of its lease, in nanoseconds.
     pub holds: Histogram,
+}
+
+/// Counts of acquires that got `B`. They also show a gate that was closed for a moment only.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct BusyByGate {
+    /// While the gate for acquires in flight was closed.
+    pub acquires: u64,
+    /// While the gate for waiters was closed.
+    pub waiters: u64,
+    /// While the gate for active keys was closed.
+    pub keys: u64,
 }
 
 impl Default for CoordinatorMetrics {
@@ -41,6 +54,7 @@ impl Default for CoordinatorMetrics {
         Self {
             expired: 0,
             given_back: 0,
+            busy: BusyByGate::default(),
             waits: Histogram::new(SPAN_NANOS),
             holds: Histogram::new(SPAN_NANOS),
         }
@@ -51,6 +65,13 @@ impl CoordinatorMetrics {
     /// Counts an acquire that `arrived` then and is granted `now`.
     pub(super) fn waited(&mut self, arrived: u64, now: u64) {
         self.waits.observe(now.saturating_sub(arrived));
+    }
+
+    /// Counts an acquire that has met a limit.
+    pub(super) fn turned_away(&mut self, closed: ClosedGates) {
+        self.busy.acquires += u64::from(closed.acquires);
+        self.busy.waiters += u64::from(closed.waiters);
+        self.busy.keys += u64::from(closed.keys);
     }
 
     /// Counts a grant that has ended. One from before this epoch has no known beginning.

@@ -41,6 +41,8 @@
 //! | `event` | what comes in and goes out |
 //! | `sessions`, `waiters`, `keys` | one record for each session, unanswered acquire and key |
 //! | `admission` | limits, and what counts against which |
+//! | `quotas` | the same for each identity |
+//! | `inspection` | holders and queues, for people |
 //! | `cluster_clock` | the stamps of one epoch |
 //! | `serving` | all of these for one epoch, and the requests that wait for a batch or an outcome |
 //! | `requests`, `batches`, `outcomes` | the three steps of a request through `serving` |
@@ -53,10 +55,12 @@ mod admission;
 mod batches;
 mod cluster_clock;
 mod event;
+mod inspection;
 mod keys;
 mod leader;
 mod metrics;
 mod outcomes;
+mod quotas;
 mod requests;
 mod serving;
 mod sessions;
@@ -66,15 +70,18 @@ mod tests;
 mod waiters;
 
 use std::iter::repeat_n;
+use std::sync::Arc;
 
-use wire::{Acquire, Key, Reason, Release, Reply};
+use wire::{Acquire, Key, Reason, Release, Reply, Token};
 
 use crate::feed::{Activation, LeaderEpoch, Status};
 use crate::lock_table::Batch;
 
 pub use admission::Limits;
 pub use event::{Effect, Event, SessionId};
-pub use metrics::{ClosedGates, CoordinatorGauges, CoordinatorMetrics};
+pub use inspection::{InspectedWaiter, Inspection};
+pub use metrics::{BusyByGate, ClosedGates, CoordinatorGauges, CoordinatorMetrics};
+pub use quotas::QuotaUsage;
 
 use leader::LeaderAddress;
 use serving::Serving;
@@ -127,9 +134,14 @@ impl Coordinator {
             });
         }
         match event {
-            Event::Opened(session) => {
-                self.sessions.open(session);
+            Event::Opened(session, requester) => {
+                self.sessions.open(session, requester);
                 self.leader.tell(self.is_active(), session, effects);
+            }
+            Event::IdentityChanged(session, requester) => {
+                if let Some(session) = self.sessions.get_mut(session) {
+                    session.requester = requester;
+                }
             }
             Event::Acquire {
                 session,
@@ -211,13 +223,19 @@ impl Coordinator {
         self.serving.is_some()
     }
 
-    /// Returns the number of acquires that are counted as waiters of `key`.
-    pub fn waiters(&self, key: &Key) -> usize {
-        let state = self
-            .serving
-            .as_ref()
-            .and_then(|serving| serving.keys.get(key));
-        state.map_or(0, |state| state.queued)
+    /// Returns the holder of the grant `token` of `key`, and the first `queue_max` waiters at
+    /// `now`. A coordinator that does not serve knows neither.
+    pub fn inspect(&self, now: u64, key: &Key, token: Token, queue_max: usize) -> Inspection {
+        let serving = self.serving.as_ref();
+        let inspection = serving.map(|serving| serving.inspect(now, key, token, queue_max));
+        inspection.unwrap_or_default()
+    }
+
+    /// Returns how much of its quota the identity with this name uses.
+    pub fn usage(&self, name: &str) -> QuotaUsage {
+        let serving = self.serving.as_ref();
+        let usage = serving.map(|serving| serving.quotas.usage(name));
+        usage.unwrap_or_default()
     }
 
     /// Returns the size of everything that the coordinator keeps.
@@ -316,12 +334,13 @@ impl Coordinator {
                 effects.push(Effect::Reply(id, Reply::Busy { owner, key }));
             }
             Some(serving) if !session.refused => {
+                let requester = Arc::clone(&session.requester);
                 let mut step = Step {
                     now,
                     sessions: &mut self.sessions,
                     effects,
                 };
-                serving.acquire(id, arrived, acquire, &mut step);
+                serving.acquire(id, requester, arrived, acquire, &mut step);
             }
             _ => {
                 session.refused = true;

@@ -3,9 +3,13 @@
 //! Outcomes are taken in log order, and each is answered at once: so of one session's replies that
 //! the table decided an earlier one was decided earlier, which is what a client's probe relies on.
 
+use std::sync::Arc;
+
 use wire::{Key, Reason, Reply, Token};
 
 use super::event::{Effect, SessionId};
+use super::keys::EndedGrant;
+use super::quotas::Claim;
 use super::serving::{BatchInFlight, PendingRelease, Serving};
 use super::sessions::Input;
 use super::step::Step;
@@ -39,10 +43,12 @@ impl Serving {
     /// (there is none such in this epoch) is not this coordinator's: it only moves the mirror's
     /// clock.
     pub(super) fn applied(&mut self, applied: Applied, step: &mut Step) {
-        while let Some((key, held)) = self.keys.end_one(applied.now) {
+        while let Some((key, ended)) = self.keys.end_one(applied.now) {
             self.metrics.expired += 1;
-            self.metrics.held(held.since, step.now);
+            self.count_end(&key, &ended, step.now);
             self.promote(&key);
+            let (token, holder) = (ended.held.grant.token, ended.holder);
+            step.effects.push(Effect::Expired { key, token, holder });
         }
         let Some(batch) = self.land(&applied) else {
             return;
@@ -67,6 +73,14 @@ impl Serving {
         self.confirm(batch.next_waiter, step);
     }
 
+    /// Counts the end of a grant, in the metrics and for the quota of its holder.
+    fn count_end(&mut self, key: &Key, ended: &EndedGrant, now: u64) {
+        self.metrics.held(ended.held.since, now);
+        if let Some(holder) = &ended.holder {
+            self.quotas.remove(&holder.identity, key, Claim::Grant);
+        }
+    }
+
     /// Takes out the batch in flight that was applied, which is always the oldest.
     fn land(&mut self, applied: &Applied) -> Option<BatchInFlight> {
         let oldest = self.in_flight.front()?;
@@ -81,9 +95,17 @@ impl Serving {
         if let Attempt::Granted(grant) = attempt {
             self.keys.hold(key, grant, Some(step.now));
         }
-        self.keys.entry(key).proposed = None;
-        let session = self.waiters.get(id).session;
-        if let Some(session) = step.sessions.get_mut(session) {
+        let (state, waiter) = (self.keys.entry(key), self.waiters.get(id));
+        state.proposed = None;
+        if let Attempt::Granted(_) = attempt {
+            let holder = Arc::clone(&waiter.requester);
+            self.quotas.add(&holder.identity, key, Claim::Grant);
+            // The mirror has missed the end of a grant only if a foreign batch released it.
+            if let Some(before) = state.holder.replace(holder) {
+                self.quotas.remove(&before.identity, key, Claim::Grant);
+            }
+        }
+        if let Some(session) = step.sessions.get_mut(waiter.session) {
             session.waiters_proposed -= 1;
         }
         self.conclude(id, attempt.into(), step);
@@ -116,15 +138,14 @@ impl Serving {
 
     /// Answers a release; `is_released` says if its token was the key's current one.
     fn released(&mut self, key: &Key, release: PendingRelease, is_released: bool, step: &mut Step) {
-        let PendingRelease { token, session } = release;
-        if is_released && let Some(held) = self.keys.free(key, token) {
-            self.metrics.held(held.since, step.now);
+        if is_released && let Some(ended) = self.keys.free(key, release.token) {
+            self.count_end(key, &ended, step.now);
         }
-        let Some(id) = session else { return };
+        let Some(id) = release.session else { return };
         self.releases -= 1;
         if let Some(session) = step.sessions.get_mut(id) {
             session.releases -= 1;
-            let key = key.clone();
+            let (key, token) = (key.clone(), release.echo);
             let reply = if is_released {
                 Reply::Released { token, key }
             } else {

@@ -5,16 +5,30 @@
 //! answered. So no later acquire can reach the log first, and no waiter is asked for in vain. An
 //! acquire without a wait is one whose wait is over at once: it gets its `T` as soon as that is
 //! [confirmed](super::waiters), unless it has come to be first by then.
+//!
+//! # Requests that an identity may not make
+//!
+//! Such an acquire gets its `B` at once, like one that meets a limit. Such a release must *not* get
+//! its `N` at once. A client counts a lease from the sending of a release that was answered before
+//! the grant. An `N` that overtook a grant in flight would make the client believe in a lease that
+//! is over. So the release goes through the log like any other, under a token that frees nothing.
+
+use std::sync::Arc;
 
 use wire::{Acquire, Key, Release, Reply, Token, Wait};
 
 use super::admission::CountedAs;
 use super::event::SessionId;
 use super::keys::ReleaseProgress;
-use super::serving::Serving;
+use super::quotas::Claim;
+use super::serving::{PendingRelease, Serving};
 use super::sessions::{Input, Session};
 use super::step::Step;
 use super::waiters::{Waiter, WaiterId};
+use crate::identity::{Requester, Right};
+
+/// The token that is never issued. Clients release it to learn the time, which needs no right.
+const NO_TOKEN: Token = Token::new(0);
 
 /// How much before its limit a wait ends in `T`, in nanoseconds: the reply is to reach the client
 /// before the client's own deadline.
@@ -25,6 +39,7 @@ impl Serving {
     pub(super) fn acquire(
         &mut self,
         id: SessionId,
+        requester: Arc<Requester>,
         arrived: u64,
         acquire: Acquire,
         step: &mut Step,
@@ -36,12 +51,23 @@ impl Serving {
             key,
         } = acquire;
         let deadline = wait_deadline(arrived, wait);
-        let Some(counted_as) = self.admit(&key, deadline <= step.now) else {
+        let counted_as = self.admit(&key, deadline <= step.now);
+        let identity = &requester.identity;
+        let allowed = identity.check(Right::Acquire, key.as_str()).and_then(|()| {
+            let claim = counted_as.map(Claim::Acquire);
+            claim.map_or(Ok(()), |claim| self.quotas.check(identity, &key, claim))
+        });
+        let (Some(counted_as), Ok(())) = (counted_as, allowed) else {
+            match allowed {
+                Ok(()) => self.metrics.turned_away(self.gauges().closed),
+                Err(denial) => step.deny(requester, Right::Acquire, &key, denial),
+            }
             step.reply(id, Reply::Busy { owner, key });
             return;
         };
         let waiter = Waiter {
             session: id,
+            requester,
             owner,
             arrived,
             key,
@@ -71,13 +97,26 @@ impl Serving {
     /// Takes in a release of a session that may ask. It always goes to the table, whatever its
     /// token.
     pub(super) fn release(&mut self, id: SessionId, release: Release, step: &mut Step) {
-        let Release { token, key } = release;
-        if let Some(session) = step.sessions.get_mut(id) {
-            session.releases += 1;
-        }
+        let Release { token: echo, key } = release;
+        let session = step.sessions.get_mut(id).expect("the session may ask");
+        session.releases += 1;
+        let identity = &session.requester.identity;
+        let token = match identity.check(Right::Release, key.as_str()) {
+            Err(denial) if echo != NO_TOKEN => {
+                let requester = Arc::clone(&session.requester);
+                step.deny(requester, Right::Release, &key, denial);
+                NO_TOKEN
+            }
+            _ => echo,
+        };
         self.releases += 1;
         self.mark_release(&key, token, ReleaseProgress::Pending);
-        self.push_release(key, token, Some(id));
+        let release = PendingRelease {
+            token,
+            echo,
+            session: Some(id),
+        };
+        self.push_release(key, release);
     }
 
     /// Notes how far a release of `token` has come.

@@ -13,6 +13,7 @@ use super::cluster_clock::ClusterClock;
 use super::event::SessionId;
 use super::keys::{Keys, ReleaseProgress};
 use super::metrics::{ClosedGates, CoordinatorGauges, CoordinatorMetrics};
+use super::quotas::{Claim, Quotas};
 use super::sessions::Sessions;
 use super::waiters::{Waiter, WaiterId, Waiters};
 use crate::feed::{Activation, LeaderEpoch};
@@ -35,7 +36,10 @@ pub(super) struct TableRequest {
 /// A release that has no outcome yet.
 #[derive(Clone, Debug)]
 pub(super) struct PendingRelease {
+    /// The token that the lock table is asked to release.
     pub(super) token: Token,
+    /// The token in the request and its reply; it differs if the requester may not release it.
+    pub(super) echo: Token,
     /// The requester. `None`: the coordinator itself, because no client was told of the grant.
     pub(super) session: Option<SessionId>,
 }
@@ -59,6 +63,7 @@ pub(super) struct Serving {
     pub(super) keys: Keys,
     pub(super) waiters: Waiters,
     pub(super) admission: Admission,
+    pub(super) quotas: Quotas,
     pub(super) clock: ClusterClock,
     /// In order of arrival. Bounded by the keys that have a record (acquires and own releases: one
     /// a key) and the release lane.
@@ -83,6 +88,7 @@ impl Serving {
             epoch: activation.epoch,
             origin: activation.origin,
             admission: Admission::new(limits),
+            quotas: Quotas::default(),
             keys,
             waiters: Waiters::default(),
             clock: ClusterClock::new(activation.now, activation.moved_at),
@@ -98,6 +104,8 @@ impl Serving {
     pub(super) fn insert_waiter(&mut self, now: u64, waiter: Waiter, sessions: &mut Sessions) {
         let (session, counted_as) = (waiter.session, waiter.counted_as);
         let key = waiter.key.clone();
+        let identity = &waiter.requester.identity;
+        self.quotas.add(identity, &key, Claim::Acquire(counted_as));
         let id = self.waiters.insert(now, waiter);
         if let Some(session) = sessions.get_mut(session) {
             session.waiters.insert(id);
@@ -116,6 +124,9 @@ impl Serving {
             session.waiters.remove(&id);
         }
         self.admission.gate(waiter.counted_as).leave();
+        let identity = &waiter.requester.identity;
+        let claim = Claim::Acquire(waiter.counted_as);
+        self.quotas.remove(identity, &waiter.key, claim);
         let state = self.keys.entry(&waiter.key);
         state.queue.remove(&id);
         state.queued -= usize::from(waiter.counted_as == CountedAs::Waiter);
@@ -152,15 +163,20 @@ impl Serving {
         {
             held.release = ReleaseProgress::Pending;
             self.metrics.given_back += 1;
-            self.push_release(key.clone(), token, None);
+            let release = PendingRelease {
+                token,
+                echo: token,
+                session: None,
+            };
+            self.push_release(key.clone(), release);
         }
     }
 
     /// Has one of the next batches release `key`.
-    pub(super) fn push_release(&mut self, key: Key, token: Token, session: Option<SessionId>) {
+    pub(super) fn push_release(&mut self, key: Key, release: PendingRelease) {
         self.pending.push_back(TableRequest {
             key,
-            release: Some(PendingRelease { token, session }),
+            release: Some(release),
             waiter: None,
         });
     }

@@ -1,11 +1,13 @@
 //! The sessions, as the coordinator knows them.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use wire::{Reason, Reply};
 
 use super::event::{Effect, SessionId};
 use super::waiters::WaiterId;
+use crate::identity::Requester;
 
 /// The state of a session's input.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,6 +23,7 @@ pub(super) enum Input {
 /// One session's requests that are not answered, and what was promised to it.
 #[derive(Clone, Debug)]
 pub(super) struct Session {
+    pub(super) requester: Arc<Requester>,
     pub(super) input: Input,
     /// `M`, `E no_leader` or `E not_active` was sent: every later request is refused as well.
     pub(super) refused: bool,
@@ -33,8 +36,9 @@ pub(super) struct Session {
 }
 
 impl Session {
-    fn new() -> Self {
+    fn new(requester: Arc<Requester>) -> Self {
         Self {
+            requester,
             input: Input::Open,
             refused: false,
             waiters: BTreeSet::new(),
@@ -84,8 +88,8 @@ pub(super) struct Sessions(BTreeMap<SessionId, Session>);
 
 impl Sessions {
     /// A connection came through its handshake.
-    pub(super) fn open(&mut self, id: SessionId) {
-        self.0.entry(id).or_insert_with(Session::new);
+    pub(super) fn open(&mut self, id: SessionId, requester: Arc<Requester>) {
+        self.0.entry(id).or_insert_with(|| Session::new(requester));
     }
 
     /// The session is gone; what it was.

@@ -1,9 +1,12 @@
 //! The handling of one event: its time, the sessions, and its effects.
 
-use wire::Reply;
+use std::sync::Arc;
+
+use wire::{Key, Reply};
 
 use super::event::{Effect, SessionId};
 use super::sessions::Sessions;
+use crate::identity::{Denial, Requester, Right};
 
 /// The handling of one event.
 pub(super) struct Step<'a> {
@@ -18,6 +21,22 @@ impl Step<'_> {
     /// Sends `reply` to a session that is there.
     pub(super) fn reply(&mut self, id: SessionId, reply: Reply) {
         self.effects.push(Effect::Reply(id, reply));
+    }
+
+    /// Has a request counted and logged that its identity may not make.
+    pub(super) fn deny(
+        &mut self,
+        requester: Arc<Requester>,
+        request: Right,
+        key: &Key,
+        denial: Denial,
+    ) {
+        self.effects.push(Effect::Denied {
+            requester,
+            request,
+            key: key.clone(),
+            denial,
+        });
     }
 
     /// Tells the session to finish, and forgets it, if its input is over and all is decided.

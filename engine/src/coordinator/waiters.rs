@@ -17,11 +17,13 @@
 //! before it is confirmed stays in its queue until then.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use wire::{Key, Lease, Owner};
 
 use super::admission::CountedAs;
 use super::event::SessionId;
+use crate::identity::Requester;
 
 /// One waiter; a later arrival has a greater number, so order of id is order of arrival.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -30,8 +32,9 @@ pub(super) struct WaiterId(u64);
 /// An acquire that is not answered yet.
 #[derive(Clone, Debug)]
 pub(super) struct Waiter {
-    /// The requester.
     pub(super) session: SessionId,
+    /// The client of the session, as it was when the acquire arrived.
+    pub(super) requester: Arc<Requester>,
     pub(super) owner: Owner,
     /// Monotonic time of the request, in nanoseconds.
     pub(super) arrived: u64,

@@ -115,7 +115,11 @@ pub(crate) async fn transfer_lead(
         (metrics.current_term, successor)
     };
     let given_up = leadership.give_up(term);
-    tracing::info!(term, successor, "transferring the lead");
+    tracing::info!(
+        term,
+        successor = format!("{successor:016x}"),
+        "transferring the lead"
+    );
     let asked = raft.trigger().transfer_leader(successor).await;
     asked.map_err(|_| OperatorRefusal::NotTakenOver)?;
     given_up.keep();

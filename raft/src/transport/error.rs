@@ -122,7 +122,7 @@ pub enum Refusal {
     #[error("one of the nodes belongs to no cluster yet")]
     NoCluster,
     /// The dialer expects another node than the one at this address.
-    #[error("the node at this address has another id: {node_id}")]
+    #[error("the node at this address has another id: {node_id:016x}")]
     OtherNode {
         /// The id of the node at this address.
         node_id: u64,

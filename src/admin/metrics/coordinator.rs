@@ -1,7 +1,9 @@
 //! The metrics of the coordinator and the driver.
 
+use engine::identity::Denial;
+
 use super::page::{Page, Unit};
-use crate::driver::{DriverReport, ReplyMetrics};
+use crate::driver::{DriverReport, IdentityReport, ReplyMetrics};
 
 pub(super) fn add(page: &mut Page, driver: &DriverReport) {
     page.gauge(
@@ -40,6 +42,31 @@ pub(super) fn add(page: &mut Page, driver: &DriverReport) {
         Unit::One,
     );
     gauges(page, driver);
+    identities(page, &driver.identities);
+}
+
+fn identities(page: &mut Page, identities: &[IdentityReport]) {
+    page.twice_labelled_counter(
+        "ticketing_identity_denied_total",
+        "Acquires and releases that an identity may not make, by the field that forbids them.",
+        ["identity", "reason"],
+        identities.iter().flat_map(|identity| {
+            let labels = Denial::ALL.map(|denial| [&*identity.name, denial.as_str()]);
+            labels.into_iter().zip(identity.denied)
+        }),
+    );
+    page.labelled_gauge(
+        "ticketing_identity_keys",
+        "Keys that an identity holds or asks for, as far as this node knows.",
+        "identity",
+        identities.iter().map(|one| (&*one.name, one.usage.keys)),
+    );
+    page.labelled_gauge(
+        "ticketing_identity_waiters",
+        "Acquires of an identity that queue on this node.",
+        "identity",
+        identities.iter().map(|one| (&*one.name, one.usage.waiters)),
+    );
 }
 
 fn requests(page: &mut Page, replies: &ReplyMetrics) {

@@ -5,7 +5,7 @@
 //! [report](super::report), so there is no registry. To add one, count it where it happens, name it
 //! here, and describe it in docs/OPERATIONS.md; a test compares the two.
 //!
-//! The size of the page depends on the number of the cluster's members only: no label takes its
+//! The size of the page depends on the numbers of members and identities only: no label takes its
 //! values from clients, keys least of all. These files name all labels and their values.
 //!
 //! A metric that is not known is left out, not shown as zero: those of the coordinator when it does
@@ -62,6 +62,11 @@ fn connections(page: &mut Page, report: &NodeReport, server: &ServerMetrics) {
         "ticketing_connections",
         "Client connections that are open, those in their handshake included.",
         report.connections,
+    );
+    page.gauge(
+        "ticketing_connections_max",
+        "The most client connections that can be open: MAX_CONNECTIONS.",
+        report.connections_max,
     );
     page.counter(
         "ticketing_connections_accepted_total",

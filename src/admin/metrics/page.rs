@@ -91,6 +91,24 @@ impl Page {
         self.family(name, help, MetricType::COUNTER, values.collect());
     }
 
+    /// Adds a counter for each pair of values of two labels.
+    pub(super) fn twice_labelled_counter<'v>(
+        &mut self,
+        name: &str,
+        help: &str,
+        labels: [&str; 2],
+        values: impl IntoIterator<Item = ([&'v str; 2], u64)>,
+    ) {
+        let values = values.into_iter().map(|([first, second], value)| {
+            labelled(
+                labelled(counter(value), labels[0], first),
+                labels[1],
+                second,
+            )
+        });
+        self.family(name, help, MetricType::COUNTER, values.collect());
+    }
+
     /// Adds a histogram.
     pub(super) fn histogram(&mut self, name: &str, help: &str, values: &Histogram, unit: Unit) {
         let scale = |number: u64| match unit {
@@ -151,7 +169,9 @@ fn labelled(mut metric: Metric, label: &str, value: &str) -> Metric {
     let mut pair = LabelPair::default();
     pair.set_name(label.to_owned());
     pair.set_value(value.to_owned());
-    metric.set_label(vec![pair]);
+    let mut pairs = metric.take_label();
+    pairs.push(pair);
+    metric.set_label(pairs);
     metric
 }
 

@@ -24,6 +24,14 @@ pub(super) fn find(known: &[&NodeStatus]) -> Vec<String> {
             leaders.join(", ")
         ));
     }
+    let hashes = known
+        .iter()
+        .map(|s| s.identities_hash.as_deref().unwrap_or("none"));
+    if distinct(hashes.clone()).len() > 1 {
+        lines.push("the identities files differ, so rights change with the leader:".to_owned());
+        let nodes = known.iter().zip(hashes);
+        lines.extend(nodes.map(|(status, hash)| format!("  {} has {hash}", status.address)));
+    }
     let mut states: BTreeMap<(&str, u64), &NodeStatus> = BTreeMap::new();
     for status in known {
         let (Some(id), Some(index)) = (status.cluster_id.as_deref(), status.applied_index) else {

@@ -208,12 +208,15 @@ fn totals(known: &[&NodeStatus], leader: Option<&NodeStatus>) -> Vec<Line> {
     let Some(best) = leader.or_else(furthest) else {
         return Vec::new();
     };
-    let text = format!(
+    let mut text = format!(
         "locks held {}, waiters {}, tokens granted {}, state {}",
         grouped(best.active_keys),
         grouped(best.waiters),
         grouped(best.tokens_granted),
         best.state_hash,
     );
+    if let Some(hash) = &best.identities_hash {
+        text += &format!(", identities {hash}");
+    }
     vec![Line(Tone::Plain, String::new()), Line(Tone::Plain, text)]
 }

@@ -44,6 +44,7 @@ fn node(number: u64, role: NodeRole) -> NodeAnswer {
         waiters: if leads { 3 } else { 0 },
         tokens_granted: 98_765,
         connections: 340,
+        identities_hash: None,
         state_hash: "00f00d0000f00d00".to_owned(),
     };
     NodeAnswer {

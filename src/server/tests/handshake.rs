@@ -3,6 +3,7 @@
 use tokio::time::sleep;
 
 use super::*;
+use crate::identities::Identities;
 
 #[tokio::test]
 async fn the_right_digest_gets_no_reply_and_then_frames_follow() {
@@ -71,9 +72,9 @@ async fn a_long_line_is_refused_before_its_end() {
 
 #[tokio::test]
 async fn either_of_two_tokens_is_accepted() {
-    let tokens = ["old", "new"].map(AuthToken::new).to_vec().into();
+    let identities = Identities::unnamed(["old", "new"].map(AuthToken::new)).into();
     let server = TestServer::single_with(ServerConfig {
-        tokens,
+        identities,
         ..config(9, None)
     });
     for token in ["old", "new"] {
@@ -88,9 +89,9 @@ async fn either_of_two_tokens_is_accepted() {
 
 #[tokio::test]
 async fn without_a_token_the_empty_one_is_asked_for() {
-    let tokens = vec![AuthToken::default()].into();
+    let identities = Identities::unnamed([AuthToken::default()]).into();
     let server = TestServer::single_with(ServerConfig {
-        tokens,
+        identities,
         ..config(9, None)
     });
     let mut client = server.connect(LARGE_PIPE);

@@ -30,6 +30,7 @@ use wire::AuthToken;
 use super::listener::{ConnectionContext, admit};
 use super::{Server, ServerConfig, ServerMetrics};
 use crate::driver::{self, DriverTask, Inbox};
+use crate::identities::Identities;
 
 /// Longer than any time limit of a server.
 const TEST_TIMEOUT: Duration = Duration::from_secs(60);
@@ -53,7 +54,7 @@ impl Clock for TokioClock {
 
 fn config(connections_max: usize, tls: Option<rustls::ServerConfig>) -> ServerConfig {
     ServerConfig {
-        tokens: vec![AuthToken::new(TOKEN)].into(),
+        identities: Identities::unnamed([AuthToken::new(TOKEN)]).into(),
         tls: tls.map(Into::into),
         connections_max,
         own: None,
@@ -95,9 +96,15 @@ impl TestServer {
 
     fn new(consensus: impl Consensus, config: ServerConfig) -> Self {
         let (stopping, stops) = watch::channel(false);
-        let (inbox, driver) = driver::start(consensus, config.own, config.limits, config.clock);
+        let (inbox, driver) = driver::start(
+            consensus,
+            config.own,
+            config.limits,
+            config.identities.clone(),
+            config.clock,
+        );
         let context = ConnectionContext::new(
-            config.tokens,
+            config.identities,
             config.tls,
             config.connections_max,
             Arc::default(),

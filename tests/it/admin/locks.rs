@@ -73,3 +73,27 @@ fn every_node_lists_the_locks_of_the_cluster() {
         });
     }
 }
+
+#[test]
+fn a_lock_names_its_holder_and_its_waiters_in_order() {
+    let server = Server::single(&[]);
+    let mut sessions = [(); 3].map(|()| Raw::connect(&server.address));
+    let mut lock = Value::Null;
+    for (waiters, session) in sessions.iter_mut().enumerate() {
+        session.send(acquire("job", 250, 250, 1));
+        lock = eventually("the request has arrived", SETTLE, || {
+            let list = get(&server.admin, "/v1/locks").json();
+            (list["locks"][0]["waiters"] == waiters).then(|| list["locks"][0].clone())
+        });
+    }
+    let clients = [&lock["holder"], &lock["queue"][0], &lock["queue"][1]];
+    for (client, session) in clients.into_iter().zip(&sessions) {
+        let address = session.writer().local_addr().expect("it is connected");
+        assert_eq!(client["address"], address.to_string(), "{lock}");
+        assert_eq!(client["identity"], "default");
+    }
+    let ms = |value: &Value| value.as_u64().expect("a number");
+    let lease = ms(&lock["held_ms"]) + ms(&lock["remaining_ms"]);
+    assert!((249_999..=250_000).contains(&lease), "{lock}");
+    assert!(ms(&clients[1]["waited_ms"]) >= ms(&clients[2]["waited_ms"]));
+}

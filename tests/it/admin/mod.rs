@@ -2,6 +2,7 @@
 
 mod access;
 mod health;
+mod identities;
 mod locks;
 mod logs;
 mod manual;
@@ -9,3 +10,4 @@ mod metrics;
 mod operators;
 mod status;
 mod truth;
+mod warnings;

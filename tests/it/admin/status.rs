@@ -60,9 +60,9 @@ fn a_cluster_is_one_picture_and_a_node_that_is_gone_is_seen() {
     assert_eq!(text.lines().count(), 2, "{text}");
     assert_eq!(row[..2], ["job/1", &token.to_string()]);
     assert_eq!(
-        row.last(),
-        Some(&"1"),
-        "one waiter, which only the leader knows: {text}"
+        row[6..9],
+        ["1", "default", "at"],
+        "one waiter and the holder, which only the leader knows: {text}"
     );
     let json = ["locks", "--output", "json"];
     let (_, text) = run(&json, &[("TICKETING_ADMIN_ADDRS", &admins)]);

@@ -21,7 +21,7 @@ ticketing() { "$BINARY" "$@"; }
 cargo() { while [ "$1" != -- ]; do shift; done; shift; "$BINARY" "$@"; }
 "#;
 
-const DOCUMENTS: [(&str, &str); 8] = [
+const DOCUMENTS: [(&str, &str); 9] = [
     ("README.md", include_str!("../../../README.md")),
     ("docs/CLI.md", include_str!("../../../docs/CLI.md")),
     (
@@ -39,6 +39,10 @@ const DOCUMENTS: [(&str, &str); 8] = [
     (
         "docs/ROTATION.md",
         include_str!("../../../docs/ROTATION.md"),
+    ),
+    (
+        "docs/STUCK_LOCK.md",
+        include_str!("../../../docs/STUCK_LOCK.md"),
     ),
     ("docs/TESTING.md", include_str!("../../../docs/TESTING.md")),
     (
@@ -137,6 +141,15 @@ const EXAMPLES: &[(&str, &str, Trial)] = &[
                 ("./report.sh", Word::Text("echo reported")),
             ],
             says: "reported",
+            takes: None,
+        },
+    ),
+    (
+        "docs/STUCK_LOCK.md",
+        "ticketing inspect",
+        Trial::Run {
+            replaced: &[],
+            says: "\"jobs/nightly\" is ",
             takes: None,
         },
     ),

@@ -23,7 +23,9 @@ fn a_leader_that_was_not_given_is_named() {
         .map(|other| cluster.nodes[other].address.as_str())
         .collect();
     let leader = &cluster.nodes[leader].address;
-    let expected = format!("the leader is at {leader}, which is not among --addrs\n");
+    let expected = format!(
+        "the leader is at {leader}, which is not among --addrs: add it, or give --follow\n"
+    );
     let all = others.join(",");
     for (subcommand, given, rest) in [
         ("lock", others[0], ["--wait", "3", "job", "true"].as_slice()),

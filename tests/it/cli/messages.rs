@@ -107,11 +107,12 @@ impl Authority {
         Server::single(&["--tls-cert", &cert_file, "--tls-key", &key_file])
     }
 
-    /// Shows an expired certificate, with which no server would start. Returns the address.
-    fn show_expired(&self) -> String {
+    /// Shows a certificate for another year, with which no server would start. Returns the address.
+    fn show_valid_in(&self, year: i32) -> String {
         let key = KeyPair::generate().expect("a key");
         let mut params = CertificateParams::new(["127.0.0.1".to_owned()]).expect("a valid name");
-        params.not_after = date_time_ymd(2000, 1, 1);
+        params.not_before = date_time_ymd(year, 1, 1);
+        params.not_after = date_time_ymd(year + 1, 1, 1);
         let issuer = Issuer::from_params(&self.params, &self.key);
         let certificate = params.signed_by(&key, &issuer).expect("a certificate");
         let config = rustls::ServerConfig::builder_with_provider(support::tls::crypto_provider())
@@ -142,7 +143,8 @@ fn each_fault_of_tls_has_its_own_words() {
     unserved(&right.address, &["--ca", &other_ca], "another authority");
     let wrong_name = ours.serve("db1.example", 4000);
     unserved(&wrong_name.address, &["--ca", &ca], "db1.example");
-    unserved(&ours.show_expired(), &["--ca", &ca], "expired");
+    unserved(&ours.show_valid_in(2000), &["--ca", &ca], "expired");
+    unserved(&ours.show_valid_in(3000), &["--ca", &ca], "not valid yet");
     let plain = Server::single(&[]);
     unserved(&plain.address, &["--ca", &ca], "does not speak TLS");
 }
@@ -164,18 +166,28 @@ fn a_duration_with_a_unit_is_answered_with_what_is_wanted() {
 }
 
 #[test]
-fn a_wait_says_that_it_waits() {
+fn a_wait_says_that_it_waits_and_for_whom() {
     let server = Server::single(&[]);
     Raw::connect(&server.address)
         .ask(acquire("job", 0, 250, 1))
         .token();
-    let waits = client(
+    let mut waits = client(
         "lock",
         &server.address,
         &["--wait", "200", "job", "--", "true"],
     );
+    waits.env("TICKETING_ADMIN_ADDRS", &server.admin);
     let running = Running::start(waits);
     running.said("ticketing: waiting for the lock \"job\"");
+    let holder = running.said("ticketing: \"job\" is held under token 1: ");
+    assert!(holder.contains(" to default at 127.0.0.1:"), "{holder}");
+    let skip = ["--wait", "0", "--skip-code", "3"];
+    fails(
+        &server.address,
+        &skip,
+        3,
+        &["the wait is over, and others held it"],
+    );
 }
 
 #[test]

@@ -3,6 +3,7 @@
 use serde_json::Value;
 
 use super::{addresses_of, code, lock};
+use crate::harness::http::try_get;
 use crate::harness::process::{binary, output};
 use crate::harness::{Cluster, Frame, SETTLE, acquire, eventually, release};
 
@@ -78,6 +79,7 @@ fn a_lock_is_inspected_and_released_without_its_token() {
         .expect("a line");
     let token = format!("token={token}");
     for part in [
+        "identity=\"admin\"",
         "client=127.0.0.1:",
         "key=\"job\"",
         &token,
@@ -106,7 +108,7 @@ fn a_lock_that_was_freed_by_an_operator_goes_to_the_one_who_waits() {
         let waiting = scope.spawn(|| output(waits, 3 * SETTLE));
         eventually("the waiter", SETTLE, || {
             let (_, shown, _) = operate(&cluster, &ALL, &["inspect", "job"]);
-            shown.ends_with(", 1 waiter").then_some(())
+            shown.contains(", 1 waiter\n  1. default at ").then_some(())
         });
         let force = ["release", "--force", "job", "--reason", "test", "--yes"];
         assert_eq!(operate(&cluster, &ALL, &force).0, 0);
@@ -114,6 +116,28 @@ fn a_lock_that_was_freed_by_an_operator_goes_to_the_one_who_waits() {
         assert_eq!(String::from_utf8_lossy(&said.stdout), "mine\n", "{said:?}");
     });
     assert!(cluster.ask(&acquire("job", 10, 250, 1)).token() > token);
+}
+
+#[test]
+fn without_a_quorum_no_key_is_said_to_be_free() {
+    let mut cluster = start();
+    cluster.ask(&acquire("job", 0, 250, 1));
+    cluster.nodes.iter_mut().for_each(|node| node.kill());
+    cluster.nodes[0].start();
+    eventually("its admin endpoint", SETTLE, || {
+        try_get(&cluster.nodes[0].admin, "/livez")
+    });
+    let cluster = &cluster;
+    std::thread::scope(|scope| {
+        for arguments in [&["locks"][..], &["locks", "--json"], &["inspect", "job"]] {
+            scope.spawn(move || {
+                let arguments = [arguments, &["--timeout-ms", "30000"]].concat();
+                let (code, shown, errors) = operate(cluster, &ALL, &arguments);
+                assert_eq!((code, shown.as_str()), (code::NO_SERVER, ""), "{errors}");
+                assert!(errors.contains("quorum"), "{errors}");
+            });
+        }
+    });
 }
 
 #[test]

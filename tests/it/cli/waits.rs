@@ -46,6 +46,20 @@ fn without_a_quorum_no_lock_is_said_to_be_held_by_others() {
 }
 
 #[test]
+fn a_follower_is_enough_with_follow() {
+    let mut cluster = Cluster::start(3);
+    let leader = cluster.settle();
+    let follower = &cluster.nodes[cluster.others(leader)[0]].address;
+    let by_flag = client("acquire", follower, &["--follow", "--wait", "50", "one"]);
+    let mut by_variable = client("acquire", follower, &["--wait", "50", "other"]);
+    by_variable.env("TICKETING_FOLLOW", "true");
+    for command in [by_flag, by_variable] {
+        let said = output(command, 2 * SETTLE);
+        assert!(said.status.success(), "{said:?}");
+    }
+}
+
+#[test]
 fn a_wait_goes_on_when_the_leader_is_killed_unless_told_otherwise() {
     let mut cluster = Cluster::start(3);
     let leader = cluster.settle();

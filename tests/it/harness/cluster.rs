@@ -169,6 +169,14 @@ impl Server {
         String::from_utf8_lossy(&fs::read(&self.log).unwrap_or_default()).into_owned()
     }
 
+    /// Waits until a line of its log has all of `parts`.
+    pub(crate) fn logs(&self, parts: &[&str]) {
+        eventually(&format!("{} logs {parts:?}", self.name), SETTLE, || {
+            let has_all = |line: &str| parts.iter().all(|part| line.contains(part));
+            self.log().lines().any(has_all).then_some(())
+        });
+    }
+
     /// Where it keeps its data.
     pub(crate) fn data_dir(&self) -> &Path {
         &self.data_dir

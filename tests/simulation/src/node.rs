@@ -12,6 +12,7 @@ use raft::type_config::Peer;
 use raft::{Node, Replica};
 use storage::{Crash, Options, SimulatedDisk, Storage};
 use support::net::{BoundPort, TcpListener};
+use ticketing::identities::Identities;
 use ticketing::server::{Server, ServerConfig};
 use tokio::sync::watch;
 use wire::AuthToken;
@@ -130,7 +131,7 @@ impl NodeHost {
             clock: Arc::clone(&clock) as _,
         };
         let server = ServerConfig {
-            tokens: vec![AuthToken::default()].into(),
+            identities: Identities::unnamed([AuthToken::default()]).into(),
             tls: None,
             connections_max: 1024,
             own: Some(own.client),

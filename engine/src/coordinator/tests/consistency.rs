@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::lock_table::Grant;
 use wire::{Key, Owner, Token};
 
-use super::world::{Node, World};
+use super::world::{IDENTITY, Node, World};
 use crate::coordinator::admission::CountedAs;
 use crate::coordinator::serving::{Serving, TableRequest};
 use crate::coordinator::waiters::{Waiter, WaiterId};
@@ -104,6 +104,10 @@ fn check_places(serving: &Serving, keys: &[Key]) {
     }
     assert_eq!(serving.admission.waiters.used(), queued);
     assert_eq!(serving.admission.acquires.used(), in_flight);
+    let states = keys.iter().filter_map(|key| serving.keys.get(key));
+    let claimed = states.filter(|state| state.holder.is_some() || !state.queue.is_empty());
+    let usage = serving.quotas.usage(IDENTITY);
+    assert_eq!((usage.keys, usage.waiters), (claimed.count(), queued));
     let waiters = queued + in_flight;
     assert_eq!(serving.waiters.len(), (waiters, waiters - proposed));
     assert_eq!(waiters_proposed(serving).count(), proposed);

@@ -3,7 +3,7 @@
 use wire::{Acquire, Key, Lease, Owner, Wait};
 
 use super::consistency;
-use super::world::{ROOMY, World};
+use super::world::{ROOMY, World, opened};
 use crate::coordinator::{Event, Limits, SessionId};
 
 const SECOND: u64 = 1_000_000_000;
@@ -43,11 +43,11 @@ fn waiting_crowd() -> World {
         waiters_per_key_max: 5_000,
         ..ROOMY
     });
-    world.handle(Event::Opened(SessionId(0)));
+    world.handle(opened(SessionId(0)));
     world.handle(acquire(0, "job", 0));
     commit(&mut world);
     for session in 1..=50 {
-        world.handle(Event::Opened(SessionId(session)));
+        world.handle(opened(SessionId(session)));
     }
     for waiter in 0..5_000 {
         world.handle(acquire(1 + waiter % 50, "job", 60));
@@ -91,7 +91,7 @@ fn five_thousand_waits_end_at_once() {
 fn a_crowd_of_keys_leaves_no_memory_behind() {
     let mut world = crowded(ROOMY);
     for round in 0..10 {
-        world.handle(Event::Opened(SessionId(round)));
+        world.handle(opened(SessionId(round)));
         for key in 0..3_000 {
             world.handle(acquire(round, &format!("{round}/{key}"), 0));
         }
@@ -123,7 +123,7 @@ fn a_crowd_of_keys_leaves_no_memory_behind() {
 #[test]
 fn a_crowd_of_tries_leaves_no_memory_behind() {
     let mut world = crowded(ROOMY);
-    world.handle(Event::Opened(SessionId(1)));
+    world.handle(opened(SessionId(1)));
     for key in 0..3_500 {
         world.handle(acquire(1, &format!("{key}"), 0));
     }
@@ -143,7 +143,7 @@ fn a_crowd_of_tries_leaves_no_memory_behind() {
 fn coming_and_going_adds_nothing_to_what_is_pending() {
     let mut world = with_keys(ROOMY, 1_000);
     for session in 0..20_000 {
-        world.handle(Event::Opened(SessionId(session)));
+        world.handle(opened(SessionId(session)));
         world.handle(acquire(session, &format!("{session}"), 5));
         world.handle(Event::Closed(SessionId(session)));
     }

@@ -2,7 +2,7 @@
 
 use wire::{Acquire, Key, Lease, Owner, Release, Reply, Token, Wait};
 
-use super::world::{ROOMY, World};
+use super::world::{ROOMY, World, opened};
 use crate::coordinator::{Effect, Event, SessionId};
 
 const SESSION: SessionId = SessionId(1);
@@ -29,7 +29,7 @@ fn acquire(world: &mut World, wait: u8) -> Vec<Effect> {
 fn acquires_are_turned_away_and_releases_go_on_while_the_disk_is_low() {
     let mut world = World::new(None, ROOMY, 65_536);
     world.activate();
-    world.handle(Event::Opened(SESSION));
+    world.handle(opened(SESSION));
     acquire(&mut world, 0);
     world.take(1).expect("there is an acquire");
     world.apply().expect("there is a batch");

@@ -4,7 +4,7 @@ use crate::LeaderEpoch;
 use crate::lock_table::{Applied, Attempt, Grant, Outcome, Stamp};
 use wire::{Acquire, Lease, Owner, Reply, Token, Wait};
 
-use super::world::{ORIGIN, ROOMY, World};
+use super::world::{ORIGIN, ROOMY, World, opened};
 use crate::coordinator::{Effect, Event, SessionId};
 
 const SESSION: SessionId = SessionId(1);
@@ -15,7 +15,7 @@ fn waiting() -> World {
     world.activate();
     world.revoke();
     world.activate();
-    world.handle(Event::Opened(SESSION));
+    world.handle(opened(SESSION));
     world.handle(Event::Acquire {
         session: SESSION,
         arrived: 0,

@@ -6,6 +6,7 @@ mod crowds;
 mod disk;
 mod foreign_batches;
 mod gates;
+mod identities;
 mod observer;
 mod scripts;
 mod simulation;

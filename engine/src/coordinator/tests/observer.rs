@@ -286,6 +286,8 @@ impl Observer {
                     self.answers.closed += 1;
                     closed.insert(*id);
                 }
+                Effect::Denied { .. } => panic!("these sessions may do everything"),
+                Effect::Expired { .. } => {}
                 Effect::ReleaseSettled => {
                     let left = self.releases[node].checked_sub(1);
                     self.releases[node] = left.expect("each release is settled once");

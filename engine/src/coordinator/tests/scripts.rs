@@ -28,7 +28,7 @@ use crate::{LeaderEpoch, Leadership};
 use goldenscript::{ArgumentConsumer, Context, Runner};
 use wire::{Acquire, Key, Lease, Owner, Reason, Release, Reply, Token, Wait};
 
-use super::world::{ROOMY, World};
+use super::world::{ROOMY, World, opened};
 use crate::coordinator::{Effect, Event, Limits, SessionId};
 use crate::testscripts::{parse_time, play, time};
 
@@ -183,7 +183,7 @@ impl Runner for Script {
                 Some(epoch) => self.0.revoke_until(LeaderEpoch(epoch.parse()?)),
                 None => self.0.revoke(),
             }),
-            "open" => self.each(&mut args, Event::Opened)?,
+            "open" => self.each(&mut args, opened)?,
             "close" => self.each(&mut args, Event::Closed)?,
             "take" => {
                 let commands_max = number(&mut args, "max", usize::MAX)?;
@@ -282,6 +282,8 @@ fn describe_effect(effect: &Effect) -> String {
         }
         Effect::Close(SessionId(id)) => format!("s{id}: close"),
         Effect::ReleaseSettled => "release settled".to_owned(),
+        Effect::Expired { key, token, .. } => format!("expired {key} token={token}"),
+        Effect::Denied { .. } => unreachable!("the sessions of scripts may do everything"),
     }
 }
 

@@ -10,16 +10,18 @@
 //! golden script (see [`scripts`](super::scripts)).
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 use support::format_version::VERSION_MAX;
 use wire::{Acquire, Reason, Release, Wait};
 
 use crate::applier::Applier;
+use crate::identity::{Identity, Quota, Requester};
 use crate::lock_table::{Applied, Batch, LockTable, Stamp};
 use crate::testscripts::time;
 use crate::{LeaderEpoch, Leadership, Status};
 
-use crate::coordinator::{Coordinator, Effect, Event, Limits};
+use crate::coordinator::{Coordinator, Effect, Event, Limits, SessionId};
 
 /// The first process of the first node. Others have the numbers behind it.
 pub(super) const ORIGIN: u64 = 7;
@@ -40,6 +42,30 @@ const ADDRESSES: [&str; NODES] = ["me:1", "n2:1", "n3:1"];
 /// How far the monotonic clock of each node is ahead of the world's time, in nanoseconds. It moves
 /// on to the next one with each restart.
 const CLOCKS_AHEAD: [u64; NODES] = [0, 5_000_000_000_000, 70_000_000_000];
+
+/// The identity of all sessions that [`opened`] opens.
+pub(super) const IDENTITY: &str = "all";
+
+/// Opens a session that may do everything. Its keys and waiters are counted.
+pub(super) fn opened(session: SessionId) -> Event {
+    let quota = Quota {
+        keys_max: usize::MAX,
+        waiters_max: usize::MAX,
+    };
+    let identity = Identity {
+        quota: Some(quota),
+        ..Identity::unrestricted(IDENTITY)
+    };
+    Event::Opened(session, requester(identity))
+}
+
+/// Returns a client with this identity.
+pub(super) fn requester(identity: Identity) -> Arc<Requester> {
+    Arc::new(Requester {
+        identity: Arc::new(identity),
+        address: ([10, 0, 0, 1], 1).into(),
+    })
+}
 
 /// An entry of the log.
 #[derive(Clone)]
@@ -505,7 +531,8 @@ impl World {
 /// The event at `now` as a command of a golden script.
 fn describe(now: u64, event: &Event) -> String {
     match event {
-        Event::Opened(session) => format!("open s{}", session.0),
+        Event::IdentityChanged(..) => unreachable!("no script changes an identity"),
+        Event::Opened(session, _) => format!("open s{}", session.0),
         Event::Acquire {
             session,
             arrived,

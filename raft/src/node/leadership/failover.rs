@@ -135,13 +135,13 @@ impl Failover {
         let agreeing = self.ask_voters(&state, own, v).await;
         if !quorum::is_majority(&state.configs, &agreeing) {
             tracing::info!(
-                leader = lost,
+                leader = format!("{lost:016x}"),
                 "the leader refuses, but others still hear from it"
             );
             return Ok(true);
         }
         tracing::info!(
-            leader = lost,
+            leader = format!("{lost:016x}"),
             term = v.leader_id().term,
             "the leader's process is gone"
         );

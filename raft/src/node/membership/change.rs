@@ -18,7 +18,7 @@ pub(crate) fn begin(context: &NodeContext, change: MembershipChange) -> bool {
         return false;
     };
     let raft = context.raft.clone();
-    tracing::info!(%change, "changing the membership");
+    tracing::info!(change = describe(&change), "changing the membership");
     tokio::spawn(async move {
         let _running = running;
         match raft.change_membership(change, false).await {
@@ -28,6 +28,28 @@ pub(crate) fn begin(context: &NodeContext, change: MembershipChange) -> bool {
         }
     });
     true
+}
+
+/// Describes a change for the log, with node ids as `ticketing members` shows them.
+fn describe(change: &MembershipChange) -> String {
+    let (what, ids): (_, Vec<&u64>) = match change {
+        ChangeMembers::AddVoterIds(ids) if ids.is_empty() => ("finish the last change", Vec::new()),
+        ChangeMembers::AddVoterIds(ids) => ("promote", ids.iter().collect()),
+        ChangeMembers::AddNodes(nodes) => ("add learner", nodes.keys().collect()),
+        ChangeMembers::RemoveVoters(ids) | ChangeMembers::RemoveNodes(ids) => {
+            if ids.is_empty() {
+                return String::new();
+            }
+            ("remove", ids.iter().collect())
+        }
+        ChangeMembers::Batch(changes) => {
+            let parts = changes.iter().map(describe).filter(|part| !part.is_empty());
+            return parts.collect::<Vec<_>>().join(", ");
+        }
+        other => return other.to_string(),
+    };
+    let ids: String = ids.iter().map(|id| format!(" {id:016x}")).collect();
+    format!("{what}{ids}")
 }
 
 /// Finishes a joint membership that an earlier leader left behind.
@@ -41,5 +63,21 @@ pub(crate) fn finish_joint(context: &NodeContext) {
         // A change of nothing takes a joint membership to its final configuration. If the change
         // that made it joint still runs here, the lock is taken and this does nothing.
         begin(context, ChangeMembers::AddVoterIds(BTreeSet::new()));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_log_shows_node_ids_in_hexadecimal() {
+        let change = ChangeMembers::Batch(vec![
+            ChangeMembers::RemoveNodes(BTreeSet::new()),
+            ChangeMembers::AddVoterIds(BTreeSet::from([255])),
+            ChangeMembers::RemoveVoters(BTreeSet::from([16])),
+        ]);
+        let expected = "promote 00000000000000ff, remove 0000000000000010";
+        assert_eq!(describe(&change), expected);
     }
 }

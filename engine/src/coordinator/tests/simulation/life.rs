@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::coordinator::tests::consistency;
 use crate::coordinator::tests::gates::Gates;
 use crate::coordinator::tests::observer::{Answers, Input, Observer, is_over};
-use crate::coordinator::tests::world::{AppliedEntry, NODES, World};
+use crate::coordinator::tests::world::{AppliedEntry, NODES, World, opened};
 use crate::coordinator::{Effect, Event, Limits, SessionId};
 use crate::lock_table::{Listed, STAMP_MAX};
 use wire::{Acquire, Key, Lease, Owner, Reason, Release, Reply, Token, Wait};
@@ -240,7 +240,7 @@ impl Life {
         let node = self.world.here;
         self.sessions.push((id, node));
         self.observer.opened(node, id);
-        self.handle(Event::Opened(id));
+        self.handle(opened(id));
     }
 
     fn close(&mut self, id: SessionId) {

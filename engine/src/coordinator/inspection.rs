@@ -1,0 +1,58 @@
+//! The holder and the queue of a key, for people who ask why they wait.
+
+use std::sync::Arc;
+
+use wire::{Key, Token};
+
+use super::admission::CountedAs;
+use super::serving::Serving;
+use crate::identity::Requester;
+
+/// The facts about a held lock that only the leader has.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Inspection {
+    /// The client that got the grant; `None` unless it was made in the present epoch.
+    pub holder: Option<Arc<Requester>>,
+    /// The number of waiters.
+    pub waiters: usize,
+    /// The first waiters, in the order in which they are served.
+    pub queue: Vec<InspectedWaiter>,
+}
+
+/// An acquire in the queue of a key.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct InspectedWaiter {
+    /// The client that waits.
+    pub requester: Arc<Requester>,
+    /// Time since the acquire arrived, in nanoseconds.
+    pub waited: u64,
+    /// Time until its wait is over, in nanoseconds.
+    pub remaining: u64,
+}
+
+impl Serving {
+    /// See [`Coordinator::inspect`](super::Coordinator::inspect).
+    pub(super) fn inspect(
+        &self,
+        now: u64,
+        key: &Key,
+        token: Token,
+        queue_max: usize,
+    ) -> Inspection {
+        let Some(state) = self.keys.get(key) else {
+            return Inspection::default();
+        };
+        let queue = state.queue.iter().map(|id| self.waiters.get(*id));
+        let queue = queue.filter(|waiter| waiter.counted_as == CountedAs::Waiter);
+        let queue = queue.take(queue_max).map(|waiter| InspectedWaiter {
+            requester: Arc::clone(&waiter.requester),
+            waited: now.saturating_sub(waiter.arrived),
+            remaining: waiter.deadline.saturating_sub(now),
+        });
+        Inspection {
+            holder: state.holder.clone().filter(|_| state.is_current(token)),
+            waiters: state.queued,
+            queue: queue.collect(),
+        }
+    }
+}

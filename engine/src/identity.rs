@@ -1,0 +1,113 @@
+//! Identities: the name under which a client asks, and what is allowed under that name.
+//!
+//! Rights belong to prefixes of keys, not to single grants. So a verdict needs only the request and
+//! the identity, and a new leader gives the same one without any replicated state.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use serde::Deserialize;
+
+/// The name of all clients of a server that has no named identities.
+pub const DEFAULT_NAME: &str = "default";
+
+/// A kind of request that an identity may make.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Right {
+    /// To acquire locks.
+    Acquire,
+    /// To release locks by their tokens.
+    Release,
+    /// To read status and locks at the admin endpoint.
+    Read,
+    /// To release locks at the admin endpoint, without their holders.
+    ForceRelease,
+    /// To change the membership and to transfer the lead.
+    Members,
+}
+
+/// The limits of one identity, over all its sessions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Quota {
+    /// Most keys that it holds or asks for at a time.
+    pub keys_max: usize,
+    /// Most acquires that it has queued behind others.
+    pub waiters_max: usize,
+}
+
+/// A name, and what is allowed under it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Identity {
+    /// The name in logs, listings and metrics.
+    pub name: Arc<str>,
+    /// Its rights hold for keys that begin with one of these; the empty one stands for all keys.
+    pub prefixes: Vec<String>,
+    /// The kinds of request that it may make.
+    pub rights: Vec<Right>,
+    /// Its limits. Without them its keys and waiters are not even counted.
+    pub quota: Option<Quota>,
+}
+
+impl Identity {
+    /// Returns an identity with all rights for all keys, and without a quota.
+    pub fn unrestricted(name: &str) -> Self {
+        use Right::{Acquire, ForceRelease, Members, Read, Release};
+        Self {
+            name: name.into(),
+            prefixes: vec![String::new()],
+            rights: vec![Acquire, Release, Read, ForceRelease, Members],
+            quota: None,
+        }
+    }
+
+    /// Checks a request that needs `right` and names no key.
+    pub fn check_right(&self, right: Right) -> Result<(), Denial> {
+        let has_right = self.rights.contains(&right);
+        has_right.then_some(()).ok_or(Denial::Right)
+    }
+
+    /// Checks a request that needs `right` for `key`, or for all keys that begin with `key`.
+    pub fn check(&self, right: Right, key: &str) -> Result<(), Denial> {
+        self.check_right(right)?;
+        let is_covered = self.prefixes.iter().any(|prefix| key.starts_with(prefix));
+        is_covered.then_some(()).ok_or(Denial::Prefix)
+    }
+}
+
+/// The reason why an identity may not do what it asked for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Denial {
+    /// It does not have the right.
+    Right,
+    /// The key begins with none of its prefixes.
+    Prefix,
+    /// It has all the keys that its quota allows.
+    Keys,
+    /// It has all the waiters that its quota allows.
+    Waiters,
+}
+
+impl Denial {
+    /// All reasons, in the order of their declaration.
+    pub const ALL: [Self; 4] = [Self::Right, Self::Prefix, Self::Keys, Self::Waiters];
+
+    /// Returns the field of the identities file that forbids the request.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Right => "rights",
+            Self::Prefix => "prefixes",
+            Self::Keys => "max_keys",
+            Self::Waiters => "max_waiters",
+        }
+    }
+}
+
+/// The client of a session. Its waiters and grants share this record, and may outlive the session.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Requester {
+    /// The identity whose token it has proven.
+    pub identity: Arc<Identity>,
+    /// Its end of the connection.
+    pub address: SocketAddr,
+}

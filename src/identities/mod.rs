@@ -1,0 +1,101 @@
+//! The auth tokens that a server accepts, and the identity behind each.
+//!
+//! The handshake finds which token a client has, the driver gives its session the identity of that
+//! token (`driver/requesters.rs`), and the coordinator judges each request by it.
+
+mod file;
+
+use std::sync::Arc;
+
+use engine::identity::{DEFAULT_NAME, Identity};
+use sha2::{Digest as _, Sha256};
+use wire::{AuthToken, Nonce};
+
+pub use file::ADMIN_NAME;
+
+/// The bytes of the file's SHA-256 that are shown.
+const HASH_BYTES: usize = 8;
+
+/// All valid auth tokens, and their identities.
+#[derive(Debug)]
+pub struct Identities {
+    tokens: Vec<AuthToken>,
+    source: IdentitySource,
+}
+
+#[derive(Debug)]
+enum IdentitySource {
+    /// There is no file, and all clients have this identity.
+    Default(Arc<Identity>),
+    File {
+        /// The identity of each token, in the same order.
+        by_token: Vec<Arc<Identity>>,
+        hash: String,
+    },
+}
+
+impl Identities {
+    /// Returns one identity with all rights, for clients that have one of `tokens`.
+    pub fn unnamed(tokens: impl IntoIterator<Item = AuthToken>) -> Self {
+        Self {
+            tokens: tokens.into_iter().collect(),
+            source: IdentitySource::Default(Arc::new(Identity::unrestricted(DEFAULT_NAME))),
+        }
+    }
+
+    /// Reads an identities file. An error is half a sentence about it, and quotes no token.
+    pub fn parse(bytes: &[u8]) -> Result<Self, String> {
+        let (mut tokens, mut by_token) = (Vec::new(), Vec::new());
+        for (identity, own) in file::parse(bytes)? {
+            tokens.extend(own.into_iter().map(AuthToken::new));
+            by_token.resize(tokens.len(), Arc::new(identity));
+        }
+        let hash = Sha256::digest(bytes).into_iter().take(HASH_BYTES);
+        let hash = hash.map(|byte| format!("{byte:02x}")).collect();
+        Ok(Self {
+            tokens,
+            source: IdentitySource::File { by_token, hash },
+        })
+    }
+
+    /// Returns all tokens that a handshake accepts.
+    pub fn tokens(&self) -> &[AuthToken] {
+        &self.tokens
+    }
+
+    /// Returns the beginning of the file's SHA-256 in hexadecimal; `None` without a file.
+    pub fn hash(&self) -> Option<&str> {
+        match &self.source {
+            IdentitySource::Default(_) => None,
+            IdentitySource::File { hash, .. } => Some(hash),
+        }
+    }
+
+    /// Returns the identities of the file, once for each token.
+    pub fn named(&self) -> &[Arc<Identity>] {
+        match &self.source {
+            IdentitySource::Default(_) => &[],
+            IdentitySource::File { by_token, .. } => by_token,
+        }
+    }
+
+    /// Returns the identity of a session that has proven `token`, perhaps before a reload. `None`
+    /// if the file does not have it any more; without a file a session outlives its token.
+    pub fn of_session(&self, token: &AuthToken) -> Option<&Arc<Identity>> {
+        match &self.source {
+            IdentitySource::Default(identity) => Some(identity),
+            IdentitySource::File { by_token, .. } => {
+                by_token.get(self.tokens.iter().position(|known| known == token)?)
+            }
+        }
+    }
+
+    /// Returns the identity of the file whose token is `shown`, in constant time.
+    pub fn of_bearer(&self, shown: &[u8]) -> Option<&Arc<Identity>> {
+        // Digests have one length, so the time does not tell the lengths of the tokens either.
+        let nonce = Nonce::from_random(Default::default());
+        let digest = wire::digest(&AuthToken::new(shown), &nonce);
+        self.named()
+            .get(wire::identify(&digest, &nonce, &self.tokens)?)
+    }
+}
