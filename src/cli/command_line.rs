@@ -176,6 +176,26 @@ mod tests {
     }
 
     #[test]
+    fn every_man_page_has_an_example_that_is_understood() {
+        let mut program = definition();
+        program.build();
+        let mut commands = vec![&program];
+        while let Some(command) = commands.pop() {
+            let examples = reference::man_page::examples(command);
+            assert!(
+                !examples.is_empty(),
+                "reference/examples.txt lacks `{command}`"
+            );
+            for (_, line) in examples {
+                if let Err(error) = CommandLine::try_parse_from(line.split(' ')) {
+                    panic!("{line}: {error}");
+                }
+            }
+            commands.extend(command.get_subcommands());
+        }
+    }
+
+    #[test]
     fn a_refusal_names_what_is_wrong_in_one_line() {
         assert_eq!(
             said(&["lock", "job"]),

@@ -52,7 +52,7 @@ fn bash_completes_with_them() {
 }
 
 #[test]
-fn every_subcommand_has_a_man_page_with_its_exit_codes() {
+fn every_subcommand_has_a_man_page_with_the_usual_sections() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let out = dir.path().to_string_lossy();
     assert_eq!(said(&["man", "--out", &out]), "");
@@ -78,8 +78,15 @@ fn every_subcommand_has_a_man_page_with_its_exit_codes() {
     ] {
         let page = dir.path().join(format!("ticketing-{name}.1"));
         let text = std::fs::read_to_string(page).expect("the page is there");
+        for section in ["ENVIRONMENT", "\"EXIT STATUS\"", "EXAMPLES", "\"SEE ALSO\""] {
+            assert!(
+                text.contains(&format!("\n.SH {section}\n")),
+                "{name}: {section}"
+            );
+        }
         if matches!(name, "lock" | "acquire" | "release") {
-            assert!(text.contains("79  nothing was released"), "{name}");
+            assert!(text.contains("\\fB79\\fR\nnothing was released"), "{name}");
+            assert!(text.contains("\\fBTICKETING_ADDRS\\fR\n"), "{name}");
         }
     }
     let main = std::fs::read_to_string(dir.path().join("ticketing.1")).expect("it is there");

@@ -1,12 +1,14 @@
 //! `ticketing completions` and `ticketing man`, made from the definitions that parse the command
 //! line, so that they can't differ.
 
+pub(super) mod man_page;
+
+use std::fs;
 use std::io::{self, Write};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::Command;
 use clap_complete::Shell;
-use clap_mangen::Man;
 
 use super::exit::EXIT_FAILURE;
 
@@ -33,17 +35,28 @@ pub fn completions(args: &CompletionsArgs, mut definition: Command) -> u8 {
 }
 
 /// Prints the man page, or writes all of them; returns the exit code.
-pub fn man(args: &ManArgs, definition: Command) -> u8 {
+pub fn man(args: &ManArgs, mut definition: Command) -> u8 {
+    definition.build();
     let Some(dir) = &args.out else {
-        return exit_code(Man::new(definition).render(&mut io::stdout()));
+        return exit_code(man_page::write(&definition, &definition, &mut io::stdout()));
     };
-    match clap_mangen::generate_to(definition, dir) {
+    match write_pages(&definition, &definition, dir) {
         Ok(()) => 0,
         Err(error) => {
             complain!("--out is {:?}: {error}", dir.display().to_string());
             EXIT_FAILURE
         }
     }
+}
+
+/// Writes the pages of a command and of all commands below it.
+fn write_pages(program: &Command, command: &Command, dir: &Path) -> io::Result<()> {
+    let mut page = Vec::new();
+    man_page::write(program, command, &mut page)?;
+    fs::write(dir.join(format!("{}.1", man_page::name(command))), page)?;
+    command
+        .get_subcommands()
+        .try_for_each(|below| write_pages(program, below, dir))
 }
 
 fn exit_code(written: io::Result<()>) -> u8 {
