@@ -1,4 +1,4 @@
-# The image of `ticketing`: the binary, the C library it was linked against, and nothing else.
+# The image of `ticketing`: the binary, the C library it was linked against, their licences, an SBOM.
 #
 #   docker build --file deploy/Dockerfile --tag ticketing:local .
 #
@@ -12,8 +12,9 @@
 #
 # Nothing here needs BuildKit: the classic builder understands all of it.
 
-ARG BUILDER_BASE=rust:1.95.0-slim-bookworm
-ARG RUNTIME_BASE=debian:bookworm-slim
+# compose.yaml names the same two.
+ARG BUILDER_BASE=rust:1.95.0-slim-bookworm@sha256:d7482085ff5b415f84dba5647ae71606650bdef00db7aeb69f4b3d170c3e4082
+ARG RUNTIME_BASE=debian:bookworm-20260518-slim@sha256:0104b334637a5f19aa9c983a91b54c89887c0984081f2068983107a6f6c21eeb
 
 # The file system of the final image, without the binary. Debian's package list and licences of
 # what is taken go along, for those who look for known vulnerabilities and for terms of use.
@@ -52,6 +53,7 @@ ARG VERSION=unknown
 ARG REVISION=unknown
 LABEL org.opencontainers.image.title="ticketing" \
       org.opencontainers.image.description="A clustered lock service: named locks with leases and fencing tokens" \
+      org.opencontainers.image.licenses="MIT OR Apache-2.0" \
       org.opencontainers.image.version="${VERSION}" \
       org.opencontainers.image.revision="${REVISION}"
 
@@ -66,14 +68,17 @@ RUN find . -type f ! -name Cargo.toml ! -name Cargo.lock ! -path '*/src/lib.rs' 
     && find . -type d -empty -delete
 
 FROM ${BUILDER_BASE} AS build
-WORKDIR /build
+WORKDIR /workspace
 COPY --from=manifests /manifests .
-RUN cargo build --locked --release --bin ticketing
+COPY deploy/release/binary.sh deploy/release/
+RUN deploy/release/binary.sh /tmp/empty
 COPY . .
+ARG REVISION
 # The sources may be older than the empty ones that were compiled, and cargo goes by their times.
 RUN find . -path ./target -prune -o -name '*.rs' -exec touch {} + \
-    && cargo build --locked --release --bin ticketing \
-    && objcopy --strip-debug target/release/ticketing /ticketing
+    && TICKETING_COMMIT=$REVISION deploy/release/binary.sh /out/usr/local/bin/ticketing \
+    && deploy/release/notices.sh /out/usr/share/doc/ticketing \
+    && chmod -R u=rwX,go=rX /out
 
 FROM runtime
-COPY --from=build /ticketing /usr/local/bin/ticketing
+COPY --from=build /out /

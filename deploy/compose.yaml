@@ -31,11 +31,18 @@ x-node: &node
     dockerfile: deploy/Dockerfile
     network: ${TICKETING_BUILD_NETWORK:-default}
     args:
-      BUILDER_BASE: ${TICKETING_BUILDER_BASE:-rust:1.95.0-slim-bookworm}
-      RUNTIME_BASE: ${TICKETING_RUNTIME_BASE:-debian:bookworm-slim}
+      BUILDER_BASE: ${TICKETING_BUILDER_BASE:-rust:1.95.0-slim-bookworm@sha256:d7482085ff5b415f84dba5647ae71606650bdef00db7aeb69f4b3d170c3e4082}
+      RUNTIME_BASE: ${TICKETING_RUNTIME_BASE:-debian:bookworm-20260518-slim@sha256:0104b334637a5f19aa9c983a91b54c89887c0984081f2068983107a6f6c21eeb}
   restart: unless-stopped
   # A node hands its lead over and ends within 10 s.
   stop_grace_period: 15s
+  # docs/CAPACITY.md has what a node needs. No swap: a node that swaps misses heartbeats.
+  mem_limit: 512m
+  memswap_limit: 512m
+  pids_limit: 1024
+  ulimits:
+    # A core dump would contain the secrets.
+    core: 0
   read_only: true
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]

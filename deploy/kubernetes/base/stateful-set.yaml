@@ -118,7 +118,8 @@ spec:
             preStop:
               sleep:
                 seconds: 3
-          # No limit on the processor: a throttled leader misses heartbeats.
+          # No limit on the processor: a throttled leader misses heartbeats. A pod has no field for
+          # processes or core dumps: see docs/CAPACITY.md.
           resources:
             requests:
               cpu: 250m
