@@ -11,10 +11,13 @@ schema there; their kinds are listed below, and an unlisted one is an error.
 Schemas say nothing about what belongs together, so this is checked as well: names and selectors
 that refer to each other, the rules of the restricted pod security standard, and that each variable
 given to the binary is one that it reads.
+
+The Helm chart must give the objects of the base. The manifests in docs/RECIPES.md meet the schemas too.
 """
 
 import pathlib
 import re
+import shutil
 import subprocess
 import sys
 
@@ -162,6 +165,47 @@ def check_restricted(overlay, objects):
                f"{overlay}: takes a port of the machine")
 
 
+def render_chart(values):
+    command = ["helm", "template", "ticketing", str(OVERLAYS / "chart"), "--namespace=ticketing",
+               "--kube-version=1.30.0", "--values=-"]
+    ended = subprocess.run(command, input=yaml.dump(values), capture_output=True, text=True)
+    if ended.returncode != 0:
+        sys.exit(ended.stderr)
+    return list(yaml.safe_load_all(ended.stdout))
+
+
+def check_chart(versions, settings):
+    base = render("base")
+    namespace = one(base, "Namespace")
+    expect(sorted(map(yaml.dump, [namespace, *render_chart({})])) == sorted(map(yaml.dump, base)),
+           "chart: its objects are not those of the base")
+
+    objects = render_chart({
+        "image": "mine:1",
+        "secretName": "mine",
+        "tlsSecretName": "ticketing-tls",
+        "settings": {"CLUSTER_BOOTSTRAP": "never", "SNAPSHOT_ENTRIES": 1_000_000},
+        "resources": {"limits": {"memory": "1Gi"}},
+        "pod": {"nodeSelector": {"disk": "fast"}},
+        "volumeClaim": {"storageClassName": "fast"},
+    })
+    check_schemas("chart", objects, versions)
+    check_references("chart", [*objects, one(render("overlays/tls"), "Certificate")], settings)
+    check_restricted("chart", [*objects, namespace])
+    text = yaml.dump(one(objects, "StatefulSet"))
+    for line in ("image: mine:1", "secretName: mine", "name: TLS_KEY", "value: never", "value: '1000000'",
+                 "memory: 1Gi", "disk: fast", "storageClassName: fast", "name: CLUSTER_BOOTSTRAP"):
+        expect(text.count(line + "\n") == 1, f"chart: `{line}` is not there once")
+    print(f"the chart renders {len(objects)} objects")
+
+
+def check_recipes(versions):
+    page = (OVERLAYS.parents[1] / "docs/RECIPES.md").read_text()
+    manifests = re.findall(r"```yaml\n(apiVersion.*?)```", page, re.DOTALL)
+    expect(manifests, "recipes: there is no manifest")
+    check_schemas("recipes", map(yaml.safe_load, manifests), versions)
+
+
 def main():
     help_text = subprocess.run([sys.argv[1], "serve", "--help"], check=True, capture_output=True,
                                text=True).stdout
@@ -176,6 +220,11 @@ def main():
         check_schemas(overlay, objects, versions)
         check_references(overlay, objects, settings)
         check_restricted(overlay, objects)
+    check_recipes(versions)
+    if shutil.which("helm"):
+        check_chart(versions, settings)
+    else:
+        print("not run: the check of the chart needs helm")
     for failure in failures:
         print(failure)
     if failures:

@@ -1,0 +1,8 @@
+# The objects come from the kustomize base, to which `base` is a link, so the two can't differ.
+# `helm package` puts the files themselves into the archive.
+apiVersion: v2
+name: ticketing
+description: "A clustered lock service: named locks with leases and fencing tokens"
+version: 0.1.0
+appVersion: 0.1.0
+kubeVersion: ">=1.30.0-0"

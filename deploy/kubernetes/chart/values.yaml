@@ -1,0 +1,23 @@
+# With these values the chart gives the objects of the kustomize base, except the namespace. Their
+# names are fixed, so a namespace has room for one release.
+
+# Name with tag or digest.
+image: ticketing:local
+
+# The secret with auth-token, cluster-secret and admin-token. The chart does not make it.
+secretName: ticketing
+
+# A secret with tls.crt and tls.key. With it, clients speak TLS.
+tlsSecretName: ""
+
+# Variables of the server (docs/OPERATIONS.md). Set `CLUSTER_BOOTSTRAP: never` after the first start.
+settings: {}
+
+# Merged into the container's resources, such as `limits: {memory: 1Gi}`.
+resources: {}
+
+# Merged into the spec of the pods, such as nodeSelector, tolerations or imagePullSecrets.
+pod: {}
+
+# Merged into the spec of the volume claims, such as storageClassName.
+volumeClaim: {}

@@ -1,0 +1,51 @@
+#!/bin/sh
+# The steps that debian.sh runs in its container.
+set -eux
+
+property() {
+    systemctl show --value --property "$1" ticketing
+}
+await_ready() {
+    timeout 120 sh -c 'until ticketing health 2>/dev/null; do sleep 0.5; done'
+}
+
+dpkg --install /root/1.deb
+[ "$(property ActiveState)" = inactive ]
+[ -z "$(dpkg --verify ticketing)" ]
+for file in man/man1/ticketing-lock.1.gz bash-completion/completions/ticketing doc/ticketing/NOTICES.gz; do
+    [ -s /usr/share/$file ]
+done
+grep -q '"pkg:cargo/openraft@.*"content": "[0-9a-f]\{64\}"' /usr/share/doc/ticketing/sbom.cdx.json
+
+# A cluster of one node.
+sed -i 's/^\(CLUSTER_SELF\|CLUSTER_PEERS\)=.*/\1=127.0.0.1:5225/' /etc/default/ticketing
+for name in auth-token cluster-secret admin-token; do
+    (umask 077 && head -c 30 /dev/urandom | base64 >/etc/ticketing/$name)
+done
+systemctl enable --now ticketing
+await_ready
+first=$(property MainPID)
+[ "$(property MemoryMax) $(property TasksMax)" = "536870912 1024" ]
+grep 'Max core file size  *0  *0 ' "/proc/$first/limits"
+# The unit hides nothing of /proc that the metrics need.
+bash -c 'exec 3<>/dev/tcp/127.0.0.1/7225; printf "GET /metrics HTTP/1.0\r\nHost: localhost\r\n\r\n" >&3; cat <&3' |
+    grep ^process_start_time_seconds
+systemctl reload ticketing
+export TICKETING_ADDRS=127.0.0.1:5225 TICKETING_AUTH_TOKEN_FILE=/etc/ticketing/auth-token
+token=$(ticketing acquire --wait 60 --lease 250 --output token kept)
+[ "$(property MainPID)" = "$first" ]
+
+# The upgrade restarts the node, and keeps its settings and its locks.
+dpkg --install /root/2.deb
+await_ready
+[ "$(property MainPID)" != "$first" ]
+ticketing release kept "$token"
+
+dpkg --remove ticketing
+[ "$(property ActiveState)" = inactive ]
+[ ! -e /usr/bin/ticketing ]
+[ -s /etc/default/ticketing ]
+[ -n "$(ls /var/lib/ticketing/)" ]
+
+dpkg --purge ticketing
+[ -z "$(find /etc /lib/ /usr /var -name '*ticketing*')" ]
