@@ -42,7 +42,7 @@
 //! With InnoDB the number of rows does not tell whether the token was accepted, so it is read:
 //!
 //! ```sql
-//! CREATE TABLE fence (name varchar(128) PRIMARY KEY, token bigint unsigned NOT NULL);
+//! CREATE TABLE fence (name varbinary(128) PRIMARY KEY, token bigint unsigned NOT NULL);
 //!
 //! START TRANSACTION;
 //! INSERT INTO fence (name, token) VALUES ('order-1', 42)
@@ -53,17 +53,15 @@
 //! COMMIT;
 //! ```
 //!
-//! Use a binary collation for the name if keys differ in more than their letters' case.
-//!
 //! # An object store
 //!
 //! There is no transaction, but a write can depend on the object that it replaces (`If-Match` with
 //! the entity tag; in Google's store `x-goog-if-generation-match`). Store the token in the object's
-//! metadata:
+//! body. In its metadata the token would not change an entity tag that is a hash of the body.
 //!
-//! 1. Read the object, its entity tag and the token in its metadata. If that token is greater than
+//! 1. Read the object, its entity tag and the token in its body. If that token is greater than
 //!    yours, a later holder has written: stop.
-//! 2. Write the new object with your token in its metadata, on condition that the entity tag is
+//! 2. Write the new object with your token in its body, on condition that the entity tag is
 //!    still the one that you read (`If-None-Match: *` if there was no object).
 //! 3. If that is refused (412), another client wrote in between, perhaps an earlier holder whose
 //!    write was delayed. What you read is out of date: begin again with step 1.

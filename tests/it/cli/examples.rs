@@ -23,6 +23,7 @@ cargo() { while [ "$1" != -- ]; do shift; done; shift; "$BINARY" "$@"; }
 
 const DOCUMENTS: [(&str, &str); 9] = [
     ("README.md", include_str!("../../../README.md")),
+    ("docs/RECIPES.md", include_str!("../../../docs/RECIPES.md")),
     ("docs/CLI.md", include_str!("../../../docs/CLI.md")),
     (
         "docs/CONFORMANCE.md",
@@ -173,6 +174,16 @@ const EXAMPLES: &[(&str, &str, Trial)] = &[
             says: "",
             takes: None,
         },
+    ),
+    (
+        "docs/RECIPES.md",
+        "terraform plan",
+        Trial::Elsewhere("tests/documents"),
+    ),
+    (
+        "docs/RECIPES.md",
+        "until ./all-done.sh",
+        Trial::Elsewhere("tests/documents"),
     ),
     (
         "docs/CONFORMANCE.md",
