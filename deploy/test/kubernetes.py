@@ -184,17 +184,20 @@ def check_chart(versions, settings):
         "image": "mine:1",
         "secretName": "mine",
         "tlsSecretName": "ticketing-tls",
+        "peerTlsSecretName": "ticketing-peer-tls",
         "settings": {"CLUSTER_BOOTSTRAP": "never", "SNAPSHOT_ENTRIES": 1_000_000},
         "resources": {"limits": {"memory": "1Gi"}},
         "pod": {"nodeSelector": {"disk": "fast"}},
         "volumeClaim": {"storageClassName": "fast"},
     })
     check_schemas("chart", objects, versions)
-    check_references("chart", [*objects, one(render("overlays/tls"), "Certificate")], settings)
+    certificates = [o for o in render("overlays/tls") if o["kind"] == "Certificate"]
+    check_references("chart", objects + certificates, settings)
     check_restricted("chart", [*objects, namespace])
     text = yaml.dump(one(objects, "StatefulSet"))
     for line in ("image: mine:1", "secretName: mine", "name: TLS_KEY", "value: never", "value: '1000000'",
-                 "memory: 1Gi", "disk: fast", "storageClassName: fast", "name: CLUSTER_BOOTSTRAP"):
+                 "memory: 1Gi", "disk: fast", "storageClassName: fast", "name: CLUSTER_BOOTSTRAP",
+                 "value: require"):
         expect(text.count(line + "\n") == 1, f"chart: `{line}` is not there once")
     print(f"the chart renders {len(objects)} objects")
 

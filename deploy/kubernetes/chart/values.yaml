@@ -10,6 +10,10 @@ secretName: ticketing
 # A secret with tls.crt and tls.key. With it, clients speak TLS.
 tlsSecretName: ""
 
+# A secret with tls.crt, tls.key and ca.crt. With it, the nodes require TLS of each other. A cluster
+# that runs without needs one update with the setting `CLUSTER_PEER_TLS: allow` first.
+peerTlsSecretName: ""
+
 # Variables of the server (docs/OPERATIONS.md). Set `CLUSTER_BOOTSTRAP: never` after the first start.
 settings: {}
 

@@ -11,12 +11,23 @@
     {{ if eq .name "secrets" }}{{ set .secret "secretName" $.values.secretName }}{{ end }}
   {{ end }}
 
-  {{ with .values.tlsSecretName }}
-    {{ $volume := dict "name" "tls" "secret" (dict "secretName" . "defaultMode" 0440) }}
-    {{ $mount := dict "name" "tls" "mountPath" "/etc/ticketing/tls" "readOnly" true }}
-    {{ set $pod "volumes" (append $pod.volumes $volume) }}
-    {{ set $container "volumeMounts" (append $container.volumeMounts $mount) }}
+  {{ range $name, $secret := dict "tls" .values.tlsSecretName "peer-tls" .values.peerTlsSecretName }}
+    {{ if $secret }}
+      {{ $volume := dict "name" $name "secret" (dict "secretName" $secret "defaultMode" 0440) }}
+      {{ $mount := dict "name" $name "mountPath" (print "/etc/ticketing/" $name) "readOnly" true }}
+      {{ set $pod "volumes" (append $pod.volumes $volume) }}
+      {{ set $container "volumeMounts" (append $container.volumeMounts $mount) }}
+    {{ end }}
+  {{ end }}
+  {{ if .values.tlsSecretName }}
     {{ merge $settings (dict "TLS_CERT" "/etc/ticketing/tls/tls.crt" "TLS_KEY" "/etc/ticketing/tls/tls.key") }}
+  {{ end }}
+  {{ if .values.peerTlsSecretName }}
+    {{ merge $settings (dict
+      "CLUSTER_PEER_TLS" "require"
+      "CLUSTER_PEER_TLS_CERT" "/etc/ticketing/peer-tls/tls.crt"
+      "CLUSTER_PEER_TLS_KEY" "/etc/ticketing/peer-tls/tls.key"
+      "CLUSTER_PEER_TLS_CA" "/etc/ticketing/peer-tls/ca.crt") }}
   {{ end }}
 
   {{ $variables := list }}
