@@ -21,7 +21,7 @@ ticketing() { "$BINARY" "$@"; }
 cargo() { while [ "$1" != -- ]; do shift; done; shift; "$BINARY" "$@"; }
 "#;
 
-const DOCUMENTS: [(&str, &str); 9] = [
+const DOCUMENTS: [(&str, &str); 10] = [
     ("README.md", include_str!("../../../README.md")),
     ("docs/RECIPES.md", include_str!("../../../docs/RECIPES.md")),
     ("docs/CLI.md", include_str!("../../../docs/CLI.md")),
