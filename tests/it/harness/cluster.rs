@@ -74,6 +74,8 @@ impl Server {
             _single: Some((dir, ports, gate)),
         };
         server.start();
+        // The admin port is bound after the one for clients.
+        server.logs(&["serving clients"]);
         server
     }
 
