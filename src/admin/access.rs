@@ -12,6 +12,7 @@
 //! The admin token allows everything. The token of a named identity can stand in its place, and
 //! allows what the identity's rights and prefixes do. The one auth token of clients allows nothing.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use axum::http::StatusCode;
@@ -22,6 +23,10 @@ use support::reloadable::Reloadable;
 
 use crate::config::Secret;
 use crate::identities::{ADMIN_NAME, Identities};
+
+/// The client's end of a connection: the log names it with everything that an operator changes.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct ClientAddress(pub(super) SocketAddr);
 
 /// The beginning of the header field that carries the token.
 const SCHEME: &str = "Bearer ";

@@ -38,7 +38,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::yield_now;
 use tokio::time::timeout;
 
-use super::routes::{self, ClientAddress};
+use super::access::ClientAddress;
+use super::routes;
 
 /// Most requests that are answered at the same time.
 const ANSWERS_MAX: usize = 128;

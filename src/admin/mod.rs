@@ -32,6 +32,7 @@ mod hosts;
 mod listener;
 mod locks;
 mod metrics;
+mod relay;
 mod report;
 mod routes;
 mod status;
@@ -46,6 +47,7 @@ use support::reloadable::Reloadable;
 use tokio::sync::oneshot;
 
 pub use locks::{LOCKS_DEFAULT, LOCKS_MAX, ListedClient, ListedLock, ListedWaiter, Locks};
+pub use relay::LEADER_PREFIX;
 pub use status::{MemberKind, MemberStatus, Mode, NodeRole, NodeStatus};
 
 use crate::config::Secret;
@@ -83,6 +85,7 @@ impl Admin {
     pub fn start(config: Config) -> io::Result<Self> {
         config.listener.set_nonblocking(true)?;
         let loopback = config.listener.local_addr()?.ip().is_loopback();
+        let relayed = config.node.as_ref().and_then(|node| node.relayed());
         let view = NodeView {
             node: config.node,
             server: config.server,
@@ -104,6 +107,9 @@ impl Admin {
         let (serving, ended) = oneshot::channel();
         let serve = async move {
             let _serving = serving;
+            if let Some(requests) = relayed {
+                tokio::spawn(relay::serve(requests, routes.clone()));
+            }
             tokio::select! {
                 () = listener::serve(listener, slots, routes) => {}
                 // Resolves with an error when the `Admin` is dropped.

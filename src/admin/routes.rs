@@ -1,14 +1,14 @@
 //! The paths of the endpoint, and the answer on each.
 
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::UNIX_EPOCH;
 
 use axum::extract::{Path, Query, RawQuery, Request, State};
+use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
-use axum::routing::{get, post};
+use axum::routing::{any, get, post};
 use axum::{Extension, Router};
 use raft::Node;
 use raft::node::OperatorRefusal;
@@ -16,9 +16,10 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 use wire::{Key, Token};
 
-use super::access::{AccessDenied, AccessPolicy, Permission};
+use super::access::{AccessDenied, AccessPolicy, ClientAddress, Permission};
 use super::health::{self, Check};
 use super::locks::{self, LOCKS_DEFAULT, LOCKS_MAX};
+use super::relay::{self, LEADER_PREFIX};
 use super::report::NodeView;
 use super::{hosts, metrics, status};
 use crate::escape;
@@ -33,10 +34,6 @@ struct Endpoint {
 }
 
 type EndpointState = State<Arc<Endpoint>>;
-
-/// The client's end of a connection: the log names it with everything that an operator changes.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct ClientAddress(pub(super) SocketAddr);
 
 /// Longest reason for the release of a lock, in bytes.
 const REASON_BYTES_MAX: usize = 256;
@@ -65,6 +62,7 @@ pub(super) fn router(access: AccessPolicy, hosts: Vec<String>, view: NodeView) -
         .route("/v1/leader/transfer", post(v1_leader_transfer))
         .route("/v1/members/{id}/promote", post(v1_member_promote))
         .route("/v1/members/{id}/remove", post(v1_member_remove))
+        .route(&format!("{LEADER_PREFIX}/v1/{{*path}}"), any(to_leader))
         .fallback(async || sentence(StatusCode::NOT_FOUND, "there is nothing at this path"))
         .layer(from_fn_with_state(Arc::clone(&endpoint), refuse_web_pages))
         .with_state(endpoint)
@@ -135,6 +133,27 @@ async fn v1_status(State(endpoint): EndpointState, headers: HeaderMap) -> Respon
         return deny(denied);
     }
     json(&status::status(&endpoint.view.report().await))
+}
+
+async fn to_leader(
+    State(endpoint): EndpointState,
+    Extension(ClientAddress(client)): Extension<ClientAddress>,
+    Query(query): Query<LocksQuery>,
+    head: Parts,
+) -> Response {
+    // A leader whose endpoint is on loopback lets every client read, so this node decides that.
+    let needed = match head.uri.path().strip_prefix(LEADER_PREFIX) {
+        Some("/v1/locks") => Permission::List(&query.prefix),
+        _ => Permission::Read,
+    };
+    if let Err(denied) = endpoint.check(needed, &head.headers) {
+        return deny(denied);
+    }
+    let Some(node) = &endpoint.view.node else {
+        return sentence(StatusCode::CONFLICT, "in single mode there is no lead");
+    };
+    let answer = relay::ask(node, client, &head).await;
+    answer.unwrap_or_else(|why| sentence(StatusCode::SERVICE_UNAVAILABLE, why))
 }
 
 async fn v1_snapshot(State(endpoint): EndpointState, headers: HeaderMap) -> Response {

@@ -262,13 +262,15 @@ async fn exchange(
     path: &str,
     token: Option<&str>,
 ) -> Result<HttpAnswer, String> {
+    // An address may end with the beginning of its paths.
+    let (address, prefix) = address.split_at(address.find('/').unwrap_or(address.len()));
     let stream = TcpStream::connect(address).await.map_err(text)?;
     let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream))
         .await
         .map_err(text)?;
     let mut request = Request::builder()
         .method(method)
-        .uri(path)
+        .uri(format!("{prefix}{path}"))
         .header(header::HOST, address);
     if let Some(token) = token {
         request = request.header(header::AUTHORIZATION, format!("Bearer {token}"));

@@ -1,7 +1,7 @@
 //! The nodes that answer at their admin endpoints, and which of them leads.
 //!
-//! Changes are asked of the leader, whichever nodes were named. Its admin address is known only if
-//! it is among those that were given, as nodes tell each other client addresses alone.
+//! Changes are asked of the leader, whichever nodes were named. If it is none of them, one of them
+//! passes the requests on.
 
 use std::cmp::Reverse;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 use super::admin_client::AdminClient;
-use crate::admin::NodeStatus;
+use crate::admin::{LEADER_PREFIX, NodeStatus};
 
 /// How long a change waits for a leader.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -19,7 +19,7 @@ const LEADER_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A node that has answered.
 pub(super) struct AnsweringNode {
-    /// Its admin address.
+    /// Its admin address, or that of another node with [`LEADER_PREFIX`].
     pub(super) admin: String,
     pub(super) status: NodeStatus,
 }
@@ -66,14 +66,17 @@ impl AnsweringNodes {
             if nodes.best().status.active {
                 return Ok(nodes.0.swap_remove(0));
             }
-            if let Some(leader) = nodes.unlisted_leader() {
-                return Err(format!(
-                    "{leader} leads, and its admin endpoint is not among those that were asked: \
-                     add it to --admin"
-                ));
+            let mut why = "no node leads: `ticketing status` shows which ones are there".to_owned();
+            if let Some(follower) = nodes.0.iter().find(|node| node.status.leader.is_some()) {
+                let admin = format!("{}{LEADER_PREFIX}", follower.admin);
+                match client.ask::<NodeStatus>(&admin, "/v1/status").await {
+                    Ok(status) if status.active => return Ok(AnsweringNode { admin, status }),
+                    Ok(_) => {}
+                    Err(error) => why = format!("{admin}: {error}"),
+                }
             }
             if Instant::now() >= deadline {
-                return Err("no node leads: `ticketing status` shows which ones are there".into());
+                return Err(why);
             }
             sleep(LEADER_CHECK_INTERVAL).await;
         }
@@ -95,15 +98,5 @@ impl AnsweringNodes {
             }
             sleep(LEADER_CHECK_INTERVAL).await;
         }
-    }
-
-    /// Returns the client address of the leader if that is none of these nodes.
-    fn unlisted_leader(&self) -> Option<&str> {
-        let named = self
-            .0
-            .iter()
-            .find_map(|node| node.status.leader.as_deref())?;
-        let is_listed = self.0.iter().any(|node| node.status.address == named);
-        (!is_listed).then_some(named)
     }
 }

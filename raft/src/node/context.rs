@@ -1,15 +1,15 @@
 //! The state that the tasks of one running node share.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use engine::lock_table::TokenFloor;
 use openraft::async_runtime::watch::WatchReceiver;
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, mpsc};
 
 use super::config::Bootstrap;
 use super::contact::RaftMetrics;
-use super::control::{ANSWER_TIMEOUT, Answer, Identity, Request};
+use super::control::{ANSWER_TIMEOUT, Answer, Identity, RelayedRequest, Request};
 use super::durable_values::DurableValues;
 use super::leadership::LeadershipRecord;
 use super::notices::Notices;
@@ -37,6 +37,8 @@ pub(crate) struct NodeContext {
     pub(crate) hashes: Arc<StateHashes>,
     pub(crate) leadership: Arc<LeadershipRecord>,
     pub(crate) notices: Notices,
+    /// The queue of operators' requests from other nodes, once the node's owner reads it.
+    pub(crate) relayed: OnceLock<mpsc::Sender<RelayedRequest>>,
     pub(crate) replacement_limit: std::sync::Mutex<ReplacementLimit>,
     pub(crate) log_metrics: Arc<storage::LogMetrics>,
     /// Held while a membership change that this node began is under way.

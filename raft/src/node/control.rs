@@ -14,6 +14,7 @@ use engine::lock_table::TokenFloor;
 use openraft::type_config::alias::StoredMembershipOf;
 use serde::{Deserialize, Serialize};
 use support::codec;
+use tokio::sync::oneshot;
 
 use super::config::INITIAL_MEMBERS_MAX;
 use crate::incarnation::IncarnationsByNode;
@@ -70,6 +71,8 @@ pub(crate) enum Request {
     SyncTime,
     /// Tells the sender's hash at an index, and asks for the receiver's.
     StateHash(StateHash),
+    /// Passes an operator's request on; see [`relay`](super::relay).
+    Relay(Vec<u8>),
 }
 
 /// An answer to a [`Request`].
@@ -111,6 +114,17 @@ pub(crate) enum Answer {
         /// Its hash at that index, if it knows it.
         hash: Option<u64>,
     },
+    /// To [`Request::Relay`].
+    Relay(Vec<u8>),
+}
+
+/// A request that another node has passed on.
+#[derive(Debug)]
+pub struct RelayedRequest {
+    /// The request.
+    pub bytes: Vec<u8>,
+    /// Takes the answer, of at most [`RELAYED_BYTES_MAX`](super::RELAYED_BYTES_MAX) bytes.
+    pub answer: oneshot::Sender<Vec<u8>>,
 }
 
 /// Numbers the attempts to bootstrap a cluster. The greater one wins.
@@ -208,7 +222,7 @@ impl Request {
             Self::WhoAreYou | Self::Decided { .. } | Self::Lost { .. } | Self::Incarnations(_) => {
                 true
             }
-            Self::SyncTime | Self::StateHash(_) => true,
+            Self::SyncTime | Self::StateHash(_) | Self::Relay(_) => true,
             Self::Promise {
                 initial_members, ..
             } => initial_members.len() <= INITIAL_MEMBERS_BYTES_MAX,

@@ -16,6 +16,7 @@
 //! | `peer_service` | the answers to peers' control requests |
 //! | `scrub`, `slow_disk` | what the node does about damaged files and slow syncs |
 //! | `operator` | what an operator may have the node do |
+//! | `relay` | how an operator's request gets to the leader |
 //! | `overview`, `metrics` | what an operator may know of it |
 //! | `membership` | who belongs to the cluster: joining, replacement, removal |
 //! | `bootstrap` | how empty nodes form a new cluster, and why only one |
@@ -56,6 +57,7 @@ mod overview;
 mod peer_service;
 mod quarantine;
 mod quorum;
+mod relay;
 mod replacement_limit;
 mod scrub;
 mod slow_disk;
@@ -73,12 +75,14 @@ use tokio::sync::{mpsc, watch};
 pub use config::{
     BATCH_BYTES_MAX, Bootstrap, Config, ELECTION_TIMEOUT_MS, HEARTBEAT_MS, SNAPSHOT_ENTRIES,
 };
+pub use control::RelayedRequest;
 pub use error::Error;
 pub use log_size::{DATA_BYTES_MAX, SNAPSHOT_BYTES_MAX};
 pub use metrics::{DiskSpace, Metrics};
 pub use notices::{Notice, Topic};
 pub use operator::OperatorRefusal;
 pub use overview::{Member, Overview, Role};
+pub use relay::RELAYED_BYTES_MAX;
 
 use bootstrap::initial_members;
 use lifecycle::assembly::Handles;
@@ -248,6 +252,23 @@ impl Node {
             raft, leadership, ..
         } = &self.handles;
         operator::transfer_lead(raft, leadership, self.election_timeout, to).await
+    }
+
+    /// Passes an operator's request to the leader, and returns its answer. An error is a sentence
+    /// for the operator.
+    pub async fn relay(&self, request: Vec<u8>) -> Result<Vec<u8>, String> {
+        let context = self
+            .handles
+            .context
+            .upgrade()
+            .ok_or("this node has stopped")?;
+        relay::send(&context, request).await
+    }
+
+    /// Returns the requests that other nodes [relay](Self::relay) to this one. `None` from the
+    /// second call on, and when the node has stopped.
+    pub fn relayed(&self) -> Option<mpsc::Receiver<RelayedRequest>> {
+        relay::open(&*self.handles.context.upgrade()?)
     }
 
     /// Gives the learner `id` a vote. Returns when the change is under way.

@@ -14,6 +14,7 @@ use super::incarnations::rounds::Incarnations;
 use super::leadership::failover::Failover;
 use super::membership::admission;
 use super::membership::removed_nodes::RemovedNodes;
+use super::relay;
 use crate::transport::{PeerHandler, PeerIdentity};
 
 /// The node as the transport sees it. It exists before Raft does, because the transport has to be
@@ -101,6 +102,7 @@ impl Responder {
                 context.identity.taking_part().await;
                 answers::promise(context, from, ballot, &initial_members).await
             }
+            Request::Relay(bytes) => Ok(relay::answer(context, bytes).await),
             Request::SyncTime => {
                 let times = context.log_metrics.recent_syncs.range();
                 Ok(Answer::SyncTime(times.map(|times| *times.end())))

@@ -152,6 +152,9 @@ fn the_admin_endpoint_allows_an_identity_its_rights_within_its_prefixes() {
         (ON_CALL, "POST", "/v1/leader/transfer", 403),
         (ON_CALL, "GET", "/v1/status", 200),
         (ON_CALL, "GET", "/v1/locks?prefix=pay", 403),
+        (PAY, "GET", "/leader/v1/status", 403),
+        (ON_CALL, "GET", "/leader/v1/locks?prefix=pay", 403),
+        (ON_CALL, "GET", "/leader/v1/locks?prefix=pay/", 409),
         (ON_CALL, "POST", free_web, 403),
         (ON_CALL, "POST", free_pay, 200),
     ] {

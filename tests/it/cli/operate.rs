@@ -148,15 +148,8 @@ fn the_lead_is_given_to_the_node_that_is_named() {
     let address = cluster.nodes[heir].address.clone();
     let transfer = ["leader", "transfer", "--to", &address];
 
-    // A follower alone knows who leads, and not where to ask it.
-    let (code, _, errors) = operate(&cluster, &[heir], &transfer);
-    let named = format!("{} leads", cluster.nodes[leader].address);
-    assert!(
-        code == code::NO_SERVER && errors.contains(&named),
-        "{errors}"
-    );
-
-    let (code, shown, _) = operate(&cluster, &ALL, &transfer);
+    // A follower passes the requests on.
+    let (code, shown, _) = operate(&cluster, &[heir], &transfer);
     let plan = format!(
         "{} gives the lead to {address}",
         cluster.nodes[leader].address
@@ -164,7 +157,7 @@ fn the_lead_is_given_to_the_node_that_is_named() {
     assert_eq!((code, shown.as_str()), (code::USAGE, plan.as_str()));
     eventually("the lead is transferred", SETTLE, || {
         // On a busy machine another voter may be elected, or none in time.
-        operate(&cluster, &ALL, &[&transfer[..], &["--yes"]].concat());
+        operate(&cluster, &[heir], &[&transfer[..], &["--yes"]].concat());
         (cluster.settle() == heir).then_some(())
     });
     let (code, _, errors) = operate(&cluster, &ALL, &["leader", "transfer", "--to", "nowhere:1"]);

@@ -3,6 +3,7 @@
 use std::fs;
 
 use super::*;
+use crate::harness::http::request;
 
 fn await_members(cluster: &Cluster, voters: usize, learners: usize) {
     eventually(
@@ -114,4 +115,35 @@ fn a_second_replacement_needs_an_operator_also_after_a_restart_of_all_nodes() {
     grant(&mut cluster, "last");
     cluster.nodes[0].kill();
     assert_held(&mut cluster, &key);
+}
+
+#[test]
+fn any_node_passes_an_operators_request_to_the_leader_which_checks_the_token() {
+    let mut cluster = start(&[]);
+    for node in 0..3 {
+        let (key, token) = grant(&mut cluster, &format!("stuck{node}"));
+        let admin = &cluster.nodes[node].admin.clone();
+        let path = format!("/leader/v1/locks/release?key={key}&token={token}&reason=none");
+        let answer = eventually("an answer of the leader", SETTLE, || {
+            Some(request("POST", admin, &path, "")).filter(|answer| answer.status != 503)
+        });
+        assert_eq!(answer.status, 401, "{answer:?}");
+        assert_held(&mut cluster, &key);
+
+        let members = run_until_done(&cluster, &["members", "--admin", admin]);
+        assert_eq!(members.output.matches("voter").count(), 3);
+        let force = [
+            "release", "--force", &key, "--reason", "stuck", "--yes", "--admin", admin,
+        ];
+        eventually("the lock is not held", SETTLE, || {
+            (run(&cluster, &force).code == 79).then_some(())
+        });
+        let logs: String = cluster.nodes.iter().map(Server::log).collect();
+        let is_audit = |line: &str| {
+            ["by force", "client=127.0.0.1:", &key]
+                .iter()
+                .all(|part| line.contains(part))
+        };
+        assert!(logs.lines().any(is_audit), "{logs}");
+    }
 }

@@ -191,6 +191,7 @@ async fn start_raft(config: Config, origin: u64) -> Result<Core, Error> {
         bootstrap: config.bootstrap,
         token_floor: config.token_floor,
         notices: Notices::default(),
+        relayed: Default::default(),
         replacement_limit: replacement::load(&values, config.replace_after)?.into(),
         log_metrics: storage.log_metrics(),
         election_timeout: Duration::from_millis(config.election_timeout_ms),
