@@ -105,7 +105,7 @@ pub(crate) enum Answer {
     },
     /// Not now, or never. The reason is for people.
     Refused(String),
-    /// To [`Request::SyncTime`]: the longest of the newest syncs, if there were enough.
+    /// To [`Request::SyncTime`]: the median of the newest syncs, if there were enough.
     SyncTime(Option<Duration>),
     /// To [`Request::StateHash`].
     StateHash {

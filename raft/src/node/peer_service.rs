@@ -103,10 +103,7 @@ impl Responder {
                 answers::promise(context, from, ballot, &initial_members).await
             }
             Request::Relay(bytes) => Ok(relay::answer(context, bytes).await),
-            Request::SyncTime => {
-                let times = context.log_metrics.recent_syncs.range();
-                Ok(Answer::SyncTime(times.map(|times| *times.end())))
-            }
+            Request::SyncTime => Ok(Answer::SyncTime(context.log_metrics.recent_syncs.median())),
             Request::Confirm(cluster) => answers::confirm(context, cluster).await,
             Request::Decided { cluster } => answers::decided(context, cluster).await,
             Request::Join { peer, was_voter } => {

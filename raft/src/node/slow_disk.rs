@@ -1,6 +1,6 @@
 //! A leader with a slow disk gives the lead to a voter with a fast one.
 //!
-//! One slow sync is no reason: all of the newest ones must be slow here, and all of them fast
+//! One slow sync is no reason: all of the newest ones must be slow here, and most of them fast
 //! there. So the lead stays where it is when the disks are slow alike, and does not come back. The
 //! transfer is the one that operators ask for, and as safe.
 
@@ -30,11 +30,7 @@ pub(crate) async fn watch(context: Arc<NodeContext>) {
     let election_timeout = context.election_timeout;
     loop {
         sleep(election_timeout / 2).await;
-        let shortest = context
-            .log_metrics
-            .recent_syncs
-            .range()
-            .map(|times| *times.start());
+        let shortest = context.log_metrics.recent_syncs.shortest();
         let Some(own) = shortest.filter(|own| *own >= SLOW_SYNC) else {
             continue;
         };
@@ -58,7 +54,7 @@ pub(crate) async fn watch(context: Arc<NodeContext>) {
     }
 }
 
-/// Returns a voter whose newest syncs took less than `limit`, if this node leads.
+/// Returns a voter whose newest syncs mostly took less than `limit`, if this node leads.
 async fn voter_faster_than(context: &NodeContext, limit: Duration) -> Option<u64> {
     let voters: Vec<(u64, String)> = context.read_metrics(|metrics| {
         check_quorum(metrics, context.election_timeout)?;

@@ -1,7 +1,6 @@
 //! The times of the newest syncs, which tell a slow disk from one slow sync.
 
 use std::collections::VecDeque;
-use std::ops::RangeInclusive;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
@@ -19,9 +18,20 @@ impl RecentSyncs {
         times.push_front(took);
     }
 
-    /// Returns the shortest and the longest of the last six; `None` before there were so many.
-    pub fn range(&self) -> Option<RangeInclusive<Duration>> {
+    /// Returns the shortest of the last six; `None` before there were so many.
+    pub fn shortest(&self) -> Option<Duration> {
+        Some(self.sorted()?[0])
+    }
+
+    /// Returns the median of the last six; `None` before there were so many.
+    pub fn median(&self) -> Option<Duration> {
+        Some(self.sorted()?[SYNCS / 2])
+    }
+
+    fn sorted(&self) -> Option<Vec<Duration>> {
         let times = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        (times.len() == SYNCS).then_some(*times.iter().min()?..=*times.iter().max()?)
+        let mut times = Vec::from(times.clone());
+        times.sort_unstable();
+        (times.len() == SYNCS).then_some(times)
     }
 }
