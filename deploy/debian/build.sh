@@ -27,7 +27,7 @@ put() {
 }
 
 install -D --strip "$binary" "$root/usr/bin/ticketing"
-install -d -m 0700 "$root/etc/ticketing"
+install -d "$root/etc/ticketing"
 # The unit without its first paragraph, which says how to install it by hand.
 paths='s,/usr/local/bin/,/usr/bin/,; s,/etc/ticketing/ticketing.env,/etc/default/ticketing,'
 sed "1,/^\$/d; $paths" deploy/systemd/ticketing.service | put lib/systemd/system/ticketing.service
