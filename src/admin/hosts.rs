@@ -2,7 +2,8 @@
 //!
 //! Fault answered: *a page in the browser of an operator*, which reaches loopback and private
 //! networks. If the page asks another site, the browser names the page in `Origin`, or hides the
-//! answer from it. The endpoint serves no pages, so every origin is foreign. If the page points its
+//! answer from it. The endpoint's own page only reads from its own origin, for which a browser
+//! sends no `Origin`. So each request with that field is foreign. If the page points its
 //! own name at this machine (DNS rebinding), the browser sends that name as `Host`. So only known
 //! names are answered. An IP address can't be rebound, and a request without `Host` is no
 //! browser's.

@@ -36,6 +36,7 @@ mod relay;
 mod report;
 mod routes;
 mod status;
+mod top;
 
 use std::convert::Infallible;
 use std::net::TcpListener;
@@ -49,12 +50,14 @@ use tokio::sync::oneshot;
 pub use locks::{LOCKS_DEFAULT, LOCKS_MAX, ListedClient, ListedLock, ListedWaiter, Locks};
 pub use relay::LEADER_PREFIX;
 pub use status::{MemberKind, MemberStatus, Mode, NodeRole, NodeStatus};
+pub use top::{Panel, Top};
 
 use crate::config::Secret;
 use crate::reload::ReloadStatus;
 use crate::server::ServerView;
 use access::AccessPolicy;
 use report::NodeView;
+use top::Samples;
 
 /// Settings of the endpoint, and the parts of the node that it shows.
 pub struct Config {
@@ -86,16 +89,22 @@ impl Admin {
         config.listener.set_nonblocking(true)?;
         let loopback = config.listener.local_addr()?.ip().is_loopback();
         let relayed = config.node.as_ref().and_then(|node| node.relayed());
-        let view = NodeView {
+        let view = Arc::new(NodeView {
             node: config.node,
             server: config.server,
             address: config.address,
             slots: listener::slots(),
             files: config.files,
-        };
+        });
+        let samples = Arc::new(Samples::default());
         let slots = view.slots.clone();
         let access = AccessPolicy::new(config.tokens, view.server.identities().clone(), loopback);
-        let routes = routes::router(access, config.hosts, view);
+        let routes = routes::router(
+            access,
+            config.hosts,
+            Arc::clone(&view),
+            Arc::clone(&samples),
+        );
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()?;
@@ -112,6 +121,7 @@ impl Admin {
             }
             tokio::select! {
                 () = listener::serve(listener, slots, routes) => {}
+                never = samples.collect(&view) => match never {},
                 // Resolves with an error when the `Admin` is dropped.
                 _ = stopped => {}
             }

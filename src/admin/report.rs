@@ -15,7 +15,7 @@ use support::reloadable::Reloadable;
 use tokio::time::{sleep, timeout};
 use wire::{Key, Token};
 
-use crate::driver::DriverReport;
+use crate::driver::{DriverReport, KeyUsage};
 use crate::reload::ReloadStatus;
 use crate::server::ServerView;
 
@@ -122,6 +122,12 @@ impl NodeView {
     pub(super) async fn is_live(&self) -> bool {
         let report = timeout(LIVENESS_TIMEOUT, self.server.driver().report()).await;
         report.is_ok_and(|report| report.is_some())
+    }
+
+    /// Returns the keys that are in demand; `None` if there is no answer in time.
+    pub(super) async fn key_usage(&self, queues_max: usize) -> Option<KeyUsage> {
+        let usage = self.server.driver().key_usage(queues_max);
+        timeout(ANSWER_TIMEOUT, usage).await.ok().flatten()
     }
 
     /// Lists the first `count_max` held locks whose keys begin with `prefix`, with the holder and

@@ -21,6 +21,7 @@ use super::health::{self, Check};
 use super::locks::{self, LOCKS_DEFAULT, LOCKS_MAX};
 use super::relay::{self, LEADER_PREFIX};
 use super::report::NodeView;
+use super::top::{self, Samples, web_page};
 use super::{hosts, metrics, status};
 use crate::escape;
 
@@ -28,9 +29,10 @@ use crate::escape;
 struct Endpoint {
     access: AccessPolicy,
     hosts: Vec<String>,
-    view: NodeView,
     /// Held while a backup is made, which takes the memory of a whole lock table.
     backup: Semaphore,
+    view: Arc<NodeView>,
+    samples: Arc<Samples>,
 }
 
 type EndpointState = State<Arc<Endpoint>>;
@@ -44,12 +46,18 @@ pub(super) fn is_health(path: &str) -> bool {
 }
 
 /// Creates the router with all paths.
-pub(super) fn router(access: AccessPolicy, hosts: Vec<String>, view: NodeView) -> Router {
+pub(super) fn router(
+    access: AccessPolicy,
+    hosts: Vec<String>,
+    view: Arc<NodeView>,
+    samples: Arc<Samples>,
+) -> Router {
     let endpoint = Arc::new(Endpoint {
         access,
         hosts,
         view,
         backup: Semaphore::new(1),
+        samples,
     });
     Router::new()
         .route("/livez", get(livez))
@@ -57,12 +65,14 @@ pub(super) fn router(access: AccessPolicy, hosts: Vec<String>, view: NodeView) -
         .route("/metrics", get(metrics_page))
         .route("/v1/status", get(v1_status))
         .route("/v1/snapshot", get(v1_snapshot))
+        .route("/v1/top", get(v1_top))
         .route("/v1/locks", get(v1_locks))
         .route("/v1/locks/release", post(v1_lock_release))
         .route("/v1/leader/transfer", post(v1_leader_transfer))
         .route("/v1/members/{id}/promote", post(v1_member_promote))
         .route("/v1/members/{id}/remove", post(v1_member_remove))
         .route(&format!("{LEADER_PREFIX}/v1/{{*path}}"), any(to_leader))
+        .merge(web_page::routes())
         .fallback(async || sentence(StatusCode::NOT_FOUND, "there is nothing at this path"))
         .layer(from_fn_with_state(Arc::clone(&endpoint), refuse_web_pages))
         .with_state(endpoint)
@@ -177,6 +187,20 @@ async fn v1_snapshot(State(endpoint): EndpointState, headers: HeaderMap) -> Resp
     match tokio::task::spawn_blocking(move || backup.encode()).await {
         Ok(bytes) => bytes.into_response(),
         Err(error) => sentence(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
+    }
+}
+
+async fn v1_top(State(endpoint): EndpointState, headers: HeaderMap) -> Response {
+    // The answer may name any key.
+    if let Err(denied) = endpoint.check(Permission::List(""), &headers) {
+        return deny(denied);
+    }
+    match top::top(&endpoint.view, &endpoint.samples).await {
+        Some(top) => json(&top),
+        None => sentence(
+            StatusCode::SERVICE_UNAVAILABLE,
+            "the coordinator does not answer",
+        ),
     }
 }
 

@@ -7,7 +7,7 @@ use super::exit::EXIT_USAGE;
 use super::lock::{launch, supervisor};
 use super::{
     acquire, bench, config, conformance, data, dev, health, inspect, leader, lock, locks, members,
-    recover, reference, release, serve, snapshot, status,
+    recover, reference, release, serve, snapshot, status, top,
 };
 use crate::VERSION;
 
@@ -40,6 +40,8 @@ enum Subcommands {
     Conformance(conformance::ConformanceArgs),
     /// Show what the nodes of a cluster say of themselves
     Status(status::StatusArgs),
+    /// Watch members, rates, latencies, busiest keys, queues and failovers
+    Top(top::TopArgs),
     /// List the locks that are held
     Locks(locks::LocksArgs),
     /// Show one lock: its token, what is left of its lease, and how many wait for it
@@ -103,6 +105,7 @@ fn dispatch(command: Subcommands) -> u8 {
         Subcommands::Bench(args) => bench::run(&args),
         Subcommands::Conformance(args) => conformance::run(&args),
         Subcommands::Status(args) => status::run(&args),
+        Subcommands::Top(args) => top::run(&args),
         Subcommands::Locks(args) => locks::run(&args),
         Subcommands::Inspect(args) => inspect::run(&args),
         Subcommands::Members(args) => members::run(&args),

@@ -41,3 +41,4 @@ pub mod snapshot;
 pub mod status;
 mod stopped_node;
 mod text_table;
+pub mod top;

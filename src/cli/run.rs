@@ -2,7 +2,7 @@
 //! an error.
 
 use std::fmt::Arguments;
-use std::io::{self, Write as _};
+use std::io::{self, IsTerminal as _, Write as _};
 
 use super::exit::{EXIT_FAILURE, EXIT_USAGE};
 use crate::escape;
@@ -33,6 +33,11 @@ pub(super) fn say_unescaped(line: &str) {
 pub(super) fn complain(line: Arguments<'_>) {
     let line = escape::lines(&line.to_string());
     let _ = writeln!(io::stderr().lock(), "ticketing: {line}");
+}
+
+/// Returns true if standard output is a terminal, and `NO_COLOR` does not forbid colours.
+pub(super) fn has_colours() -> bool {
+    io::stdout().is_terminal() && std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty())
 }
 
 /// Prints an error of the command line and turns it into its exit code.

@@ -17,7 +17,8 @@ pub(super) struct TextTable {
 
 impl TextTable {
     /// A table with this head.
-    pub(super) fn new<const N: usize>(head: [(&str, Align); N]) -> Self {
+    pub(super) fn new<'a>(head: impl IntoIterator<Item = (&'a str, Align)>) -> Self {
+        let head = Vec::from_iter(head);
         Self {
             sides: head.iter().map(|(_, side)| *side).collect(),
             rows: vec![head.iter().map(|(text, _)| (*text).to_owned()).collect()],

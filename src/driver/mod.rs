@@ -41,6 +41,7 @@ mod metrics;
 mod outbox;
 mod outboxes;
 mod queries;
+mod recent_keys;
 mod requesters;
 mod task;
 
@@ -62,13 +63,14 @@ use wire::{Key, Reason, Reply, Request, Token};
 use crate::identities::Identities;
 use outboxes::Outboxes;
 use queries::{INSPECTED_WAITERS_MAX, QUERIES_MAX, Query};
+use recent_keys::RecentKeys;
 use requesters::Requesters;
 use task::{QUIESCE_TIMEOUT, StopPhase};
 
 pub(crate) use inbox::{DriverGone, Inbox, SessionMessage};
 pub use metrics::ReplyMetrics;
 pub(crate) use outbox::{Outbox, OutboxContents};
-pub use queries::{DriverReport, Queries};
+pub use queries::{DriverReport, KeyUsage, Queries};
 pub use requesters::IdentityReport;
 pub(crate) use requesters::ProvenClient;
 pub(crate) use task::DriverTask;
@@ -121,6 +123,7 @@ pub(crate) fn start(
         outboxes: Outboxes::default(),
         requesters: Requesters::new(identities),
         metrics: ReplyMetrics::default(),
+        recent_keys: RecentKeys::default(),
         phase: StopPhase::Serving,
         stopped: false,
         quiet: quiet_sender,
@@ -145,6 +148,7 @@ struct Driver<C> {
     outboxes: Outboxes,
     requesters: Requesters,
     metrics: ReplyMetrics,
+    recent_keys: RecentKeys,
     phase: StopPhase,
     /// True once the sessions were told to close. A new one is told so at once.
     stopped: bool,
@@ -274,6 +278,12 @@ impl<C: Consensus> Driver<C> {
                 });
                 let _ = answer.send(inspections.collect());
             }
+            Query::KeyUsage { queues_max, answer } => {
+                let _ = answer.send(KeyUsage {
+                    recent: self.recent_keys.keys(),
+                    longest_queues: self.coordinator.longest_queues(queues_max),
+                });
+            }
             Query::Locks {
                 prefix,
                 count_max,
@@ -383,6 +393,7 @@ impl<C: Consensus> Driver<C> {
             match effect {
                 Effect::Reply(session, reply) => {
                     self.metrics.count(&reply);
+                    self.recent_keys.add(&reply);
                     self.undelivered.extend(self.outboxes.reply(session, reply));
                 }
                 Effect::Finish(session, last) => self.outboxes.end(session, last),

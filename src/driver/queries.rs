@@ -37,12 +37,25 @@ pub struct DriverReport {
     pub identities: Vec<IdentityReport>,
 }
 
+/// The keys that are in demand.
+#[derive(Clone, Debug)]
+pub struct KeyUsage {
+    /// The keys of the acquires that were answered last, newest first.
+    pub recent: Vec<Key>,
+    /// The keys with the most waiters, and the number of each.
+    pub longest_queues: Vec<(Key, usize)>,
+}
+
 /// A query, and where its answer goes.
 pub(super) enum Query {
     Report(oneshot::Sender<DriverReport>),
     Inspect {
         locks: Vec<Lock>,
         answer: oneshot::Sender<Vec<Inspection>>,
+    },
+    KeyUsage {
+        queues_max: usize,
+        answer: oneshot::Sender<KeyUsage>,
     },
     Locks {
         prefix: String,
@@ -69,6 +82,12 @@ impl Queries {
     /// Returns the holder and the queue of each of `locks`, as far as this node knows them.
     pub async fn inspect(&self, locks: Vec<Lock>) -> Option<Vec<Inspection>> {
         self.ask(|answer| Query::Inspect { locks, answer }).await
+    }
+
+    /// Returns the keys that are in demand, with up to `queues_max` queues.
+    pub async fn key_usage(&self, queues_max: usize) -> Option<KeyUsage> {
+        self.ask(|answer| Query::KeyUsage { queues_max, answer })
+            .await
     }
 
     /// Lists the first `count_max` held locks whose keys begin with `prefix`, in order of key.

@@ -60,6 +60,7 @@ mod keys;
 mod leader;
 mod metrics;
 mod outcomes;
+mod queue_lengths;
 mod quotas;
 mod requests;
 mod serving;
@@ -236,6 +237,15 @@ impl Coordinator {
         let serving = self.serving.as_ref();
         let usage = serving.map(|serving| serving.quotas.usage(name));
         usage.unwrap_or_default()
+    }
+
+    /// Returns the `count_max` keys with the most waiters, and the number of each.
+    pub fn longest_queues(&self, count_max: usize) -> Vec<(Key, usize)> {
+        let queues = self
+            .serving
+            .iter()
+            .flat_map(|serving| serving.queue_lengths.longest());
+        queues.take(count_max).collect()
     }
 
     /// Returns the size of everything that the coordinator keeps.

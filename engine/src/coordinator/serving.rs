@@ -13,6 +13,7 @@ use super::cluster_clock::ClusterClock;
 use super::event::SessionId;
 use super::keys::{Keys, ReleaseProgress};
 use super::metrics::{ClosedGates, CoordinatorGauges, CoordinatorMetrics};
+use super::queue_lengths::QueueLengths;
 use super::quotas::{Claim, Quotas};
 use super::sessions::Sessions;
 use super::waiters::{Waiter, WaiterId, Waiters};
@@ -62,6 +63,7 @@ pub(super) struct Serving {
     pub(super) origin: u64,
     pub(super) keys: Keys,
     pub(super) waiters: Waiters,
+    pub(super) queue_lengths: QueueLengths,
     pub(super) admission: Admission,
     pub(super) quotas: Quotas,
     pub(super) clock: ClusterClock,
@@ -91,6 +93,7 @@ impl Serving {
             quotas: Quotas::default(),
             keys,
             waiters: Waiters::default(),
+            queue_lengths: QueueLengths::default(),
             clock: ClusterClock::new(activation.now, activation.moved_at),
             pending: VecDeque::new(),
             in_flight: VecDeque::new(),
@@ -113,7 +116,11 @@ impl Serving {
         self.admission.gate(counted_as).enter();
         let state = self.keys.entry(&key);
         state.queue.insert(id);
-        state.queued += usize::from(counted_as == CountedAs::Waiter);
+        if counted_as == CountedAs::Waiter {
+            self.queue_lengths
+                .change(&key, state.queued, state.queued + 1);
+            state.queued += 1;
+        }
         self.promote(&key);
     }
 
@@ -129,7 +136,11 @@ impl Serving {
         self.quotas.remove(identity, &waiter.key, claim);
         let state = self.keys.entry(&waiter.key);
         state.queue.remove(&id);
-        state.queued -= usize::from(waiter.counted_as == CountedAs::Waiter);
+        if waiter.counted_as == CountedAs::Waiter {
+            self.queue_lengths
+                .change(&waiter.key, state.queued, state.queued - 1);
+            state.queued -= 1;
+        }
         self.keys.tidy(&waiter.key);
         waiter
     }

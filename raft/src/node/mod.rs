@@ -77,6 +77,7 @@ pub use config::{
 };
 pub use control::RelayedRequest;
 pub use error::Error;
+pub use leadership::history::LeaderChange;
 pub use log_size::{DATA_BYTES_MAX, SNAPSHOT_BYTES_MAX};
 pub use metrics::{DiskSpace, Metrics};
 pub use notices::{Notice, Topic};
@@ -158,6 +159,11 @@ impl Node {
             Ok(error) => error.clone().expect("waited for"),
             Err(_) => Error::Consensus("its thread ended".into()),
         }
+    }
+
+    /// Returns the latest changes of the leader that this process saw, newest first.
+    pub fn leader_history(&self) -> Vec<LeaderChange> {
+        self.handles.leadership.history()
     }
 
     /// Returns the state of this node and its cluster.

@@ -10,22 +10,31 @@ mod report;
 #[cfg(test)]
 mod tests;
 
-use std::io::IsTerminal;
+use std::io::{self, IsTerminal as _, Write as _};
+use std::time::Duration;
 
 use clap::Args;
+use ratatui::termion::{clear, cursor};
 use serde::Serialize;
 
-use super::admin_client::{AdminArgs, OutputFormat};
+use super::admin_client::{AdminArgs, AdminClient, OutputFormat};
 use super::exit::EXIT_FAILURE;
-use super::run::{block_on, or_usage, say_unescaped};
+use super::run::{block_on, has_colours, or_usage, say_unescaped};
 use crate::admin::NodeStatus;
+use crate::escape;
 use report::NodeAnswer;
+
+/// The time between two rounds of `--watch`.
+const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The arguments of `status`.
 #[derive(Args, Debug)]
 pub struct StatusArgs {
     #[command(flatten)]
     admin: AdminArgs,
+    /// Ask again each second, until interrupted; with --json, print one line each time
+    #[arg(long)]
+    watch: bool,
 }
 
 /// The answer in JSON.
@@ -41,31 +50,16 @@ pub fn run(args: &StatusArgs) -> u8 {
         Err(code) => return code,
     };
     block_on(async {
-        let answers = client.ask_all::<NodeStatus>("/v1/status").await;
-        let nodes = answers.into_iter().map(|(admin, answer)| {
-            let (status, error) = match answer {
-                Ok(status) => (Some(status), None),
-                Err(error) => (None, Some(error)),
-            };
-            NodeAnswer {
-                admin,
-                status,
-                error,
-            }
-        });
-        let nodes: Vec<NodeAnswer> = nodes.collect();
+        if args.watch {
+            return watch(&client, args.admin.output()).await;
+        }
+        let nodes = ask(&client).await;
         match args.admin.output() {
             OutputFormat::Json => {
                 let text = serde_json::to_string_pretty(&Nodes { nodes: &nodes });
                 say!("{}", text.expect("plain data always encodes"));
             }
-            OutputFormat::Table => {
-                let colours = std::io::stdout().is_terminal()
-                    && std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty());
-                for line in report::lines(&nodes) {
-                    say_unescaped(&line.text(colours));
-                }
-            }
+            OutputFormat::Table => say_unescaped(&table(&nodes)),
         }
         let is_ready = |node: &NodeAnswer| node.status.as_ref().is_some_and(|s| s.ready);
         Ok(if nodes.iter().all(is_ready) {
@@ -74,4 +68,52 @@ pub fn run(args: &StatusArgs) -> u8 {
             EXIT_FAILURE
         })
     })
+}
+
+async fn ask(client: &AdminClient) -> Vec<NodeAnswer> {
+    let answers = client.ask_all::<NodeStatus>("/v1/status").await;
+    let nodes = answers.into_iter().map(|(admin, answer)| {
+        let (status, error) = match answer {
+            Ok(status) => (Some(status), None),
+            Err(error) => (None, Some(error)),
+        };
+        NodeAnswer {
+            admin,
+            status,
+            error,
+        }
+    });
+    nodes.collect()
+}
+
+/// Returns the text for people, escaped.
+fn table(nodes: &[NodeAnswer]) -> String {
+    let lines = report::lines(nodes)
+        .into_iter()
+        .map(|line| line.text(has_colours()));
+    Vec::from_iter(lines).join("\n")
+}
+
+/// Asks and shows until a signal ends the process, or standard output has no reader.
+async fn watch(client: &AdminClient, output: OutputFormat) -> io::Result<u8> {
+    loop {
+        let nodes = ask(client).await;
+        let text = match output {
+            OutputFormat::Json => escape::lines(&serde_json::to_string(&Nodes { nodes: &nodes })?),
+            OutputFormat::Table if io::stdout().is_terminal() => {
+                format!(
+                    "{}{}{}",
+                    cursor::Goto(1, 1),
+                    clear::AfterCursor,
+                    table(&nodes)
+                )
+            }
+            OutputFormat::Table => table(&nodes) + "\n",
+        };
+        match writeln!(io::stdout(), "{text}") {
+            Err(error) if error.kind() == io::ErrorKind::BrokenPipe => return Ok(0),
+            written => written?,
+        }
+        tokio::time::sleep(WATCH_INTERVAL).await;
+    }
 }

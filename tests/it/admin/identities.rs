@@ -151,6 +151,7 @@ fn the_admin_endpoint_allows_an_identity_its_rights_within_its_prefixes() {
         (ON_CALL, "POST", "/v1/members/1/remove", 403),
         (ON_CALL, "POST", "/v1/leader/transfer", 403),
         (ON_CALL, "GET", "/v1/status", 200),
+        (ON_CALL, "GET", "/v1/top", 403),
         (ON_CALL, "GET", "/v1/locks?prefix=pay", 403),
         (PAY, "GET", "/leader/v1/status", 403),
         (ON_CALL, "GET", "/leader/v1/locks?prefix=pay", 403),

@@ -11,3 +11,4 @@ mod operators;
 mod status;
 mod truth;
 mod warnings;
+mod web_page;

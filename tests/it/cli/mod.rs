@@ -1,5 +1,6 @@
 //! The command line, as a person or a script meets it.
 
+mod bench;
 mod config;
 mod conformance;
 mod connect;
@@ -16,6 +17,7 @@ mod signals;
 mod start_errors;
 mod surroundings;
 mod terminal;
+mod top;
 mod version;
 mod waits;
 

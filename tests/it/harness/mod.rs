@@ -1,5 +1,6 @@
 //! Processes, ports, and a client that speaks in bytes.
 
+pub(crate) mod browser;
 pub(crate) mod certificates;
 pub(crate) mod clients;
 pub(crate) mod cluster;

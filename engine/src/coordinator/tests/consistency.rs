@@ -32,6 +32,7 @@ pub(super) fn check(world: &World, keys: &[Key]) {
         check_mirror(node, serving, keys);
     }
     check_queues(serving, keys);
+    check_queue_lengths(serving);
     check_places(serving, keys);
     check_timers(world, serving, keys);
 }
@@ -46,6 +47,19 @@ fn check_mirror(node: &Node, serving: &Serving, keys: &[Key]) {
         assert_eq!(mirrored, held.get(key).copied(), "mirror of {key}");
     }
     assert_eq!(serving.keys.held_count(), held.len());
+}
+
+/// The list of the longest queues has every waiter, and no other entry.
+fn check_queue_lengths(serving: &Serving) {
+    let mut waiters = 0;
+    for (key, length) in serving.queue_lengths.longest() {
+        assert_eq!(
+            serving.keys.get(&key).map(|state| state.queued),
+            Some(length)
+        );
+        waiters += length;
+    }
+    assert_eq!(waiters, serving.gauges().waiters);
 }
 
 /// No waiter is stranded, and only the first is proposed.

@@ -40,6 +40,7 @@
 
 pub(crate) mod catch_up;
 pub(crate) mod failover;
+pub(crate) mod history;
 pub(crate) mod monitor;
 pub(crate) mod proposals;
 pub(crate) mod record;

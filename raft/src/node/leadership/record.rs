@@ -9,6 +9,7 @@ use engine::feed::LeaderEpoch;
 use openraft::{Instant, TokioInstant};
 use tokio::sync::{Notify, watch};
 
+use super::history::{LeaderChange, LeaderHistory};
 use crate::status::{Leader, Status};
 
 /// The cluster at one moment, as this node sees it.
@@ -66,6 +67,7 @@ struct Inner {
     /// The id of the newest leader, and how many times it differed from the one before.
     known_leader: Option<u64>,
     leader_changes: u64,
+    history: LeaderHistory,
 }
 
 impl LeadershipRecord {
@@ -128,6 +130,11 @@ impl LeadershipRecord {
     /// The number of times that this node came to know another leader, since it started.
     pub(crate) fn leader_changes(&self) -> u64 {
         self.lock().leader_changes
+    }
+
+    /// Returns the latest of these changes, newest first.
+    pub(crate) fn history(&self) -> Vec<LeaderChange> {
+        self.lock().history.changes()
     }
 
     /// Returns for how long this node has led in its present term.
@@ -213,6 +220,11 @@ impl Inner {
             && self.known_leader.replace(leader.id) != Some(leader.id)
         {
             self.leader_changes += 1;
+            self.history.add(
+                tokio::time::Instant::now(),
+                view.term,
+                leader.client.clone(),
+            );
             tracing::info!(
                 term = view.term,
                 leader = leader.client,

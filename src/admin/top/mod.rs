@@ -1,0 +1,74 @@
+//! The answer of `GET /v1/top`, and the web page that shows it.
+//!
+//! The node lays out the tables as text (`panels`), so `ticketing top` and the page show the same
+//! and compute nothing. Rates and latencies are differences to a sample that the endpoint took some
+//! seconds ago (`samples`), so the first answer has them already.
+
+mod panels;
+mod samples;
+pub(super) mod web_page;
+
+use serde::{Deserialize, Serialize};
+
+use super::report::NodeView;
+use super::status::{self, Mode, NodeStatus};
+pub use panels::Panel;
+use samples::Sample;
+pub(super) use samples::Samples;
+
+/// One node's picture of the service, for people. Programs read `/v1/status` and `/metrics`.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Top {
+    /// One sentence that names the leader.
+    pub heading: String,
+    /// True if the node decides on requests. Other nodes have no rates, keys and queues.
+    pub active: bool,
+    /// The current term; null in single mode.
+    pub term: Option<u64>,
+    /// Grants in each second of the last two minutes, oldest first.
+    pub grants_per_second: Vec<u64>,
+    /// The tables.
+    pub panels: Vec<Panel>,
+}
+
+/// Makes the answer. Returns `None` if the coordinator's task does not answer in time.
+pub(super) async fn top(view: &NodeView, samples: &Samples) -> Option<Top> {
+    let (report, keys) = tokio::join!(view.report(), view.key_usage(panels::KEYS_MAX));
+    let (keys, status) = (keys?, status::status(&report));
+    let window = samples.window(Sample::of(&report)?);
+    let changes = view.node.as_ref().map(|node| node.leader_history());
+    Some(Top {
+        heading: heading(&status),
+        active: status.active,
+        term: status.term,
+        grants_per_second: samples.grants_per_second(),
+        panels: vec![
+            panels::members(&status),
+            panels::failovers(&changes.unwrap_or_default()),
+            panels::rates(&window),
+            panels::latencies(&window),
+            panels::busiest_keys(&keys.recent, window.acquires()),
+            panels::queues(&keys.longest_queues),
+        ],
+    })
+}
+
+fn heading(status: &NodeStatus) -> String {
+    let NodeStatus {
+        address,
+        active_keys,
+        waiters,
+        connections,
+        ..
+    } = status;
+    let load = format!("locks held {active_keys}, waiters {waiters}, connections {connections}");
+    let term = status.term.unwrap_or_default();
+    match (status.mode, &status.leader) {
+        (Mode::Single, _) => format!("{address} in single mode: {load}"),
+        _ if status.active => format!("{address} leads in term {term}: {load}"),
+        (_, Some(leader)) => {
+            format!("{address} follows {leader}, which has the rates, keys and queues")
+        }
+        (_, None) => format!("{address} knows no leader in term {term}"),
+    }
+}

@@ -1,0 +1,191 @@
+//! The tables of `/v1/top`, as text.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use raft::node::LeaderChange;
+use serde::{Deserialize, Serialize};
+use support::metrics::Histogram;
+use wire::Key;
+
+use super::samples::{Sample, Window};
+use crate::admin::status::{MemberKind, NodeStatus};
+
+/// Most rows of a table of keys.
+pub(super) const KEYS_MAX: usize = 10;
+
+/// The cell for a value that is not known.
+const UNKNOWN: &str = "-";
+
+/// A table. Its first column names the row.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Panel {
+    /// The name of the table.
+    pub title: String,
+    /// The names of the columns.
+    pub columns: Vec<String>,
+    /// The rows, with one cell for each column.
+    pub rows: Vec<Vec<String>>,
+}
+
+fn panel<const N: usize>(
+    title: &str,
+    columns: [&str; N],
+    rows: impl IntoIterator<Item = [String; N]>,
+) -> Panel {
+    Panel {
+        title: title.to_owned(),
+        columns: columns.map(str::to_owned).into(),
+        rows: rows.into_iter().map(Vec::from).collect(),
+    }
+}
+
+pub(super) fn members(status: &NodeStatus) -> Panel {
+    let rows = status.members.iter().flatten().map(|member| {
+        let leads = status.leader.as_ref() == Some(&member.address);
+        let role = match member.kind {
+            MemberKind::Voter if leads => "leader",
+            MemberKind::Voter => "voter",
+            MemberKind::Learner => "learner",
+        };
+        let contact = member.last_contact_ms.filter(|_| !leads);
+        [
+            member.address.clone(),
+            role.to_owned(),
+            member
+                .lag_entries
+                .map_or(UNKNOWN.into(), |lag| lag.to_string()),
+            contact.map_or(UNKNOWN.into(), |ms| age(Duration::from_millis(ms))),
+        ]
+    });
+    panel("Members", ["node", "role", "lag", "contact"], rows)
+}
+
+pub(super) fn failovers(changes: &[LeaderChange]) -> Panel {
+    // The first leader that a process hears of may have led for long.
+    let rows = changes.iter().filter_map(|change| {
+        Some([
+            change.to.clone(),
+            change.from.clone()?,
+            change.term.to_string(),
+            age(change.at.elapsed()),
+        ])
+    });
+    panel("Last failovers", ["to", "from", "term", "ago"], rows)
+}
+
+pub(super) fn rates(Window { start, end }: &Window) -> Panel {
+    let row = |name: &str, counter: fn(&Sample) -> u64| {
+        [
+            name.to_owned(),
+            format!("{:.1}", end.rate(start, counter)),
+            counter(end).to_string(),
+        ]
+    };
+    let rows = [
+        row("granted", |sample| sample.replies.granted),
+        row("released", |sample| sample.replies.released),
+        row("wait over", |sample| sample.replies.timed_out),
+        row("busy", |sample| sample.replies.busy),
+        row("expired", |sample| sample.coordinator.expired),
+    ];
+    panel("Rates", ["outcome", "per second", "total"], rows)
+}
+
+pub(super) fn latencies(Window { start, end }: &Window) -> Panel {
+    let row = |name: &str, start, end| {
+        let [p50, p90, p99] = [50, 90, 99].map(|percent| percentile(start, end, percent));
+        [name.to_owned(), p50, p90, p99]
+    };
+    let mut rows = vec![
+        row("wait", &start.coordinator.waits, &end.coordinator.waits),
+        row("hold", &start.coordinator.holds, &end.coordinator.holds),
+    ];
+    if let (Some(start), Some(end)) = (&start.raft, &end.raft) {
+        rows.push(row("disk sync", &start.log_syncs, &end.log_syncs));
+        rows.push(row(
+            "replication",
+            &start.peer_round_trips,
+            &end.peer_round_trips,
+        ));
+    }
+    panel("Latencies", ["of", "p50", "p90", "p99"], rows)
+}
+
+/// Counts the first `acquires` of `recent`: the others are older than the window.
+pub(super) fn busiest_keys(recent: &[Key], acquires: usize) -> Panel {
+    let sample = &recent[..acquires.min(recent.len())];
+    let mut counts = BTreeMap::<&Key, u32>::new();
+    for key in sample {
+        *counts.entry(key).or_default() += 1;
+    }
+    let mut counts = Vec::from_iter(counts);
+    counts.sort_by_key(|(_, count)| Reverse(*count));
+    let rows = counts.into_iter().take(KEYS_MAX).map(|(key, count)| {
+        let percent = 100.0 * f64::from(count) / sample.len() as f64;
+        [key.to_string(), format!("{percent:.1}%")]
+    });
+    panel("Busiest keys", ["key", "of acquires"], rows)
+}
+
+pub(super) fn queues(longest: &[(Key, usize)]) -> Panel {
+    let rows = longest
+        .iter()
+        .map(|(key, waiters)| [key.to_string(), waiters.to_string()]);
+    panel("Longest queues", ["key", "waiters"], rows)
+}
+
+/// Returns the bucket's bound for a percentile of the nanoseconds that `end` has and `start` not.
+fn percentile(start: &Histogram, end: &Histogram, percent: u64) -> String {
+    let rank = (end.count().saturating_sub(start.count()) * percent).div_ceil(100);
+    if rank == 0 {
+        return UNKNOWN.to_owned();
+    }
+    let mut bound = Duration::ZERO;
+    for ((nanos, count), (_, before)) in end.cumulative().zip(start.cumulative()) {
+        bound = Duration::from_nanos(nanos);
+        if count >= before + rank {
+            return format!("≤{bound:?}");
+        }
+    }
+    format!(">{bound:?}")
+}
+
+fn age(time: Duration) -> String {
+    match time.as_secs() {
+        0 => format!("{}ms", time.as_millis()),
+        seconds @ 1..120 => format!("{seconds}s"),
+        seconds @ 120..7200 => format!("{}min", seconds / 60),
+        seconds => format!("{}h", seconds / 3600),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn percentiles_are_of_the_window_alone() {
+        let mut start = Histogram::new(&[1_000_000, 2_500_000]);
+        (0..100).for_each(|_| start.observe(1));
+        assert_eq!(percentile(&start, &start, 50), "-");
+        let mut end = start.clone();
+        for nanos in [1, 2_000_000, 2_000_000, 9_000_000] {
+            end.observe(nanos);
+        }
+        let found = [25, 50, 99].map(|percent| percentile(&start, &end, percent));
+        assert_eq!(found, ["≤1ms", "≤2.5ms", ">2.5ms"]);
+    }
+
+    #[test]
+    fn the_busiest_keys_are_of_the_window_alone() {
+        let recent = ["b", "a", "b", "b", "old"].map(|key| key.parse().unwrap());
+        assert_eq!(
+            busiest_keys(&recent, 4).rows,
+            [["b", "75.0%"], ["a", "25.0%"]]
+        );
+        assert_eq!(busiest_keys(&recent, 9999).rows[0], ["b", "60.0%"]);
+        assert!(busiest_keys(&recent, 0).rows.is_empty());
+    }
+}

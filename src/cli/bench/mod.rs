@@ -1,0 +1,101 @@
+//! `ticketing bench`: the reference workload, with its own check of exclusion.
+//!
+//! Many tasks share a few keys. Throughput under contention is bounded by the hand-over of a key,
+//! which is what the default workload measures.
+
+mod report;
+mod workload;
+
+use std::io;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use clap::value_parser;
+
+use super::connect::ConnectArgs;
+use super::diagnosis::explain;
+use super::exit::error_code;
+use super::run::{block_on, or_usage};
+use report::BenchReport;
+use workload::Workload;
+
+/// Most operations of a run, also with `--seconds`. The latencies of each take 12 bytes.
+const OPERATIONS_MAX: u32 = 100_000_000;
+
+/// The arguments of `bench`.
+#[derive(clap::Args, Clone, Debug)]
+pub struct BenchArgs {
+    #[command(flatten)]
+    connect: ConnectArgs,
+    /// How many locks the operations are spread over
+    #[arg(long, default_value_t = 32, value_parser = value_parser!(u32).range(1..=65_536))]
+    keys: u32,
+    /// How many tasks work at the same time
+    #[arg(long, default_value_t = 64, value_parser = value_parser!(u16).range(1..=10_000))]
+    tasks: u16,
+    /// How many connections to each node the tasks are spread over
+    #[arg(long, default_value_t = 1, value_parser = value_parser!(u16).range(1..=8192))]
+    connections: u16,
+    /// How long each lock is held, in milliseconds
+    #[arg(long, value_name = "MS", default_value_t = 0,
+          value_parser = value_parser!(u64).range(..=10_000))]
+    hold_ms: u64,
+    /// The share of acquires that do not wait for a lock that is held
+    #[arg(long, value_name = "PERCENT", default_value_t = 0,
+          value_parser = value_parser!(u32).range(..=100))]
+    tries: u32,
+    /// How many acquires there are in all
+    #[arg(long, default_value_t = 40_000,
+          value_parser = value_parser!(u32).range(1..=i64::from(OPERATIONS_MAX)))]
+    operations: u32,
+    /// Run for this time, not for a number of operations
+    #[arg(long, conflicts_with = "operations", value_parser = value_parser!(u64).range(1..))]
+    seconds: Option<u64>,
+    /// Run for this time before measuring
+    #[arg(long, value_name = "SECONDS", default_value_t = 0)]
+    warm_up: u64,
+    /// Print one JSON object
+    #[arg(long)]
+    json: bool,
+}
+
+/// Runs the workload and prints what it measured; returns the exit code.
+pub fn run(args: &BenchArgs) -> u8 {
+    // On one thread: the tasks do next to nothing, and the servers need the other cores.
+    block_on(bench(args))
+}
+
+async fn bench(args: &BenchArgs) -> io::Result<u8> {
+    let (operations, time) = match args.seconds {
+        Some(seconds) => (OPERATIONS_MAX, Duration::from_secs(seconds)),
+        None => (args.operations, Duration::MAX),
+    };
+    let hold = Duration::from_millis(args.hold_ms);
+    let workload = Arc::new(Workload::new(args.keys, operations, args.tries, hold));
+    let mut clients = Vec::new();
+    // One after the other: a server limits the handshakes that are under way.
+    for _ in 0..args.connections {
+        let client = match or_usage(args.connect.broker()) {
+            Ok(client) => client,
+            Err(code) => return Ok(code),
+        };
+        if let Err(error) = workload.connect(&client).await {
+            complain!("{}", explain(&args.connect, &client, &error).await);
+            return Ok(error_code(&error));
+        }
+        clients.push(client);
+    }
+    let tasks = || clients.iter().cycle().take(args.tasks.into());
+    workload
+        .run(tasks(), OPERATIONS_MAX, Duration::from_secs(args.warm_up))
+        .await;
+    let started = Instant::now();
+    let results = workload.run(tasks(), operations, time).await;
+    let report = BenchReport::new(&results, started.elapsed(), workload.violations());
+    if args.json {
+        say!("{}", serde_json::to_string_pretty(&report)?);
+    } else {
+        report.print(&format!("{} keys, {} tasks", args.keys, args.tasks));
+    }
+    Ok(report.exit_code)
+}

@@ -1,0 +1,158 @@
+//! Draws a picture: the heading, a chart of the grants if there is room, and the tables in pairs.
+
+use ratatui::Frame;
+use ratatui::layout::Constraint::{Fill, Length};
+use ratatui::layout::{Layout, Rect};
+use ratatui::style::{Color, Style, Stylize as _};
+use ratatui::text::{Line, Text};
+use ratatui::widgets::{Block, RenderDirection, Row, Sparkline, Table};
+
+use super::picture::Picture;
+use crate::admin::Panel;
+use crate::escape;
+
+/// The lines of the chart, and the least lines of a screen that shows it.
+const CHART_LINES: u16 = 6;
+const CHART_FROM_LINES: u16 = 30;
+
+/// The lines of a table beside its rows: two borders and its head.
+const FRAME_LINES: usize = 3;
+
+pub(super) fn draw(frame: &mut Frame<'_>, picture: &Picture, colours: bool) {
+    let colour = |colour| Style::new().fg(if colours { colour } else { Color::Reset });
+    let mut head = Text::from(match &picture.top {
+        Some(top) if top.active => line(&top.heading).bold(),
+        Some(top) => line(&top.heading).style(colour(Color::Yellow)),
+        None => line("no node answers").bold(),
+    });
+    head.extend(
+        picture
+            .problems
+            .iter()
+            .map(|problem| line(problem).style(colour(Color::Red))),
+    );
+    let chart_lines = CHART_LINES * u16::from(frame.area().height >= CHART_FROM_LINES);
+    let parts = [cells(head.height()), chart_lines].map(Length);
+    let layout = Layout::vertical(parts.into_iter().chain([Fill(1), Length(1)]));
+    let [head_area, chart_area, tables_area, foot_area] = layout.areas(frame.area());
+    frame.render_widget(head, head_area);
+    frame.render_widget("q quits".dim(), foot_area);
+    if let Some(top) = &picture.top {
+        let peak = top.grants_per_second.iter().max().unwrap_or(&0);
+        let chart = Sparkline::default()
+            .block(block(&format!("Grants per second, peak {peak}")))
+            .data(top.grants_per_second.iter().rev())
+            .direction(RenderDirection::RightToLeft)
+            .style(colour(Color::Cyan));
+        frame.render_widget(chart, chart_area);
+        draw_tables(frame, &top.panels, tables_area);
+    }
+}
+
+/// Draws from the top down, so a small screen loses the last rows of the last tables.
+fn draw_tables(frame: &mut Frame<'_>, panels: &[Panel], mut rest: Rect) {
+    for pair in panels.chunks(2) {
+        // Many failovers must leave room for the tables below them.
+        let rows_beside = usize::from(frame.area().height / 6);
+        let rows = pair.iter().map(|panel| panel.rows.len()).max().unwrap_or(0);
+        let rows = rows.min(rows_beside.max(pair[0].rows.len()));
+        let [area, below] =
+            Layout::vertical([Length(cells(rows + FRAME_LINES)), Fill(1)]).areas(rest);
+        rest = below;
+        for (panel, half) in pair
+            .iter()
+            .zip(Layout::horizontal([Fill(1); 2]).areas::<2>(area))
+        {
+            frame.render_widget(table(panel, half.width), half);
+        }
+    }
+}
+
+/// Makes a table whose first column gets what the others leave of `width`.
+fn table(panel: &Panel, width: u16) -> Table<'static> {
+    let row = |texts: &Vec<String>| {
+        Row::new(texts.iter().enumerate().map(|(column, text)| match column {
+            0 => line(text),
+            _ => line(text).right_aligned(),
+        }))
+    };
+    let widths = (1..panel.columns.len()).map(|column| {
+        let texts = panel
+            .rows
+            .iter()
+            .chain([&panel.columns])
+            .filter_map(|row| row.get(column));
+        let widest = texts.map(|text| line(text).width()).max().unwrap_or(0);
+        Length(cells(widest).min(width.div_ceil(3)))
+    });
+    Table::new(
+        panel.rows.iter().map(row),
+        [Fill(1)].into_iter().chain(widths),
+    )
+    .header(row(&panel.columns).dim())
+    .block(block(&panel.title))
+}
+
+fn block(title: &str) -> Block<'static> {
+    Block::bordered().title(line(&format!(" {title} ")).bold())
+}
+
+/// Makes a line of text that may come from a server.
+fn line(text: &str) -> Line<'static> {
+    Line::from(escape::inline(text))
+}
+
+fn cells(count: usize) -> u16 {
+    u16::try_from(count).unwrap_or(u16::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use ratatui::Terminal;
+    use ratatui::backend::TestBackend;
+
+    use super::*;
+    use crate::admin::Top;
+
+    fn drawn(columns: u16, lines: u16) -> String {
+        let panel = |(number, rows)| Panel {
+            title: format!("table {number}"),
+            columns: vec!["key".into(), "waiters".into()],
+            rows: vec![vec![format!("{number}\u{1b}[2J\u{202e}"), "7".into()]; rows],
+        };
+        let top = Top {
+            heading: "a:1 leads".into(),
+            active: true,
+            term: Some(1),
+            grants_per_second: vec![0, 5, 9],
+            panels: (1..).zip([3, 8, 5, 4, 10, 10]).map(panel).collect(),
+        };
+        let picture = Picture {
+            top: Some(top),
+            problems: vec!["admin b:1: refused".into()],
+        };
+        let mut terminal = Terminal::new(TestBackend::new(columns, lines)).unwrap();
+        terminal.draw(|frame| draw(frame, &picture, true)).unwrap();
+        terminal.backend().to_string()
+    }
+
+    #[test]
+    fn a_standard_terminal_shows_rows_of_every_table_escaped() {
+        let screen = drawn(80, 24);
+        for number in 1..=6 {
+            assert!(
+                screen.contains(&format!("{number}\\u{{1b}}[2J\\u{{202e}}")),
+                "{screen}"
+            );
+        }
+        assert!(screen.contains("a:1 leads") && screen.contains("b:1: refused"));
+    }
+
+    #[test]
+    fn any_size_is_drawn_and_a_large_one_has_the_chart() {
+        for (columns, lines) in [(1, 1), (3, 50), (200, 2)] {
+            assert!(!drawn(columns, lines).contains("peak"));
+        }
+        assert!(drawn(120, 40).contains("peak 9"));
+    }
+}

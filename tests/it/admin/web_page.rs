@@ -1,0 +1,54 @@
+//! The web page of the admin endpoint.
+
+use crate::harness::browser::Browser;
+use crate::harness::http::get;
+use crate::harness::{Raw, Server, acquire};
+
+const TOKEN: &str = "the-admin-token-of-this-test";
+
+fn server() -> Server {
+    Server::single_with_open_admin(&["--admin-token", TOKEN])
+}
+
+#[test]
+fn the_page_is_open_to_all_and_its_data_is_not() {
+    let server = server();
+    for path in ["/", "/top.js", "/top.css"] {
+        let file = get(&server.admin, path);
+        assert_eq!(file.status, 200);
+        assert!(file.head.contains("default-src 'none'"), "{file:?}");
+        assert!(!file.body.contains("://"), "{path} names another site");
+    }
+    assert_eq!(get(&server.admin, "/v1/top").status, 401);
+}
+
+#[test]
+#[ignore = "needs chromium and chromedriver"]
+fn a_browser_asks_for_the_token_shows_keys_as_text_and_notices_changes() {
+    let mut server = server();
+    let browser = Browser::open(&format!("http://{}/", server.admin));
+    assert!(!browser.shows("Admin token").contains("Rates"));
+    browser.enter("#token", TOKEN);
+    let shown = browser.shows("in single mode: locks held 0");
+    for title in [
+        "Members",
+        "Last failovers",
+        "Rates",
+        "Latencies",
+        "Busiest keys",
+    ] {
+        assert!(shown.contains(title), "{shown}");
+    }
+    assert!(!shown.contains("Admin token"), "{shown}");
+
+    let key = "<img/src=x>\u{202e}";
+    let mut session = Raw::connect(&server.address);
+    session.ask(acquire(key, 0, 250, 1)).token();
+    session.send([acquire(key, 250, 30, 2), acquire(key, 250, 30, 3)].concat());
+    browser.shows("waiters\n<img/src=x>\\u{202e}\t2");
+    assert_eq!(browser.evaluate("document.images.length"), 0);
+    assert_eq!(browser.evaluate("getComputedStyle(panels).display"), "grid");
+
+    server.kill();
+    browser.shows("The node does not answer");
+}
