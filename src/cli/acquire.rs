@@ -46,15 +46,15 @@ pub fn run(args: &AcquireArgs) -> u8 {
 }
 
 async fn acquire(args: &AcquireArgs) -> io::Result<u8> {
-    let broker = match or_usage(args.connect.broker()) {
-        Ok(broker) => broker,
+    let client = match or_usage(args.connect.client()) {
+        Ok(client) => client,
         Err(code) => return Ok(code),
     };
     let mut signals = Signals::listen()?;
     // The caller judges how much time the work takes: the remaining one is printed.
     let ticket = args.request.acquire(
         &args.connect,
-        &broker,
+        &client,
         &args.key,
         Duration::ZERO,
         &mut signals,
@@ -71,7 +71,7 @@ async fn acquire(args: &AcquireArgs) -> io::Result<u8> {
         // The failure to print is reported, not one to release.
         Err(_) => drop(ticket.release().await),
     }
-    broker.close().await;
+    client.close().await;
     printed.map(|()| 0)
 }
 

@@ -43,8 +43,8 @@ pub struct ConnectArgs {
 }
 
 impl ConnectArgs {
-    /// Returns a broker for these servers, or one line about the argument that is wrong.
-    pub fn broker(&self) -> Result<Client, String> {
+    /// Returns a client for these servers, or one line about the argument that is wrong.
+    pub fn client(&self) -> Result<Client, String> {
         let (addresses, auth_token) = (self.addresses()?, self.auth_token()?);
         let mut builder = Client::builder().addresses(addresses).token(auth_token);
         builder = builder.follow_leader(self.follows()?);
@@ -118,8 +118,8 @@ impl ConnectArgs {
 }
 
 /// Returns a line about the leader if the nodes point to one whose address was not given.
-pub(super) fn unlisted_leader(broker: &Client) -> Option<String> {
-    let leader = broker.unlisted_leader()?;
+pub(super) fn unlisted_leader(client: &Client) -> Option<String> {
+    let leader = client.unlisted_leader()?;
     Some(format!(
         "the leader is at {leader}, which is not among --addrs: add it, or give --follow"
     ))

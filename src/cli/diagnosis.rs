@@ -74,9 +74,9 @@ enum Finding {
 
 /// Returns a line about an error of a call. If that says that no server serves, the line has what
 /// is wrong with each address.
-pub(super) async fn explain(args: &ConnectArgs, broker: &Client, error: &Error) -> String {
+pub(super) async fn explain(args: &ConnectArgs, client: &Client, error: &Error) -> String {
     let follows = args.follows() == Ok(true);
-    match (error, unlisted_leader(broker).filter(|_| !follows)) {
+    match (error, unlisted_leader(client).filter(|_| !follows)) {
         (Error::NotConnected | Error::NoLeader, Some(leader)) => return leader,
         (_, Some(leader)) => return format!("{error}: {leader}"),
         (Error::NotConnected | Error::NoLeader | Error::Protocol, None) => {}
@@ -88,7 +88,7 @@ pub(super) async fn explain(args: &ConnectArgs, broker: &Client, error: &Error) 
     let tls = args.authorities().and_then(|(_, path)| connector(&path));
     let tasks: Vec<_> = addresses
         .into_iter()
-        .chain(broker.unlisted_leader().filter(|_| follows))
+        .chain(client.unlisted_leader().filter(|_| follows))
         .map(|address| {
             let tls = tls.clone();
             tokio::spawn(async move { (examine(&address, tls.as_ref()).await, address) })

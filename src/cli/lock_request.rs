@@ -58,7 +58,7 @@ impl LockRequestArgs {
     pub(super) async fn acquire(
         &self,
         connect: &ConnectArgs,
-        broker: &Client,
+        client: &Client,
         key: &str,
         budget: Duration,
         signals: &mut Signals,
@@ -67,9 +67,9 @@ impl LockRequestArgs {
             biased;
             signal = signals.next() => Err(signal_code(signal.signal.as_raw())),
             outcome = async {
-                match self.ask(connect, broker, key, budget).await {
+                match self.ask(connect, client, key, budget).await {
                     Ok(ticket) => Ok(ticket),
-                    Err(error) => Err(self.refused(&error, connect, broker, key).await),
+                    Err(error) => Err(self.refused(&error, connect, client, key).await),
                 }
             } => outcome,
         };
@@ -81,7 +81,7 @@ impl LockRequestArgs {
         if outcome.is_err() {
             // Withdraws the queued request. A second signal ends the wait for that.
             tokio::select! {
-                () = broker.close() => {}
+                () = client.close() => {}
                 _ = signals.next() => {}
             }
         }
@@ -92,7 +92,7 @@ impl LockRequestArgs {
     async fn ask(
         &self,
         connect: &ConnectArgs,
-        broker: &Client,
+        client: &Client,
         key: &str,
         budget: Duration,
     ) -> Result<Ticket, Error> {
@@ -103,8 +103,8 @@ impl LockRequestArgs {
                 0 => CONNECT_TIMEOUT,
                 _ => wait,
             };
-            broker.wait_ready(connect_timeout).await?;
-            let mut request = broker
+            client.wait_ready(connect_timeout).await?;
+            let mut request = client
                 .lock(key, budget)
                 .wait(wait)
                 .lease(self.lease())
@@ -122,7 +122,7 @@ impl LockRequestArgs {
             outcome = &mut ticket => return outcome,
             () = sleep(NOTICE_AFTER), if wait > NOTICE_AFTER => {}
         }
-        if broker.is_connected() {
+        if client.is_connected() {
             complain!("waiting for the lock {key:?}, for up to {} s", self.wait);
             tokio::select! {
                 biased;
@@ -139,11 +139,11 @@ impl LockRequestArgs {
         &self,
         error: &Error,
         connect: &ConnectArgs,
-        broker: &Client,
+        client: &Client,
         key: &str,
     ) -> u8 {
         let code = error_code(error);
-        let reason = explain(connect, broker, error).await;
+        let reason = explain(connect, client, error).await;
         if code == EXIT_NOT_ACQUIRED {
             let cause = match error {
                 Error::Timeout => ", and others held it",

@@ -35,12 +35,12 @@ pub fn run(args: &ReleaseArgs) -> u8 {
 }
 
 async fn release(args: &ReleaseArgs, token: u64) -> io::Result<u8> {
-    let broker = match or_usage(args.connect.broker()) {
-        Ok(broker) => broker,
+    let client = match or_usage(args.connect.client()) {
+        Ok(client) => client,
         Err(code) => return Ok(code),
     };
     // A signal just ends this process: nothing is left behind by that.
-    Ok(match broker.release(&args.key, Token::new(token)).await {
+    Ok(match client.release(&args.key, Token::new(token)).await {
         Ok(ReleaseOutcome::Released) => 0,
         Ok(ReleaseOutcome::NotCurrent) => {
             complain!(
@@ -58,7 +58,7 @@ async fn release(args: &ReleaseArgs, token: u64) -> io::Result<u8> {
             EXIT_UNAVAILABLE
         }
         Err(error) => {
-            complain!("release: {}", explain(&args.connect, &broker, &error).await);
+            complain!("release: {}", explain(&args.connect, &client, &error).await);
             error_code(&error)
         }
     })

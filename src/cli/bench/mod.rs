@@ -75,7 +75,7 @@ async fn bench(args: &BenchArgs) -> io::Result<u8> {
     let mut clients = Vec::new();
     // One after the other: a server limits the handshakes that are under way.
     for _ in 0..args.connections {
-        let client = match or_usage(args.connect.broker()) {
+        let client = match or_usage(args.connect.client()) {
             Ok(client) => client,
             Err(code) => return Ok(code),
         };

@@ -102,14 +102,14 @@ pub fn run(args: &LockArgs) -> u8 {
 }
 
 async fn run_locked(args: &LockArgs, policy: EndPolicy, budget: Duration) -> io::Result<u8> {
-    let broker = match or_usage(args.connect.broker()) {
-        Ok(broker) => broker,
+    let client = match or_usage(args.connect.client()) {
+        Ok(client) => client,
         Err(code) => return Ok(code),
     };
     let mut signals = Signals::listen()?;
     let ticket = args
         .request
-        .acquire(&args.connect, &broker, &args.key, budget, &mut signals);
+        .acquire(&args.connect, &client, &args.key, budget, &mut signals);
     let ticket = match ticket.await {
         Ok(ticket) => ticket,
         Err(code) => return Ok(code),

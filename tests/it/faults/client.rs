@@ -45,11 +45,11 @@ fn calls_ride_through_nodes_that_are_killed_in_turn() {
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     let keys: Arc<Vec<Guarded>> = Arc::new((0..KEYS).map(|_| Guarded::default()).collect());
     let done = Arc::new(AtomicBool::new(false));
-    let broker = broker(&runtime, &cluster);
+    let client = client(&runtime, &cluster);
     let tasks: Vec<_> = (0..TASKS)
         .map(|task| {
             runtime.spawn(work(
-                broker.clone(),
+                client.clone(),
                 Arc::clone(&keys),
                 task,
                 Arc::clone(&done),
@@ -80,11 +80,11 @@ fn calls_ride_through_nodes_that_are_killed_in_turn() {
     assert!(results.done > failed, "{results:?}");
 }
 
-fn broker(runtime: &tokio::runtime::Runtime, cluster: &Cluster) -> Client {
+fn client(runtime: &tokio::runtime::Runtime, cluster: &Cluster) -> Client {
     let _inside = runtime.enter();
     let addresses = cluster.nodes.iter().map(|node| node.address.clone());
-    let broker = Client::builder().addresses(addresses).build();
-    broker.expect("the addresses are in order")
+    let client = Client::builder().addresses(addresses).build();
+    client.expect("the addresses are in order")
 }
 
 /// Kills the leader and then a follower, again and again.
@@ -103,7 +103,7 @@ fn kill_in_turn(cluster: &mut Cluster) {
 }
 
 async fn work(
-    broker: Client,
+    client: Client,
     keys: Arc<Vec<Guarded>>,
     task: usize,
     done: Arc<AtomicBool>,
@@ -114,7 +114,7 @@ async fn work(
             break;
         }
         let key = (task + turn) % KEYS;
-        match operate(&broker, &keys[key], key).await {
+        match operate(&client, &keys[key], key).await {
             Ok(ReleaseOutcome::Released) => results.done += 1,
             Ok(ReleaseOutcome::NotCurrent | ReleaseOutcome::Over) => results.not_current += 1,
             Err(
@@ -131,9 +131,9 @@ async fn work(
     results
 }
 
-async fn operate(broker: &Client, guarded: &Guarded, key: usize) -> Result<ReleaseOutcome, Error> {
+async fn operate(client: &Client, guarded: &Guarded, key: usize) -> Result<ReleaseOutcome, Error> {
     let name = format!("ride-{key}");
-    let asked = broker.lock(&name, LEASE / 3).wait(WAIT).lease(LEASE);
+    let asked = client.lock(&name, LEASE / 3).wait(WAIT).lease(LEASE);
     let ticket = asked.await?;
     use_it(&ticket, guarded).await;
     ticket.release().await
@@ -166,10 +166,10 @@ fn a_crowd_that_loses_its_leader_does_not_make_a_second_election() {
     let mut cluster = Cluster::start(3);
     let leader = cluster.settle();
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
-    let brokers: Vec<_> = (0..CROWD).map(|_| broker(&runtime, &cluster)).collect();
+    let clients: Vec<_> = (0..CROWD).map(|_| client(&runtime, &cluster)).collect();
     runtime.block_on(async {
-        for broker in &brokers {
-            let ready = broker.wait_ready(SETTLE).await;
+        for client in &clients {
+            let ready = client.wait_ready(SETTLE).await;
             ready.expect("there is room for all of them");
         }
     });
@@ -177,10 +177,10 @@ fn a_crowd_that_loses_its_leader_does_not_make_a_second_election() {
     let watchers: Vec<_> = others.iter().map(|node| cluster.session(*node)).collect();
     cluster.nodes[leader].kill();
     // Every one of them wants something at once.
-    let calls: Vec<_> = brokers
+    let calls: Vec<_> = clients
         .iter()
         .enumerate()
-        .map(|(index, broker)| runtime.spawn(lock_and_release(broker.clone(), index)))
+        .map(|(index, client)| runtime.spawn(lock_and_release(client.clone(), index)))
         .collect();
     let outcomes = calls.into_iter().map(|call| runtime.block_on(call));
     let granted = outcomes.filter(|outcome| matches!(outcome, Ok(Ok(_))));
@@ -196,9 +196,9 @@ fn a_crowd_that_loses_its_leader_does_not_make_a_second_election() {
     }
 }
 
-async fn lock_and_release(broker: Client, index: usize) -> Result<ReleaseOutcome, Error> {
+async fn lock_and_release(client: Client, index: usize) -> Result<ReleaseOutcome, Error> {
     let name = format!("crowd-{index}");
-    let asked = broker.lock(&name, Duration::ZERO).wait(SETTLE);
+    let asked = client.lock(&name, Duration::ZERO).wait(SETTLE);
     asked.await?.release().await
 }
 

@@ -44,7 +44,7 @@ const PROGRESS: u64 = 50;
 /// A running workload.
 pub(crate) struct Clients {
     runtime: Runtime,
-    broker: Client,
+    client: Client,
     held: Vec<Ticket>,
     tasks: Vec<JoinHandle<()>>,
     seen: Arc<Seen>,
@@ -81,13 +81,13 @@ impl Clients {
             .build()
             .expect("a runtime");
         let entered = runtime.enter();
-        let broker = Client::builder().addresses(addresses).token(token).build();
-        let broker = broker.expect("the addresses are good");
+        let client = Client::builder().addresses(addresses).token(token).build();
+        let client = client.expect("the addresses are good");
         let seen = Arc::new(Seen::default());
         let held = (0..HELD)
             .map(|number| {
                 let key = held_key(number);
-                let asked = broker
+                let asked = client
                     .lock(&key, Duration::ZERO)
                     .wait(WAIT)
                     .lease(HELD_LEASE);
@@ -99,12 +99,12 @@ impl Clients {
         let tasks = (0..KEYS)
             .map(|number| Arc::new(Guarded::new(format!("guarded{number}"))))
             .flat_map(|guarded| std::iter::repeat_n(guarded, TASKS_PER_KEY))
-            .map(|guarded| tokio::spawn(work(broker.clone(), guarded, Arc::clone(&seen))))
+            .map(|guarded| tokio::spawn(work(client.clone(), guarded, Arc::clone(&seen))))
             .collect();
         drop(entered);
         Self {
             runtime,
-            broker,
+            client,
             held,
             tasks,
             seen,
@@ -119,7 +119,7 @@ impl Clients {
             (self.seen.grants.load(Ordering::Relaxed) >= before + PROGRESS).then_some(())
         });
         for ticket in &self.held {
-            let asked = self.broker.lock(ticket.key().as_str(), Duration::ZERO);
+            let asked = self.client.lock(ticket.key().as_str(), Duration::ZERO);
             let asked = asked.wait(Duration::ZERO).lease(LEASE);
             let answer = self.runtime.block_on(asked.into_future());
             if let Ok(second) = answer {
@@ -162,9 +162,9 @@ fn held_key(number: usize) -> String {
     format!("held{number}")
 }
 
-async fn work(broker: Client, guarded: Arc<Guarded>, seen: Arc<Seen>) {
+async fn work(client: Client, guarded: Arc<Guarded>, seen: Arc<Seen>) {
     while !seen.done.load(Ordering::Relaxed) {
-        let asked = broker.lock(&guarded.name, WORK_MAX).wait(WAIT).lease(LEASE);
+        let asked = client.lock(&guarded.name, WORK_MAX).wait(WAIT).lease(LEASE);
         match asked.await {
             Ok(ticket) => {
                 let token = ticket.token().get();
