@@ -24,6 +24,26 @@ pub(super) struct AnsweringNode {
     pub(super) status: NodeStatus,
 }
 
+impl AnsweringNode {
+    /// Returns the leader if this node is it or can pass requests to it, else this node.
+    pub(super) async fn or_its_leader(self, client: &AdminClient) -> Self {
+        if self.status.active {
+            return self;
+        }
+        let leader = self.relayed_leader(client).await;
+        leader.ok().flatten().unwrap_or(self)
+    }
+
+    /// Asks the leader through this node; `None` if it does not serve.
+    async fn relayed_leader(&self, client: &AdminClient) -> Result<Option<Self>, String> {
+        let admin = format!("{}{LEADER_PREFIX}", self.admin);
+        match client.ask::<NodeStatus>(&admin, "/v1/status").await {
+            Ok(status) => Ok(status.active.then_some(Self { admin, status })),
+            Err(error) => Err(format!("{admin}: {error}")),
+        }
+    }
+}
+
 /// All nodes that have answered, at least one: the newest leader first, the others in the order in
 /// which they were given.
 pub(super) struct AnsweringNodes(Vec<AnsweringNode>);
@@ -68,11 +88,10 @@ impl AnsweringNodes {
             }
             let mut why = "no node leads: `ticketing status` shows which ones are there".to_owned();
             if let Some(follower) = nodes.0.iter().find(|node| node.status.leader.is_some()) {
-                let admin = format!("{}{LEADER_PREFIX}", follower.admin);
-                match client.ask::<NodeStatus>(&admin, "/v1/status").await {
-                    Ok(status) if status.active => return Ok(AnsweringNode { admin, status }),
-                    Ok(_) => {}
-                    Err(error) => why = format!("{admin}: {error}"),
+                match follower.relayed_leader(client).await {
+                    Ok(Some(leader)) => return Ok(leader),
+                    Ok(None) => {}
+                    Err(error) => why = error,
                 }
             }
             if Instant::now() >= deadline {

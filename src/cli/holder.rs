@@ -14,7 +14,7 @@ pub(super) async fn line(connect: &ConnectArgs, key: &str) -> Option<String> {
         let client = AdminClient::from_environment(connect.is_dev());
         let client = client.ok_or("TICKETING_ADMIN_ADDRS is not set")??;
         let node = AnsweringNodes::up_to_date(&client).await?;
-        find(&client, &node, key).await
+        find(&client, &node.or_its_leader(&client).await, key).await
     };
     match found.await {
         Ok(lock) => lock.as_ref().map(describe),

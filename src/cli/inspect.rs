@@ -4,9 +4,9 @@ use clap::Args;
 use serde::Serialize;
 
 use super::admin_client::{AdminArgs, AdminClient, OutputFormat};
-use super::answering_nodes::AnsweringNode;
+use super::answering_nodes::{AnsweringNode, AnsweringNodes};
 use super::exit::EXIT_UNAVAILABLE;
-use super::locks::{list, node_to_ask};
+use super::locks::{list, warn_unless_leader};
 use super::run::{block_on, or_usage};
 use super::text_table::{brief, grouped};
 use crate::admin::ListedLock;
@@ -36,7 +36,9 @@ pub fn run(args: &InspectArgs) -> u8 {
     };
     block_on(async {
         let found = async {
-            let node = node_to_ask(&client).await?;
+            let node = AnsweringNodes::up_to_date(&client).await?;
+            let node = node.or_its_leader(&client).await;
+            warn_unless_leader(&node);
             find(&client, &node, &args.key).await
         };
         Ok(match found.await {

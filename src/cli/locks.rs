@@ -48,13 +48,14 @@ pub fn run(args: &LocksArgs) -> u8 {
 }
 
 async fn ask(client: &AdminClient, args: &LocksArgs) -> Result<Locks, String> {
-    let node = node_to_ask(client).await?;
+    // A list may be too long for a follower to pass on from the leader.
+    let node = AnsweringNodes::up_to_date(client).await?;
+    warn_unless_leader(&node);
     list(client, &node, &args.prefix, args.limit).await
 }
 
-/// Finds a node that knows the locks, and says so if that is not the leader.
-pub(super) async fn node_to_ask(client: &AdminClient) -> Result<AnsweringNode, String> {
-    let node = AnsweringNodes::up_to_date(client).await?;
+/// Says what is missing from the answers of `node` if it does not lead.
+pub(super) fn warn_unless_leader(node: &AnsweringNode) {
     if !node.status.active {
         complain!(
             "no node that was asked leads: this is what {} knows, and it knows neither holders \
@@ -62,7 +63,6 @@ pub(super) async fn node_to_ask(client: &AdminClient) -> Result<AnsweringNode, S
             node.status.address
         );
     }
-    Ok(node)
 }
 
 /// Lists the locks of `node` whose keys begin with `prefix`.

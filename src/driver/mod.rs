@@ -62,7 +62,7 @@ use wire::{Key, Reason, Reply, Request, Token};
 
 use crate::identities::Identities;
 use outboxes::Outboxes;
-use queries::{INSPECTED_WAITERS_MAX, QUERIES_MAX, Query};
+use queries::{INSPECTED_WAITERS_MAX, INSPECTED_WAITERS_PER_KEY_MAX, QUERIES_MAX, Query};
 use recent_keys::RecentKeys;
 use requesters::Requesters;
 use task::{QUIESCE_TIMEOUT, StopPhase};
@@ -271,7 +271,8 @@ impl<C: Consensus> Driver<C> {
                 let _ = answer.send(report);
             }
             Query::Inspect { locks, answer } => {
-                let queue_max = INSPECTED_WAITERS_MAX / locks.len().max(1);
+                let share = INSPECTED_WAITERS_MAX / locks.len().max(1);
+                let queue_max = share.min(INSPECTED_WAITERS_PER_KEY_MAX);
                 let inspections = locks.iter().map(|lock| {
                     let token = lock.grant.token;
                     self.coordinator.inspect(now, &lock.key, token, queue_max)

@@ -20,6 +20,9 @@ pub(super) const QUERIES_MAX: usize = 16;
 /// Most waiters in one answer; each of its locks gets an equal share.
 pub(super) const INSPECTED_WAITERS_MAX: usize = 2048;
 
+/// Most waiters of one lock in an answer, so that a follower can pass that answer on.
+pub(super) const INSPECTED_WAITERS_PER_KEY_MAX: usize = 100;
+
 /// The driver at one moment.
 #[derive(Clone, Debug)]
 pub struct DriverReport {

@@ -119,6 +119,25 @@ fn a_lock_that_was_freed_by_an_operator_goes_to_the_one_who_waits() {
 }
 
 #[test]
+fn a_follower_is_enough_to_inspect_a_long_queue() {
+    let mut cluster = start();
+    let mut keys = (0..).map(|round| format!("job/{round}"));
+    // Another round if the leader changes, which ends the queue.
+    eventually("the holder and the queue", SETTLE, || {
+        let (key, leader) = (keys.next()?, cluster.settle());
+        let mut session = cluster.session(leader);
+        let acquires = (0..=1500).flat_map(|owner| acquire(&key, 250, 250, owner));
+        session.try_send(acquires.collect::<Vec<u8>>()).ok()?;
+        // The grant, and an answer that shows that all acquires have arrived.
+        session.try_send(release(&key, 0)).ok()?;
+        session.receive_reply(SETTLE);
+        session.receive_reply(SETTLE);
+        let (_, shown, _) = operate(&cluster, &cluster.others(leader)[..1], &["inspect", &key]);
+        (shown.contains("ago to default at") && shown.ends_with("and 1,400 more")).then_some(())
+    });
+}
+
+#[test]
 fn without_a_quorum_no_key_is_said_to_be_free() {
     let mut cluster = start();
     cluster.ask(&acquire("job", 0, 250, 1));
