@@ -92,7 +92,7 @@ pub(crate) struct CurrentSnapshot {
     pub(crate) meta: Vec<u8>,
     /// Length of the data.
     pub(crate) bytes: u64,
-    /// CRC-32 of the data.
+    /// The low half of the SipHash-2-4 of the data.
     pub(crate) checksum: u32,
 }
 

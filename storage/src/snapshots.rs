@@ -6,6 +6,10 @@
 //! and a crash at any moment leaves the old snapshot or the new one. Only after the save may the
 //! log be purged up to the new snapshot.
 //!
+//! The metadata has a hash of the current snapshot, which also tells it from the older one that a
+//! lost write leaves in its file. A CRC-32 can't: the state machine ends each snapshot with its own
+//! CRC-32, and all such byte strings have the same one.
+//!
 //! From the first start on, both files have the length of the largest snapshot
 //! ([`Options::snapshot_bytes`](crate::Options)), and they never get shorter. So a save needs no
 //! room on the disk.
@@ -14,10 +18,12 @@
 //! snapshot, so that the start finds a store whose snapshot is older than its last purge. Otherwise
 //! the loss would show only when the state is missing.
 
+use std::hash::Hasher;
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
+use siphasher::sip::SipHasher24;
 use support::format_version::WrittenVersion;
 
 use crate::disk::{DiskFile, PART_BYTES, open_preallocated};
@@ -175,7 +181,7 @@ fn save(
     failure.check()?;
     let number = metadata.snapshot().map_or(0, |snapshot| snapshot.number) + 1;
     let path = metadata.directory().path(file_name(number));
-    let checksum = crc32fast::hash(data);
+    let checksum = checksum(data);
     let written = write(metadata, file_name(number), data)
         .and_then(|file| read_back(&*file, data.len()))
         .map_err(|error| failure.fail(Error::io("write", &path, error)))?;
@@ -203,17 +209,21 @@ fn write(metadata: &MetadataStore, name: &str, data: &[u8]) -> io::Result<Arc<dy
     Ok(file)
 }
 
+fn checksum(data: &[u8]) -> u32 {
+    SipHasher24::new().hash(data) as u32
+}
+
 /// Returns the checksum of the first `length` bytes as the disk has them.
 fn read_back(file: &dyn DiskFile, length: usize) -> io::Result<u32> {
     file.drop_cache()?;
-    let mut hasher = crc32fast::Hasher::new();
+    let mut hasher = SipHasher24::new();
     let mut part = vec![0; PART_BYTES.min(length)];
     for offset in (0..length).step_by(PART_BYTES) {
         let part = &mut part[..PART_BYTES.min(length - offset)];
         file.read_at(offset as u64, part)?;
-        hasher.update(part);
+        hasher.write(part);
     }
-    Ok(hasher.finalize())
+    Ok(hasher.finish() as u32)
 }
 
 fn load(metadata: &MetadataStore) -> Result<Option<StoredSnapshot>, Error> {
@@ -237,7 +247,8 @@ fn load(metadata: &MetadataStore) -> Result<Option<StoredSnapshot>, Error> {
     let mut data = vec![0; snapshot.bytes as usize];
     file.drop_cache().map_err(failed)?;
     file.read_at(0, &mut data).map_err(failed)?;
-    if crc32fast::hash(&data) != snapshot.checksum {
+    // Earlier builds stored a CRC-32. The next snapshot replaces it.
+    if checksum(&data) != snapshot.checksum && crc32fast::hash(&data) != snapshot.checksum {
         return Err(damaged());
     }
     Ok(Some(StoredSnapshot {

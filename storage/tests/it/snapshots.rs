@@ -16,6 +16,21 @@ fn bytes(dir: &Path) -> u64 {
 }
 
 #[test]
+fn an_older_snapshot_of_the_same_length_does_not_pass_for_the_current_one() {
+    let dir = TempDir::new().unwrap();
+    let storage = machine::open(dir.path()).unwrap();
+    // They end with their own CRC-32, as those of the lock table do.
+    let [older, current] = [b"tokens 1", b"tokens 2"]
+        .map(|state| [&state[..], &crc32fast::hash(state).to_le_bytes()].concat());
+    assert_eq!(crc32fast::hash(&older), crc32fast::hash(&current));
+    storage.snapshots().save(b"", &current).unwrap();
+    drop(storage);
+    fs::write(dir.path().join("meta/snapshot.1"), older).unwrap();
+    let refusal = machine::open(dir.path()).unwrap_err().to_string();
+    assert!(refusal.contains("snapshot 1 is not whole"), "{refusal}");
+}
+
+#[test]
 fn large_snapshots_and_values_come_back() {
     let dir = TempDir::new().unwrap();
     let data: Vec<u8> = (0..5_000_000_u32)
