@@ -96,12 +96,17 @@ impl Incarnations {
         let last_index = || self.context.read_metrics(|metrics| metrics.last_log_index);
         let mut before = last_index();
         loop {
+            // The period includes its rounds, and a round without a majority is repeated soon.
+            // Otherwise a silent peer or a short cut would let older copies pass.
+            let due = Instant::now() + PERIOD;
             // Now there is time to wait for slow nodes, too.
-            let is_confirmed = self.round(None, ANSWER_TIMEOUT).await?;
+            while !self.round(None, ANSWER_TIMEOUT).await? {
+                let _ = timeout(PAUSE_MAX, self.hurry.notified()).await;
+            }
             // An error means that the whole pause is over.
-            let _ = timeout(PERIOD, self.hurry.notified()).await;
+            let _ = timeout_at(due, self.hurry.notified()).await;
             let now = last_index();
-            if is_confirmed && now != before {
+            if now != before {
                 before = now;
                 self.store.begin_next().await?;
             }
