@@ -81,8 +81,13 @@ fn the_process_is_seen_as_others_are() {
         "{start} is not about now"
     );
     assert_eq!(second.get("process_start_time_seconds"), start);
-    let [open, more] = [&first, &second].map(|page| page.get("process_open_fds"));
-    assert!(more >= open + crowd.len() as f64, "{open}, then {more}");
+    // A page may count a connection that is just being closed, so the lower number is awaited.
+    let more = second.get("process_open_fds");
+    let without_crowd = more - crowd.len() as f64;
+    drop(crowd);
+    eventually("a descriptor less for each connection", SETTLE, || {
+        (Page::of(&server.admin).get("process_open_fds") <= without_crowd).then_some(())
+    });
     assert!(second.get("process_max_fds") > more);
     let resident = second.get("process_resident_memory_bytes");
     assert!((1e6..1e10).contains(&resident), "{resident} bytes");
