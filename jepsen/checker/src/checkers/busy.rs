@@ -6,6 +6,9 @@
 //! stayed in its queue for the longest wait that there is. A limit with hysteresis refuses from
 //! 90 % on and until use falls below 75 %, so less than that shows that it is open. A disk without
 //! room is a limit as well.
+//!
+//! A `B` for an acquire that was proven to be in its queue is a violation at any load: limits turn
+//! an acquire away on arrival or never, so no waiter loses its place to a later one.
 
 use super::fault_reach::SETTLE_NS;
 use super::violation::Violation;
@@ -49,7 +52,13 @@ pub(super) fn check(history: &History) -> Vec<Violation> {
             continue;
         }
         let of_key = Unanswered::of(operations.iter().copied());
-        let unfounded = refused.filter(|operation| {
+        let (queued, refused): (Vec<&Operation>, Vec<_>) =
+            refused.partition(|op| op.arrived.is_some());
+        violations.extend(queued.into_iter().map(|operation| {
+            let text = "it lost its place in the queue";
+            Violation::at_key(key, operation.ended, &[operation], text)
+        }));
+        let unfounded = refused.into_iter().filter(|operation| {
             of_key.besides(operation) < key_waiters_max
                 && all.besides(operation) < all_max
                 && !is_disk_short(history, operation)
@@ -109,6 +118,13 @@ mod tests {
 
     fn refused(build: HistoryBuilder) -> HistoryBuilder {
         build.refused("k", 9, 1_000, 1_001, Refusal::Busy)
+    }
+
+    #[test]
+    fn a_waiter_that_loses_its_place_is_found_at_any_limit() {
+        let full = || refused(HistoryBuilder::default().fault("full-disk", "a", None, (1, 2), 1));
+        assert_eq!(check(&full().history()), []);
+        assert_eq!(check(&full().arrived(1_000).history()).len(), 1);
     }
 
     #[test]

@@ -44,6 +44,7 @@ fn reach(kind: &str) -> Reach {
         | "failed-call"
         | "pause-short"
         | "pause-long"
+        | "suspend"
         | "terminate"
         | "slow-disk"
         | "stuck-disk"

@@ -53,13 +53,14 @@ pub(super) fn check(history: &History) -> Vec<Violation> {
     violations
 }
 
-/// Returns true for an immediate try that was told `T`.
+/// Returns true for an immediate try that was told `T`, and for a `Timeout` of the official client,
+/// which promises that others held the key.
 fn found_held(operation: &Operation) -> bool {
     let Call::Acquire { wait_s, by, .. } = operation.call else {
         return false;
     };
     let was_told = operation.outcome == Outcome::Fail(Refusal::TimedOut);
-    was_told && wait_s == 0 && by == ClientKind::Raw
+    was_told && (wait_s == 0 || by == ClientKind::Official)
 }
 
 /// Finds releases that succeeded after the lease had ended.
@@ -124,6 +125,16 @@ mod tests {
 
     fn lost(key: &str) -> HistoryBuilder {
         HistoryBuilder::default().unknown(key, 10, 0, 5, UnknownReason::Lost)
+    }
+
+    #[test]
+    fn an_outage_that_is_told_as_a_wait_for_others_is_found() {
+        let held = HistoryBuilder::default().grant("k", 10, 0, 5, 1);
+        assert_eq!(count(held.timeout("k", 3, 1_000, 4_000)), 0);
+        assert_eq!(
+            count(HistoryBuilder::default().timeout("k", 3, 1_000, 4_000)),
+            1
+        );
     }
 
     #[test]

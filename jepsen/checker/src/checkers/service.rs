@@ -33,9 +33,11 @@ pub(super) fn check(history: &History) -> Vec<Violation> {
         let next = served[begin..end].iter().chain(std::iter::once(&to));
         for (from, to) in moments.zip(next) {
             let first = unserved.partition_point(|(due, _)| due < from);
-            if let Some((due, operation)) = unserved.get(first)
-                && to.saturating_sub(*due) > UNSERVED_NS_MAX
-            {
+            let later = unserved[first..].iter();
+            let mut overdue =
+                later.take_while(|(due, _)| to.saturating_sub(*due) > UNSERVED_NS_MAX);
+            // A call that had ended before the last answer was owed none, however long its wait.
+            if let Some((_, operation)) = overdue.find(|(_, op)| op.ended >= *from) {
                 let (key, time) = (operation.call.key(), ms(to - from));
                 let text = format!("no client was served for {time}, and a quorum was well");
                 violations.push(Violation::at_key(key, *to, &[operation], text));
@@ -89,6 +91,18 @@ mod tests {
             build = build.refused("k", 1, at, at + 1, Refusal::NoLeader);
         }
         check(&build.released("k", 1, 60_000, 60_001).history()).len()
+    }
+
+    #[test]
+    fn a_long_wait_that_was_refused_before_the_last_answer_is_owed_nothing() {
+        let found = |refused| {
+            let build = HistoryBuilder::default()
+                .refused("k", 30, 0, refused, Refusal::Moved)
+                .grant("k", 1, 10, 20, 1)
+                .grant("k", 1, 60_000, 60_010, 2);
+            check(&build.history()).len()
+        };
+        assert_eq!((found(5), found(25)), (0, 1));
     }
 
     #[test]
