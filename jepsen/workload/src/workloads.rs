@@ -131,7 +131,8 @@ pub fn expiry(seed: u64) -> Vec<Member> {
     members.members
 }
 
-/// Storms of immediate tries, pipelined on one connection.
+/// Storms of immediate tries, pipelined on one connection. And tries of a key that official clients
+/// hold: these go on to a new leader while the tries stay with the old one, whose table is stale.
 pub fn try_lock(seed: u64) -> Vec<Member> {
     const CLIENTS: usize = 2;
     let keys = Keys::even("try", 4);
@@ -140,6 +141,23 @@ pub fn try_lock(seed: u64) -> Vec<Member> {
         let client = StormClient::new(keys.clone(), members.random.fork());
         members.add_client(ClientKind::Raw, Box::new(client));
     }
+    let holder = Habits {
+        keys: Keys::even("tried", 1),
+        wait_s: 2..3,
+        lease_s: 3..4,
+        hold_ms: 200..600,
+        outlives_lease: false,
+        rest_ms: 100..200,
+        tries_again: 0,
+    };
+    let trying = Habits {
+        wait_s: 0..1,
+        hold_ms: 0..1,
+        rest_ms: 20..60,
+        ..holder.clone()
+    };
+    members.add(ClientKind::Official, holder);
+    members.add(ClientKind::Raw, trying);
     members.members
 }
 
