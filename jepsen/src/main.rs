@@ -17,8 +17,8 @@
 //!
 //! 1. The crate [`checker`]: what is written down of a run, the promises that it is held against,
 //!    and the verdict. Everything else writes histories or reads them.
-//! 2. The crate [`workload`]: what clients do, as plain data. [`clients`] carries it out, with the
-//!    product's client or with [`raw_client`].
+//! 2. The crate [`workload`]: what clients do, as plain data. The crate [`callers`] carries it out,
+//!    over the connections of [`dial`]; [`client_process`] is a client that can be stopped.
 //! 3. [`nemesis`]: what goes wrong, and when.
 //! 4. [`cluster`]: the nodes, with their disks and clocks; [`network`]: their hosts and links;
 //!    [`monitor`] and [`admin`]: who leads, and what nodes say of themselves.
@@ -31,16 +31,16 @@
 //! done).
 
 mod admin;
-mod clients;
+mod client_process;
 mod cluster;
 mod command;
 mod credentials;
+mod dial;
 mod launch;
 mod monitor;
 mod nemesis;
 mod network;
 mod power;
-mod raw_client;
 mod run;
 
 use std::path::{Path, PathBuf};
@@ -51,7 +51,6 @@ use clap::{Parser, Subcommand};
 use checker::Error;
 use checker::history::History;
 use checker::report::{Judgement, Verdict};
-use clients::client_process;
 use network::{decoy, delay};
 
 /// Breaks real clusters, records what clients saw, and judges it.

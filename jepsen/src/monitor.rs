@@ -20,8 +20,8 @@ use wire::{Decode, Reply, decode_reply};
 
 use crate::admin;
 use crate::cluster::client_address;
+use crate::dial::authenticate;
 use crate::network::{MONITOR_IP, connect_from};
-use crate::raw_client::authenticate;
 use checker::history::{EventKind, NodeStatus, Recorder};
 
 /// How often each node is asked whether it leads.

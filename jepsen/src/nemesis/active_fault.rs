@@ -19,7 +19,7 @@ use super::strangers::Strangers;
 use super::system_call::{fail_call, kill_at_call};
 use super::update::restart_with;
 use super::{clock, disk, process};
-use crate::clients::ClientProcess;
+use crate::client_process::ClientProcess;
 use crate::cluster::{Cluster, Version, client_address, peer_address};
 use crate::network::{ActiveImpairment, Decoy, Host, Impairment, Link};
 use checker::Error;

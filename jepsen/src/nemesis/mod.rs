@@ -29,7 +29,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::clients::ClientProcess;
+use crate::client_process::ClientProcess;
 use crate::cluster::Cluster;
 use crate::monitor::do_all_vote;
 use active_fault::ActiveFault;

@@ -17,7 +17,8 @@ use wire::{
 };
 
 use super::expected::{ExpectedGrant, ExpectedGrants};
-use crate::raw_client::{Connection, connect};
+use crate::dial::connect;
+use callers::Connection;
 use checker::history::{Recorder, S};
 
 /// How many clients there are. Each has one batch of requests under way, which is one log entry or

@@ -8,8 +8,8 @@ use std::str::FromStr;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Args, ValueEnum};
 
-use crate::clients::Workload;
 use crate::nemesis::Fault;
+use callers::Workload;
 
 /// How long and how much.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]

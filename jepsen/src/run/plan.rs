@@ -6,9 +6,9 @@ use std::time::Duration;
 use clap::ValueEnum;
 
 use super::args::{RunArgs, Tls};
-use crate::clients::Workload;
 use crate::cluster::election_ms;
 use crate::nemesis::Fault;
+use callers::Workload;
 use checker::history::RunInfo;
 
 /// The plan of one run.

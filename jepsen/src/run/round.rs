@@ -11,20 +11,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::watch;
-use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 use super::plan::Plan;
-use crate::clients::{ClientProcess, ClientSetup, Clients, official};
+use crate::client_process::ClientProcess;
 use crate::cluster::{Cluster, FileSystem, SNAPSHOT_ENTRIES, Settings};
 use crate::credentials::Certificate;
+use crate::dial::TcpDialer;
 use crate::launch;
 use crate::monitor::{Monitor, status};
 use crate::nemesis::{Fault, Nemesis};
 use crate::network::{Host, create_hosts};
-use crate::raw_client::Connector;
+use callers::{ClientSetup, Clients, Connector, acquire_every_key};
 use checker::Error;
-use checker::history::{EventKind, LAST_CLIENT, Outcome, Recorder};
+use checker::history::{EventKind, LAST_CLIENT, Recorder};
 
 /// How long a new cluster may take to serve.
 const START_TIMEOUT: Duration = Duration::from_secs(30);
@@ -41,19 +41,6 @@ const EQUAL_INDEX_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// How often nodes are asked for their index then.
 const PERIOD: Duration = Duration::from_millis(100);
-
-/// The wait of the last client, in seconds: more than any lease that is used, plus election and
-/// margin.
-const LAST_WAIT_S: u8 = 60;
-
-/// How many keys the last client asks for at once.
-const LAST_KEYS_MAX: usize = 128;
-
-/// How often it asks for a key, if it does not learn what became of its call.
-const LAST_TRIES_MAX: u32 = 5;
-
-/// The lease of the last client, in seconds.
-const LAST_LEASE_S: u8 = 5;
 
 /// The message of a node that has installed a snapshot.
 const SNAPSHOT_INSTALLED: &str = "installed a snapshot from the leader";
@@ -82,13 +69,12 @@ pub(super) async fn run(
 
     let (stop_clients, stop) = watch::channel(false);
     let setup = ClientSetup {
-        connector: Connector::new(Arc::clone(&recorder), tls),
+        connector: Connector::new(Arc::clone(&recorder), Arc::new(TcpDialer { tls, pem })),
         nodes: cluster.addresses(),
-        pem,
         leader: monitor.leader(),
         stop,
     };
-    let mut clients = Clients::new(setup.clone(), plan.info.seed);
+    let mut clients = Clients::new(setup.clone(), plan.info.seed, LAST_CLIENT);
     for workload in &plan.workloads {
         workload.start(&mut clients)?;
     }
@@ -177,33 +163,6 @@ async fn prepare(
     let nodes = plan.info.nodes.into();
     create_hosts(nodes + spares(plan)).await?;
     Cluster::prepare(nodes, dir, settings, Arc::clone(recorder)).await
-}
-
-/// Asks for every key that was used as the last client.
-async fn acquire_every_key(setup: &ClientSetup) -> Result<(), Error> {
-    let broker = setup.broker()?;
-    let mut tasks = JoinSet::new();
-    for key in setup.connector.recorder.keys() {
-        if tasks.len() >= LAST_KEYS_MAX {
-            tasks.join_next().await;
-        }
-        let (broker, recorder) = (broker.clone(), Arc::clone(&setup.connector.recorder));
-        tasks.spawn(async move {
-            let times = (LAST_WAIT_S, LAST_LEASE_S);
-            for _ in 0..LAST_TRIES_MAX {
-                let asked = official::acquire(&recorder, LAST_CLIENT, &broker, &key, times);
-                let (outcome, ticket) = asked.await;
-                if let Some(ticket) = ticket {
-                    official::release(&recorder, LAST_CLIENT, ticket).await;
-                }
-                if !matches!(outcome, Outcome::Info(_)) {
-                    return;
-                }
-            }
-        });
-    }
-    tasks.join_all().await;
-    Ok(())
 }
 
 /// Waits until all nodes have applied the same entries. The last statuses in the history are then

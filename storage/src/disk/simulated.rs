@@ -62,6 +62,7 @@ pub(crate) struct DiskState {
     pub(crate) cut: Option<Cut>,
     /// The operation that fails.
     pub(crate) fail_at: u64,
+    has_failed: bool,
     /// Counted by the test: the operations of the store that were acknowledged.
     pub(crate) completed: Arc<AtomicU64>,
     /// The disk has no room: no file can be made, and none can grow.
@@ -118,6 +119,7 @@ impl SimulatedDisk {
             kill: false,
             cut: None,
             fail_at: u64::MAX,
+            has_failed: false,
             completed: Arc::default(),
             full: false,
             reads: 0,
@@ -130,8 +132,7 @@ impl SimulatedDisk {
     }
 
     /// Makes a disk with the same files, all of them durable.
-    #[cfg(test)]
-    pub(crate) fn copy(&self) -> SimulatedDisk {
+    pub fn copy(&self) -> SimulatedDisk {
         let state = self.state();
         let mut inodes = state.inodes.clone();
         for inode in inodes.values_mut() {
@@ -160,8 +161,7 @@ impl SimulatedDisk {
     }
 
     /// Lets the operation after `operations` more fail.
-    #[cfg(test)]
-    pub(crate) fn fail_after(&self, operations: u64) {
+    pub fn fail_after(&self, operations: u64) {
         let mut state = self.state();
         state.fail_at = state.operations + operations + 1;
     }
@@ -181,6 +181,53 @@ impl SimulatedDisk {
     pub fn crash_after(&self, operations: u64, by: Crash) {
         self.state().kill = by == Crash::Kill;
         self.cut_after(operations);
+    }
+
+    /// Calls off the crash and the failure that have not happened yet.
+    pub fn call_off_faults(&self) {
+        let mut state = self.state();
+        (state.cut_at, state.fail_at) = (u64::MAX, u64::MAX);
+    }
+
+    /// Returns true if an operation has failed with EIO.
+    pub fn has_failed(&self) -> bool {
+        self.state().has_failed
+    }
+
+    /// Takes all room on the disk, or gives it back.
+    pub fn set_full(&self, is_full: bool) {
+        self.state().full = is_full;
+    }
+
+    /// Writes `bytes` durably into a file. Its number counts round the files in the order of their
+    /// names, and `offset` round its length.
+    pub fn overwrite(&self, file: usize, offset: usize, bytes: &[u8]) {
+        let state = &mut *self.state();
+        let inode = state.names.values().cycle().nth(file);
+        if let Some(inode) = inode.and_then(|inode| state.inodes.get_mut(inode)) {
+            let offset = offset % (inode.seen.len() + 1);
+            write(&mut inode.seen, offset, bytes);
+            write(&mut inode.durable, offset, bytes);
+        }
+    }
+
+    /// Changes one durable bit before the zeros at the end of a file. Returns the file and the
+    /// offset, or `None` if all files are zeros.
+    pub fn change_bit(&self) -> Option<(String, usize)> {
+        let state = &mut *self.state();
+        let used = state.names.iter().filter_map(|(name, inode)| {
+            let last = state.inodes[inode]
+                .durable
+                .iter()
+                .rposition(|byte| *byte != 0)?;
+            Some((name, inode, last))
+        });
+        let (name, inode, last) = state.random.choice(used.collect::<Vec<_>>())?;
+        let (offset, bit) = (state.random.usize(..=last), 1 << state.random.u8(..8));
+        let inode = state.inodes.get_mut(inode)?;
+        inode.durable[offset] ^= bit;
+        inode.seen[offset] ^= bit;
+        Some((name.clone(), offset))
     }
 
     /// Returns true if the process has crashed at an operation.
@@ -230,6 +277,7 @@ impl DiskState {
                 self.cut_power()
             });
         }
+        self.has_failed |= self.operations == self.fail_at;
         match self.operations == self.fail_at {
             true => Err(io::Error::from_raw_os_error(5)),
             false => Ok(()),

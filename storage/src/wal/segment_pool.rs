@@ -107,6 +107,17 @@ impl SegmentPool {
         Arc::clone(&self.shared.reserve)
     }
 
+    /// Makes a file that the reserve lacks, as the thread would. Only a simulation calls this.
+    pub(crate) fn step(&self) {
+        if let Some(spares) = &self.spares {
+            let mut spares = spares.lock().unwrap_or_else(PoisonError::into_inner);
+            self.shared.fill_reserve(&mut spares);
+            self.shared
+                .reserve
+                .set_spares(spares.iter().flatten().count());
+        }
+    }
+
     /// Starts to prepare a segment, unless one is ready.
     pub(crate) fn prepare(&self, number: u64) {
         let mut requests = self.shared.lock();

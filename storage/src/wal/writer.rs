@@ -86,6 +86,7 @@ impl Writer {
     /// Writes what is in the queue now, up to the greatest size of a batch. In a simulation this
     /// stands for a turn of the thread.
     pub(crate) fn step(&mut self) {
+        self.pool.step();
         if self.queue.has_requests()
             && let Some((batch, committed)) = self.queue.next_batch()
         {

@@ -2,10 +2,11 @@
 
 use std::ops::Range;
 
+use callers::{ClientSetup, Clients, Workload};
 use checker::history::{EventKind, FaultBegan, FaultEnded};
 use fastrand::Rng;
 
-use crate::clients::{self, ClientSetup};
+use crate::clients;
 use crate::context::{HostId, enter, now_ms};
 use crate::process::Process;
 use crate::settings::{CLIENT_HOSTS, Settings};
@@ -26,6 +27,7 @@ const PAUSE_MS: Range<u64> = 10..8_000;
 pub(crate) struct ClientHosts {
     setup: ClientSetup,
     hosts: Vec<ClientHost>,
+    workloads: Vec<Workload>,
     random: Rng,
     pause_ms: Range<u64>,
     next_at: u64,
@@ -44,7 +46,7 @@ impl ClientHosts {
     /// Starts clients on all hosts.
     pub(crate) fn start(settings: &Settings, setup: ClientSetup) -> Self {
         let host = |client| ClientHost {
-            id: HostId(settings.nodes + client),
+            id: HostId(settings.node_hosts() + client),
             process: None,
             paused: None,
         };
@@ -53,6 +55,7 @@ impl ClientHosts {
             hosts: (0..CLIENT_HOSTS).map(host).collect(),
             random: Rng::with_seed(settings.seed ^ 0xC11E),
             pause_ms: settings.client_pause_ms.clone(),
+            workloads: settings.workloads.clone(),
             next_at: 0,
             next_client: 1,
             next_pause: FIRST_PAUSE,
@@ -64,8 +67,9 @@ impl ClientHosts {
 
     fn start_process(&mut self, host: usize) {
         enter(self.hosts[host].id);
-        let members = clients::draw_members(&mut self.random);
-        let main = clients::run(self.setup.clone(), members, self.next_client);
+        let workload = self.workloads[self.random.usize(..self.workloads.len())];
+        let clients = Clients::new(self.setup.clone(), self.random.u64(..), self.next_client);
+        let main = clients::run(clients, workload);
         self.next_client += CLIENTS_PER_PROCESS;
         self.hosts[host].process = Some(Process::start(self.hosts[host].id, main));
     }
@@ -92,13 +96,16 @@ impl ClientHosts {
             self.next_pause += 1;
             let until = now_ms() + self.random.u64(PAUSE_MS);
             self.hosts[host].paused = Some((pause, until));
-            self.setup.recorder.write(EventKind::Began(FaultBegan {
-                fault: pause,
-                kind: PAUSE.to_owned(),
-                aim: String::new(),
-                targets: Vec::new(),
-                leader: None,
-            }));
+            self.setup
+                .connector
+                .recorder
+                .write(EventKind::Began(FaultBegan {
+                    fault: pause,
+                    kind: PAUSE.to_owned(),
+                    aim: String::new(),
+                    targets: Vec::new(),
+                    leader: None,
+                }));
         }
     }
 
@@ -110,11 +117,14 @@ impl ClientHosts {
                     continue;
                 }
                 host.paused = None;
-                self.setup.recorder.write(EventKind::Ended(FaultEnded {
-                    fault: pause,
-                    evidence: 1,
-                    counted: String::new(),
-                }));
+                self.setup
+                    .connector
+                    .recorder
+                    .write(EventKind::Ended(FaultEnded {
+                        fault: pause,
+                        evidence: 1,
+                        counted: String::new(),
+                    }));
             }
             if let Some(process) = &mut host.process {
                 process.step();
@@ -135,7 +145,7 @@ impl ClientHosts {
         }
         let id = self.hosts[0].id;
         enter(id);
-        let main = clients::acquire_every_key(self.setup.clone());
+        let main = clients::run_last(self.setup.clone());
         self.hosts[0].process = Some(Process::start(id, main));
     }
 }

@@ -1,108 +1,117 @@
-//! The nodes of a run, and what is seen of them from inside.
+//! The nodes of a run, with a service manager that restarts them and an operator who follows the
+//! advice of a node that refuses its data.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use checker::history::{EventKind, NodeStatus, Recorder};
+use checker::history::{Damage, EventKind, NodeStatus, Recorder};
 use fastrand::Rng;
-use raft::type_config::Peer;
-use storage::SimulatedDisk;
+use raft::node::Overview;
+use storage::REBUILD_ADVICE;
 
 use crate::context::{HostId, now_ms};
 use crate::network::Network;
-use crate::node::{NodeHost, peer};
+use crate::node::{NodeHost, leads, peer};
+use crate::settings::Settings;
 
-/// Time between two looks into the nodes, in milliseconds.
-const LOOK_MS: u64 = 20;
+/// The pause before a server that failed is started again, in milliseconds.
+const RESTART_MS: u64 = 500;
 
 /// All nodes.
 pub(crate) struct Cluster {
     pub(crate) network: Network,
+    pub(crate) recorder: Arc<Recorder>,
+    /// The initial members, and behind them the spare hosts.
     pub(crate) nodes: Vec<NodeHost>,
-    /// True once no node may be down any more.
-    pub(crate) is_healed: bool,
-    recorder: Arc<Recorder>,
-    /// The state that each node showed last.
-    statuses: Vec<Option<NodeStatus>>,
+    /// The number of initial members.
+    pub(crate) size: usize,
+    /// True while a fault has taken data away or changes the members.
+    pub(crate) is_changing: bool,
     /// The node that leads, as far as is seen from inside.
     pub(crate) leader: Option<HostId>,
+    /// The state that each node showed last.
+    statuses: Vec<Option<NodeStatus>>,
 }
 
 impl Cluster {
     pub(crate) fn new(
+        settings: &Settings,
         network: Network,
-        nodes: usize,
-        snapshot_entries: u64,
         recorder: Arc<Recorder>,
         random: &mut Rng,
     ) -> Self {
-        let members: Vec<Peer> = (0..nodes).map(|node| peer(HostId(node))).collect();
-        let host = |node| {
-            let disk = SimulatedDisk::new(random.u64(..));
-            let (network, members) = (network.clone(), members.clone());
-            NodeHost::new(HostId(node), network, disk, members, snapshot_entries)
-        };
+        let host = |node| NodeHost::new(HostId(node), settings, network.clone(), random.fork());
         Self {
-            nodes: (0..nodes).map(host).collect(),
+            nodes: (0..settings.node_hosts()).map(host).collect(),
+            size: settings.nodes,
+            is_changing: false,
             network,
-            is_healed: false,
             recorder,
-            statuses: vec![None; nodes],
+            statuses: vec![None; settings.node_hosts()],
             leader: None,
         }
     }
 
-    /// Starts the server of a node that does not run.
-    pub(crate) fn start(&mut self, node: usize) {
-        let host = &mut self.nodes[node];
-        if host.is_running() {
-            return;
-        }
-        tracing::info!(node, "starts");
-        if let Err(how) = host.start() {
-            self.record_death(node, how);
-        }
-    }
-
-    /// Lets all nodes run for a millisecond.
+    /// Lets all nodes run for a millisecond, and starts those that no fault keeps down.
     pub(crate) fn step(&mut self) {
         for node in 0..self.nodes.len() {
-            match self.nodes[node].step() {
-                Some(Err(how)) => self.record_death(node, how),
-                Some(Ok(())) => {
-                    tracing::info!(node, "has stopped in order");
-                    if self.is_healed {
-                        self.start(node);
-                    }
-                }
-                None => {}
+            let host = &mut self.nodes[node];
+            let is_due = host.kept_down == 0 && now_ms() >= host.restart_at;
+            let stepped = if is_due && !host.is_running() {
+                host.start()
+            } else {
+                host.step()
+            };
+            if let Err(how) = stepped {
+                self.record_death(node, how);
             }
-        }
-        if now_ms().is_multiple_of(LOOK_MS) {
-            self.look();
         }
     }
 
-    fn record_death(&self, node: usize, how: String) {
+    fn record_death(&mut self, node: usize, how: String) {
         tracing::error!(node, how, "has ended by itself");
-        let node = self.nodes[node].address();
+        let host = &mut self.nodes[node];
+        host.restart_at = now_ms() + RESTART_MS;
+        let is_refused = how.contains(REBUILD_ADVICE);
+        let damage = match is_refused {
+            true => host.damage.take(),
+            false => host.disk.has_failed().then_some(Damage::FailedDisk),
+        };
+        host.crash(storage::Crash::Kill);
+        if is_refused && host.may_be_removed {
+            return;
+        }
+        let node = host.address();
+        if let Some(damage) = damage {
+            let (node, place) = (node.clone(), String::new());
+            self.recorder.write(EventKind::Damaged {
+                node,
+                damage,
+                place,
+            });
+            if is_refused {
+                host.wipe();
+            }
+        }
         self.recorder.write(EventKind::Died { node, how });
     }
 
     /// Records what is new inside the nodes.
-    fn look(&mut self) {
+    pub(crate) fn look(&mut self) {
         let mut leader = None;
-        for (host, last) in self.nodes.iter().zip(&mut self.statuses) {
-            let Some((status, leads)) = host.status() else {
-                continue;
-            };
-            if leads {
-                leader = Some(host.id);
+        for (host, last) in self.nodes.iter_mut().zip(&mut self.statuses) {
+            host.look();
+            let Some(seen) = &host.seen else { continue };
+            if leads(seen) {
+                leader = leader.max(Some((seen.term, host.id)));
             }
-            if last.as_ref() != Some(&status) {
+            let status = status(host, seen);
+            if let Some(status) = status.filter(|status| last.as_ref() != Some(status)) {
                 self.recorder.write(EventKind::Status(status.clone()));
                 *last = Some(status);
             }
         }
+        let leader = leader.map(|(_, host)| host);
         if leader != self.leader {
             self.leader = leader;
             let node = leader.map(|host| peer(host).client);
@@ -111,20 +120,47 @@ impl Cluster {
         }
     }
 
-    /// Returns true if all nodes run and have applied the same entries. Records what they show.
-    pub(crate) fn is_equal(&self) -> bool {
-        let statuses = self.nodes.iter().map(NodeHost::status);
-        let statuses: Option<Vec<(NodeStatus, bool)>> = statuses.collect();
-        let Some(statuses) = statuses else {
-            return false;
-        };
-        let first = statuses[0].0.applied;
-        let is_equal = statuses.iter().all(|(status, _)| status.applied == first);
-        if is_equal {
-            for (status, _) in statuses {
-                self.recorder.write(EventKind::Status(status));
-            }
-        }
-        is_equal
+    /// Records that all faults are over. The next look records every node anew.
+    pub(crate) fn record_healing(&mut self) {
+        self.recorder.write(EventKind::Healed);
+        self.statuses.fill(None);
     }
+
+    /// Returns what the first `count` nodes showed last, if all of them run.
+    fn seen(&self, count: usize) -> Option<Vec<&Overview>> {
+        self.nodes[..count]
+            .iter()
+            .map(|host| host.seen.as_ref())
+            .collect()
+    }
+
+    /// Returns true if the first `count` nodes have caught up, and agree that they are the voters.
+    pub(crate) fn has_voters(&self, count: usize) -> bool {
+        self.seen(count).is_some_and(|all| {
+            let ids: BTreeSet<u64> = all.iter().map(|seen| seen.node_id).collect();
+            all.iter().all(|seen| {
+                let voters = seen.members.iter().filter(|member| member.voter);
+                seen.is_voter && seen.caught_up && voters.map(|voter| &voter.id).eq(&ids)
+            })
+        })
+    }
+
+    /// Returns true if all initial members run and have applied the same entries.
+    pub(crate) fn is_equal(&self) -> bool {
+        self.seen(self.size).is_some_and(|all| {
+            let first = all[0].progress.last_applied;
+            all.iter().all(|seen| seen.progress.last_applied == first)
+        })
+    }
+}
+
+fn status(host: &NodeHost, seen: &Overview) -> Option<NodeStatus> {
+    Some(NodeStatus {
+        node: host.address(),
+        term: seen.term,
+        role: format!("{:?}", seen.role).to_lowercase(),
+        applied: seen.progress.last_applied?.index(),
+        snapshot: seen.snapshot,
+        state_hash: format!("{:016x}", seen.progress.table.state_hash),
+    })
 }

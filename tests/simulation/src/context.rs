@@ -1,6 +1,7 @@
 //! Virtual time, and the host whose process is running now.
 
 use std::cell::Cell;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use support::clock::Clock;
 
@@ -49,10 +50,12 @@ pub(crate) fn moment() -> u64 {
 pub(crate) struct ServerClock {
     /// Nanoseconds that it showed when the simulation began.
     pub(crate) offset: u64,
+    /// Milliseconds that it has not counted.
+    pub(crate) lost_ms: AtomicU64,
 }
 
 impl Clock for ServerClock {
     fn now(&self) -> u64 {
-        self.offset + now_ms() * MS
+        self.offset + (now_ms() - self.lost_ms.load(Ordering::Relaxed)) * MS
     }
 }

@@ -14,6 +14,7 @@
 //! | `settings` | what the seed decides |
 //! | `cluster`, `faults` | all nodes, and what happens to them |
 //! | `client_hosts` | the processes of clients, and what happens to them |
+//! | `inspect` | promises that only the inside of nodes and disks shows |
 //! | `run` | one run from its start to its verdict |
 //! | `trace` | the log of a run, with virtual time |
 
@@ -23,6 +24,7 @@ mod cluster;
 mod context;
 mod entropy;
 mod faults;
+mod inspect;
 mod network;
 mod node;
 mod process;
@@ -31,18 +33,24 @@ mod settings;
 mod trace;
 
 use std::env;
+use std::fs;
 use std::ops::Range;
+use std::path::PathBuf;
 use std::process::{Command, ExitCode, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use callers::Workload;
 use clap::Parser;
 
 use run::Report;
-use settings::Settings;
+use settings::{Settings, WORKLOADS};
 
 /// More than any run takes, on a machine that is busy with other things.
 const STUCK_AFTER: Duration = Duration::from_secs(900);
+
+/// Most violations of one run that are printed.
+const PRINTED_MAX: usize = 5;
 
 /// Runs clusters in virtual time, one a seed.
 #[derive(Parser)]
@@ -53,6 +61,18 @@ struct Args {
     /// Prints the log of the run, filtered like `RUST_LOG`.
     #[arg(long, num_args = 0..=1, default_missing_value = trace::FILTER, requires = "seed")]
     trace: Option<String>,
+    /// Writes the verdict into this folder, with a timeline for a browser (`report.html`).
+    #[arg(long, requires = "seed")]
+    report: Option<PathBuf>,
+    /// Has only these faults happen, in the place of those that the seed draws.
+    #[arg(long, value_delimiter = ',', value_parser = faults::names())]
+    faults: Vec<String>,
+    /// Has all clients do this work, in the place of what the seed draws.
+    #[arg(long, value_parser = parse_workload)]
+    workload: Option<Workload>,
+    /// Ends at the first seed that fails.
+    #[arg(long, conflicts_with = "seed")]
+    fail_fast: bool,
     /// Ends the faults of each run after eight seconds.
     #[arg(long)]
     brief: bool,
@@ -62,6 +82,38 @@ struct Args {
     /// Ends after so many minutes. Without seeds, they begin at a random one.
     #[arg(long)]
     minutes: Option<f64>,
+}
+
+impl Args {
+    fn settings(&self, seed: u64) -> Settings {
+        let mut settings = Settings::draw(seed);
+        settings.faults.clone_from(&self.faults);
+        if let Some(workload) = self.workload {
+            settings.workloads = vec![workload];
+        }
+        if self.brief {
+            settings.brief()
+        } else {
+            settings
+        }
+    }
+
+    /// Returns the arguments that run one seed with the same settings.
+    fn of_seed(&self, seed: u64) -> Vec<String> {
+        let mut arguments = vec![format!("--seed={seed}")];
+        arguments.extend(self.brief.then(|| "--brief".to_owned()));
+        arguments.extend(self.faults.iter().map(|name| format!("--faults={name}")));
+        arguments.extend(
+            self.workload
+                .map(|work| format!("--workload={}", work.name())),
+        );
+        arguments
+    }
+}
+
+fn parse_workload(name: &str) -> Result<Workload, String> {
+    let found = WORKLOADS.into_iter().find(|work| work.name() == name);
+    found.ok_or_else(|| format!("one of {}", WORKLOADS.map(Workload::name).join(", ")))
 }
 
 fn parse_range(text: &str) -> Result<Range<u64>, String> {
@@ -78,8 +130,8 @@ fn parse_range(text: &str) -> Result<Range<u64>, String> {
 fn main() -> ExitCode {
     let args = Args::parse();
     let is_clean = match args.seed {
-        Some(seed) => run_seed(seed, args.brief, args.trace.as_deref()),
-        None => run_seeds(args.seeds, args.brief, args.minutes),
+        Some(seed) => run_seed(seed, &args),
+        None => run_seeds(&args),
     };
     if is_clean {
         ExitCode::SUCCESS
@@ -89,25 +141,32 @@ fn main() -> ExitCode {
 }
 
 /// Runs one seed. Returns false if a promise was broken.
-fn run_seed(seed: u64, brief: bool, filter: Option<&str>) -> bool {
-    trace::start(filter);
+fn run_seed(seed: u64, args: &Args) -> bool {
+    trace::start(args.trace.as_deref());
+    let (settings, repeat) = (args.settings(seed), repeat(seed, args));
     end_if_stuck(seed);
     // The randomness of a thread must be set before anything in it has drawn some.
     let thread = thread::spawn(move || {
         entropy::seed(seed);
-        let settings = Settings::draw(seed);
-        run::run(if brief { settings.brief() } else { settings })
+        run::run(&settings, repeat)
     });
     let Ok(report) = thread.join() else {
-        println!("seed {seed}: panicked");
+        println!("seed {seed}: panicked: {:?}", trace::panics());
         return false;
     };
     print(&report);
+    if let Some(folder) = &args.report {
+        let made = fs::create_dir_all(folder).map_err(|error| checker::Error(error.to_string()));
+        if let Err(error) = made.and_then(|()| report.verdict.write(&report.history, folder)) {
+            eprintln!("--report {}: {error}", folder.display());
+            return false;
+        }
+    }
     let panics = trace::panics();
     for panic in &panics {
         println!("  panic: {panic}");
     }
-    report.violations.is_empty() && panics.is_empty()
+    report.verdict.violations.is_empty() && panics.is_empty()
 }
 
 /// Ends the process when it takes much longer than any run: a task that never rests stops the time
@@ -120,23 +179,24 @@ fn end_if_stuck(seed: u64) {
     });
 }
 
+/// Returns the command that repeats a run.
+fn repeat(seed: u64, args: &Args) -> String {
+    format!("simulation {} --trace", args.of_seed(seed).join(" "))
+}
+
 fn print(report: &Report) {
-    let Report {
-        settings,
-        violations,
-        lasted_ms,
-        calls,
-        grants,
-        faults,
-        fingerprint,
-        packets,
-    } = report;
-    let (seed, nodes, seconds) = (settings.seed, settings.nodes, lasted_ms / 1000);
+    let (run, counts) = (&report.verdict.run, &report.verdict.counts);
     println!(
-        "seed {seed}: {nodes} nodes, {seconds} s, {faults} faults, {calls} calls, {grants} grants, \
-         {packets} packets, {fingerprint:016x}"
+        "seed {}: {} nodes, {} s, {} faults, {} calls, {} grants, {:016x}",
+        run.seed,
+        run.nodes,
+        counts.seconds,
+        report.history.faults.len(),
+        counts.calls,
+        counts.grants,
+        report.fingerprint
     );
-    for violation in violations {
+    for violation in report.verdict.violations.iter().take(PRINTED_MAX) {
         let (seconds, ms) = (
             violation.at / 1_000_000_000,
             violation.at / 1_000_000 % 1000,
@@ -149,10 +209,12 @@ fn print(report: &Report) {
 }
 
 /// Runs seeds one after the other, each in a process. Returns false if one of them failed.
-fn run_seeds(seeds: Option<Range<u64>>, brief: bool, minutes: Option<f64>) -> bool {
+fn run_seeds(args: &Args) -> bool {
     let began = Instant::now();
-    let time = minutes.map(|minutes| Duration::from_secs_f64(minutes * 60.0));
-    let seeds = seeds.unwrap_or_else(|| {
+    let time = args
+        .minutes
+        .map(|minutes| Duration::from_secs_f64(minutes * 60.0));
+    let seeds = args.seeds.clone().unwrap_or_else(|| {
         let first = fastrand::u64(..1 << 32);
         first..first + if time.is_some() { 1 << 32 } else { 1 }
     });
@@ -164,19 +226,17 @@ fn run_seeds(seeds: Option<Range<u64>>, brief: bool, minutes: Option<f64>) -> bo
         }
         let program = env::current_exe().expect("a running program has a file");
         let mut command = Command::new(program);
-        command.args(["--seed", &seed.to_string()]);
-        command.args(brief.then_some("--brief"));
+        command.args(args.of_seed(seed));
         let output = command.stderr(Stdio::inherit()).output();
         let output = output.expect("this program can be started");
         count += 1;
         print!("{}", String::from_utf8_lossy(&output.stdout));
         if !output.status.success() {
-            println!(
-                "  repeat with --seed {seed}{} --trace ({})",
-                if brief { " --brief" } else { "" },
-                output.status
-            );
+            println!("  repeat with {} ({})", repeat(seed, args), output.status);
             failed.push(seed);
+            if args.fail_fast {
+                break;
+            }
         }
     }
     let seconds = began.elapsed().as_secs();

@@ -1,12 +1,14 @@
 //! A host with a disk and the process of a real server: node, driver and sessions, put together as
 //! `ticketing::node` does it, on a simulated machine.
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use checker::history::NodeStatus;
+use checker::history::Damage;
 use engine::coordinator::Limits;
-use raft::node::{Bootstrap, Config, ELECTION_TIMEOUT_MS, HEARTBEAT_MS, Role};
+use fastrand::Rng;
+use raft::node::{Bootstrap, Config, ELECTION_TIMEOUT_MS, HEARTBEAT_MS, Overview, Role};
 use raft::transport::PeerCredentials;
 use raft::type_config::Peer;
 use raft::{Node, Replica};
@@ -20,15 +22,22 @@ use wire::AuthToken;
 use crate::context::{HostId, ServerClock, enter, now_ms};
 use crate::network::{Network, address_of};
 use crate::process::Process;
+use crate::settings::Settings;
 
-const CLIENT_PORT: u16 = 5225;
-const PEER_PORT: u16 = 6225;
+pub(crate) const CLIENT_PORT: u16 = 5225;
+pub(crate) const PEER_PORT: u16 = 6225;
 
 /// Small segments, so that the log often goes on to the next one.
-const SEGMENT_BYTES: u32 = 64 << 10;
+const SEGMENT_BYTES: u32 = 32 << 10;
 
-/// More operations than any run has.
-const OPERATIONS_NEVER: u64 = 1 << 60;
+/// More than the snapshot of any workload.
+const SNAPSHOT_BYTES: u64 = 16 << 10;
+
+/// Enough for all clients, and few enough for a stranger to take all.
+const CONNECTIONS_MAX: usize = 256;
+
+/// The time in which a node reads its whole data directory, in milliseconds.
+pub(crate) const SCRUB_PERIOD_MS: u64 = 3_000;
 
 /// An update is never due.
 const DOWNGRADE_PERIOD: Duration = Duration::from_secs(1 << 30);
@@ -48,16 +57,49 @@ pub(crate) fn peer(host: HostId) -> Peer {
     }
 }
 
+/// Opens the data directory on a disk.
+pub(crate) fn open_storage(disk: &SimulatedDisk) -> Result<Storage, storage::Error> {
+    let options = Options {
+        segment_bytes: SEGMENT_BYTES,
+        snapshot_bytes: SNAPSHOT_BYTES,
+        ..Options::default()
+    };
+    Storage::open_simulated(disk, &options)
+}
+
+/// Returns true if a node names itself as the leader.
+pub(crate) fn leads(seen: &Overview) -> bool {
+    let leader = seen.heard_leader.as_ref();
+    seen.role == Role::Leader && leader.is_some_and(|leader| leader.id == seen.node_id)
+}
+
 /// A host that a node lives on.
 pub(crate) struct NodeHost {
     pub(crate) id: HostId,
+    /// The addresses that the node is started with.
+    pub(crate) own: Peer,
+    pub(crate) disk: SimulatedDisk,
+    /// The state that the running server showed at the last look.
+    pub(crate) seen: Option<Overview>,
+    /// How many faults keep the server from being started.
+    pub(crate) kept_down: u32,
+    /// How many faults keep its process from running.
+    pub(crate) paused: u32,
+    /// How many faults keep its process and its clock from running.
+    pub(crate) suspended: u32,
+    /// The server is not started before this time, in milliseconds.
+    pub(crate) restart_at: u64,
+    /// Damage for which the node may refuse its data.
+    pub(crate) damage: Option<Damage>,
+    /// True once an operator has asked to remove the node, which ends it.
+    pub(crate) may_be_removed: bool,
+    settings: Settings,
     network: Network,
-    disk: SimulatedDisk,
-    members: Vec<Peer>,
-    snapshot_entries: u64,
+    random: Rng,
+    clock: Arc<ServerClock>,
+    clock_slow_permille: u64,
+    is_disk_full: bool,
     server: Option<ServerProcess>,
-    /// The process gets no time before this moment.
-    pub(crate) paused_until: u64,
 }
 
 /// The process of a server.
@@ -71,21 +113,29 @@ struct ServerProcess {
 }
 
 impl NodeHost {
-    pub(crate) fn new(
-        id: HostId,
-        network: Network,
-        disk: SimulatedDisk,
-        members: Vec<Peer>,
-        snapshot_entries: u64,
-    ) -> Self {
+    pub(crate) fn new(id: HostId, settings: &Settings, network: Network, mut random: Rng) -> Self {
         Self {
             id,
+            own: peer(id),
+            disk: SimulatedDisk::new(random.u64(..)),
+            seen: None,
+            // A spare host waits for the fault that uses it.
+            kept_down: u32::from(id.0 >= settings.nodes),
+            paused: 0,
+            suspended: 0,
+            restart_at: 0,
+            damage: None,
+            may_be_removed: false,
+            settings: settings.clone(),
             network,
-            disk,
-            members,
-            snapshot_entries,
+            clock: Arc::new(ServerClock {
+                offset: (id.0 as u64 + 1) * 1_000_000_000_000,
+                lost_ms: AtomicU64::new(0),
+            }),
+            clock_slow_permille: random.u64(..=settings.clock_slow_permille_max),
+            random,
+            is_disk_full: false,
             server: None,
-            paused_until: 0,
         }
     }
 
@@ -103,39 +153,44 @@ impl NodeHost {
         enter(self.id);
         self.network.switch_on(self.id);
         self.network.attach_disk(self.id, self.disk.clone());
-        let options = Options {
-            segment_bytes: SEGMENT_BYTES,
-            ..Options::default()
-        };
-        let storage =
-            Storage::open_simulated(&self.disk, &options).map_err(|error| error.to_string())?;
-        let own = peer(self.id);
-        let clock = Arc::new(ServerClock {
-            offset: (self.id.0 as u64 + 1) * 1_000_000_000_000,
-        });
+        tracing::info!("starts");
+        self.disk.set_full(self.is_disk_full);
+        let storage = open_storage(&self.disk).map_err(|error| error.to_string())?;
+        let (own, clock) = (self.own.clone(), Arc::clone(&self.clock));
+        let mut peers: Vec<Peer> = (0..self.settings.nodes).map(HostId).map(peer).collect();
+        if !peers.contains(&own) {
+            peers.extend(
+                (peers.len()..self.settings.node_hosts())
+                    .map(HostId)
+                    .map(peer),
+            );
+        }
         let listen = |port| self.network.listen(address_of(self.id, port));
         let config = Config {
             own: own.clone(),
-            peers: self.members.clone(),
+            peers,
             listener: BoundPort::Simulated(listen(PEER_PORT)),
             credentials: PeerCredentials::of_secrets(&["secret"]),
             bootstrap: Bootstrap::Auto,
             heartbeat_ms: HEARTBEAT_MS,
             election_timeout_ms: ELECTION_TIMEOUT_MS,
             storage: storage.clone(),
-            snapshot_entries: self.snapshot_entries,
+            snapshot_entries: self.settings.snapshot_entries,
             downgrade_period: DOWNGRADE_PERIOD,
             token_floor: Default::default(),
             replace_after: Duration::ZERO,
-            scrub_period: Duration::from_secs(10),
+            scrub_period: Duration::from_millis(SCRUB_PERIOD_MS),
             clock: Arc::clone(&clock) as _,
         };
         let server = ServerConfig {
             identities: Identities::unnamed([AuthToken::default()]).into(),
             tls: None,
-            connections_max: 1024,
+            connections_max: CONNECTIONS_MAX,
             own: Some(own.client),
-            limits: LIMITS,
+            limits: Limits {
+                waiters_per_key_max: self.settings.waiters_per_key_max,
+                ..LIMITS
+            },
             clock,
         };
         let port = TcpListener::Simulated(listen(CLIENT_PORT));
@@ -149,41 +204,43 @@ impl NodeHost {
             stop,
             disk_busy_until: 0,
         });
-        Ok(())
+        self.step()
     }
 
-    /// Lets the server run for a millisecond. Returns the result if it has ended by itself, or
-    /// after it was asked to.
-    pub(crate) fn step(&mut self) -> Option<Result<(), String>> {
-        let server = self.server.as_mut()?;
-        if now_ms() < self.paused_until {
-            return None;
-        }
-        server.process.step();
-        if now_ms() >= server.disk_busy_until && !self.disk.has_crashed() {
-            // Raft hears of it in the time of its runtime.
-            let runtime = server.process.enter();
-            server.storage.step();
-            drop(runtime);
-            server.disk_busy_until = now_ms() + self.network.disk_ms();
+    /// Lets the server run for a millisecond. An error says why it has ended by itself.
+    pub(crate) fn step(&mut self) -> Result<(), String> {
+        let Some(server) = &mut self.server else {
+            return Ok(());
+        };
+        if self.suspended > 0
+            || now_ms() * self.clock_slow_permille % 1000 >= 1000 - self.clock_slow_permille
+        {
+            self.clock.lost_ms.fetch_add(1, Ordering::Relaxed);
+            server.process.skip();
+        } else if self.paused == 0 {
+            server.process.step();
+            let is_busy = now_ms() < server.disk_busy_until || self.network.disk_stall_ms() > 0;
+            if !is_busy && !self.disk.has_crashed() {
+                // Raft hears of it in the time of its runtime.
+                let _runtime = server.process.enter();
+                server.storage.step();
+                server.disk_busy_until = now_ms() + self.network.disk_ms();
+            }
         }
         if self.disk.has_crashed() {
             self.crash(Crash::Kill);
-            return None;
         }
-        if !server.process.has_ended() {
-            return None;
-        }
-        let server = self.server.take()?;
+        let Some(server) = self.server.take_if(|server| server.process.has_ended()) else {
+            return Ok(());
+        };
+        self.seen = None;
         server.storage.step();
         let result = server.process.into_result();
-        Some(result.unwrap_or_else(|| Err("its main task panicked".to_owned())))
-    }
-
-    /// Returns true while a server runs that was asked to end.
-    pub(crate) fn is_stopping(&self) -> bool {
-        let server = self.server.as_ref();
-        server.is_some_and(|server| *server.stop.borrow())
+        drop(server.storage);
+        if self.disk.has_crashed() {
+            self.disk = self.disk.after(Crash::Kill);
+        }
+        result.unwrap_or_else(|| Err("its main task panicked".to_owned()))
     }
 
     /// Ends the server at once. What the next one finds depends on the kind of crash.
@@ -194,17 +251,27 @@ impl NodeHost {
         // First of all: what ends now writes nothing to this disk any more.
         self.disk = self.disk.after(crash);
         self.server = None;
-        self.paused_until = 0;
+        self.seen = None;
     }
 
-    /// Has the server crash at one of its next operations on the disk.
-    pub(crate) fn crash_at_write(&self, operations: u64, crash: Crash) {
-        self.disk.crash_after(operations, crash);
+    /// Kills the server, and gives the host another disk.
+    pub(crate) fn replace_disk(&mut self, disk: SimulatedDisk) {
+        self.crash(Crash::Kill);
+        self.disk = disk;
+        (self.is_disk_full, self.may_be_removed) = (false, false);
     }
 
-    /// Calls off a crash that has not happened.
-    pub(crate) fn call_off_crash(&self) {
-        self.disk.crash_after(OPERATIONS_NEVER, Crash::Kill);
+    /// Kills the server, and gives the host an empty disk.
+    pub(crate) fn wipe(&mut self) {
+        tracing::info!(node = self.id.0, "gets an empty disk");
+        let disk = SimulatedDisk::new(self.random.u64(..));
+        self.replace_disk(disk);
+    }
+
+    /// Takes all room on the disk, also for the servers that start later, or gives it back.
+    pub(crate) fn set_disk_full(&mut self, is_full: bool) {
+        self.is_disk_full = is_full;
+        self.disk.set_full(is_full);
     }
 
     /// Asks the server to end in order.
@@ -214,34 +281,29 @@ impl NodeHost {
         }
     }
 
-    /// Has the node transfer the lead, if it leads.
-    pub(crate) fn transfer(&self) {
-        if let Some(server) = &self.server
-            && let Some(node) = server.node.get().cloned()
-        {
-            let _runtime = server.process.enter();
-            tokio::spawn(async move { drop(node.transfer(None).await) });
-        }
+    /// Calls the node inside its runtime, if it runs.
+    pub(crate) fn with_node<T>(&self, call: impl FnOnce(&Arc<Node>) -> T) -> Option<T> {
+        let server = self.server.as_ref()?;
+        let _runtime = server.process.enter();
+        server.node.get().map(call)
     }
 
-    /// Returns the state of the node, and true if it believes that it serves.
-    pub(crate) fn status(&self) -> Option<(NodeStatus, bool)> {
-        let server = self.server.as_ref()?;
-        let node = server.node.get()?;
-        let _runtime = server.process.enter();
-        let overview = node.overview();
-        let leads = overview
-            .heard_leader
-            .is_some_and(|leader| leader.id == overview.node_id && overview.role == Role::Leader);
-        let status = NodeStatus {
-            node: self.address(),
-            term: overview.term,
-            role: format!("{:?}", overview.role).to_lowercase(),
-            applied: overview.progress.last_applied?.index(),
-            snapshot: overview.snapshot,
-            state_hash: format!("{:016x}", overview.progress.table.state_hash),
-        };
-        Some((status, leads))
+    /// Has the node transfer the lead, if it leads.
+    pub(crate) fn transfer(&self) {
+        self.with_node(|node| {
+            let node = Arc::clone(node);
+            tokio::spawn(async move { drop(node.transfer(None).await) });
+        });
+    }
+
+    /// Returns the store of the running server.
+    pub(crate) fn storage(&self) -> Option<&Storage> {
+        self.server.as_ref().map(|server| &server.storage)
+    }
+
+    /// Brings [`seen`](Self::seen) up to date.
+    pub(crate) fn look(&mut self) {
+        self.seen = self.with_node(|node| node.overview());
     }
 }
 

@@ -48,6 +48,11 @@ impl<T: Send + 'static> Process<T> {
         self.clock_ms = now_ms() + 1;
     }
 
+    /// Lets a millisecond pass that the process and its clock do not notice.
+    pub(crate) fn skip(&mut self) {
+        self.clock_ms += 1;
+    }
+
     /// Returns true if its main task has ended.
     pub(crate) fn has_ended(&self) -> bool {
         self.main.is_finished()

@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 
+use callers::Workload;
 use fastrand::Rng;
 
 use crate::network::Latency;
@@ -9,8 +10,23 @@ use crate::network::Latency;
 /// Hosts with clients.
 pub(crate) const CLIENT_HOSTS: usize = 2;
 
+/// Hosts for nodes that are added to the cluster.
+pub(crate) const SPARE_HOSTS: usize = 2;
+
 /// For how long faults happen in a short run, in milliseconds.
 const BRIEF_MS: u64 = 8_000;
+
+/// The workloads that seeds draw from. A register would not outlive its process, and a crowd would
+/// only take time.
+pub(crate) const WORKLOADS: [Workload; 7] = [
+    Workload::Mutex,
+    Workload::Uncontended,
+    Workload::Expiry,
+    Workload::Queues,
+    Workload::TryLock,
+    Workload::StaleTokens,
+    Workload::Reconnects,
+];
 
 /// The settings of one run.
 #[derive(Clone, Debug)]
@@ -33,13 +49,37 @@ pub(crate) struct Settings {
     pub(crate) client_pause_ms: Range<u64>,
     /// True if they begin with the cluster itself.
     pub(crate) faults_from_start: bool,
+    /// The names of the faults that happen. Without any, the seed draws them.
+    pub(crate) faults: Vec<String>,
+    /// The workloads that each process of clients draws from.
+    pub(crate) workloads: Vec<Workload>,
+    /// For how long clients go on after all faults, in milliseconds.
+    pub(crate) calm_ms: u64,
+    /// The most by which the clock of a node is slow, in thousandths. None is fast: leases would
+    /// end early by that much, which the product does not promise to prevent.
+    pub(crate) clock_slow_permille_max: u64,
+    pub(crate) waiters_per_key_max: usize,
 }
 
 impl Settings {
+    /// Returns the number of hosts that nodes can run on.
+    pub(crate) fn node_hosts(&self) -> usize {
+        self.nodes + SPARE_HOSTS
+    }
+
+    /// Returns the number of all hosts: those of nodes, those of clients, and that of a stranger.
+    pub(crate) fn hosts(&self) -> usize {
+        self.node_hosts() + CLIENT_HOSTS + 1
+    }
+
     /// Makes the run short, for tests that are run all the time.
     pub(crate) fn brief(self) -> Self {
         let faults_ms = self.faults_ms.min(BRIEF_MS);
-        Self { faults_ms, ..self }
+        Self {
+            faults_ms,
+            calm_ms: 0,
+            ..self
+        }
     }
 
     /// Draws the settings of a seed.
@@ -51,15 +91,22 @@ impl Settings {
             late_ms: 20..random.u64(30..250),
             late_permille: random.u32(0..10),
             disk_ms: 0..random.u64(1..8),
+            split_permille: [0, 10, 300][random.usize(..3)],
         };
+        let nodes = [3, 3, 3, 3, 3, 3, 5, 5, 1, 2, 4, 7][random.usize(..12)];
         Self {
             seed,
-            nodes: [3, 3, 3, 3, 5, 5, 1, 2, 4, 7][random.usize(0..10)],
+            nodes,
+            faults: Vec::new(),
+            workloads: WORKLOADS.to_vec(),
+            calm_ms: [0, 0, 10_000, 30_000][random.usize(..4)],
+            clock_slow_permille_max: [0, 0, 1, 10][random.usize(..4)],
+            waiters_per_key_max: [1, 2, 2048, 2048, 2048][random.usize(..5)],
             latency,
-            snapshot_entries: random.u64(40..1000),
+            snapshot_entries: [16, 40, 150, 600][random.usize(..4)],
             faults_ms: random.u64(15_000..60_000),
-            fault_pause_ms: 1..random.u64(500..10_000),
-            fault_ms: 1..random.u64(500..12_000),
+            fault_pause_ms: 1..[300, 1_000, 3_000, 10_000][random.usize(..4)],
+            fault_ms: 1..[300, 1_500, 5_000, 15_000][random.usize(..4)],
             faults_at_once: random.usize(1..4),
             client_pause_ms: 100..random.u64(2_000..60_000),
             faults_from_start: random.u8(0..3) == 0,

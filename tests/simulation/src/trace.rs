@@ -5,6 +5,7 @@ use std::io;
 use std::panic;
 use std::sync::{Mutex, PoisonError};
 
+use checker::history::{HistoryRecords, Record, Sink};
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::FormatTime;
@@ -26,6 +27,28 @@ impl FormatTime for VirtualTime {
     }
 }
 
+/// A history whose calls are in the log, too.
+pub(crate) struct TracedCalls(pub(crate) HistoryRecords);
+
+impl Sink for TracedCalls {
+    fn write(&mut self, record: Record) {
+        if let Record::Operation(op) = &record {
+            tracing::info!(
+                "#{} client {} {:?}: {:?}",
+                op.id,
+                op.client,
+                op.call,
+                op.outcome
+            );
+        }
+        self.0.write(record);
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.0.flush()
+    }
+}
+
 /// Notes panics from now on, and prints the log if there is a filter for it.
 pub(crate) fn start(filter: Option<&str>) {
     panic::set_hook(Box::new(|panic| {
@@ -38,6 +61,8 @@ pub(crate) fn start(filter: Option<&str>) {
             .with_env_filter(EnvFilter::new(filter))
             .with_timer(VirtualTime)
             .with_ansi(false)
+            // A reader like `head` may leave early.
+            .log_internal_errors(false)
             .with_writer(io::stdout)
             .init();
     }

@@ -1,12 +1,16 @@
-//! Some clusters live in virtual time with every run of the tests. New seeds are for the command
-//! line (`cargo run --release -p simulation -- --minutes 10`): what they find is news, and no fault
-//! of the change that is being tested.
+//! Some clusters live in virtual time with every run of the tests. The gate adds new seeds.
 
 use std::process::{Command, Output};
 
-/// Seeds of clusters with few calls, so that they take seconds. Those that showed a defect stay
-/// here.
-const SEEDS: &[u64] = &[11, 16, 17, 18];
+/// The arguments of runs that take seconds. Those that showed a defect stay here.
+const RUNS: &[&str] = &[
+    "--seed=16",
+    "--seed=17",
+    // An old copy passed after a short cut.
+    "--seed=11 --faults=old-copy --workload=expiry",
+    // With snapshots written in place, one passed for another.
+    "--seed=38 --faults=kill-at-call,failed-call --workload=mutex",
+];
 
 fn simulate(arguments: &[&str]) -> Output {
     let mut command = Command::new(env!("CARGO_BIN_EXE_simulation"));
@@ -16,17 +20,17 @@ fn simulate(arguments: &[&str]) -> Output {
 
 #[test]
 fn clusters_keep_their_promises_under_faults() {
-    for seed in SEEDS {
-        let output = simulate(&["--seed", &seed.to_string()]);
+    for run in RUNS {
+        let output = simulate(&run.split(' ').collect::<Vec<_>>());
         let said = String::from_utf8_lossy(&output.stdout);
         println!("{said}");
-        assert!(output.status.success(), "seed {seed}: {said}");
+        assert!(output.status.success(), "{run}: {said}");
     }
 }
 
 #[test]
 fn a_seed_repeats_itself_to_the_byte() {
-    let run = || simulate(&["--seed", "11", "--trace"]).stdout;
+    let run = || simulate(&["--seed", "7", "--trace"]).stdout;
     let first = run();
     assert!(first.len() > 10_000, "{}", String::from_utf8_lossy(&first));
     assert!(run() == first, "two runs of one seed differ");

@@ -110,6 +110,8 @@ impl End {
 #[derive(Debug)]
 pub(super) struct Connection {
     pub(super) ends: [End; 2],
+    /// No packet of it gets through.
+    pub(super) is_silent: bool,
 }
 
 impl Connection {

@@ -49,9 +49,24 @@ impl Network {
         self.0.lock().deliver();
     }
 
-    /// Changes how long packets take.
-    pub(crate) fn set_latency(&self, latency: Latency) {
-        self.0.lock().latency = latency;
+    /// Returns the number of hosts.
+    pub(crate) fn hosts(&self) -> usize {
+        self.0.lock().kernels.len()
+    }
+
+    /// Has every packet take so many milliseconds longer than usual.
+    pub(crate) fn set_delay(&self, ms: u64) {
+        self.0.lock().delay_ms = ms;
+    }
+
+    /// Has the address of host `named` lead to `reached`, for new connections of `from`.
+    pub(crate) fn route(&self, from: HostId, named: HostId, reached: HostId) {
+        self.0.lock().routes.insert((from, named), reached);
+    }
+
+    /// Returns for how many milliseconds no bytes have come from one host to the other.
+    pub(crate) fn silence_ms(&self, from: HostId, to: HostId) -> u64 {
+        context::now_ms() - self.0.lock().heard_at.get(&(from, to)).unwrap_or(&0)
     }
 
     /// Lets no packet through from one host to the other.
@@ -66,14 +81,23 @@ impl Network {
         *cuts = cuts.saturating_sub(1);
     }
 
-    /// Has a host refuse new connections, or ends that.
-    pub(crate) fn refuse(&self, host: HostId, refuses: bool) {
-        self.0.lock().set_refusing(host, refuses);
+    /// Has new connections in these directions refused, or ends that.
+    pub(crate) fn refuse(&self, links: &[(HostId, HostId)], refuses: bool) {
+        let refused = &mut self.0.lock().refused;
+        refused.retain(|link| !links.contains(link));
+        if refuses {
+            refused.extend(links);
+        }
     }
 
-    /// Resets all connections of a host.
-    pub(crate) fn reset_connections(&self, host: HostId) {
-        self.0.lock().reset_connections(host);
+    /// Resets all connections that were dialled in these directions.
+    pub(crate) fn reset_connections(&self, links: &[(HostId, HostId)]) {
+        self.0.lock().reset_connections(links);
+    }
+
+    /// Has the present connections of a host carry nothing, or ends that.
+    pub(crate) fn silence_connections(&self, host: HostId, is_silent: bool) {
+        self.0.lock().silence_connections(host, is_silent);
     }
 
     /// Switches a host off: nothing more comes from it, not even the end of a connection.
@@ -97,10 +121,21 @@ impl Network {
         self.0.lock().disk_ms()
     }
 
-    /// Returns a hash of all that was delivered, and how many packets that were.
-    pub(crate) fn fingerprint(&self) -> (u64, u64) {
-        let state = self.0.lock();
-        (state.fingerprint, state.delivered)
+    /// Has the disk of a host stand still for so many milliseconds.
+    pub(crate) fn stall_disk(&self, host: HostId, ms: u64) {
+        let until = &mut self.0.lock().kernels[host.0].disk_stalled_until;
+        *until = (context::now_ms() + ms).max(*until);
+    }
+
+    /// Returns for how many more milliseconds the disk of the running process stands still.
+    pub(crate) fn disk_stall_ms(&self) -> u64 {
+        let until = self.0.lock().kernels[context::host().0].disk_stalled_until;
+        until.saturating_sub(context::now_ms())
+    }
+
+    /// Returns a hash of all that was delivered.
+    pub(crate) fn fingerprint(&self) -> u64 {
+        self.0.lock().fingerprint
     }
 }
 
@@ -115,7 +150,7 @@ impl SimulatedMachine for Network {
     }
 
     fn disk_time(&self) -> Duration {
-        Duration::from_millis(self.disk_ms())
+        Duration::from_millis(self.disk_stall_ms() + self.disk_ms())
     }
 }
 

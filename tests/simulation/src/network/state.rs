@@ -41,6 +41,8 @@ pub(crate) struct Latency {
     pub(crate) late_permille: u32,
     /// The time that a disk takes for one write, in milliseconds.
     pub(crate) disk_ms: Range<u64>,
+    /// How many of a thousand writes are taken in part, and so arrive in pieces.
+    pub(crate) split_permille: u32,
 }
 
 /// Something that is to happen.
@@ -78,9 +80,9 @@ struct Port {
 
 /// A host's kernel.
 #[derive(Debug)]
-struct Kernel {
+pub(super) struct Kernel {
     is_on: bool,
-    refuses: bool,
+    pub(super) disk_stalled_until: u64,
     next_port: u16,
 }
 
@@ -101,8 +103,16 @@ impl SharedState {
 
 pub(super) struct NetworkState {
     random: Rng,
-    pub(super) latency: Latency,
-    kernels: Vec<Kernel>,
+    latency: Latency,
+    /// The time that a fault adds to each packet.
+    pub(super) delay_ms: u64,
+    pub(super) kernels: Vec<Kernel>,
+    /// The directions in which new connections are refused.
+    pub(super) refused: Vec<(HostId, HostId)>,
+    /// The host that one reaches under the address of another, where that has moved.
+    pub(super) routes: BTreeMap<(HostId, HostId), HostId>,
+    /// When bytes arrived last in a direction.
+    pub(super) heard_at: BTreeMap<(HostId, HostId), u64>,
     /// How many faults let nothing through in a direction.
     pub(super) cuts: BTreeMap<(HostId, HostId), u32>,
     /// The disk of each node's process.
@@ -114,7 +124,6 @@ pub(super) struct NetworkState {
     events: BTreeMap<(u64, u64), Event>,
     next_number: u64,
     pub(super) fingerprint: u64,
-    pub(super) delivered: u64,
 }
 
 /// Returns the address of a port of a host.
@@ -134,7 +143,7 @@ impl NetworkState {
     fn new(seed: u64, hosts: usize, latency: Latency) -> Self {
         let kernels = (0..hosts).map(|_| Kernel {
             is_on: true,
-            refuses: false,
+            disk_stalled_until: 0,
             next_port: FIRST_OWN_PORT,
         });
         let mut state = Self {
@@ -149,7 +158,10 @@ impl NetworkState {
             events: BTreeMap::new(),
             next_number: 0,
             fingerprint: 0,
-            delivered: 0,
+            delay_ms: 0,
+            refused: Vec::new(),
+            routes: BTreeMap::new(),
+            heard_at: BTreeMap::new(),
         };
         state.plan(PROBE_MS, Event::Probe);
         state
@@ -171,7 +183,7 @@ impl NetworkState {
             true => &self.latency.late_ms,
             false => &self.latency.usual_ms,
         };
-        self.random.u64(range.clone()).max(1)
+        self.random.u64(range.clone()).max(1) + self.delay_ms
     }
 
     pub(super) fn disk_ms(&mut self) -> u64 {
@@ -191,7 +203,6 @@ impl NetworkState {
         hasher.write_u64(now_ms());
         what.iter().for_each(|part| hasher.write_u64(*part));
         self.fingerprint = hasher.finish();
-        self.delivered += 1;
     }
 
     /// Brings about everything that is due.
@@ -237,7 +248,7 @@ impl NetworkState {
                 return;
             };
             let (sender, receiver) = (&connection.ends[from], &connection.ends[1 - from]);
-            let is_open = self.is_open(sender.host, receiver.host);
+            let is_open = !connection.is_silent && self.is_open(sender.host, receiver.host);
             let Some(connection) = self.connections.get_mut(&id) else {
                 return;
             };
@@ -274,6 +285,7 @@ impl NetworkState {
                 }
                 Packet::Bytes(bytes) => {
                     length = bytes.len() as u64;
+                    self.heard_at.insert((sender.host, receiver.host), now_ms());
                     receiver.received.extend(bytes);
                     receiver.wake_reader();
                 }
@@ -358,6 +370,12 @@ impl NetworkState {
             // The process is dead, and only the simulation does not know it yet.
             return Poll::Ready(Ok(bytes.len()));
         }
+        let is_split = bytes.len() > 1 && self.random.u32(..1000) < self.latency.split_permille;
+        let bytes = if is_split {
+            &bytes[..self.random.usize(1..bytes.len())]
+        } else {
+            bytes
+        };
         self.send(id, end, Packet::Bytes(bytes.to_vec()));
         Poll::Ready(Ok(bytes.len()))
     }
@@ -395,6 +413,8 @@ impl NetworkState {
     // New connections.
 
     pub(super) fn dial(&mut self, host: HostId, to: SocketAddr) -> u64 {
+        let moved = self.routes.get(&(host, host_of(to)));
+        let to = moved.map_or(to, |reached| address_of(*reached, to.port()));
         let kernel = &mut self.kernels[host.0];
         let from = address_of(host, kernel.next_port);
         kernel.next_port = kernel.next_port.checked_add(1).unwrap_or(FIRST_OWN_PORT);
@@ -420,7 +440,7 @@ impl NetworkState {
         };
         let (host, to) = (dial.host, host_of(dial.to));
         let is_open = self.is_open(host, to) && self.is_open(to, host);
-        let refuses = self.kernels[to.0].refuses || self.kernels[host.0].refuses;
+        let refuses = self.refused.contains(&(host, to));
         let Some(dial) = self.dials.get_mut(&id) else {
             return;
         };
@@ -434,7 +454,13 @@ impl NetworkState {
         dial.answer = Some(match port {
             Some(port) => {
                 let ends = [End::new(host, dial.from), End::new(to, dial.to)];
-                self.connections.insert(id, Connection { ends });
+                self.connections.insert(
+                    id,
+                    Connection {
+                        ends,
+                        is_silent: false,
+                    },
+                );
                 port.waiting.push_back(id);
                 if let Some(waker) = port.waker.take() {
                     waker.wake();
@@ -509,13 +535,17 @@ impl NetworkState {
 
     // Faults.
 
-    pub(super) fn set_refusing(&mut self, host: HostId, refuses: bool) {
-        self.kernels[host.0].refuses = refuses;
-    }
-
-    pub(super) fn reset_connections(&mut self, host: HostId) {
+    pub(super) fn silence_connections(&mut self, host: HostId, is_silent: bool) {
         for connection in self.connections.values_mut() {
             if connection.ends.iter().any(|end| end.host == host) {
+                connection.is_silent = is_silent;
+            }
+        }
+    }
+
+    pub(super) fn reset_connections(&mut self, links: &[(HostId, HostId)]) {
+        for connection in self.connections.values_mut() {
+            if links.contains(&(connection.ends[0].host, connection.ends[1].host)) {
                 for end in &mut connection.ends {
                     end.fail(io::ErrorKind::ConnectionReset);
                 }
@@ -550,8 +580,9 @@ impl NetworkState {
                 if !end.is_open || end.error.is_some() {
                     continue;
                 }
-                let answers =
-                    self.is_open(end.host, other.host) && self.is_open(other.host, end.host);
+                let answers = !connection.is_silent
+                    && self.is_open(end.host, other.host)
+                    && self.is_open(other.host, end.host);
                 let is_forgotten = answers && !other.is_open && other.sent.is_empty();
                 broken.push((*id, number, answers, is_forgotten && !end.is_over));
             }

@@ -63,18 +63,20 @@ impl Store {
 }
 
 pub(super) fn start(clients: &mut Clients) -> Result<(), Error> {
-    let broker = clients.setup.broker()?;
+    let official_client = clients.setup.official_client()?;
     let store = Arc::new(Store {
         registers: Mutex::default(),
         recorder: Arc::clone(&clients.setup.connector.recorder),
     });
     for (name, fenced) in [("fenced", true), ("bare", false)] {
         for _ in 0..CLIENTS {
-            let (broker, store) = (broker.clone(), Arc::clone(&store));
+            let (official_client, store) = (official_client.clone(), Arc::clone(&store));
             clients.spawn(|mut worker| async move {
                 let key = format!("register-{name}");
                 while worker.goes_on() {
-                    if let (_, Some(ticket)) = worker.acquire(&broker, &key, 6, LEASE_S).await {
+                    if let (_, Some(ticket)) =
+                        worker.acquire(&official_client, &key, 6, LEASE_S).await
+                    {
                         let token = ticket.token().get();
                         if let Some(read) = store.access(name, fenced, token, None) {
                             let is_overlong = worker.random.u8(0..100) < OVERLONG_PERCENT;

@@ -2,39 +2,27 @@
 
 use std::time::Duration;
 
-use client::{Client, ReleaseOutcome, Ticket, Tls};
+use client::{Client, ReleaseOutcome, Ticket};
 
-use crate::credentials::AUTH_TOKEN;
-use checker::Error;
 use checker::history::{Answer, Call, ClientKind, Name, Outcome, Recorder, Refusal, UnknownReason};
 
-/// Makes a client that trusts the certificate `pem`; without one, it uses no TLS.
-pub(crate) fn broker(nodes: &[String], pem: Option<&str>) -> Result<Client, Error> {
-    let failed = |error| Error::of("making a client", error);
-    let mut builder = Client::builder().addresses(nodes).token(AUTH_TOKEN);
-    if let Some(pem) = pem {
-        builder = builder.tls(Tls::from_pem(pem.as_bytes()).map_err(failed)?);
-    }
-    builder.build().map_err(failed)
-}
-
 /// Acquires `key` for the client with this number. Returns the outcome, and the ticket of a grant.
-pub(crate) async fn acquire(
+pub async fn acquire(
     recorder: &Recorder,
     client: u32,
-    broker: &Client,
+    official_client: &Client,
     key: &str,
     times: (u8, u8),
 ) -> (Outcome, Option<Ticket>) {
     let op = recorder.invoke(client, acquire_call(key, times));
-    let result = ask(broker, key, times).await;
+    let result = ask(official_client, key, times).await;
     let outcome = acquired(&result, || recorder.now());
     recorder.finish(op, outcome);
     (outcome, result.ok())
 }
 
 /// Releases a ticket for the client with this number.
-pub(crate) async fn release(recorder: &Recorder, client: u32, ticket: Ticket) -> Outcome {
+pub async fn release(recorder: &Recorder, client: u32, ticket: Ticket) -> Outcome {
     let call = release_call(ticket.key().as_str(), ticket.token().get());
     let op = recorder.invoke(client, call);
     let outcome = give_back(ticket).await;
@@ -43,7 +31,7 @@ pub(crate) async fn release(recorder: &Recorder, client: u32, ticket: Ticket) ->
 }
 
 /// Returns an acquire with its wait and lease, in seconds, as it is written down.
-pub(super) fn acquire_call(key: &str, (wait_s, lease_s): (u8, u8)) -> Call {
+pub fn acquire_call(key: &str, (wait_s, lease_s): (u8, u8)) -> Call {
     Call::Acquire {
         key: key.into(),
         wait_s,
@@ -55,7 +43,7 @@ pub(super) fn acquire_call(key: &str, (wait_s, lease_s): (u8, u8)) -> Call {
 }
 
 /// Returns a release as it is written down.
-pub(super) fn release_call(key: &str, token: u64) -> Call {
+pub fn release_call(key: &str, token: u64) -> Call {
     Call::Release {
         key: key.into(),
         token,
@@ -64,12 +52,12 @@ pub(super) fn release_call(key: &str, token: u64) -> Call {
 }
 
 /// Acquires `key` with this wait and lease, in seconds.
-pub(super) async fn ask(
-    broker: &Client,
+pub async fn ask(
+    official_client: &Client,
     key: &str,
     (wait_s, lease_s): (u8, u8),
 ) -> Result<Ticket, client::Error> {
-    broker
+    official_client
         .lock(key, Duration::ZERO)
         .wait(Duration::from_secs(wait_s.into()))
         .lease(Duration::from_secs(lease_s.into()))
@@ -77,10 +65,7 @@ pub(super) async fn ask(
 }
 
 /// Returns the outcome of an acquire. `clock` tells the time in which a ticket's end is written.
-pub(super) fn acquired(
-    result: &Result<Ticket, client::Error>,
-    clock: impl FnOnce() -> u64,
-) -> Outcome {
+pub fn acquired(result: &Result<Ticket, client::Error>, clock: impl FnOnce() -> u64) -> Outcome {
     match result {
         Ok(ticket) => {
             // In this order: a process that stands still in between claims less.
@@ -103,7 +88,7 @@ pub(super) fn acquired(
 }
 
 /// Releases a ticket.
-pub(super) async fn give_back(ticket: Ticket) -> Outcome {
+pub async fn give_back(ticket: Ticket) -> Outcome {
     match ticket.release().await {
         Ok(ReleaseOutcome::Released) => Outcome::Ok(Answer::Released),
         Ok(ReleaseOutcome::NotCurrent) => Outcome::Ok(Answer::NotCurrent),

@@ -35,11 +35,11 @@ pub(super) fn start(
     clients: &mut Clients,
     workload: impl FnOnce(u64) -> Vec<Member>,
 ) -> Result<(), Error> {
-    let broker = clients.setup.broker()?;
+    let official_client = clients.setup.official_client()?;
     let mut sessions: BTreeMap<u32, Arc<Mutex<Option<Session>>>> = BTreeMap::new();
     for member in workload(clients.next_seed()) {
         let caller = match member.kind {
-            ClientKind::Official => Caller::Official(broker.clone(), BTreeMap::new()),
+            ClientKind::Official => Caller::Official(official_client.clone(), BTreeMap::new()),
             ClientKind::Raw => {
                 Caller::Raw(Arc::clone(sessions.entry(member.connection).or_default()))
             }
@@ -70,14 +70,25 @@ async fn run(mut worker: Worker, mut caller: Caller, mut client: Box<dyn workloa
     }
 }
 
+impl Drop for Caller {
+    /// A ticket that is dropped is released, which no call would show. Here its lease ends it.
+    fn drop(&mut self) {
+        if let Self::Official(_, tickets) = self {
+            for ticket in std::mem::take(tickets).into_values() {
+                ticket.detach();
+            }
+        }
+    }
+}
+
 impl Caller {
     /// Sends requests, and returns their outcomes.
     async fn ask(&mut self, worker: &mut Worker, requests: Vec<Request>) -> Vec<Outcome> {
         match self {
-            Self::Official(broker, tickets) => {
+            Self::Official(official_client, tickets) => {
                 let mut outcomes = Vec::with_capacity(requests.len());
                 for request in requests {
-                    outcomes.push(ask_officially(worker, broker, tickets, request).await);
+                    outcomes.push(ask_officially(worker, official_client, tickets, request).await);
                 }
                 outcomes
             }
@@ -94,7 +105,7 @@ impl Caller {
 
 async fn ask_officially(
     worker: &Worker,
-    broker: &Client,
+    official_client: &Client,
     tickets: &mut BTreeMap<u64, Ticket>,
     request: Request,
 ) -> Outcome {
@@ -104,7 +115,7 @@ async fn ask_officially(
             wait_s,
             lease_s,
         } => {
-            let (outcome, ticket) = worker.acquire(broker, &key, wait_s, lease_s).await;
+            let (outcome, ticket) = worker.acquire(official_client, &key, wait_s, lease_s).await;
             tickets.extend(ticket.map(|ticket| (ticket.token().get(), ticket)));
             outcome
         }

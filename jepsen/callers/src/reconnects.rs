@@ -8,9 +8,9 @@ use checker::Error;
 pub(super) fn start(clients: &mut Clients) -> Result<(), Error> {
     clients.spawn(|mut worker| async move {
         while worker.goes_on() {
-            if let Ok(broker) = worker.setup.broker() {
+            if let Ok(official_client) = worker.setup.official_client() {
                 let key = format!("churn-{}", worker.random.u8(0..3));
-                if let (_, Some(ticket)) = worker.acquire(&broker, &key, 3, 2).await {
+                if let (_, Some(ticket)) = worker.acquire(&official_client, &key, 3, 2).await {
                     worker.release(ticket).await;
                 }
             }

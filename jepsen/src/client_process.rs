@@ -20,12 +20,11 @@ use support::clock::{Clock, MonotonicClock};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
 use tokio::process::{ChildStdin, ChildStdout};
 
-use super::official;
-use super::worker::{Clients, Worker};
 use crate::cluster::Process;
+use crate::dial;
 use crate::launch;
 use crate::network::Host;
-use crate::raw_client::Session;
+use callers::{Clients, Session, Worker, official};
 use checker::Error;
 use checker::history::{Answer, Outcome, Refusal};
 
@@ -66,14 +65,16 @@ pub(crate) fn run(args: &ClientArgs) -> Result<(), Error> {
     let pem = pem.map_err(|error| Error::of("reading the certificate", error))?;
     // Its other threads serve the connections while this one reads.
     let runtime = launch::runtime()?;
-    let broker = runtime.block_on(async { official::broker(&args.nodes, pem.as_deref()) })?;
+    let official_client =
+        runtime.block_on(async { dial::official_client(&args.nodes, pem.as_deref()) })?;
     let mut ticket: Option<Ticket> = None;
     for line in io::stdin().lines() {
         let failed = |error: io::Error| Error::of("reading a request", error);
         let request = serde_json::from_str(&line.map_err(failed)?);
         let outcome = match request.map_err(|error| failed(error.into()))? {
             Request::Acquire { wait_s, lease_s } => {
-                let acquired = runtime.block_on(official::ask(&broker, KEY, (wait_s, lease_s)));
+                let acquired =
+                    runtime.block_on(official::ask(&official_client, KEY, (wait_s, lease_s)));
                 let outcome = official::acquired(&acquired, || MonotonicClock.now());
                 ticket = acquired.ok();
                 outcome

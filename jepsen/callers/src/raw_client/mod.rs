@@ -6,9 +6,7 @@
 //! refused: the protocol makes a refusal definitive for the whole session, and the history says so
 //! of every acquire that is not answered.
 
-mod connection;
 mod replies;
 mod session;
 
-pub(crate) use connection::{Connection, authenticate, connect};
-pub(crate) use session::{Connector, Session};
+pub use session::{Connector, SentCall, Session};

@@ -8,7 +8,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use rustls::ClientConfig;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf, split};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
@@ -17,8 +16,8 @@ use wire::{
     Acquire, Decode, Key, Lease, Owner, Release, Request, Token, Wait, decode_reply, encode_request,
 };
 
-use super::connection::{Connection, connect};
 use super::replies::{Caller, PendingCalls};
+use crate::dial::{Connection, Dialer};
 use checker::history::{Call, ClientKind, Name, OpId, Outcome, Recorder, Refusal, UnknownReason};
 
 /// How long connecting, TLS and the handshake may take together.
@@ -29,9 +28,10 @@ const SILENCE_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// Opens sessions, and says where they are recorded.
 #[derive(Clone)]
-pub(crate) struct Connector {
-    pub(crate) recorder: Arc<Recorder>,
-    tls: Option<Arc<ClientConfig>>,
+pub struct Connector {
+    /// The history.
+    pub recorder: Arc<Recorder>,
+    pub(crate) dialer: Arc<dyn Dialer>,
     next_session: Arc<AtomicU64>,
 }
 
@@ -46,7 +46,7 @@ const READ_BYTES: usize = 16 << 10;
 
 /// One client's use of a connection to a node. The connection is closed with the last one.
 #[derive(Clone)]
-pub(crate) struct Session {
+pub struct Session {
     client: u32,
     connection: Arc<SharedConnection>,
 }
@@ -70,31 +70,46 @@ enum Outgoing {
 }
 
 /// A call that was sent.
-pub(crate) struct SentCall {
+pub struct SentCall {
     pub(crate) op: OpId,
     outcome: oneshot::Receiver<Outcome>,
     timeout: Duration,
 }
 
 impl Connector {
-    pub(crate) fn new(recorder: Arc<Recorder>, tls: Option<Arc<ClientConfig>>) -> Self {
+    /// Makes the one connector of a history. Its clones number their sessions together.
+    pub fn new(recorder: Arc<Recorder>, dialer: Arc<dyn Dialer>) -> Self {
         Self {
             recorder,
-            tls,
+            dialer,
             next_session: Arc::new(AtomicU64::new(1)),
         }
     }
 
     /// Connects `client` to `node`.
-    pub(crate) async fn open(&self, client: u32, node: &str) -> io::Result<Session> {
-        let connection = timeout(OPEN_TIMEOUT, connect(self.tls.as_ref(), node)).await??;
-        Ok(self.session(connection, client, node))
-    }
-
-    fn session(&self, connection: Connection, client: u32, node: &str) -> Session {
-        let (read, write) = split(connection);
+    pub async fn open(&self, client: u32, node: &str) -> io::Result<Session> {
+        let connection = timeout(OPEN_TIMEOUT, self.dialer.connect(node)).await??;
         let number = self.next_session.fetch_add(1, Ordering::Relaxed);
-        let pending = PendingCalls::new(number, Arc::clone(&self.recorder));
+        Ok(Session::new(
+            &self.recorder,
+            number,
+            connection,
+            client,
+            node,
+        ))
+    }
+}
+
+impl Session {
+    fn new(
+        recorder: &Arc<Recorder>,
+        number: u64,
+        connection: Connection,
+        client: u32,
+        node: &str,
+    ) -> Self {
+        let (read, write) = split(connection);
+        let pending = PendingCalls::new(number, Arc::clone(recorder));
         let pending = Arc::new(Mutex::new(pending));
         let (requests, unsent) = mpsc::channel(REQUESTS_UNSENT_MAX);
         let mut tasks = JoinSet::new();
@@ -103,7 +118,7 @@ impl Connector {
         let connection = SharedConnection {
             number,
             node: node.into(),
-            recorder: Arc::clone(&self.recorder),
+            recorder: Arc::clone(recorder),
             requests,
             pending,
             _tasks: tasks,
@@ -113,11 +128,9 @@ impl Connector {
             connection: Arc::new(connection),
         }
     }
-}
 
-impl Session {
     /// Returns the same session for the calls of another client.
-    pub(crate) fn for_client(&self, client: u32) -> Self {
+    pub fn for_client(&self, client: u32) -> Self {
         Self {
             client,
             ..self.clone()
@@ -125,17 +138,17 @@ impl Session {
     }
 
     /// Returns the address of the node.
-    pub(crate) fn node(&self) -> &str {
+    pub fn node(&self) -> &str {
         &self.connection.node
     }
 
     /// Returns true if nothing can be sent any more.
-    pub(crate) fn is_over(&self) -> bool {
+    pub fn is_over(&self) -> bool {
         self.pending().is_over
     }
 
     /// Returns the address that the node named as the leader's last.
-    pub(crate) fn leader(&self) -> Option<String> {
+    pub fn leader(&self) -> Option<String> {
         self.pending().leader.clone()
     }
 
@@ -144,7 +157,7 @@ impl Session {
     }
 
     /// Sends an acquire.
-    pub(crate) async fn send_acquire(&self, key: &str, wait_s: u8, lease_s: u8) -> SentCall {
+    pub async fn send_acquire(&self, key: &str, wait_s: u8, lease_s: u8) -> SentCall {
         let call = Call::Acquire {
             key: key.into(),
             wait_s,
@@ -167,7 +180,7 @@ impl Session {
     }
 
     /// Sends a release.
-    pub(crate) async fn send_release(&self, key: &str, token: u64) -> SentCall {
+    pub async fn send_release(&self, key: &str, token: u64) -> SentCall {
         let call = Call::Release {
             key: key.into(),
             token,
@@ -186,7 +199,7 @@ impl Session {
 
     /// Lets the history know when the acquire `op` has surely arrived: sends a release of no token
     /// behind it.
-    pub(crate) async fn prove_arrival(&self, key: &str, op: OpId) {
+    pub async fn prove_arrival(&self, key: &str, op: OpId) {
         let (token, key) = (Token::new(0), parse(key));
         self.pending().expect_arrival(op, key.clone());
         self.write(Request::Release(Release { token, key })).await;
@@ -232,7 +245,7 @@ impl Session {
     }
 
     /// Waits for the end of a call.
-    pub(crate) async fn outcome(&self, sent: SentCall) -> Outcome {
+    pub async fn outcome(&self, sent: SentCall) -> Outcome {
         match timeout(sent.timeout, sent.outcome).await {
             Ok(outcome) => outcome.unwrap_or(Outcome::Info(UnknownReason::Lost)),
             Err(_) => {
@@ -243,13 +256,13 @@ impl Session {
     }
 
     /// Acquires and waits for the answer.
-    pub(crate) async fn acquire(&self, key: &str, wait_s: u8, lease_s: u8) -> Outcome {
+    pub async fn acquire(&self, key: &str, wait_s: u8, lease_s: u8) -> Outcome {
         let sent = self.send_acquire(key, wait_s, lease_s).await;
         self.outcome(sent).await
     }
 
     /// Releases and waits for the answer.
-    pub(crate) async fn release(&self, key: &str, token: u64) -> Outcome {
+    pub async fn release(&self, key: &str, token: u64) -> Outcome {
         let sent = self.send_release(key, token).await;
         self.outcome(sent).await
     }
@@ -259,7 +272,7 @@ impl Session {
     /// What the node had sent by then is read to the end, in the background. A grant among it was
     /// delivered, and stays though no client uses it; unread, it could not be told from one that
     /// the server must give back.
-    pub(crate) async fn vanish(self) {
+    pub async fn vanish(self) {
         {
             let mut pending = self.pending();
             (pending.is_over, pending.reason_at_end) = (true, UnknownReason::Vanished);
@@ -272,7 +285,7 @@ impl Session {
 
     /// Sends no more. The calls under way stay open until they are due, without a client that waits
     /// for them, so that the history has late answers, and silence.
-    pub(crate) fn leave(&self) {
+    pub fn leave(&self) {
         let mut pending = self.pending();
         if !pending.is_over {
             pending.is_over = true;
@@ -292,7 +305,11 @@ impl Session {
 
 impl Drop for SharedConnection {
     fn drop(&mut self) {
-        lock(&self.pending).close(UnknownReason::Vanished);
+        // The calls of a process that is killed stay open: it may not have read a delivered grant.
+        let mut pending = lock(&self.pending);
+        if pending.reason_at_end == UnknownReason::Vanished {
+            pending.close(UnknownReason::Vanished);
+        }
     }
 }
 
@@ -386,9 +403,8 @@ mod tests {
         let records = HistoryRecords::default();
         let recorder = Recorder::new(|| 0, records.clone(), RunInfo::default());
         let recorder = Arc::new(recorder);
-        let connector = Connector::new(Arc::clone(&recorder), None);
         let (client, mut server) = tokio::io::duplex(4096);
-        let session = connector.session(Box::pin(client), 1, "a");
+        let session = Session::new(&recorder, 1, Box::pin(client), 1, "a");
         let sent = session.send_acquire("k", 1, 1).await;
         session.vanish().await;
         let mut request = Vec::new();

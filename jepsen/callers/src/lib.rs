@@ -1,15 +1,18 @@
-//! The clients of a run: they carry out what workloads decide, with real connections and time.
+//! The clients of a run: they carry out what workloads decide, and record what they see. A
+//! [`Dialer`] gives them their network, so `jepsen` and the simulation have the same clients.
 //!
-//! Most workloads are plain data in the crate [`workload`]; [`drive`] carries their steps out.
+//! Most workloads are plain data in the crate [`workload`]; `drive` carries their steps out.
 //! Those that are about connections are here, one file each. Either way clients work until they
 //! are told to stop, and then come to the end of what they are doing.
 //!
 //! A new workload is a function there or a file here, and a variant of [`Workload`].
 
-pub(crate) mod client_process;
+mod dial;
 mod drive;
-pub(crate) mod official;
+mod last_client;
+pub mod official;
 mod queues;
+mod raw_client;
 mod reconnects;
 mod register;
 mod worker;
@@ -18,12 +21,14 @@ use clap::ValueEnum;
 
 use checker::Error;
 
-pub(crate) use client_process::ClientProcess;
-pub(crate) use worker::{ClientSetup, Clients};
+pub use dial::{ByteStream, Connecting, Connection, Dialer, answer_challenge};
+pub use last_client::acquire_every_key;
+pub use raw_client::{Connector, SentCall, Session};
+pub use worker::{ClientSetup, Clients, Worker};
 
 /// A workload by name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Workload {
+pub enum Workload {
     /// Few keys, many clients of both kinds
     Mutex,
     /// Many keys, each with one client that tries
@@ -46,13 +51,13 @@ pub(crate) enum Workload {
 
 impl Workload {
     /// Returns its name on the command line and in histories.
-    pub(crate) fn name(self) -> String {
+    pub fn name(self) -> String {
         let value = self.to_possible_value().expect("no workload is hidden");
         value.get_name().to_owned()
     }
 
     /// Starts its clients.
-    pub(crate) fn start(self, clients: &mut Clients) -> Result<(), Error> {
+    pub fn start(self, clients: &mut Clients) -> Result<(), Error> {
         match self {
             Self::Mutex => drive::start(clients, workload::mutex),
             Self::Uncontended => drive::start(clients, workload::uncontended),

@@ -11,57 +11,58 @@ use tokio::time::timeout;
 use super::official;
 use crate::raw_client::{Connector, Session};
 use checker::Error;
-use checker::history::{LAST_CLIENT, Outcome};
+use checker::history::Outcome;
 
 /// How many of a hundred new raw sessions go to a random node, whichever leads.
 const RANDOM_NODE_PERCENT: u8 = 8;
 
 /// Everything that a client is made of.
 #[derive(Clone)]
-pub(crate) struct ClientSetup {
-    pub(crate) connector: Connector,
+pub struct ClientSetup {
+    /// Opens their connections.
+    pub connector: Connector,
     /// Client addresses of all nodes.
-    pub(crate) nodes: Vec<String>,
-    /// The certificate that the official client trusts.
-    pub(crate) pem: Option<String>,
+    pub nodes: Vec<String>,
     /// The address of the node that leads, as the monitor sees it.
-    pub(crate) leader: watch::Receiver<Option<String>>,
+    pub leader: watch::Receiver<Option<String>>,
     /// Becomes true when clients are to stop.
-    pub(crate) stop: watch::Receiver<bool>,
+    pub stop: watch::Receiver<bool>,
 }
 
 impl ClientSetup {
     /// Makes a new official client.
-    pub(crate) fn broker(&self) -> Result<Client, Error> {
-        official::broker(&self.nodes, self.pem.as_deref())
+    pub fn official_client(&self) -> Result<Client, Error> {
+        self.connector.dialer.official_client(&self.nodes)
     }
 }
 
 /// All clients of a run.
-pub(crate) struct Clients {
-    pub(super) setup: ClientSetup,
+pub struct Clients {
+    /// The network and the history.
+    pub setup: ClientSetup,
     random: fastrand::Rng,
     next_id: u32,
     tasks: JoinSet<()>,
 }
 
 impl Clients {
-    pub(crate) fn new(setup: ClientSetup, seed: u64) -> Self {
+    /// Makes an empty set. Its clients get the numbers above `after`.
+    pub fn new(setup: ClientSetup, seed: u64, after: u32) -> Self {
         Self {
             setup,
             random: fastrand::Rng::with_seed(seed),
-            next_id: LAST_CLIENT + 1,
+            next_id: after + 1,
             tasks: JoinSet::new(),
         }
     }
 
     /// Returns the seed of the next workload.
-    pub(super) fn next_seed(&mut self) -> u64 {
+    pub fn next_seed(&mut self) -> u64 {
         self.random.u64(..)
     }
 
     /// Starts one client, which does `work`.
-    pub(super) fn spawn<W, F>(&mut self, work: W)
+    pub fn spawn<W, F>(&mut self, work: W)
     where
         W: FnOnce(Worker) -> F,
         F: Future<Output = ()> + Send + 'static,
@@ -76,7 +77,7 @@ impl Clients {
     }
 
     /// Waits until all have come to their end. Returns false when one has failed or is stuck.
-    pub(crate) async fn finish(&mut self, time: Duration) -> bool {
+    pub async fn finish(&mut self, time: Duration) -> bool {
         let all = async {
             let mut is_well = true;
             while let Some(ended) = self.tasks.join_next().await {
@@ -89,26 +90,29 @@ impl Clients {
 }
 
 /// One client.
-pub(super) struct Worker {
-    pub(super) id: u32,
-    pub(super) random: fastrand::Rng,
-    pub(super) setup: ClientSetup,
+pub struct Worker {
+    /// Its number in the history.
+    pub id: u32,
+    /// The source of its choices.
+    pub random: fastrand::Rng,
+    /// The network and the history.
+    pub setup: ClientSetup,
 }
 
 impl Worker {
     /// Returns false once it is to stop.
-    pub(super) fn goes_on(&self) -> bool {
+    pub fn goes_on(&self) -> bool {
         !*self.setup.stop.borrow()
     }
 
     /// Waits for some time of the range, in milliseconds; less if it is to stop.
-    pub(super) async fn pause_for(&mut self, ms: Range<u64>) {
+    pub async fn pause_for(&mut self, ms: Range<u64>) {
         let ms = self.random.u64(ms);
         self.pause(ms).await;
     }
 
     /// Waits for so many milliseconds; less if it is to stop.
-    pub(super) async fn pause(&self, ms: u64) {
+    pub async fn pause(&self, ms: u64) {
         if ms == 0 {
             return;
         }
@@ -119,28 +123,25 @@ impl Worker {
     }
 
     /// Acquires with the official client. Returns the outcome, and the ticket of a grant.
-    pub(super) async fn acquire(
+    pub async fn acquire(
         &self,
-        broker: &Client,
+        official_client: &Client,
         key: &str,
         wait_s: u8,
         lease_s: u8,
     ) -> (Outcome, Option<Ticket>) {
         let recorder = &self.setup.connector.recorder;
-        official::acquire(recorder, self.id, broker, key, (wait_s, lease_s)).await
+        official::acquire(recorder, self.id, official_client, key, (wait_s, lease_s)).await
     }
 
     /// Releases a ticket of the official client.
-    pub(super) async fn release(&self, ticket: Ticket) -> Outcome {
+    pub async fn release(&self, ticket: Ticket) -> Outcome {
         official::release(&self.setup.connector.recorder, self.id, ticket).await
     }
 
     /// Returns a session of the raw client: the one in `slot`, if it can still be used, or a new
     /// one to the node that seems to lead. A client that is to stop opens none.
-    pub(super) async fn session<'s>(
-        &mut self,
-        slot: &'s mut Option<Session>,
-    ) -> Option<&'s Session> {
+    pub async fn session<'s>(&mut self, slot: &'s mut Option<Session>) -> Option<&'s Session> {
         let mut named = None;
         if let Some(session) = slot {
             // What a node says of itself is no reason to come back to it.

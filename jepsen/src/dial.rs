@@ -1,0 +1,67 @@
+//! An authenticated connection to a node, with TLS or without.
+
+use std::io;
+use std::sync::Arc;
+
+use callers::{Connecting, Connection, Dialer, answer_challenge};
+use checker::Error;
+use client::{Client, Tls};
+use rustls::ClientConfig;
+use rustls_pki_types::ServerName;
+use tokio::net::TcpStream;
+use tokio_rustls::TlsConnector;
+use wire::AuthToken;
+
+use crate::credentials::AUTH_TOKEN;
+
+/// Dials the nodes of a run over TCP.
+pub(crate) struct TcpDialer {
+    /// The TLS settings of raw clients.
+    pub(crate) tls: Option<Arc<ClientConfig>>,
+    /// The certificate that the official client trusts.
+    pub(crate) pem: Option<String>,
+}
+
+impl Dialer for TcpDialer {
+    fn connect<'a>(&'a self, node: &'a str) -> Connecting<'a> {
+        Box::pin(connect(self.tls.as_ref(), node))
+    }
+
+    fn official_client(&self, nodes: &[String]) -> Result<Client, Error> {
+        official_client(nodes, self.pem.as_deref())
+    }
+}
+
+/// Makes a client that trusts the certificate `pem`; without one, it uses no TLS.
+pub(crate) fn official_client(nodes: &[String], pem: Option<&str>) -> Result<Client, Error> {
+    let failed = |error| Error::of("making a client", error);
+    let mut builder = Client::builder().addresses(nodes).token(AUTH_TOKEN);
+    if let Some(pem) = pem {
+        builder = builder.tls(Tls::from_pem(pem.as_bytes()).map_err(failed)?);
+    }
+    builder.build().map_err(failed)
+}
+
+/// Connects to a node and answers its challenge.
+pub(crate) async fn connect(tls: Option<&Arc<ClientConfig>>, node: &str) -> io::Result<Connection> {
+    authenticate(tls, node, TcpStream::connect(node).await?).await
+}
+
+/// Answers the challenge of a node on a new connection to it.
+pub(crate) async fn authenticate(
+    tls: Option<&Arc<ClientConfig>>,
+    node: &str,
+    socket: TcpStream,
+) -> io::Result<Connection> {
+    socket.set_nodelay(true)?;
+    let connection: Connection = match tls {
+        None => Box::pin(socket),
+        Some(config) => {
+            let host = node.rsplit_once(':').map_or(node, |(host, _)| host);
+            let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
+            let connector = TlsConnector::from(Arc::clone(config));
+            Box::pin(connector.connect(name, socket).await?)
+        }
+    };
+    answer_challenge(connection, &AuthToken::new(AUTH_TOKEN)).await
+}

@@ -1,0 +1,54 @@
+//! Disks that are slow, stuck or full, or fail. None loses what was synced.
+
+use std::ops::Range;
+
+use super::fault::Fault;
+use crate::context::{HostId, now_ms};
+
+/// How long a slow disk stands still each time, in milliseconds.
+const SLOW_MS: Range<u64> = 20..300;
+
+/// How long it works in between, in milliseconds.
+const WORKING_MS: u64 = 2;
+
+/// Most operations before the one that fails.
+const OPERATIONS_MAX: u64 = 60;
+
+pub(super) async fn slow_down(mut fault: Fault) {
+    let node = HostId(fault.aim());
+    let end = now_ms() + fault.duration_ms;
+    while now_ms() < end {
+        let ms = fault.random.u64(SLOW_MS);
+        fault.network.stall_disk(node, ms);
+        fault.sleep(ms + WORKING_MS).await;
+    }
+}
+
+pub(super) async fn stall(mut fault: Fault) {
+    let node = HostId(fault.aim());
+    fault.network.stall_disk(node, fault.duration_ms);
+    fault.last().await;
+}
+
+/// Fills the disk of a node whose first start is over: that start needs room.
+pub(super) async fn fill(mut fault: Fault) {
+    let node = fault.aim();
+    if fault
+        .node(node)
+        .seen
+        .as_ref()
+        .is_some_and(|seen| seen.is_voter)
+    {
+        fault.node(node).set_disk_full(true);
+        fault.last().await;
+        fault.node(node).set_disk_full(false);
+    }
+}
+
+/// Has one write or sync fail with EIO.
+pub(super) async fn fail(mut fault: Fault) {
+    let (node, operations) = (fault.aim(), fault.random.u64(..OPERATIONS_MAX));
+    fault.node(node).disk.fail_after(operations);
+    fault.last().await;
+    fault.node(node).disk.call_off_faults();
+}

@@ -1,0 +1,115 @@
+//! Links that are cut or slow, and connections that break.
+
+use std::collections::VecDeque;
+
+use support::machine::SimulatedMachine;
+
+use super::fault::{Fault, between};
+use crate::context::{HostId, enter};
+use crate::network::address_of;
+use crate::node::{CLIENT_PORT, PEER_PORT};
+
+/// How much longer packets take while all are late, in milliseconds.
+const DELAY_MS: u64 = 25;
+
+/// Silent connections that a stranger keeps at each port, and how many it opens at once.
+const STRANGERS_MAX: usize = 400;
+const STRANGERS_AT_ONCE: usize = 100;
+
+/// The pause before it opens more, in milliseconds.
+const FLOOD_PAUSE_MS: u64 = 500;
+
+pub(super) async fn reset(mut fault: Fault) {
+    let node = fault.aim();
+    let links = between(&[node], 0..fault.network.hosts());
+    fault.network.reset_connections(&links);
+}
+
+/// Refuses new connections from and to a node.
+pub(super) async fn refuse(mut fault: Fault) {
+    let node = fault.aim();
+    refuse_links(&fault, &between(&[node], 0..fault.network.hosts())).await;
+}
+
+/// Makes a node look dead to its peers, while its clients reach it.
+pub(super) async fn reject_peers(mut fault: Fault) {
+    let node = fault.aim();
+    let links = between(&[node], 0..fault.cluster().nodes.len());
+    fault.network.reset_connections(&links);
+    refuse_links(&fault, &links).await;
+}
+
+async fn refuse_links(fault: &Fault, links: &[(HostId, HostId)]) {
+    fault.network.refuse(links, true);
+    fault.last().await;
+    fault.network.refuse(links, false);
+}
+
+/// Has the connections of a node carry nothing, while new ones do.
+pub(super) async fn half_open(mut fault: Fault) {
+    let node = HostId(fault.aim());
+    fault.network.silence_connections(node, true);
+    fault.last().await;
+    fault.network.silence_connections(node, false);
+}
+
+pub(super) async fn cut_one_way(mut fault: Fault) {
+    let (node, is_outward) = (fault.aim(), fault.random.bool());
+    let mut links = between(&[node], 0..fault.network.hosts());
+    links.retain(|(from, _)| (from.0 == node) == is_outward);
+    fault.cut(&links, fault.last()).await;
+}
+
+/// Cuts a node off from its peers, and in half of the cases from clients, too.
+pub(super) async fn cut_off(mut fault: Fault) {
+    let node = fault.aim();
+    let hosts = if fault.random.bool() {
+        fault.network.hosts()
+    } else {
+        fault.cluster().nodes.len()
+    };
+    fault.cut(&between(&[node], 0..hosts), fault.last()).await;
+}
+
+pub(super) async fn halve(mut fault: Fault) {
+    let few = fault.random.choose_multiple(0..fault.size, fault.size / 2);
+    fault.hit(&few);
+    fault.cut(&between(&few, 0..fault.size), fault.last()).await;
+}
+
+/// Cuts a third of the directions between nodes, which makes bridges and rings.
+pub(super) async fn cut_at_random(mut fault: Fault) {
+    fault.hit_all();
+    let nodes = 0..fault.cluster().nodes.len();
+    let mut links: Vec<_> = nodes.flat_map(|node| between(&[node], 0..node)).collect();
+    links.retain(|_| fault.random.u8(..3) == 0);
+    fault.cut(&links, fault.last()).await;
+}
+
+pub(super) async fn cut_clients_off(mut fault: Fault) {
+    let node = fault.aim();
+    let clients = fault.cluster().nodes.len()..fault.network.hosts();
+    fault.cut(&between(&[node], clients), fault.last()).await;
+}
+
+pub(super) async fn delay(fault: Fault) {
+    fault.hit_all();
+    fault.network.set_delay(DELAY_MS);
+    fault.last().await;
+    fault.network.set_delay(0);
+}
+
+/// Has the last host open silent connections to both ports of a node.
+pub(super) async fn flood(mut fault: Fault) {
+    let node = HostId(fault.aim());
+    let ports = [CLIENT_PORT, PEER_PORT].map(|port| address_of(node, port));
+    let mut connections = VecDeque::new();
+    for _ in 0..=fault.duration_ms / FLOOD_PAUSE_MS {
+        enter(HostId(fault.network.hosts() - 1));
+        for _ in 0..STRANGERS_AT_ONCE {
+            connections.push_front(ports.map(|port| fault.network.connect(port)));
+        }
+        connections.truncate(STRANGERS_MAX);
+        fault.sleep(FLOOD_PAUSE_MS).await;
+    }
+}
