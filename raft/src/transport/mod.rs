@@ -67,6 +67,8 @@ mod credentials;
 mod dialer;
 mod error;
 mod frame;
+#[cfg(feature = "fuzzing")]
+pub mod fuzzing;
 mod handshake;
 mod identity;
 mod messages;
