@@ -22,7 +22,9 @@ pub(super) fn check(history: &History) -> Vec<Violation> {
     let served = history.operations.iter().filter(|op| is_served(op));
     let mut served: Vec<u64> = served.map(|op| op.ended).collect();
     served.sort_unstable();
-    let unserved = history.operations.iter().filter(|op| !is_served(op));
+    // A call without an end is one of a client that was killed.
+    let ended = history.operations.iter().filter(|op| op.ended != u64::MAX);
+    let unserved = ended.filter(|op| !is_served(op));
     let mut unserved: Vec<(u64, &Operation)> = unserved.map(|op| (due(op), op)).collect();
     unserved.sort_unstable_by_key(|(due, _)| *due);
     let mut violations = Vec::new();
@@ -50,7 +52,10 @@ pub(super) fn check(history: &History) -> Vec<Violation> {
 /// Returns the times in which a majority of the nodes was out of reach of all faults.
 fn with_quorum(history: &History) -> Vec<(u64, u64)> {
     let mut times: Vec<(u64, u64)> = Vec::new();
-    for period in periods(history, |_| true) {
+    // A bootstrap needs all nodes, not a majority.
+    let first = history.leaders.iter().find(|(_, leader)| leader.is_some());
+    for mut period in periods(history, |_| true) {
+        period.from = period.from.max(first.map_or(0, |(at, _)| *at));
         let to = period.to.min(history.end);
         match times.last_mut() {
             _ if !period.has_quorum || period.hides_leader || period.from >= to => {}
@@ -91,6 +96,17 @@ mod tests {
             build = build.refused("k", 1, at, at + 1, Refusal::NoLeader);
         }
         check(&build.released("k", 1, 60_000, 60_001).history()).len()
+    }
+
+    #[test]
+    fn nothing_is_owed_before_the_bootstrap_or_to_a_killed_client() {
+        assert_eq!(unserved(HistoryBuilder::default().leader(59_000, "a")), 0);
+        assert_eq!(unserved(HistoryBuilder::default().leader(1, "a")), 1);
+        let killed = HistoryBuilder::default().open("k", 1, 0);
+        assert_eq!(
+            check(&killed.released("k", 1, 60_000, 60_001).history()),
+            []
+        );
     }
 
     #[test]
