@@ -19,7 +19,8 @@ fn every_patch_with_a_bug_applies_to_the_sources() {
         patches += 1;
         let patch = fs::read_to_string(&path).expect("a patch is text");
         let name = path.display();
-        assert!(patch.contains("\nFaults: "), "{name} names no faults");
+        let has_run = patch.contains("\nFaults: ") || patch.contains("\nSimulation:");
+        assert!(has_run, "{name} names no run that finds it");
         let hunks = hunks(&patch);
         assert!(!hunks.is_empty(), "{name} changes nothing");
         for (file, old) in hunks {
