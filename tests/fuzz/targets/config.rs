@@ -11,7 +11,7 @@ fuzz_target!(|input: &[u8]| {
         let mut given = input.lines().filter_map(|line| line.split_once('='));
         let (_, value) = given.find(|(name, _)| *name == setting.env)?;
         // The files of the machine are not for the fuzzer to open.
-        let is_file = setting.value.placeholder() == "FILE";
+        let is_file = setting.placeholder() == "FILE";
         (!is_file).then(|| (Source::Environment, value.to_owned()))
     };
     if let Err(refusal) = Config::resolve(&lookup) {
