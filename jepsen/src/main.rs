@@ -17,7 +17,7 @@
 //!
 //! 1. The crate [`checker`]: what is written down of a run, the promises that it is held against,
 //!    and the verdict. Everything else writes histories or reads them.
-//! 2. The crate [`workload`]: what clients do, as plain data. The crate [`callers`] carries it out,
+//! 2. The crate `workload`: what clients do, as plain data. The crate [`callers`] carries it out,
 //!    over the connections of [`dial`]; [`client_process`] is a client that can be stopped.
 //! 3. [`nemesis`]: what goes wrong, and when.
 //! 4. [`cluster`]: the nodes, with their disks and clocks; [`network`]: their hosts and links;
