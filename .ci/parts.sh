@@ -1,0 +1,228 @@
+# The parts of the gate. Each runs in a shell of its own, which ends at the first command that fails.
+
+server=$target/debug/ticketing
+
+part_format() {
+    run cargo fmt --all --check
+}
+
+part_clippy() {
+    run cargo clippy --workspace --all-targets --locked -- -D warnings
+}
+
+part_tests_without_servers() {
+    run cargo test --locked --lib --package ticketing-wire --package ticketing-client \
+        --package engine --package support --package storage --package checker --package workload
+}
+
+# Without cargo, which would build the server first. The integration tests have it, too.
+part_style() {
+    run rustc --edition 2024 --test tests/tidy/main.rs -o "$target/tidy"
+    run "$target/tidy" --quiet
+}
+
+part_documentation() {
+    run env RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps --locked
+}
+
+part_first_command() {
+    run cargo run --locked -- --version
+}
+
+part_build() {
+    # The storage tests count system calls, and the end-to-end tests make a network of their own.
+    install strace strace
+    install ip iproute2
+    install openssl openssl
+    install python3 python3 || true
+    run cargo test --workspace --locked --no-run
+}
+
+# These three are the README's `cargo test --workspace`.
+part_unit_tests() {
+    run cargo test --workspace --locked --lib --bins
+}
+
+part_integration_tests() {
+    run cargo test --workspace --locked --test '*'
+}
+
+part_documentation_tests() {
+    run cargo test --workspace --locked --doc
+}
+
+# end_to_end NAME: runs end-to-end tests that need more than Rust, and are left out by default.
+end_to_end() {
+    run cargo test --workspace --test it --locked -- --ignored "$@"
+}
+
+# The update of a running cluster. The next version is this one with a patch, and is built first.
+part_next_version() {
+    end_to_end next_version
+}
+
+part_web_page() {
+    if install chromedriver chromium-driver; then
+        end_to_end web_page
+    else
+        not_run "the test of the web page needs chromium and chromedriver"
+    fi
+}
+
+part_rust_client() {
+    optional "micromamba or rustup" client/check
+}
+
+# client LANGUAGE: its own tests, the conformance kit, and leaders that are killed.
+client() {
+    SERVER_BINARY=$server optional "its language, python3 and openssl" clients/test "$1"
+}
+
+part_python_client() {
+    client python
+}
+
+part_go_client() {
+    install go golang-go || true
+    client go
+}
+
+part_java_client() {
+    install javac default-jdk-headless || true
+    client java
+}
+
+part_typescript_client() {
+    install node nodejs || true
+    install tsc node-typescript || true
+    client typescript
+}
+
+part_simulation() {
+    run "$target/debug/simulation" --brief --seeds "$seed..$((seed + 1000))" --minutes 2
+}
+
+part_fuzzing() {
+    if command -v c++ &&
+        { cargo fuzz --version || run cargo install --locked --debug cargo-fuzz@0.13.2; } &&
+        cp Cargo.lock tests/fuzz/ && run cargo fetch --manifest-path tests/fuzz/Cargo.toml; then
+        run env FUZZ_SEED="$seed" tests/fuzz/run 6
+    else
+        not_run "the fuzzer needs a C++ compiler, cargo-fuzz and libfuzzer-sys"
+    fi
+}
+
+has_namespaces() {
+    [ "$(id -u)" = 0 ] && unshare --net --mount --pid --fork true 2>/dev/null
+}
+
+# Five minutes of faults against one cluster, and the history judged. The seed decides which faults.
+# Some nodes may run the next version, which an earlier part has built.
+part_faults() {
+    if ! has_namespaces; then
+        not_run "the tests under faults need root and namespaces"
+        return
+    fi
+    install iptables iptables
+    install mkfs.xfs xfsprogs
+    install faketime faketime
+    # 1: a promise was broken. 2: the run shows nothing (a fault did not bite, a host could not be
+    # made), which is no fault of the product: it is done once more, and then said.
+    for _ in 1 2; do
+        code=0
+        run "$target/debug/jepsen" run --suite ci --minutes 5 --seed "$seed" --shared-machine \
+            --out "$target/jepsen" || code=$?
+        [ "$code" = 2 ] || return "$code"
+    done
+    not_run "the tests under faults showed nothing on this machine"
+}
+
+# Power cuts of whole clusters. Exit code 1: something was lost, or a node refused to start.
+part_power_cuts() {
+    if ! has_namespaces; then
+        not_run "the power cuts need root and namespaces"
+        return
+    fi
+    install mkfs.xfs xfsprogs
+    optional "file systems in files (ext4 and XFS)" "$target/debug/jepsen" power --seed 1 --minutes 2 \
+        --tables small --snapshots often --out "$target/jepsen"
+}
+
+# The image is the real one but for its binary, which is the one that the other parts test.
+part_containers() {
+    base=ticketing-runtime-base:local
+    if ! { [ "$(id -u)" = 0 ] && docker info && { docker compose version || docker-compose version; }; } \
+        >/dev/null 2>&1; then
+        not_run "the tests with containers need root, a container engine and Compose"
+        return
+    fi
+    if ! docker image inspect "$base" >/dev/null 2>&1 &&
+        ! { install debootstrap debootstrap && run deploy/bases.sh runtime; }; then
+        not_run "the tests with containers need a base image"
+        return
+    fi
+    run docker build --quiet --file deploy/Dockerfile --build-arg RUNTIME_BASE="$base" \
+        --target runtime --tag ticketing-runtime:local .
+    end_to_end containers
+    install buildah buildah || true
+    optional buildah deploy/test/image.sh "$base"
+    install dpkg-shlibdeps dpkg-dev || true
+    optional "dpkg-dev, and systemd in a container" deploy/test/debian.sh "$server" "$base"
+}
+
+part_dependencies() {
+    if ! { conda_tool cargo-deny cargo-deny=0.19 && run cargo fetch --locked; }; then
+        not_run "the check of the dependencies needs cargo-deny"
+        return
+    fi
+    run cargo deny --workspace --locked check licenses bans sources
+    if run timeout 60 cargo deny fetch db; then
+        run cargo deny --workspace --locked check advisories
+    else
+        not_run "the check of advisories needs their database"
+    fi
+}
+
+# A test whose database is missing says that it is skipped.
+part_recipes() {
+    install pg_ctlcluster postgresql || true
+    conda_tool mysqld mysql-server=9.6 mysql-client=9.6 || true
+    conda_tool minio minio-server=2025.01.20 || true
+    export PYTHONPATH=$target/boto3
+    python3 -c 'import boto3' || run python3 -m pip install --quiet --target "$PYTHONPATH" boto3 || true
+    run env SERVER_BINARY="$server" python3 -B -m unittest discover --verbose --start-directory tests/documents
+}
+
+part_book() {
+    if conda_tool mdbook mdbook=0.5; then
+        run docs/book/build "$target/book"
+    else
+        not_run "the book needs mdbook"
+    fi
+}
+
+part_client_packages() {
+    optional setuptools clients/pack python "$target/dist"
+    optional "npm and tsc" clients/pack typescript "$target/dist"
+}
+
+# The manifests, without a cluster. The schemas can be missing where a registry can't be reached; that
+# is said, and is no fault of the manifests.
+part_kubernetes() {
+    if command -v kubectl >/dev/null && run python3 -m venv "$target/kubernetes" &&
+        run "$target/kubernetes/bin/pip" install --quiet kubernetes-validate==1.37.0; then
+        conda_tool helm kubernetes-helm=4 || true
+        run "$target/kubernetes/bin/python" deploy/test/kubernetes.py "$server"
+    else
+        not_run "the check of the Kubernetes manifests needs kubectl, python3 and schemas"
+    fi
+}
+
+# The alerts, against made-up days. No service is started where there is no init system.
+part_alerts() {
+    if install promtool prometheus; then
+        run deploy/test/alerts.sh
+    else
+        not_run "the test of the alerts needs promtool"
+    fi
+}
