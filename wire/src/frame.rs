@@ -144,6 +144,13 @@ impl Reason {
     ];
 
     /// Returns the reason as an `E` spells it.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use ticketing_wire::Reason;
+    /// assert_eq!(Reason::NoLeader.as_str(), "no_leader");
+    /// ```
     pub fn as_str(self) -> &'static str {
         match self {
             Self::BadOp => "bad_op",
@@ -158,6 +165,13 @@ impl Reason {
     }
 
     /// Returns the reason that an `E` spells like this, if this version knows it.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use ticketing_wire::Reason;
+    /// assert_eq!(Reason::from_bytes(b"bad_key"), Some(Reason::BadKey));
+    /// ```
     pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
         Self::ALL
             .into_iter()
@@ -185,6 +199,15 @@ pub enum Decode<T> {
 }
 
 /// Decodes one request from the front of `buf`.
+///
+/// # Examples
+///
+/// ```
+/// # use ticketing_wire::{Decode, Request, decode_request};
+/// let frame = b"R\0\0\0\0\0\0\0\x07job\n";
+/// assert_eq!(decode_request(&frame[..5]), Decode::Incomplete(0));
+/// assert!(matches!(decode_request(frame), Decode::Complete(Request::Release(_), 13)));
+/// ```
 pub fn decode_request(buf: &[u8]) -> Decode<Request> {
     decode(buf, |op| match op {
         b'A' => Some((header::ACQUIRE, acquire as Parse<Request>)),
@@ -195,6 +218,14 @@ pub fn decode_request(buf: &[u8]) -> Decode<Request> {
 
 /// Decodes one reply from the front of `buf`, as strictly as [`decode_request`]: a refusal gives
 /// the reason for which a server refuses a request with the same fault.
+///
+/// # Examples
+///
+/// ```
+/// # use ticketing_wire::{Decode, Reason, Reply, decode_reply};
+/// let refusal = Reply::Error(Reason::NoLeader);
+/// assert_eq!(decode_reply(b"Eno_leader\n"), Decode::Complete(refusal, 11));
+/// ```
 pub fn decode_reply(buf: &[u8]) -> Decode<Reply> {
     decode(buf, |op| match op {
         b'A' => Some((header::GRANTED, granted as Parse<Reply>)),
@@ -212,6 +243,13 @@ pub fn decode_reply(buf: &[u8]) -> Decode<Reply> {
 /// Returns the reason of the `E` at the front of `buf` if the frame is complete and this version
 /// does not know the reason. Newer servers may have new ones, which [`decode_reply`] refuses. The
 /// text is 1 to 191 characters of printable ASCII; an `E` with anything else is malformed.
+///
+/// # Examples
+///
+/// ```
+/// # use ticketing_wire::decode_unknown_reason;
+/// assert_eq!(decode_unknown_reason(b"Etoo_hot\n").as_deref(), Some("too_hot"));
+/// ```
 pub fn decode_unknown_reason(buf: &[u8]) -> Option<String> {
     let error = |op| (op == b'E').then_some((header::NONE, unknown_reason as Parse<String>));
     match decode(buf, error) {
@@ -221,6 +259,13 @@ pub fn decode_unknown_reason(buf: &[u8]) -> Option<String> {
 }
 
 /// Returns whether `address` fits an `M` or `L`: 1 to [`ADDRESS_BYTES_MAX`] bytes, no newline.
+///
+/// # Examples
+///
+/// ```
+/// # use ticketing_wire::is_address;
+/// assert!(is_address("ticketing-1:5225") && !is_address(""));
+/// ```
 pub fn is_address(address: &str) -> bool {
     (1..=ADDRESS_BYTES_MAX).contains(&address.len()) && !address.contains('\n')
 }
@@ -367,6 +412,17 @@ fn number(bytes: &[u8]) -> u64 {
 }
 
 /// Appends the frame of `request` to `out`.
+///
+/// # Examples
+///
+/// ```
+/// # use ticketing_wire::{Release, Request, Token, encode_request};
+/// let release = Release { token: Token::new(7), key: "job".parse()? };
+/// let mut out = Vec::new();
+/// encode_request(&Request::Release(release), &mut out);
+/// assert_eq!(out, b"R\0\0\0\0\0\0\0\x07job\n");
+/// # Ok::<(), ticketing_wire::KeyError>(())
+/// ```
 pub fn encode_request(request: &Request, out: &mut Vec<u8>) {
     match request {
         Request::Acquire(Acquire {
@@ -384,6 +440,15 @@ pub fn encode_request(request: &Request, out: &mut Vec<u8>) {
 }
 
 /// Appends the frame of `reply` to `out`. [`is_address`] must accept the address in it, if any.
+///
+/// # Examples
+///
+/// ```
+/// # use ticketing_wire::{Reason, Reply, encode_reply};
+/// let mut out = Vec::new();
+/// encode_reply(&Reply::Error(Reason::NoLeader), &mut out);
+/// assert_eq!(out, b"Eno_leader\n");
+/// ```
 pub fn encode_reply(reply: &Reply, out: &mut Vec<u8>) {
     match reply {
         Reply::Granted { token, owner, key } => {

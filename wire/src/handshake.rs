@@ -36,11 +36,25 @@ pub struct AuthToken(Box<[u8]>);
 
 impl AuthToken {
     /// Makes a token of these bytes. Every byte counts, whitespace too.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use ticketing_wire::AuthToken;
+    /// assert_ne!(AuthToken::new("secret"), AuthToken::new("secret\n"));
+    /// ```
     pub fn new(bytes: impl Into<Vec<u8>>) -> Self {
         Self(bytes.into().into_boxed_slice())
     }
 
     /// Returns whether it is the empty token, which protects nothing.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use ticketing_wire::AuthToken;
+    /// assert!(AuthToken::default().is_empty());
+    /// ```
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -58,6 +72,13 @@ pub struct Nonce([u8; NONCE_BYTES]);
 
 impl Nonce {
     /// Makes a nonce of these bytes, which must come fresh from the system's random source.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use ticketing_wire::Nonce;
+    /// assert_ne!(Nonce::from_random([1; 6]), Nonce::from_random([2; 6]));
+    /// ```
     pub fn from_random(random: [u8; NONCE_RANDOM_BYTES]) -> Self {
         let mut text = [0; NONCE_BYTES];
         URL_SAFE_NO_PAD
@@ -67,6 +88,13 @@ impl Nonce {
     }
 
     /// Returns the line that challenges a client, with its newline.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use ticketing_wire::Nonce;
+    /// assert_eq!(Nonce::from_random([0; 6]).challenge(), b"SHA-256 AAAAAAAA\n");
+    /// ```
     pub fn challenge(&self) -> Vec<u8> {
         [CHALLENGE_PREFIX, &self.0, b"\n"].concat()
     }
@@ -74,6 +102,13 @@ impl Nonce {
 
 /// Decodes the server's challenge from the front of `buf`. An `E` in its place is refused with the
 /// reason that it gives, anything else with [`Reason::BadRequest`].
+///
+/// # Examples
+///
+/// ```
+/// # use ticketing_wire::{Decode, decode_challenge};
+/// assert!(matches!(decode_challenge(b"SHA-256 AAAAAAAA\n"), Decode::Complete(_, 17)));
+/// ```
 pub fn decode_challenge(buf: &[u8]) -> Decode<Nonce> {
     match decode_line(buf) {
         Decode::Complete(line, consumed) => match nonce(line) {
@@ -98,6 +133,13 @@ fn refusal(line: &[u8]) -> Option<Reason> {
 /// Decodes one line from the front of `buf`. It is returned without its newline; the number of
 /// bytes that it took includes it. At most [`HANDSHAKE_LINE_BYTES_MAX`] bytes and the newline are
 /// looked at.
+///
+/// # Examples
+///
+/// ```
+/// # use ticketing_wire::{Decode, decode_line};
+/// assert_eq!(decode_line(b"one\ntwo"), Decode::Complete(&b"one"[..], 4));
+/// ```
 pub fn decode_line(buf: &[u8]) -> Decode<&[u8]> {
     match buf
         .iter()
@@ -111,6 +153,15 @@ pub fn decode_line(buf: &[u8]) -> Decode<&[u8]> {
 }
 
 /// Returns the digest that proves `token` against `nonce`, without a newline.
+///
+/// # Examples
+///
+/// ```
+/// # use ticketing_wire::{AuthToken, Nonce, digest};
+/// # let nonce = Nonce::from_random([0; 6]);
+/// let line = [&digest(&AuthToken::new("secret"), &nonce)[..], b"\n"].concat();
+/// assert_eq!(line.len(), 44);
+/// ```
 pub fn digest(token: &AuthToken, nonce: &Nonce) -> [u8; DIGEST_BYTES] {
     let hash = Sha256::new()
         .chain_update(&token.0)
@@ -124,6 +175,15 @@ pub fn digest(token: &AuthToken, nonce: &Nonce) -> [u8; DIGEST_BYTES] {
 }
 
 /// Returns whether `answer`, a line without its newline, proves one of `tokens`; see [`identify`].
+///
+/// # Examples
+///
+/// ```
+/// # use ticketing_wire::{AuthToken, Nonce, digest, verify};
+/// # let nonce = Nonce::from_random([0; 6]);
+/// let answer = digest(&AuthToken::new("guess"), &nonce);
+/// assert!(!verify(&answer, &nonce, &[AuthToken::new("secret")]));
+/// ```
 pub fn verify(answer: &[u8], nonce: &Nonce, tokens: &[AuthToken]) -> bool {
     identify(answer, nonce, tokens).is_some()
 }
@@ -131,6 +191,15 @@ pub fn verify(answer: &[u8], nonce: &Nonce, tokens: &[AuthToken]) -> bool {
 /// Returns the position of the token that `answer`, a line without its newline, proves. It is
 /// compared in full with all of them, so the time that this takes depends on neither which token
 /// matched nor how much of a digest did.
+///
+/// # Examples
+///
+/// ```
+/// # use ticketing_wire::{AuthToken, Nonce, digest, identify};
+/// # let nonce = Nonce::from_random([0; 6]);
+/// let tokens = [AuthToken::new("old"), AuthToken::new("new")];
+/// assert_eq!(identify(&digest(&tokens[1], &nonce), &nonce, &tokens), Some(1));
+/// ```
 pub fn identify(answer: &[u8], nonce: &Nonce, tokens: &[AuthToken]) -> Option<usize> {
     let (mut found, mut position) = (Choice::from(0), 0_u64);
     for (candidate, token) in (0..).zip(tokens) {

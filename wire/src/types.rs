@@ -215,6 +215,14 @@ impl Lease {
     /// # Errors
     ///
     /// [`LeaseError`], if they are out of range.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use ticketing_wire::Lease;
+    /// assert!(Lease::from_seconds(250).is_ok());
+    /// assert!(Lease::from_seconds(251).is_err());
+    /// ```
     pub fn from_seconds(seconds: u8) -> Result<Self, LeaseError> {
         if (1..=LEASE_SECONDS_MAX).contains(&seconds) {
             Ok(Self(seconds))
@@ -224,11 +232,25 @@ impl Lease {
     }
 
     /// Returns the lease in seconds.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use ticketing_wire::Lease;
+    /// assert_eq!(Lease::from_seconds(30).map(Lease::seconds), Ok(30));
+    /// ```
     pub fn seconds(self) -> u8 {
         self.0
     }
 
     /// Returns the lease in nanoseconds.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use ticketing_wire::Lease;
+    /// assert_eq!(Lease::from_seconds(2).map(Lease::nanos), Ok(2_000_000_000));
+    /// ```
     pub fn nanos(self) -> u64 {
         u64::from(self.0) * 1_000_000_000
     }
@@ -255,6 +277,13 @@ pub struct Wait(pub u8);
 
 impl Wait {
     /// Returns the wait in nanoseconds.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use ticketing_wire::Wait;
+    /// assert_eq!(Wait(2).nanos(), 2_000_000_000);
+    /// ```
     pub fn nanos(self) -> u64 {
         u64::from(self.0) * 1_000_000_000
     }
