@@ -8,9 +8,6 @@ use crate::config::{Config, LogFormat, ShownSetting};
 use crate::escape::LogWriter;
 use crate::{VERSION, node};
 
-/// Worker threads of the front end. Raft and the disk have threads of their own.
-const WORKER_THREADS: usize = 2;
-
 /// Log level when `RUST_LOG` is not set. The node itself reports an error that stops openraft.
 const DEFAULT_LOG: &str = "info,openraft=off";
 
@@ -41,8 +38,9 @@ pub fn run(args: &ServeArgs) -> u8 {
     start_log(config.log_format);
     log_start(&config, &args.settings);
     raise_file_limit();
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(WORKER_THREADS)
+    // Sessions and the driver share one thread: waking a second one costs more than a request does.
+    // Raft, the disk and the admin endpoint have threads of their own.
+    let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build();
     let outcome = match runtime {

@@ -100,8 +100,11 @@ impl WriteQueue {
         pending.bytes += bytes(&request);
         pending.submitted += request.ops.len() as u64;
         pending.requests.push_back(request);
+        let submitted = pending.submitted;
+        // Else the IO thread would wake up only to wait for the lock.
+        drop(pending);
         self.filled.notify_one();
-        Ok(pending.submitted)
+        Ok(submitted)
     }
 
     /// Leaves the newest committed log id to be written with the next batch. Losing it loses

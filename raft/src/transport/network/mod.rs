@@ -18,6 +18,7 @@
 //!   about to send it those entries: [`PeerNetwork::stop_sending_up_to`] ends such streams.
 
 mod append_stream;
+mod commit_delay;
 mod connection_pool;
 mod metrics;
 mod peer_client;

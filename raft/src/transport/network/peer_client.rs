@@ -34,6 +34,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
 use super::append_stream::AppendStream;
+use super::commit_delay::CommitDelay;
 use super::connection_pool::{ConnectionPool, PooledConnection};
 use super::metrics::PeerMetrics;
 use super::progress::ReplicationProgress;
@@ -266,7 +267,7 @@ impl NetStreamAppend<TypeConfig> for PeerClient {
                 self.node_id,
                 connection,
                 &mut self.connection,
-                input,
+                CommitDelay::new(input),
                 time_limit.max(self.append_timeout_min),
                 &self.shared.progress,
                 &self.shared.metrics,

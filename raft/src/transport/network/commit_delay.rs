@@ -1,0 +1,113 @@
+//! Leaves out append requests that only carry the commit index, where the next one carries it too.
+//!
+//! openraft sends two requests for each batch: its entry, and then the news that it is committed.
+//! The second costs a follower half as much as the first, and no client waits for it. So it is held
+//! back for [`COMMIT_DELAY`], and dropped if another request comes in that time.
+//!
+//! # Why it is safe
+//!
+//! To Raft a dropped request is a lost message. Each request has the newest commit index, and the
+//! dropped one had no entries, so the next one follows the last that was sent. No answer is made
+//! up: openraft matches answers by the log id that they name, not by their count. A follower
+//! applies an entry up to the delay later, which makes a lease that much longer after a failover.
+
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use futures_util::stream::Fuse;
+use futures_util::{Stream, StreamExt};
+use openraft::raft::AppendEntriesRequest;
+use support::timer::LazyTimer;
+use tokio::time::Instant;
+
+use crate::type_config::TypeConfig;
+
+/// The longest time for which a commit index is held back.
+const COMMIT_DELAY: Duration = Duration::from_millis(2);
+
+type Request = AppendEntriesRequest<TypeConfig>;
+
+/// The requests of one append stream; see the [module](self).
+pub(super) struct CommitDelay<S> {
+    requests: Fuse<S>,
+    /// The request that is held back, and when it is sent.
+    held: Option<(Request, Instant)>,
+    timer: LazyTimer,
+}
+
+impl<S: Stream> CommitDelay<S> {
+    pub(super) fn new(requests: S) -> Self {
+        Self {
+            requests: requests.fuse(),
+            held: None,
+            timer: LazyTimer::new(),
+        }
+    }
+}
+
+impl<S: Stream<Item = Request> + Unpin> Stream for CommitDelay<S> {
+    type Item = Request;
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Request>> {
+        while let Poll::Ready(next) = self.requests.poll_next_unpin(cx) {
+            let (held, due) = self.held.take().unzip();
+            match next {
+                Some(request) if request.entries.is_empty() => {
+                    let due = due.unwrap_or_else(|| Instant::now() + COMMIT_DELAY);
+                    self.held = Some((request, due));
+                }
+                Some(request) => return Poll::Ready(Some(request)),
+                // A heartbeat is a stream of one request, so it never waits.
+                None => return Poll::Ready(held),
+            }
+        }
+        let Some((_, due)) = self.held else {
+            return Poll::Pending;
+        };
+        ready!(self.timer.poll(due, cx));
+        Poll::Ready(self.held.take().map(|(request, _)| request))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::stream;
+    use openraft::entry::RaftEntry;
+
+    use super::*;
+    use crate::type_config::{LogId, Vote};
+
+    fn request(commit: u64, entries: u64) -> Request {
+        let id = |index| LogId::new_term_index(1, index);
+        Request {
+            vote: Vote::new_committed(1, 1),
+            prev_log_id: Some(id(9)),
+            entries: (10..10 + entries)
+                .map(|index| RaftEntry::new_blank(id(index)))
+                .collect(),
+            leader_commit: Some(id(commit)),
+        }
+    }
+
+    /// Returns the commit index of the next request, and how long it was held back.
+    async fn next(requests: &mut (impl Stream<Item = Request> + Unpin)) -> Option<(u64, Duration)> {
+        let began = Instant::now();
+        Some((requests.next().await?.leader_commit?.index, began.elapsed()))
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_commit_index_goes_with_the_next_entries_or_alone_after_the_delay() {
+        let requests = [request(1, 0), request(2, 1), request(3, 0), request(4, 0)];
+        let mut sent = CommitDelay::new(stream::iter(requests).chain(stream::pending()));
+        assert_eq!(next(&mut sent).await, Some((2, Duration::ZERO)));
+        assert_eq!(next(&mut sent).await, Some((4, COMMIT_DELAY)));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_heartbeat_is_sent_at_once() {
+        let mut sent = CommitDelay::new(stream::iter([request(1, 0)]));
+        assert_eq!(next(&mut sent).await, Some((1, Duration::ZERO)));
+        assert_eq!(next(&mut sent).await, None);
+    }
+}
