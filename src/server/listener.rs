@@ -10,6 +10,7 @@
 //! is.
 
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -164,8 +165,9 @@ fn turn_away<S: Socket>(socket: S, context: &ConnectionContext) {
     }
 }
 
-/// Serves a connection from the accept to its end. The state of TLS and of the session is in boxes,
-/// so that a connection pays for it only when it gets so far.
+/// Serves a connection from the accept to the end of its handshake. The state of TLS is in a box,
+/// and the session is a task of its own, so that a connection pays only for what it does at the
+/// time.
 async fn serve<S: Socket>(
     socket: S,
     client: SocketAddr,
@@ -178,9 +180,9 @@ async fn serve<S: Socket>(
     let stream = CountingSocket::new(socket);
     match &context.tls {
         None => {
-            let handshake = authenticate(stream, client, deadline, &context, inbox);
+            let handshake = pin!(authenticate(stream, client, deadline, &context, inbox));
             let handshake = eviction.run_until_evicted(handshake).await;
-            Box::pin(run_session(handshake, client, slot, &context)).await;
+            start_session(handshake, client, slot, &context);
         }
         Some(tls) => {
             Box::pin(async {
@@ -190,8 +192,8 @@ async fn serve<S: Socket>(
                         accept_tls(stream, client, deadline, &context, acceptor, inbox).await?;
                     authenticate(stream, client, deadline, &context, inbox).await
                 };
-                let handshake = eviction.run_until_evicted(handshake).await;
-                Box::pin(run_session(handshake, client, slot, &context)).await;
+                let handshake = eviction.run_until_evicted(Box::pin(handshake)).await;
+                start_session(handshake, client, slot, &context);
             })
             .await
         }
@@ -273,8 +275,8 @@ async fn authenticate<T: ClientStream>(
     None
 }
 
-/// Runs the session, unless the handshake failed (`Some(None)`) or was evicted (`None`).
-async fn run_session<T: ClientStream>(
+/// Starts the session, unless the handshake failed (`Some(None)`) or was evicted (`None`).
+fn start_session<T: ClientStream>(
     handshake: Option<Option<Authenticated<T>>>,
     client: SocketAddr,
     mut slot: ConnectionSlot,
@@ -291,8 +293,12 @@ async fn run_session<T: ClientStream>(
             } = authenticated;
             let id = SessionId(context.next_session.fetch_add(1, Ordering::Relaxed));
             let metrics = Arc::clone(&context.metrics);
-            let session = Session::new(id, client, stream, received, inbox, metrics);
-            session.run(token).await;
+            // In a box, because each future that it passes through would have a copy.
+            let session = Box::new(Session::new(id, client, stream, received, inbox, metrics));
+            tokio::spawn(async move {
+                session.run(token).await;
+                drop(slot);
+            });
         }
         Some(None) => {}
         Some(Some(_)) | None => context.metrics.record(client, ClientFailure::Evicted),
@@ -309,6 +315,6 @@ mod tests {
             size_of::<Task>()
         }
         let bytes = task_bytes(serve::<TcpStream>);
-        assert!(bytes <= 4096, "{bytes}");
+        assert!(bytes <= 2048, "{bytes}");
     }
 }

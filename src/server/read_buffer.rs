@@ -1,11 +1,13 @@
-//! The bytes that a client has sent and that are not decoded yet, in a buffer of fixed size.
+//! The bytes that a client has sent and that are not decoded yet, in a bounded buffer.
 
-use wire::HANDSHAKE_LINE_BYTES_MAX;
+use wire::{FRAME_BYTES_MAX, HANDSHAKE_LINE_BYTES_MAX};
 
-/// Size of the buffer of a session. It holds any frame.
+const _: () = assert!(FRAME_BYTES_MAX <= HANDSHAKE_LINE_BYTES_MAX);
+
+/// Size of the buffer of a busy session.
 const BUFFER_BYTES: usize = 4096;
 
-/// A read buffer of fixed size.
+/// A read buffer of one of two sizes.
 #[derive(Debug)]
 pub(super) struct ReadBuffer {
     bytes: Vec<u8>,
@@ -14,7 +16,7 @@ pub(super) struct ReadBuffer {
 }
 
 impl ReadBuffer {
-    /// Makes a buffer that holds one handshake line.
+    /// Makes a buffer that holds one handshake line, or any frame.
     pub(super) fn new() -> Self {
         Self {
             bytes: vec![0; HANDSHAKE_LINE_BYTES_MAX + 1],
@@ -23,9 +25,12 @@ impl ReadBuffer {
         }
     }
 
-    /// Makes room for the frames of a client that has authenticated.
-    pub(super) fn grow(&mut self) {
-        self.bytes.resize(BUFFER_BYTES, 0);
+    /// Makes more room if the last read has used all of it. So only a client that sends many frames
+    /// at a time has a large buffer.
+    pub(super) fn grow_if_full(&mut self) {
+        if self.end == self.bytes.len() {
+            self.bytes.resize(BUFFER_BYTES, 0);
+        }
     }
 
     /// Returns the bytes that are not decoded.
@@ -67,8 +72,11 @@ mod tests {
     #[test]
     fn the_buffer_takes_in_more_once_something_was_consumed() {
         let mut buffer = ReadBuffer::new();
+        buffer.grow_if_full();
         assert_eq!(buffer.room().len(), 257);
-        buffer.grow();
+        buffer.filled(257);
+        buffer.grow_if_full();
+        buffer.consume(257);
         assert_eq!(buffer.room().len(), BUFFER_BYTES);
         buffer.room()[..3].copy_from_slice(b"abc");
         buffer.filled(3);

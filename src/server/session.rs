@@ -125,11 +125,10 @@ impl<T: ClientStream> Session<T> {
         id: SessionId,
         client: SocketAddr,
         stream: T,
-        mut received: ReadBuffer,
+        received: ReadBuffer,
         inbox: Inbox,
         metrics: Arc<ServerMetrics>,
     ) -> Self {
-        received.grow();
         Self {
             id,
             client,
@@ -148,7 +147,7 @@ impl<T: ClientStream> Session<T> {
     }
 
     /// Serves the client, which has proven `token`, until the connection ends.
-    pub(super) async fn run(mut self, token: AuthToken) {
+    pub(super) async fn run(mut self: Box<Self>, token: AuthToken) {
         let Ok(served) = catch_panic(self.serve(token)).await else {
             return self.abandon().await;
         };
@@ -167,7 +166,7 @@ impl<T: ClientStream> Session<T> {
     }
 
     /// Ends the session after its task has panicked. The stream is not used any more.
-    async fn abandon(self) {
+    async fn abandon(self: Box<Self>) {
         self.metrics.record(self.client, ClientFailure::Panicked);
         drop(self.stream);
         let closed = SessionMessage::Closed {
@@ -372,6 +371,7 @@ impl<T: ClientStream> Session<T> {
     }
 
     fn poll_read(&mut self, cx: &mut Context<'_>) -> Poll<SessionEvent> {
+        self.read_buffer.grow_if_full();
         let mut room = ReadBuf::new(self.read_buffer.room());
         let read = ready!(Pin::new(&mut self.stream).poll_read(cx, &mut room));
         let count = room.filled().len();

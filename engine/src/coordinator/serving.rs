@@ -136,6 +136,10 @@ impl Serving {
         self.quotas.remove(identity, &waiter.key, claim);
         let state = self.keys.entry(&waiter.key);
         state.queue.remove(&id);
+        if state.queue.is_empty() {
+            // Frees the tree's last node, which a held key would keep.
+            state.queue.clear();
+        }
         if waiter.counted_as == CountedAs::Waiter {
             self.queue_lengths
                 .change(&waiter.key, state.queued, state.queued - 1);

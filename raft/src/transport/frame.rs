@@ -6,8 +6,8 @@
 //!   the connection. Even an allowed length allocates nothing by itself: the buffer grows with the
 //!   bytes that have arrived.
 //! - *Peers without the secret.* Before the peer has proved that it knows the secret, the greatest
-//!   length is [`HANDSHAKE_FRAME_BYTES_MAX`], so a connection without the secret costs about a
-//!   kilobyte.
+//!   length is [`HANDSHAKE_FRAME_BYTES_MAX`], so a connection without the secret has a buffer of a
+//!   few hundred bytes, which grows to about a kilobyte.
 //! - *A stream cut inside a frame.* [`FrameDecoder::is_between_frames`] tells an end between two
 //!   frames, which can be orderly, from one inside a frame, which can't.
 
@@ -80,7 +80,7 @@ impl FrameDecoder {
     /// Returns the buffer for the next read to append to. It has free space for about one read; a
     /// full buffer doubles, so its size stays proportional to the bytes received.
     pub(super) fn read_buffer(&mut self) -> &mut BytesMut {
-        let wanted = READ_BYTES.min(self.frame_bytes_max + LENGTH_BYTES);
+        let wanted = READ_BYTES.min(self.frame_bytes_max / 4 + LENGTH_BYTES);
         if self.buffer.capacity() - self.buffer.len() < wanted / 2 {
             self.buffer.reserve(wanted);
         }
