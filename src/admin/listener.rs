@@ -28,7 +28,7 @@ use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::{Service, service_fn};
 use hyper::{Request, Uri};
-use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper_util::rt::TokioIo;
 use hyper_util::service::TowerToHyperService;
 use support::accept::Acceptor;
 use support::admission::{ConnectionSlot, ConnectionSlots, SlotLimits};
@@ -39,6 +39,7 @@ use tokio::task::yield_now;
 use tokio::time::timeout;
 
 use super::access::ClientAddress;
+use super::request_head::{self, HEAD_BYTES_MAX, HEAD_FIELDS_MAX};
 use super::routes;
 
 /// Most requests that are answered at the same time.
@@ -52,12 +53,6 @@ const HEADS_MIN: usize = 512;
 
 /// How long the head of a request may take to arrive.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// Most bytes in the head of a request.
-const HEAD_BYTES_MAX: usize = 16 * 1024;
-
-/// Most header fields of a request.
-const HEAD_FIELDS_MAX: usize = 64;
 
 /// How long a connection may take in all.
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(10);
@@ -85,8 +80,20 @@ pub(super) async fn serve(listener: TcpListener, slots: ConnectionSlots, routes:
             other_answers: Arc::clone(&other_answers),
             other_answer: None,
         };
-        let answered = answer(stream, ClientAddress(client), permits, routes.clone());
+        let routes = routes.clone();
         tokio::spawn(async move {
+            let answered = std::pin::pin!(async move {
+                if let TcpStream::System(socket) = &stream {
+                    timeout(HEAD_TIMEOUT, request_head::arrived(socket))
+                        .await
+                        .ok()?
+                        .ok()?;
+                }
+                // In a box, so that the task is small until then.
+                Box::pin(answer(stream, ClientAddress(client), permits, routes))
+                    .await
+                    .ok()
+            });
             // An error concerns this client only: it was too slow, or did not speak HTTP.
             let answered = eviction.run_until_evicted(answered);
             let _ = timeout(CONNECTION_TIMEOUT, answered).await;
@@ -142,8 +149,6 @@ async fn answer(
         }
     });
     http1::Builder::new()
-        .timer(TokioTimer::new())
-        .header_read_timeout(HEAD_TIMEOUT)
         .max_buf_size(HEAD_BYTES_MAX)
         .max_headers(HEAD_FIELDS_MAX)
         .keep_alive(false)

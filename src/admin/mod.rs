@@ -34,6 +34,7 @@ mod locks;
 mod metrics;
 mod relay;
 mod report;
+mod request_head;
 mod routes;
 mod status;
 mod top;
