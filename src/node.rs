@@ -22,12 +22,13 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use engine::SingleNode;
 use engine::coordinator::Limits;
-use raft::node::{Bootstrap, SNAPSHOT_BYTES_MAX};
+use raft::node::{Bootstrap, SNAPSHOT_BYTES_MAX, others_serve};
 use raft::type_config::Peer;
 use raft::{Node, Replica};
 use storage::{Options, Storage};
@@ -87,7 +88,10 @@ pub async fn run(mut config: Config) -> Result<(), Error> {
     let mut signals = StopSignals::new().map_err(Error::Runtime)?;
     let files = reload::start(std::mem::take(&mut config.watched)).map_err(Error::Runtime)?;
     let node = match &config.cluster {
-        Some(cluster) => Some(start_node(cluster).await?),
+        Some(cluster) => tokio::select! {
+            storage = open_storage(cluster) => Some(start_node(cluster, storage?).await?),
+            _ = signals.next() => return Ok(()),
+        },
         None => None,
     };
     let listener = listen(SocketAddr::new(config.bind, config.port), "clients").await?;
@@ -163,14 +167,52 @@ async fn admin_failure(admin: Option<&mut Admin>) {
     }
 }
 
-async fn start_node(cluster: &config::Cluster) -> Result<(Arc<Node>, Replica), Error> {
+/// Opens the data directory. One that is damaged gives way to an empty one, if the settings allow
+/// it and the other nodes have everything.
+async fn open_storage(cluster: &config::Cluster) -> Result<Storage, Error> {
+    let damage = match on_disk(cluster, Storage::open).await {
+        Err(Error::Storage(damage @ storage::Error::Corrupted { .. })) if cluster.rebuild => damage,
+        opened => return opened,
+    };
+    let finding = damage.finding();
+    tracing::warn!(
+        finding,
+        "the data is damaged: asking whether the other nodes serve"
+    );
+    let peers: Vec<_> = cluster.peers.iter().map(peer).collect();
+    let election_timeout = Duration::from_millis(cluster.election_timeout_ms);
+    if !others_serve(&peers, cluster.credentials.clone(), election_timeout).await {
+        return Err(damage.into());
+    }
+    let aside = on_disk(cluster, |dir, options| {
+        Storage::set_aside(dir, options.lock_timeout)
+    })
+    .await?;
+    tracing::error!(
+        finding, path = %aside.display(),
+        "the damaged data is set aside: this node fetches everything from the others under a new id"
+    );
+    on_disk(cluster, Storage::open).await
+}
+
+/// Runs `work` on the data directory, in a thread that may block.
+async fn on_disk<T: Send + 'static>(
+    cluster: &config::Cluster,
+    work: fn(&Path, Options) -> Result<T, storage::Error>,
+) -> Result<T, Error> {
     let dir = cluster.data_dir.clone();
     let options = Options {
         snapshot_bytes: SNAPSHOT_BYTES_MAX,
         ..Options::default()
     };
-    let opened = tokio::task::spawn_blocking(move || Storage::open(&dir, options)).await;
-    let storage = opened.map_err(|error| Error::Runtime(error.into()))??;
+    let done = tokio::task::spawn_blocking(move || work(&dir, options)).await;
+    Ok(done.map_err(|error| Error::Runtime(error.into()))??)
+}
+
+async fn start_node(
+    cluster: &config::Cluster,
+    storage: Storage,
+) -> Result<(Arc<Node>, Replica), Error> {
     let address = SocketAddr::new(cluster.bind, cluster.own.raft_port());
     let listener = listen(address, "peers")
         .await?

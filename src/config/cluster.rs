@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use engine::lock_table::TokenFloor;
+use raft::node::HEARTBEAT_MS;
 use raft::transport::PeerCredentials;
 use support::secret::Secret;
 
@@ -12,10 +13,10 @@ use super::peers::{PeerAddress, parse_peers};
 use super::reader::{ConfigError, Reader, SECRET_BYTES_MIN, shortest};
 use super::settings::{
     CLUSTER_BOOTSTRAP, CLUSTER_DOWNGRADE_MINUTES, CLUSTER_ELECTION_TIMEOUT_MS,
-    CLUSTER_HEARTBEAT_MS, CLUSTER_PEERS, CLUSTER_QUARANTINE_SECONDS, CLUSTER_REPLACE_AFTER,
-    CLUSTER_SCRUB_SECONDS, CLUSTER_SECRET, CLUSTER_SECRET_FILE, CLUSTER_SELF, CLUSTER_TOKEN_FLOOR,
-    DATA_DIR, PEER_BIND, PEER_TLS, PEER_TLS_CA, PEER_TLS_CERT, PEER_TLS_KEY, SNAPSHOT_ENTRIES,
-    Setting,
+    CLUSTER_HEARTBEAT_MS, CLUSTER_PEERS, CLUSTER_QUARANTINE_SECONDS, CLUSTER_REBUILD,
+    CLUSTER_REPLACE_AFTER, CLUSTER_SCRUB_SECONDS, CLUSTER_SECRET, CLUSTER_SECRET_FILE,
+    CLUSTER_SELF, CLUSTER_TOKEN_FLOOR, DATA_DIR, PEER_BIND, PEER_TLS, PEER_TLS_CA, PEER_TLS_CERT,
+    PEER_TLS_KEY, SNAPSHOT_ENTRIES, Setting,
 };
 use super::tls;
 
@@ -37,6 +38,7 @@ const CLUSTER_ONLY: &[&Setting] = &[
     SNAPSHOT_ENTRIES,
     CLUSTER_DOWNGRADE_MINUTES,
     CLUSTER_REPLACE_AFTER,
+    CLUSTER_REBUILD,
     CLUSTER_TOKEN_FLOOR,
     CLUSTER_QUARANTINE_SECONDS,
     CLUSTER_SCRUB_SECONDS,
@@ -67,6 +69,8 @@ pub struct Cluster {
     pub downgrade_period: Duration,
     /// The time that an empty node waits for the place of a voter.
     pub replace_after: Duration,
+    /// True if a node with damaged data may begin again as an empty one.
+    pub rebuild: bool,
     /// The protection against the grants of an earlier cluster.
     pub token_floor: TokenFloor,
     /// The time in which the data directory is read once.
@@ -110,8 +114,11 @@ pub(super) fn cluster(reader: &Reader<'_>, bind: IpAddr) -> Result<Option<Cluste
         secrets: reader.reloadable(&[CLUSTER_SECRET_FILE], secrets)?,
         tls: tls::for_peers(reader, own.raft.clone())?,
     };
-    let heartbeat_ms = reader.number(CLUSTER_HEARTBEAT_MS)?;
-    let election_timeout_ms = reader.number(CLUSTER_ELECTION_TIMEOUT_MS)?;
+    let election_timeout_ms: u64 = reader.number(CLUSTER_ELECTION_TIMEOUT_MS)?;
+    let heartbeat_ms = match reader.given(CLUSTER_HEARTBEAT_MS) {
+        Some(_) => reader.number(CLUSTER_HEARTBEAT_MS)?,
+        None => HEARTBEAT_MS.min(election_timeout_ms / 5),
+    };
     if election_timeout_ms < 4 * heartbeat_ms {
         return Err(reader.refuse(
             CLUSTER_ELECTION_TIMEOUT_MS,
@@ -131,6 +138,7 @@ pub(super) fn cluster(reader: &Reader<'_>, bind: IpAddr) -> Result<Option<Cluste
         snapshot_entries: reader.number(SNAPSHOT_ENTRIES)?,
         downgrade_period: Duration::from_secs(60 * downgrade_minutes),
         replace_after: Duration::from_secs(reader.number(CLUSTER_REPLACE_AFTER)?),
+        rebuild: reader.choice(CLUSTER_REBUILD)? == "auto",
         token_floor: TokenFloor {
             token: reader.number(CLUSTER_TOKEN_FLOOR)?,
             quarantine_seconds: reader.number(CLUSTER_QUARANTINE_SECONDS)?,

@@ -114,9 +114,9 @@ settings! {
     CLUSTER_BOOTSTRAP = "cluster-bootstrap", "CLUSTER_BOOTSTRAP", Choice("auto|never"), "auto",
         "With auto, empty nodes that all agree bootstrap a new cluster";
     CLUSTER_HEARTBEAT_MS = "cluster-heartbeat-ms", "CLUSTER_HEARTBEAT_MS",
-        Number("MS", 10..=10_000), "100",
-        "Interval of the leader's heartbeats, in milliseconds; at least twice the round trip \
-         between nodes";
+        Number("MS", 10..=10_000), "",
+        "Interval of the leader's heartbeats, in milliseconds; at least 1.5 times the round trip \
+         between nodes; default 200, or a fifth of the election timeout if that is less";
     CLUSTER_ELECTION_TIMEOUT_MS = "cluster-election-timeout-ms", "CLUSTER_ELECTION_TIMEOUT_MS",
         Number("MS", 50..=60_000), "1000",
         "Longest silence of a leader before an election, in milliseconds; elections start after \
@@ -131,6 +131,9 @@ settings! {
         Number("SECONDS", 0..=604_800), "300",
         "How long an empty node waits before it replaces the voter with its address, at most one \
          in an hour; 0: at once, and any number of them";
+    CLUSTER_REBUILD = "cluster-rebuild", "CLUSTER_REBUILD", Choice("auto|never"), "auto",
+        "With auto, a node that finds its data damaged at the start sets it aside and joins as an \
+         empty node, if the others serve without it";
     CLUSTER_TOKEN_FLOOR = "cluster-token-floor", "CLUSTER_TOKEN_FLOOR",
         Number("TOKEN", 0..=TOKEN_FLOOR_MAX), "0",
         "Every new token is greater than this: for a cluster that follows a lost one";

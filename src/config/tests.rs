@@ -135,6 +135,7 @@ fn an_election_timeout_below_four_heartbeats_is_refused() {
         ("cluster-peers", "127.0.0.1:1"),
         ("cluster-self", "127.0.0.1:1"),
         ("data-dir", "/tmp/x"),
+        ("cluster-heartbeat-ms", "100"),
         ("cluster-election-timeout-ms", "300"),
     ];
     refused(

@@ -5,6 +5,7 @@
 //! data/lock        held by the process that has the directory open
 //! data/meta/       node id, cluster id, small values, copy of the vote, snapshots
 //! data/wal/        log and vote
+//! data/damaged/    the same of an earlier node here, if it was set aside; never read
 //! ```
 //!
 //! **One process.** A second one would write to the same segments, so the directory has a file
@@ -14,7 +15,7 @@
 use std::any::Any;
 use std::fs::{self, File};
 use std::os::unix::fs::PermissionsExt as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -87,6 +88,33 @@ impl Storage {
         let wal = Arc::new(create_directory(&directory.path("wal"))?);
         let metadata = Arc::new(create_directory(&directory.path("meta"))?);
         Storage::open_in(wal, metadata, &options, lock)
+    }
+
+    /// Moves all data of a directory that can't be opened into its folder `damaged`, in the place
+    /// of what was there, and returns that folder. The next [`open`](Self::open) makes a node with
+    /// a new id. Blocks on the disk.
+    ///
+    /// The file `format` goes first. So after a crash in the middle the directory is still refused
+    /// as damaged, and a second call moves the rest.
+    pub fn set_aside(dir: &Path, lock_timeout: Duration) -> Result<PathBuf, Error> {
+        let directory = OsDirectory(dir.to_owned());
+        let _lock = lock(&directory.path("lock"), lock_timeout)?;
+        let aside = create_directory(&directory.path("damaged"))?;
+        for name in ["format", "wal", "meta"] {
+            let (from, to) = (directory.path(name), aside.path(name));
+            if !from.exists() {
+                continue;
+            }
+            let failed = |error| Error::io("set aside", &from, error);
+            if to.is_dir() {
+                fs::remove_dir_all(&to).map_err(failed)?;
+            }
+            fs::rename(&from, &to)
+                .and_then(|()| aside.sync())
+                .and_then(|()| directory.sync())
+                .map_err(failed)?;
+        }
+        Ok(aside.0)
     }
 
     /// Opens the data directory on a simulated disk, or makes it.

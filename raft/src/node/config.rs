@@ -22,8 +22,9 @@ pub const BATCH_BYTES_MAX: usize = 192 * 1024;
 /// Most members that `CLUSTER_PEERS` may name.
 pub(crate) const INITIAL_MEMBERS_MAX: usize = 64;
 
-/// Default of [`Config::heartbeat_ms`].
-pub const HEARTBEAT_MS: u64 = 100;
+/// Default of [`Config::heartbeat_ms`]. openraft gives the answer to a heartbeat three quarters of
+/// this time, so nodes may be a round trip of up to 150 ms apart.
+pub const HEARTBEAT_MS: u64 = 200;
 
 /// Default of [`Config::election_timeout_ms`]. Busy disks take 100 ms for a sync now and then, and
 /// a needless election costs more than a late one. A dead leader *process* is replaced within

@@ -8,8 +8,8 @@ use openraft::async_runtime::watch::WatchReceiver;
 use tokio::sync::{Mutex, mpsc};
 
 use super::config::Bootstrap;
-use super::contact::RaftMetrics;
-use super::control::{ANSWER_TIMEOUT, Answer, Identity, RelayedRequest, Request};
+use super::contact::{RaftMetrics, check_quorum};
+use super::control::{ANSWER_TIMEOUT, Answer, Identity, KnownLeader, RelayedRequest, Request};
 use super::durable_values::DurableValues;
 use super::leadership::LeadershipRecord;
 use super::notices::Notices;
@@ -46,6 +46,16 @@ pub(crate) struct NodeContext {
 }
 
 impl NodeContext {
+    /// Returns the leader as this node knows it now.
+    pub(crate) fn known_leader(&self) -> KnownLeader {
+        let leads = self.read_metrics(|metrics| check_quorum(metrics, self.election_timeout));
+        match &self.leadership.status().borrow().leader {
+            _ if leads.is_some() => KnownLeader::Own,
+            Some(leader) if leader.id != self.id => KnownLeader::Other,
+            _ => KnownLeader::None,
+        }
+    }
+
     /// Reads something from openraft's newest metrics.
     pub(crate) fn read_metrics<T>(&self, read: impl FnOnce(&RaftMetrics) -> T) -> T {
         read(&self.raft.metrics().borrow_watched())

@@ -73,6 +73,8 @@ pub(crate) enum Request {
     StateHash(StateHash),
     /// Passes an operator's request on; see [`relay`](super::relay).
     Relay(Vec<u8>),
+    /// Asks whether the receiver has a leader.
+    WhoLeads,
 }
 
 /// An answer to a [`Request`].
@@ -116,6 +118,19 @@ pub(crate) enum Answer {
     },
     /// To [`Request::Relay`].
     Relay(Vec<u8>),
+    /// To [`Request::WhoLeads`].
+    Leader(KnownLeader),
+}
+
+/// The leader as one node knows it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum KnownLeader {
+    /// The node has heard of none within an election timeout.
+    None,
+    /// It follows another node.
+    Other,
+    /// It leads, and a quorum has answered it within an election timeout.
+    Own,
 }
 
 /// A request that another node has passed on.
@@ -222,7 +237,7 @@ impl Request {
             Self::WhoAreYou | Self::Decided { .. } | Self::Lost { .. } | Self::Incarnations(_) => {
                 true
             }
-            Self::SyncTime | Self::StateHash(_) | Self::Relay(_) => true,
+            Self::SyncTime | Self::StateHash(_) | Self::Relay(_) | Self::WhoLeads => true,
             Self::Promise {
                 initial_members, ..
             } => initial_members.len() <= INITIAL_MEMBERS_BYTES_MAX,

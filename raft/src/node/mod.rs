@@ -15,6 +15,8 @@
 //! | `lifecycle` | how a node starts, is watched, and stops |
 //! | `peer_service` | the answers to peers' control requests |
 //! | `scrub`, `slow_disk` | what the node does about damaged files and slow syncs |
+//! | `rebuild` | when a node whose data is damaged at its start may begin again |
+//! | `first_election` | how a cluster whose nodes all restarted gets a leader early |
 //! | `operator` | what an operator may have the node do |
 //! | `relay` | how an operator's request gets to the leader |
 //! | `overview`, `metrics` | what an operator may know of it |
@@ -44,6 +46,7 @@ mod control;
 mod divergence;
 mod durable_values;
 mod error;
+mod first_election;
 mod incarnations;
 mod leadership;
 mod lifecycle;
@@ -57,6 +60,7 @@ mod overview;
 mod peer_service;
 mod quarantine;
 mod quorum;
+mod rebuild;
 mod relay;
 mod replacement_limit;
 mod scrub;
@@ -83,6 +87,7 @@ pub use metrics::{DiskSpace, Metrics};
 pub use notices::{Notice, Topic};
 pub use operator::OperatorRefusal;
 pub use overview::{Member, Overview, Role};
+pub use rebuild::others_serve;
 pub use relay::RELAYED_BYTES_MAX;
 
 use bootstrap::initial_members;

@@ -103,6 +103,7 @@ impl Responder {
                 answers::promise(context, from, ballot, &initial_members).await
             }
             Request::Relay(bytes) => Ok(relay::answer(context, bytes).await),
+            Request::WhoLeads => Ok(Answer::Leader(context.known_leader())),
             Request::SyncTime => Ok(Answer::SyncTime(context.log_metrics.recent_syncs.median())),
             Request::Confirm(cluster) => answers::confirm(context, cluster).await,
             Request::Decided { cluster } => answers::decided(context, cluster).await,

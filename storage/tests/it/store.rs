@@ -354,3 +354,26 @@ async fn reading_goes_on_while_segments_are_purged_and_recycled() {
     let names: Vec<_> = names.map(|file| file.unwrap().file_name()).collect();
     assert!(names.len() <= 8 + storage::SPARE_SEGMENTS, "{names:?}");
 }
+
+#[test]
+fn data_that_is_set_aside_gives_way_to_a_new_node_only_when_all_of_it_has_moved() {
+    let dir = machine::fast_directory();
+    let aside = dir.path().join("damaged");
+    for moved_before_a_crash in [&[][..], &["format"], &["format", "wal"]] {
+        let id = machine::open(dir.path()).unwrap().node_id();
+        for name in moved_before_a_crash {
+            let _ = std::fs::remove_dir_all(aside.join(name));
+            std::fs::rename(dir.path().join(name), aside.join(name)).unwrap();
+            assert!(matches!(
+                machine::open(dir.path()),
+                Err(Error::Corrupted { .. })
+            ));
+        }
+        assert_eq!(
+            Storage::set_aside(dir.path(), Duration::from_secs(10)).unwrap(),
+            aside
+        );
+        assert_ne!(machine::open(dir.path()).unwrap().node_id(), id);
+        assert_eq!(machine::open(&aside).unwrap().node_id(), id);
+    }
+}

@@ -127,7 +127,10 @@ fn a_bad_setting_is_named_with_its_value_and_what_is_allowed() {
             &["--cluster-heartbeat-ms", "\"5\""],
         ),
         (
-            with(&["--cluster-election-timeout-ms", "200"]),
+            with(&[
+                "--cluster-election-timeout-ms=200",
+                "--cluster-heartbeat-ms=100",
+            ]),
             &[
                 "--cluster-election-timeout-ms",
                 "\"200\"",

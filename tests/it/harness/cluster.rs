@@ -294,6 +294,8 @@ impl Cluster {
             let address = format!("127.0.0.1:{client}");
             let mut environment = admin_bind(&admin);
             environment.push(("CLUSTER_REPLACE_AFTER".to_owned(), "0".to_owned()));
+            // A node that rebuilt itself would hide that a crash had damaged its data.
+            environment.push(("CLUSTER_REBUILD".to_owned(), "never".to_owned()));
             let own = [
                 ("--port", client.to_string()),
                 ("--cluster-self", address.clone()),

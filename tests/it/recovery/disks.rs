@@ -9,6 +9,9 @@ use std::time::{Duration, Instant};
 use super::*;
 use crate::harness::metrics::Page;
 use crate::harness::process::Process;
+use crate::harness::release;
+
+const FIRST_SEGMENT: &str = "wal/0000000000000001.log";
 
 /// Does `what` to a node's system calls of one name, until the result is dropped. With `files`,
 /// only to the calls on them.
@@ -41,7 +44,7 @@ fn a_leader_whose_disk_fails_ends_with_one_line_and_comes_back_while_the_others_
         "3000",
     ]);
     let clients = start_clients(&cluster);
-    let log = &["wal/0000000000000001.log"][..];
+    let log = &[FIRST_SEGMENT][..];
     let snapshots = &["meta/snapshot.0", "meta/snapshot.1"][..];
     for (call, error, files, reason) in [
         ("pwrite64", "ENOSPC", log, "No space left on device"),
@@ -128,7 +131,7 @@ fn damage_on_all_nodes_is_repaired_before_they_restart() {
         |node: &Server| Page::of(&node.admin).get("ticketing_notices_total{topic=\"damage\"}");
     // The first repair makes the snapshot.
     for (files, offset) in [
-        (&["wal/0000000000000001.log"][..], 200),
+        (&[FIRST_SEGMENT][..], 200),
         (&["meta/snapshot.0", "meta/snapshot.1"], 5),
     ] {
         cluster.nodes.iter().for_each(await_ready);
@@ -149,5 +152,70 @@ fn damage_on_all_nodes_is_repaired_before_they_restart() {
         cluster.start_all();
         assert_held(&mut cluster, &key);
     }
+    assert!(grant(&mut cluster, "later").1 > token);
+}
+
+#[test]
+fn a_node_that_finds_damage_at_its_start_fetches_everything_from_the_others() {
+    let mut cluster = start(&["--cluster-rebuild", "auto"]);
+    let (key, token) = grant(&mut cluster, "held");
+    cluster.nodes.iter().for_each(await_ready);
+    let node = &mut cluster.nodes[0];
+    node.kill();
+    damage(&node.data_dir().join(FIRST_SEGMENT), 200);
+    let damaged = std::fs::read(node.data_dir().join(FIRST_SEGMENT)).expect("it is there");
+    node.start();
+    await_ready(node);
+    assert!(node.log().contains("the damaged data is set aside"));
+    let kept = std::fs::read(node.data_dir().join("damaged").join(FIRST_SEGMENT));
+    assert!(kept.is_ok_and(|kept| kept == damaged));
+
+    let rebuilt = node.address.clone();
+    run_until_done(&cluster, &["leader", "transfer", "--to", &rebuilt, "--yes"]);
+    assert_held(&mut cluster, &key);
+    assert!(grant(&mut cluster, "later").1 > token);
+}
+
+#[test]
+fn damaged_data_stays_where_it_is_if_the_leader_has_no_quorum_without_it() {
+    // The leader still counts on the follower when that one is back.
+    let mut cluster = start(&["--cluster-rebuild", "auto"]);
+    let leader = cluster.settle();
+    cluster.nodes.iter().for_each(await_ready);
+    cluster.nodes[(leader + 1) % 3].kill();
+    let node = &mut cluster.nodes[(leader + 2) % 3];
+    node.kill();
+    damage(&node.data_dir().join(FIRST_SEGMENT), 200);
+    node.spawn();
+    assert_eq!(node.wait(SETTLE).code(), Some(1));
+    assert!(node.log().contains(storage::REBUILD_ADVICE));
+    assert!(!node.data_dir().join("damaged").exists());
+}
+
+#[test]
+fn a_leader_goes_on_when_it_has_no_room_to_recycle_a_purged_segment() {
+    let mut cluster = start(&["--snapshot-entries", "50"]);
+    let (key, _) = grant(&mut cluster, "held");
+    let leader = cluster.settle();
+    let strace = inject(
+        &cluster.nodes[leader],
+        "/rename|unlink",
+        "error=ENOSPC",
+        &[FIRST_SEGMENT],
+    );
+    let releases = release("k".repeat(128), 0).repeat(200);
+    eventually("the first segment is purged", 2 * SETTLE, || {
+        (0..10).for_each(|_| drop(cluster.ask(&releases)));
+        strace.log().contains("INJECTED").then_some(())
+    });
+    await_log(&cluster.nodes[leader], "cannot recycle a purged segment");
+    let (_, token) = grant(&mut cluster, "without-room");
+    cluster.nodes[leader].assert_running();
+    drop(strace);
+
+    kill_all(&mut cluster);
+    cluster.start_all();
+    cluster.nodes.iter().for_each(await_ready);
+    assert_held(&mut cluster, &key);
     assert!(grant(&mut cluster, "later").1 > token);
 }

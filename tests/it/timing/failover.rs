@@ -17,6 +17,27 @@ const GAP_MAX: Duration = Duration::from_millis(300);
 const LEASE: Duration = Duration::from_secs(1);
 
 #[test]
+fn nodes_that_all_restart_elect_a_leader_before_their_timers_do() {
+    let mut cluster = Cluster::start_alone(3);
+    cluster
+        .leader_session()
+        .ask(acquire("held", 0, 250, 1))
+        .token();
+    cluster.settle();
+    for node in &mut cluster.nodes {
+        node.kill();
+        node.set_variable("CLUSTER_ELECTION_TIMEOUT_MS", "60000");
+    }
+    let began = Instant::now();
+    cluster.start_all();
+    assert_eq!(
+        cluster.ask(&acquire("held", 0, 1, 2)),
+        Frame::wait_over(2, "held")
+    );
+    assert!(began.elapsed() < Duration::from_secs(30));
+}
+
+#[test]
 fn after_a_killed_leader_another_grants_soon_and_locks_and_tokens_stay() {
     let mut cluster = Cluster::start_alone(3);
     let held: Vec<_> = (0..5).map(|n| format!("held{n}")).collect();

@@ -43,15 +43,14 @@ pub(crate) async fn promise(
     let address = initial_members::initiator(&context.peers).map_or("", |peer| &peer.raft);
     // The initiator waits for this answer no longer than for another.
     let there = timeout(ANSWER_TIMEOUT / 2, context.identity_at(address)).await;
-    // Refusals are sent in the words that earlier versions use.
     match there.ok().flatten() {
         Some(there) if there.id == from && ballot.initiator == from => {}
         Some(there) => {
-            let why = format!("the founder's address leads to node {:016x}", there.id);
+            let why = format!("the initiator's address leads to node {:016x}", there.id);
             return Ok(Answer::Refused(why));
         }
         None => {
-            let why = "no node answers at the founder's address".to_owned();
+            let why = "no node answers at the initiator's address".to_owned();
             return Ok(Answer::Refused(why));
         }
     }

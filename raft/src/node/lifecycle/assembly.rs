@@ -32,7 +32,7 @@ use crate::node::metrics::MetricSources;
 use crate::node::notices::Notices;
 use crate::node::peer_service::{PeerService, Responder};
 use crate::node::upgrade;
-use crate::node::{mixed_versions, quarantine, scrub, slow_disk};
+use crate::node::{first_election, mixed_versions, quarantine, scrub, slow_disk};
 use crate::state_machine::{Progress, RaftHandle, StateMachine};
 use crate::transport::{Identity, LeaderStreamEnded, PeerNetwork, PeerServer};
 
@@ -249,6 +249,7 @@ fn start_peer_tasks(tasks: &mut Tasks, context: &Arc<NodeContext>, peers: Peers)
 
     tasks.spawn("peer port", server.ended());
     tasks.spawn("failover", failover.run(peers.streams_ended));
+    tasks.spawn("first election", first_election::run(Arc::clone(context)));
     let look_up = look_up_members(Arc::clone(context), server.slots().clone());
     tasks.spawn("look-up of members", look_up);
     let follow = follow_membership(Arc::clone(context), peers.removed_nodes);
