@@ -34,6 +34,22 @@ pub(crate) async fn post(node: usize, path: &str) -> bool {
     matches!(answer, Ok(Ok((200 | 202, _))))
 }
 
+/// Asks all `nodes` to transfer the lead to one of them. Returns true if it serves already.
+pub(crate) async fn make_leader(node: usize, nodes: usize) -> bool {
+    #[derive(Deserialize)]
+    struct Status {
+        node_id: String,
+        active: bool,
+    }
+    let Some(status) = get::<Status>(node, "/v1/status").await else {
+        return false;
+    };
+    for other in (0..nodes).filter(|_| !status.active) {
+        post(other, &format!("/v1/leader/transfer?to={}", status.node_id)).await;
+    }
+    status.active
+}
+
 /// Returns true if all of the first `nodes` nodes say that they are ready.
 pub(crate) async fn are_ready(nodes: usize) -> bool {
     #[derive(Deserialize)]

@@ -13,13 +13,14 @@ use rustls::ClientConfig;
 use serde::Deserialize;
 use tokio::fs::File;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use wire::{Decode, Reply, decode_reply};
 
 use crate::admin;
-use crate::cluster::client_address;
+use crate::cluster::{client_address, peer_address};
 use crate::dial::authenticate;
 use crate::network::{MONITOR_IP, connect_from};
 use checker::history::{EventKind, NodeStatus, Recorder};
@@ -45,6 +46,9 @@ const STALL_MIN: Duration = Duration::from_millis(200);
 /// How long a connected node may take to name the leader.
 const LEADER_TIMEOUT: Duration = Duration::from_millis(100);
 
+/// How long a node may take to attend to its peer port and its client port.
+const PORTS_TIMEOUT: Duration = Duration::from_millis(1500);
+
 /// A task that asks the nodes until it is dropped.
 pub(crate) struct Monitor {
     task: JoinSet<()>,
@@ -63,6 +67,9 @@ impl Monitor {
         let mut task = JoinSet::new();
         task.spawn(watch_timers(Arc::clone(&recorder)));
         task.spawn(watch_disk(dir.join("disk-probe"), Arc::clone(&recorder)));
+        for node in 0..nodes {
+            task.spawn(watch_ports(node, tls.clone(), Arc::clone(&recorder)));
+        }
         task.spawn(watch_nodes(nodes, tls, recorder, sender));
         Self { task, leader }
     }
@@ -116,6 +123,33 @@ fn record_stall(recorder: &Recorder, time: Duration) {
     if time >= STALL_MIN {
         let late = u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
         recorder.write(EventKind::Stalled { late });
+    }
+}
+
+/// Records when a node that listens does not attend to its ports.
+async fn watch_ports(node: usize, tls: Option<Arc<ClientConfig>>, recorder: Arc<Recorder>) {
+    loop {
+        sleep(PERIOD * PERIODS_PER_STATUS).await;
+        let Ok(peer) = connect_from(MONITOR_IP, &peer_address(node)).await else {
+            continue;
+        };
+        let (node, since) = (client_address(node), recorder.now());
+        if timeout(PORTS_TIMEOUT, visit_ports(peer, &node, tls.as_ref()))
+            .await
+            .is_err()
+        {
+            recorder.write(EventKind::Unresponsive { node, since });
+        }
+    }
+}
+
+/// Returns when the thread of Raft has closed `peer`, and a client at `address` got a challenge.
+async fn visit_ports(mut peer: TcpStream, address: &str, tls: Option<&Arc<ClientConfig>>) {
+    let _ = peer.shutdown().await.and(peer.read_u8().await);
+    while let Ok(socket) = connect_from(MONITOR_IP, address).await
+        && authenticate(tls, address, socket).await.is_err()
+    {
+        sleep(PERIOD).await;
     }
 }
 
@@ -180,6 +214,7 @@ pub(crate) async fn status(node: usize) -> Option<NodeStatus> {
     #[derive(Deserialize)]
     struct Body {
         role: String,
+        ready: bool,
         term: u64,
         applied_index: Option<u64>,
         snapshot_index: Option<u64>,
@@ -190,6 +225,7 @@ pub(crate) async fn status(node: usize) -> Option<NodeStatus> {
         node: client_address(node),
         term: body.term,
         role: body.role,
+        ready: body.ready,
         applied: body.applied_index?,
         snapshot: body.snapshot_index,
         state_hash: body.state_hash,

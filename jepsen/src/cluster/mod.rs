@@ -3,6 +3,7 @@
 
 mod clock;
 mod disk;
+mod last_word;
 mod node;
 mod process;
 mod settings;
@@ -13,6 +14,7 @@ use std::sync::Arc;
 use crate::network::Host;
 use checker::Error;
 use checker::history::{Damage, EventKind, Recorder};
+use last_word::IdleSession;
 
 pub(crate) use clock::can_shift_clocks;
 pub(crate) use disk::{FileSystem, PowerSwitch};
@@ -131,7 +133,14 @@ impl Cluster {
     /// node did not run.
     pub(crate) async fn terminate(&mut self, index: usize) -> bool {
         let node = &mut self.nodes[index];
-        match node.terminate().await {
+        let session = IdleSession::open(&node.address, self.settings.certificate.as_ref()).await;
+        let mut ended = node.terminate().await;
+        if let (Ok(true), Some(session)) = (&ended, session)
+            && session.has_ended_silently().await
+        {
+            ended = Err("after SIGTERM, without a last word to a session".to_owned());
+        }
+        match ended {
             Ok(was_running) => was_running,
             Err(how) => {
                 let node = node.address.clone();

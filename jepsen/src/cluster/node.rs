@@ -90,7 +90,12 @@ impl Node {
             .env("AUTH_TOKEN", AUTH_TOKEN)
             .env("CLUSTER_SECRET", CLUSTER_SECRET)
             .env("CLUSTER_REPLACE_AFTER", "0")
+            // A node that rebuilt itself would hide that a crash had damaged its data.
+            .env("CLUSTER_REBUILD", "never")
             .env("ADMIN_BIND", admin_address_of(self.host))
+            .env("FAILPOINTS", self.failpoints())
+            // A panic that prints a backtrace takes seconds on a busy machine.
+            .env_remove("RUST_BACKTRACE")
             .env("ADMIN_TOKEN", ADMIN_TOKEN)
             .envs(&settings.variables)
             .stdin(Stdio::null())
@@ -106,6 +111,11 @@ impl Node {
         }
         self.process = Some(Process::new(command.spawn().map_err(failed)?));
         Ok(())
+    }
+
+    /// Returns the path of the files that set its failpoints, without their extension.
+    pub(crate) fn failpoints(&self) -> PathBuf {
+        self.log.with_extension("")
     }
 
     /// Decides which version its next process is.

@@ -10,6 +10,7 @@ use std::time::Duration;
 use tokio::process::Child;
 use tokio::time::sleep;
 
+use super::deposed_leader::depose;
 use super::disk::Stalls;
 use super::fault::Fault;
 use super::lost_data::{LostData, change_bits, lose};
@@ -18,7 +19,7 @@ use super::partition::{around, bridge, one_way, only_one_way, ring, to_clients};
 use super::strangers::Strangers;
 use super::system_call::{fail_call, kill_at_call};
 use super::update::restart_with;
-use super::{clock, disk, process};
+use super::{clock, disk, failpoint, process};
 use crate::client_process::ClientProcess;
 use crate::cluster::{Cluster, Version, client_address, peer_address};
 use crate::network::{ActiveImpairment, Decoy, Host, Impairment, Link};
@@ -114,6 +115,8 @@ impl ActiveFault {
                 let updated = restart_with(cluster, to, Version::Next, random).await?;
                 (updated, Ongoing::UpdatedNodes)
             }
+            Fault::Panic => (failpoint::panic(cluster, to[0], random).await?, Nothing),
+            Fault::DeposedLeader => (depose(cluster, number, to).await?, Nothing),
             Fault::SlowDisk => (0, StallingDisks(Stalls::Short)),
             Fault::StuckDisk => (0, StallingDisks(Stalls::Long)),
             Fault::FullDisk => (disk::fill(cluster, to)?, Ongoing::FullDisks),

@@ -50,6 +50,7 @@ impl Aim {
                 Self::Leader => Self::Leader,
                 _ => Self::Follower,
             },
+            Fault::Panic | Fault::DeposedLeader => Self::Leader,
             // Few connections are made to followers.
             Fault::ConnectionsRefused if self != Self::Leader => Self::All,
             _ => self,

@@ -12,7 +12,7 @@ use checker::history::Damage;
 /// A disk with less room than this, in bytes, counts as full.
 const FULL_BYTES_MAX: u64 = 1 << 20;
 
-/// How long a node may take to notice that its disk has failed.
+/// How long a node may take to end when its disk or one of its tasks has failed.
 const END_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How often it is looked whether a node has ended.

@@ -96,6 +96,10 @@ pub(crate) enum Fault {
     FailedCall,
     /// Some nodes are updated to the next version, and go back
     Update,
+    /// A task of the leader panics
+    Panic,
+    /// The leader is replaced while it answers clients, and then dies for long
+    DeposedLeader,
 }
 
 impl Fault {
@@ -110,7 +114,7 @@ impl Fault {
         match self {
             Self::ClockJump | Self::ClockStrobe => can_shift_clocks(),
             Self::KillAtCall | Self::FailedCall => can_trace(),
-            Self::Update => next_version(server).exists(),
+            Self::Update | Self::Panic => next_version(server).exists(),
             _ => true,
         }
     }
@@ -143,6 +147,8 @@ impl Fault {
                 | Self::Members
                 | Self::RollingRestart
                 | Self::DeadBehindProxy
+                | Self::Panic
+                | Self::DeposedLeader
         )
     }
 
@@ -179,9 +185,10 @@ impl Fault {
             | Self::ClientsOneWay
             | Self::HalfOpen
             | Self::Loss => "packets dropped",
-            Self::ConnectionsReset | Self::ConnectionsRefused | Self::RejectingFirewall => {
-                "packets answered with a reset"
-            }
+            Self::ConnectionsReset
+            | Self::ConnectionsRefused
+            | Self::RejectingFirewall
+            | Self::DeposedLeader => "packets answered with a reset",
             Self::DeadBehindProxy => "connections closed at once",
             Self::Strangers => "connections made",
             Self::Delay | Self::Reorder => "packets held back",
@@ -200,6 +207,7 @@ impl Fault {
             Self::FailedDisk => "nodes that ended because of their disks",
             Self::KillAtCall => "processes gone at a call",
             Self::FailedCall => "nodes that ended because of a failed call",
+            Self::Panic => "failpoints reached",
             Self::Update => "nodes updated",
             Self::ChangedBit => "bits changed",
             Self::OldCopy => "old copies put back",

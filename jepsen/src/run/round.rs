@@ -45,6 +45,9 @@ const PERIOD: Duration = Duration::from_millis(100);
 /// The message of a node that has installed a snapshot.
 const SNAPSHOT_INSTALLED: &str = "installed a snapshot from the leader";
 
+/// The file in which the panics of [`Fault::Panic`] begin.
+const FAILPOINT_SOURCE: &str = "support/src/lib.rs";
+
 /// Does what `plan` says in `dir`. Returns the history's file.
 pub(super) async fn run(
     plan: &Plan,
@@ -201,7 +204,8 @@ async fn snapshots_taken(nodes: usize, entries: u64) -> u64 {
 fn record_logs(cluster: &Cluster, recorder: &Recorder) {
     for node in &cluster.nodes {
         let log = node.read_log();
-        for line in log.lines().filter(|line| line.contains("panicked at")) {
+        let panics = log.lines().filter(|line| line.contains("panicked at"));
+        for line in panics.filter(|line| !line.contains(FAILPOINT_SOURCE)) {
             recorder.write(EventKind::Died {
                 node: node.address.clone(),
                 how: line.to_owned(),

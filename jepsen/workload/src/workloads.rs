@@ -127,6 +127,17 @@ pub fn expiry(seed: u64) -> Vec<Member> {
             };
             members.add(kind, habits);
         }
+        // Nearly all of its waits end in a timeout.
+        let impatient = Habits {
+            keys: Keys::even(&format!("hold-{number}"), 1),
+            wait_s: 1..2,
+            lease_s: 2..3,
+            hold_ms: 0..1,
+            outlives_lease: false,
+            rest_ms: 50..150,
+            tries_again: 0,
+        };
+        members.add(ClientKind::Official, impatient);
     }
     members.members
 }

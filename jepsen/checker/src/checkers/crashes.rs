@@ -4,6 +4,7 @@
 //! Only damaged data excuses its end, and only with the line that tells the operator so. After an
 //! old copy was put in the place of its data, the node *has to* end: with what the copy lacks, it
 //! would forget grants. (The harness puts copies back only while a node runs that knows better.)
+//! After a panic at a failpoint it has to end as well, with a line and exit code 1.
 //!
 //! (A node may end when its disk fails: the harness records no death between a power cut and the
 //! SIGKILL that follows it.)
@@ -23,17 +24,18 @@ pub(super) fn check(history: &History) -> Vec<Violation> {
         let text = format!("node {} ended by itself: {}", death.node, death.how);
         Violation::general(death.at, text)
     });
-    let copies = history.damages.iter();
-    let copies = copies.filter(|damaged| damaged.damage == Damage::OldCopy);
-    let accepted = copies.filter(|damaged| {
+    let survived = history.damages.iter().filter_map(|damaged| {
+        let what = match damaged.damage {
+            Damage::OldCopy => "accepted an old copy of its data",
+            Damage::Panic => "went on after one of its tasks had panicked",
+            Damage::ChangedBit | Damage::FailedDisk => return None,
+        };
         let mut deaths = history.deaths.iter();
-        !deaths.any(|death| damage_before(history, death) == Some(damaged))
+        let has_ended = deaths.any(|death| damage_before(history, death) == Some(damaged));
+        (!has_ended)
+            .then(|| Violation::general(damaged.at, format!("node {} {what}", damaged.node)))
     });
-    let accepted = accepted.map(|damaged| {
-        let text = format!("node {} accepted an old copy of its data", damaged.node);
-        Violation::general(damaged.at, text)
-    });
-    unexcused.chain(accepted).collect()
+    unexcused.chain(survived).collect()
 }
 
 /// Returns the newest damage to the data of a node that ended, if the node has not ended since.
@@ -53,6 +55,7 @@ fn excuses(damage: Damage, how: &str) -> bool {
         // A changed digit can't be told from another version.
         Damage::ChangedBit => how.contains(REBUILD_ADVICE) || how.contains("has format"),
         Damage::FailedDisk => how.contains("Input/output error"),
+        Damage::Panic => return how.starts_with("exit status: 1: ticketing: "),
     };
     is_told && !how.contains("panicked")
 }
@@ -93,6 +96,17 @@ mod tests {
         assert_eq!(count(bit().died(6, "a", "signal: 6")), 1);
         let panic = format!("panicked at {DAMAGED}");
         assert_eq!(count(bit().died(6, "a", &panic)), 1);
+    }
+
+    #[test]
+    fn a_node_that_outlives_a_panic_or_ends_without_a_line_is_found() {
+        let panic = || damaged(Damage::Panic);
+        assert_eq!(count(panic()), 1);
+        assert_eq!(count(panic().died(6, "a", "signal: 6")), 1);
+        assert_eq!(
+            count(panic().died(6, "a", "exit status: 1: ticketing: its monitor panicked")),
+            0
+        );
     }
 
     #[test]

@@ -41,6 +41,7 @@ fn reach(kind: &str) -> Reach {
         | "slow-link"
         | "kill"
         | "kill-at-call"
+        | "deposed-leader"
         | "failed-call"
         | "pause-short"
         | "pause-long"

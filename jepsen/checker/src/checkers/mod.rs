@@ -24,9 +24,11 @@ mod recovery;
 mod release;
 mod release_times;
 mod replicas;
+mod responsive;
 mod sample;
 mod service;
 mod session_order;
+mod stale_leader;
 mod terms;
 mod token_order;
 mod validity;
@@ -63,6 +65,8 @@ const CHECKERS: &[Checker] = &[
     ("session_order", session_order::check),
     ("replicas", replicas::check),
     ("terms", terms::check),
+    ("stale_leader", stale_leader::check),
+    ("responsive", responsive::check),
     ("fencing", fencing::check),
     ("crashes", crashes::check),
 ];

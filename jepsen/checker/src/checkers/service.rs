@@ -8,7 +8,11 @@
 //! only the nodes reach.) What is seen of the leader does not count: a cluster without one excuses
 //! nothing.
 //!
+//! The same holds for each official client alone: its calls don't end without a leader for so long.
+//!
 //! [`fault_reach`]: super::fault_reach
+
+use std::collections::BTreeMap;
 
 use super::fault_reach::periods;
 use super::violation::{Violation, ms};
@@ -29,6 +33,7 @@ pub(super) fn check(history: &History) -> Vec<Violation> {
     unserved.sort_unstable_by_key(|(due, _)| *due);
     let mut violations = Vec::new();
     for (from, to) in with_quorum(history) {
+        violations.extend(starving_clients(history, from, to));
         let begin = served.partition_point(|at| *at <= from);
         let end = served.partition_point(|at| *at < to);
         let moments = std::iter::once(&from).chain(&served[begin..end]);
@@ -44,6 +49,33 @@ pub(super) fn check(history: &History) -> Vec<Violation> {
                 let text = format!("no client was served for {time}, and a quorum was well");
                 violations.push(Violation::at_key(key, *to, &[operation], text));
             }
+        }
+    }
+    violations
+}
+
+/// Finds clients of which no leader took a call for too long, between `from` and `to`.
+fn starving_clients(history: &History, from: u64, to: u64) -> Vec<Violation> {
+    let begin = history.operations.partition_point(|op| op.called < from);
+    let mut first_unserved = BTreeMap::new();
+    let mut violations = Vec::new();
+    for operation in history.operations[begin..]
+        .iter()
+        .take_while(|op| op.called < to)
+    {
+        if operation.outcome != Outcome::Fail(Refusal::Unserved) || operation.ended > to {
+            first_unserved.remove(&operation.client);
+            continue;
+        }
+        let first: &Operation = first_unserved.entry(operation.client).or_insert(operation);
+        let time = operation.called - first.called;
+        if time > UNSERVED_NS_MAX {
+            let text = format!(
+                "a client found no leader for {}, and a quorum was well",
+                ms(time)
+            );
+            let (key, at) = (operation.call.key(), operation.ended);
+            violations.push(Violation::at_key(key, at, &[first, operation], text));
         }
     }
     violations
@@ -119,6 +151,23 @@ mod tests {
             check(&build.history()).len()
         };
         assert_eq!((found(5), found(25)), (0, 1));
+    }
+
+    #[test]
+    fn a_client_that_finds_no_leader_while_others_are_served_is_found() {
+        for (seconds, violations) in [(15, 0), (16, 1)] {
+            let mut build = HistoryBuilder::default();
+            for at in (0..=seconds).map(|second| second * 1_000) {
+                build = build
+                    .refused("k", 0, at, at + 1, Refusal::Unserved)
+                    .released("k", 1, at + 2, at + 3);
+            }
+            let mut history = build.history();
+            for operation in &mut history.operations {
+                operation.client = is_served(operation).into();
+            }
+            assert_eq!(check(&history).len(), violations);
+        }
     }
 
     #[test]

@@ -10,7 +10,7 @@ use super::violation::Violation;
 use crate::history::History;
 
 /// The role of a node that leads, as it says itself.
-const LEADER: &str = "leader";
+pub(super) const LEADER: &str = "leader";
 
 pub(super) fn check(history: &History) -> Vec<Violation> {
     let mut leaders: BTreeMap<u64, &str> = BTreeMap::new();

@@ -58,6 +58,8 @@ pub enum EventKind {
     Stalled { late: u64 },
     /// All faults were taken back and all nodes run.
     Healed,
+    /// A node has not attended to one of its ports from `since` until now.
+    Unresponsive { node: String, since: u64 },
 }
 
 /// How a run was started.
@@ -250,7 +252,7 @@ pub struct FaultEnded {
     pub counted: String,
 }
 
-/// Damage that is done to a node's data.
+/// Damage that is done to a node or its data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Damage {
@@ -260,6 +262,8 @@ pub enum Damage {
     ChangedBit,
     /// Every access fails. The node may end.
     FailedDisk,
+    /// One of its tasks has panicked at a failpoint. The node has to end.
+    Panic,
 }
 
 /// A node's state, as it says itself.
@@ -270,6 +274,9 @@ pub struct NodeStatus {
     pub term: u64,
     /// `leader`, `follower`, ...
     pub role: String,
+    /// True if it says that it is ready. A leader says so only while it has a quorum.
+    #[serde(default)]
+    pub ready: bool,
     /// Index of the newest entry that it applied.
     pub applied: u64,
     /// Index of the newest entry in its newest snapshot.

@@ -26,6 +26,8 @@ pub struct History {
     /// From when to when the clients' process stood still.
     pub stalls: Vec<(u64, u64)>,
     pub damages: Vec<DamagedNode>,
+    /// Nodes that did not attend to one of their ports, from when and until when.
+    pub unresponsive: Vec<(String, u64, u64)>,
     /// Snapshots of a leader that nodes have installed.
     pub snapshots_installed: u64,
     /// When all faults were taken back for good.
@@ -192,6 +194,7 @@ impl Reader {
             }
             EventKind::Installed { snapshots, .. } => history.snapshots_installed += snapshots,
             EventKind::Stalled { late } => history.stalls.push((at.saturating_sub(late), at)),
+            EventKind::Unresponsive { node, since } => history.unresponsive.push((node, since, at)),
             EventKind::Healed => history.healed = Some(at),
         }
         Ok(())

@@ -55,6 +55,7 @@ const KINDS: &[FaultKind] = &[
     ("connections-reset", Overlap::Free, |f| Box::pin(network::reset(f))),
     ("connections-refused", Overlap::Free, |f| Box::pin(network::refuse(f))),
     ("rejecting-firewall", Overlap::Free, |f| Box::pin(network::reject_peers(f))),
+    ("deposed-leader", Overlap::Alone, |f| Box::pin(network::depose(f))),
     ("half-open", Overlap::Free, |f| Box::pin(network::half_open(f))),
     ("partition-one-way", Overlap::Free, |f| Box::pin(network::cut_one_way(f))),
     ("partition-alone", Overlap::Free, |f| Box::pin(network::cut_off(f))),

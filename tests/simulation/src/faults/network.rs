@@ -2,6 +2,8 @@
 
 use std::collections::VecDeque;
 
+use raft::node::ELECTION_TIMEOUT_MS;
+use storage::Crash;
 use support::machine::SimulatedMachine;
 
 use super::fault::{Fault, between};
@@ -13,11 +15,17 @@ use crate::node::{CLIENT_PORT, PEER_PORT};
 const DELAY_MS: u64 = 25;
 
 /// Silent connections that a stranger keeps at each port, and how many it opens at once.
-const STRANGERS_MAX: usize = 400;
+const STRANGERS_MAX: usize = 1500;
 const STRANGERS_AT_ONCE: usize = 100;
 
 /// The pause before it opens more, in milliseconds.
 const FLOOD_PAUSE_MS: u64 = 500;
+
+/// The shortest flood, in milliseconds: longer than a new client waits.
+const FLOOD_MS_MIN: u64 = 6_000;
+
+/// How long a deposed leader stays dead, in milliseconds: longer than a client may go unserved.
+const DEAD_MS: u64 = 20_000;
 
 pub(super) async fn reset(mut fault: Fault) {
     let node = fault.aim();
@@ -37,6 +45,23 @@ pub(super) async fn reject_peers(mut fault: Fault) {
     let links = between(&[node], 0..fault.cluster().nodes.len());
     fault.network.reset_connections(&links);
     refuse_links(&fault, &links).await;
+}
+
+/// Has a leader replaced unseen. Its clients connect to it anew and hear that it leads; then it
+/// dies.
+pub(super) async fn depose(fault: Fault) {
+    let node = fault.cluster().leader.map_or(0, |leader| leader.0);
+    fault.hit(&[node]);
+    let nodes = fault.cluster().nodes.len();
+    let peers = between(&[node], 0..nodes);
+    fault.network.refuse(&peers, true);
+    for links in [&peers, &between(&[node], nodes..fault.network.hosts())] {
+        fault.network.reset_connections(links);
+        fault.sleep(ELECTION_TIMEOUT_MS / 3).await;
+    }
+    fault.node(node).crash(Crash::Kill);
+    fault.network.refuse(&peers, false);
+    fault.keep_down(&[node], fault.sleep(DEAD_MS)).await;
 }
 
 async fn refuse_links(fault: &Fault, links: &[(HostId, HostId)]) {
@@ -104,7 +129,7 @@ pub(super) async fn flood(mut fault: Fault) {
     let node = HostId(fault.aim());
     let ports = [CLIENT_PORT, PEER_PORT].map(|port| address_of(node, port));
     let mut connections = VecDeque::new();
-    for _ in 0..=fault.duration_ms / FLOOD_PAUSE_MS {
+    for _ in 0..=fault.duration_ms.max(FLOOD_MS_MIN) / FLOOD_PAUSE_MS {
         enter(HostId(fault.network.hosts() - 1));
         for _ in 0..STRANGERS_AT_ONCE {
             connections.push_front(ports.map(|port| fault.network.connect(port)));
