@@ -1,0 +1,124 @@
+"""The cost of the workload of `ticketing bench` while one thing grows, and the time of a restart."""
+
+import statistics
+import time
+
+from . import report
+from .processes import await_that
+from .ticketing import HIGH_LIMITS, KEYS_MAX, Cluster, Session, await_grant
+
+REPEATS = 3
+
+
+def cost(cluster, *flags):
+    """Returns the medians of operations a second, and of the servers' microseconds for one."""
+    results = [cluster.bench("--operations=20000", *flags) for _ in range(REPEATS)]
+    return [statistics.median(result[what] for result in results) for what in ("operations_per_second", "cpu")]
+
+
+def beside(counts, add):
+    """Yields the cost at each count. `add` gets the cluster, its leader and the new numbers, and returns sessions."""
+    sessions = []
+    with Cluster(*HIGH_LIMITS) as cluster:
+        leader = cluster.settle()
+        for before, count in zip([0, *counts], counts):
+            sessions += add(cluster, leader, range(before, count))
+            yield count, *cost(cluster)
+
+
+def add_keys(cluster, leader, numbers):
+    Session(cluster.ports[leader]).hold(numbers)
+    return []
+
+
+def add_connections(cluster, leader, numbers):
+    return [Session(cluster.ports[leader]).probe() for _ in numbers]
+
+
+def add_waiters(cluster, leader, numbers, keys=None):
+    session = Session(cluster.ports[leader])
+    session.hold(numbers if keys is None or numbers.start == 0 else [])
+    session.ask(keys or numbers)
+    await_that("all wait", lambda: cluster.metric(leader, "waiters") == numbers.stop)
+    return [session]
+
+
+def add_waiters_of_one_key(cluster, leader, numbers):
+    return add_waiters(cluster, leader, numbers, [0] * len(numbers))
+
+
+def with_flags(counts, flags):
+    with Cluster(*HIGH_LIMITS) as cluster:
+        cluster.settle()
+        for count in counts:
+            yield count, *cost(cluster, *flags.format(count).split())
+
+
+def with_nodes():
+    for count in (1, 3, 5, 7):
+        with Cluster(count=count) as cluster:
+            cluster.settle()
+            yield count, *cost(cluster)
+
+
+def restart(keys, entries):
+    """Returns the entries behind the snapshot, its bytes, and the milliseconds from a start of all to a grant."""
+    with Cluster(*([] if entries else ["--snapshot-entries=100"])) as cluster:
+        leader = cluster.settle()
+        Session(cluster.ports[leader]).hold(range(keys))
+        until = entries or cluster.metric(leader, "log_last_index")
+        while cluster.metric(leader, "log_last_index" if entries else "snapshot_index") < until:
+            cluster.bench("--operations=10000")
+        names = ("log_last_index", "snapshot_index", "snapshot_size_bytes")
+        last, snapshot, size = (int(cluster.metric(leader, name)) for name in names)
+        times = []
+        for repeat in range(REPEATS):
+            cluster.settle()
+            cluster.kill(*cluster.indexes)
+            began = time.perf_counter()
+            cluster.start(*cluster.indexes)
+            await_grant(cluster, KEYS_MAX + repeat)
+            times.append(1e3 * (time.perf_counter() - began))
+        return [keys, last - snapshot, size, statistics.median(times)]
+
+
+def expiry():
+    """Measures one task's acquires while the leases of a full table end."""
+    with Cluster() as cluster:
+        leader = cluster.settle()
+        began = time.perf_counter()
+        Session(cluster.ports[leader]).hold(range(KEYS_MAX), lease=2)
+        seconds = time.perf_counter() - began
+        acquire = cluster.bench("--tasks=1", "--seconds=3")["acquire_ms"]
+        row = [int(cluster.metric(leader, "leases_expired_total")), seconds, acquire["p50"], acquire["p99"], acquire["max"]]
+    report.table("expiry", ["leases that ended", "within seconds", "an acquire meanwhile: p50, ms", "p99", "worst"], [row])
+
+
+def run():
+    curves = {
+        "held keys": list(beside([1, 256, 4096, KEYS_MAX], add_keys)),
+        "waiters, each for its key": list(beside([1, 1024, 16_384], add_waiters)),
+        "waiters for one other key": list(beside([1, 1024, 16_384], add_waiters_of_one_key)),
+        "tasks in the queue of one key": list(with_flags([2, 64, 2048], "--keys=1 --connections=4 --operations=3000 --tasks={}")),
+        "idle connections": list(beside([1, 1024, 8190], add_connections)),
+        "busy connections, a task each": list(with_flags([16, 128, 1024], "--keys=4096 --tasks={0} --connections={0}")),
+        "nodes": list(with_nodes()),
+    }
+    rows = [[name, *point] for name, points in curves.items() for point in points]
+    report.table("growth", ["what grows", "to", "operations a second", "CPU of all nodes for one, µs"], rows)
+    restarts = [restart(*case) for case in [(1, 0), (4096, 0), (KEYS_MAX, 0), (KEYS_MAX, 4000), (KEYS_MAX, 15_000)]]
+    report.table("restart", ["held keys", "entries to replay", "snapshot, bytes", "start to first grant, ms"], restarts)
+    expiry()
+
+    def curve(axes, points, **labels):
+        axes.plot(*zip(*points), marker="o")
+        axes.set(ylim=(0, 1.3 * max(y for _, y in points)), **labels)
+
+    def draw(all_axes):
+        for axes, (name, points) in zip(all_axes, curves.items()):
+            scale = "linear" if name == "nodes" else "log"
+            curve(axes, [(count, cpu) for count, _, cpu in points], xlabel=name, xscale=scale, ylabel="CPU for an operation, µs")
+        curve(all_axes[-2], [(keys, size / 1e6) for keys, _, size, _ in restarts[:3]], xlabel="held keys", ylabel="snapshot, MB")
+        curve(all_axes[-1], [(log, ms) for _, log, _, ms in restarts[2:]], xlabel="entries to replay", ylabel="restart, ms")
+
+    report.plot("growth", 3, 3, draw)
