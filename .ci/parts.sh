@@ -36,15 +36,20 @@ part_build() {
     install openssl openssl
     install python3 python3 || true
     run cargo test --workspace --locked --no-run
+    run tests/it/next_version/build
 }
 
-# These three are the README's `cargo test --workspace`.
+# These four are the README's `cargo test --workspace`.
 part_unit_tests() {
-    run cargo test --workspace --locked --lib --bins
+    run cargo test --workspace --locked --no-fail-fast --lib --bins
 }
 
 part_integration_tests() {
-    run cargo test --workspace --locked --test '*'
+    run cargo test --workspace --locked --no-fail-fast --test '[!i]*'
+}
+
+part_end_to_end_tests() {
+    run cargo test --workspace --locked --no-fail-fast --test 'i*'
 }
 
 part_documentation_tests() {
@@ -56,7 +61,7 @@ end_to_end() {
     run cargo test --workspace --test it --locked -- --ignored "$@"
 }
 
-# The update of a running cluster. The next version is this one with a patch, and is built first.
+# The update of a running cluster. The next version is this one with a patch.
 part_next_version() {
     end_to_end next_version
 }
@@ -70,7 +75,7 @@ part_web_page() {
 }
 
 part_rust_client() {
-    optional "micromamba or rustup" client/check
+    optional "micromamba or rustup" client/check "$server"
 }
 
 # client LANGUAGE: its own tests, the conformance kit, and leaders that are killed.
@@ -106,7 +111,7 @@ part_fuzzing() {
     if command -v c++ &&
         { cargo fuzz --version || run cargo install --locked --debug cargo-fuzz@0.13.2; } &&
         cp Cargo.lock tests/fuzz/ && run cargo fetch --manifest-path tests/fuzz/Cargo.toml; then
-        run env FUZZ_SEED="$seed" tests/fuzz/run 6
+        run env FUZZ_SEED="$seed" tests/fuzz/run 30
     else
         not_run "the fuzzer needs a C++ compiler, cargo-fuzz and libfuzzer-sys"
     fi
@@ -167,7 +172,7 @@ part_containers() {
     install buildah buildah || true
     optional buildah deploy/test/image.sh "$base"
     install dpkg-shlibdeps dpkg-dev || true
-    optional "dpkg-dev, and systemd in a container" deploy/test/debian.sh "$server" "$base"
+    optional "dpkg-dev, and systemd in a container" deploy/test/debian.sh "$server" "$server-next" "$base"
 }
 
 part_dependencies() {
@@ -191,6 +196,13 @@ part_recipes() {
     export PYTHONPATH=$target/boto3
     python3 -c 'import boto3' || run python3 -m pip install --quiet --target "$PYTHONPATH" boto3 || true
     run env SERVER_BINARY="$server" python3 -B -m unittest discover --verbose --start-directory tests/documents
+}
+
+# They are compiled here, and not run: no figure of a shared machine is a verdict.
+part_benchmarks() {
+    install protoc protobuf-compiler
+    run cargo fmt --manifest-path benches/Cargo.toml --all --check
+    run cargo clippy --manifest-path benches/Cargo.toml --target-dir "$target/benches" --locked -- -D warnings
 }
 
 part_book() {

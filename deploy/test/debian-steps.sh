@@ -5,6 +5,9 @@ set -eux
 property() {
     systemctl show --value --property "$1" ticketing
 }
+get() {
+    bash -c 'exec 3<>/dev/tcp/127.0.0.1/7225; printf "GET $0 HTTP/1.0\r\nHost: localhost\r\n\r\n" >&3; cat <&3' "$1"
+}
 await_ready() {
     timeout 120 sh -c 'until ticketing health 2>/dev/null; do sleep 0.5; done'
 }
@@ -28,16 +31,19 @@ first=$(property MainPID)
 [ "$(property MemoryMax) $(property TasksMax)" = "536870912 1024" ]
 grep 'Max core file size  *0  *0 ' "/proc/$first/limits"
 # The unit hides nothing of /proc that the metrics need.
-bash -c 'exec 3<>/dev/tcp/127.0.0.1/7225; printf "GET /metrics HTTP/1.0\r\nHost: localhost\r\n\r\n" >&3; cat <&3' |
-    grep ^process_start_time_seconds
+get /metrics | grep ^process_start_time_seconds
 systemctl reload ticketing
 export TICKETING_ADDRS=127.0.0.1:5225 TICKETING_AUTH_TOKEN_FILE=/etc/ticketing/auth-token
 token=$(ticketing acquire --wait 60 --lease 250 --output token kept)
 [ "$(property MainPID)" = "$first" ]
 
-# The upgrade restarts the node, and keeps its settings and its locks.
+# The upgrade to the next version restarts the node under load, and keeps its settings and its locks.
+ticketing bench --seconds 10 --tasks 4 --keys 4096 >/root/load &
 dpkg --install /root/2.deb
 await_ready
+wait
+grep 'every counter is exact' /root/load
+get /v1/status | grep '"format_version_read": *2'
 [ "$(property MainPID)" != "$first" ]
 ticketing release kept "$token"
 

@@ -1,7 +1,7 @@
 #!/bin/sh
 # Installs, starts, upgrades, removes and purges the Debian package in a container that runs systemd.
 #
-#   deploy/test/debian.sh BINARY BASE_IMAGE
+#   deploy/test/debian.sh BINARY NEXT_BINARY BASE_IMAGE
 #
 # The exit code is 2 if systemd can't be installed or can't run a confined service in a container here.
 set -eu
@@ -13,7 +13,7 @@ trap 'rm -rf "$work"; [ -z "$container" ] || docker rm --force "$container" >/de
 
 command -v dpkg-shlibdeps >/dev/null || exit 2
 docker build --quiet --network host --tag $image - >/dev/null <<END || exit 2
-FROM $2
+FROM $3
 RUN mkdir -p /var/cache/apt/archives/partial && apt-get update -qq \\
     && apt-get install -y -qq --no-install-recommends systemd procps && rm -f /usr/sbin/policy-rc.d
 END
@@ -28,6 +28,7 @@ docker exec "$container" timeout 60 sh -c 'until systemd-run -p Type=oneshot -p 
 for revision in 1 2; do
     package=$(deploy/debian/build.sh "$1" "$work" $revision) || exit 1
     docker exec --interactive "$container" sh -c "cat >/root/$revision.deb" <"$package"
+    shift
 done
 if ! docker exec "$container" sh -c "$(cat deploy/test/debian-steps.sh)" >"$work/log" 2>&1; then
     cat "$work/log"

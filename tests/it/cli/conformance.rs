@@ -20,6 +20,17 @@ fn adapter() -> PathBuf {
         .args(["--example", "conformance", "--target-dir"])
         .arg(folder.parent().expect("that is in the target folder"))
         .current_dir(env!("CARGO_MANIFEST_DIR"));
+    // Cargo sets these for a test. ring's build script watches them, so with them it would run
+    // again, and all that depends on it would be built again.
+    let set_for_tests = ["CARGO_PKG_", "CARGO_MANIFEST_", "OUT_DIR"];
+    for (name, _) in std::env::vars_os() {
+        if set_for_tests
+            .iter()
+            .any(|prefix| name.to_string_lossy().starts_with(prefix))
+        {
+            cargo.env_remove(name);
+        }
+    }
     if folder.ends_with("release") {
         cargo.arg("--release");
     }

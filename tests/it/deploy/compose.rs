@@ -2,7 +2,8 @@
 //!
 //! Not run by default: it needs an engine, the image `ticketing-runtime:local` (the target
 //! `runtime` of the Dockerfile, everything of the final image but the binary) and the ports that
-//! the file publishes. `.ci/run` sees to that. The binary is the one under test.
+//! the file publishes. `.ci/run` sees to that. The binary is the one under test, and then
+//! the next version.
 
 use std::fs;
 use std::path::Path;
@@ -12,12 +13,13 @@ use std::time::Duration;
 use tempfile::TempDir;
 
 use crate::harness::clients::Clients;
-use crate::harness::process::output;
+use crate::harness::process::{next_version, output};
 use crate::harness::raw::Received;
 use crate::harness::{Frame, PATIENCE, Raw, SETTLE, acquire, eventually, gate};
 
-/// The image of the test, and the project that keeps its containers apart from others.
+/// The images of the test, and the project that keeps its containers apart from others.
 const IMAGE: &str = "ticketing:test";
+const NEXT_IMAGE: &str = "ticketing:test-next";
 const PROJECT: &str = "ticketing-test";
 
 /// How long a call of the engine may take; stopping three containers is the longest.
@@ -32,14 +34,15 @@ const PEER_PORT: usize = 6225;
 
 #[test]
 #[ignore = "needs a container engine"]
-fn containers_lose_no_lock_when_the_leader_is_cut_off_or_killed_and_when_all_restart() {
+fn containers_lose_no_lock_when_the_leader_is_cut_off_or_killed_and_when_all_restart_or_update() {
     let _gate = gate::shared();
-    let image = Image::build();
+    let image = Image::build(IMAGE, env!("CARGO_BIN_EXE_ticketing").as_ref());
+    let next = Image::build(NEXT_IMAGE, &next_version());
     assert!(
         !image.runs("/bin/sh") && image.runs("/usr/local/bin/ticketing"),
         "there is a shell in the image"
     );
-    let project = Project::up();
+    let mut project = Project::up();
     project.await_healthy();
     let addresses: Vec<_> = (1..=NODES).map(address).collect();
     let clients = Clients::start(&addresses, &project.auth_token);
@@ -78,6 +81,13 @@ fn containers_lose_no_lock_when_the_leader_is_cut_off_or_killed_and_when_all_res
     project.compose(&["restart"]);
     project.await_healthy();
     clients.check("after all were restarted");
+
+    for node in 1..=NODES {
+        project.update(node, &next);
+        project.await_healthy();
+        clients.check("during the update");
+        assert_eq!(project.inspect(node, "{{.Config.Image}}"), NEXT_IMAGE);
+    }
     clients.finish();
 
     project.compose(&["stop"]);
@@ -105,37 +115,36 @@ fn said(command: Command) -> String {
     String::from_utf8_lossy(&output.stdout).trim().to_owned()
 }
 
-/// The image under test, removed at the end.
-struct Image;
+/// An image by its name, removed at the end.
+struct Image(&'static str);
 
 impl Image {
-    /// Puts the binary under test where the Dockerfile puts the one that it builds.
-    fn build() -> Self {
+    /// Puts a server where the Dockerfile puts the one that it builds.
+    fn build(name: &'static str, server: &Path) -> Self {
         let context = TempDir::new().expect("a temporary directory");
         let binary = context.path().join("ticketing");
         let mut strip = Command::new("objcopy");
-        strip.args(["--strip-debug", env!("CARGO_BIN_EXE_ticketing")]);
-        strip.arg(&binary);
+        strip.arg("--strip-debug").args([server, &binary]);
         said(strip);
         let steps = "FROM ticketing-runtime:local\nCOPY ticketing /usr/local/bin/ticketing\n";
         fs::write(context.path().join("Dockerfile"), steps).expect("the directory is writable");
         let path = context.path().display().to_string();
-        docker(&["build", "--quiet", "--tag", IMAGE, &path]);
-        Self
+        docker(&["build", "--quiet", "--tag", name, &path]);
+        Self(name)
     }
 
     /// True if there is a program at `path` that runs.
     fn runs(&self, path: &str) -> bool {
         let mut command = Command::new("docker");
         command.args(["run", "--rm", "--network", "none", "--entrypoint", path]);
-        command.args([IMAGE, "--version"]);
+        command.args([self.0, "--version"]);
         output(command, CALL_MAX).status.success()
     }
 }
 
 impl Drop for Image {
     fn drop(&mut self) {
-        quietly(Command::new("docker").args(["rmi", "--force", IMAGE]));
+        quietly(Command::new("docker").args(["rmi", "--force", self.0]));
     }
 }
 
@@ -198,7 +207,16 @@ impl Project {
         said(self.compose_command(arguments))
     }
 
-    /// The container of a node; it is the same one until the end.
+    /// Replaces a node's container as deploy/README.md says.
+    fn update(&mut self, node: usize, image: &Image) {
+        let service = format!("ticketing-{node}");
+        let mut up = self.compose_command(&["up", "--detach", "--no-build", "--no-deps", &service]);
+        up.env("TICKETING_IMAGE", image.0);
+        said(up);
+        self.containers[node - 1] = self.compose(&["ps", "--quiet", &service]);
+    }
+
+    /// The container of a node.
     fn id(&self, node: usize) -> &str {
         &self.containers[node - 1]
     }

@@ -41,7 +41,7 @@ fn run_inside(test: &str, names: &[String]) {
         .arg(r#"ip link set lo up; mount --bind "$0" /etc/hosts; exec "$@""#)
         .arg(file.path())
         .arg(std::env::current_exe().expect("this binary has a path"))
-        .args(["--exact", test, "--nocapture"])
+        .args(["--exact", test, "--nocapture", "--include-ignored"])
         .env(HOSTS_VARIABLE, file.path())
         .output()
         .expect("`unshare` is installed");

@@ -7,6 +7,7 @@
 use std::fs;
 use std::net::Ipv4Addr;
 use std::path::PathBuf;
+use std::process::Command;
 use std::time::Duration;
 
 use rustix::process::Signal;
@@ -15,7 +16,7 @@ use tempfile::TempDir;
 
 use super::liveness::Liveness;
 use super::names::Hosts;
-use crate::harness::process::{self, Process, binary};
+use crate::harness::process::{self, Process, binary, clean};
 use crate::harness::{PATIENCE, SETTLE, eventually, http};
 
 /// How many pods there are.
@@ -48,6 +49,8 @@ pub(crate) fn addresses() -> Vec<String> {
 pub(crate) struct StatefulSet {
     hosts: Hosts,
     pods: Vec<Pod>,
+    /// The binary of the pods that start from now on, unless it is the one under test.
+    pub(crate) image: Option<PathBuf>,
     /// The greatest index that any pod was seen to have applied.
     applied: u64,
     liveness: Liveness,
@@ -82,10 +85,20 @@ impl StatefulSet {
         Self {
             hosts,
             pods: (0..PODS).map(pod).collect(),
+            image: None,
             applied: 0,
             liveness: Liveness::watch(),
             dir,
         }
+    }
+
+    /// Returns the greatest format version that each member reads, as the leader knows it.
+    pub(crate) fn versions_read(&self) -> Option<Vec<u64>> {
+        let status = self.pods[self.leader()].status()?;
+        let members = status["members"].as_array()?.iter();
+        members
+            .map(|member| member["format_version_read"].as_u64())
+            .collect()
     }
 
     /// Starts a pod with its volume, under an address that no pod ever had.
@@ -105,7 +118,10 @@ impl StatefulSet {
         pod.applied_before = self.applied;
         pod.address = Some(address);
         self.hosts.set(ordinal, Some(address));
-        let mut command = binary();
+        let mut command = self
+            .image
+            .as_ref()
+            .map_or_else(binary, |image| clean(Command::new(image)));
         command
             .arg("serve")
             .env("SOCKET_BIND", address.to_string())

@@ -5,7 +5,8 @@
 use super::names::on_own_machine;
 use super::pods::{self, AUTH_TOKEN, PODS, StatefulSet};
 use crate::harness::clients::Clients;
-use crate::harness::gate;
+use crate::harness::process::next_version;
+use crate::harness::{SETTLE, eventually, gate};
 
 #[test]
 fn pods_whose_addresses_change_at_every_start_lose_no_lock_and_are_ready_only_when_they_are() {
@@ -22,6 +23,24 @@ fn pods_whose_addresses_change_at_every_start_lose_no_lock_and_are_ready_only_wh
         lose_power_and_swap_addresses(&mut set, &clients);
         lose_the_quorum(&mut set, &clients);
 
+        clients.finish();
+        set.finish();
+    });
+}
+
+#[test]
+#[ignore = "needs the next version"]
+fn pods_are_updated_to_the_next_version_under_load() {
+    const TEST: &str = "deploy::stateful_set::pods_are_updated_to_the_next_version_under_load";
+    on_own_machine(TEST, &pods::names(), |hosts| {
+        let mut set = StatefulSet::new(hosts);
+        start_in_parallel(&mut set);
+        let clients = Clients::start(&pods::addresses(), AUTH_TOKEN);
+        set.image = Some(next_version());
+        update_one_after_the_other(&mut set, &clients);
+        eventually("all run the next version", SETTLE, || {
+            set.versions_read().filter(|read| *read == [2; PODS])
+        });
         clients.finish();
         set.finish();
     });

@@ -19,6 +19,13 @@ pub(crate) fn binary() -> Command {
     clean(Command::new(env!("CARGO_BIN_EXE_ticketing")))
 }
 
+/// The path of the version that follows the binary under test.
+pub(crate) fn next_version() -> PathBuf {
+    let path = Path::new(env!("CARGO_BIN_EXE_ticketing")).with_file_name("ticketing-next");
+    assert!(path.exists(), "run tests/it/next_version/build first");
+    path
+}
+
 /// The binary under test in a session of its own: without the terminal that the tests may have.
 pub(crate) fn detached() -> Command {
     let mut command = heeding("setsid");

@@ -3,13 +3,14 @@
 //! The next version is this one with `next-version.patch`: format version 2, with one field more in
 //! log entries, snapshots, the record of a data directory and the proofs of peers.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 
 use serde_json::Value;
 
 use crate::harness::clients::Clients;
 use crate::harness::http::try_get;
+use crate::harness::process::next_version;
 use crate::harness::{Cluster, SETTLE, Server, eventually};
 
 /// The flag that says how long an update can be taken back.
@@ -29,6 +30,7 @@ fn the_patch_of_the_next_version_applies() {
             "apply",
             "--check",
             "tests/it/next_version/next-version.patch",
+            "jepsen/failpoints.patch",
         ])
         .current_dir(root())
         // Also where the sources lie in another repository.
@@ -39,20 +41,7 @@ fn the_patch_of_the_next_version_applies() {
         .output()
         .expect("git is there");
     let said = String::from_utf8_lossy(&output.stderr);
-    assert!(
-        output.status.success(),
-        "mend tests/it/next_version/next-version.patch:\n{said}"
-    );
-}
-
-/// Builds the next version.
-fn next_version() -> PathBuf {
-    let output = Command::new(root().join("tests/it/next_version/build"))
-        .output()
-        .expect("a shell is there");
-    let said = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{said}");
-    PathBuf::from(String::from_utf8_lossy(&output.stdout).trim())
+    assert!(output.status.success(), "mend the patch:\n{said}");
 }
 
 /// Restarts node after node with another build, as the manual says.
@@ -107,7 +96,7 @@ fn read_by_members(cluster: &mut Cluster) -> Vec<u64> {
 }
 
 #[test]
-#[ignore = "builds a second server"]
+#[ignore = "needs the next version"]
 fn next_version_is_taken_back_and_then_kept_without_losing_a_lock() {
     let next = next_version();
     let flags = [DOWNGRADE_MINUTES, "60", "--snapshot-entries", "100"];
