@@ -28,8 +28,8 @@ use checker::history::{EventKind, NodeStatus, Recorder};
 /// How often each node is asked whether it leads.
 const PERIOD: Duration = Duration::from_millis(100);
 
-/// How many of these periods pass between two questions for the state.
-const PERIODS_PER_STATUS: u32 = 3;
+/// How often each node is asked for its state.
+const STATUS_PERIOD: Duration = Duration::from_millis(300);
 
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 
@@ -68,9 +68,10 @@ impl Monitor {
         task.spawn(watch_timers(Arc::clone(&recorder)));
         task.spawn(watch_disk(dir.join("disk-probe"), Arc::clone(&recorder)));
         for node in 0..nodes {
+            task.spawn(watch_status(node, Arc::clone(&recorder)));
             task.spawn(watch_ports(node, tls.clone(), Arc::clone(&recorder)));
         }
-        task.spawn(watch_nodes(nodes, tls, recorder, sender));
+        task.spawn(watch_leader(nodes, tls, recorder, sender));
         Self { task, leader }
     }
 
@@ -129,7 +130,7 @@ fn record_stall(recorder: &Recorder, time: Duration) {
 /// Records when a node that listens does not attend to its ports.
 async fn watch_ports(node: usize, tls: Option<Arc<ClientConfig>>, recorder: Arc<Recorder>) {
     loop {
-        sleep(PERIOD * PERIODS_PER_STATUS).await;
+        sleep(STATUS_PERIOD).await;
         let Ok(peer) = connect_from(MONITOR_IP, &peer_address(node)).await else {
             continue;
         };
@@ -153,13 +154,13 @@ async fn visit_ports(mut peer: TcpStream, address: &str, tls: Option<&Arc<Client
     }
 }
 
-async fn watch_nodes(
+async fn watch_leader(
     nodes: usize,
     tls: Option<Arc<ClientConfig>>,
     recorder: Arc<Recorder>,
     leader: watch::Sender<Option<String>>,
 ) {
-    for period in 1_u32.. {
+    loop {
         let mut now = None;
         for node in 0..nodes {
             let address = client_address(node);
@@ -175,14 +176,16 @@ async fn watch_nodes(
         if has_changed {
             recorder.write(EventKind::Leader { node: now });
         }
-        if period.is_multiple_of(PERIODS_PER_STATUS) {
-            for node in 0..nodes {
-                if let Some(status) = status(node).await {
-                    recorder.write(EventKind::Status(status));
-                }
-            }
-        }
         sleep(PERIOD).await;
+    }
+}
+
+async fn watch_status(node: usize, recorder: Arc<Recorder>) {
+    loop {
+        sleep(STATUS_PERIOD).await;
+        if let Some(status) = status(node).await {
+            recorder.write(EventKind::Status(status));
+        }
     }
 }
 
@@ -214,7 +217,7 @@ pub(crate) async fn status(node: usize) -> Option<NodeStatus> {
     #[derive(Deserialize)]
     struct Body {
         role: String,
-        ready: bool,
+        leader: Option<String>,
         term: u64,
         applied_index: Option<u64>,
         snapshot_index: Option<u64>,
@@ -225,7 +228,7 @@ pub(crate) async fn status(node: usize) -> Option<NodeStatus> {
         node: client_address(node),
         term: body.term,
         role: body.role,
-        ready: body.ready,
+        names_itself: body.leader == Some(client_address(node)),
         applied: body.applied_index?,
         snapshot: body.snapshot_index,
         state_hash: body.state_hash,

@@ -10,8 +10,8 @@ use checker::Error;
 /// Keys, each with clients of its own.
 const KEYS: u32 = 2;
 
-/// Clients at a key that stay until they are served.
-const WAITING_CLIENTS: u32 = 3;
+/// Clients at a key that stay until they are served: one more than `MAX_WAITERS=2` lets in.
+const WAITING_CLIENTS: u32 = 4;
 
 /// The lease of a client that vanishes: far longer than others wait.
 const VANISHING_LEASE_S: u8 = 20;

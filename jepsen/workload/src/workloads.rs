@@ -96,7 +96,7 @@ pub fn uncontended(seed: u64) -> Vec<Member> {
             members.add(ClientKind::Raw, own);
         } else {
             let patient = Habits {
-                wait_s: 3..4,
+                wait_s: 1..4,
                 lease_s: 3..4,
                 rest_ms: 5..50,
                 tries_again: 0,

@@ -159,7 +159,7 @@ fn status(host: &NodeHost, seen: &Overview) -> Option<NodeStatus> {
         node: host.address(),
         term: seen.term,
         role: format!("{:?}", seen.role).to_lowercase(),
-        ready: leads(seen),
+        names_itself: leads(seen),
         applied: seen.progress.last_applied?.index(),
         snapshot: seen.snapshot,
         state_hash: format!("{:016x}", seen.progress.table.state_hash),

@@ -1,7 +1,7 @@
-//! A leader that was replaced ceases to say that it serves within an election timeout.
+//! A leader that was replaced ceases to name itself as the leader within an election timeout.
 //!
-//! Sound, because a node serves only for an election timeout after a quorum has answered it, and no
-//! quorum answers it once a later term has a leader. The time counts only while the node is seen
+//! Sound, because a node does so only for an election timeout after a quorum has answered it, and
+//! no quorum answers it once a later term has a leader. The time counts only while the node is seen
 //! without a break, since a process that was stopped may find old answers when it goes on.
 
 use std::collections::BTreeMap;
@@ -23,7 +23,7 @@ pub(super) fn check(history: &History) -> Vec<Violation> {
     for (at, status) in history
         .statuses
         .iter()
-        .filter(|(_, status)| status.ready && status.role == LEADER)
+        .filter(|(_, status)| status.names_itself && status.role == LEADER)
     {
         newest_term = status.term.max(newest_term);
         if status.term == newest_term {
@@ -37,7 +37,7 @@ pub(super) fn check(history: &History) -> Vec<Violation> {
         }
         if at - *since > history.info.election_ms * MS + LOOK_NS && machine.contain(*since, *at) {
             let (node, time) = (&status.node, ms(at - *since));
-            let text = format!("node {node} said for {time} that it serves, after it was replaced");
+            let text = format!("node {node} said for {time} that it leads, after it was replaced");
             violations.push(Violation::general(*at, text));
         }
     }
@@ -58,7 +58,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replaced_leader_may_say_that_it_serves_for_an_election_timeout() {
+    fn a_replaced_leader_may_say_that_it_leads_for_an_election_timeout() {
         assert_eq!(found(&[500, 1000, 1500]), 0);
         assert_eq!(found(&[500, 1000, 1500, 2000, 2500]), 1);
         assert_eq!(found(&[500, 9000]), 0);

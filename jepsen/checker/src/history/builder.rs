@@ -274,7 +274,7 @@ impl HistoryBuilder {
     /// Adds the state of a node that leads `term`.
     pub fn leads(self, ms: u64, node: &str, term: u64) -> Self {
         let status = NodeStatus {
-            ready: true,
+            names_itself: true,
             node: node.into(),
             term,
             role: "leader".into(),

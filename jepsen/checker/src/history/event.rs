@@ -274,9 +274,9 @@ pub struct NodeStatus {
     pub term: u64,
     /// `leader`, `follower`, ...
     pub role: String,
-    /// True if it says that it is ready. A leader says so only while it has a quorum.
+    /// True if it names itself as the leader, which it may only while it has a quorum.
     #[serde(default)]
-    pub ready: bool,
+    pub names_itself: bool,
     /// Index of the newest entry that it applied.
     pub applied: u64,
     /// Index of the newest entry in its newest snapshot.
