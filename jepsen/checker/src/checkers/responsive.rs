@@ -4,7 +4,7 @@
 //! slots would keep clients out. Sound, because that thread waits for no disk, strangers give way,
 //! and a time counts only if no other fault reached the node and the machine was not busy.
 
-use super::fault_reach::periods;
+use super::fault_reach::{SETTLE_NS, periods};
 use super::quiet::QuietPeriods;
 use super::violation::{Violation, ms};
 use crate::history::History;
@@ -12,11 +12,14 @@ use crate::history::History;
 pub(super) fn check(history: &History) -> Vec<Violation> {
     let machine = QuietPeriods::of_machine(history);
     let periods = periods(history, |kind| !matches!(kind, "slow-disk" | "stuck-disk"));
+    // A node that starts listens before it attends.
+    let started = history.leaders.first().map_or(0, |(at, _)| at + SETTLE_NS);
     let unexcused = history.unresponsive.iter().filter(|(node, from, to)| {
         let mut during = periods
             .iter()
             .filter(|period| period.from <= *to && *from <= period.to);
-        machine.contain(*from, *to)
+        *from >= started
+            && machine.contain(*from, *to)
             && during.all(|period| period.has_quorum && !period.nodes.contains(node.as_str()))
     });
     let violations = unexcused.map(|(node, from, to)| {
@@ -40,6 +43,8 @@ mod tests {
                 .history();
             history.unresponsive.push(("a".to_owned(), 2 * S, 4 * S));
             assert_eq!(check(&history).len(), violations, "{fault}");
+            history.leaders.push((3 * S, Some("b".to_owned())));
+            assert_eq!(check(&history), [], "during the first start");
         }
     }
 }
