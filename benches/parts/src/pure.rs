@@ -12,8 +12,11 @@ use wire::{Acquire, Decode, Key, Lease, Owner, Release, Reply, Request, Token, W
 /// The operations of one round.
 pub const OPERATIONS: u64 = 64;
 
-/// Returns the name of each part, and a function that does one round of its work.
-pub fn parts() -> [(&'static str, Box<dyn FnMut()>); 3] {
+/// Does one round of the work of a part.
+type Round = Box<dyn FnMut()>;
+
+/// Returns each part with its name.
+pub fn parts() -> [(&'static str, Round); 3] {
     [
         ("codec", Box::new(codec())),
         ("lock_table", Box::new(lock_table())),
