@@ -32,10 +32,10 @@ pub(super) fn check(history: &History) -> Vec<Violation> {
         let (since, last) = stale
             .entry((&status.node, status.term))
             .or_insert((*at, *at));
-        if at - std::mem::replace(last, *at) > LOOK_NS {
+        if at - std::mem::replace(last, *at) > LOOK_NS || !machine.contain(*since, *at) {
             *since = *at;
         }
-        if at - *since > history.info.election_ms * MS + LOOK_NS && machine.contain(*since, *at) {
+        if at - *since > history.info.election_ms * MS + LOOK_NS {
             let (node, time) = (&status.node, ms(at - *since));
             let text = format!("node {node} said for {time} that it leads, after it was replaced");
             violations.push(Violation::general(*at, text));
