@@ -29,7 +29,7 @@ use std::time::Duration;
 use engine::SingleNode;
 use engine::coordinator::Limits;
 use raft::node::{Bootstrap, SNAPSHOT_BYTES_MAX, others_serve};
-use raft::type_config::Peer;
+use raft::type_config::{Peer, TypeConfig};
 use raft::{Node, Replica};
 use storage::{Options, Storage};
 use support::clock::{Clock, MonotonicClock};
@@ -170,7 +170,7 @@ async fn admin_failure(admin: Option<&mut Admin>) {
 /// Opens the data directory. One that is damaged gives way to an empty one, if the settings allow
 /// it and the other nodes have everything.
 async fn open_storage(cluster: &config::Cluster) -> Result<Storage, Error> {
-    let damage = match on_disk(cluster, Storage::open).await {
+    let damage = match on_disk(cluster, open).await {
         Err(Error::Storage(damage @ storage::Error::Corrupted { .. })) if cluster.rebuild => damage,
         opened => return opened,
     };
@@ -184,28 +184,32 @@ async fn open_storage(cluster: &config::Cluster) -> Result<Storage, Error> {
     if !others_serve(&peers, cluster.credentials.clone(), election_timeout).await {
         return Err(damage.into());
     }
-    let aside = on_disk(cluster, |dir, options| {
-        Storage::set_aside(dir, options.lock_timeout)
-    })
-    .await?;
+    let aside = on_disk(cluster, Storage::set_aside).await?;
     tracing::error!(
         finding, path = %aside.display(),
         "the damaged data is set aside: this node fetches everything from the others under a new id"
     );
-    on_disk(cluster, Storage::open).await
+    on_disk(cluster, open).await
+}
+
+/// Opens a data directory and its log, each of which may find damage.
+fn open(dir: &Path) -> Result<Storage, storage::Error> {
+    let options = Options {
+        snapshot_bytes: SNAPSHOT_BYTES_MAX,
+        ..Options::default()
+    };
+    let storage = Storage::open(dir, options)?;
+    storage.log_store::<TypeConfig>()?;
+    Ok(storage)
 }
 
 /// Runs `work` on the data directory, in a thread that may block.
 async fn on_disk<T: Send + 'static>(
     cluster: &config::Cluster,
-    work: fn(&Path, Options) -> Result<T, storage::Error>,
+    work: fn(&Path) -> Result<T, storage::Error>,
 ) -> Result<T, Error> {
     let dir = cluster.data_dir.clone();
-    let options = Options {
-        snapshot_bytes: SNAPSHOT_BYTES_MAX,
-        ..Options::default()
-    };
-    let done = tokio::task::spawn_blocking(move || work(&dir, options)).await;
+    let done = tokio::task::spawn_blocking(move || work(&dir)).await;
     Ok(done.map_err(|error| Error::Runtime(error.into()))??)
 }
 

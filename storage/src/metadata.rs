@@ -64,7 +64,7 @@ const VALUES_BYTES_MAX: usize = 16 << 10;
 pub(crate) const SNAPSHOT_META_BYTES_MAX: usize = 32 << 10;
 
 /// The names of the two files; a generation is in the file at its remainder by two.
-const FILES: [&str; 2] = ["record.0", "record.1"];
+pub(crate) const FILES: [&str; 2] = ["record.0", "record.1"];
 
 /// The metadata, as it is encoded.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -30,7 +30,7 @@ use crate::disk::{Directory, OsDirectory};
 use crate::error::Error;
 use crate::format;
 use crate::log::{LogStore, SubmittedLog};
-use crate::metadata::Metadata;
+use crate::metadata::{self, Metadata};
 use crate::scrub::StoredPart;
 use crate::snapshots::SnapshotStore;
 use crate::wal::{DiskReserve, LogMetrics, SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN};
@@ -96,9 +96,16 @@ impl Storage {
     ///
     /// The file `format` goes first. So after a crash in the middle the directory is still refused
     /// as damaged, and a second call moves the rest.
-    pub fn set_aside(dir: &Path, lock_timeout: Duration) -> Result<PathBuf, Error> {
+    pub fn set_aside(dir: &Path) -> Result<PathBuf, Error> {
         let directory = OsDirectory(dir.to_owned());
-        let _lock = lock(&directory.path("lock"), lock_timeout)?;
+        if !directory.path("meta").join(metadata::FILES[0]).exists() {
+            let path = dir.display();
+            return Err(Error::Refused(format!(
+                "{path} has no metadata of a node, and may be another program's"
+            )));
+        }
+        // Without a wait: a process that has the directory open may have mended it.
+        let _lock = lock(&directory.path("lock"), Duration::ZERO)?;
         let aside = create_directory(&directory.path("damaged"))?;
         for name in ["format", "wal", "meta"] {
             let (from, to) = (directory.path(name), aside.path(name));

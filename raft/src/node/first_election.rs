@@ -39,8 +39,9 @@ async fn elect(context: &NodeContext) {
     let others = voters.iter().filter(|id| **id != context.id);
     let others: Vec<_> = others.filter_map(|id| members.get_node(id)).collect();
     let first_vote = vote();
+    let mut pause = PAUSE * (1 + rank as u32);
     loop {
-        sleep(PAUSE * (1 + rank as u32)).await;
+        sleep(pause).await;
         let asked = others
             .iter()
             .map(|peer| context.ask(&peer.raft, &Request::WhoLeads));
@@ -52,6 +53,8 @@ async fn elect(context: &NodeContext) {
         if answers.iter().all(|answer| *answer == none) {
             // An error means that Raft has stopped, which is reported elsewhere.
             let _ = context.raft.trigger().elect(true).await;
+            // A vote shows only after its sync, and another attempt would spoil this one.
+            pause *= 4;
         }
     }
 }

@@ -369,11 +369,22 @@ fn data_that_is_set_aside_gives_way_to_a_new_node_only_when_all_of_it_has_moved(
                 Err(Error::Corrupted { .. })
             ));
         }
-        assert_eq!(
-            Storage::set_aside(dir.path(), Duration::from_secs(10)).unwrap(),
-            aside
-        );
+        // A process that another test forks shares the lock until it has started its program.
+        std::fs::remove_file(dir.path().join("lock")).unwrap();
+        assert_eq!(Storage::set_aside(dir.path()).unwrap(), aside);
         assert_ne!(machine::open(dir.path()).unwrap().node_id(), id);
         assert_eq!(machine::open(&aside).unwrap().node_id(), id);
     }
+}
+
+#[test]
+fn the_folders_of_another_program_are_not_set_aside() {
+    let dir = machine::fast_directory();
+    std::fs::create_dir(dir.path().join("wal")).unwrap();
+    assert!(machine::open(dir.path()).is_err());
+    assert!(matches!(
+        Storage::set_aside(dir.path()),
+        Err(Error::Refused(_))
+    ));
+    assert!(dir.path().join("wal").exists());
 }
