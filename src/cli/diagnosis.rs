@@ -109,7 +109,11 @@ pub(super) async fn explain(args: &ConnectArgs, client: &Client, error: &Error) 
     if faults.is_empty() {
         return error.to_string();
     }
-    format!("{error}: {}", faults.join("; "))
+    match error {
+        // The library says that of every failed handshake, and the findings know better.
+        Error::Protocol => faults.join("; "),
+        _ => format!("{error}: {}", faults.join("; ")),
+    }
 }
 
 /// Finds out what is at an address.

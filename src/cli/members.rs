@@ -215,7 +215,7 @@ fn plan(change: MemberChange, member: &MemberStatus, members: &[MemberStatus]) -
         (MemberChange::Remove, _) => {
             let runs = member.last_contact_ms.is_some_and(|ms| ms < RUNS_WITHIN_MS);
             let warning = if runs {
-                "\nIts process runs: stop it first"
+                "\nIt answered a moment ago: if its process still runs, stop it first"
             } else {
                 ""
             };

@@ -26,6 +26,7 @@ fn fails(address: &str, flags: &[&str], expected: i32, parts: &[&str]) {
     let line = String::from_utf8_lossy(&said.stderr).into_owned();
     assert_eq!(said.status.code(), Some(expected), "{line}");
     assert_eq!(line.lines().count(), 1, "{line}");
+    assert!(!line.contains("does not speak the protocol"), "{line}");
     for part in parts {
         assert!(line.contains(part), "{part:?} is not in {line}");
     }
