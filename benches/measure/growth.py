@@ -10,10 +10,12 @@ from .ticketing import HIGH_LIMITS, KEYS_MAX, Cluster, Session, await_grant
 REPEATS = 3
 
 
-def cost(cluster, *flags):
+def cost(cluster, *flags, operations=20_000):
     """Returns the medians of operations a second, and of the servers' microseconds for one."""
-    results = [cluster.bench("--operations=20000", *flags) for _ in range(REPEATS)]
-    return [statistics.median(result[what] for result in results) for what in ("operations_per_second", "cpu")]
+    results = [cluster.bench(f"--operations={operations}", *flags) for _ in range(REPEATS)]
+    rate, cpu = (statistics.median(result[what] for result in results) for what in ("operations_per_second", "cpu"))
+    connecting = cluster.bench("--operations=1", *flags)["cpu"]
+    return rate, cpu - connecting / operations
 
 
 def beside(counts, add):
@@ -47,11 +49,11 @@ def add_waiters_of_one_key(cluster, leader, numbers):
     return add_waiters(cluster, leader, numbers, [0] * len(numbers))
 
 
-def with_flags(counts, flags):
+def with_flags(counts, flags, **options):
     with Cluster(*HIGH_LIMITS) as cluster:
         cluster.settle()
         for count in counts:
-            yield count, *cost(cluster, *flags.format(count).split())
+            yield count, *cost(cluster, *flags.format(count).split(), **options)
 
 
 def with_nodes():
@@ -99,7 +101,7 @@ def run():
         "held keys": list(beside([1, 256, 4096, KEYS_MAX], add_keys)),
         "waiters, each for its key": list(beside([1, 1024, 16_384], add_waiters)),
         "waiters for one other key": list(beside([1, 1024, 16_384], add_waiters_of_one_key)),
-        "tasks in the queue of one key": list(with_flags([2, 64, 2048], "--keys=1 --connections=4 --operations=3000 --tasks={}")),
+        "tasks in the queue of one key": list(with_flags([2, 64, 2048], "--keys=1 --connections=4 --tasks={}", operations=2048)),
         "idle connections": list(beside([1, 1024, 8190], add_connections)),
         "busy connections, a task each": list(with_flags([16, 128, 1024], "--keys=4096 --tasks={0} --connections={0}")),
         "nodes": list(with_nodes()),
