@@ -15,6 +15,8 @@
 //!   every [`PROBE_INTERVAL`]: a release of token 0, which changes nothing.
 
 mod acquires;
+#[cfg(test)]
+mod exhaustive;
 mod releases;
 
 use std::collections::VecDeque;
