@@ -302,6 +302,7 @@ mod tests {
             Ok(250_000_000_000)
         );
         assert_eq!(Wait(255).nanos(), 255_000_000_000);
+        assert_eq!(Lease::from_seconds(250).map(u8::from), Ok(250));
     }
 
     #[test]

@@ -169,3 +169,69 @@ impl From<Image> for LockTable {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns a table that is at the limit of each rule.
+    fn image() -> Image {
+        let held = |key: &str, token, deadline| HeldKey {
+            key: key.parse().unwrap(),
+            token: Token::new(token),
+            deadline: Stamp(deadline),
+            lease: Lease::from_seconds(1).unwrap(),
+        };
+        Image {
+            now: Stamp(5),
+            tokens_granted: 2,
+            quarantine_end: Stamp(0),
+            active_keys_max: Some(2),
+            locks: vec![held("a", 1, 6), held("b", 2, 1_000_000_005)],
+        }
+    }
+
+    #[test]
+    fn a_table_that_no_log_can_make_is_refused_despite_its_checksum() {
+        let refused = |why: &str, change: fn(&mut Image)| {
+            let mut image = image();
+            change(&mut image);
+            let error = LockTable::decode(&image.encode(1)).unwrap_err();
+            assert!(error.to_string().contains(why), "{error}");
+        };
+        assert_eq!(
+            LockTable::decode(&image().encode(1)).unwrap().image(),
+            image()
+        );
+        refused("past the end", |image| image.now.0 = STAMP_MAX.0 + 1);
+        refused("its cap", |image| image.active_keys_max = Some(1));
+        refused("not in order", |image| {
+            image.locks[1].key = image.locks[0].key.clone()
+        });
+        refused("one token", |image| image.locks[1].token = Token::new(1));
+        refused("never granted", |image| {
+            image.locks[0].token = Token::new(0)
+        });
+        refused("never granted", |image| image.tokens_granted = 1);
+        refused("its lease", |image| image.locks[0].deadline.0 -= 1);
+        refused("its lease", |image| image.locks[1].deadline.0 += 1);
+    }
+
+    /// A node stops if its hash differs from that of the others, which may run another release.
+    #[test]
+    fn the_state_hash_of_a_table_never_changes() {
+        let hash = |image| LockTable::from(image).summary().state_hash;
+        assert_eq!(hash(image()), 0x480b_6b18_0913_a69c);
+        let without_cap = Image {
+            active_keys_max: None,
+            locks: Vec::new(),
+            ..image()
+        };
+        assert_eq!(hash(without_cap), 0x25c2_a5de_475d_406a);
+    }
+
+    #[test]
+    fn an_unknown_version_is_told_before_its_checksum_is_read() {
+        assert_eq!(LockTable::decode(&[200]).unwrap_err(), FORMAT.unknown(200));
+    }
+}

@@ -370,3 +370,8 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn a_reason_is_shown_as_on_the_wire() {
+    assert_eq!(Reason::NoLeader.to_string(), "no_leader");
+}

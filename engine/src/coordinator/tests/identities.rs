@@ -125,6 +125,8 @@ fn a_key_counts_once_from_the_first_acquire_to_the_end_of_the_last_grant() {
     assert_eq!(acquire(&mut world, WEB, "web/3"), Some(Denial::Keys));
     assert_eq!(acquire(&mut world, WEB, "web/2"), Some(Denial::Waiters));
     assert_eq!(acquire(&mut world, OTHER, "web/2"), None);
+    let usage = world.node().coordinator.usage("web");
+    assert_eq!((usage.keys, usage.waiters), (2, 2));
     commit(&mut world);
 
     release(&mut world, "web/2", 2);
@@ -175,4 +177,12 @@ fn the_holder_is_known_after_its_session_and_until_the_lease_ends() {
     let (token, holder) = (Token::new(1), Some(holder));
     assert_eq!(commit(&mut world), [Effect::Expired { key, token, holder }]);
     assert_eq!(world.node().coordinator.usage("web").keys, 0);
+}
+
+#[test]
+fn a_denial_names_the_field_of_the_identities_file() {
+    assert_eq!(
+        Denial::ALL.map(Denial::as_str),
+        ["rights", "prefixes", "max_keys", "max_waiters"]
+    );
 }

@@ -18,7 +18,7 @@
 //!   until nothing is left; `lose N`: the newest ones never commit
 //! - `at T`: time moves on, without a word to the coordinator; `tick [T]`: with one
 //! - `foreign stamp=T|end`: another leader had come to this stamp, or to the last one there is
-//! - `gauges`, `wakeup`
+//! - `gauges`, `metrics`, `wakeup`
 
 use std::error::Error;
 use std::fmt::Write as _;
@@ -150,6 +150,21 @@ impl Script {
             gauges.batches_in_flight,
         )
     }
+
+    fn metrics(&self) -> String {
+        let coordinator = &self.0.node().coordinator;
+        let metrics = coordinator.metrics();
+        format!(
+            "expired={} given_back={} waited={} held={} queues={:?} batches={}\n{:?}",
+            metrics.expired,
+            metrics.given_back,
+            time(metrics.waits.sum()),
+            time(metrics.holds.sum()),
+            coordinator.longest_queues(1),
+            coordinator.batches_in_flight(),
+            metrics.busy,
+        )
+    }
 }
 
 impl Runner for Script {
@@ -226,6 +241,7 @@ impl Runner for Script {
             }
             "disk" => describe(&self.0.fill_disk(positional(&mut args)? == "low")),
             "gauges" => self.gauges(),
+            "metrics" => self.metrics(),
             "wakeup" => {
                 let wakeup = self.0.node().coordinator.wakeup();
                 wakeup.map_or("none".to_owned(), time)

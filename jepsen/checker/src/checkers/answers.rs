@@ -163,4 +163,24 @@ mod tests {
         assert_eq!(count(ended(20_000)), 1);
         assert_eq!(count(ended(20_000).stalled(19_000, 17_000)), 0);
     }
+
+    #[test]
+    fn each_time_limit_is_exact() {
+        let quiet = |ended| count(HistoryBuilder::default().released("k", 1, 0, ended));
+        assert_eq!([2_000, 2_001].map(quiet), [0, 1]);
+        for (wait_s, limit) in [(0, 7_000), (2, 4_000)] {
+            let broken = || HistoryBuilder::default().fault("power", "a", None, (0, 30_000), 1);
+            let ended = |ended| count(broken().timeout("k", wait_s, 0, ended));
+            assert_eq!([limit, limit + 1].map(ended), [0, 1]);
+        }
+        let early = check(
+            &HistoryBuilder::default()
+                .timeout("k", 2, 0, 1_897)
+                .history(),
+        );
+        assert!(
+            early[0].text.contains(" 1.000000 ms too early"),
+            "{early:?}"
+        );
+    }
 }

@@ -114,6 +114,7 @@ impl Unanswered {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::history::UnknownReason;
     use crate::history::builder::HistoryBuilder;
 
     fn refused(build: HistoryBuilder) -> HistoryBuilder {
@@ -152,5 +153,50 @@ mod tests {
         };
         assert_eq!(found(1), 1);
         assert_eq!(found(2), 0);
+    }
+
+    #[test]
+    fn the_limit_on_all_waiters_is_a_reason_from_three_quarters_on() {
+        let found = |waiters, ended| {
+            let build = (0..waiters).fold(HistoryBuilder::default(), |build, _| {
+                build.grant("other", 1, 0, ended, 1)
+            });
+            let mut history = refused(build).history();
+            history
+                .info
+                .settings
+                .insert(WAITERS_SETTING.into(), "8".into());
+            check(&history).len()
+        };
+        assert_eq!([found(6, 1_000), found(5, 1_000), found(6, 999)], [0, 1, 1]);
+    }
+
+    #[test]
+    fn the_limit_on_keys_is_a_reason_from_three_quarters_on() {
+        let found = |keys| {
+            let used = |build: HistoryBuilder, key: u64| build.released(&key.to_string(), 1, 0, 1);
+            check(&refused((1..keys).fold(HistoryBuilder::default(), used)).history()).len()
+        };
+        assert_eq!([49_151, 49_152].map(found), [1, 0]);
+    }
+
+    #[test]
+    fn a_lost_acquire_may_keep_its_place_for_the_longest_wait() {
+        let found = |at| {
+            let lost = HistoryBuilder::default().unknown("k", 1, 0, 0, UnknownReason::Lost);
+            let mut history = lost.refused("k", 9, at, at, Refusal::Busy).history();
+            history
+                .info
+                .settings
+                .insert(KEY_WAITERS_SETTING.into(), "1".into());
+            check(&history).len()
+        };
+        assert_eq!([255_000, 255_001].map(found), [0, 1]);
+    }
+
+    #[test]
+    fn a_disk_that_is_full_later_is_no_reason() {
+        let later = HistoryBuilder::default().fault("full-disk", "a", None, (2_000, 3_000), 1);
+        assert_eq!(check(&refused(later).history()).len(), 1);
     }
 }

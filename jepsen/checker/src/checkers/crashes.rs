@@ -116,4 +116,12 @@ mod tests {
         let twice = damaged(Damage::OldCopy).damaged(7, "a", Damage::OldCopy);
         assert_eq!(count(twice.died(8, "a", OLD_COPY)), 1);
     }
+
+    #[test]
+    fn damage_excuses_the_first_end_after_it() {
+        let twice = damaged(Damage::ChangedBit)
+            .died(6, "a", DAMAGED)
+            .died(7, "a", DAMAGED);
+        assert_eq!(check(&twice.history())[0].at, 7 * crate::history::MS);
+    }
 }

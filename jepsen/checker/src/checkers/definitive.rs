@@ -159,4 +159,29 @@ mod tests {
         let early = HistoryBuilder::default().indeterminate("k", 2, 0, 1_000);
         assert_eq!(count(early), 1);
     }
+
+    #[test]
+    fn a_fault_excuses_at_its_node_and_while_a_connection_may_be_idle() {
+        let killed = |leader, at| {
+            count(lost(UnknownReason::Lost).fault("kill", "a", Some(leader), (at, at), 1))
+        };
+        assert_eq!(killed("b", 29_000), 0);
+        assert_eq!([killed("a", 9_999), killed("a", 10_000)], [1, 0]);
+    }
+
+    #[test]
+    fn only_waits_of_the_official_client_are_weighed_against_each_other() {
+        let beside = |add: fn(HistoryBuilder) -> HistoryBuilder| {
+            let build = (0..20).fold(HistoryBuilder::default(), |build, _| {
+                add(build).indeterminate("k", 2, 0, 1_800)
+            });
+            count(add(build))
+        };
+        assert_eq!(beside(|build| build.timeout("k", 2, 0, 2_000)), 0);
+        assert_eq!(beside(|build| build.timeout("k", 0, 0, 1)), 1);
+        assert_eq!(
+            beside(|build| build.refused("k", 2, 0, 2_000, Refusal::TimedOut)),
+            1
+        );
+    }
 }

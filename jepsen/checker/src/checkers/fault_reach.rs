@@ -28,9 +28,8 @@ enum Reach {
 fn reach(kind: &str) -> Reach {
     match kind {
         // Strangers are no reason why a client or a peer waits, nor is a client that stands still.
-        "clock-jump" | "clock-strobe" | "snapshots" | "strangers" | "client-paused" => {
-            Reach::Nothing
-        }
+        "clock-jump" | "clock-strobe" | "snapshots" | "strangers" | "client-paused"
+        | "slow-reader" => Reach::Nothing,
         "partition-halves"
         | "partition-alone"
         | "partition-one-way"
@@ -47,6 +46,7 @@ fn reach(kind: &str) -> Reach {
         | "pause-long"
         | "suspend"
         | "terminate"
+        | "planned-stop"
         | "slow-disk"
         | "stuck-disk"
         | "full-disk"
@@ -194,5 +194,13 @@ mod tests {
         let disturbed = periods.iter().filter(|period| !period.nodes.is_empty());
         let disturbed: Vec<u64> = disturbed.map(|period| period.to - period.from).collect();
         assert_eq!(disturbed, [crate::history::MS + SETTLE_NS]);
+    }
+
+    #[test]
+    fn a_node_without_its_data_needs_ten_election_timeouts_more() {
+        let history = HistoryBuilder::default()
+            .fault("wipe", "b", None, (0, 1_000), 1)
+            .history();
+        assert_eq!(periods(&history, |_| true)[0].to, 16 * S);
     }
 }

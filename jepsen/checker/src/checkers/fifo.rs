@@ -207,4 +207,48 @@ mod tests {
         assert_eq!(queues(0, 1), 0);
         assert_eq!(queues(1, 0), 1);
     }
+
+    /// Returns 20 pairs of waiters that are turned round, and so many that are in order.
+    fn pairs(in_order: u64) -> History {
+        let mut build = HistoryBuilder::default();
+        for round in 0..20 + in_order {
+            let (at, turned) = (round * 1_000, u64::from(round < 20));
+            build = build
+                .grant("k", 10, at, at + 500, 2 * round + 1 + turned)
+                .grant("k", 10, at + 5, at + 500, 2 * round + 2 - turned);
+        }
+        build.history()
+    }
+
+    #[test]
+    fn a_tenth_of_the_pairs_may_be_turned_round() {
+        assert_eq!(
+            [179, 180].map(|in_order| check(&pairs(in_order)).len()),
+            [1, 0]
+        );
+    }
+
+    #[test]
+    fn a_pair_counts_only_if_both_waited_at_one_node_and_were_called_apart() {
+        let found = |first_wait_s, first_node: &str, called, ended| {
+            let mut history = pairs(0);
+            let first = &mut history.operations[0];
+            (first.called, first.ended) = (called * MS, ended * MS);
+            if let Call::Acquire { wait_s, node, .. } = &mut first.call {
+                (*wait_s, *node) = (first_wait_s, first_node.into());
+            }
+            check(&history).len()
+        };
+        assert_eq!(found(1, "a", 0, 6), 1);
+        assert_eq!(found(0, "a", 0, 6), 0);
+        assert_eq!(found(1, "b", 0, 6), 0);
+        assert_eq!(found(1, "a", 1, 6), 0);
+        assert_eq!(found(1, "a", 0, 5), 0);
+    }
+
+    #[test]
+    fn a_try_has_no_place_to_lose() {
+        let tried = HistoryBuilder::default().refused("k", 0, 0, 50, Refusal::TimedOut);
+        assert_eq!(count(tried.arrived(5).grant("k", 10, 6, 7, 1)), 0);
+    }
 }

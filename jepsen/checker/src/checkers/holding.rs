@@ -181,6 +181,8 @@ mod tests {
     fn a_lost_acquire_does_not_excuse_for_ever() {
         let held = |at| lost("k").refused("k", 0, at, at + 1, Refusal::TimedOut);
         assert_eq!(count(held(1_000)), 0);
+        assert_eq!(count(held(12_005)), 0);
+        assert_eq!(count(held(12_006)), 1);
         assert_eq!(count(held(100_000)), 1);
     }
 
@@ -216,6 +218,35 @@ mod tests {
             .fault("kill", "a", Some("a"), (9_000, 9_500), 1)
             .refused("k", 0, 13_000, 13_001, Refusal::TimedOut)
             .released("k", 1, 13_002, 13_003);
+        assert_eq!(count(build), 0);
+    }
+
+    #[test]
+    fn a_token_that_is_missing_before_the_last_grant_of_the_key_is_no_excuse() {
+        let found = |token| {
+            let build = lost("k")
+                .grant("k", 10, 10, 20, token)
+                .released("k", token, 30, 40)
+                .refused("k", 0, 50, 60, Refusal::TimedOut);
+            count(build.grant("other", 10, 70, 80, 3))
+        };
+        assert_eq!([1, 2].map(found), [0, 1]);
+    }
+
+    #[test]
+    fn a_hold_needs_its_token_when_the_first_try_is_answered() {
+        let build = lost("k")
+            .refused("k", 0, 10, 90, Refusal::TimedOut)
+            .refused("k", 0, 11, 12, Refusal::TimedOut)
+            .grant("other", 10, 20, 30, 1);
+        assert_eq!(count(build), 1);
+    }
+
+    #[test]
+    fn a_raw_wait_that_is_over_and_a_refused_try_say_nothing_about_the_key() {
+        let build = HistoryBuilder::default()
+            .refused("k", 1, 10, 1_000, Refusal::TimedOut)
+            .refused("k", 0, 10, 11, Refusal::Moved);
         assert_eq!(count(build), 0);
     }
 }

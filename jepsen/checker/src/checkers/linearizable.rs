@@ -524,4 +524,38 @@ mod tests {
         };
         assert_eq!(count(storm(102)), 1);
     }
+
+    fn free(unknown: usize, placed: impl IntoIterator<Item = OpId>) -> Configuration {
+        Configuration {
+            holder: Holder::None,
+            granted: 0,
+            unknown,
+            placed: placed.into_iter().collect(),
+        }
+    }
+
+    #[test]
+    fn an_explanation_is_dropped_only_for_one_that_has_used_no_more_and_placed_no_less() {
+        let mut all = Explanations::default();
+        assert!(all.add(free(1, [7])));
+        assert!(!all.add(free(2, [7])));
+        assert!(!all.add(free(1, [])));
+        assert!(all.add(free(0, [])));
+        assert!(all.add(free(1, [7, 8])));
+        assert_eq!(
+            Vec::from_iter(all.into_iter()),
+            [free(0, []), free(1, [7, 8])]
+        );
+    }
+
+    #[test]
+    fn too_many_explanations_are_joined_to_one_that_covers_them() {
+        let mut all = Explanations::default();
+        for op in 0..1_002 {
+            assert!(!all.are_too_many());
+            all.add(free(1 + op as usize, [op]));
+        }
+        assert!(all.are_too_many());
+        assert_eq!(all.join(), [free(1, 0..1_002)]);
+    }
 }

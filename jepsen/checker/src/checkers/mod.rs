@@ -127,5 +127,7 @@ mod tests {
         let names: Vec<&str> = found.iter().map(|v| v.checker.as_str()).collect();
         assert_eq!(names, ["exclusion", "linearizable"]);
         assert_eq!(found[0].ops, [1, 2]);
+        let call = "#2 client 2 acquire wait 60 s lease 10 s called 10.000000 ms";
+        assert!(found[0].text.contains(call), "{}", found[0].text);
     }
 }

@@ -270,4 +270,38 @@ mod tests {
         assert!(!unstalled.contain(11_000 * MS, 11_500 * MS));
         assert!(unstalled.contain(13_001 * MS, 14_000 * MS));
     }
+
+    #[test]
+    fn disturbances_that_overlap_count_once() {
+        let build = HistoryBuilder::default()
+            .stalled(3_000, 2_000)
+            .stalled(4_000, 2_000);
+        assert_eq!(quiet_time(&build.healed(10_000).history()), 6 * S);
+    }
+
+    #[test]
+    fn a_fault_disturbs_if_its_node_leads_at_any_time_of_it() {
+        let is_quiet = |from, to| {
+            let history = HistoryBuilder::default()
+                .leader(1, "a")
+                .leader(from, "b")
+                .leader(to, "a")
+                .fault("slow-disk", "b", None, (20_000, 60_000), 1)
+                .history();
+            QuietPeriods::of(&history).contain(30 * S, 31 * S)
+        };
+        assert!(is_quiet(2_000, 3_000));
+        assert!(!is_quiet(2_000, 50_000));
+        assert!(!is_quiet(40_000, 50_000));
+        assert!(is_quiet(65_000, 70_000));
+    }
+
+    #[test]
+    fn a_fault_of_a_follower_excuses_no_later_call() {
+        let later = HistoryBuilder::default()
+            .grant("k", 1, 50_000, 50_001, 1)
+            .at_node("b")
+            .history();
+        assert!(QuietPeriods::of(&killed("b")).contain_call(&later.operations[0]));
+    }
 }

@@ -95,4 +95,12 @@ mod tests {
         assert_eq!(count(lost().grant("k", 5, 1_200, 9_201, 1)), 1);
         assert_eq!(count(lost()), 1);
     }
+
+    #[test]
+    fn other_clients_are_promised_nothing() {
+        let other = HistoryBuilder::default()
+            .healed(1)
+            .refused("k", 0, 2, 3, Refusal::TimedOut);
+        assert_eq!(check(&other.history()), []);
+    }
 }

@@ -119,4 +119,15 @@ mod tests {
             .released("k", 1, 1_200, 1_210);
         assert_eq!(count(build), 1);
     }
+
+    #[test]
+    fn a_token_is_stale_once_any_greater_one_is_answered() {
+        let found = |called| {
+            let build = HistoryBuilder::default()
+                .grant("k", 1, 0, 90, 2)
+                .grant("k", 1, 0, 10, 3);
+            count(build.released("k", 1, called, 20))
+        };
+        assert_eq!([10, 11].map(found), [0, 1]);
+    }
 }

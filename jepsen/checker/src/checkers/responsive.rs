@@ -47,4 +47,14 @@ mod tests {
             assert_eq!(check(&history), [], "during the first start");
         }
     }
+
+    #[test]
+    fn neither_the_first_start_nor_a_pause_excuses_for_ever() {
+        let mut history = HistoryBuilder::default()
+            .leader(1, "b")
+            .fault("pause-long", "a", None, (1000, 5000), 1)
+            .history();
+        history.unresponsive.push(("a".to_owned(), 11 * S, 13 * S));
+        assert_eq!(check(&history).len(), 1);
+    }
 }

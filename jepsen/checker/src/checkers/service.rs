@@ -157,7 +157,7 @@ mod tests {
     fn a_client_that_finds_no_leader_while_others_are_served_is_found() {
         for (seconds, violations) in [(15, 0), (16, 1)] {
             let mut build = HistoryBuilder::default();
-            for at in (0..=seconds).map(|second| second * 1_000) {
+            for at in (0..=seconds).map(|second| 1_000 + second * 1_000) {
                 build = build
                     .refused("k", 0, at, at + 1, Refusal::Unserved)
                     .released("k", 1, at + 2, at + 3);
@@ -166,7 +166,9 @@ mod tests {
             for operation in &mut history.operations {
                 operation.client = is_served(operation).into();
             }
-            assert_eq!(check(&history).len(), violations);
+            let found = check(&history);
+            assert_eq!(found.len(), violations);
+            assert!(found.iter().all(|found| found.ops == [1, 33]), "{found:?}");
         }
     }
 
@@ -190,5 +192,28 @@ mod tests {
             .refused("k", 60, 10, 60_000, Refusal::TimedOut)
             .released("k", 1, 70_000, 70_001);
         assert_eq!(check(&idle.history()), []);
+    }
+
+    #[test]
+    fn the_time_counts_from_the_end_of_a_wait() {
+        let found = |served| {
+            let build = HistoryBuilder::default()
+                .released("k", 1, 0, 1_000)
+                .refused("k", 10, 2_000, 2_001, Refusal::NoLeader);
+            check(&build.released("k", 1, served, served).history())
+        };
+        assert_eq!(found(27_000), []);
+        assert!(found(27_001)[0].text.contains(" 26001.000000 ms"));
+    }
+
+    #[test]
+    fn only_the_loss_of_the_quorum_begins_the_time_anew() {
+        let found = |fault| {
+            let build = HistoryBuilder::default()
+                .refused("k", 0, 1, 30_000, Refusal::NoLeader)
+                .fault(fault, "b", None, (1_000, 2_000), 1);
+            check(&build.history()).len()
+        };
+        assert_eq!(["kill", "power"].map(found), [1, 0]);
     }
 }

@@ -63,4 +63,22 @@ mod tests {
         assert_eq!(found(&[500, 1000, 1500, 2000, 2500]), 1);
         assert_eq!(found(&[500, 9000]), 0);
     }
+
+    #[test]
+    fn a_look_may_take_700_ms() {
+        assert_eq!(found(&[500, 1200, 1900, 2200]), 0);
+        assert_eq!(found(&[500, 1200, 1900, 2201]), 1);
+        assert_eq!(found(&[500, 1201, 1900, 2201]), 0);
+    }
+
+    #[test]
+    fn the_role_alone_is_no_claim_to_lead() {
+        let replaced = HistoryBuilder::default().leads(1, "b", 8);
+        let mut history = (1..=5)
+            .fold(replaced, |build, look| build.leads(look * 500, "a", 7))
+            .history();
+        assert!(check(&history)[0].text.contains(" 2000.000000 ms"));
+        history.statuses[5].1.names_itself = false;
+        assert_eq!(check(&history), []);
+    }
 }

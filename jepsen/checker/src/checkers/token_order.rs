@@ -151,4 +151,27 @@ mod tests {
             .grant("d", 1, 12, 13, 1_000_003);
         assert_eq!(count(build), 2);
     }
+
+    #[test]
+    fn a_token_is_compared_with_the_greatest_one_before_its_call() {
+        let found = |called| {
+            let build = HistoryBuilder::default()
+                .grant("a", 1, 0, 4, 1)
+                .grant("b", 1, 0, 5, 3);
+            count(build.grant("c", 1, called, 8, 2))
+        };
+        assert_eq!([5, 6].map(found), [0, 1]);
+    }
+
+    #[test]
+    fn a_gap_that_was_reported_does_not_change_the_verdict_on_the_next() {
+        let found = |token| {
+            let build = HistoryBuilder::default()
+                .open("k", 1, 0)
+                .grant("a", 1, 1, 2, 3)
+                .open("k", 1, 3);
+            count(build.grant("b", 1, 4, 5, token))
+        };
+        assert_eq!([5, 6].map(found), [1, 2]);
+    }
 }
