@@ -120,7 +120,7 @@ def run():
         for axes, (name, points) in zip(all_axes, curves.items()):
             scale = "linear" if name == "nodes" else "log"
             curve(axes, [(count, cpu) for count, _, cpu in points], xlabel=name, xscale=scale, ylabel="CPU for an operation, µs")
-        curve(all_axes[-2], [(keys, size / 1e6) for keys, _, size, _ in restarts[:3]], xlabel="held keys", ylabel="snapshot, MB")
+        curve(all_axes[-2], [(keys / 1e3, size / 1e6) for keys, _, size, _ in restarts[:3]], xlabel="1,000 held keys", ylabel="snapshot, MB")
         curve(all_axes[-1], [(log, ms) for _, log, _, ms in restarts[2:]], xlabel="entries to replay", ylabel="restart, ms")
 
     report.plot("growth", 3, 3, draw)
