@@ -105,6 +105,7 @@ part_typescript_client() {
 
 part_simulation() {
     run "$target/debug/simulation" --brief --seeds "$seed..$((seed + 1000))" --minutes 2
+    run "$target/debug/simulation-next" --brief --seeds "$seed..$((seed + 3))" --faults update,kill
 }
 
 part_fuzzing() {

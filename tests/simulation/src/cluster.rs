@@ -8,6 +8,7 @@ use checker::history::{Damage, EventKind, NodeStatus, Recorder};
 use fastrand::Rng;
 use raft::node::Overview;
 use storage::REBUILD_ADVICE;
+use support::format_version::VERSION_MAX;
 
 use crate::context::{HostId, now_ms};
 use crate::network::Network;
@@ -80,6 +81,9 @@ impl Cluster {
         host.crash(storage::Crash::Kill);
         if is_refused && host.may_be_removed {
             return;
+        }
+        if host.is_downgraded && how.contains("start the newer build") {
+            return host.install(VERSION_MAX);
         }
         let node = host.address();
         if let Some(damage) = damage {

@@ -181,7 +181,8 @@ fn end_if_stuck(seed: u64) {
 
 /// Returns the command that repeats a run.
 fn repeat(seed: u64, args: &Args) -> String {
-    format!("simulation {} --trace", args.of_seed(seed).join(" "))
+    let program = env!("CARGO_BIN_NAME");
+    format!("{program} {} --trace", args.of_seed(seed).join(" "))
 }
 
 fn print(report: &Report) {

@@ -13,6 +13,7 @@ use raft::transport::PeerCredentials;
 use raft::type_config::Peer;
 use raft::{Node, Replica};
 use storage::{Crash, Options, SimulatedDisk, Storage};
+use support::format_version::{VERSION_MAX, VERSION_MIN};
 use support::net::{BoundPort, TcpListener};
 use ticketing::identities::Identities;
 use ticketing::server::{Server, ServerConfig};
@@ -39,8 +40,8 @@ const CONNECTIONS_MAX: usize = 256;
 /// The time in which a node reads its whole data directory, in milliseconds.
 pub(crate) const SCRUB_PERIOD_MS: u64 = 3_000;
 
-/// An update is never due.
-const DOWNGRADE_PERIOD: Duration = Duration::from_secs(1 << 30);
+/// Short, so that the switch to a newer format meets other faults.
+const DOWNGRADE_PERIOD: Duration = Duration::from_secs(1);
 
 /// The same limits as those of a server without settings.
 const LIMITS: Limits = Limits {
@@ -93,6 +94,10 @@ pub(crate) struct NodeHost {
     pub(crate) damage: Option<Damage>,
     /// True once an operator has asked to remove the node, which ends it.
     pub(crate) may_be_removed: bool,
+    /// The greatest format version that its build reads.
+    pub(crate) version_read: u8,
+    /// True if it had a newer build before, so that the cluster may have gone on without it.
+    pub(crate) is_downgraded: bool,
     settings: Settings,
     network: Network,
     random: Rng,
@@ -126,6 +131,12 @@ impl NodeHost {
             restart_at: 0,
             damage: None,
             may_be_removed: false,
+            version_read: if id.0 < settings.nodes {
+                VERSION_MIN
+            } else {
+                VERSION_MAX
+            },
+            is_downgraded: false,
             settings: settings.clone(),
             network,
             clock: Arc::new(ServerClock {
@@ -146,6 +157,15 @@ impl NodeHost {
 
     pub(crate) fn is_running(&self) -> bool {
         self.server.is_some()
+    }
+
+    /// Gives the stopped server the build that reads up to this format version.
+    pub(crate) fn install(&mut self, version: u8) {
+        tracing::info!(node = self.id.0, version, "gets a build");
+        if version != self.version_read {
+            self.is_downgraded = version < self.version_read;
+        }
+        self.version_read = version;
     }
 
     /// Starts the server. An error says why it does not start.

@@ -1,6 +1,7 @@
 //! One run: a cluster lives with its clients and faults, is healed, and is judged.
 
 use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -175,7 +176,13 @@ pub(crate) fn run(settings: &Settings, repeat: String) -> Report {
     let lived = life.live(settings);
     let flushed = recorder.flush();
     flushed.expect("a history in memory takes everything");
-    let history = History::of(records.take()).expect("the simulation writes a valid history");
+    let mut history = History::of(records.take()).expect("the simulation writes a valid history");
+    let kinds: BTreeSet<_> = history
+        .faults
+        .iter()
+        .map(|fault| &fault.begin.kind)
+        .collect();
+    history.info.faults = kinds.into_iter().cloned().collect();
     let mut verdict = Verdict::new(&history);
     verdict.violations.extend(lived.err().map(|text| Violation {
         checker: "inside".to_owned(),

@@ -10,6 +10,8 @@ mod fault;
 mod members;
 mod network;
 mod process;
+mod sessions;
+mod versions;
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -52,6 +54,8 @@ const KINDS: &[FaultKind] = &[
     ("suspend", Overlap::Free, |f| Box::pin(process::suspend(f))),
     ("terminate", Overlap::Free, |f| Box::pin(process::terminate(f))),
     ("rolling-restart", Overlap::Free, |f| Box::pin(process::restart_in_turn(f))),
+    ("planned-stop", Overlap::Alone, |f| Box::pin(sessions::stop_with_idle_session(f))),
+    ("update", Overlap::Free, |f| Box::pin(versions::update(f))),
     ("connections-reset", Overlap::Free, |f| Box::pin(network::reset(f))),
     ("connections-refused", Overlap::Free, |f| Box::pin(network::refuse(f))),
     ("rejecting-firewall", Overlap::Free, |f| Box::pin(network::reject_peers(f))),
@@ -64,6 +68,8 @@ const KINDS: &[FaultKind] = &[
     ("clients-cut-off", Overlap::Free, |f| Box::pin(network::cut_clients_off(f))),
     ("delay", Overlap::Free, |f| Box::pin(network::delay(f))),
     ("strangers", Overlap::Free, |f| Box::pin(network::flood(f))),
+    ("slow-reader", Overlap::Free, |f| Box::pin(sessions::never_read(f))),
+    ("far-election", Overlap::Alone, |f| Box::pin(network::elect_far_apart(f))),
     ("slow-disk", Overlap::Free, |f| Box::pin(disk::slow_down(f))),
     ("stuck-disk", Overlap::Free, |f| Box::pin(disk::stall(f))),
     ("full-disk", Overlap::Free, |f| Box::pin(disk::fill(f))),

@@ -1,6 +1,7 @@
 //! Links that are cut or slow, and connections that break.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 
 use raft::node::ELECTION_TIMEOUT_MS;
 use storage::Crash;
@@ -13,6 +14,9 @@ use crate::node::{CLIENT_PORT, PEER_PORT};
 
 /// How much longer packets take while all are late, in milliseconds.
 const DELAY_MS: u64 = 25;
+
+/// The same between distant sites, where an election may be over before its connection is made.
+const FAR_MS: Range<u64> = 30..80;
 
 /// Silent connections that a stranger keeps at each port, and how many it opens at once.
 const STRANGERS_MAX: usize = 1500;
@@ -121,6 +125,16 @@ pub(super) async fn delay(fault: Fault) {
     fault.hit_all();
     fault.network.set_delay(DELAY_MS);
     fault.last().await;
+    fault.network.set_delay(0);
+}
+
+/// Kills all nodes. They have to elect a leader, although they are far apart and not connected.
+pub(super) async fn elect_far_apart(mut fault: Fault) {
+    fault.network.set_delay(fault.random.u64(FAR_MS));
+    for node in fault.hit_all() {
+        fault.node(node).crash(Crash::Kill);
+    }
+    fault.until_whole().await;
     fault.network.set_delay(0);
 }
 

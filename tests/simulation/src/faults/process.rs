@@ -66,7 +66,8 @@ pub(super) async fn restart_in_turn(fault: Fault) {
     }
 }
 
-async fn stop(fault: &Fault, node: usize) {
+/// Stops a node in order, and waits for its end.
+pub(super) async fn stop(fault: &Fault, node: usize) {
     fault.node(node).terminate();
     let stopped = fault.until(|cluster| !cluster.nodes[node].is_running());
     fault.keep_down(&[node], stopped).await;

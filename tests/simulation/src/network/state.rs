@@ -43,6 +43,8 @@ pub(crate) struct Latency {
     pub(crate) disk_ms: Range<u64>,
     /// How many of a thousand writes are taken in part, and so arrive in pieces.
     pub(crate) split_permille: u32,
+    /// How many of a thousand dials arrive twice. The second connection is closed unused.
+    pub(crate) duplicate_permille: u32,
 }
 
 /// Something that is to happen.
@@ -54,6 +56,8 @@ enum Event {
     Dial(u64),
     /// The answer to it arrives.
     Dialled(u64),
+    /// The host closes a connection that no process has asked for.
+    Disown(u64),
     /// The kernels look for silent hosts.
     Probe,
 }
@@ -214,6 +218,7 @@ impl NetworkState {
                 Event::Packet { connection, from } => self.deliver_packets(connection, from),
                 Event::Dial(dial) => self.deliver_dial(dial),
                 Event::Dialled(dial) => self.deliver_answer(dial),
+                Event::Disown(dial) => self.stop_dialling(dial),
                 Event::Probe => self.probe(),
             }
         }
@@ -413,6 +418,17 @@ impl NetworkState {
     // New connections.
 
     pub(super) fn dial(&mut self, host: HostId, to: SocketAddr) -> u64 {
+        if self.random.u32(..1000) < self.latency.duplicate_permille {
+            let duplicate = self.dial_once(host, to);
+            self.plan(
+                now_ms() + self.latency.late_ms.end,
+                Event::Disown(duplicate),
+            );
+        }
+        self.dial_once(host, to)
+    }
+
+    fn dial_once(&mut self, host: HostId, to: SocketAddr) -> u64 {
         let moved = self.routes.get(&(host, host_of(to)));
         let to = moved.map_or(to, |reached| address_of(*reached, to.port()));
         let kernel = &mut self.kernels[host.0];

@@ -1,0 +1,71 @@
+//! Faults with a session of their own, which takes no lock.
+
+use std::io;
+
+use callers::{Connection, Dialer};
+use checker::history::EventKind;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use wire::{Release, Request, Token, encode_request};
+
+use super::fault::Fault;
+use super::process::stop;
+use crate::context::{HostId, enter};
+
+/// The requests that a client sends in a millisecond while it reads no answer.
+const UNREAD_PER_MS: usize = 16;
+
+/// The length of their key. A full batch of them fits into the small segments of simulated nodes.
+const KEY_BYTES: usize = 32;
+
+/// Sends requests and reads no answer. The server has to end the session and serve the others.
+pub(super) async fn never_read(mut fault: Fault) {
+    let node = fault.aim();
+    let Ok(mut session) = connect(&fault, node).await else {
+        return;
+    };
+    let key = "k".repeat(KEY_BYTES).parse().expect("it is a key");
+    let mut frame = Vec::new();
+    encode_request(
+        &Request::Release(Release {
+            token: Token::new(0),
+            key,
+        }),
+        &mut frame,
+    );
+    while session
+        .write_all(&frame.repeat(UNREAD_PER_MS))
+        .await
+        .is_ok()
+    {
+        fault.sleep(1).await;
+    }
+}
+
+/// Stops a node in order. An idle session has to hear `E not_active` last.
+pub(super) async fn stop_with_idle_session(mut fault: Fault) {
+    let node = fault.aim();
+    let said: io::Result<Vec<u8>> = async {
+        let mut session = connect(&fault, node).await?;
+        // The announcement of the leader shows that the handshake is over.
+        let mut said = vec![session.read_u8().await?];
+        stop(&fault, node).await;
+        session.read_to_end(&mut said).await?;
+        Ok(said)
+    }
+    .await;
+    if said.is_ok_and(|said| !said.ends_with(b"Enot_active\n")) {
+        let node = fault.node(node).address();
+        let how = "in a planned stop, without a last word to a session".to_owned();
+        fault
+            .cluster()
+            .recorder
+            .write(EventKind::Died { node, how });
+    }
+}
+
+/// Opens a session from the last host.
+async fn connect(fault: &Fault, node: usize) -> io::Result<Connection> {
+    let address = fault.node(node).address();
+    enter(HostId(fault.network.hosts() - 1));
+    fault.network.connect(&address).await
+}

@@ -1,0 +1,38 @@
+//! Updates of a running cluster, and their taking back.
+//!
+//! A build that reads one format version has no older one to play, and only restarts its nodes.
+//! `simulation-next` has two (`two-versions.patch`).
+
+use support::format_version::{VERSION_MAX, VERSION_MIN};
+
+use super::fault::Fault;
+use super::process::stop;
+use crate::cluster::Cluster;
+
+/// Of so many nodes one gets the older build.
+const DOWNGRADE_ONE_IN: u8 = 5;
+
+/// Restarts node after node, most of them with the newer build. If all have it then, the cluster
+/// has to go on to its format.
+pub(super) async fn update(mut fault: Fault) {
+    for node in fault.hit_all() {
+        let is_downgrade = fault.random.u8(..DOWNGRADE_ONE_IN) == 0;
+        stop(&fault, node).await;
+        fault.node(node).install(if is_downgrade {
+            VERSION_MIN
+        } else {
+            VERSION_MAX
+        });
+        fault.sleep(fault.duration_ms / fault.size as u64).await;
+    }
+    fault.until(has_final_format).await;
+}
+
+fn has_final_format(cluster: &Cluster) -> bool {
+    let hosts = &cluster.nodes[..cluster.size];
+    let mut written = hosts
+        .iter()
+        .map(|host| Some(host.seen.as_ref()?.version_written));
+    hosts.iter().any(|host| host.version_read != VERSION_MAX)
+        || written.all(|version| version == Some(VERSION_MAX))
+}
