@@ -202,6 +202,7 @@ part_recipes() {
 # They are compiled here, and not run: no figure of a shared machine is a verdict.
 part_benchmarks() {
     install protoc protobuf-compiler
+    install /usr/include/google/protobuf/descriptor.proto libprotobuf-dev
     run cargo fmt --manifest-path benches/Cargo.toml --all --check
     run cargo clippy --manifest-path benches/Cargo.toml --target-dir "$target/benches" --locked -- -D warnings
 }

@@ -17,9 +17,9 @@ optional() {
     not_run "${*:2} needs $1"
 }
 
-# install COMMAND PACKAGE: installs a package whose command is missing. One part does so at a time.
+# install COMMAND PACKAGE: installs a package whose command or file is missing. One part does so at a time.
 install() {
-    command -v "$1" >/dev/null || (
+    command -v "$1" >/dev/null || [ -f "$1" ] || (
         flock 9
         { run apt-get update -qq && run apt-get install -y -qq --no-install-recommends "$2"; } 9>&-
     ) 9>"$logs/apt.lock"
