@@ -359,6 +359,8 @@ mod tests {
             assert_eq!(bytes.len(), op.record_bytes());
             let record = read(&bytes, &salt).unwrap();
             assert_eq!((record.sequence, record.synced), (40, 8));
+            assert!(!record.is_head());
+            assert_eq!(record.is_purge(), matches!(op, Op::Purge { .. }));
             assert_eq!(record.op(), Ok(Some(op)));
         }
     }
@@ -397,5 +399,19 @@ mod tests {
             assert!(read(&bytes, &Salt::random().unwrap()).is_none());
         }
         assert!(read(&bytes, &Salt::HEAD).is_none());
+    }
+
+    #[test]
+    fn unused_bytes_must_be_zero_even_under_the_right_hash() {
+        let is_read = |at: usize, byte| {
+            let mut bytes = Vec::new();
+            write_op(&mut bytes, header(Salt::HEAD), &ops()[0]);
+            bytes[at] = byte;
+            seal(&mut bytes, &Salt::HEAD);
+            read(&bytes, &Salt::HEAD).is_some_and(|record| record.op().unwrap().is_some())
+        };
+        for at in [HEADER_BYTES - 1, HEADER_BYTES + VOTE_BYTES - 1] {
+            assert!(is_read(at, 0) && !is_read(at, 1), "byte {at}");
+        }
     }
 }

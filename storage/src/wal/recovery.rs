@@ -289,3 +289,6 @@ fn finish(
         .map_err(|error| Error::io("sync", path, error))?;
     Ok(watermark)
 }
+
+#[cfg(test)]
+mod tests;
