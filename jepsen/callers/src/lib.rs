@@ -9,6 +9,7 @@
 
 mod dial;
 mod drive;
+mod idle_session;
 mod last_client;
 pub mod official;
 mod queues;
@@ -22,6 +23,7 @@ use clap::ValueEnum;
 use checker::Error;
 
 pub use dial::{ByteStream, Connecting, Connection, Dialer, answer_challenge};
+pub use idle_session::IdleSession;
 pub use last_client::acquire_every_key;
 pub use raw_client::{Connector, SentCall, Session};
 pub use worker::{ClientSetup, Clients, Worker};

@@ -14,7 +14,6 @@ use std::sync::Arc;
 use crate::network::Host;
 use checker::Error;
 use checker::history::{Damage, EventKind, Recorder};
-use last_word::IdleSession;
 
 pub(crate) use clock::can_shift_clocks;
 pub(crate) use disk::{FileSystem, PowerSwitch};
@@ -133,10 +132,10 @@ impl Cluster {
     /// node did not run.
     pub(crate) async fn terminate(&mut self, index: usize) -> bool {
         let node = &mut self.nodes[index];
-        let session = IdleSession::open(&node.address, self.settings.certificate.as_ref()).await;
+        let session = last_word::listen(&node.address, self.settings.certificate.as_ref()).await;
         let mut ended = node.terminate().await;
         if let (Ok(true), Some(session)) = (&ended, session)
-            && session.has_ended_silently().await
+            && last_word::is_missing(session).await
         {
             ended = Err("after SIGTERM, without a last word to a session".to_owned());
         }

@@ -92,6 +92,7 @@ impl Settings {
             late_permille: random.u32(0..10),
             disk_ms: 0..random.u64(1..8),
             split_permille: [0, 10, 300][random.usize(..3)],
+            // From a generator of its own, so that the seeds in `tests/seeds.rs` keep their settings.
             duplicate_permille: [0, 0, 100][Rng::with_seed(!seed).usize(..3)],
         };
         let nodes = [3, 3, 3, 3, 3, 3, 5, 5, 1, 2, 4, 7][random.usize(..12)];

@@ -59,9 +59,15 @@ pub(super) async fn terminate(mut fault: Fault) {
 }
 
 /// Restarts node after node, without waiting for any to be ready.
-pub(super) async fn restart_in_turn(fault: Fault) {
+pub(super) async fn restart_in_turn(mut fault: Fault) {
+    restart_each(&mut fault, |_, _| ()).await;
+}
+
+/// The same, with a `change` of each node while it is stopped.
+pub(super) async fn restart_each(fault: &mut Fault, change: fn(&mut Fault, usize)) {
     for node in fault.hit_all() {
-        stop(&fault, node).await;
+        stop(fault, node).await;
+        change(fault, node);
         fault.sleep(fault.duration_ms / fault.size as u64).await;
     }
 }

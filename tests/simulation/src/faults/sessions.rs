@@ -2,9 +2,9 @@
 
 use std::io;
 
-use callers::{Connection, Dialer};
+use callers::{Connection, Dialer, IdleSession};
 use checker::history::EventKind;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::AsyncWriteExt;
 use wire::{Release, Request, Token, encode_request};
 
 use super::fault::Fault;
@@ -44,16 +44,12 @@ pub(super) async fn never_read(mut fault: Fault) {
 /// Stops a node in order. An idle session has to hear `E not_active` last.
 pub(super) async fn stop_with_idle_session(mut fault: Fault) {
     let node = fault.aim();
-    let said: io::Result<Vec<u8>> = async {
-        let mut session = connect(&fault, node).await?;
-        // The announcement of the leader shows that the handshake is over.
-        let mut said = vec![session.read_u8().await?];
-        stop(&fault, node).await;
-        session.read_to_end(&mut said).await?;
-        Ok(said)
-    }
-    .await;
-    if said.is_ok_and(|said| !said.ends_with(b"Enot_active\n")) {
+    let session = async { IdleSession::open(connect(&fault, node).await?).await };
+    let Ok(session) = session.await else {
+        return;
+    };
+    stop(&fault, node).await;
+    if session.has_ended_silently().await {
         let node = fault.node(node).address();
         let how = "in a planned stop, without a last word to a session".to_owned();
         fault

@@ -6,7 +6,7 @@
 use support::format_version::{VERSION_MAX, VERSION_MIN};
 
 use super::fault::Fault;
-use super::process::stop;
+use super::process::restart_each;
 use crate::cluster::Cluster;
 
 /// Of so many nodes one gets the older build.
@@ -15,17 +15,16 @@ const DOWNGRADE_ONE_IN: u8 = 5;
 /// Restarts node after node, most of them with the newer build. If all have it then, the cluster
 /// has to go on to its format.
 pub(super) async fn update(mut fault: Fault) {
-    for node in fault.hit_all() {
-        let is_downgrade = fault.random.u8(..DOWNGRADE_ONE_IN) == 0;
-        stop(&fault, node).await;
-        fault.node(node).install(if is_downgrade {
-            VERSION_MIN
-        } else {
-            VERSION_MAX
-        });
-        fault.sleep(fault.duration_ms / fault.size as u64).await;
-    }
+    restart_each(&mut fault, install).await;
     fault.until(has_final_format).await;
+}
+
+fn install(fault: &mut Fault, node: usize) {
+    let version = match fault.random.u8(..DOWNGRADE_ONE_IN) {
+        0 => VERSION_MIN,
+        _ => VERSION_MAX,
+    };
+    fault.node(node).install(version);
 }
 
 fn has_final_format(cluster: &Cluster) -> bool {
