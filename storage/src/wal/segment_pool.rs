@@ -154,8 +154,11 @@ impl SegmentPool {
     /// Recycles segments that are not needed any more. It must be durable already that they are
     /// not.
     pub(crate) fn release(&self, segments: impl IntoIterator<Item = Arc<Segment>>) {
-        self.shared.lock().released.extend(segments);
-        self.shared.changed.notify_all();
+        // The writer calls this after every sync, nearly always with none: that wakes no thread.
+        for segment in segments {
+            self.shared.lock().released.push_back(segment);
+            self.shared.changed.notify_all();
+        }
         if let Some(spares) = &self.spares {
             self.shared.recycle_now(spares);
         }
