@@ -19,7 +19,9 @@ fn every_patch_with_a_bug_applies_to_the_sources() {
         patches += 1;
         let patch = fs::read_to_string(&path).expect("a patch is text");
         let name = path.display();
-        let has_run = patch.contains("\nFaults: ") || patch.contains("\nSimulation:");
+        let has_run = ["\nFaults: ", "\nSimulation:", "\nTests: "]
+            .iter()
+            .any(|line| patch.contains(line));
         assert!(has_run, "{name} names no run that finds it");
         let hunks = hunks(&patch);
         assert!(!hunks.is_empty(), "{name} changes nothing");

@@ -7,6 +7,7 @@
 //!
 //! A new workload is a function there or a file here, and a variant of [`Workload`].
 
+mod cancellations;
 mod dial;
 mod drive;
 mod idle_session;
@@ -45,6 +46,8 @@ pub enum Workload {
     StaleTokens,
     /// Connections that come and go
     Reconnects,
+    /// Callers that drop their futures, beside others on the same client
+    Cancellations,
     /// A register behind a lock, with and without a check of tokens
     Register,
     /// Hundreds of clients on few connections, thousands of keys
@@ -68,6 +71,7 @@ impl Workload {
             Self::TryLock => drive::start(clients, workload::try_lock),
             Self::StaleTokens => drive::start(clients, workload::stale_tokens),
             Self::Reconnects => reconnects::start(clients),
+            Self::Cancellations => cancellations::start(clients),
             Self::Register => register::start(clients),
             Self::Crowd => drive::start(clients, workload::crowd),
         }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use client::{Client, ReleaseOutcome, Ticket};
+use tokio::time::{Instant, sleep_until, timeout};
 
 use checker::history::{Answer, Call, ClientKind, Name, Outcome, Recorder, Refusal, UnknownReason};
 
@@ -19,6 +20,27 @@ pub async fn acquire(
     let outcome = acquired(&result, || recorder.now());
     recorder.finish(op, outcome);
     (outcome, result.ok())
+}
+
+/// Acquires like [`acquire`], but drops the future after `patience`. That call is written down as
+/// ended only with its wait, because the server may grant it until then.
+pub(crate) async fn acquire_or_cancel(
+    recorder: &Recorder,
+    client: u32,
+    official_client: &Client,
+    key: &str,
+    times: (u8, u8),
+    patience: Duration,
+) -> Option<Ticket> {
+    let op = recorder.invoke(client, acquire_call(key, times));
+    let wait_over = Instant::now() + Duration::from_secs(times.0.into());
+    let Ok(result) = timeout(patience, ask(official_client, key, times)).await else {
+        sleep_until(wait_over).await;
+        recorder.finish(op, Outcome::Info(UnknownReason::Cancelled));
+        return None;
+    };
+    recorder.finish(op, acquired(&result, || recorder.now()));
+    result.ok()
 }
 
 /// Releases a ticket for the client with this number.

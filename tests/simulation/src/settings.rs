@@ -18,7 +18,7 @@ const BRIEF_MS: u64 = 8_000;
 
 /// The workloads that seeds draw from. A register would not outlive its process, and a crowd would
 /// only take time.
-pub(crate) const WORKLOADS: [Workload; 7] = [
+pub(crate) const WORKLOADS: [Workload; 8] = [
     Workload::Mutex,
     Workload::Uncontended,
     Workload::Expiry,
@@ -26,6 +26,7 @@ pub(crate) const WORKLOADS: [Workload; 7] = [
     Workload::TryLock,
     Workload::StaleTokens,
     Workload::Reconnects,
+    Workload::Cancellations,
 ];
 
 /// The settings of one run.
@@ -92,7 +93,7 @@ impl Settings {
             late_permille: random.u32(0..10),
             disk_ms: 0..random.u64(1..8),
             split_permille: [0, 10, 300][random.usize(..3)],
-            // From a generator of its own, so that the seeds in `tests/seeds.rs` keep their settings.
+            // From a generator of its own, so that older seeds keep their other settings.
             duplicate_permille: [0, 0, 100][Rng::with_seed(!seed).usize(..3)],
         };
         let nodes = [3, 3, 3, 3, 3, 3, 5, 5, 1, 2, 4, 7][random.usize(..12)];

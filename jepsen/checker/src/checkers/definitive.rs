@@ -114,6 +114,7 @@ mod tests {
             assert_eq!(count(lost(why)), 1);
         }
         assert_eq!(count(lost(UnknownReason::Vanished)), 0);
+        assert_eq!(count(lost(UnknownReason::Cancelled)), 0);
         let release = HistoryBuilder::default().release_lost("k", 1, 10_000, 10_100);
         assert_eq!(count(release), 1);
     }

@@ -198,6 +198,8 @@ pub enum UnknownReason {
     Silent,
     /// The client went away on purpose.
     Vanished,
+    /// The caller of the official client dropped its future.
+    Cancelled,
     /// The official client does not know, or has released a grant that came too late.
     Indeterminate,
     /// The official client got a grant of which nothing was left, and releases it.

@@ -222,9 +222,10 @@ fn count(history: &History) -> RunCounts {
     let operations = &history.operations;
     let acquires = operations.iter();
     let acquires = acquires.filter(|op| matches!(op.call, Call::Acquire { .. }));
+    let is_on_purpose = |why| matches!(why, UnknownReason::Vanished | UnknownReason::Cancelled);
     let unknown = operations
         .iter()
-        .filter(|op| matches!(op.outcome, Outcome::Info(why) if why != UnknownReason::Vanished));
+        .filter(|op| matches!(op.outcome, Outcome::Info(why) if !is_on_purpose(why)));
     let mut faults = BTreeMap::new();
     for fault in history.faults.iter().filter(|fault| fault.evidence() > 0) {
         *faults.entry(fault.begin.kind.clone()).or_default() += 1;
