@@ -188,7 +188,8 @@ impl Acquire {
         let checked = self.check()?;
         match self.permits {
             None => self.ask_until_answered(checked).await,
-            Some(permits) => self.ask_for_permit(checked, permits).await,
+            // Boxed, so that the future of an ordinary lock stays small.
+            Some(permits) => Box::pin(self.ask_for_permit(checked, permits)).await,
         }
     }
 

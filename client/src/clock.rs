@@ -128,7 +128,8 @@ pub(crate) async fn timeout_at<T>(
     future: impl Future<Output = T>,
 ) -> Option<T> {
     let over = async {
-        if sleep_until(home, deadline).await.is_err() {
+        // Boxed, because few calls come this far and each would carry the timer around.
+        if Box::pin(sleep_until(home, deadline)).await.is_err() {
             // The runtime has ended, and with it the client, which ends `future`.
             pending::<()>().await;
         }

@@ -4,7 +4,13 @@
 //! All that has arrived is processed before anything is written, so the requests of many callers
 //! share one write. Frames are made only when the socket takes bytes, so the wait in a frame is
 //! right at the time of its sending.
+//!
+//! Callers that are answered together often make their next requests within a turn of the runtime.
+//! So after several answers the task yields before it writes. The server then gets those requests
+//! at once, and pays for one log entry and one sync. No timer is involved, and a single answer
+//! causes no yield.
 
+use std::convert::Infallible;
 use std::future::{Future as _, poll_fn};
 use std::pin::Pin;
 use std::sync::Arc;
@@ -12,6 +18,7 @@ use std::task::{Context, Poll};
 
 use tokio::io::{AsyncRead as _, AsyncWrite as _, ReadBuf};
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
+use tokio::task::yield_now;
 use tokio::time::{Instant, Sleep};
 use wire::{Decode, Reason, Reply, decode_reply, decode_unknown_reason};
 
@@ -30,6 +37,9 @@ const WRITE_BYTES: usize = 16 * 1024;
 
 /// The most messages that are taken at once.
 const MESSAGES: usize = 256;
+
+/// The yields after several answers. The first caller's request ends one of them early.
+const YIELDS: usize = 2;
 
 /// Serves calls over `connection` until it ends. Then every call was answered or handed on. Returns
 /// whether the lock table ever answered on this connection.
@@ -66,7 +76,8 @@ pub(crate) async fn run(dispatcher: Arc<Dispatcher>, index: usize, connection: C
     let reason = if session.dispatcher.is_closed() {
         DisconnectReason::Closed
     } else {
-        poll_fn(|cx| session.poll(cx)).await
+        let Err(reason) = session.serve().await;
+        reason
     };
     session.end(reason)
 }
@@ -100,16 +111,29 @@ struct Session {
 }
 
 impl Session {
-    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<DisconnectReason> {
-        match self.advance(cx) {
-            Ok(()) => Poll::Pending,
-            Err(reason) => Poll::Ready(reason),
+    async fn serve(&mut self) -> Result<Infallible, DisconnectReason> {
+        loop {
+            poll_fn(|cx| self.poll_answers(cx)).await?;
+            for _ in 0..YIELDS {
+                yield_now().await;
+            }
+            // A read comes first, as always: a caller may have kept the thread past the deadline
+            // of a call whose answer is there. It causes no yield, or nothing might be written.
+            poll_fn(|cx| Poll::Ready(self.read(cx).and_then(|_| self.advance(cx)))).await?;
         }
     }
 
-    /// Does all that can be done now. Afterwards each source of more work has the task's waker.
+    /// Does all that can be done now. Ready, without a write, once several answers came together.
+    fn poll_answers(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), DisconnectReason>> {
+        if self.read(cx)? > 1 {
+            return Poll::Ready(Ok(()));
+        }
+        self.advance(cx)?;
+        Poll::Pending
+    }
+
+    /// Takes messages, keeps time and writes. Afterwards each of these has the task's waker.
     fn advance(&mut self, cx: &mut Context<'_>) -> Result<(), DisconnectReason> {
-        self.read(cx)?;
         self.take_messages(cx)?;
         loop {
             let now = Instant::now();
@@ -122,11 +146,13 @@ impl Session {
         Ok(())
     }
 
-    fn read(&mut self, cx: &mut Context<'_>) -> Result<(), DisconnectReason> {
+    /// Takes all replies that have arrived. Returns their number.
+    fn read(&mut self, cx: &mut Context<'_>) -> Result<usize, DisconnectReason> {
+        let mut replies = 0;
         loop {
             let mut buf = ReadBuf::new(&mut self.input[self.filled..]);
             match Pin::new(&mut self.stream).poll_read(cx, &mut buf) {
-                Poll::Pending => return Ok(()),
+                Poll::Pending => return Ok(replies),
                 Poll::Ready(Err(_)) => return Err(DisconnectReason::Lost),
                 Poll::Ready(Ok(())) => {
                     let count = buf.filled().len();
@@ -136,16 +162,17 @@ impl Session {
                     self.filled += count;
                 }
             }
-            self.decode()?;
+            replies += self.decode()?;
         }
     }
 
-    fn decode(&mut self) -> Result<(), DisconnectReason> {
-        let mut start = 0;
+    fn decode(&mut self) -> Result<usize, DisconnectReason> {
+        let (mut start, mut replies) = (0, 0);
         loop {
             match decode_reply(&self.input[start..self.filled]) {
                 Decode::Complete(reply, consumed) => {
                     start += consumed;
+                    replies += 1;
                     self.take_reply(reply)?;
                 }
                 Decode::Incomplete(keep_alives) => {
@@ -165,7 +192,7 @@ impl Session {
         }
         self.input.copy_within(start..self.filled, 0);
         self.filled -= start;
-        Ok(())
+        Ok(replies)
     }
 
     fn take_reply(&mut self, reply: Reply) -> Result<(), DisconnectReason> {
