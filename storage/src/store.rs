@@ -215,6 +215,11 @@ impl Storage {
         self.directory.wal.metrics()
     }
 
+    /// Returns the number of segments that the log needs: at least one.
+    pub fn log_segments(&self) -> usize {
+        self.directory.wal.segments().len()
+    }
+
     /// Returns the state of the log's disk reserve. It does not keep the directory open.
     pub fn reserve(&self) -> Arc<DiskReserve> {
         self.directory.wal.reserve()

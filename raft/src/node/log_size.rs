@@ -12,7 +12,8 @@
 //!   would so keep any length of log alive. Above [`LOG_BYTES_MAX`] the leader does not send it
 //!   what is to be purged; openraft then purges, and sends a snapshot instead.
 //! - While the disk is full (see [`storage::DiskReserve`]) all of that comes at once, so that
-//!   the log goes round in the files that it has.
+//!   the log goes round in the files that it has: a snapshot after one segment, and one kept.
+//! - While its reserve is low, new entries may be waiting for room. Then nothing is kept.
 //!
 //! openraft's own purging is switched off: it counts entries only.
 
@@ -30,15 +31,9 @@ use crate::type_config::LogId;
 /// four seconds. More would lengthen a restart; less would write more snapshot than log.
 const SNAPSHOT_LOG_BYTES: u64 = 32 << 20;
 
-/// The same while the disk is full.
-const SNAPSHOT_LOG_BYTES_FULL: u64 = storage::SEGMENT_BYTES as u64;
-
 /// Most log that is kept behind the newest snapshot: a peer that was away for a moment is then
 /// served from the log, not with a whole snapshot.
 const KEPT_LOG_BYTES: u64 = 8 << 20;
-
-/// The same while the disk is full.
-const KEPT_LOG_BYTES_FULL: u64 = storage::SEGMENT_BYTES as u64;
 
 /// Length of the log above which nothing is kept for followers that lag.
 const LOG_BYTES_MAX: u64 = 96 << 20;
@@ -73,8 +68,8 @@ struct LogState {
     bytes_behind_snapshot: u64,
     /// The newest entry so far before the end of the snapshot that it need not be kept.
     kept_behind: Option<u64>,
-    /// The disk has no room.
-    full: bool,
+    /// While the disk has no room: the bytes that bring a snapshot, and that are kept behind it.
+    full: Option<u64>,
 }
 
 /// The steps that keep the log short.
@@ -90,10 +85,7 @@ struct Steps {
 
 impl LogState {
     fn steps(&self, kept_entries: u64) -> Steps {
-        let snapshot_bytes = match self.full {
-            true => SNAPSHOT_LOG_BYTES_FULL,
-            false => SNAPSHOT_LOG_BYTES,
-        };
+        let snapshot_bytes = self.full.unwrap_or(SNAPSHOT_LOG_BYTES);
         let by_count = self
             .snapshot
             .and_then(|index| index.checked_sub(kept_entries));
@@ -103,7 +95,7 @@ impl LogState {
         Steps {
             snapshot: self.applied > self.snapshot && self.bytes_behind_snapshot >= snapshot_bytes,
             purge: purge.filter(|index| Some(*index) > self.purged),
-            at_once: self.full || self.bytes >= LOG_BYTES_MAX,
+            at_once: self.full.is_some() || self.bytes >= LOG_BYTES_MAX,
         }
     }
 }
@@ -139,12 +131,14 @@ impl LogSizeLimit {
 
     fn look(&self) -> LogState {
         let storage = &self.storage;
-        let full = storage.reserve().is_short();
-        let kept = if full {
-            KEPT_LOG_BYTES_FULL
+        let reserve = storage.reserve();
+        // No purge frees the one segment that is being written.
+        let full = if reserve.is_low() && storage.log_segments() > 1 {
+            Some(0)
         } else {
-            KEPT_LOG_BYTES
+            reserve.is_short().then(|| reserve.segment_bytes())
         };
+        let kept = full.unwrap_or(KEPT_LOG_BYTES);
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         let index = |id: Option<LogId>| id.map(|id| id.index());
@@ -190,6 +184,7 @@ mod tests {
     }
 
     const KEPT_ENTRIES: u64 = 100;
+    const SEGMENT_BYTES: u64 = storage::SEGMENT_BYTES as u64;
 
     /// A log that needs nothing.
     fn idle() -> LogState {
@@ -223,12 +218,12 @@ mod tests {
         };
         assert!(!steps(nothing_new).snapshot);
         let on_a_full_disk = LogState {
-            bytes_behind_snapshot: SNAPSHOT_LOG_BYTES_FULL,
+            bytes_behind_snapshot: SEGMENT_BYTES,
             ..idle()
         };
         assert!(!steps(on_a_full_disk).snapshot);
         let on_a_full_disk = LogState {
-            full: true,
+            full: Some(SEGMENT_BYTES),
             ..on_a_full_disk
         };
         assert!(steps(on_a_full_disk).snapshot);
@@ -264,7 +259,7 @@ mod tests {
             ..idle()
         }));
         assert!(at_once(LogState {
-            full: true,
+            full: Some(SEGMENT_BYTES),
             ..idle()
         }));
     }

@@ -1,9 +1,10 @@
-//! Answers the control requests of peers, and decides whose votes may reach Raft.
+//! Answers the control requests of peers, and decides which votes and entries may reach Raft.
 
 use std::sync::{Arc, OnceLock};
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
+use storage::DiskReserve;
 
 use super::bootstrap::{answers, participant};
 use super::context::NodeContext;
@@ -21,6 +22,7 @@ use crate::transport::{PeerHandler, PeerIdentity};
 /// there first; until [`open`](Self::open) it answers that the node is starting.
 pub(crate) struct PeerService {
     removed_nodes: Arc<RemovedNodes>,
+    reserve: Arc<DiskReserve>,
     node: OnceLock<Responder>,
 }
 
@@ -33,9 +35,10 @@ pub(crate) struct Responder {
 }
 
 impl PeerService {
-    pub(crate) fn new(removed_nodes: Arc<RemovedNodes>) -> Self {
+    pub(crate) fn new(removed_nodes: Arc<RemovedNodes>, reserve: Arc<DiskReserve>) -> Self {
         Self {
             removed_nodes,
+            reserve,
             node: OnceLock::new(),
         }
     }
@@ -68,6 +71,10 @@ impl PeerHandler for PeerService {
         }
         let known = members.nodes().map(|(_, peer)| peer).chain(&context.peers);
         Some(known.map(|peer| peer.raft.clone()).collect())
+    }
+
+    fn admits_entries(&self, bytes: usize) -> bool {
+        self.reserve.has_room(bytes)
     }
 
     fn admits_vote(&self, id: u64) -> bool {

@@ -18,8 +18,9 @@ use super::error::Error;
 use super::messages::{check_leader_vote, decode};
 use crate::type_config::{LogEntry, LogId, TypeConfig, Vote};
 
-/// Encoded entries after which a request is divided, in bytes. A larger entry is sent alone.
-const PART_BYTES_MAX: usize = 1024 * 1024;
+/// Encoded entries after which a request is divided, in bytes. A larger entry is sent alone. A
+/// follower takes a part whole or not at all, so it is small beside the reserve of its log.
+const PART_BYTES_MAX: usize = 64 * 1024;
 
 /// Allowance for an entry besides its payload, in bytes.
 const ENTRY_BYTES: usize = 64;
@@ -185,7 +186,7 @@ mod tests {
 
     #[test]
     fn a_large_request_is_divided_into_parts_that_follow_each_other() {
-        let sizes = [900_000, 200_000, 2_000_000, 1, 1, 500_000, 600_000];
+        let sizes = [56_000, 12_500, 125_000, 1, 1, 31_000, 37_500];
         let entries = sizes
             .iter()
             .zip(10..)

@@ -65,6 +65,9 @@ pub(super) enum Denial {
     /// Raft stopped.
     #[error("raft stopped")]
     Stopped,
+    /// The log has no room for these entries until it is purged.
+    #[error("the log has no room")]
+    NoRoom,
 }
 
 impl From<Denial> for Error {

@@ -6,12 +6,17 @@
 //! **The answer.** The log owns [`SPARE_SEGMENTS`] files more than it needs, allocated and written
 //! once, each of a segment's size. The next segment is one of them under a new name, and each purge
 //! gives files back. So the log reuses its files, and takes room from the file system only to fill
-//! the reserve again. This suffices as long as the writes between two purges fit into the reserve.
-//! The component that decides about purges bounds the log and those writes. When a part of the
-//! reserve cannot be replaced, it purges as early as it can.
+//! the reserve again. When a part of the reserve cannot be replaced, the component that decides
+//! about purges purges early.
 //!
-//! The reserve is *low* when half of it is used. A leader then refuses requests that make the log
-//! grow, and leaves the rest for releases, snapshots and a start.
+//! The reserve is *low* when half of it is used. A leader then refuses acquires, and leaves the
+//! rest for releases, snapshots and a start.
+//!
+//! **Writes can be faster than purges**: a follower catches up, or releases go on while a snapshot
+//! is slow. The writer can't wait for a purge, which is a record behind the others in its queue. So
+//! entries wait before they reach Raft, until [`DiskReserve::has_room`] says that they fit into
+//! the files that the log owns. The segment that is being written does not count there. It takes
+//! the small records that can't wait: votes, purges and the entries that Raft makes itself.
 //!
 //! The files of metadata and snapshots have their full length from the first start on, so they need
 //! no room either. All of this holds for file systems that write in place (ext4, XFS). A file
@@ -20,6 +25,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use super::segment::HEAD_BYTES_MAX;
 use crate::disk::DiskFile;
 use crate::error::Error;
 
@@ -29,11 +35,15 @@ pub const SPARE_SEGMENTS: usize = 8;
 /// The files of the reserve, by the numbers in their names.
 pub(crate) type SpareFiles = [Option<Arc<dyn DiskFile>>; SPARE_SEGMENTS];
 
-/// The state of the disk reserve. One thread updates it, any may read it.
+/// The state of the disk reserve. The log updates it, and any thread may read it.
 #[derive(Debug)]
 pub struct DiskReserve {
     segment_bytes: u64,
     spares: AtomicU64,
+    /// The next segment is prepared.
+    prepared: AtomicBool,
+    /// Bytes of the records that are submitted and not written yet.
+    unwritten: AtomicU64,
     /// The last attempt to make a spare file failed.
     stuck: AtomicBool,
     disk_free_bytes: AtomicU64,
@@ -44,6 +54,8 @@ impl DiskReserve {
         DiskReserve {
             segment_bytes: segment_bytes.into(),
             spares: AtomicU64::new(spares as u64),
+            prepared: AtomicBool::new(false),
+            unwritten: AtomicU64::new(0),
             stuck: AtomicBool::new(false),
             disk_free_bytes: AtomicU64::new(disk_free_bytes),
         }
@@ -51,7 +63,38 @@ impl DiskReserve {
 
     /// Updates the number of files.
     pub(crate) fn set_spares(&self, spares: usize) {
-        self.spares.store(spares as u64, Ordering::Relaxed);
+        self.spares.store(spares as u64, Ordering::SeqCst);
+    }
+
+    /// Notes whether the next segment is prepared. A file must not count as a spare one as well.
+    pub(crate) fn set_prepared(&self, prepared: bool) {
+        self.prepared.store(prepared, Ordering::SeqCst);
+    }
+
+    /// Counts records that were submitted.
+    pub(crate) fn add_unwritten(&self, bytes: usize) {
+        self.unwritten.fetch_add(bytes as u64, Ordering::SeqCst);
+    }
+
+    /// Counts records that were written.
+    pub(crate) fn remove_unwritten(&self, bytes: usize) {
+        self.unwritten.fetch_sub(bytes as u64, Ordering::SeqCst);
+    }
+
+    /// Returns true if entries of so many bytes fit behind all that is submitted, without a new
+    /// file. The caller includes the entries that it has let pass and Raft may not have submitted.
+    pub fn has_room(&self, entry_bytes: usize) -> bool {
+        // Read in this order, a race with the log can only show less room than there is.
+        let bytes = entry_bytes as u64 + self.unwritten.load(Ordering::SeqCst);
+        let prepared = u64::from(self.prepared.load(Ordering::SeqCst));
+        let files = prepared + self.spares.load(Ordering::SeqCst);
+        // Twice, because an entry that does not fit leaves up to its own length unused.
+        2 * bytes <= files * (self.segment_bytes - HEAD_BYTES_MAX as u64)
+    }
+
+    /// Returns the size of a segment in bytes.
+    pub fn segment_bytes(&self) -> u64 {
+        self.segment_bytes
     }
 
     /// Notes the result of the last attempt to make a file.

@@ -117,7 +117,7 @@ impl Wal {
         )
         .map_err(threads_failed)?;
         let reserve = pool.reserve();
-        let queue = Arc::new(WriteQueue::new(failure));
+        let queue = Arc::new(WriteQueue::new(failure, Arc::clone(&reserve)));
         let live = Arc::new(Mutex::new(LiveSegments {
             index: log.index,
             segments: log.segments,

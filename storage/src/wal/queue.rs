@@ -3,10 +3,11 @@
 use std::collections::VecDeque;
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::Notify;
 
+use super::disk_reserve::DiskReserve;
 use super::record::Op;
 use crate::error::Error;
 use crate::failure::Failure;
@@ -60,6 +61,7 @@ pub(crate) struct WriteQueue {
     filled: Condvar,
     drained: Notify,
     failure: Failure,
+    reserve: Arc<DiskReserve>,
     /// The number of submitted operations that are durable.
     durable: AtomicU64,
 }
@@ -77,12 +79,13 @@ struct Pending {
 }
 
 impl WriteQueue {
-    pub(crate) fn new(failure: Failure) -> WriteQueue {
+    pub(crate) fn new(failure: Failure, reserve: Arc<DiskReserve>) -> WriteQueue {
         WriteQueue {
             pending: Mutex::default(),
             filled: Condvar::new(),
             drained: Notify::new(),
             failure,
+            reserve,
             durable: AtomicU64::new(0),
         }
     }
@@ -97,7 +100,9 @@ impl WriteQueue {
         // Checked under the lock. The IO thread sets the failure first and then empties the queue
         // under the lock, so no request stays in it.
         self.failure.check()?;
-        pending.bytes += bytes(&request);
+        let bytes = bytes(&request);
+        self.reserve.add_unwritten(bytes);
+        pending.bytes += bytes;
         pending.submitted += request.ops.len() as u64;
         pending.requests.push_back(request);
         let submitted = pending.submitted;
@@ -175,6 +180,7 @@ impl WriteQueue {
     /// Completes a durable batch, in order.
     pub(crate) fn complete(&self, batch: Vec<WriteRequest>) {
         let ops: usize = batch.iter().map(|request| request.ops.len()).sum();
+        self.reserve.remove_unwritten(batch.iter().map(bytes).sum());
         self.durable.fetch_add(ops as u64, Ordering::AcqRel);
         for request in batch {
             request.done.call(Ok(()));
@@ -205,7 +211,7 @@ mod tests {
 
     #[test]
     fn a_committed_id_is_written_after_all_that_was_submitted_before_it() {
-        let queue = WriteQueue::new(Failure::new());
+        let queue = WriteQueue::new(Failure::new(), Arc::new(DiskReserve::new(0, 0, 0)));
         for index in 0..2 {
             let bytes = vec![0; BATCH_BYTES_MAX];
             let ops = vec![Op::Entry { index, bytes }];

@@ -72,6 +72,7 @@ impl SegmentPool {
         };
         let count = spares.iter().flatten().count();
         let reserve = DiskReserve::new(segment_bytes, count, directory.free_bytes()?);
+        reserve.set_prepared(requests.ready.is_some());
         let shared = Arc::new(Shared {
             directory,
             segment_bytes,
@@ -112,9 +113,7 @@ impl SegmentPool {
         if let Some(spares) = &self.spares {
             let mut spares = spares.lock().unwrap_or_else(PoisonError::into_inner);
             self.shared.fill_reserve(&mut spares);
-            self.shared
-                .reserve
-                .set_spares(spares.iter().flatten().count());
+            self.shared.count(&spares);
         }
     }
 
@@ -135,7 +134,7 @@ impl SegmentPool {
         let mut requests = self.shared.lock();
         let mut failed_before = false;
         loop {
-            match requests.ready.take() {
+            match self.shared.take_ready(&mut requests) {
                 Some(Ok(segment)) if segment.number == number => return Ok(segment),
                 Some(Err(error)) if failed_before => return Err(error),
                 Some(Err(_)) => failed_before = true,
@@ -196,6 +195,16 @@ impl Shared {
         self.changed.notify_all();
     }
 
+    fn take_ready(&self, requests: &mut Requests) -> Option<Result<Segment, Error>> {
+        self.reserve.set_prepared(false);
+        requests.ready.take()
+    }
+
+    /// Tells the reserve how many files it has.
+    fn count(&self, spares: &SpareFiles) {
+        self.reserve.set_spares(spares.iter().flatten().count());
+    }
+
     fn run(&self, mut spares: SpareFiles) {
         let mut next_check = Instant::now();
         // Purged segments that are still being read: their records must stay as they are.
@@ -225,7 +234,9 @@ impl Shared {
                     // segment.
                     tracing::warn!(%error, "cannot prepare the next log segment");
                 }
+                self.count(&spares);
                 requests = self.lock();
+                self.reserve.set_prepared(matches!(ready, Some(Ok(_))));
                 requests.ready = ready;
                 requests.wanted = None;
                 self.changed.notify_all();
@@ -245,19 +256,20 @@ impl Shared {
                     next_check = Instant::now() + FILL_PERIOD;
                 }
             }
-            self.reserve.set_spares(spares.iter().flatten().count());
+            self.count(&spares);
             requests = self.lock();
         }
     }
 
     /// Returns the next segment, without the thread.
     fn prepare_now(&self, number: u64, spares: &Mutex<SpareFiles>) -> Result<Segment, Error> {
-        match self.lock().ready.take() {
+        match self.take_ready(&mut self.lock()) {
             Some(Ok(segment)) if segment.number == number => return Ok(segment),
             _ => {}
         }
         let mut spares = spares.lock().unwrap_or_else(PoisonError::into_inner);
         let prepared = self.prepare(number, &mut spares)?;
+        self.count(&spares);
         prepared.ok_or_else(|| Error::Poisoned("the store is closing".to_owned()))
     }
 

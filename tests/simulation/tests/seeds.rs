@@ -10,6 +10,8 @@ const RUNS: &[&str] = &[
     "--seed=11 --faults=old-copy --workload=expiry",
     // With snapshots written in place, one passed for another.
     "--seed=38 --faults=kill-at-call,failed-call --workload=mutex",
+    // Entries came faster than the log on a full disk was purged.
+    "--seed=2 --faults=all-disks-full --workload=mutex",
 ];
 
 fn simulate(arguments: &[&str]) -> Output {

@@ -5,8 +5,12 @@
 //! proposal when it is applied or lost. Outcomes do not travel this way (the feed carries them, in
 //! log order); only failures matter here, and each ends its epoch. While Raft transfers the lead it
 //! refuses everything, so that failure gives the whole term up.
+//!
+//! A proposal waits here while the log has no room for it ([`DiskReserve::has_room`]). To the
+//! coordinator that is a slow disk.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use engine::feed::LeaderEpoch;
 use engine::lock_table::{ACTIVE_KEYS_MAX, Batch, TokenFloor};
@@ -15,9 +19,11 @@ use futures_util::stream::FuturesUnordered;
 use openraft::errors::{ClientWriteError, ForwardReason, ForwardToLeader};
 use openraft::impls::ProgressResponder;
 use openraft::raft::ClientWriteResult;
+use storage::DiskReserve;
 use support::format_version::WrittenVersion;
 use support::metrics::Counter;
 use tokio::sync::mpsc;
+use tokio::time::sleep;
 
 use super::record::LeadershipRecord;
 use crate::entry::EntryContent;
@@ -28,6 +34,9 @@ use crate::type_config::{Payload, TypeConfig};
 /// Most proposals that wait for the task. The coordinator has a handful of batches in flight, so a
 /// full queue means that Raft stands still.
 const QUEUE_MAX: usize = 256;
+
+/// Time between two looks at a log that has no room.
+const ROOM_PERIOD: Duration = Duration::from_millis(10);
 
 /// An entry to propose, and the epoch that it belongs to.
 struct Proposal {
@@ -159,39 +168,68 @@ impl Proposals {
 
 impl Proposer {
     /// Hands proposals to Raft until every [`Proposals`] is gone.
-    pub(crate) async fn run(mut self, raft: RaftHandle) {
+    pub(crate) async fn run(mut self, raft: RaftHandle, reserve: Arc<DiskReserve>) {
         let mut pending = FuturesUnordered::new();
+        // The next proposal, and the bytes of it and of the pending ones.
+        let (mut next, mut bytes) = (None::<Proposal>, 0);
         loop {
-            tokio::select! {
-                proposal = self.queue.recv() => {
-                    let Some(Proposal { epoch, payload }) = proposal else { return };
-                    // Looked up here and not when it was queued: what was queued for an epoch
-                    // that ended meanwhile must not come behind the next activation.
-                    let Some(term) = self.leadership.term_of(epoch) else {
-                        self.metrics.refused.add_one();
-                        continue;
-                    };
-                    let (responder, done) = ProgressResponder::complete_only();
-                    let write = raft.write(payload).with_leader(term).responder(responder);
-                    if write.await.is_err() {
-                        self.metrics.refused.add_one();
-                        self.leadership.revoke(epoch);
-                        continue;
+            if let Some(Proposal { epoch, payload }) = next.take_if(|_| reserve.has_room(bytes)) {
+                let length = payload.0.len();
+                match self.hand_over(&raft, epoch, payload).await {
+                    Some((term, end)) => {
+                        pending.push(async move { (epoch, term, length, end.await) });
                     }
-                    self.metrics.proposed.add_one();
-                    pending.push(async move { (epoch, term, ProposalEnd::of(done.await)) });
+                    None => {
+                        self.metrics.refused.add_one();
+                        bytes -= length;
+                    }
                 }
-                Some((epoch, term, end)) = pending.next() => match end {
-                    ProposalEnd::Applied => self.metrics.applied.add_one(),
-                    ProposalEnd::Lost => {
-                        self.metrics.lost.add_one();
-                        self.leadership.revoke(epoch);
-                    }
-                    ProposalEnd::LeadTransferred => {
-                        self.metrics.lost.add_one();
-                        self.leadership.give_up(term).keep();
-                    }
-                },
+            }
+            tokio::select! {
+                proposal = self.queue.recv(), if next.is_none() => {
+                    let Some(proposal) = proposal else { return };
+                    bytes += proposal.payload.0.len();
+                    next = Some(proposal);
+                }
+                () = sleep(ROOM_PERIOD), if next.is_some() => {}
+                Some((epoch, term, length, end)) = pending.next() => {
+                    bytes -= length;
+                    self.note_end(epoch, term, end);
+                }
+            }
+        }
+    }
+
+    /// Hands one entry to Raft. Returns its term and its future end; `None` if it was refused.
+    async fn hand_over(
+        &self,
+        raft: &RaftHandle,
+        epoch: LeaderEpoch,
+        payload: Payload,
+    ) -> Option<(u64, impl Future<Output = ProposalEnd> + use<>)> {
+        // Looked up here and not when it was queued: what was queued for an epoch that ended
+        // meanwhile must not come behind the next activation.
+        let term = self.leadership.term_of(epoch)?;
+        let (responder, done) = ProgressResponder::complete_only();
+        let write = raft.write(payload).with_leader(term).responder(responder);
+        if write.await.is_err() {
+            self.leadership.revoke(epoch);
+            return None;
+        }
+        self.metrics.proposed.add_one();
+        Some((term, async { ProposalEnd::of(done.await) }))
+    }
+
+    fn note_end(&self, epoch: LeaderEpoch, term: u64, end: ProposalEnd) {
+        match end {
+            ProposalEnd::Applied => self.metrics.applied.add_one(),
+            ProposalEnd::Lost => {
+                self.metrics.lost.add_one();
+                self.leadership.revoke(epoch);
+            }
+            ProposalEnd::LeadTransferred => {
+                self.metrics.lost.add_one();
+                self.leadership.give_up(term).keep();
             }
         }
     }

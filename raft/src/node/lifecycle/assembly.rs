@@ -84,7 +84,7 @@ pub(crate) async fn assemble(config: Config, origin: u64) -> Result<Assembled, E
     let (storage, clock) = (config.storage.clone(), Arc::clone(&config.clock));
     let period = Duration::from_millis((config.heartbeat_ms / LOOKS_PER_HEARTBEAT).max(1));
     let (kept_entries, downgrade_period) = (config.kept_entries(), config.downgrade_period);
-    let scrub_period = config.scrub_period;
+    let (scrub_period, reserve) = (config.scrub_period, storage.reserve());
     let core = start_raft(config, origin).await?;
     let (context, peers, progress) = (core.context, core.peers, core.progress);
     let (raft, leadership) = (&context.raft, &context.leadership);
@@ -114,7 +114,7 @@ pub(crate) async fn assemble(config: Config, origin: u64) -> Result<Assembled, E
     };
     let (network, server) = (peers.network.clone(), Arc::clone(&peers.server));
     let mut tasks = Tasks::default();
-    tasks.spawn("proposer", proposer.run(raft.clone()));
+    tasks.spawn("proposer", proposer.run(raft.clone(), reserve));
     tasks.spawn("monitor", monitor.run());
     tasks.spawn("limit on the log's size", log_size.run());
     let upgrade = upgrade::decide(Arc::clone(&context), proposals.clone(), downgrade_period);
@@ -163,7 +163,8 @@ async fn start_raft(config: Config, origin: u64) -> Result<Core, Error> {
     divergence::check_start(&values)?;
     let identity = load_identity(&values, id, storage.cluster_id(), config.credentials)?;
     let identity = Arc::new(identity);
-    let peers = start_transport(config.listener, &identity, RemovedNodes::load(&values)?)?;
+    let removed_nodes = RemovedNodes::load(&values)?;
+    let peers = start_transport(config.listener, &identity, removed_nodes, storage.reserve())?;
 
     let (state_machine, feed, progress) =
         StateMachine::new(origin, config.clock, storage.snapshots());
@@ -217,9 +218,10 @@ fn start_transport(
     listener: BoundPort,
     identity: &Arc<Identity>,
     removed_nodes: RemovedNodes,
+    reserve: Arc<storage::DiskReserve>,
 ) -> Result<Peers, Error> {
     let removed_nodes = Arc::new(removed_nodes);
-    let service = Arc::new(PeerService::new(Arc::clone(&removed_nodes)));
+    let service = Arc::new(PeerService::new(Arc::clone(&removed_nodes), reserve));
     let (server, streams_ended) =
         PeerServer::start(listener, Arc::clone(identity), Arc::clone(&service) as _)
             .map_err(|error| Error::System(format!("cannot serve the peer port: {error}")))?;

@@ -8,6 +8,8 @@
 //!   never reach Raft.
 //! - *A peer that sends without reading*: requests in progress and bytes to be written are bounded,
 //!   and nothing is read while either bound is reached.
+//! - *Entries that come faster than a full disk is purged* are denied. To the leader that is a lost
+//!   request, which it repeats after a pause. Heartbeats have no entries and are answered.
 //! - *A peer that is gone without a word*: the connection ends when nothing has come for a while.
 
 use std::collections::VecDeque;
@@ -44,8 +46,10 @@ where
 {
     /// The append stream of the leader that uses this connection.
     leader_stream: Option<LeaderStream>,
-    /// Requests that are not answered yet, in the order of their arrival.
-    requests: VecDeque<Request>,
+    /// Requests that are not answered yet, in the order of their arrival, each with its length.
+    requests: VecDeque<(Request, usize)>,
+    /// The sum of their lengths in bytes.
+    request_bytes: usize,
     connection: Connection,
     from: u64,
     raft: Raft<TypeConfig, SM>,
@@ -104,6 +108,7 @@ where
         Self {
             leader_stream: None,
             requests: VecDeque::new(),
+            request_bytes: 0,
             connection,
             from,
             raft,
@@ -130,8 +135,9 @@ where
                     return Poll::Ready(Ok(()));
                 };
                 self.idle_until = Instant::now() + self.idle_timeout;
+                self.request_bytes += frame.len();
                 let request = self.start(&frame)?;
-                self.requests.push_back(request);
+                self.requests.push_back((request, frame.len()));
             }
             self.poll_requests(cx);
             let has_answers = self.queue_answers()?;
@@ -154,6 +160,9 @@ where
             MessageKind::Append => {
                 let request = decode_append(self.from, &content)?;
                 self.count_leader_stream(request.vote);
+                if !request.entries.is_empty() && !self.handler.admits_entries(self.request_bytes) {
+                    return Ok(Request::Answered(RaftAnswer::Append(Err(Denial::NoRoom))));
+                }
                 Ok(Request::in_progress(async move {
                     let answer = raft.append_entries(request).await;
                     RaftAnswer::Append(answer.map_err(|_| Denial::Stopped))
@@ -204,7 +213,7 @@ where
     /// Polls every request in order. A request is sent to Raft in its first poll or, if Raft's
     /// queue is full, in a later one. The order is the same each time, so Raft gets them in order.
     fn poll_requests(&mut self, cx: &mut Context<'_>) {
-        for request in &mut self.requests {
+        for (request, _) in &mut self.requests {
             if let Request::InProgress(call) = request
                 && let Poll::Ready(answer) = call.as_mut().poll(cx)
             {
@@ -217,8 +226,9 @@ where
     /// were any.
     fn queue_answers(&mut self) -> Result<bool, Error> {
         let mut has_answers = false;
-        while let Some(Request::Answered(answer)) = self.requests.front() {
+        while let Some((Request::Answered(answer), bytes)) = self.requests.front() {
             self.connection.queue(|out| answer.encode(out))?;
+            self.request_bytes -= bytes;
             self.requests.pop_front();
             has_answers = true;
         }

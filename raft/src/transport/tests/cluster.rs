@@ -1,5 +1,6 @@
 //! Three real Raft nodes over the transport.
 
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -130,6 +131,26 @@ async fn a_follower_that_is_behind_gets_a_snapshot() {
     );
     assert_eq!(late.state_machine.lock().snapshot.len(), 3_000_000);
     for node in nodes.iter().chain([&late]) {
+        node.stop().await;
+    }
+}
+
+#[tokio::test]
+async fn a_follower_without_room_gets_its_entries_later() {
+    let nodes = three_nodes().await;
+    write(&nodes, 0).await;
+    let follower = nodes.iter().find(|node| !node.raft.is_leader()).unwrap();
+    eventually("replicated", || applied(follower) == 1).await;
+    let admits_entries = &follower.server.handler.admits_entries;
+    admits_entries.store(false, Ordering::SeqCst);
+    for number in 1..50 {
+        write(&nodes, number).await;
+    }
+    assert_eq!(applied(follower), 1);
+
+    admits_entries.store(true, Ordering::SeqCst);
+    eventually("caught up", || applied(follower) == 50).await;
+    for node in &nodes {
         node.stop().await;
     }
 }

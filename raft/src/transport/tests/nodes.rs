@@ -133,6 +133,7 @@ impl RaftStateMachine<TypeConfig> for TestStateMachine {
 #[derive(Debug)]
 pub(super) struct EchoHandler {
     pub(super) admits_votes: AtomicBool,
+    pub(super) admits_entries: AtomicBool,
 }
 
 impl PeerHandler for EchoHandler {
@@ -144,6 +145,10 @@ impl PeerHandler for EchoHandler {
 
     fn peer_addresses(&self, _: u64) -> Option<Vec<String>> {
         Some(vec!["127.0.0.1:1".to_owned()])
+    }
+
+    fn admits_entries(&self, _bytes: usize) -> bool {
+        self.admits_entries.load(Ordering::SeqCst)
     }
 
     fn admits_vote(&self, _node_id: u64) -> bool {
@@ -169,6 +174,7 @@ pub(super) fn server(identity: &Arc<Identity>) -> TestServer {
     let address = listener.local_addr().unwrap().to_string();
     let handler = Arc::new(EchoHandler {
         admits_votes: AtomicBool::new(true),
+        admits_entries: AtomicBool::new(true),
     });
     let started = PeerServer::start(listener, identity.clone(), handler.clone());
     let (peer_server, ended) = started.unwrap();

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use super::model::purge;
 use super::single_writes::SingleWrites;
 use super::*;
-use crate::wal::DiskReserve;
+use crate::wal::{DiskReserve, Op, WriteQueue};
 
 /// Time that the background thread may take. It is long, because the machine may be busy.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -98,4 +98,35 @@ fn no_file_is_lost_while_the_disk_is_full() {
     }
     let reserve = log.wal.reserve();
     wait_until("the reserve is whole", || is_whole(&reserve));
+}
+
+#[test]
+fn entries_for_which_there_is_room_are_written_and_leave_room_for_a_purge() {
+    let half = SEGMENT_BYTES_MIN as usize / 2;
+    // Entries that fill segments well, and entries that leave half of each unused.
+    for bytes in [700, half / 2, half + 1] {
+        let mut log = on_full_disk();
+        let reserve = log.wal.reserve();
+        wait_until("the reserve is whole", || is_whole(&reserve));
+        while reserve.has_room(bytes) {
+            log.append(vec![7; bytes]);
+        }
+        assert!(log.wal.segments().len() > SPARE_SEGMENTS, "{bytes}");
+        purge_all_but_one(&mut log);
+        wait_until("there is room again", || reserve.has_room(bytes));
+    }
+}
+
+#[test]
+fn submitted_records_take_room_before_they_are_written() {
+    let reserve = Arc::new(DiskReserve::new(SEGMENT_BYTES_MIN, 1, 0));
+    let queue = WriteQueue::new(Failure::new(), Arc::clone(&reserve));
+    let bytes = SEGMENT_BYTES_MIN as usize / 4;
+    let ops = vec![Op::Committed(vec![0; bytes])];
+    let done = Completion::none();
+    queue.submit(WriteRequest { ops, done }).unwrap();
+    let (batch, _) = queue.next_batch().unwrap();
+    assert!(!reserve.has_room(bytes));
+    queue.complete(batch);
+    assert!(reserve.has_room(bytes));
 }

@@ -73,6 +73,7 @@ const KINDS: &[FaultKind] = &[
     ("slow-disk", Overlap::Free, |f| Box::pin(disk::slow_down(f))),
     ("stuck-disk", Overlap::Free, |f| Box::pin(disk::stall(f))),
     ("full-disk", Overlap::Free, |f| Box::pin(disk::fill(f))),
+    ("all-disks-full", Overlap::Alone, |f| Box::pin(disk::fill_all(f))),
     ("failed-call", Overlap::Free, |f| Box::pin(disk::fail(f))),
     ("wipe", Overlap::Change, |f| Box::pin(data::wipe(f))),
     ("changed-bit", Overlap::Change, |f| Box::pin(data::change_bits(f))),

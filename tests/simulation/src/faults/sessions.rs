@@ -20,7 +20,12 @@ const KEY_BYTES: usize = 32;
 /// Sends requests and reads no answer. The server has to end the session and serve the others.
 pub(super) async fn never_read(mut fault: Fault) {
     let node = fault.aim();
-    let Ok(mut session) = connect(&fault, node).await else {
+    flood(&fault, node).await;
+}
+
+/// Sends releases, each of which goes into the log, until the node ends the session.
+pub(super) async fn flood(fault: &Fault, node: usize) {
+    let Ok(mut session) = connect(fault, node).await else {
         return;
     };
     let key = "k".repeat(KEY_BYTES).parse().expect("it is a key");
