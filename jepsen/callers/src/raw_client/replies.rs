@@ -142,6 +142,12 @@ impl PendingCalls {
                 self.refuse(Refusal::NotActive);
                 true
             }
+            // The link or this process stood still inside a frame. In quiet times a checker reports
+            // the calls that are lost by it.
+            Reply::Error(Reason::BadRequest) => {
+                self.close(UnknownReason::Lost);
+                true
+            }
             Reply::Error(_) => false,
         };
         if !was_expected {
@@ -246,6 +252,16 @@ mod tests {
         let silent = Outcome::Info(UnknownReason::Silent);
         assert_eq!(history.operations[0].outcome, silent);
         assert_eq!(history.strays, []);
+    }
+
+    #[test]
+    fn a_frame_that_took_too_long_loses_the_calls_and_any_other_error_is_astray() {
+        let stalled = history(acquire, vec![Reply::Error(Reason::BadRequest)]);
+        let lost = Outcome::Info(UnknownReason::Lost);
+        assert_eq!(stalled.operations[0].outcome, lost);
+        assert_eq!(stalled.strays, []);
+        let malformed = history(acquire, vec![Reply::Error(Reason::BadOp)]);
+        assert_eq!(malformed.strays.len(), 1);
     }
 
     #[test]

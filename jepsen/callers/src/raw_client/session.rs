@@ -271,7 +271,7 @@ impl Session {
     ///
     /// What the node had sent by then is read to the end, in the background. A grant among it was
     /// delivered, and stays though no client uses it; unread, it could not be told from one that
-    /// the server must give back.
+    /// the server must give back. If the process ends before that, its calls stay open.
     pub async fn vanish(self) {
         {
             let mut pending = self.pending();
@@ -300,16 +300,6 @@ impl Session {
             sleep_until(end).await;
             session.pending().close(why);
         });
-    }
-}
-
-impl Drop for SharedConnection {
-    fn drop(&mut self) {
-        // The calls of a process that is killed stay open: it may not have read a delivered grant.
-        let mut pending = lock(&self.pending);
-        if pending.reason_at_end == UnknownReason::Vanished {
-            pending.close(UnknownReason::Vanished);
-        }
     }
 }
 
@@ -393,20 +383,31 @@ fn parse(key: &str) -> Key {
 
 #[cfg(test)]
 mod tests {
+    use tokio::io::DuplexStream;
     use wire::Reply;
 
     use super::*;
     use checker::history::{History, HistoryRecords, RunInfo};
 
-    /// Returns the history of an acquire of a client that vanishes and receives `late` then.
-    async fn vanished(late: Option<Reply>) -> History {
+    fn recorder() -> (Arc<Recorder>, HistoryRecords) {
         let records = HistoryRecords::default();
         let recorder = Recorder::new(|| 0, records.clone(), RunInfo::default());
-        let recorder = Arc::new(recorder);
-        let (client, mut server) = tokio::io::duplex(4096);
-        let session = Session::new(&recorder, 1, Box::pin(client), 1, "a");
+        (Arc::new(recorder), records)
+    }
+
+    /// Has a client send an acquire and vanish. Returns the call and the server's side.
+    async fn acquire_and_vanish(recorder: &Arc<Recorder>) -> (SentCall, DuplexStream) {
+        let (client, server) = tokio::io::duplex(4096);
+        let session = Session::new(recorder, 1, Box::pin(client), 1, "a");
         let sent = session.send_acquire("k", 1, 1).await;
         session.vanish().await;
+        (sent, server)
+    }
+
+    /// Returns the history of an acquire of a client that vanishes and receives `late` then.
+    async fn vanished(late: Option<Reply>) -> History {
+        let (recorder, records) = recorder();
+        let (sent, mut server) = acquire_and_vanish(&recorder).await;
         let mut request = Vec::new();
         server.read_to_end(&mut request).await.unwrap();
         assert!(!request.is_empty());
@@ -434,5 +435,18 @@ mod tests {
         let history = vanished(None).await;
         let outcome = history.operations[0].outcome;
         assert_eq!(outcome, Outcome::Info(UnknownReason::Vanished));
+    }
+
+    #[test]
+    fn a_client_whose_process_ends_before_it_has_read_all_has_not_vanished() {
+        let (recorder, records) = recorder();
+        let mut builder = tokio::runtime::Builder::new_current_thread();
+        let runtime = builder.enable_time().build().unwrap();
+        let _unanswered = runtime.block_on(acquire_and_vanish(&recorder));
+        drop(runtime);
+        recorder.flush().unwrap();
+        let history = History::of(records.take()).unwrap();
+        let outcome = history.operations[0].outcome;
+        assert_eq!(outcome, Outcome::Info(UnknownReason::Open));
     }
 }
