@@ -85,6 +85,8 @@ type acquireCall struct {
 	key    string
 	lease  time.Duration
 	sentAt reading
+	// due is the time at which the server's wait is over.
+	due time.Time
 	// answer takes one value.
 	answer chan acquireAnswer
 	// isLate is true once the wait is over: a grant that comes now is given back.
@@ -261,6 +263,9 @@ func (s *session) takeError(reason string) {
 		s.end(endRefused, "")
 	case reason == "auth_failed":
 		s.end(endAuth, "")
+	case reason == "bad_request":
+		// The link or this process stood still inside a frame. A new connection mends that.
+		s.end(endLost, "")
 	case isFault(reason):
 		s.end(endProtocol, "")
 	default:
@@ -367,13 +372,14 @@ func (s *session) acquire(
 	wait := uint8(0)
 	if !isTry {
 		wait = waitSeconds(deadline.Sub(now))
-		if served := now.Add(time.Duration(wait) * time.Second); served.After(deadline) {
-			deadline = served
-		}
+	}
+	due := now.Add(time.Duration(wait) * time.Second)
+	if !isTry && due.After(deadline) {
+		deadline = due
 	}
 	c.owners++
 	owner := c.owners
-	call := &acquireCall{key: key, lease: lease, sentAt: readClocks(), answer: make(chan acquireAnswer, 1)}
+	call := &acquireCall{key: key, lease: lease, sentAt: readClocks(), due: due, answer: make(chan acquireAnswer, 1)}
 	s.acquires[owner] = call
 	s.output = appendAcquire(s.output, wait, uint8(lease/time.Second), owner, key)
 	s.wake()
@@ -408,8 +414,8 @@ func (s *session) acquire(
 	}
 }
 
-// giveUp ends a call whose answer its caller does not wait for. The connection is closed if that does not come
-// soon.
+// giveUp ends a call whose answer its caller does not wait for. The connection is closed if that is overdue.
+// Closing it earlier would end all other calls on it as unknown.
 func (s *session) giveUp(owner uint64, call *acquireCall, err error) error {
 	c := s.client
 	c.mu.Lock()
@@ -428,7 +434,11 @@ func (s *session) giveUp(owner uint64, call *acquireCall, err error) error {
 	}
 	call.isLate = true
 	if s.acquires[owner] == call {
-		call.abandoned = s.loseAfter(lateAnswerTimeout, &call.isAnswered)
+		timeout := lateAnswerTimeout
+		if left := time.Until(call.due); left > 0 {
+			timeout += left
+		}
+		call.abandoned = s.loseAfter(timeout, &call.isAnswered)
 	}
 	return err
 }

@@ -159,15 +159,33 @@ impl PendingAcquires {
         }
     }
 
-    /// Ends or changes the acquires whose deadline has passed.
-    pub(super) fn tick(&mut self, now: Instant) -> Result<(), DisconnectReason> {
+    /// Ends or changes the acquires whose deadline has passed. `has_releases` is true if releases
+    /// are under way on the same connection.
+    pub(super) fn tick(
+        &mut self,
+        now: Instant,
+        has_releases: bool,
+    ) -> Result<(), DisconnectReason> {
         while let Some((deadline, owner)) = self.deadlines.first().copied() {
             if deadline > now {
                 break;
             }
-            self.happen(owner, AcquireEvent::Deadline, now)?;
+            // The end of the session would cost other acquires their places in the queues, and
+            // releases their answers. So it waits for them, or until the server owes an answer.
+            if (self.has_callers() || has_releases) && self.is_cancelled_early(owner, now) {
+                self.set_deadline(owner, now + LATE_ANSWER_TIMEOUT);
+            } else {
+                self.happen(owner, AcquireEvent::Deadline, now)?;
+            }
         }
         Ok(())
+    }
+
+    /// Returns true for an acquire whose caller is gone and whose answer is not overdue.
+    fn is_cancelled_early(&self, owner: Owner, now: Instant) -> bool {
+        self.entries.get(&owner).is_some_and(|entry| {
+            entry.state() == AcquireState::Cancelled && now < entry.wait_over + LATE_ANSWER_TIMEOUT
+        })
     }
 
     /// Cancels an acquire whose caller is gone.
@@ -207,13 +225,6 @@ impl PendingAcquires {
                 }
             }
             AcquireAction::Forget => drop(self.remove(owner)),
-            // The end of the session would cost the other callers their places in the queues, so it
-            // waits for theirs, or until the server owes an answer.
-            AcquireAction::CloseSession
-                if self.callers > 0 && now < entry.wait_over + LATE_ANSWER_TIMEOUT =>
-            {
-                self.set_deadline(owner, now + LATE_ANSWER_TIMEOUT);
-            }
             AcquireAction::CloseSession => return Err(DisconnectReason::Lost),
             AcquireAction::Deliver
             | AcquireAction::ReleaseGrant

@@ -205,7 +205,7 @@ impl PendingRequests {
 
     /// Ends or changes the requests whose deadline has passed at `now`.
     pub(crate) fn tick(&mut self, now: Instant) -> Result<(), DisconnectReason> {
-        let ticked = self.acquires.tick(now);
+        let ticked = self.acquires.tick(now, self.releases.len() > 0);
         let ticked = ticked.and_then(|()| self.releases.tick(now));
         ticked.inspect_err(|_| logging::info!("no answer in time, closing the connection"))
     }
@@ -239,6 +239,8 @@ impl PendingRequests {
                 return Err(DisconnectReason::Refused);
             }
             Reply::Error(Reason::AuthFailed) => return Err(DisconnectReason::Auth),
+            // The link or this process stood still inside a frame. A new connection mends that.
+            Reply::Error(Reason::BadRequest) => return Err(DisconnectReason::Lost),
             Reply::Error(_) => return Err(DisconnectReason::Protocol),
         }
         Ok(NodeNews::Served)

@@ -130,6 +130,18 @@ async fn what_a_server_must_not_say_ends_the_session_and_leaves_the_outcome_open
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_call_after_a_frame_that_took_too_long_waits_for_the_next_connection() {
+    let (mut server, client, mut peer) = connected().await;
+    peer.raw(b"Ebad_request\n").await;
+    peer.closed().await;
+    let call = ask(&client, "k", 5000);
+    let mut peer = server.accept().await;
+    let acquire = peer.acquire().await;
+    peer.grant(1, &acquire).await;
+    assert!(outcome(call).await.is_ok());
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_reason_that_is_not_known_ends_the_session_and_leaves_the_outcome_open() {
     let (mut server, client, mut peer) = connected().await;
     let call = ask(&client, "k", 5000);

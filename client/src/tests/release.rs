@@ -19,6 +19,22 @@ async fn a_grant_that_is_not_current_any_more_is_told() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_dropped_future_costs_no_release_its_answer() {
+    let (_server, client, mut peer) = connected().await;
+    let ticket = ticket(&client, &mut peer, 1).await;
+    let dropped = ask(&client, "l", 20_000);
+    peer.acquire().await;
+    dropped.abort();
+    let (outcome, ()) = tokio::join!(ticket.release(), async {
+        let release = peer.release().await;
+        // Longer than the dropped acquire alone would keep the connection.
+        tokio::time::sleep(ms(2000)).await;
+        peer.released(&release).await;
+    });
+    assert_eq!(outcome.unwrap(), ReleaseOutcome::Released);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_release_goes_on_after_a_lost_connection_and_a_refusal() {
     let (mut server, client, mut peer) = connected().await;
     let ticket = ticket(&client, &mut peer, 1).await;

@@ -220,13 +220,13 @@ export class Session {
       case "auth_failed":
         return this.end({ kind: "auth" });
       case "bad_op":
-      case "bad_request":
       case "bad_lease":
       case "bad_key":
       case "line_too_long":
         return this.end({ kind: "protocol", detail: reason });
       default:
-        // A newer server may have new reasons. They refuse nothing.
+        // A newer server may have new reasons. They refuse nothing. Nor does "bad_request", which
+        // comes when the link or this process stood still inside a frame.
         return this.end({ kind: "lost", detail: `the server said ${reason}` });
     }
   }

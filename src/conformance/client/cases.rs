@@ -292,6 +292,23 @@ pub const CASES: &[Case] = &[
         ],
     },
     Case {
+        name: "withdrawn-beside-another",
+        duty: "A call that its caller withdrew costs no other call its connection.",
+        nodes: &[Single],
+        steps: &[
+            acquire("a", 60, 30),
+            asked("a", 1),
+            acquire("b", 60, 30),
+            asked("b", 1),
+            Cancel("a"),
+            says("a", &[Cancelled]),
+            // Longer than a client waits for an answer that is overdue. This one is not due yet.
+            Pause { ms: 3_000 },
+            Answer(&[Grant("b", 7)]),
+            says("b", &[Granted]),
+        ],
+    },
+    Case {
         name: "wrong-auth-token",
         duty: "A refused auth token is reported, and nothing is held.",
         nodes: &[OtherToken],
@@ -312,6 +329,21 @@ pub const CASES: &[Case] = &[
             asked("a", 1),
             Answer(&[Error("a", "bad_request")]),
             says("a", &[Indeterminate]),
+        ],
+    },
+    Case {
+        name: "stalled-frame",
+        duty: "A link that stalls inside a frame brings `E bad_request`: the next call is served.",
+        nodes: &[Single],
+        steps: &[
+            acquire("a", 60, 30),
+            asked("a", 1),
+            Answer(&[Error("a", "bad_request")]),
+            says("a", &[Indeterminate]),
+            acquire("b", 60, 30),
+            asked("b", 1),
+            Answer(&[Grant("b", 7)]),
+            says("b", &[Granted]),
         ],
     },
     Case {

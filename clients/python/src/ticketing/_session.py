@@ -109,9 +109,11 @@ class SessionOwner(Protocol):
 
 
 class _Acquire:
-    def __init__(self, key: bytes, lease_s: int, answer: asyncio.Future[Grant | Refused]) -> None:
+    def __init__(self, key: bytes, lease_s: int, due: float, answer: asyncio.Future[Grant | Refused]) -> None:
         self.key = key
         self.lease_s = lease_s
+        #: The time at which the server's wait is over, by the loop's clock.
+        self.due = due
         self.answer = answer
         self.sent_at = _clock.now()
         #: True once the wait is over: a grant that comes now is given back.
@@ -249,6 +251,9 @@ class Session(asyncio.Protocol):
             self.end(EndReason.REFUSED)
         elif reason == b"auth_failed":
             self.end(EndReason.AUTH)
+        elif reason == b"bad_request":
+            # The link or this process stood still inside a frame. A new connection mends that.
+            self.end(EndReason.LOST)
         elif reason in _KNOWN_FAULTS or not _wire.is_unknown_reason(reason):
             self.end(EndReason.PROTOCOL)
         else:
@@ -299,7 +304,7 @@ class Session(asyncio.Protocol):
         if wait_s:
             wait_s = min(wait_s, max(1, math.ceil(deadline - now)))
             deadline = max(deadline, now + wait_s)
-        call = _Acquire(key, lease_s, self._loop.create_future())
+        call = _Acquire(key, lease_s, now + wait_s, self._loop.create_future())
         call.timer = self._loop.call_at(deadline, self._wait_over, owner, call)
         self._acquires[owner] = call
         self._write(_wire.encode_acquire(wait_s, lease_s, owner, key))
@@ -317,10 +322,12 @@ class Session(asyncio.Protocol):
         call.timer = self._loop.call_later(grace, self._give_up, owner, call)
 
     def _give_up(self, owner: int, call: _Acquire) -> None:
-        """Ends the call, and closes the connection if its answer does not come soon."""
+        """Ends the call, and closes the connection if its answer is overdue. Closing it earlier would end all other
+        calls on it as unknown."""
         _fail(call.answer, Indeterminate("there was no answer"))
         call.stop_timer()
-        call.timer = self._loop.call_later(LATE_ANSWER_TIMEOUT, self.end, EndReason.LOST)
+        overdue = max(call.due, self._loop.time()) + LATE_ANSWER_TIMEOUT
+        call.timer = self._loop.call_at(overdue, self.end, EndReason.LOST)
 
     def _withdraw(self, owner: int, call: _Acquire) -> None:
         if owner in self._acquires:
@@ -426,7 +433,7 @@ class Session(asyncio.Protocol):
 
 
 #: The reasons for which servers refuse what this client never sends.
-_KNOWN_FAULTS = (b"bad_op", b"bad_request", b"bad_lease", b"bad_key", b"line_too_long")
+_KNOWN_FAULTS = (b"bad_op", b"bad_lease", b"bad_key", b"line_too_long")
 
 
 def _fail(answer: asyncio.Future[Grant | Refused], error: Error) -> None:

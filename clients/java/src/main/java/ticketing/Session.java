@@ -224,9 +224,10 @@ final class Session {
             case "no_leader" -> endRefused(null);
             case "not_active" -> end(new DisconnectReason(DisconnectReason.Kind.REFUSED));
             case "auth_failed" -> end(new DisconnectReason(DisconnectReason.Kind.AUTH));
-            case "bad_op", "bad_request", "bad_lease", "bad_key", "line_too_long" ->
+            case "bad_op", "bad_lease", "bad_key", "line_too_long" ->
                     end(new DisconnectReason(DisconnectReason.Kind.PROTOCOL, reason));
-            // A newer server may have new reasons. They refuse nothing.
+            // A newer server may have new reasons. They refuse nothing. Nor does "bad_request", which
+            // comes when the link or this process stood still inside a frame.
             default -> end(new DisconnectReason(DisconnectReason.Kind.LOST, "the server said " + reason));
         }
     }
