@@ -1,7 +1,8 @@
 //! A leader's knowledge of its followers, read from openraft's metrics.
 //!
 //! A leader that was cut off stays the leader in openraft's eyes until it hears of the next one.
-//! So everything that speaks for the cluster calls [`check_quorum`] first.
+//! So everything that speaks for the cluster calls [`check_quorum`] first. That check believes the
+//! clock, which stands still while a machine is suspended. No loss of data may depend on it.
 
 use std::time::Duration;
 

@@ -75,6 +75,8 @@ pub(crate) enum Request {
     Relay(Vec<u8>),
     /// Asks whether the receiver has a leader.
     WhoLeads,
+    /// Asks the receiver to prove that it leads; see [`rebuild`](super::rebuild).
+    ProveQuorum,
 }
 
 /// An answer to a [`Request`].
@@ -120,6 +122,8 @@ pub(crate) enum Answer {
     Relay(Vec<u8>),
     /// To [`Request::WhoLeads`].
     Leader(KnownLeader),
+    /// To [`Request::ProveQuorum`]: a quorum has answered this leader since the request came.
+    QuorumProved,
 }
 
 /// The leader as one node knows it.
@@ -237,7 +241,8 @@ impl Request {
             Self::WhoAreYou | Self::Decided { .. } | Self::Lost { .. } | Self::Incarnations(_) => {
                 true
             }
-            Self::SyncTime | Self::StateHash(_) | Self::Relay(_) | Self::WhoLeads => true,
+            Self::SyncTime | Self::StateHash(_) | Self::Relay(_) => true,
+            Self::WhoLeads | Self::ProveQuorum => true,
             Self::Promise {
                 initial_members, ..
             } => initial_members.len() <= INITIAL_MEMBERS_BYTES_MAX,

@@ -15,7 +15,7 @@ use super::incarnations::rounds::Incarnations;
 use super::leadership::failover::Failover;
 use super::membership::admission;
 use super::membership::removed_nodes::RemovedNodes;
-use super::relay;
+use super::{rebuild, relay};
 use crate::transport::{PeerHandler, PeerIdentity};
 
 /// The node as the transport sees it. It exists before Raft does, because the transport has to be
@@ -111,6 +111,7 @@ impl Responder {
             }
             Request::Relay(bytes) => Ok(relay::answer(context, bytes).await),
             Request::WhoLeads => Ok(Answer::Leader(context.known_leader())),
+            Request::ProveQuorum => Ok(rebuild::answer(context).await),
             Request::SyncTime => Ok(Answer::SyncTime(context.log_metrics.recent_syncs.median())),
             Request::Confirm(cluster) => answers::confirm(context, cluster).await,
             Request::Decided { cluster } => answers::decided(context, cluster).await,

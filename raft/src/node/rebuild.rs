@@ -6,22 +6,27 @@
 //!
 //! - *Damage on a majority*, or a defect that calls all data damaged. Empty nodes could then
 //!   bootstrap a new cluster and grant tokens again. So a node gives its data up only on the word
-//!   of a leader with a fresh quorum: that leader has every committed entry.
-//! - *A quorum that this node was a part of*, just before it restarted. An acknowledgement counts
-//!   for one election timeout, so the node waits for that long before it asks.
+//!   of a leader with a quorum: that leader has every committed entry.
+//! - *A quorum that this node was a part of*, just before it restarted. The age of that quorum
+//!   proves nothing: a leader that was suspended with its clock takes an old one for new. So the
+//!   leader sends heartbeats after the question, and waits until a quorum has answered them, as
+//!   for a read in section 6.4 of Ongaro's thesis. A node that asks answers no heartbeat, so the
+//!   nodes that give their data up are never needed for a quorum.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use openraft::ReadPolicy;
 use tokio::time::{sleep, timeout};
 
-use super::control::{ANSWER_TIMEOUT, Answer, KnownLeader, Request};
+use super::context::NodeContext;
+use super::control::{ANSWER_TIMEOUT, Answer, Request};
 use crate::transport::{Dialer, Identity, PeerCredentials};
 use crate::type_config::Peer;
 
 /// The election timeouts for which the peers are asked. They may be starting, too.
-const ELECTION_TIMEOUTS_MAX: u32 = 8;
+const ELECTION_TIMEOUTS_MAX: u32 = 9;
 
 const ASK_PAUSE: Duration = Duration::from_millis(200);
 
@@ -29,7 +34,7 @@ const ASK_PAUSE: Duration = Duration::from_millis(200);
 const NO_ID: u64 = 0;
 
 /// Returns true if one of `peers` leads with a quorum that this node is no part of. Call it before
-/// the node starts. It takes one to nine election timeouts.
+/// the node starts. It takes up to nine election timeouts.
 pub async fn others_serve(
     peers: &[Peer],
     credentials: PeerCredentials,
@@ -48,7 +53,6 @@ pub async fn others_serve(
             sleep(ASK_PAUSE).await;
         }
     };
-    sleep(election_timeout).await;
     timeout(election_timeout * ELECTION_TIMEOUTS_MAX, until_one_leads)
         .await
         .is_ok()
@@ -56,7 +60,16 @@ pub async fn others_serve(
 
 async fn leads(dialer: &Dialer, peer: &Peer) -> bool {
     let answer = dialer
-        .control(&peer.raft, Request::WhoLeads.encode(), ANSWER_TIMEOUT)
+        .control(&peer.raft, Request::ProveQuorum.encode(), ANSWER_TIMEOUT)
         .await;
-    answer.is_ok_and(|bytes| Answer::decode(&bytes) == Some(Answer::Leader(KnownLeader::Own)))
+    answer.is_ok_and(|bytes| Answer::decode(&bytes) == Some(Answer::QuorumProved))
+}
+
+/// Answers a damaged node. A leader without a quorum refuses when its lease time has passed.
+pub(super) async fn answer(context: &NodeContext) -> Answer {
+    let proof = context.raft.get_read_linearizer(ReadPolicy::ReadIndex);
+    match proof.await {
+        Ok(_) => Answer::QuorumProved,
+        Err(_) => Answer::Refused("this node does not lead a quorum".into()),
+    }
 }

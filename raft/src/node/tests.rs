@@ -6,6 +6,7 @@ use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
 use futures_util::FutureExt;
+use futures_util::future::join_all;
 use openraft::async_runtime::watch::WatchReceiver;
 use storage::{Options, Storage};
 use support::clock::MonotonicClock;
@@ -19,6 +20,10 @@ const PATIENCE: Duration = Duration::from_secs(30);
 
 /// The answers of a quorum that are awaited while the disk stands still.
 const HEARTBEATS: usize = 20;
+
+fn credentials() -> PeerCredentials {
+    PeerCredentials::of_secrets(&["for tests"])
+}
 
 /// Three nodes that form a cluster, with their feeds and data.
 async fn cluster() -> (Vec<Node>, Vec<impl Sized>, tempfile::TempDir) {
@@ -38,7 +43,7 @@ async fn cluster() -> (Vec<Node>, Vec<impl Sized>, tempfile::TempDir) {
             own: own.clone(),
             peers: peers.clone(),
             listener: listener.into(),
-            credentials: PeerCredentials::of_secrets(&["for tests"]),
+            credentials: credentials(),
             bootstrap: Bootstrap::Auto,
             heartbeat_ms: 50,
             election_timeout_ms: 500,
@@ -68,14 +73,31 @@ async fn until<T>(what: &str, mut condition: impl FnMut() -> Option<T>) -> T {
     }
 }
 
-#[tokio::test]
-async fn heartbeats_go_on_while_a_membership_waits_for_the_disk() {
-    let (nodes, _feeds, _directory) = cluster().await;
+async fn leader(nodes: &[Node]) -> &Node {
     let leads = |node: &&Node| {
         let status = node.status().borrow().clone();
         status.leading && status.leader.is_some()
     };
-    let leader = until("a node leads", || nodes.iter().find(leads)).await;
+    until("a node leads", || nodes.iter().find(leads)).await
+}
+
+#[tokio::test]
+async fn a_quorum_from_before_its_question_lets_no_damaged_node_rebuild() {
+    let (nodes, _feeds, _directory) = cluster().await;
+    let leader = leader(&nodes).await;
+    let peers = leader.handles.context.upgrade().unwrap().peers.clone();
+    assert!(others_serve(&peers, credentials(), PATIENCE).await);
+
+    let followers = nodes.iter().filter(|node| !std::ptr::eq(*node, leader));
+    join_all(followers.map(Node::shutdown)).await;
+    // The leader's last quorum is still younger than its election timeout, as after a suspension.
+    assert!(!others_serve(&peers, credentials(), Duration::from_millis(200)).await);
+}
+
+#[tokio::test]
+async fn heartbeats_go_on_while_a_membership_waits_for_the_disk() {
+    let (nodes, _feeds, _directory) = cluster().await;
+    let leader = leader(&nodes).await;
     let context = leader.handles.context.upgrade().unwrap();
 
     let (go_on, disk) = mpsc::channel::<()>();
