@@ -105,7 +105,7 @@ pub fn acquired(result: &Result<Ticket, client::Error>, clock: impl FnOnce() -> 
         }
         Err(client::Error::ClientCapacity) => Outcome::Fail(Refusal::Unsent),
         Err(client::Error::InsufficientLease { .. }) => Outcome::Info(UnknownReason::GivenBack),
-        Err(_) => Outcome::Info(UnknownReason::Indeterminate),
+        Err(error) => unknown(error),
     }
 }
 
@@ -115,6 +115,16 @@ pub async fn give_back(ticket: Ticket) -> Outcome {
         Ok(ReleaseOutcome::Released) => Outcome::Ok(Answer::Released),
         Ok(ReleaseOutcome::NotCurrent) => Outcome::Ok(Answer::NotCurrent),
         // The grant is over, and perhaps it was this release that ended it.
-        Ok(ReleaseOutcome::Over) | Err(_) => Outcome::Info(UnknownReason::Indeterminate),
+        Ok(ReleaseOutcome::Over) => Outcome::Info(UnknownReason::Indeterminate),
+        Err(error) => unknown(&error),
     }
+}
+
+/// Returns the outcome of a call whose error says nothing about the lock.
+fn unknown(error: &client::Error) -> Outcome {
+    use client::Error::{Auth, Protocol, UnknownReason as UnknownRefusal};
+    Outcome::Info(match error {
+        Auth | Protocol | UnknownRefusal { .. } => UnknownReason::Unexpected,
+        _ => UnknownReason::Indeterminate,
+    })
 }

@@ -5,6 +5,8 @@
 //!   `linearizable` judge that.) The official client ends a call by its own clock,
 //!   `CLOCK_MONOTONIC`, whose rate may differ from the history's by [`SLEW_PER_MILLE`].
 //! - No reply comes without a request.
+//! - The official client never finds its token refused or the protocol broken: faults delay and end
+//!   connections, and change no byte.
 //! - In quiet times an answer comes within [`LATE_NS_MAX`] after the wait is over, or after the
 //!   call if there is none.
 //! - The official client ends a call in time whatever is broken: its wait bounds the whole call, an
@@ -13,7 +15,9 @@
 
 use super::quiet::QuietPeriods;
 use super::violation::{Violation, ms};
-use crate::history::{Call, ClientKind, History, MS, Operation, Outcome, Refusal, S};
+use crate::history::{
+    Call, ClientKind, History, MS, Operation, Outcome, Refusal, S, UnknownReason,
+};
 
 /// How much earlier than its limit a wait may be answered, in nanoseconds.
 pub(super) const EARLY_NS_MAX: u64 = 100 * MS;
@@ -40,11 +44,18 @@ pub(super) fn check(history: &History) -> Vec<Violation> {
     let operations = history.operations.iter();
     strays
         .chain(operations.filter_map(|operation| {
-            let why = too_early(operation).or_else(|| too_late(operation, &quiet, &unstalled))?;
+            let why = unexpected(operation)
+                .or_else(|| too_early(operation))
+                .or_else(|| too_late(operation, &quiet, &unstalled))?;
             let (key, ended) = (operation.call.key(), operation.ended);
             Some(Violation::at_key(key, ended, &[operation], why))
         }))
         .collect()
+}
+
+fn unexpected(operation: &Operation) -> Option<String> {
+    (operation.outcome == Outcome::Info(UnknownReason::Unexpected))
+        .then(|| "the client found its token refused or the protocol broken".to_owned())
 }
 
 fn too_early(operation: &Operation) -> Option<String> {
@@ -96,7 +107,6 @@ fn too_late(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::history::UnknownReason;
     use crate::history::builder::HistoryBuilder;
 
     fn count(build: HistoryBuilder) -> usize {
@@ -126,6 +136,14 @@ mod tests {
     #[test]
     fn a_reply_to_no_request_is_found() {
         assert_eq!(count(HistoryBuilder::default().stray(5)), 1);
+    }
+
+    #[test]
+    fn no_fault_excuses_a_broken_protocol() {
+        let build = HistoryBuilder::default()
+            .fault("kill", "a", Some("a"), (1_000, 2_000), 1)
+            .unknown("k", 5, 1_000, 1_500, UnknownReason::Unexpected);
+        assert_eq!(count(build), 1);
     }
 
     #[test]

@@ -204,6 +204,8 @@ pub enum UnknownReason {
     Indeterminate,
     /// The official client got a grant of which nothing was left, and releases it.
     GivenBack,
+    /// The official client failed with an error that no fault explains, such as a broken protocol.
+    Unexpected,
     /// A release was refused; it may have been done nevertheless.
     Refused,
     /// The run ended.
