@@ -139,7 +139,7 @@ impl SimulatedDisk {
             inode.unsynced.clear();
             inode.durable = inode.seen.clone();
         }
-        SimulatedDisk::with(inodes, state.names.clone(), Rng::with_seed(0))
+        SimulatedDisk::with(inodes, state.names.clone(), state.random.clone())
     }
 
     /// Returns a directory of this disk.

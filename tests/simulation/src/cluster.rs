@@ -1,5 +1,5 @@
 //! The nodes of a run, with a service manager that restarts them and an operator who follows the
-//! advice of a node that refuses its data.
+//! advice of a node that refuses an old copy of its data. Other damage is left to the node.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -75,7 +75,7 @@ impl Cluster {
         host.restart_at = now_ms() + RESTART_MS;
         let is_refused = how.contains(REBUILD_ADVICE);
         let damage = match is_refused {
-            true => host.damage.take(),
+            true => host.damage,
             false => host.disk.has_failed().then_some(Damage::FailedDisk),
         };
         host.crash(storage::Crash::Kill);
@@ -93,7 +93,7 @@ impl Cluster {
                 damage,
                 place,
             });
-            if is_refused {
+            if damage == Damage::OldCopy {
                 host.wipe();
             }
         }

@@ -8,9 +8,11 @@ use std::time::Duration;
 use checker::history::Damage;
 use engine::coordinator::Limits;
 use fastrand::Rng;
-use raft::node::{Bootstrap, Config, ELECTION_TIMEOUT_MS, HEARTBEAT_MS, Overview, Role};
+use raft::node::{
+    Bootstrap, Config, ELECTION_TIMEOUT_MS, HEARTBEAT_MS, Overview, Role, others_serve,
+};
 use raft::transport::PeerCredentials;
-use raft::type_config::Peer;
+use raft::type_config::{Peer, TypeConfig};
 use raft::{Node, Replica};
 use storage::{Crash, Options, SimulatedDisk, Storage};
 use support::format_version::{VERSION_MAX, VERSION_MIN};
@@ -58,14 +60,16 @@ pub(crate) fn peer(host: HostId) -> Peer {
     }
 }
 
-/// Opens the data directory on a disk.
+/// Opens the data directory on a disk and its log, each of which may find damage.
 pub(crate) fn open_storage(disk: &SimulatedDisk) -> Result<Storage, storage::Error> {
     let options = Options {
         segment_bytes: SEGMENT_BYTES,
         snapshot_bytes: SNAPSHOT_BYTES,
         ..Options::default()
     };
-    Storage::open_simulated(disk, &options)
+    let storage = Storage::open_simulated(disk, &options)?;
+    storage.log_store::<TypeConfig>()?;
+    Ok(storage)
 }
 
 /// Returns true if a node names itself as the leader.
@@ -105,6 +109,8 @@ pub(crate) struct NodeHost {
     clock_slow_permille: u64,
     is_disk_full: bool,
     server: Option<ServerProcess>,
+    /// The process of a server that has found damage, while it asks whether the others serve.
+    asking: Option<Process<Result<(), String>>>,
 }
 
 /// The process of a server.
@@ -147,6 +153,7 @@ impl NodeHost {
             random,
             is_disk_full: false,
             server: None,
+            asking: None,
         }
     }
 
@@ -156,7 +163,7 @@ impl NodeHost {
     }
 
     pub(crate) fn is_running(&self) -> bool {
-        self.server.is_some()
+        self.server.is_some() || self.asking.is_some()
     }
 
     /// Gives the stopped server the build that reads up to this format version.
@@ -175,22 +182,36 @@ impl NodeHost {
         self.network.attach_disk(self.id, self.disk.clone());
         tracing::info!("starts");
         self.disk.set_full(self.is_disk_full);
-        let storage = open_storage(&self.disk).map_err(|error| error.to_string())?;
-        let (own, clock) = (self.own.clone(), Arc::clone(&self.clock));
-        let mut peers: Vec<Peer> = (0..self.settings.nodes).map(HostId).map(peer).collect();
-        if !peers.contains(&own) {
-            peers.extend(
-                (peers.len()..self.settings.node_hosts())
-                    .map(HostId)
-                    .map(peer),
-            );
+        match open_storage(&self.disk) {
+            Ok(storage) => self.start_on(storage),
+            // Without a fault that did the damage, a rebuild would hide a defect of the store.
+            Err(damage @ storage::Error::Corrupted { .. }) if self.damage.is_some() => {
+                self.asking = Some(Process::start(self.id, ask(self.peers(), damage)));
+            }
+            Err(error) => return Err(error.to_string()),
         }
+        self.step()
+    }
+
+    /// Returns the nodes that the server's settings name: on a spare host, all that there may be.
+    fn peers(&self) -> Vec<Peer> {
+        let first = |count| (0..count).map(HostId).map(peer).collect::<Vec<_>>();
+        let initial = first(self.settings.nodes);
+        if initial.contains(&self.own) {
+            initial
+        } else {
+            first(self.settings.node_hosts())
+        }
+    }
+
+    fn start_on(&mut self, storage: Storage) {
+        let (own, clock) = (self.own.clone(), Arc::clone(&self.clock));
         let listen = |port| self.network.listen(address_of(self.id, port));
         let config = Config {
             own: own.clone(),
-            peers,
+            peers: self.peers(),
             listener: BoundPort::Simulated(listen(PEER_PORT)),
-            credentials: PeerCredentials::of_secrets(&["secret"]),
+            credentials: credentials(),
             bootstrap: Bootstrap::Auto,
             heartbeat_ms: HEARTBEAT_MS,
             election_timeout_ms: ELECTION_TIMEOUT_MS,
@@ -224,43 +245,55 @@ impl NodeHost {
             stop,
             disk_busy_until: 0,
         });
-        self.step()
     }
 
     /// Lets the server run for a millisecond. An error says why it has ended by itself.
     pub(crate) fn step(&mut self) -> Result<(), String> {
-        let Some(server) = &mut self.server else {
+        let serving = self.server.as_mut().map(|server| &mut server.process);
+        let Some(process) = serving.or(self.asking.as_mut()) else {
             return Ok(());
         };
         if self.suspended > 0
             || now_ms() * self.clock_slow_permille % 1000 >= 1000 - self.clock_slow_permille
         {
             self.clock.lost_ms.fetch_add(1, Ordering::Relaxed);
-            server.process.skip();
+            process.skip();
         } else if self.paused == 0 {
-            server.process.step();
-            let is_busy = now_ms() < server.disk_busy_until || self.network.disk_stall_ms() > 0;
-            if !is_busy && !self.disk.has_crashed() {
-                // Raft hears of it in the time of its runtime.
-                let _runtime = server.process.enter();
-                server.storage.step();
-                server.disk_busy_until = now_ms() + self.network.disk_ms();
-            }
+            process.step();
+            self.step_disk();
         }
         if self.disk.has_crashed() {
             self.crash(Crash::Kill);
+        }
+        if let Some(asked) = self.asking.take_if(|asking| asking.has_ended()) {
+            result_of(asked)?;
+            self.wipe();
         }
         let Some(server) = self.server.take_if(|server| server.process.has_ended()) else {
             return Ok(());
         };
         self.seen = None;
         server.storage.step();
-        let result = server.process.into_result();
+        let result = result_of(server.process);
         drop(server.storage);
         if self.disk.has_crashed() {
             self.disk = self.disk.after(Crash::Kill);
         }
-        result.unwrap_or_else(|| Err("its main task panicked".to_owned()))
+        result
+    }
+
+    /// Lets the log write what waits, unless the disk is still busy.
+    fn step_disk(&mut self) {
+        let Some(server) = &mut self.server else {
+            return;
+        };
+        let is_busy = now_ms() < server.disk_busy_until || self.network.disk_stall_ms() > 0;
+        if !is_busy && !self.disk.has_crashed() {
+            // Raft hears of it in the time of its runtime.
+            let _runtime = server.process.enter();
+            server.storage.step();
+            server.disk_busy_until = now_ms() + self.network.disk_ms();
+        }
     }
 
     /// Ends the server at once. What the next one finds depends on the kind of crash.
@@ -271,13 +304,15 @@ impl NodeHost {
         // First of all: what ends now writes nothing to this disk any more.
         self.disk = self.disk.after(crash);
         self.server = None;
+        self.asking = None;
         self.seen = None;
     }
 
-    /// Kills the server, and gives the host another disk.
+    /// Kills the server, and gives the host another disk, which has no damage.
     pub(crate) fn replace_disk(&mut self, disk: SimulatedDisk) {
         self.crash(Crash::Kill);
         self.disk = disk;
+        self.damage = None;
         (self.is_disk_full, self.may_be_removed) = (false, false);
     }
 
@@ -295,7 +330,8 @@ impl NodeHost {
     }
 
     /// Asks the server to end in order.
-    pub(crate) fn terminate(&self) {
+    pub(crate) fn terminate(&mut self) {
+        self.asking = None;
         if let Some(server) = &self.server {
             server.stop.send_replace(true);
         }
@@ -325,6 +361,22 @@ impl NodeHost {
     pub(crate) fn look(&mut self) {
         self.seen = self.with_node(|node| node.overview());
     }
+}
+
+fn credentials() -> PeerCredentials {
+    PeerCredentials::of_secrets(&["secret"])
+}
+
+fn result_of(ended: Process<Result<(), String>>) -> Result<(), String> {
+    let result = ended.into_result();
+    result.unwrap_or_else(|| Err("its main task panicked".to_owned()))
+}
+
+/// Succeeds if a server with this damage may give its data up.
+async fn ask(peers: Vec<Peer>, damage: storage::Error) -> Result<(), String> {
+    let election_timeout = Duration::from_millis(ELECTION_TIMEOUT_MS);
+    let may_rebuild = others_serve(&peers, credentials(), election_timeout).await;
+    may_rebuild.then_some(()).ok_or_else(|| damage.to_string())
 }
 
 /// Runs a server until it is asked to stop, or fails.

@@ -6,7 +6,7 @@ use storage::Crash;
 use super::fault::{Fault, between};
 use crate::cluster::Cluster;
 use crate::inspect::LOOK_MS;
-use crate::node::SCRUB_PERIOD_MS;
+use crate::node::{SCRUB_PERIOD_MS, open_storage};
 
 /// How many bits are changed, each before a start of its own.
 const CHANGED_BITS: u32 = 4;
@@ -82,6 +82,37 @@ pub(super) async fn change_bits(mut fault: Fault) {
     }
 }
 
+/// Damages the data of several nodes, at once or one after the other, and undoes the damage of
+/// those that have kept their data. The cluster is lost if too many have given theirs up.
+pub(super) async fn damage_several(mut fault: Fault) {
+    let count = fault.random.usize(2..=fault.size);
+    let mut nodes = fault.random.choose_multiple(0..fault.size, count);
+    fault.random.shuffle(&mut nodes);
+    fault.hit(&nodes);
+    let pause_ms_max = fault.duration_ms * u64::from(fault.random.bool());
+    let mut intact = Vec::new();
+    for node in nodes {
+        let pause_ms = fault.random.u64(..=pause_ms_max);
+        fault.sleep(pause_ms).await;
+        let mut host = fault.node(node);
+        host.crash(Crash::Kill);
+        intact.push((node, host.disk.copy()));
+        while open_storage(&host.disk.copy()).is_ok() {
+            let place = host.disk.change_bit();
+            tracing::info!(node, ?place, "a bit is changed");
+        }
+        host.damage = Some(Damage::ChangedBit);
+    }
+    fault.last().await;
+    for (node, disk) in intact {
+        let mut host = fault.node(node);
+        if host.damage.is_some() {
+            host.replace_disk(disk);
+        }
+    }
+    fault.until_whole().await;
+}
+
 /// Changes a bit under a running node. Unless the node needs that part first, its scrub repairs it,
 /// and the next start succeeds.
 pub(super) async fn damage_while_running(mut fault: Fault) {
@@ -90,6 +121,7 @@ pub(super) async fn damage_while_running(mut fault: Fault) {
     tracing::info!(node, ?place, "a bit is changed");
     fault.node(node).damage = Some(Damage::ChangedBit);
     fault.sleep(3 * SCRUB_PERIOD_MS).await;
+    fault.until_whole().await;
     fault.node(node).damage = None;
     fault.node(node).crash(Crash::PowerCut);
     fault.until_whole().await;

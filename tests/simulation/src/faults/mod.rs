@@ -77,6 +77,7 @@ const KINDS: &[FaultKind] = &[
     ("failed-call", Overlap::Free, |f| Box::pin(disk::fail(f))),
     ("wipe", Overlap::Change, |f| Box::pin(data::wipe(f))),
     ("changed-bit", Overlap::Change, |f| Box::pin(data::change_bits(f))),
+    ("several-damaged", Overlap::Change, |f| Box::pin(data::damage_several(f))),
     ("cold-damage", Overlap::Alone, |f| Box::pin(data::damage_while_running(f))),
     ("old-copy", Overlap::Alone, |f| Box::pin(data::put_old_copy_back(f))),
     ("transfer", Overlap::Free, |f| Box::pin(members::transfer(f))),
