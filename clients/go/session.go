@@ -11,7 +11,7 @@ const (
 	// roundTripMax is the longest round trip for which a caller waits after its deadline.
 	roundTripMax = 500 * time.Millisecond
 	// lateAnswerTimeout is the time for which the answer to a request without a caller is awaited before the
-	// connection is closed.
+	// connection is closed. It begins no earlier than the end of the server's wait.
 	lateAnswerTimeout = 1500 * time.Millisecond
 	// releaseAnswerTimeout is the time after which a connection is closed on which a release, or a probe, has no
 	// answer. The host may be gone, or the process may have been stopped.

@@ -322,18 +322,7 @@ pub const CASES: &[Case] = &[
     },
     Case {
         name: "error-without-a-promise",
-        duty: "After an `E` that promises nothing the outcome is unknown.",
-        nodes: &[Single],
-        steps: &[
-            acquire("a", 60, 30),
-            asked("a", 1),
-            Answer(&[Error("a", "bad_request")]),
-            says("a", &[Indeterminate]),
-        ],
-    },
-    Case {
-        name: "stalled-frame",
-        duty: "A link that stalls inside a frame brings `E bad_request`: the next call is served.",
+        duty: "After `E bad_request` the outcome is unknown, and the next call is served.",
         nodes: &[Single],
         steps: &[
             acquire("a", 60, 30),

@@ -28,6 +28,7 @@ from ._errors import AuthRefused, Busy, Error, Indeterminate, LockTimeout, NoLea
 ROUND_TRIP_MAX = 0.5
 
 #: Seconds for which the answer to a request without a caller is awaited before the connection is closed.
+#: They begin no earlier than the end of the server's wait.
 LATE_ANSWER_TIMEOUT = 1.5
 
 #: Seconds after which a connection is closed on which a release, or a probe, has no answer.
