@@ -12,6 +12,8 @@ const RUNS: &[&str] = &[
     "--seed=38 --faults=kill-at-call,failed-call --workload=mutex",
     // Entries came faster than the log on a full disk was purged.
     "--seed=2 --faults=all-disks-full --workload=mutex",
+    // A leader that had been suspended let two nodes of three give their data up.
+    "--seed=105 --faults=several-damaged,suspend --workload=mutex",
 ];
 
 fn simulate(arguments: &[&str]) -> Output {
