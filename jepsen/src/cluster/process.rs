@@ -47,6 +47,8 @@ impl Process {
         self.wait_until_sigterm_is_caught().await;
         let began = Instant::now();
         self.signal(Signal::TERM);
+        // Another fault may have paused it. A service manager sends this signal, too.
+        self.resume();
         let status = self.wait().await;
         let time = began.elapsed();
         match status {
@@ -134,6 +136,14 @@ mod tests {
         let process = shell("exec sleep 100");
         assert!(process.pause().await);
         assert!(process.kill().await);
+    }
+
+    #[tokio::test]
+    async fn a_paused_process_gets_to_handle_sigterm() {
+        let process = shell("trap 'exit 0' TERM; while :; do sleep 0.01; done");
+        process.wait_until_sigterm_is_caught().await;
+        assert!(process.pause().await);
+        assert_eq!(process.terminate().await, Ok(()));
     }
 
     #[tokio::test]
