@@ -21,6 +21,14 @@ part_style() {
     run "$target/tidy" --quiet
 }
 
+# Python, Go and shell files, wherever they are.
+part_lint() {
+    install go golang-go
+    install shellcheck shellcheck
+    python_tools lint ruff==0.17.8 mypy==2.5.0
+    run .ci/lint
+}
+
 part_documentation() {
     run env RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps --locked
 }

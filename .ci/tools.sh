@@ -32,3 +32,11 @@ conda_tool() {
     command -v "$1" >/dev/null ||
         run timeout 300 micromamba create --quiet --yes --prefix "$prefix" --channel conda-forge "${@:2}"
 }
+
+# python_tools NAME PACKAGE...: installs packages from PyPI in an environment of their own, and puts it first in PATH.
+python_tools() {
+    prefix=$(realpath --canonicalize-missing "$target/tools/$1")
+    [ -x "$prefix/bin/pip" ] || run python3 -m venv "$prefix"
+    run "$prefix/bin/pip" install --quiet --disable-pip-version-check --no-compile "${@:2}"
+    PATH=$prefix/bin:$PATH
+}
