@@ -1,6 +1,9 @@
 //! The composition root: the one module that names every part. It opens storage, starts the node of
 //! the cluster and the server for clients, and stops all of them in order.
 //!
+//! [`serve`] is the one start and stop. [`run`] calls it on the operating system, and
+//! `tests/simulation` on a [`Host`] of its own.
+//!
 //! # Order of start
 //!
 //! The data directory comes first: its lock waits for an earlier process that is still stopping, so
@@ -22,7 +25,8 @@
 
 use std::io;
 use std::net::SocketAddr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -33,6 +37,7 @@ use raft::type_config::{Peer, TypeConfig};
 use raft::{Node, Replica};
 use storage::{Options, Storage};
 use support::clock::{Clock, MonotonicClock};
+use support::net::BoundPort;
 use support::reloadable::Reloadable;
 use tokio::net::TcpListener;
 use tokio::signal::unix::{Signal, SignalKind, signal};
@@ -41,7 +46,7 @@ use tokio::time::timeout;
 use crate::admin::{self, Admin};
 use crate::config::{self, Config, PeerAddress};
 use crate::reload::{self, ReloadStatus};
-use crate::server::{Server, ServerConfig};
+use crate::server::{Server, ServerConfig, ServerView};
 
 /// Most acquires that are given to the lock table or to consensus and not answered yet, in all
 /// connections together.
@@ -80,6 +85,45 @@ pub enum Error {
     Admin,
 }
 
+/// The machine that a server runs on: its data directory, its ports and its clock.
+pub trait Host {
+    /// Opens the data directory and its log, each of which may find corruption.
+    fn open_data(&self, dir: &Path) -> impl Future<Output = Result<Storage, Error>> + Send;
+
+    /// Moves corrupt data out of the way and returns its new place. The directory is empty then.
+    fn set_data_aside(&self, dir: &Path) -> impl Future<Output = Result<PathBuf, Error>> + Send;
+
+    /// Binds a port for clients or peers.
+    fn bind(&self, address: SocketAddr) -> impl Future<Output = io::Result<BoundPort>> + Send;
+
+    /// Returns the clock that leases are counted with.
+    fn clock(&self) -> Arc<dyn Clock>;
+
+    /// Receives the parts of the server when its start is complete.
+    fn started(&self, _server: &ServerView, _node: Option<&Arc<Node>>) {}
+}
+
+/// The operating system.
+struct System;
+
+impl Host for System {
+    async fn open_data(&self, dir: &Path) -> Result<Storage, Error> {
+        on_disk(dir, open).await
+    }
+
+    async fn set_data_aside(&self, dir: &Path) -> Result<PathBuf, Error> {
+        on_disk(dir, Storage::set_aside).await
+    }
+
+    async fn bind(&self, address: SocketAddr) -> io::Result<BoundPort> {
+        Ok(TcpListener::bind(address).await?.into_std()?.into())
+    }
+
+    fn clock(&self) -> Arc<dyn Clock> {
+        Arc::new(MonotonicClock)
+    }
+}
+
 /// Runs a server until SIGTERM or SIGINT, or until it fails.
 pub async fn run(mut config: Config) -> Result<(), Error> {
     for warning in &config.warnings {
@@ -87,20 +131,39 @@ pub async fn run(mut config: Config) -> Result<(), Error> {
     }
     let mut signals = StopSignals::new().map_err(Error::Runtime)?;
     let files = reload::start(std::mem::take(&mut config.watched)).map_err(Error::Runtime)?;
+    serve(config, files, &System, signals.next()).await
+}
+
+/// Runs a server on `host` until it fails, or until `stop_signal` resolves with the signal's name.
+/// `files` is the state of the files with secrets and certificates.
+pub async fn serve(
+    config: Config,
+    files: Reloadable<ReloadStatus>,
+    host: &impl Host,
+    stop_signal: impl Future<Output = &'static str>,
+) -> Result<(), Error> {
+    let mut stop_signal = pin!(stop_signal);
     let node = match &config.cluster {
         Some(cluster) => tokio::select! {
-            storage = open_storage(cluster) => Some(start_node(cluster, storage?).await?),
-            _ = signals.next() => return Ok(()),
+            storage = open_storage(cluster, host) => {
+                Some(start_node(cluster, storage?, host).await?)
+            }
+            _ = &mut stop_signal => return Ok(()),
         },
         None => None,
     };
-    let listener = listen(SocketAddr::new(config.bind, config.port), "clients").await?;
+    let address = SocketAddr::new(config.bind, config.port);
+    let listener = host.bind(address).await.and_then(BoundPort::listen);
+    let listener = listener.map_err(cannot_listen(address, "clients"))?;
     let admin_listener = match &config.admin {
-        Some(admin) => Some(listen(admin.address, "the admin endpoint").await?),
+        Some(admin) => {
+            let listener = TcpListener::bind(admin.address).await;
+            Some(listener.map_err(cannot_listen(admin.address, "the admin endpoint"))?)
+        }
         None => None,
     };
-    let clock = Arc::new(MonotonicClock);
-    let server_config = server_config(&config, Arc::clone(&clock) as _);
+    let clock = host.clock();
+    let server_config = server_config(&config, Arc::clone(&clock));
     let (server, node) = match node {
         Some((node, replica)) => (Server::start(listener, server_config, replica), Some(node)),
         None => {
@@ -119,6 +182,7 @@ pub async fn run(mut config: Config) -> Result<(), Error> {
         )?),
         None => None,
     };
+    host.started(server.view(), node.as_ref());
     // The last line of a start: from here on nothing is missing.
     let mode = if node.is_some() { "cluster" } else { "single" };
     tracing::info!(address = %server.local_addr(), mode, "serving clients");
@@ -127,7 +191,7 @@ pub async fn run(mut config: Config) -> Result<(), Error> {
     let driver = server.view().driver().clone();
     tokio::select! {
         never = crate::warnings::log(driver, node.clone().zip(election_timeout)) => match never {},
-        signal = signals.next() => tracing::info!(signal, "stopping"),
+        signal = stop_signal => tracing::info!(signal, "stopping"),
         error = failure(node.as_deref()) => return Err(error.into()),
         () = server.failed() => return Err(Error::Server),
         () = admin_failure(admin.as_mut()) => return Err(Error::Admin),
@@ -169,8 +233,8 @@ async fn admin_failure(admin: Option<&mut Admin>) {
 
 /// Opens the data directory. One that is damaged gives way to an empty one, if the settings allow
 /// it and the other nodes have everything.
-async fn open_storage(cluster: &config::Cluster) -> Result<Storage, Error> {
-    let damage = match on_disk(cluster, open).await {
+async fn open_storage(cluster: &config::Cluster, host: &impl Host) -> Result<Storage, Error> {
+    let damage = match host.open_data(&cluster.data_dir).await {
         Err(Error::Storage(damage @ storage::Error::Corrupted { .. })) if cluster.rebuild => damage,
         opened => return opened,
     };
@@ -184,12 +248,12 @@ async fn open_storage(cluster: &config::Cluster) -> Result<Storage, Error> {
     if !others_serve(&peers, cluster.credentials.clone(), election_timeout).await {
         return Err(damage.into());
     }
-    let aside = on_disk(cluster, Storage::set_aside).await?;
+    let aside = host.set_data_aside(&cluster.data_dir).await?;
     tracing::error!(
         finding, path = %aside.display(),
         "the damaged data is set aside: this node fetches everything from the others under a new id"
     );
-    on_disk(cluster, open).await
+    host.open_data(&cluster.data_dir).await
 }
 
 /// Opens a data directory and its log, each of which may find damage.
@@ -205,10 +269,10 @@ fn open(dir: &Path) -> Result<Storage, storage::Error> {
 
 /// Runs `work` on the data directory, in a thread that may block.
 async fn on_disk<T: Send + 'static>(
-    cluster: &config::Cluster,
+    dir: &Path,
     work: fn(&Path) -> Result<T, storage::Error>,
 ) -> Result<T, Error> {
-    let dir = cluster.data_dir.clone();
+    let dir = dir.to_owned();
     let done = tokio::task::spawn_blocking(move || work(&dir)).await;
     Ok(done.map_err(|error| Error::Runtime(error.into()))??)
 }
@@ -216,12 +280,11 @@ async fn on_disk<T: Send + 'static>(
 async fn start_node(
     cluster: &config::Cluster,
     storage: Storage,
+    host: &impl Host,
 ) -> Result<(Arc<Node>, Replica), Error> {
     let address = SocketAddr::new(cluster.bind, cluster.own.raft_port());
-    let listener = listen(address, "peers")
-        .await?
-        .into_std()
-        .map_err(Error::Runtime)?;
+    let listener = host.bind(address).await;
+    let listener = listener.map_err(cannot_listen(address, "peers"))?;
     let bootstrap = if cluster.bootstrap {
         Bootstrap::Auto
     } else {
@@ -230,7 +293,7 @@ async fn start_node(
     let (node, feed) = Node::start(raft::node::Config {
         own: peer(&cluster.own),
         peers: cluster.peers.iter().map(peer).collect(),
-        listener: listener.into(),
+        listener,
         credentials: cluster.credentials.clone(),
         bootstrap,
         heartbeat_ms: cluster.heartbeat_ms,
@@ -241,7 +304,7 @@ async fn start_node(
         token_floor: cluster.token_floor,
         replace_after: cluster.replace_after,
         scrub_period: cluster.scrub_period,
-        clock: Arc::new(MonotonicClock),
+        clock: host.clock(),
     })
     .await?;
     let node = Arc::new(node);
@@ -299,13 +362,12 @@ fn server_config(config: &Config, clock: Arc<dyn Clock>) -> ServerConfig {
     }
 }
 
-async fn listen(address: SocketAddr, purpose: &'static str) -> Result<TcpListener, Error> {
-    let refused = |error| Error::Listen {
+fn cannot_listen(address: SocketAddr, purpose: &'static str) -> impl FnOnce(io::Error) -> Error {
+    move |error| Error::Listen {
         address,
         purpose,
         error,
-    };
-    TcpListener::bind(address).await.map_err(refused)
+    }
 }
 
 /// The signals that ask for a planned stop.

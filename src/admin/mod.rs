@@ -78,6 +78,18 @@ pub struct Config {
     pub address: String,
 }
 
+/// Returns true if `/readyz` would report this server as ready. It needs no endpoint.
+pub async fn is_ready(server: ServerView, node: Option<Arc<Node>>) -> bool {
+    let view = NodeView {
+        node,
+        server,
+        address: String::new(),
+        slots: listener::slots(),
+        files: ReloadStatus::default().into(),
+    };
+    health::is_ready(&health::readiness(&view.report().await))
+}
+
 /// The running endpoint; it ends when this is dropped.
 pub struct Admin {
     _running: oneshot::Sender<()>,

@@ -10,7 +10,8 @@
 //! | `entropy` | the randomness of the operating system, from the seed |
 //! | `network` | connections in memory, with what goes wrong with them |
 //! | `process` | a runtime that can be paused and killed |
-//! | `node`, `clients` | the real server and the real client in such a process |
+//! | `server`, `clients` | the real server and the real client in such a process |
+//! | `node` | a host that starts and stops a server |
 //! | `settings` | what the seed decides |
 //! | `cluster`, `faults` | all nodes, and what happens to them |
 //! | `client_hosts` | the processes of clients, and what happens to them |
@@ -29,6 +30,7 @@ mod network;
 mod node;
 mod process;
 mod run;
+mod server;
 mod settings;
 mod trace;
 

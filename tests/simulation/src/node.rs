@@ -1,40 +1,25 @@
-//! A host with a disk and the process of a real server: node, driver and sessions, put together as
-//! `ticketing::node` does it, on a simulated machine.
+//! A host with a disk, a clock and the settings of a server, which it starts and stops.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use checker::history::Damage;
-use engine::coordinator::Limits;
 use fastrand::Rng;
-use raft::node::{
-    Bootstrap, Config, ELECTION_TIMEOUT_MS, HEARTBEAT_MS, Overview, Role, others_serve,
-};
-use raft::transport::PeerCredentials;
-use raft::type_config::{Peer, TypeConfig};
-use raft::{Node, Replica};
-use storage::{Crash, Options, SimulatedDisk, Storage};
+use raft::Node;
+use raft::node::{Overview, Role};
+use raft::type_config::Peer;
+use storage::{Crash, SimulatedDisk, Storage};
 use support::format_version::{VERSION_MAX, VERSION_MIN};
-use support::net::{BoundPort, TcpListener};
-use ticketing::identities::Identities;
-use ticketing::server::{Server, ServerConfig};
-use tokio::sync::watch;
-use wire::AuthToken;
+use ticketing::config::{Config, PeerAddress, Setting, Source};
 
 use crate::context::{HostId, ServerClock, enter, now_ms};
 use crate::network::{Network, address_of};
-use crate::process::Process;
+use crate::server::{Machine, ServerProcess};
 use crate::settings::Settings;
 
 pub(crate) const CLIENT_PORT: u16 = 5225;
 pub(crate) const PEER_PORT: u16 = 6225;
-
-/// Small segments, so that the log often goes on to the next one.
-const SEGMENT_BYTES: u32 = 32 << 10;
-
-/// More than the snapshot of any workload.
-const SNAPSHOT_BYTES: u64 = 16 << 10;
 
 /// Enough for all clients, and few enough for a stranger to take all.
 const CONNECTIONS_MAX: usize = 256;
@@ -45,31 +30,12 @@ pub(crate) const SCRUB_PERIOD_MS: u64 = 3_000;
 /// Short, so that the switch to a newer format meets other faults.
 const DOWNGRADE_PERIOD: Duration = Duration::from_secs(1);
 
-/// The same limits as those of a server without settings.
-const LIMITS: Limits = Limits {
-    waiters_per_key_max: 2048,
-    waiters_max: 16_384,
-    acquires_in_flight_max: 4096,
-};
-
 /// Returns the addresses of the node on a host.
 pub(crate) fn peer(host: HostId) -> Peer {
     Peer {
         client: address_of(host, CLIENT_PORT).to_string(),
         raft: address_of(host, PEER_PORT).to_string(),
     }
-}
-
-/// Opens the data directory on a disk and its log, each of which may find damage.
-pub(crate) fn open_storage(disk: &SimulatedDisk) -> Result<Storage, storage::Error> {
-    let options = Options {
-        segment_bytes: SEGMENT_BYTES,
-        snapshot_bytes: SNAPSHOT_BYTES,
-        ..Options::default()
-    };
-    let storage = Storage::open_simulated(disk, &options)?;
-    storage.log_store::<TypeConfig>()?;
-    Ok(storage)
 }
 
 /// Returns true if a node names itself as the leader.
@@ -109,18 +75,8 @@ pub(crate) struct NodeHost {
     clock_slow_permille: u64,
     is_disk_full: bool,
     server: Option<ServerProcess>,
-    /// The process of a server that has found damage, while it asks whether the others serve.
-    asking: Option<Process<Result<(), String>>>,
-}
-
-/// The process of a server.
-struct ServerProcess {
-    // Dropped first: tasks let go of the storage.
-    process: Process<Result<(), String>>,
-    storage: Storage,
-    node: Arc<OnceLock<Arc<Node>>>,
-    stop: watch::Sender<bool>,
-    disk_busy_until: u64,
+    /// True if the running server has set its data aside.
+    is_rebuilt: bool,
 }
 
 impl NodeHost {
@@ -153,7 +109,7 @@ impl NodeHost {
             random,
             is_disk_full: false,
             server: None,
-            asking: None,
+            is_rebuilt: false,
         }
     }
 
@@ -163,7 +119,7 @@ impl NodeHost {
     }
 
     pub(crate) fn is_running(&self) -> bool {
-        self.server.is_some() || self.asking.is_some()
+        self.server.is_some()
     }
 
     /// Gives the stopped server the build that reads up to this format version.
@@ -182,14 +138,15 @@ impl NodeHost {
         self.network.attach_disk(self.id, self.disk.clone());
         tracing::info!("starts");
         self.disk.set_full(self.is_disk_full);
-        match open_storage(&self.disk) {
-            Ok(storage) => self.start_on(storage),
-            // Without a fault that did the damage, a rebuild would hide a defect of the store.
-            Err(damage @ storage::Error::Corrupted { .. }) if self.damage.is_some() => {
-                self.asking = Some(Process::start(self.id, ask(self.peers(), damage)));
-            }
-            Err(error) => return Err(error.to_string()),
-        }
+        let machine = Machine {
+            network: self.network.clone(),
+            clock: Arc::clone(&self.clock),
+            disk: self.disk.clone(),
+            empty_disk: SimulatedDisk::new(self.random.u64(..)),
+            parts: Default::default(),
+        };
+        self.is_rebuilt = false;
+        self.server = Some(ServerProcess::start(self.id, self.config(), machine));
         self.step()
     }
 
@@ -204,53 +161,39 @@ impl NodeHost {
         }
     }
 
-    fn start_on(&mut self, storage: Storage) {
-        let (own, clock) = (self.own.clone(), Arc::clone(&self.clock));
-        let listen = |port| self.network.listen(address_of(self.id, port));
-        let config = Config {
-            own: own.clone(),
-            peers: self.peers(),
-            listener: BoundPort::Simulated(listen(PEER_PORT)),
-            credentials: credentials(),
-            bootstrap: Bootstrap::Auto,
-            heartbeat_ms: HEARTBEAT_MS,
-            election_timeout_ms: ELECTION_TIMEOUT_MS,
-            storage: storage.clone(),
-            snapshot_entries: self.settings.snapshot_entries,
-            downgrade_period: DOWNGRADE_PERIOD,
-            token_floor: Default::default(),
-            replace_after: Duration::ZERO,
-            scrub_period: Duration::from_millis(SCRUB_PERIOD_MS),
-            clock: Arc::clone(&clock) as _,
+    /// Returns the server's configuration: these variables, and the defaults of all others.
+    fn config(&self) -> Config {
+        let variable = |setting: &Setting| {
+            let value = match setting.env {
+                "SOCKET_BIND" => address_of(self.id, CLIENT_PORT).ip().to_string(),
+                "ALLOW_NO_AUTH" => "true".to_owned(),
+                "ADMIN_BIND" => "off".to_owned(),
+                "DATA_DIR" => "/sim".to_owned(),
+                "CLUSTER_SELF" | "CLUSTER_PEERS" => self.own.client.clone(),
+                "CLUSTER_SECRET" => "the secret of the cluster".to_owned(),
+                "CLUSTER_REPLACE_AFTER" => "0".to_owned(),
+                // Without a fault that did the damage, a rebuild would hide a defect of the store.
+                "CLUSTER_REBUILD" if self.damage.is_none() => "never".to_owned(),
+                "CLUSTER_SCRUB_SECONDS" => (SCRUB_PERIOD_MS / 1000).to_string(),
+                "SNAPSHOT_ENTRIES" => self.settings.snapshot_entries.to_string(),
+                "MAX_WAITERS" => self.settings.waiters_per_key_max.to_string(),
+                "MAX_CONNECTIONS" => CONNECTIONS_MAX.to_string(),
+                _ => return None,
+            };
+            Some((Source::Environment, value))
         };
-        let server = ServerConfig {
-            identities: Identities::unnamed([AuthToken::default()]).into(),
-            tls: None,
-            connections_max: CONNECTIONS_MAX,
-            own: Some(own.client),
-            limits: Limits {
-                waiters_per_key_max: self.settings.waiters_per_key_max,
-                ..LIMITS
-            },
-            clock,
-        };
-        let port = TcpListener::Simulated(listen(CLIENT_PORT));
-        let (stop, stopped) = watch::channel(false);
-        let node = Arc::<OnceLock<Arc<Node>>>::default();
-        let main = serve(config, port, server, Arc::clone(&node), stopped);
-        self.server = Some(ServerProcess {
-            process: Process::start(self.id, main),
-            storage,
-            node,
-            stop,
-            disk_busy_until: 0,
-        });
+        let mut config = Config::resolve(&variable).expect("the settings are valid");
+        // No variable allows an even number of peers, or a period of less than a minute.
+        let cluster = config.cluster.as_mut().expect("it has peers");
+        let address = |Peer { client, raft }| PeerAddress { client, raft };
+        cluster.peers = self.peers().into_iter().map(address).collect();
+        cluster.downgrade_period = DOWNGRADE_PERIOD;
+        config
     }
 
     /// Lets the server run for a millisecond. An error says why it has ended by itself.
     pub(crate) fn step(&mut self) -> Result<(), String> {
-        let serving = self.server.as_mut().map(|server| &mut server.process);
-        let Some(process) = serving.or(self.asking.as_mut()) else {
+        let Some(ServerProcess { process, .. }) = &mut self.server else {
             return Ok(());
         };
         if self.suspended > 0
@@ -260,26 +203,34 @@ impl NodeHost {
             process.skip();
         } else if self.paused == 0 {
             process.step();
+            self.follow_rebuild();
             self.step_disk();
         }
         if self.disk.has_crashed() {
             self.crash(Crash::Kill);
         }
-        if let Some(asked) = self.asking.take_if(|asking| asking.has_ended()) {
-            result_of(asked)?;
-            self.wipe();
-        }
         let Some(server) = self.server.take_if(|server| server.process.has_ended()) else {
             return Ok(());
         };
         self.seen = None;
-        server.storage.step();
-        let result = result_of(server.process);
-        drop(server.storage);
+        let result = server.into_result();
         if self.disk.has_crashed() {
             self.disk = self.disk.after(Crash::Kill);
         }
         result
+    }
+
+    /// Takes over the empty disk of a server that has just set its corrupt data aside.
+    fn follow_rebuild(&mut self) {
+        if let Some(ServerProcess { machine, .. }) = &self.server
+            && machine.parts().has_set_data_aside
+            && !self.is_rebuilt
+        {
+            self.disk = machine.empty_disk.clone();
+            self.network.attach_disk(self.id, self.disk.clone());
+            (self.damage, self.is_rebuilt) = (None, true);
+            (self.is_disk_full, self.may_be_removed) = (false, false);
+        }
     }
 
     /// Lets the log write what waits, unless the disk is still busy.
@@ -288,10 +239,13 @@ impl NodeHost {
             return;
         };
         let is_busy = now_ms() < server.disk_busy_until || self.network.disk_stall_ms() > 0;
-        if !is_busy && !self.disk.has_crashed() {
+        if !is_busy
+            && !self.disk.has_crashed()
+            && let Some(storage) = server.storage()
+        {
             // Raft hears of it in the time of its runtime.
             let _runtime = server.process.enter();
-            server.storage.step();
+            storage.step();
             server.disk_busy_until = now_ms() + self.network.disk_ms();
         }
     }
@@ -304,7 +258,6 @@ impl NodeHost {
         // First of all: what ends now writes nothing to this disk any more.
         self.disk = self.disk.after(crash);
         self.server = None;
-        self.asking = None;
         self.seen = None;
     }
 
@@ -331,9 +284,8 @@ impl NodeHost {
 
     /// Asks the server to end in order.
     pub(crate) fn terminate(&mut self) {
-        self.asking = None;
         if let Some(server) = &self.server {
-            server.stop.send_replace(true);
+            server.terminate();
         }
     }
 
@@ -341,7 +293,8 @@ impl NodeHost {
     pub(crate) fn with_node<T>(&self, call: impl FnOnce(&Arc<Node>) -> T) -> Option<T> {
         let server = self.server.as_ref()?;
         let _runtime = server.process.enter();
-        server.node.get().map(call)
+        let node = server.machine.parts().node.clone();
+        node.as_ref().map(call)
     }
 
     /// Has the node transfer the lead, if it leads.
@@ -353,62 +306,12 @@ impl NodeHost {
     }
 
     /// Returns the store of the running server.
-    pub(crate) fn storage(&self) -> Option<&Storage> {
-        self.server.as_ref().map(|server| &server.storage)
+    pub(crate) fn storage(&self) -> Option<Storage> {
+        self.server.as_ref()?.storage()
     }
 
     /// Brings [`seen`](Self::seen) up to date.
     pub(crate) fn look(&mut self) {
         self.seen = self.with_node(|node| node.overview());
     }
-}
-
-fn credentials() -> PeerCredentials {
-    PeerCredentials::of_secrets(&["secret"])
-}
-
-fn result_of(ended: Process<Result<(), String>>) -> Result<(), String> {
-    let result = ended.into_result();
-    result.unwrap_or_else(|| Err("its main task panicked".to_owned()))
-}
-
-/// Succeeds if a server with this damage may give its data up.
-async fn ask(peers: Vec<Peer>, damage: storage::Error) -> Result<(), String> {
-    let election_timeout = Duration::from_millis(ELECTION_TIMEOUT_MS);
-    let may_rebuild = others_serve(&peers, credentials(), election_timeout).await;
-    may_rebuild.then_some(()).ok_or_else(|| damage.to_string())
-}
-
-/// Runs a server until it is asked to stop, or fails.
-async fn serve(
-    config: Config,
-    port: TcpListener,
-    server: ServerConfig,
-    running: Arc<OnceLock<Arc<Node>>>,
-    mut stop: watch::Receiver<bool>,
-) -> Result<(), String> {
-    let own = config.own.client.clone();
-    let (node, feed) = Node::start(config)
-        .await
-        .map_err(|error| error.to_string())?;
-    let node = Arc::new(node);
-    let replica = Replica::new(Arc::clone(&node), own, feed);
-    let server = Server::start(port, server, replica);
-    let mut server = server.map_err(|error| error.to_string())?;
-    // It is set once.
-    let _ = running.set(Arc::clone(&node));
-    let stopped = async {
-        // An error means that the host is gone, and with it this task.
-        let _ = stop.wait_for(|stop| *stop).await;
-    };
-    tokio::select! {
-        () = stopped => {}
-        error = node.failed() => return Err(error.to_string()),
-        () = server.failed() => return Err("the server for clients failed".to_owned()),
-    }
-    server.quiesce().await;
-    node.hand_over().await;
-    server.stop().await;
-    node.shutdown().await;
-    Ok(())
 }

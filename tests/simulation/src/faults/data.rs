@@ -6,7 +6,8 @@ use storage::Crash;
 use super::fault::{Fault, between};
 use crate::cluster::Cluster;
 use crate::inspect::LOOK_MS;
-use crate::node::{SCRUB_PERIOD_MS, open_storage};
+use crate::node::SCRUB_PERIOD_MS;
+use crate::server::open_storage;
 
 /// How many bits are changed, each before a start of its own.
 const CHANGED_BITS: u32 = 4;

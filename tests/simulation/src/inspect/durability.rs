@@ -13,7 +13,8 @@ use storage::Crash;
 use support::codec::Format;
 
 use crate::cluster::Cluster;
-use crate::node::{NodeHost, open_storage};
+use crate::node::NodeHost;
+use crate::server::open_storage;
 
 pub(super) fn check(cluster: &Cluster) -> Result<(), String> {
     // Disks are damaged on purpose then, or other hosts are voters.

@@ -1,0 +1,143 @@
+//! The process of a real server: [`ticketing::node::serve`] on a simulated machine.
+
+use std::io;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use raft::Node;
+use raft::type_config::TypeConfig;
+use storage::{Options, SimulatedDisk, Storage};
+use support::clock::Clock;
+use support::net::BoundPort;
+use ticketing::config::Config;
+use ticketing::node::{Error, Host, serve};
+use ticketing::reload::ReloadStatus;
+use ticketing::server::ServerView;
+use tokio::sync::Notify;
+
+use crate::context::{HostId, ServerClock};
+use crate::network::Network;
+use crate::process::Process;
+
+/// Small segments, so that the log often goes on to the next one.
+const SEGMENT_BYTES: u32 = 32 << 10;
+
+/// More than the snapshot of any workload.
+const SNAPSHOT_BYTES: u64 = 16 << 10;
+
+/// Opens the data directory on a disk and its log, each of which may find damage.
+pub(crate) fn open_storage(disk: &SimulatedDisk) -> Result<Storage, storage::Error> {
+    let options = Options {
+        segment_bytes: SEGMENT_BYTES,
+        snapshot_bytes: SNAPSHOT_BYTES,
+        ..Options::default()
+    };
+    let storage = Storage::open_simulated(disk, &options)?;
+    storage.log_store::<TypeConfig>()?;
+    Ok(storage)
+}
+
+/// The machine as one process of a server sees it.
+pub(crate) struct Machine {
+    pub(crate) network: Network,
+    pub(crate) clock: Arc<ServerClock>,
+    pub(crate) disk: SimulatedDisk,
+    /// The disk that the server has once it has set its data aside.
+    pub(crate) empty_disk: SimulatedDisk,
+    pub(crate) parts: Mutex<Parts>,
+}
+
+/// The parts that the server has made so far.
+#[derive(Default)]
+pub(crate) struct Parts {
+    pub(crate) has_set_data_aside: bool,
+    pub(crate) storage: Option<Storage>,
+    pub(crate) node: Option<Arc<Node>>,
+}
+
+impl Machine {
+    pub(crate) fn parts(&self) -> MutexGuard<'_, Parts> {
+        self.parts.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Host for Machine {
+    async fn open_data(&self, _dir: &Path) -> Result<Storage, Error> {
+        let mut parts = self.parts();
+        let storage = open_storage(match parts.has_set_data_aside {
+            true => &self.empty_disk,
+            false => &self.disk,
+        })?;
+        parts.storage = Some(storage.clone());
+        Ok(storage)
+    }
+
+    async fn set_data_aside(&self, dir: &Path) -> Result<PathBuf, Error> {
+        self.parts().has_set_data_aside = true;
+        Ok(dir.to_owned())
+    }
+
+    async fn bind(&self, address: SocketAddr) -> io::Result<BoundPort> {
+        Ok(BoundPort::Simulated(self.network.listen(address)))
+    }
+
+    fn clock(&self) -> Arc<dyn Clock> {
+        Arc::clone(&self.clock) as _
+    }
+
+    fn started(&self, _server: &ServerView, node: Option<&Arc<Node>>) {
+        self.parts().node = node.cloned();
+    }
+}
+
+/// The process of a server.
+pub(crate) struct ServerProcess {
+    // Dropped first: tasks let go of the storage.
+    pub(crate) process: Process<Result<(), String>>,
+    pub(crate) machine: Arc<Machine>,
+    pub(crate) disk_busy_until: u64,
+    stop: Arc<Notify>,
+}
+
+impl ServerProcess {
+    pub(crate) fn start(host: HostId, config: Config, machine: Machine) -> Self {
+        let (machine, stop) = (Arc::new(machine), Arc::new(Notify::new()));
+        let (own_machine, own_stop) = (Arc::clone(&machine), Arc::clone(&stop));
+        let main = async move {
+            let signal = async {
+                own_stop.notified().await;
+                "SIGTERM"
+            };
+            let files = ReloadStatus::default().into();
+            let served = serve(config, files, &*own_machine, signal).await;
+            served.map_err(|error| error.to_string())
+        };
+        Self {
+            process: Process::start(host, main),
+            machine,
+            disk_busy_until: 0,
+            stop,
+        }
+    }
+
+    /// Sends SIGTERM.
+    pub(crate) fn terminate(&self) {
+        self.stop.notify_one();
+    }
+
+    /// Returns its store, once that is open.
+    pub(crate) fn storage(&self) -> Option<Storage> {
+        self.machine.parts().storage.clone()
+    }
+
+    /// Returns the result of a server that has ended by itself.
+    pub(crate) fn into_result(self) -> Result<(), String> {
+        // A store that is closed writes the rest of its queue.
+        if let Some(storage) = self.storage() {
+            storage.step();
+        }
+        let result = self.process.into_result();
+        result.unwrap_or_else(|| Err("its main task panicked".to_owned()))
+    }
+}
