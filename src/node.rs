@@ -90,6 +90,12 @@ pub trait Host {
     /// Opens the data directory and its log, each of which may find corruption.
     fn open_data(&self, dir: &Path) -> impl Future<Output = Result<Storage, Error>> + Send;
 
+    /// Returns the cluster that corrupt data belongs to, if that much can be read.
+    fn cluster_of_data(
+        &self,
+        dir: &Path,
+    ) -> impl Future<Output = Result<Option<u128>, Error>> + Send;
+
     /// Moves corrupt data out of the way and returns its new place. The directory is empty then.
     fn set_data_aside(&self, dir: &Path) -> impl Future<Output = Result<PathBuf, Error>> + Send;
 
@@ -109,6 +115,10 @@ struct System;
 impl Host for System {
     async fn open_data(&self, dir: &Path) -> Result<Storage, Error> {
         on_disk(dir, open).await
+    }
+
+    async fn cluster_of_data(&self, dir: &Path) -> Result<Option<u128>, Error> {
+        on_disk(dir, |dir| Ok(Storage::cluster_id_in(dir))).await
     }
 
     async fn set_data_aside(&self, dir: &Path) -> Result<PathBuf, Error> {
@@ -245,7 +255,15 @@ async fn open_storage(cluster: &config::Cluster, host: &impl Host) -> Result<Sto
     );
     let peers: Vec<_> = cluster.peers.iter().map(peer).collect();
     let election_timeout = Duration::from_millis(cluster.election_timeout_ms);
-    if !others_serve(&peers, cluster.credentials.clone(), election_timeout).await {
+    let cluster_id = host.cluster_of_data(&cluster.data_dir).await?;
+    if !others_serve(
+        &peers,
+        cluster_id,
+        cluster.credentials.clone(),
+        election_timeout,
+    )
+    .await
+    {
         return Err(damage.into());
     }
     let aside = host.set_data_aside(&cluster.data_dir).await?;

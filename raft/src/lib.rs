@@ -91,9 +91,9 @@
 //!
 //! Raft has two ways to answer a question without writing to the log: asking a majority whether one
 //! still leads (*ReadIndex*, thesis, 6.4), and trusting a *lease* that the followers' election
-//! timers give to the leader (6.4.1). This crate uses neither. "Others hold the lock" is only said
-//! after the commit of a batch that was made after the question came. Under load that costs
-//! nothing, because batches are always under way, and it does not depend on any clock.
+//! timers give to the leader (6.4.1). No answer to a client uses either. "Others hold the lock"
+//! is only said after the commit of a batch that was made after the question came. Under load that
+//! costs nothing, because batches are always under way, and it does not depend on any clock.
 //!
 //! # How a cluster begins
 //!
@@ -158,11 +158,13 @@
 //! | a process is paused | another node leads; when the paused one wakes, its epoch ends before its first answer |
 //! | a clock is set | nothing: only monotonic clocks are read, and none is compared with another host's |
 //! | slow disk | answers take longer and batches grow; heartbeats go on beside the writes; a leader gives way to a voter with a faster disk |
+//! | hung disk, blocked thread | after three election timeouts without progress the node is not ready, and a leader steps down |
 //! | full disk | the log lives on a reserve: releases go on, acquires are turned away, and the log is purged at once |
 //! | a write or a sync fails | the node stops: a disk that failed once is not believed again |
 //! | lost disk | the node joins as a new one, and replaces its former self after a delay, at most one in an hour |
-//! | damaged files | a running node finds them and writes its state anew; a start refuses them |
+//! | damaged files | a running node finds them and writes its state anew; a node that starts rebuilds itself from a leader of its cluster |
 //! | a majority is lost for good | an operator begins a new cluster above the old tokens: [`recovery`], [`backup`] |
+//! | a restore on several nodes | a new cluster grants nothing while another one has a leader at its addresses |
 //! | old copy of a data directory | the other nodes refuse it, and it stops with a line that says so |
 //! | a build that is too old | its data directory and the other nodes refuse it, and it stops with a line that says so |
 //! | a defect: a task panics, an entry can't be read | the node stops; a replica that skips an entry would differ from the others |

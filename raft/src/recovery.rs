@@ -4,24 +4,29 @@
 //!   followers hear that it is committed, so the whole log is counted, committed or not. Entries
 //!   that never reached this node can't be: the caller answers them with a
 //!   [`TokenFloor`](engine::lock_table::TokenFloor).
-//! - *Nodes of the old cluster come back.* The new cluster has a new id, so the two exchange
-//!   nothing. But a majority of the old one would serve beside it; the operator must prevent it.
+//! - *Nodes of the old cluster come back.* The new cluster and its node have new ids, so the two
+//!   clusters exchange nothing.
+//! - *Another cluster serves at the same addresses*: the old one, or one that was begun on another
+//!   node by repeating the command. The node checks for that before its first grant; see
+//!   `node/rivals.rs`.
 //! - *A power cut in the middle.* The new cluster is one snapshot, which has the lock table and the
-//!   membership. It becomes current together with the id, in one write of the metadata. Its index
+//!   membership. It becomes current together with the ids, in one write of the metadata. Its index
 //!   is after the end of the old log, so each start drops that log, as it does after a crash
 //!   behind a snapshot from a leader.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use engine::lock_table::LockTable;
 use futures_util::TryStreamExt;
 use openraft::storage::{RaftLogStorage, RaftStateMachine};
 use openraft::{LogIdOptionExt, Membership, RaftLogReader, StoredMembership};
-use storage::Storage;
+use storage::{ClusterStart, Storage};
 use support::clock::MonotonicClock;
 
+use crate::node::rivals::PendingCheck;
 use crate::state_machine::{META_FORMAT, StateMachine};
 use crate::type_config::{LogId, Peer, SnapshotMeta, TypeConfig};
 
@@ -83,7 +88,7 @@ impl StoredState {
         let vote = storage.log_store::<TypeConfig>()?.read_vote().await?;
         let term = vote.map_or(0, |vote| vote.leader_id().term);
         let first = Some(LogId::new_term_index(term, self.last.next_index()));
-        let id = storage.node_id();
+        let id = getrandom::u64()?;
         let members = Membership::new(vec![BTreeSet::from([id])], BTreeMap::from([(id, own)]));
         let meta = SnapshotMeta {
             last_log_id: first,
@@ -94,7 +99,15 @@ impl StoredState {
         let cluster_id = u128::from_le_bytes(random);
         let version = storage.written_version().get();
         let data = self.table.image().encode(version);
-        storage.begin_cluster(cluster_id, &META_FORMAT.encode(version, &meta), &data)?;
+        let (now, end) = (self.table.summary().now, self.table.quarantine_end());
+        let check = PendingCheck::new(Duration::from_nanos(end.0.saturating_sub(now.0)));
+        storage.begin_cluster(&ClusterStart {
+            cluster_id,
+            node_id: id,
+            meta: &META_FORMAT.encode(version, &meta),
+            data: &data,
+            value: (PendingCheck::STORED_AS, &check.encode()),
+        })?;
         Ok(cluster_id)
     }
 }

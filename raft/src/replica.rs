@@ -29,6 +29,7 @@ impl Replica {
     pub fn new(node: Arc<Node>, own: String, feed: mpsc::Receiver<Feed>) -> Self {
         let mut status = node.status();
         status.mark_changed();
+        node.pulse().attach();
         Self {
             node,
             own,
@@ -46,6 +47,8 @@ impl Consensus for Replica {
     }
 
     fn expire(&mut self, now: u64) {
+        // The owner calls this in each of its rounds.
+        self.node.pulse().beat();
         self.node.expire(now);
     }
 
@@ -77,6 +80,7 @@ impl Consensus for Replica {
             next = self.feed.recv(), if !self.ended => self.next = next,
             // The wait marks the value as seen, but the owner has not seen it yet.
             Ok(()) = self.status.changed(), if !self.ended => self.status.mark_changed(),
+            () = self.node.pulse().wanted(), if !self.ended => {}
             else => pending().await,
         }
     }

@@ -5,6 +5,9 @@
 //! it has applied what the cluster has committed. A follower can be ready. A leader is ready only
 //! while it may serve: one that has lost its quorum is not.
 //!
+//! Ready also means that locks can be granted. So no node is ready during a quarantine, beside
+//! another cluster, or while it makes no progress.
+//!
 //! A learner is not ready: it does not count for a quorum, and an update that replaces node after
 //! node must not go on before the replaced one counts again.
 
@@ -46,9 +49,10 @@ pub(super) fn readiness(report: &NodeReport) -> Vec<Check> {
         checks.extend([
             Check::new("consensus", raft.responds, consensus),
             member(raft),
+            disk(raft),
+            granting(raft),
             leader(raft, active),
             caught_up(raft),
-            disk(raft),
         ]);
     }
     checks
@@ -79,6 +83,19 @@ fn member(raft: &RaftReport) -> Check {
         "not a member yet"
     };
     Check::new("member", overview.is_voter, note)
+}
+
+fn granting(raft: &RaftReport) -> Check {
+    let notices = raft.notices.iter();
+    let obstacles = notices.filter(|notice| notice.topic.prevents_grants());
+    // The last one: the quarantine comes first, and is the only one that ends by itself.
+    match obstacles
+        .filter_map(|notice| notice.text.as_ref())
+        .next_back()
+    {
+        Some(text) => Check::new("granting", false, text),
+        None => Check::new("granting", true, "no notice prevents grants"),
+    }
 }
 
 fn leader(raft: &RaftReport, active: bool) -> Check {
@@ -123,7 +140,7 @@ mod tests {
     use engine::coordinator::{CoordinatorGauges, CoordinatorMetrics};
     use engine::lock_table::Summary;
     use raft::Leader;
-    use raft::node::{DiskSpace, Metrics, Overview};
+    use raft::node::{DiskSpace, Metrics, Notice, Overview, Topic};
     use raft::state_machine::Progress;
     use support::metrics::{Histogram, IO_BOUNDS_NANOS};
 
@@ -213,7 +230,7 @@ mod tests {
         change(&mut report, &mut raft);
         report.raft = Some(raft);
         let checks = readiness(&report);
-        assert_eq!(checks.len(), 6);
+        assert_eq!(checks.len(), 7);
         let failed = checks.iter().filter(|check| !check.passed);
         let failed: Vec<_> = failed.map(|check| check.name).collect();
         assert_eq!(is_ready(&checks), failed.is_empty());
@@ -242,6 +259,26 @@ mod tests {
             failing(|_, raft| raft.metrics.disk_space.is_low = true),
             ["disk"]
         );
+    }
+
+    #[test]
+    fn a_node_that_can_grant_nothing_is_not_ready() {
+        let with = |topic| {
+            failing(|_, raft| {
+                let text = Some("why".to_owned());
+                raft.notices.push(Notice {
+                    topic,
+                    text,
+                    count: 1,
+                });
+            })
+        };
+        for topic in [Topic::Quarantine, Topic::OtherCluster, Topic::Stalled] {
+            assert_eq!(with(topic), ["granting"]);
+        }
+        for topic in [Topic::Replacement, Topic::Versions, Topic::Damage] {
+            assert_eq!(with(topic), [""; 0]);
+        }
     }
 
     #[test]

@@ -355,7 +355,7 @@ async fn v1_member_promote(
     headers: HeaderMap,
     Path(id): Path<String>,
 ) -> Response {
-    change_member(&endpoint, client, &headers, "promote", &id, Node::promote)
+    change_member(&endpoint, client, &headers, "promote", &id, Node::promote).await
 }
 
 async fn v1_member_remove(
@@ -364,17 +364,17 @@ async fn v1_member_remove(
     headers: HeaderMap,
     Path(id): Path<String>,
 ) -> Response {
-    change_member(&endpoint, client, &headers, "remove", &id, Node::remove)
+    change_member(&endpoint, client, &headers, "remove", &id, Node::remove).await
 }
 
 /// Asks the node for a change of the membership, which goes on after the answer.
-fn change_member(
+async fn change_member(
     endpoint: &Endpoint,
     ClientAddress(client): ClientAddress,
     headers: &HeaderMap,
     what: &'static str,
     id: &str,
-    change: fn(&Node, u64) -> Result<(), OperatorRefusal>,
+    change: impl AsyncFnOnce(&Node, u64) -> Result<(), OperatorRefusal>,
 ) -> Response {
     let identity = match endpoint.check(Permission::Change, headers) {
         Ok(identity) => identity,
@@ -394,7 +394,7 @@ fn change_member(
         node = format!("{number:016x}"),
         "an operator asks for a change of the membership"
     );
-    match change(node, number) {
+    match change(node, number).await {
         Ok(()) => sentence(StatusCode::ACCEPTED, "the change is under way"),
         Err(refusal) => refuse(&refusal),
     }

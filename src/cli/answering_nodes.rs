@@ -72,11 +72,6 @@ impl AnsweringNodes {
         &self.0[0]
     }
 
-    /// Returns the first one that is ready.
-    pub(super) fn ready(&self) -> Option<&AnsweringNode> {
-        self.0.iter().find(|node| node.status.ready)
-    }
-
     /// Asks for the leader. While there is none, or it does not serve yet, asks again for a while:
     /// an election takes about a second.
     pub(super) async fn leader(client: &AdminClient) -> Result<AnsweringNode, String> {

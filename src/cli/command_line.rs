@@ -54,7 +54,7 @@ enum Subcommands {
     /// Save the state of a cluster to a file, inspect such a file, or restore it
     #[command(subcommand)]
     Snapshot(snapshot::SnapshotCommand),
-    /// Look into the data directory of a stopped node
+    /// Inspect the data directory of a stopped node, or lift a verdict against it
     #[command(subcommand)]
     Data(data::DataCommand),
     /// Begin a new cluster on one stopped node, when a majority is lost for good

@@ -1,10 +1,11 @@
-//! `ticketing data inspect`: what a stopped node knows.
+//! `ticketing data`: shows what a stopped node knows, and lifts the verdicts against it.
 
 use std::path::{Path, PathBuf};
 
-use clap::Subcommand;
+use clap::{Args, Subcommand};
 
-use super::change::Failure;
+use super::admin_client::OutputFormat;
+use super::change::{ConfirmArgs, Failure};
 use super::facts;
 use super::run::block_on;
 use super::stopped_node::StoppedNode;
@@ -20,25 +21,68 @@ pub enum DataCommand {
         #[arg(long)]
         json: bool,
     },
+    /// Let a node start again that was stopped as an old copy or as diverged
+    LiftVerdict(LiftVerdictArgs),
 }
 
-/// Inspects; returns the exit code.
+/// The arguments of `data lift-verdict`.
+#[derive(Args, Debug)]
+pub struct LiftVerdictArgs {
+    /// The data directory
+    dir: PathBuf,
+    #[command(flatten)]
+    confirm: ConfirmArgs,
+}
+
+/// Runs one subcommand; returns the exit code.
 pub fn run(command: &DataCommand) -> u8 {
-    let DataCommand::Inspect { dir, json } = command;
     block_on(async {
-        Ok(inspect(dir, *json)
-            .await
-            .unwrap_or_else(|failure| failure.report()))
+        let done = match command {
+            DataCommand::Inspect { dir, json } => inspect(dir, *json).await,
+            DataCommand::LiftVerdict(args) => lift_verdict(args).await,
+        };
+        Ok(done.unwrap_or_else(|failure| failure.report()))
     })
 }
 
-async fn inspect(dir: &Path, json: bool) -> Result<u8, Failure> {
-    let Some(StoppedNode { storage, state }) = StoppedNode::find(dir).await? else {
-        return Err(Failure::refused(format!(
-            "{} is no data directory",
-            dir.display()
-        )));
+async fn open(dir: &Path) -> Result<StoppedNode, Failure> {
+    let missing = || Failure::refused(format!("{} is no data directory", dir.display()));
+    StoppedNode::find(dir).await?.ok_or_else(missing)
+}
+
+async fn lift_verdict(args: &LiftVerdictArgs) -> Result<u8, Failure> {
+    let (node, dir) = (open(&args.dir).await?, args.dir.display());
+    if node.verdicts.is_empty() {
+        say!("{dir} has no verdict");
+        return Ok(0);
+    }
+    let mut plan = format!(
+        "The node of {dir} may start again. If a majority of the others is ready, replace the \
+         node instead: that has no risk.\nRisks:"
+    );
+    for verdict in &node.verdicts {
+        plan += &format!("\n- {}", verdict.risk());
+    }
+    let lift = async {
+        for verdict in &node.verdicts {
+            let lifted = verdict.lift(&node.storage);
+            lifted.map_err(|error| Failure::refused(error.to_string()))?;
+        }
+        Ok("the verdict is lifted: start the node".to_owned())
     };
+    Ok(args
+        .confirm
+        .carry_out(OutputFormat::Table, &plan, lift)
+        .await)
+}
+
+async fn inspect(dir: &Path, json: bool) -> Result<u8, Failure> {
+    let StoppedNode {
+        storage,
+        state,
+        verdicts,
+    } = open(dir).await?;
+    let verdicts: Vec<&str> = verdicts.iter().map(|verdict| verdict.name()).collect();
     let found = [
         ("node_id", format!("{:016x}", storage.node_id()).into()),
         (
@@ -56,6 +100,7 @@ async fn inspect(dir: &Path, json: bool) -> Result<u8, Failure> {
         ("last_index", state.last.map(|id| id.index()).into()),
         ("last_token", state.table.tokens_granted().into()),
         ("locks_held", state.table.active_keys().into()),
+        ("verdicts", verdicts.into()),
     ];
     facts::print(&found, json);
     Ok(0)

@@ -68,8 +68,14 @@ impl NewClusterArgs {
             token,
             quarantine_seconds: self.quarantine,
         };
+        let mut plan = plan(cluster, known, floor);
+        for verdict in node.iter().flat_map(|node| &node.verdicts) {
+            plan += &format!("\n- {} The new cluster drops this verdict.", verdict.risk());
+        }
         let change = async {
-            let StoppedNode { storage, mut state } = match node {
+            let StoppedNode {
+                storage, mut state, ..
+            } = match node {
                 Some(node) => node,
                 None => StoppedNode::open(&cluster.data_dir).await?,
             };
@@ -87,7 +93,6 @@ impl NewClusterArgs {
         } else {
             OutputFormat::Table
         };
-        let plan = plan(cluster, known, floor);
         Ok(self.confirm.carry_out(output, &plan, change).await)
     }
 }
@@ -98,10 +103,12 @@ fn plan(cluster: &Cluster, known: Option<u64>, floor: TokenFloor) -> String {
     let (token, seconds) = (floor.token, floor.quarantine_seconds);
     format!(
         "{own} ({dir}) becomes the only member of a new cluster. This can't be undone.\n\
+         Run this on one node only: the others join it with empty data directories.\n\
          Its tokens are greater than {token} (newest known token: {known}).\n\
          It grants nothing for {seconds} s after its start.\n\
          Risks:\n\
-         - If a majority of the old cluster runs, now or later, both grant the same locks.\n\
+         - If a majority of the old cluster is out of reach or returns later, both grant the \
+         same locks.\n\
          - If the old cluster granted a token above {token}, tokens are granted twice.\n\
          - If an old holder has more than {seconds} s of lease left, a lock can get two holders."
     )

@@ -73,15 +73,10 @@ pub fn run(command: &SnapshotCommand) -> u8 {
 
 async fn save(args: &SaveArgs) -> Result<(), Failure> {
     let client = args.admin.client().map_err(Failure::usage)?;
-    let nodes = AnsweringNodes::ask(&client)
+    // A node that was cut off would replace a good backup by an old state with a new date.
+    let node = AnsweringNodes::up_to_date(&client)
         .await
         .map_err(Failure::unavailable)?;
-    // A node that was cut off would replace a good backup by an old state with a new date.
-    let Some(node) = nodes.ready() else {
-        return Err(Failure::unavailable(
-            "no node is ready, so none is known to be up to date",
-        ));
-    };
     let address = &node.admin;
     let answer = client.download(address, "/v1/snapshot").await;
     let answer = answer.map_err(|error| Failure::unavailable(format!("{address}: {error}")))?;

@@ -5,6 +5,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::time::Duration;
 
+use raft::node::Verdict;
 use raft::recovery::StoredState;
 use storage::{Options, Storage};
 
@@ -14,6 +15,8 @@ use super::change::Failure;
 pub(super) struct StoppedNode {
     pub(super) storage: Storage,
     pub(super) state: StoredState,
+    /// The findings that keep the node from starting.
+    pub(super) verdicts: Vec<Verdict>,
 }
 
 impl StoppedNode {
@@ -46,6 +49,12 @@ impl StoppedNode {
         })?;
         let state = StoredState::read(&storage).await;
         let state = state.map_err(|error| Failure::refused(error.to_string()))?;
-        Ok(Self { storage, state })
+        let verdicts = Verdict::stored(&storage);
+        let verdicts = verdicts.map_err(|error| Failure::refused(error.to_string()))?;
+        Ok(Self {
+            storage,
+            state,
+            verdicts,
+        })
     }
 }

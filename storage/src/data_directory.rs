@@ -20,6 +20,21 @@ use crate::snapshots::SnapshotStore;
 use crate::vote_copy::VoteCopy;
 use crate::wal::{self, Wal};
 
+/// The state with which a node begins a new cluster.
+#[derive(Debug)]
+pub struct ClusterStart<'a> {
+    /// The id of the new cluster.
+    pub cluster_id: u128,
+    /// The node's id in it.
+    pub node_id: u64,
+    /// The description of the first snapshot.
+    pub meta: &'a [u8],
+    /// The data of that snapshot.
+    pub data: &'a [u8],
+    /// The name and the content of the one small value that replaces all others.
+    pub value: (&'a str, &'a [u8]),
+}
+
 /// The parts of an open directory. They are dropped in this order: the log writes its queue, the
 /// copy of the vote is finished, and then the lock is released.
 #[derive(Debug)]
@@ -79,11 +94,14 @@ impl DataDirectory {
     }
 
     /// See [`Storage::begin_cluster`](crate::Storage::begin_cluster).
-    pub(crate) fn begin_cluster(&self, id: u128, meta: &[u8], data: &[u8]) -> Result<(), Error> {
-        self.snapshots.save_with(meta, data, |metadata| {
-            metadata.cluster_id = Some(id);
-            metadata.values.clear();
-        })
+    pub(crate) fn begin_cluster(&self, start: &ClusterStart<'_>) -> Result<(), Error> {
+        let (name, value) = start.value;
+        self.snapshots
+            .save_with(start.meta, start.data, |metadata| {
+                metadata.cluster_id = Some(start.cluster_id);
+                metadata.node_id = start.node_id;
+                metadata.values = [(name.to_owned(), value.to_owned())].into();
+            })
     }
 
     /// Returns the number of the current snapshot; 0 if there is none.

@@ -83,6 +83,7 @@ mod store;
 mod vote_copy;
 mod wal;
 
+pub use data_directory::ClusterStart;
 #[cfg(any(test, feature = "simulation"))]
 pub use disk::simulated::{Crash, SimulatedDisk};
 pub use error::{Error, REBUILD_ADVICE};

@@ -360,6 +360,15 @@ fn encode(version: u8, metadata: &Metadata) -> Vec<u8> {
     bytes
 }
 
+/// Returns the cluster id in the newest metadata that is whole. Changes no file.
+pub(crate) fn cluster_id(directory: &dyn Directory) -> Option<u128> {
+    let whole = FILES.iter().filter_map(|name| {
+        let file = directory.open(name).ok()?;
+        Some(read(directory, name, &*file).ok()??.1)
+    });
+    whole.max_by_key(|found| found.generation)?.cluster_id
+}
+
 /// Reads the metadata in a file, and its format version; `None` if it is not whole.
 fn read(
     directory: &dyn Directory,

@@ -230,19 +230,31 @@ fn a_new_cluster_begins_wholly_or_not_at_all_wherever_the_power_is_cut() {
         value,
         snapshot: Some(vec![snapshot; 3_000]),
     };
-    let before = (Some(1), known(Some(vec![1; 1_000]), 1));
-    let after = (Some(2), known(None, 2));
+    let begin_cluster = |store: &DataDirectory, number: u8| {
+        let start = crate::ClusterStart {
+            cluster_id: number.into(),
+            node_id: number.into(),
+            meta: b"",
+            data: &[number; 3_000],
+            value: ("new", &[number]),
+        };
+        store.begin_cluster(&start).unwrap();
+    };
+    let before = (Some(1), 1, known(Some(vec![1; 1_000]), 1));
+    let after = (Some(2), 2, known(None, 2));
     let mut outcomes = [0, 0];
     for seed in 0..ROUNDS {
         let disk = SimulatedDisk::new(seed);
         let store = open(&disk).unwrap();
-        store.begin_cluster(1, b"", &[1; 3_000]).unwrap();
+        begin_cluster(&store, 1);
         store.metadata.put("value", &[1; 1_000]).unwrap();
         disk.cut_after(seed % 60);
-        store.begin_cluster(2, b"", &[2; 3_000]).unwrap();
+        begin_cluster(&store, 2);
         let is_acknowledged = !disk.has_crashed();
         let store = open(&disk.cut().disk).unwrap();
-        let left = (store.metadata.current().unwrap().cluster_id, found(&store));
+        let metadata = store.metadata.current().unwrap();
+        assert_eq!(metadata.values["new"], [metadata.node_id as u8]);
+        let left = (metadata.cluster_id, metadata.node_id, found(&store));
         assert!(
             left == after || (left == before && !is_acknowledged),
             "seed {seed}"

@@ -25,7 +25,7 @@ use rustix::io::Errno;
 use support::format_version::WrittenVersion;
 use tokio::sync::watch;
 
-use crate::data_directory::DataDirectory;
+use crate::data_directory::{ClusterStart, DataDirectory};
 use crate::disk::{Directory, OsDirectory};
 use crate::error::Error;
 use crate::format;
@@ -88,6 +88,18 @@ impl Storage {
         let wal = Arc::new(create_directory(&directory.path("wal"))?);
         let metadata = Arc::new(create_directory(&directory.path("meta"))?);
         Storage::open_in(wal, metadata, &options, lock)
+    }
+
+    /// Returns the cluster of a directory that can't be opened, if that much can be read. Changes
+    /// nothing. Blocks on the disk.
+    pub fn cluster_id_in(dir: &Path) -> Option<u128> {
+        metadata::cluster_id(&OsDirectory(dir.join("meta")))
+    }
+
+    /// The same on a simulated disk.
+    #[cfg(feature = "simulation")]
+    pub fn cluster_id_on(disk: &crate::SimulatedDisk) -> Option<u128> {
+        metadata::cluster_id(&disk.directory("meta"))
     }
 
     /// Moves all data of a directory that can't be opened into its folder `damaged`, in the place
@@ -182,10 +194,10 @@ impl Storage {
         })
     }
 
-    /// Moves this node to a new cluster that begins with this snapshot, and drops all small values.
-    /// It is one write of the metadata: a crash leaves all of it or nothing. Blocks on the disk.
-    pub fn begin_cluster(&self, id: u128, meta: &[u8], data: &[u8]) -> Result<(), Error> {
-        self.directory.begin_cluster(id, meta, data)
+    /// Gives this node a new id in a new cluster. It is one write of the metadata: a crash leaves
+    /// all of it or nothing. Blocks on the disk.
+    pub fn begin_cluster(&self, start: &ClusterStart<'_>) -> Result<(), Error> {
+        self.directory.begin_cluster(start)
     }
 
     /// Returns the parts that a start would need now.
@@ -245,6 +257,14 @@ impl Storage {
     /// names included. Blocks on the disk.
     pub fn put(&self, name: &str, value: &[u8]) -> Result<(), Error> {
         self.directory.metadata.put(name, value)
+    }
+
+    /// Removes a small value durably. Blocks on the disk.
+    pub fn remove(&self, name: &str) -> Result<(), Error> {
+        self.directory.metadata.change(|metadata| {
+            metadata.values.remove(name);
+            Ok(())
+        })
     }
 
     /// Returns true while there is no vote, no log entry (not even a purged one) and no snapshot.

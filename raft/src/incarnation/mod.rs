@@ -69,6 +69,23 @@
 //! crash interrupts a start. (Two processes that run on copies of one directory refuse each other:
 //! both begin the same number, with different random ids.)
 //!
+//! # Whose word counts
+//!
+//! A verdict stops a node, so a stranger must not be able to cause one.
+//!
+//! - *A clone*: a copy that is started elsewhere with the same settings, as in a restore drill. If
+//!   the original is idle, the clone has its newest incarnation and begins the next one. So a node
+//!   learns nothing from a request. It dials the address of the member that the request names, and
+//!   learns from the process that answers there. That is the original, or none, so the clone's
+//!   start is never confirmed. Clones of a majority that reach each other confirm each other; as
+//!   long as they reach no original, they are a separate cluster.
+//! - *Another cluster.* The handshake keeps two clusters apart, but a node without a cluster talks
+//!   to both. So it learns only the incarnations of itself and of the node that answers, and no
+//!   membership. A node that begins a new cluster gets a new id, so nothing that is known of its
+//!   old id applies to it.
+//!
+//! An operator can inspect and lift a verdict: see [`Verdict`](crate::node::Verdict).
+//!
 //! # Why no start waits for a leader
 //!
 //! A node answers these questions as soon as its process runs, also while it waits for answers
@@ -89,6 +106,9 @@ pub(crate) const NODES_MAX: usize = 128;
 
 /// How many random ids an incarnation has: its own and those of the ones before it.
 const RANDOM_IDS: usize = 8;
+
+/// The step in the number when a verdict is lifted: 400 years of incarnations.
+const LIFT_STEP: u64 = 1 << 32;
 
 /// The incarnation of an excluded node, which lost entries that it acknowledged. No directory
 /// reaches this number.
@@ -175,6 +195,29 @@ impl KnownIncarnations {
         self.by_node.insert(self.own_id, next);
     }
 
+    /// Declares this node's data the newest, on an operator's word. The number jumps past those
+    /// that the other nodes know, so they accept it, unless they have excluded this node.
+    pub(crate) fn lift_verdict(&mut self) {
+        let mut own = self.own();
+        own.number = own.number.saturating_add(LIFT_STEP);
+        self.by_node.insert(self.own_id, own);
+        self.is_old_copy = false;
+    }
+
+    /// Returns true if this incarnation of node `id` follows the one that is known.
+    pub(crate) fn is_newer(&self, id: u64, incarnation: Incarnation) -> bool {
+        // One that did not come out of the current one is that of an old copy.
+        self.by_node.get(&id).is_none_or(|current| {
+            current.number < incarnation.number && !incarnation.is_outdated_by(*current)
+        })
+    }
+
+    /// Returns true if `incarnations` has one of this node that makes its data an old copy.
+    pub(crate) fn is_outdated_by(&self, incarnations: &IncarnationsByNode) -> bool {
+        let claimed = incarnations.get(&self.own_id);
+        claimed.is_some_and(|claimed| self.own().is_outdated_by(*claimed))
+    }
+
     /// Adopts the newer ones of the incarnations that node `from` knows. When there is no room for
     /// all, `members` are remembered first.
     pub(crate) fn learn(
@@ -183,18 +226,13 @@ impl KnownIncarnations {
         incarnations: &IncarnationsByNode,
         members: &BTreeSet<u64>,
     ) {
+        self.is_old_copy |= self.is_outdated_by(incarnations);
         for (&id, &incarnation) in incarnations {
-            if id == self.own_id {
-                self.is_old_copy |= self.own().is_outdated_by(incarnation);
+            if id == self.own_id || !self.is_newer(id, incarnation) {
                 continue;
             }
-            let current = self.by_node.get(&id);
-            // One that did not come out of the current one is that of an old copy.
-            let is_newer = current.is_none_or(|current| {
-                current.number < incarnation.number && !incarnation.is_outdated_by(*current)
-            });
             let has_priority = id == from || members.contains(&id);
-            if is_newer && (current.is_some() || self.has_room(has_priority, members)) {
+            if self.by_node.contains_key(&id) || self.has_room(has_priority, members) {
                 self.by_node.insert(id, incarnation);
             }
         }
@@ -291,6 +329,21 @@ mod tests {
         copy.learn(2, told_by(&started(1, &[7, 8])).by_node(), &members());
         copy.learn(3, KnownIncarnations::new(3).by_node(), &members());
         copy.begin_next(9);
+        assert!(copy.is_old_copy());
+    }
+
+    #[test]
+    fn a_lifted_verdict_does_not_return_unless_the_node_was_excluded() {
+        let mut peer = told_by(&started(1, &[7, 8, 9]));
+        let mut copy = started(1, &[7]);
+        copy.learn(2, peer.by_node(), &members());
+        copy.lift_verdict();
+        copy.learn(2, peer.by_node(), &members());
+        assert!(!copy.is_old_copy());
+        assert!(peer.admits(1, copy.own()) && peer.is_newer(1, copy.own()));
+
+        peer.exclude(1);
+        copy.learn(2, peer.by_node(), &members());
         assert!(copy.is_old_copy());
     }
 

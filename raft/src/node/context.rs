@@ -1,19 +1,22 @@
 //! The state that the tasks of one running node share.
 
+use std::future::ready;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use engine::lock_table::TokenFloor;
 use openraft::async_runtime::watch::WatchReceiver;
-use tokio::sync::{Mutex, mpsc};
+use tokio::sync::{Mutex, mpsc, watch};
 
 use super::config::Bootstrap;
 use super::contact::{RaftMetrics, check_quorum};
-use super::control::{ANSWER_TIMEOUT, Answer, Identity, KnownLeader, RelayedRequest, Request};
+use super::control::{Answer, Identity, KnownLeader, RelayedRequest, Request};
 use super::durable_values::DurableValues;
 use super::leadership::LeadershipRecord;
 use super::notices::Notices;
 use super::replacement_limit::ReplacementLimit;
+use super::stall::Stall;
+use super::survey;
 use crate::state_machine::{RaftHandle, StateHashes};
 use crate::transport::{self, Dialer};
 use crate::type_config::Peer;
@@ -41,6 +44,9 @@ pub(crate) struct NodeContext {
     pub(crate) relayed: OnceLock<mpsc::Sender<RelayedRequest>>,
     pub(crate) replacement_limit: std::sync::Mutex<ReplacementLimit>,
     pub(crate) log_metrics: Arc<storage::LogMetrics>,
+    pub(crate) reserve: Arc<storage::DiskReserve>,
+    /// The work that has waited longest without progress, as of the newest sample.
+    pub(crate) stall: watch::Sender<Option<Stall>>,
     /// Held while a membership change that this node began is under way.
     pub(crate) membership_change: Arc<Mutex<()>>,
 }
@@ -63,10 +69,23 @@ impl NodeContext {
 
     /// Sends one control request. `None` if no readable answer comes in time.
     pub(crate) async fn ask(&self, address: &str, request: &Request) -> Option<Answer> {
-        let answer = self
-            .dialer
-            .control(address, request.encode(), ANSWER_TIMEOUT);
-        Answer::decode(&answer.await.ok()?)
+        survey::ask(&self.dialer, address, request).await
+    }
+
+    /// Returns the nodes of `CLUSTER_PEERS` other than this one.
+    pub(crate) fn other_peers(&self) -> Vec<&Peer> {
+        self.peers
+            .iter()
+            .filter(|peer| **peer != self.own)
+            .collect()
+    }
+
+    /// Returns the time until the quarantine ends; `None` when Raft has stopped.
+    pub(crate) async fn quarantine_left(&self) -> Option<Duration> {
+        let left = self
+            .raft
+            .with_state_machine(|machine| Box::pin(ready(machine.quarantine_left())));
+        left.await.ok()
     }
 
     /// Asks which node listens at a peer address.

@@ -67,7 +67,7 @@ pub(crate) enum Request {
         /// The leader's id.
         leader: u64,
     },
-    /// Asks how long the receiver's disk takes for a sync.
+    /// Asks how long the receiver's disk takes for a sync. A node that can't serve refuses.
     SyncTime,
     /// Tells the sender's hash at an index, and asks for the receiver's.
     StateHash(StateHash),
@@ -215,6 +215,15 @@ pub(crate) struct IncarnationNews {
     /// The end of its log. Only sent by a node that does not take part yet, because its log does
     /// not grow then.
     pub(crate) log: Option<LogEnd>,
+}
+
+impl IncarnationNews {
+    /// Keeps only the incarnations of these nodes, and no membership.
+    pub(crate) fn only(mut self, ids: &[u64]) -> Self {
+        self.known.retain(|id, _| ids.contains(id));
+        self.members = Default::default();
+        self
+    }
 }
 
 /// The end of a node's log.

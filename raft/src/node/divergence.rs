@@ -32,7 +32,7 @@ use crate::state_machine::StateHash;
 const PERIOD: Duration = Duration::from_secs(2);
 
 /// The name of the verdict among the stored values. Only its presence counts.
-const STORED_AS: &str = "diverged";
+pub(super) const STORED_AS: &str = "diverged";
 
 /// Refuses a data directory whose node was found to differ.
 pub(crate) fn check_start(values: &DurableValues) -> Result<(), Error> {

@@ -14,7 +14,10 @@
 //! |---|---|
 //! | `lifecycle` | how a node starts, is watched, and stops |
 //! | `peer_service` | the answers to peers' control requests |
-//! | `scrub`, `slow_disk` | what the node does about damaged files and slow syncs |
+//! | `scrub` | what the node does about damaged files |
+//! | `step_down`, `stall` | how a node notices that it can't serve, and gives up leadership |
+//! | `rivals` | why a restored node grants nothing beside another cluster |
+//! | `verdict` | the stored findings that keep a node from starting |
 //! | `rebuild` | when a node whose data is damaged at its start may begin again |
 //! | `first_election` | how a cluster whose nodes all restarted gets a leader early |
 //! | `operator` | what an operator may have the node do |
@@ -30,6 +33,7 @@
 //! | `notices` | the conditions that an operator should know of |
 //! | `replacement_limit` | how long an empty node waits for the place of a voter |
 //! | `leadership` | when this process may serve, what it proposes, how a dead leader is replaced |
+//! | `survey` | which clusters the peers belong to |
 //! | `control` | the requests that nodes send each other besides Raft's |
 //! | `contact`, `quorum` | what a leader knows of its followers; majorities |
 //! | `durable_values` | small values, and the order in which they reach the disk |
@@ -63,13 +67,17 @@ mod quorum;
 mod rebuild;
 mod relay;
 mod replacement_limit;
+pub(crate) mod rivals;
 mod scrub;
-mod slow_disk;
+mod stall;
+mod step_down;
+mod survey;
 #[cfg(test)]
 mod tests;
 mod upgrade;
+mod verdict;
 
-use std::time::Duration;
+use std::sync::Arc;
 
 use engine::feed::{Feed, LeaderEpoch};
 use engine::lock_table::{Batch, Listing, Summary};
@@ -89,10 +97,13 @@ pub use operator::OperatorRefusal;
 pub use overview::{Member, Overview, Role};
 pub use rebuild::others_serve;
 pub use relay::RELAYED_BYTES_MAX;
+pub use verdict::Verdict;
 
 use bootstrap::initial_members;
+use context::NodeContext;
 use lifecycle::assembly::Handles;
 use lifecycle::thread::NodeThread;
+use stall::Pulse;
 
 use crate::backup::Backup;
 use crate::status::Status;
@@ -101,7 +112,6 @@ use crate::status::Status;
 pub struct Node {
     /// The random number of this process.
     origin: u64,
-    election_timeout: Duration,
     handles: Handles,
     thread: NodeThread,
 }
@@ -115,11 +125,9 @@ impl Node {
         }
         let origin = getrandom::u64()
             .map_err(|error| Error::System(format!("no randomness from the system: {error}")))?;
-        let election_timeout = Duration::from_millis(config.election_timeout_ms);
         let (thread, handles, feed) = NodeThread::start(config, origin).await?;
         let node = Self {
             origin,
-            election_timeout,
             handles,
             thread,
         };
@@ -259,10 +267,18 @@ impl Node {
     }
 
     async fn transfer_lead(&self, to: Option<u64>) -> Result<u64, OperatorRefusal> {
-        let Handles {
-            raft, leadership, ..
-        } = &self.handles;
-        operator::transfer_lead(raft, leadership, self.election_timeout, to).await
+        operator::transfer_lead(&*self.running_context()?, to).await
+    }
+
+    /// Returns the context for an operator's request. A node that has stopped does not lead.
+    fn running_context(&self) -> Result<Arc<NodeContext>, OperatorRefusal> {
+        let context = self.handles.context.upgrade();
+        context.ok_or(OperatorRefusal::NotLeading)
+    }
+
+    /// Returns the signs of life of the task that serves clients.
+    pub(crate) fn pulse(&self) -> &Pulse {
+        &self.handles.pulse
     }
 
     /// Passes an operator's request to the leader, and returns its answer. An error is a sentence
@@ -283,15 +299,13 @@ impl Node {
     }
 
     /// Gives the learner `id` a vote. Returns when the change is under way.
-    pub fn promote(&self, id: u64) -> Result<(), OperatorRefusal> {
-        let context = self.handles.context.upgrade();
-        operator::promote(&*context.ok_or(OperatorRefusal::NotLeading)?, id)
+    pub async fn promote(&self, id: u64) -> Result<(), OperatorRefusal> {
+        operator::promote(&*self.running_context()?, id).await
     }
 
     /// Takes the member `id` out of the cluster; its id is never admitted again if it was a voter.
     /// Returns when the change is under way.
-    pub fn remove(&self, id: u64) -> Result<(), OperatorRefusal> {
-        let context = self.handles.context.upgrade();
-        operator::remove(&*context.ok_or(OperatorRefusal::NotLeading)?, id)
+    pub async fn remove(&self, id: u64) -> Result<(), OperatorRefusal> {
+        operator::remove(&*self.running_context()?, id).await
     }
 }

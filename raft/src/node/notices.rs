@@ -15,15 +15,26 @@ pub enum Topic {
     Versions,
     /// A file of this node is damaged.
     Damage,
+    /// This node has begun a new cluster, and another one has a leader at its peers' addresses.
+    OtherCluster,
+    /// This node has work and makes no progress.
+    Stalled,
 }
 
 impl Topic {
-    const ALL: [Self; 4] = [
+    const ALL: [Self; 6] = [
         Self::Quarantine,
         Self::Replacement,
         Self::Versions,
         Self::Damage,
+        Self::OtherCluster,
+        Self::Stalled,
     ];
+
+    /// Returns true if a node with this notice can't be relied on to grant locks.
+    pub fn prevents_grants(self) -> bool {
+        matches!(self, Self::Quarantine | Self::OtherCluster | Self::Stalled)
+    }
 
     /// Returns the word for it in the log, the status and the metrics.
     pub fn name(self) -> &'static str {
@@ -32,6 +43,8 @@ impl Topic {
             Self::Replacement => "replacement",
             Self::Versions => "versions",
             Self::Damage => "damage",
+            Self::OtherCluster => "other_cluster",
+            Self::Stalled => "stalled",
         }
     }
 }

@@ -11,9 +11,11 @@
 //!   silence: marked, it sends no heartbeats. So the other voters' election timers run out within a
 //!   few election timeouts, and one of them is elected, with this node's vote if need be: entries
 //!   are replicated all the while, and no voter that can be reached stays behind.
-//! - *A membership that could not go on.* A learner is promoted only when it has the log, and a
-//!   voter is removed only when a majority of those that would remain was heard from lately: a
-//!   change that too few are left to commit would leave the cluster between two memberships.
+//! - *A successor that can't serve* ([`step_down`](super::step_down)) is asked first, and declines.
+//! - *A membership without a quorum.* A change that too few voters are left to commit would leave
+//!   the cluster between two memberships, without service. So a majority of the resulting voters,
+//!   and a learner that is promoted, must answer after the request came. Their last heartbeat is
+//!   not enough: a node that was stopped a moment ago still has a recent one.
 //! - *Two changes at once*: one is carried out at a time, and only on a committed membership.
 //! - *A leader that was cut off.* It would say that a change is under way that it can't commit, or
 //!   transfer a lead that another node has already. It refuses ([`check_quorum`]).
@@ -21,21 +23,24 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use openraft::async_runtime::watch::WatchReceiver;
+use futures_util::future::join_all;
 use openraft::{ChangeMembers, ServerState};
+use tokio::time::timeout;
 
 use super::contact::{
-    RaftMetrics, check_quorum, has_caught_up, is_membership_changing, last_contact,
+    RaftMetrics, check_quorum, has_caught_up, is_membership_changing, lag_entries, last_contact,
 };
 use super::context::NodeContext;
-use super::leadership::LeadershipRecord;
+use super::control::{Answer, Request};
 use super::membership::change::{self, MembershipChange};
 use super::membership::replacement;
 use super::quorum;
-use crate::state_machine::RaftHandle;
 
 /// The election timeouts that a transfer of the lead may take.
 const TRANSFER_TIMEOUTS: u32 = 2;
+
+/// Time limit for a successor to decline. A leader that is stopping serves nothing meanwhile.
+const DECLINE_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// Why an operator's request was not carried out.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -49,7 +54,7 @@ pub enum OperatorRefusal {
     )]
     NoQuorum,
     /// No voter can take the lead.
-    #[error("no other voter was heard from lately")]
+    #[error("no other voter that can serve was heard from lately")]
     NoSuccessor,
     /// The node that is to lead has no vote.
     #[error("{0:016x} is not a voter")]
@@ -57,7 +62,10 @@ pub enum OperatorRefusal {
     /// The node that is to lead does so.
     #[error("{0:016x} leads already")]
     Leads(u64),
-    /// The node that is to lead may be gone.
+    /// The node that is to lead would serve no client.
+    #[error("{0:016x} can't serve: {1}")]
+    CannotServe(u64, String),
+    /// The node that is to lead or to vote may be gone.
     #[error("{0:016x} was not heard from lately")]
     Silent(u64),
     /// No voter took over the lead in time.
@@ -84,6 +92,9 @@ pub enum OperatorRefusal {
     /// The voters that remain could not go on without it.
     #[error("without {0:016x} no majority of the voters that remain was heard from lately")]
     Needed(u64),
+    /// Too few voters answer for the larger quorum.
+    #[error("with {0:016x} as a voter, no majority of the voters was heard from lately")]
+    NoMajority(u64),
 }
 
 impl OperatorRefusal {
@@ -96,25 +107,23 @@ impl OperatorRefusal {
 /// Transfers the lead to the voter `to`, or without it to the one that is most up to date. Returns
 /// the id of the node that leads then.
 pub(crate) async fn transfer_lead(
-    raft: &RaftHandle,
-    leadership: &LeadershipRecord,
-    election_timeout: Duration,
+    context: &NodeContext,
     to: Option<u64>,
 ) -> Result<u64, OperatorRefusal> {
-    let (term, successor) = {
-        let metrics = raft.metrics();
-        let metrics = metrics.borrow_watched();
-        check_leads(&metrics, election_timeout)?;
-        let successor = match to {
-            Some(id) => check_successor(&metrics, election_timeout, id)?,
-            None => {
-                let successor = successor(&metrics, election_timeout);
-                successor.ok_or(OperatorRefusal::NoSuccessor)?
-            }
+    let (raft, election_timeout) = (&context.raft, context.election_timeout);
+    let (term, candidates) = context.read_metrics(|metrics| {
+        check_leads(metrics, election_timeout)?;
+        let candidates = match to {
+            Some(id) => vec![check_successor(metrics, election_timeout, id)?],
+            None => successors(metrics, election_timeout),
         };
-        (metrics.current_term, successor)
-    };
-    let given_up = leadership.give_up(term);
+        Ok((metrics.current_term, candidates))
+    })?;
+    let successor = first_that_can_serve(context, candidates).await?;
+    if context.read_metrics(|metrics| metrics.current_term) != term {
+        return Err(OperatorRefusal::NotLeading);
+    }
+    let given_up = context.leadership.give_up(term);
     tracing::info!(
         term,
         successor = format!("{successor:016x}"),
@@ -133,17 +142,36 @@ pub(crate) async fn transfer_lead(
     leader.ok_or(OperatorRefusal::NotTakenOver)
 }
 
-/// Returns the voter with the longest log among those that were heard from within `recent`.
-fn successor(metrics: &RaftMetrics, recent: Duration) -> Option<u64> {
-    let matched = metrics.replication.as_ref()?;
+/// Returns the other voters that were heard from within `recent`, the longest log first.
+fn successors(metrics: &RaftMetrics, recent: Duration) -> Vec<u64> {
     let is_there = |id: &u64| last_contact(metrics, *id).is_some_and(|age| age < recent);
-    let others = metrics
-        .membership_config
-        .voter_ids()
-        .filter(|id| *id != metrics.id);
-    others
-        .filter(is_there)
-        .max_by_key(|id| matched.get(id).copied().flatten())
+    let voters = metrics.membership_config.voter_ids();
+    let mut voters: Vec<u64> = voters.filter(is_there).collect();
+    voters.sort_by_key(|id| lag_entries(metrics, *id).unwrap_or(u64::MAX));
+    voters
+}
+
+/// Returns the first candidate that says that it can serve, or else one that is slow to answer.
+async fn first_that_can_serve(
+    context: &NodeContext,
+    candidates: Vec<u64>,
+) -> Result<u64, OperatorRefusal> {
+    let members = context.read_metrics(|metrics| metrics.membership_config.clone());
+    let mut fallback = Err(OperatorRefusal::NoSuccessor);
+    for id in candidates {
+        let Some(peer) = members.get_node(&id) else {
+            continue;
+        };
+        let answer = context.ask(&peer.raft, &Request::SyncTime);
+        fallback = match timeout(DECLINE_TIMEOUT, answer).await {
+            Ok(Some(Answer::SyncTime(_))) => return Ok(id),
+            Ok(Some(Answer::Refused(why))) => {
+                fallback.or(Err(OperatorRefusal::CannotServe(id, why)))
+            }
+            _ => fallback.or(Ok(id)),
+        };
+    }
+    fallback
 }
 
 /// Returns `id` if that node can take the lead.
@@ -168,15 +196,33 @@ fn check_successor(
 
 /// Gives the learner `id` a vote, in place of a voter with its address. Returns when the change is
 /// under way.
-pub(crate) fn promote(context: &NodeContext, id: u64) -> Result<(), OperatorRefusal> {
-    let change = context.read_metrics(|m| promotion(m, id, context.election_timeout))?;
+pub(crate) async fn promote(context: &NodeContext, id: u64) -> Result<(), OperatorRefusal> {
+    let present = present_members(context).await;
+    let change = context.read_metrics(|m| promotion(m, id, context.election_timeout, &present))?;
     begin(context, change)
 }
 
 /// Takes the member `id` out of the cluster. Returns when the change is under way.
-pub(crate) fn remove(context: &NodeContext, id: u64) -> Result<(), OperatorRefusal> {
-    let change = context.read_metrics(|m| removal(m, id, context.election_timeout))?;
+pub(crate) async fn remove(context: &NodeContext, id: u64) -> Result<(), OperatorRefusal> {
+    let present = present_members(context).await;
+    let change = context.read_metrics(|m| removal(m, id, context.election_timeout, &present))?;
     begin(context, change)
+}
+
+/// Returns this node, and the members that have answered Raft recently and answer again now.
+async fn present_members(context: &NodeContext) -> BTreeSet<u64> {
+    let recent: Vec<(u64, String)> = context.read_metrics(|metrics| {
+        let is_recent =
+            |id| last_contact(metrics, id).is_some_and(|age| age < context.election_timeout);
+        let members = metrics.membership_config.nodes();
+        let members = members.filter(|(id, _)| is_recent(**id));
+        members.map(|(id, peer)| (*id, peer.raft.clone())).collect()
+    });
+    let asked = recent.into_iter().map(|(id, address)| async move {
+        (context.identity_at(&address).await?.id == id).then_some(id)
+    });
+    let answered = join_all(asked).await.into_iter().flatten();
+    answered.chain([context.id]).collect()
 }
 
 fn begin(context: &NodeContext, change: MembershipChange) -> Result<(), OperatorRefusal> {
@@ -188,8 +234,9 @@ fn promotion(
     metrics: &RaftMetrics,
     id: u64,
     recent: Duration,
+    present: &BTreeSet<u64>,
 ) -> Result<MembershipChange, OperatorRefusal> {
-    let voters = settled_voters(metrics, recent)?;
+    let mut voters = settled_voters(metrics, recent)?;
     let membership = metrics.membership_config.membership();
     if membership.get_node(&id).is_none() {
         return Err(OperatorRefusal::NoMember(id));
@@ -200,22 +247,33 @@ fn promotion(
     if !has_caught_up(metrics, id) {
         return Err(OperatorRefusal::Behind(id));
     }
+    if !present.contains(&id) {
+        return Err(OperatorRefusal::Silent(id));
+    }
     // Two voters at one address could never both be there.
     let replaced = replacement::replaced_by(metrics, id);
-    match replaced
-        .iter()
-        .find(|old| replacement::runs(metrics, **old, recent))
-    {
-        Some(old) => Err(OperatorRefusal::Runs(*old)),
-        None if replaced.is_empty() => Ok(ChangeMembers::AddVoterIds(BTreeSet::from([id]))),
-        None => Ok(replacement::replace(id, replaced)),
+    let runs = |old: &&u64| replacement::runs(metrics, **old, recent);
+    if let Some(old) = replaced.iter().find(runs) {
+        return Err(OperatorRefusal::Runs(*old));
     }
+    // The change needs a majority of the voters before it and of those after it.
+    let before = voters.clone();
+    voters.retain(|voter| !replaced.contains(voter));
+    voters.insert(id);
+    if !quorum::is_majority(&[before, voters], present) {
+        return Err(OperatorRefusal::NoMajority(id));
+    }
+    Ok(match replaced.is_empty() {
+        true => ChangeMembers::AddVoterIds(BTreeSet::from([id])),
+        false => replacement::replace(id, replaced),
+    })
 }
 
 fn removal(
     metrics: &RaftMetrics,
     id: u64,
     recent: Duration,
+    present: &BTreeSet<u64>,
 ) -> Result<MembershipChange, OperatorRefusal> {
     let mut voters = settled_voters(metrics, recent)?;
     let membership = metrics.membership_config.membership();
@@ -229,9 +287,7 @@ fn removal(
     if !voters.remove(&id) {
         return Ok(ChangeMembers::RemoveNodes(one));
     }
-    let is_there = |voter: &u64| replacement::runs(metrics, *voter, recent);
-    let there: BTreeSet<u64> = voters.iter().copied().filter(is_there).collect();
-    if !quorum::is_majority(&[voters], &there) {
+    if !quorum::is_majority(&[voters], present) {
         return Err(OperatorRefusal::Needed(id));
     }
     Ok(ChangeMembers::RemoveVoters(one))
@@ -293,9 +349,33 @@ mod tests {
         metrics
     }
 
+    /// Returns the leader and the members that it has heard.
+    fn present(metrics: &RaftMetrics) -> BTreeSet<u64> {
+        let heard = metrics.heartbeat.iter().flat_map(BTreeMap::keys);
+        heard.copied().chain([1]).collect()
+    }
+
+    type Decision = Result<MembershipChange, OperatorRefusal>;
+
+    fn promotion(metrics: &RaftMetrics, id: u64, recent: Duration) -> Decision {
+        super::promotion(metrics, id, recent, &present(metrics))
+    }
+
+    fn removal(metrics: &RaftMetrics, id: u64, recent: Duration) -> Decision {
+        super::removal(metrics, id, recent, &present(metrics))
+    }
+
+    #[test]
+    fn a_learner_is_promoted_only_if_it_and_a_majority_answer() {
+        let promote = |heard| promotion(&leader(heard), 4, RECENT).map(|_| ());
+        assert_eq!(promote(&[2, 3]), Err(OperatorRefusal::Silent(4)));
+        assert_eq!(promote(&[4]), Err(OperatorRefusal::NoMajority(4)));
+        assert_eq!(promote(&[2, 4]), Ok(()));
+    }
+
     #[test]
     fn a_learner_that_has_caught_up_is_promoted() {
-        let mut metrics = leader(&[2, 3]);
+        let mut metrics = leader(&[2, 3, 4]);
         let expected = ChangeMembers::AddVoterIds(BTreeSet::from([4]));
         assert_eq!(promotion(&metrics, 4, RECENT), Ok(expected));
         assert_eq!(

@@ -14,14 +14,12 @@ use super::error::Error;
 use super::incarnations::rounds::Incarnations;
 use super::leadership::failover::Failover;
 use super::membership::admission;
-use super::membership::removed_nodes::RemovedNodes;
-use super::{rebuild, relay};
+use super::{rebuild, relay, step_down};
 use crate::transport::{PeerHandler, PeerIdentity};
 
 /// The node as the transport sees it. It exists before Raft does, because the transport has to be
 /// there first; until [`open`](Self::open) it answers that the node is starting.
 pub(crate) struct PeerService {
-    removed_nodes: Arc<RemovedNodes>,
     reserve: Arc<DiskReserve>,
     node: OnceLock<Responder>,
 }
@@ -35,9 +33,8 @@ pub(crate) struct Responder {
 }
 
 impl PeerService {
-    pub(crate) fn new(removed_nodes: Arc<RemovedNodes>, reserve: Arc<DiskReserve>) -> Self {
+    pub(crate) fn new(reserve: Arc<DiskReserve>) -> Self {
         Self {
-            removed_nodes,
             reserve,
             node: OnceLock::new(),
         }
@@ -54,7 +51,7 @@ impl PeerHandler for PeerService {
         let node = self.node.get().cloned();
         async move {
             let answer = match (node, Request::decode(&request)) {
-                (Some(node), Some(request)) => node.answer(from.node_id, request).await,
+                (Some(node), Some(request)) => node.answer(from, request).await,
                 (None, _) => Answer::Refused("starting".into()),
                 (_, None) => Answer::Refused("this request is not known here".into()),
             };
@@ -77,15 +74,14 @@ impl PeerHandler for PeerService {
         self.reserve.has_room(bytes)
     }
 
-    fn admits_vote(&self, id: u64) -> bool {
+    fn admits_vote(&self, _id: u64) -> bool {
         let node = self.node.get();
-        self.removed_nodes.admits_vote(id)
-            && node.is_some_and(|node| participant::has_log(&node.context))
+        node.is_some_and(|node| participant::has_log(&node.context))
     }
 }
 
 impl Responder {
-    async fn answer(&self, from: u64, request: Request) -> Answer {
+    async fn answer(&self, from: PeerIdentity, request: Request) -> Answer {
         self.try_answer(from, request)
             .await
             .unwrap_or_else(|error| {
@@ -97,8 +93,8 @@ impl Responder {
             })
     }
 
-    async fn try_answer(&self, from: u64, request: Request) -> Result<Answer, Error> {
-        let context = &self.context;
+    async fn try_answer(&self, sender: PeerIdentity, request: Request) -> Result<Answer, Error> {
+        let (context, from) = (&self.context, sender.node_id);
         match request {
             Request::WhoAreYou => answers::identity(context),
             Request::Promise {
@@ -112,7 +108,7 @@ impl Responder {
             Request::Relay(bytes) => Ok(relay::answer(context, bytes).await),
             Request::WhoLeads => Ok(Answer::Leader(context.known_leader())),
             Request::ProveQuorum => Ok(rebuild::answer(context).await),
-            Request::SyncTime => Ok(Answer::SyncTime(context.log_metrics.recent_syncs.median())),
+            Request::SyncTime => Ok(step_down::answer(context)),
             Request::Confirm(cluster) => answers::confirm(context, cluster).await,
             Request::Decided { cluster } => answers::decided(context, cluster).await,
             Request::Join { peer, was_voter } => {
@@ -120,7 +116,7 @@ impl Responder {
                 Ok(Answer::Join(answer))
             }
             Request::Incarnations(news) => {
-                let answer = self.incarnations.answer(from, news).await;
+                let answer = self.incarnations.answer(sender, news).await;
                 answer.map(Answer::Incarnations)
             }
             Request::StateHash(theirs) => Ok(divergence::answer(context, from, theirs)),

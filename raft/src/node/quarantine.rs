@@ -1,6 +1,5 @@
 //! Tells operators of a quarantine. The [lock table](engine::lock_table) enforces it.
 
-use std::future::ready;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,10 +14,9 @@ const LOOK_PERIOD: Duration = Duration::from_secs(1);
 /// Keeps the notice true. Returns when Raft has stopped.
 pub(crate) async fn watch(context: Arc<NodeContext>) {
     loop {
-        let left = context
-            .raft
-            .with_state_machine(|machine| Box::pin(ready(machine.quarantine_left())));
-        let Ok(left) = left.await else { return };
+        let Some(left) = context.quarantine_left().await else {
+            return;
+        };
         let text = (!left.is_zero()).then(|| {
             format!(
                 "acquires are answered \"busy\" for {:.0} s more, until the leases of the earlier \

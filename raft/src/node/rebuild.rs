@@ -12,8 +12,11 @@
 //!   leader sends heartbeats after the question, and waits until a quorum has answered them, as
 //!   for a read in section 6.4 of Ongaro's thesis. A node that asks answers no heartbeat, so the
 //!   nodes that give their data up are never needed for a quorum.
+//! - *A leader of another cluster*, such as one that was restored at the same addresses. It has
+//!   none of this node's entries. So the node asks under its cluster id, and the handshake refuses
+//!   all others. If that id is lost too, it counts as a node of the cluster that most of
+//!   `CLUSTER_PEERS` belong to.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -21,8 +24,9 @@ use openraft::ReadPolicy;
 use tokio::time::{sleep, timeout};
 
 use super::context::NodeContext;
-use super::control::{ANSWER_TIMEOUT, Answer, Request};
-use crate::transport::{Dialer, Identity, PeerCredentials};
+use super::control::{Answer, Request};
+use super::survey;
+use crate::transport::{Dialer, PeerCredentials};
 use crate::type_config::Peer;
 
 /// The election timeouts for which the peers are asked. They may be starting, too.
@@ -30,22 +34,21 @@ const ELECTION_TIMEOUTS_MAX: u32 = 9;
 
 const ASK_PAUSE: Duration = Duration::from_millis(200);
 
-/// The id under which the node asks. Its own may be among what is damaged.
-const NO_ID: u64 = 0;
-
-/// Returns true if one of `peers` leads with a quorum that this node is no part of. Call it before
-/// the node starts. It takes up to nine election timeouts.
+/// Returns true if one of `peers` leads this node's cluster, with a quorum that this node is no
+/// part of. `cluster` is `None` if its id can't be read. Call it before the node starts. It takes
+/// up to nine election timeouts.
 pub async fn others_serve(
     peers: &[Peer],
+    cluster: Option<u128>,
     credentials: PeerCredentials,
     election_timeout: Duration,
 ) -> bool {
-    let dialer = Dialer::new(Arc::new(Identity::with_credentials(
-        NO_ID,
-        None,
-        credentials,
-    )));
     let until_one_leads = async {
+        let cluster = match cluster {
+            Some(cluster) => cluster,
+            None => cluster_of_most(peers, credentials.clone()).await,
+        };
+        let dialer = survey::anonymous(Some(cluster), credentials);
         while !join_all(peers.iter().map(|peer| leads(&dialer, peer)))
             .await
             .contains(&true)
@@ -58,11 +61,22 @@ pub async fn others_serve(
         .is_ok()
 }
 
+/// Waits until a majority of `peers` belongs to one cluster, and returns its id.
+async fn cluster_of_most(peers: &[Peer], credentials: PeerCredentials) -> u128 {
+    let dialer = survey::anonymous(None, credentials);
+    loop {
+        let seen = survey::clusters(&dialer, peers.iter().collect()).await;
+        let nodes_of = |cluster| seen.iter().filter(|one| one.cluster == cluster).count();
+        let has_most = |one: &&survey::Sighting<'_>| 2 * nodes_of(one.cluster) > peers.len();
+        if let Some(one) = seen.iter().find(has_most) {
+            return one.cluster;
+        }
+        sleep(ASK_PAUSE).await;
+    }
+}
+
 async fn leads(dialer: &Dialer, peer: &Peer) -> bool {
-    let answer = dialer
-        .control(&peer.raft, Request::ProveQuorum.encode(), ANSWER_TIMEOUT)
-        .await;
-    answer.is_ok_and(|bytes| Answer::decode(&bytes) == Some(Answer::QuorumProved))
+    survey::ask(dialer, &peer.raft, &Request::ProveQuorum).await == Some(Answer::QuorumProved)
 }
 
 /// Answers a damaged node. A leader without a quorum refuses when its lease time has passed.

@@ -86,16 +86,36 @@ async fn a_quorum_from_before_its_question_lets_no_damaged_node_rebuild() {
     let (nodes, _feeds, _directory) = cluster().await;
     let leader = leader(&nodes).await;
     let peers = leader.handles.context.upgrade().unwrap().peers.clone();
-    assert!(others_serve(&peers, credentials(), PATIENCE).await);
+    let cluster = leader.overview().cluster_id;
+    assert!(others_serve(&peers, cluster, credentials(), PATIENCE).await);
 
     let followers = nodes.iter().filter(|node| !std::ptr::eq(*node, leader));
     join_all(followers.map(Node::shutdown)).await;
     // The leader's last quorum is still younger than its election timeout, as after a suspension.
-    assert!(!others_serve(&peers, credentials(), Duration::from_millis(200)).await);
+    assert!(!others_serve(&peers, cluster, credentials(), Duration::from_millis(200)).await);
 }
 
 #[tokio::test]
-async fn heartbeats_go_on_while_a_membership_waits_for_the_disk() {
+async fn the_leader_of_another_cluster_lets_no_damaged_node_rebuild() {
+    let (nodes, _feeds, _directory) = cluster().await;
+    let leader = leader(&nodes).await;
+    let peers = leader.handles.context.upgrade().unwrap().peers.clone();
+    assert!(others_serve(&peers, None, credentials(), PATIENCE).await);
+
+    let short = Duration::from_millis(200);
+    let other = leader.overview().cluster_id.map(|id| !id);
+    assert!(!others_serve(&peers, other, credentials(), short).await);
+    // Without its own id: a cluster of three among seven peers need not be this node's.
+    let nowhere = Peer {
+        client: String::new(),
+        raft: "127.0.0.1:0".into(),
+    };
+    let seven = [peers, vec![nowhere; 4]].concat();
+    assert!(!others_serve(&seven, None, credentials(), short).await);
+}
+
+#[tokio::test]
+async fn heartbeats_continue_while_a_value_waits_for_the_disk() {
     let (nodes, _feeds, _directory) = cluster().await;
     let leader = leader(&nodes).await;
     let context = leader.handles.context.upgrade().unwrap();
@@ -108,18 +128,12 @@ async fn heartbeats_go_on_while_a_membership_waits_for_the_disk() {
     let mut standing = std::pin::pin!(standing);
     assert!((&mut standing).now_or_never().is_none());
 
-    let other = nodes.iter().map(|node| node.overview().node_id);
-    let other = other.into_iter().find(|id| *id != context.id).unwrap();
-    until("the removal is under way", || leader.remove(other).ok()).await;
-    until("the removal is committed", || {
-        let metrics = leader.handles.raft.metrics();
-        let metrics = metrics.borrow_watched();
-        let mut voters = metrics.committed_membership_config.voter_ids();
-        voters.all(|id| id != other).then_some(())
-    })
-    .await;
+    let store = |storage: &Storage| Ok(storage.put("value", &[1])?);
+    let mut waiting = std::pin::pin!(context.values.write(store));
+    assert!((&mut waiting).now_or_never().is_none());
+
     let mut answered = BTreeSet::new();
-    until("the other node answers again and again", || {
+    until("a quorum answers again and again", || {
         let acked = leader
             .handles
             .raft
@@ -131,11 +145,9 @@ async fn heartbeats_go_on_while_a_membership_waits_for_the_disk() {
     })
     .await;
 
-    assert_eq!(context.values.get("removed").unwrap(), None);
+    assert_eq!(context.values.get("value").unwrap(), None);
     go_on.send(()).unwrap();
     standing.await.unwrap();
-    until("the removal is stored", || {
-        context.values.get("removed").unwrap()
-    })
-    .await;
+    waiting.await.unwrap();
+    assert_eq!(context.values.get("value").unwrap(), Some(vec![1]));
 }

@@ -23,7 +23,7 @@ use wire::{Key, Lease};
 use crate::link::Link;
 
 /// How long anything may take before a test gives up. Generous: the machine may be busy.
-const TEST_TIMEOUT: Duration = Duration::from_secs(40);
+pub(crate) const TEST_TIMEOUT: Duration = Duration::from_secs(40);
 
 /// Ports are taken from below the range that outgoing connections use, so that none of them sits
 /// on a node's port while the node is down.

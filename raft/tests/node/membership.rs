@@ -2,10 +2,11 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
 
-use raft::node::OperatorRefusal;
+use raft::node::{Node, OperatorRefusal};
 
-use crate::cluster::{Cluster, Settings};
+use crate::cluster::{Cluster, Running, Settings, TEST_TIMEOUT};
 use crate::copies::copy;
 
 fn voters(cluster: &Cluster, number: usize) -> Vec<u64> {
@@ -40,6 +41,35 @@ async fn replace_follower(cluster: &mut Cluster) -> (usize, PathBuf) {
         )
         .await;
     (number, lost)
+}
+
+/// Repeats a request to the leader, as a person would, until it is accepted or is `done` already.
+async fn ask_leader(
+    cluster: &Cluster,
+    request: impl AsyncFn(&Node) -> Result<(), OperatorRefusal>,
+    done: OperatorRefusal,
+) {
+    let deadline = Instant::now() + TEST_TIMEOUT;
+    loop {
+        let (leader, _) = cluster.until_serving().await;
+        match request(&cluster.node(leader).node).await {
+            Err(refusal) if refusal != done => {
+                assert!(Instant::now() < deadline, "{refusal}\n{}", cluster.show());
+            }
+            _ => return,
+        }
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+}
+
+async fn promote(cluster: &Cluster, id: u64) {
+    let promote = async |node: &Node| node.promote(id).await;
+    ask_leader(cluster, promote, OperatorRefusal::Voter(id)).await;
+}
+
+async fn remove(cluster: &Cluster, id: u64) {
+    let remove = async |node: &Node| node.remove(id).await;
+    ask_leader(cluster, remove, OperatorRefusal::NoMember(id)).await;
 }
 
 /// Three initial members and, as node 3, one at a new address.
@@ -213,14 +243,7 @@ async fn a_new_address_becomes_a_learner_and_stays_one() {
 async fn an_operator_gives_a_learner_its_vote_and_takes_a_voter_out() {
     let mut cluster = three_and_a_newcomer().await;
     let id = cluster.node(3).overview().node_id;
-    // As a person would: again and again until the learner is there and has caught up.
-    cluster
-        .until("the learner is promoted", |c| {
-            let (leader, _) = c.serving()?;
-            let promoted = c.node(leader).node.promote(id);
-            (promoted == Ok(()) || promoted == Err(OperatorRefusal::Voter(id))).then_some(())
-        })
-        .await;
+    promote(&cluster, id).await;
     cluster
         .until("all have four voters", |c| {
             let all = c.running().all(|(other, _)| voters(c, other).len() == 4);
@@ -232,13 +255,7 @@ async fn an_operator_gives_a_learner_its_vote_and_takes_a_voter_out() {
     let out = (leader + 1) % 4;
     let out_id = cluster.node(out).overview().node_id;
     drop(cluster.kill(out));
-    cluster
-        .until("the voter is taken out", |c| {
-            let (leader, _) = c.serving()?;
-            let removed = c.node(leader).node.remove(out_id);
-            (removed == Ok(()) || removed == Err(OperatorRefusal::NoMember(out_id))).then_some(())
-        })
-        .await;
+    remove(&cluster, out_id).await;
     cluster
         .until("the three others remain", |c| {
             let gone = |other| {
@@ -249,6 +266,52 @@ async fn an_operator_gives_a_learner_its_vote_and_takes_a_voter_out() {
         })
         .await;
     assert_eq!(cluster.acquire("b").await.token.get(), 2);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_removed_learner_that_has_become_a_voter_is_elected_by_a_node_that_saw_it_removed() {
+    let mut cluster = three_and_a_newcomer().await;
+    let ids = [0, 1, 2, 3].map(|number| cluster.node(number).overview().node_id);
+    let have_members = |members: usize, voting: usize| {
+        move |cluster: &Cluster| {
+            let agrees = |(number, node): (usize, &Running)| {
+                node.overview().members.len() == members && voters(cluster, number).len() == voting
+            };
+            cluster.running().all(agrees).then_some(())
+        }
+    };
+    cluster.until("it is a learner", have_members(4, 3)).await;
+    cluster.until_equal().await;
+    drop(cluster.kill(3));
+    remove(&cluster, ids[3]).await;
+    cluster.until("it is removed", have_members(3, 3)).await;
+    cluster.acquire("removed").await;
+    cluster.until_equal().await;
+
+    // Node 0 misses that the learner returns and takes the place of node 1.
+    drop(cluster.kill(0));
+    cluster.start(3).await;
+    promote(&cluster, ids[3]).await;
+    cluster.until("it is a voter", have_members(4, 4)).await;
+    // A leader does not remove itself.
+    let remove = async |node: &Node| match node.remove(ids[1]).await {
+        Err(OperatorRefusal::Own) => node.transfer(None).await.and(Err(OperatorRefusal::Own)),
+        other => other,
+    };
+    ask_leader(&cluster, remove, OperatorRefusal::NoMember(ids[1])).await;
+    let is_out = |c: &Cluster| {
+        [2, 3]
+            .iter()
+            .all(|n| voters(c, *n).len() == 3)
+            .then_some(())
+    };
+    cluster.until("node 1 is removed", is_out).await;
+    drop(cluster.kill(1));
+    cluster.acquire("replaced").await;
+
+    drop(cluster.kill(2));
+    cluster.start(0).await;
+    assert_eq!(cluster.acquire("elected").await.token.get(), 4);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -332,7 +395,10 @@ async fn a_leader_that_was_cut_off_tells_no_voter_that_it_was_replaced() {
     let deposed = cluster.node(cut_off);
     assert!(deposed.status().leading, "it knows nothing");
     assert_eq!(deposed.status().leader, None, "but it does not say so");
-    assert_eq!(deposed.node.remove(new), Err(OperatorRefusal::NoQuorum));
+    assert_eq!(
+        deposed.node.remove(new).await,
+        Err(OperatorRefusal::NoQuorum)
+    );
     assert_eq!(
         deposed.node.transfer(None).await,
         Err(OperatorRefusal::NoQuorum)

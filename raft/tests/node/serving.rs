@@ -1,5 +1,7 @@
 //! The node that may serve, and what becomes of grants.
 
+use std::future::poll_fn;
+use std::pin::pin;
 use std::time::{Duration, Instant};
 
 use engine::LeaderEpoch;
@@ -170,20 +172,26 @@ async fn a_leader_hands_over_in_less_than_an_election_timeout() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_serves_no_request_from_the_first_step_of_a_transfer_on() {
+async fn a_leader_ends_its_epoch_for_a_transfer_while_it_still_leads() {
     let cluster = Cluster::started(3, Settings::default()).await;
-    for round in 0.. {
+    // On a busy machine a transfer may be refused, or be over before this task runs again.
+    for _ in 0..10 {
         let (leader, epoch) = cluster.until_serving().await;
         let old = cluster.node(leader);
-        // The second is polled when the first has taken its first step.
-        let (passed, revoked) =
-            tokio::join!(old.node.transfer(None), async { old.status().revoked });
-        match passed {
-            Ok(_) => return assert_eq!(revoked, epoch),
-            // The machine is busy, and no voter was heard from lately.
-            Err(refused) => assert!(round < 10, "{refused:?}\n{}", cluster.show()),
+        let term = old.status().term;
+        let mut transfer = pin!(old.node.transfer(None));
+        let mut ended_first = false;
+        let transferred = poll_fn(|cx| {
+            let step = transfer.as_mut().poll(cx);
+            let status = old.status();
+            ended_first |= status.revoked == epoch && status.leading && status.term == term;
+            step
+        });
+        if transferred.await.is_ok() && ended_first {
+            return;
         }
     }
+    panic!("the epoch ends only with the term\n{}", cluster.show());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

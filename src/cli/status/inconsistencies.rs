@@ -7,8 +7,7 @@ use crate::admin::{Mode, NodeStatus};
 /// Returns lines about them.
 pub(super) fn find(known: &[&NodeStatus]) -> Vec<String> {
     let mut lines = Vec::new();
-    let ids = known.iter().filter_map(|s| s.cluster_id.as_deref());
-    let ids = distinct(ids.map(short));
+    let ids: Vec<&str> = cluster_ids(known).into_iter().map(short).collect();
     if ids.len() > 1 {
         lines.push(format!(
             "these nodes belong to different clusters: {}",
@@ -17,7 +16,7 @@ pub(super) fn find(known: &[&NodeStatus]) -> Vec<String> {
     }
     let leaders = known.iter().filter(|s| s.active && s.mode == Mode::Cluster);
     let leaders: Vec<&str> = distinct(leaders.map(|status| status.address.as_str()));
-    if leaders.len() > 1 {
+    if leaders.len() > 1 && ids.len() <= 1 {
         // Asked one after the other, they may both have been right.
         lines.push(format!(
             "the lead was passed on meanwhile: {}",
@@ -50,6 +49,11 @@ pub(super) fn find(known: &[&NodeStatus]) -> Vec<String> {
         }
     }
     lines
+}
+
+/// Returns the ids of the clusters that the nodes belong to, each once.
+pub(super) fn cluster_ids<'a>(known: &[&'a NodeStatus]) -> Vec<&'a str> {
+    distinct(known.iter().filter_map(|s| s.cluster_id.as_deref()))
 }
 
 /// Returns the beginning of a long id: enough to tell two clusters apart.

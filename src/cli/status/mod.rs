@@ -43,7 +43,8 @@ struct Nodes<'a> {
     nodes: &'a [NodeAnswer],
 }
 
-/// Asks and shows. The exit code is 0 if every node answered and is ready, else 1.
+/// Asks and shows. The exit code is 0 if every node answered and is ready, and all belong to one
+/// cluster; else 1.
 pub fn run(args: &StatusArgs) -> u8 {
     let client = match or_usage(args.admin.client()) {
         Ok(client) => client,
@@ -62,7 +63,12 @@ pub fn run(args: &StatusArgs) -> u8 {
             OutputFormat::Table => say_unescaped(&table(&nodes)),
         }
         let is_ready = |node: &NodeAnswer| node.status.as_ref().is_some_and(|s| s.ready);
-        Ok(if nodes.iter().all(is_ready) {
+        let known: Vec<_> = nodes
+            .iter()
+            .filter_map(|node| node.status.as_ref())
+            .collect();
+        let is_one_cluster = inconsistencies::cluster_ids(&known).len() <= 1;
+        Ok(if nodes.iter().all(is_ready) && is_one_cluster {
             0
         } else {
             EXIT_FAILURE

@@ -81,6 +81,11 @@ impl DiskReserve {
         self.unwritten.fetch_sub(bytes as u64, Ordering::SeqCst);
     }
 
+    /// Returns true while submitted records are not durable yet.
+    pub fn has_unwritten(&self) -> bool {
+        self.unwritten.load(Ordering::SeqCst) > 0
+    }
+
     /// Returns true if entries of so many bytes fit behind all that is submitted, without a new
     /// file. The caller includes the entries that it has let pass and Raft may not have submitted.
     pub fn has_room(&self, entry_bytes: usize) -> bool {

@@ -10,7 +10,7 @@ mod flood;
 mod pause;
 mod queues;
 mod restart;
-mod wiped;
+pub(crate) mod wiped;
 
 use std::time::Duration;
 

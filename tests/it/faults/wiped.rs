@@ -14,7 +14,7 @@ use super::ELECTION_TIMEOUT;
 const REPLACED: Duration = Duration::from_secs(40);
 
 /// A copy of a data directory, to be put back later.
-pub(super) fn copy(from: &Path, to: &Path) {
+pub(crate) fn copy(from: &Path, to: &Path) {
     fs::create_dir_all(to).expect("the directory is writable");
     for entry in fs::read_dir(from).expect("the directory is there") {
         let entry = entry.expect("the directory can be read");

@@ -2,7 +2,9 @@
 
 mod disks;
 mod members;
+mod mistakes;
 mod new_cluster;
+mod stalls;
 
 use serde_json::Value;
 
@@ -80,6 +82,21 @@ fn run(cluster: &Cluster, arguments: &[&str]) -> Ended {
     }
 }
 
+/// Runs a subcommand with the settings of a node.
+fn run_on(cluster: &Cluster, node: usize, arguments: &[&str]) -> Ended {
+    let flags: Vec<_> = cluster.nodes[node]
+        .flags()
+        .iter()
+        .map(String::as_str)
+        .collect();
+    run(cluster, &[arguments, &flags].concat())
+}
+
+fn inspect(cluster: &Cluster, node: usize) -> Ended {
+    let dir = cluster.nodes[node].data_dir().display().to_string();
+    run(cluster, &["data", "inspect", &dir, "--json"])
+}
+
 /// Repeats a subcommand until it succeeds: on a busy machine there may be no leader for a while.
 fn run_until_done(cluster: &Cluster, arguments: &[&str]) -> Ended {
     eventually(&arguments.join(" "), SETTLE, || {
@@ -94,6 +111,14 @@ fn status(node: &Server) -> Value {
 fn await_ready(node: &Server) {
     eventually("a node is ready", SETTLE, || {
         (status(node)["ready"] == true).then_some(())
+    });
+}
+
+/// Waits until `/readyz` fails for this reason.
+fn await_not_ready(node: &Server, reason: &str) {
+    eventually(reason, SETTLE, || {
+        let answer = try_get(&node.admin, "/readyz")?;
+        (answer.status == 503 && answer.body.contains(reason)).then_some(())
     });
 }
 

@@ -5,21 +5,6 @@ use std::time::{Duration, Instant};
 
 use super::*;
 
-/// Runs a subcommand with the settings of a node.
-fn run_on(cluster: &Cluster, node: usize, arguments: &[&str]) -> Ended {
-    let flags: Vec<_> = cluster.nodes[node]
-        .flags()
-        .iter()
-        .map(String::as_str)
-        .collect();
-    run(cluster, &[arguments, &flags].concat())
-}
-
-fn inspect(cluster: &Cluster, node: usize) -> Ended {
-    let dir = cluster.nodes[node].data_dir().display().to_string();
-    run(cluster, &["data", "inspect", &dir, "--json"])
-}
-
 fn number(value: &Value) -> u64 {
     value.as_u64().expect("a number")
 }
@@ -40,6 +25,8 @@ fn grow(cluster: &mut Cluster, first: usize) {
 fn assert_quarantined(cluster: &mut Cluster) {
     assert_eq!(cluster.ask(&acquire("k", 5, 1, 1)), Frame::busy(1, "k"));
     await_status(cluster, "until the leases of the earlier cluster are over");
+    let leader = cluster.leader();
+    await_not_ready(&cluster.nodes[leader], "until the leases");
 }
 
 #[test]

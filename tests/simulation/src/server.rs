@@ -73,6 +73,10 @@ impl Host for Machine {
         Ok(storage)
     }
 
+    async fn cluster_of_data(&self, _dir: &Path) -> Result<Option<u128>, Error> {
+        Ok(Storage::cluster_id_on(&self.disk))
+    }
+
     async fn set_data_aside(&self, dir: &Path) -> Result<PathBuf, Error> {
         self.parts().has_set_data_aside = true;
         Ok(dir.to_owned())

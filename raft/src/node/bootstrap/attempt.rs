@@ -7,11 +7,12 @@ use futures_util::future::join_all;
 
 use super::agreement::{Acceptor, EarlierDecision, earlier_decision};
 use super::initial_members;
-use super::participant::{begin_log, change_acceptor, take_cluster_id};
+use super::participant::{acceptor, begin_log, change_acceptor, take_cluster_id};
 use crate::node::config::Bootstrap;
 use crate::node::context::NodeContext;
 use crate::node::control::{Answer, Identity, NewCluster, Request};
 use crate::node::error::Error;
+use crate::node::survey;
 use crate::type_config::Peer;
 
 /// The result of one round.
@@ -55,7 +56,7 @@ impl BootstrapRound {
 /// One round for a node that has neither a vote nor a log: asks all peers, and finds their cluster
 /// or bootstraps one if it can.
 pub(crate) async fn round(context: &NodeContext) -> Result<BootstrapRound, Error> {
-    let others = context.peers.iter().filter(|peer| **peer != context.own);
+    let others = context.other_peers().into_iter();
     let asked = others.map(|peer| async move { (peer, context.identity_at(&peer.raft).await) });
     let (mut present, mut missing) = (Vec::new(), Vec::new());
     for (peer, identity) in join_all(asked).await {
@@ -65,8 +66,8 @@ pub(crate) async fn round(context: &NodeContext) -> Result<BootstrapRound, Error
         }
     }
 
-    if let Some(conflict) = find_cluster(context, &present).await? {
-        return BootstrapRound::needs_operator(conflict);
+    if let Some(reason) = find_cluster(context, &present).await? {
+        return Ok(BootstrapRound::Waiting(reason));
     }
     if context.identity.cluster_id().is_some() {
         return Ok(BootstrapRound::of_log(begin_log(context).await?));
@@ -111,32 +112,52 @@ fn no_answer(missing: &[&str]) -> String {
     format!("no answer from {} of CLUSTER_PEERS", missing.join(", "))
 }
 
-/// Takes the id of the cluster that peers belong to, if there is one. Returns why an operator has
-/// to decide, if they belong to different ones.
+/// Takes the id of the cluster that this node has confirmed, or of the only one among its peers
+/// that has a leader. Returns why it must wait, if peers belong to a cluster and it has none.
 async fn find_cluster(
     context: &NodeContext,
     present: &[(&Peer, Identity)],
-) -> Result<Option<String>, Error> {
+) -> Result<Option<WaitReason>, Error> {
     let own = context.identity.cluster_id();
     let clusters = present.iter();
     let clusters = clusters.filter_map(|(peer, identity)| Some((*peer, identity.cluster?)));
     let clusters: Vec<(&Peer, u128)> = clusters.collect();
-    let Some((peer, cluster)) = clusters.first() else {
+    let Some((first, first_cluster)) = clusters.first() else {
         return Ok(None);
     };
-    if clusters.iter().any(|(_, cluster)| own == Some(*cluster)) {
+    let confirmed = acceptor(context)?.confirmed.map(|cluster| cluster.id);
+    let is_own = |(_, cluster): &&(&Peer, u128)| own.or(confirmed) == Some(*cluster);
+    if let Some((peer, cluster)) = clusters.iter().find(is_own) {
+        return take_cluster_id(context, peer, *cluster)
+            .await
+            .map(|()| None);
+    }
+    if own.is_some() {
+        // Joining stops this node if most of its peers belong to another cluster.
         return Ok(None);
     }
-    let different = clusters.iter().find(|(_, other)| other != cluster);
-    if let Some((other, _)) = different.filter(|_| own.is_none()) {
-        return Ok(Some(format!(
+    // The id can't be given back, so it is not taken from a node that a lost cluster left behind.
+    let peers = clusters.iter().map(|(peer, _)| *peer).collect();
+    let mut led = survey::clusters(&context.dialer, peers).await;
+    led.retain(|seen| seen.has_leader);
+    led.dedup_by_key(|seen| seen.cluster);
+    if let [only] = led[..] {
+        return take_cluster_id(context, only.peer, only.cluster)
+            .await
+            .map(|()| None);
+    }
+    let different = clusters.iter().find(|(_, other)| other != first_cluster);
+    Ok(Some(match different {
+        Some((other, _)) => WaitReason::NeedsOperator(format!(
             "the nodes at {} and {} belong to different clusters: one of them has the wrong data \
              directory, or CLUSTER_PEERS is wrong",
-            peer.client, other.client
-        )));
-    }
-    take_cluster_id(context, peer, *cluster).await?;
-    Ok(None)
+            first.client, other.client
+        )),
+        None => WaitReason::Temporary(format!(
+            "waiting until the cluster of {} has a leader",
+            first.client
+        )),
+    }))
 }
 
 /// One attempt of the initiator: all peers are there, and none belongs to a cluster.

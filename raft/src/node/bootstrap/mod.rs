@@ -35,7 +35,8 @@
 //! - *A full set of empty disks* (volumes that were not mounted): with `CLUSTER_BOOTSTRAP=never` a
 //!   node neither attempts nor promises, so tokens cannot start over at 1.
 //! - *A peer belongs to a cluster.* Then there is nothing to bootstrap: the node joins it (see
-//!   [`membership`](super::membership)).
+//!   [`membership`](super::membership)) once it has a leader. A lone node of a lost cluster has
+//!   none, so it neither attracts an empty node nor keeps it from joining the cluster that serves.
 //!
 //! Nothing here is in a hurry, except that all peers are usually there at once.
 

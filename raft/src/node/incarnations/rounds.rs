@@ -22,6 +22,7 @@ use crate::node::context::NodeContext;
 use crate::node::control::{ANSWER_TIMEOUT, Answer, IncarnationNews, LogEnd, Request};
 use crate::node::error::Error;
 use crate::node::quorum;
+use crate::transport::PeerIdentity;
 
 /// A node that goes on acknowledging entries begins its next incarnation so often. Copies that are
 /// older than that are noticed. Each costs every node one write of its small record.
@@ -56,15 +57,59 @@ impl Incarnations {
     /// Answers node `from`, which has begun a round.
     pub(crate) async fn answer(
         &self,
-        from: u64,
+        from: PeerIdentity,
         news: IncarnationNews,
     ) -> Result<IncarnationNews, Error> {
-        self.store.learn(from, &news).await?;
-        if self.context.identity.incarnations().is_old_copy() {
-            // The next round ends the node.
+        let (id, identity) = (from.node_id, &self.context.identity);
+        let known = identity.incarnations();
+        if news
+            .known
+            .get(&id)
+            .is_some_and(|new| known.is_newer(id, *new))
+        {
+            self.verify(id, &news).await?;
+        }
+        if known.is_outdated_by(&news.known) {
+            // The next round asks the members, and ends the node if they agree.
             self.hurry.notify_one();
         }
-        Ok(self.store.answer(from, &news))
+        let answer = self.store.answer(id, &news);
+        let is_same_cluster = from.cluster_id.is_some() && from.cluster_id == identity.cluster_id();
+        Ok(match is_same_cluster {
+            true => answer,
+            false => answer.only(&[id, self.context.id]),
+        })
+    }
+
+    /// Learns the new incarnation of node `id` from the process at its address: the request may be
+    /// from a clone.
+    async fn verify(&self, id: u64, news: &IncarnationNews) -> Result<(), Error> {
+        let members = self.store.newest_members();
+        let Some(peer) = members.get_node(&id).or(news.members.get_node(&id)) else {
+            // A node that is no member has no address yet, and no vote to lose.
+            return self.store.learn(id, &news.clone().only(&[id])).await;
+        };
+        // Without an incarnation in the request, or the other node would dial back in turn.
+        let request = Request::Incarnations(self.store.news().only(&[]));
+        match self.ask(&peer.raft, &request).await {
+            Some(news) => self.store.learn(news.id, &news).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Returns what may be learned from the node at `address`.
+    async fn ask(&self, address: &str, request: &Request) -> Option<IncarnationNews> {
+        // Read before the handshake, which refuses other clusters only if this node has one.
+        let has_cluster = self.context.identity.cluster_id().is_some();
+        let Answer::Incarnations(news) = self.context.ask(address, request).await? else {
+            return None;
+        };
+        let first_hand = [news.id, self.context.id];
+        Some(if has_cluster {
+            news
+        } else {
+            news.only(&first_hand)
+        })
     }
 
     /// Confirms the start, and goes on with a round now and then for as long as the node runs.
@@ -141,9 +186,7 @@ impl Incarnations {
             ..self.store.news()
         });
         let addresses = self.addresses();
-        let asked = addresses
-            .iter()
-            .map(|address| self.context.ask(address, &request));
+        let asked = addresses.iter().map(|address| self.ask(address, &request));
         let mut answers: FuturesUnordered<_> = asked.collect();
         let others_deadline = Instant::now() + others_timeout;
         let mut agreeing = BTreeSet::from([id]);
@@ -160,7 +203,7 @@ impl Incarnations {
             let Ok(Some(answer)) = answer else {
                 return Ok(is_confirmed);
             };
-            if let Some(Answer::Incarnations(news)) = answer {
+            if let Some(news) = answer {
                 self.store.learn(news.id, &news).await?;
                 if news.known.get(&id) == Some(&own) {
                     agreeing.insert(news.id);

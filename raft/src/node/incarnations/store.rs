@@ -32,18 +32,32 @@ pub(crate) fn load_identity(
     cluster_id: Option<u128>,
     credentials: PeerCredentials,
 ) -> Result<Identity, Error> {
-    let known_incarnations = match values.get(STORED_AS)? {
-        None => KnownIncarnations::new(id),
-        Some(bytes) => FORMAT
-            .decode(&bytes)
-            .map_err(|error| Error::StorageFailed(error.to_string()))?,
-    };
+    let known_incarnations = decode(id, values.get(STORED_AS)?)?;
     if known_incarnations.is_old_copy() {
         return Err(Error::OldCopy { id });
     }
     Ok(Identity::with_credentials(id, cluster_id, credentials)
         .writing(values.written_version().clone())
         .starting(known_incarnations))
+}
+
+fn decode(id: u64, stored: Option<Vec<u8>>) -> Result<KnownIncarnations, Error> {
+    let Some(bytes) = stored else {
+        return Ok(KnownIncarnations::new(id));
+    };
+    let decoded = FORMAT.decode(&bytes);
+    decoded.map_err(|error| Error::StorageFailed(error.to_string()))
+}
+
+/// Reads the incarnations that a stopped node knows.
+pub(crate) fn read(storage: &Storage) -> Result<KnownIncarnations, Error> {
+    decode(storage.node_id(), storage.get(STORED_AS)?)
+}
+
+/// Stores the incarnations durably. Blocks on the disk.
+pub(crate) fn write(storage: &Storage, known: &KnownIncarnations) -> Result<(), Error> {
+    let bytes = FORMAT.encode(storage.written_version().get(), known);
+    Ok(storage.put(STORED_AS, &bytes)?)
 }
 
 /// See the module's documentation.
@@ -127,19 +141,18 @@ impl IncarnationStore {
         change: impl FnOnce(&mut KnownIncarnations) + Send + 'static,
     ) -> Result<bool, Error> {
         let identity = Arc::clone(&self.context.identity);
-        let write = move |storage: &Storage| {
+        let store = move |storage: &Storage| {
             let before = identity.incarnations();
             let mut known_incarnations = KnownIncarnations::clone(&before);
             change(&mut known_incarnations);
             if known_incarnations == *before {
                 return Ok(false);
             }
-            let bytes = FORMAT.encode(storage.written_version().get(), &known_incarnations);
-            storage.put(STORED_AS, &bytes)?;
+            write(storage, &known_incarnations)?;
             identity.set_incarnations(known_incarnations);
             Ok(true)
         };
-        self.context.values.write(write).await
+        self.context.values.write(store).await
     }
 }
 

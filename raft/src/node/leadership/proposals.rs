@@ -52,6 +52,7 @@ pub(crate) struct Proposals {
     origin: u64,
     /// The format version of the entries.
     written: WrittenVersion,
+    metrics: Arc<ProposalMetrics>,
 }
 
 /// The task that hands proposals to Raft.
@@ -64,6 +65,8 @@ pub(crate) struct Proposer {
 /// Counts the entries that this process proposed.
 #[derive(Debug, Default)]
 pub(crate) struct ProposalMetrics {
+    /// Put into the queue.
+    pub(crate) queued: Counter,
     /// Handed to Raft.
     pub(crate) proposed: Counter,
     /// Applied.
@@ -72,6 +75,13 @@ pub(crate) struct ProposalMetrics {
     pub(crate) lost: Counter,
     /// Refused by Raft, or dropped because their epoch was over.
     pub(crate) refused: Counter,
+}
+
+impl ProposalMetrics {
+    /// Returns the number of queued entries that are no longer pending, whatever became of them.
+    pub(crate) fn finished(&self) -> u64 {
+        self.applied.get() + self.lost.get() + self.refused.get()
+    }
 }
 
 /// The end of an entry that was handed to Raft.
@@ -109,6 +119,7 @@ pub(crate) fn proposals(
         leadership: Arc::clone(&leadership),
         origin,
         written,
+        metrics: Arc::clone(&metrics),
     };
     let proposer = Proposer {
         queue: receiver,
@@ -160,8 +171,9 @@ impl Proposals {
 
     fn push(&self, proposal: Proposal) {
         let epoch = proposal.epoch;
-        if self.queue.try_send(proposal).is_err() {
-            self.leadership.revoke(epoch);
+        match self.queue.try_send(proposal) {
+            Ok(()) => self.metrics.queued.add_one(),
+            Err(_) => self.leadership.revoke(epoch),
         }
     }
 }

@@ -60,6 +60,8 @@ struct Inner {
     /// No epoch begins in this term or an earlier one.
     given_up: u64,
     stopping: bool,
+    /// No epoch begins while this is true.
+    is_held: bool,
     /// The term that this node leads, and since when it knows.
     led: Option<(u64, TokioInstant)>,
     /// From the newest view.
@@ -99,7 +101,8 @@ impl LeadershipRecord {
         let may_serve = view.leading
             && view.leads_until.is_some()
             && view.term > inner.given_up
-            && !inner.stopping;
+            && !inner.stopping
+            && !inner.is_held;
         inner.current = inner
             .current
             .filter(|current| may_serve && current.term == view.term);
@@ -181,6 +184,15 @@ impl LeadershipRecord {
         let mut inner = self.lock();
         inner.stopping = true;
         self.end_current(&mut inner);
+    }
+
+    /// Ends the current epoch and lets none begin while `is_held`.
+    pub(crate) fn hold(&self, is_held: bool) {
+        let mut inner = self.lock();
+        inner.is_held = is_held;
+        if is_held {
+            self.end_current(&mut inner);
+        }
     }
 
     /// Waits until a task other than the monitor has ended an epoch.
@@ -409,6 +421,17 @@ mod tests {
         drop(record.give_up(3));
         assert_eq!(record.term_of(LeaderEpoch(1)), None);
         assert_eq!(record.observe(&leading(3)).unwrap().epoch, LeaderEpoch(2));
+    }
+
+    #[test]
+    fn a_node_that_is_held_back_begins_an_epoch_only_afterwards() {
+        let record = LeadershipRecord::default();
+        record.observe(&leading(3)).unwrap();
+        record.hold(true);
+        assert_eq!(record.status().borrow().revoked, LeaderEpoch(1));
+        assert_eq!(record.observe(&leading(4)), None);
+        record.hold(false);
+        assert_eq!(record.observe(&leading(4)).unwrap().epoch, LeaderEpoch(2));
     }
 
     #[test]

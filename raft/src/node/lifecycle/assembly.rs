@@ -26,13 +26,14 @@ use crate::node::leadership::monitor::Monitor;
 use crate::node::leadership::proposals::{Proposals, proposals};
 use crate::node::log_size::LogSizeLimit;
 use crate::node::membership::follow::{follow_membership, look_up_members};
-use crate::node::membership::removed_nodes::RemovedNodes;
 use crate::node::membership::{joining, replacement};
 use crate::node::metrics::MetricSources;
 use crate::node::notices::Notices;
 use crate::node::peer_service::{PeerService, Responder};
-use crate::node::upgrade;
-use crate::node::{first_election, mixed_versions, quarantine, scrub, slow_disk};
+use crate::node::rivals::{self, PendingCheck};
+use crate::node::stall::Pulse;
+use crate::node::{first_election, mixed_versions, quarantine, scrub, step_down};
+use crate::node::{survey, upgrade};
 use crate::state_machine::{Progress, RaftHandle, StateMachine};
 use crate::transport::{Identity, LeaderStreamEnded, PeerNetwork, PeerServer};
 
@@ -56,13 +57,13 @@ pub(crate) struct Handles {
     pub(crate) failure: watch::Receiver<Option<Error>>,
     pub(crate) progress: watch::Receiver<Progress>,
     pub(crate) metric_sources: MetricSources,
+    pub(crate) pulse: Arc<Pulse>,
     /// The node as its own tasks see it, for as long as they run.
     pub(crate) context: Weak<NodeContext>,
 }
 
 /// The connections to the peers. They exist before Raft does.
 struct Peers {
-    removed_nodes: Arc<RemovedNodes>,
     service: Arc<PeerService>,
     server: Arc<PeerServer<StateMachine>>,
     streams_ended: mpsc::Receiver<LeaderStreamEnded>,
@@ -85,6 +86,7 @@ pub(crate) async fn assemble(config: Config, origin: u64) -> Result<Assembled, E
     let period = Duration::from_millis((config.heartbeat_ms / LOOKS_PER_HEARTBEAT).max(1));
     let (kept_entries, downgrade_period) = (config.kept_entries(), config.downgrade_period);
     let (scrub_period, reserve) = (config.scrub_period, storage.reserve());
+    let credentials = config.credentials.clone();
     let core = start_raft(config, origin).await?;
     let (context, peers, progress) = (core.context, core.peers, core.progress);
     let (raft, leadership) = (&context.raft, &context.leadership);
@@ -114,6 +116,17 @@ pub(crate) async fn assemble(config: Config, origin: u64) -> Result<Assembled, E
     };
     let (network, server) = (peers.network.clone(), Arc::clone(&peers.server));
     let mut tasks = Tasks::default();
+    if let Some(check) = PendingCheck::load(&context.values)? {
+        // Before the monitor runs, which would begin an epoch.
+        leadership.hold(true);
+        let anonymous = survey::anonymous(None, credentials);
+        let watch = rivals::watch(Arc::clone(&context), anonymous, check);
+        tasks.spawn_fallible("check for other clusters", watch);
+    }
+    let pulse = Arc::<Pulse>::default();
+    let counted = Arc::clone(&core.metric_sources.proposals);
+    let measure = step_down::measure(Arc::clone(&context), counted, Arc::clone(&pulse));
+    tasks.spawn("measurement of progress", measure);
     tasks.spawn("proposer", proposer.run(raft.clone(), reserve));
     tasks.spawn("monitor", monitor.run());
     tasks.spawn("limit on the log's size", log_size.run());
@@ -137,6 +150,7 @@ pub(crate) async fn assemble(config: Config, origin: u64) -> Result<Assembled, E
         failure,
         progress: progress.clone(),
         metric_sources: core.metric_sources,
+        pulse,
         context: Arc::downgrade(&context),
     };
     let running = RunningNode {
@@ -163,8 +177,7 @@ async fn start_raft(config: Config, origin: u64) -> Result<Core, Error> {
     divergence::check_start(&values)?;
     let identity = load_identity(&values, id, storage.cluster_id(), config.credentials)?;
     let identity = Arc::new(identity);
-    let removed_nodes = RemovedNodes::load(&values)?;
-    let peers = start_transport(config.listener, &identity, removed_nodes, storage.reserve())?;
+    let peers = start_transport(config.listener, &identity, storage.reserve())?;
 
     let (state_machine, feed, progress) =
         StateMachine::new(origin, config.clock, storage.snapshots());
@@ -195,6 +208,8 @@ async fn start_raft(config: Config, origin: u64) -> Result<Core, Error> {
         relayed: Default::default(),
         replacement_limit: replacement::load(&values, config.replace_after)?.into(),
         log_metrics: storage.log_metrics(),
+        reserve: storage.reserve(),
+        stall: Default::default(),
         election_timeout: Duration::from_millis(config.election_timeout_ms),
         values,
         identity,
@@ -217,16 +232,13 @@ async fn start_raft(config: Config, origin: u64) -> Result<Core, Error> {
 fn start_transport(
     listener: BoundPort,
     identity: &Arc<Identity>,
-    removed_nodes: RemovedNodes,
     reserve: Arc<storage::DiskReserve>,
 ) -> Result<Peers, Error> {
-    let removed_nodes = Arc::new(removed_nodes);
-    let service = Arc::new(PeerService::new(Arc::clone(&removed_nodes), reserve));
+    let service = Arc::new(PeerService::new(reserve));
     let (server, streams_ended) =
         PeerServer::start(listener, Arc::clone(identity), Arc::clone(&service) as _)
             .map_err(|error| Error::System(format!("cannot serve the peer port: {error}")))?;
     Ok(Peers {
-        removed_nodes,
         service,
         server: Arc::new(server),
         streams_ended,
@@ -254,15 +266,15 @@ fn start_peer_tasks(tasks: &mut Tasks, context: &Arc<NodeContext>, peers: Peers)
     tasks.spawn("first election", first_election::run(Arc::clone(context)));
     let look_up = look_up_members(Arc::clone(context), server.slots().clone());
     tasks.spawn("look-up of members", look_up);
-    let follow = follow_membership(Arc::clone(context), peers.removed_nodes);
-    tasks.spawn_fallible("watch on the members", follow);
+    let follow = follow_membership(Arc::clone(context));
+    tasks.spawn("watch on the members", follow);
     tasks.spawn_fallible(
         "watch on replacements",
         replacement::watch(Arc::clone(context)),
     );
     tasks.spawn(
-        "watch for a slow disk",
-        slow_disk::watch(Arc::clone(context)),
+        "watch for a reason to step down",
+        step_down::watch(Arc::clone(context)),
     );
     let storage = watch_storage(Arc::clone(context));
     tasks.spawn_fallible("watch on the storage", storage);

@@ -9,9 +9,7 @@ use support::admission::ConnectionSlots;
 use tokio::time::{sleep, timeout};
 
 use super::change::finish_joint;
-use super::removed_nodes::RemovedNodes;
 use crate::node::context::NodeContext;
-use crate::node::error::Error;
 
 /// Longest time between two look-ups of the members' addresses.
 const LOOK_UP_PERIOD_MAX: Duration = Duration::from_secs(30);
@@ -19,30 +17,13 @@ const LOOK_UP_PERIOD_MAX: Duration = Duration::from_secs(30);
 /// Shortest time between two look-ups, while the membership or the leader changes all the time.
 const LOOK_UP_PERIOD_MIN: Duration = Duration::from_secs(1);
 
-/// Keeps the list of removed nodes true, and finishes what an earlier leader began. Returns `None`
-/// when Raft has stopped.
-pub(crate) async fn follow_membership(
-    context: Arc<NodeContext>,
-    removed_nodes: Arc<RemovedNodes>,
-) -> Option<Error> {
+/// Finishes the change that an earlier leader began. Returns when Raft has stopped.
+pub(crate) async fn follow_membership(context: Arc<NodeContext>) {
     let mut server = context.raft.server_metrics();
     loop {
-        let (committed, effective) = {
-            let metrics = server.borrow_and_update();
-            let committed = metrics.committed_membership_config.nodes();
-            let effective = metrics.membership_config.nodes();
-            (
-                committed.map(|(id, _)| *id).collect(),
-                effective.map(|(id, _)| *id).collect(),
-            )
-        };
-        let updated = removed_nodes.update(committed, effective, &context.values);
-        if let Err(error) = updated.await {
-            return Some(error);
-        }
         finish_joint(&context);
         if let Ok(Err(_)) = timeout(context.election_timeout, server.changed()).await {
-            return None;
+            return;
         }
     }
 }

@@ -6,7 +6,6 @@
 //! | [`admission`] | the leader's side: what it does about a node that asks to join |
 //! | [`replacement`] | learners that wait for the place of a voter |
 //! | [`change`] | the one way to change the membership |
-//! | [`removed_nodes`] | the ids that were removed, whose votes do not count |
 //! | [`follow`] | what each node does when the membership has changed |
 //!
 //! Changes are Raft's joint consensus (section 6 of the paper, <https://raft.github.io/raft.pdf>),
@@ -24,6 +23,8 @@
 //! - *A node that was started without its volume by mistake.* It stays a learner for a while:
 //!   [`replacement_limit`](super::replacement_limit).
 //! - *A replaced node comes back with its old data.* Once a voter and no member any more: refused.
+//! - *A removed node that does not know it and asks for votes.* Its log lacks its own removal,
+//!   which a majority has, so it loses every pre-vote and never raises a term.
 //! - *A data directory at the wrong place.* The members dial a node where the membership has it, so
 //!   one that was started under another address would be alone for good; and one whose peers are
 //!   another cluster's would be as well. Both stop with a line that says so.
@@ -45,5 +46,4 @@ pub(crate) mod admission;
 pub(crate) mod change;
 pub(crate) mod follow;
 pub(crate) mod joining;
-pub(crate) mod removed_nodes;
 pub(crate) mod replacement;

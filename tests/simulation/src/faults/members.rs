@@ -1,5 +1,7 @@
 //! Changes of the leader and of the members, and a bootstrap with two initiators.
 
+use std::sync::Arc;
+
 use std::ops::Range;
 
 use storage::Crash;
@@ -40,7 +42,10 @@ pub(super) async fn grow_and_shrink(fault: Fault) {
             .expect("it was seen")
             .node_id;
         ask_leader(&fault, spare + 1, |fault, leader| {
-            fault.node(leader).with_node(|node| node.promote(id));
+            fault.node(leader).with_node(|node| {
+                let node = Arc::clone(node);
+                tokio::spawn(async move { node.promote(id).await });
+            });
         })
         .await;
         ids.push(id);
@@ -52,7 +57,10 @@ pub(super) async fn grow_and_shrink(fault: Fault) {
             if leader == spare {
                 fault.node(leader).transfer();
             } else {
-                fault.node(leader).with_node(|node| node.remove(id));
+                fault.node(leader).with_node(|node| {
+                    let node = Arc::clone(node);
+                    tokio::spawn(async move { node.remove(id).await });
+                });
             }
         })
         .await;
