@@ -197,28 +197,29 @@ fn check_successor(
 /// Gives the learner `id` a vote, in place of a voter with its address. Returns when the change is
 /// under way.
 pub(crate) async fn promote(context: &NodeContext, id: u64) -> Result<(), OperatorRefusal> {
-    let present = present_members(context).await;
+    let present = present_members(context, Some(id)).await;
     let change = context.read_metrics(|m| promotion(m, id, context.election_timeout, &present))?;
     begin(context, change)
 }
 
 /// Takes the member `id` out of the cluster. Returns when the change is under way.
 pub(crate) async fn remove(context: &NodeContext, id: u64) -> Result<(), OperatorRefusal> {
-    let present = present_members(context).await;
+    let present = present_members(context, None).await;
     let change = context.read_metrics(|m| removal(m, id, context.election_timeout, &present))?;
     begin(context, change)
 }
 
-/// Returns this node, and the members that have answered Raft recently and answer again now.
-async fn present_members(context: &NodeContext) -> BTreeSet<u64> {
-    let recent: Vec<(u64, String)> = context.read_metrics(|metrics| {
-        let is_recent =
-            |id| last_contact(metrics, id).is_some_and(|age| age < context.election_timeout);
+/// Returns this node, and the members that answer now. It asks `learner` and those that have
+/// answered Raft recently, so that a node that is known to be down causes no delay.
+async fn present_members(context: &NodeContext, learner: Option<u64>) -> BTreeSet<u64> {
+    let candidates: Vec<(u64, String)> = context.read_metrics(|metrics| {
+        let is_recent = |id| replacement::runs(metrics, id, context.election_timeout);
+        let is_candidate = |id| id != context.id && (Some(id) == learner || is_recent(id));
         let members = metrics.membership_config.nodes();
-        let members = members.filter(|(id, _)| is_recent(**id));
+        let members = members.filter(|(id, _)| is_candidate(**id));
         members.map(|(id, peer)| (*id, peer.raft.clone())).collect()
     });
-    let asked = recent.into_iter().map(|(id, address)| async move {
+    let asked = candidates.into_iter().map(|(id, address)| async move {
         (context.identity_at(&address).await?.id == id).then_some(id)
     });
     let answered = join_all(asked).await.into_iter().flatten();
@@ -244,11 +245,12 @@ fn promotion(
     if voters.contains(&id) {
         return Err(OperatorRefusal::Voter(id));
     }
-    if !has_caught_up(metrics, id) {
-        return Err(OperatorRefusal::Behind(id));
-    }
     if !present.contains(&id) {
         return Err(OperatorRefusal::Silent(id));
+    }
+    // A learner that has just joined answers before its first heartbeat is acknowledged.
+    if !has_caught_up(metrics, id) || !replacement::runs(metrics, id, recent) {
+        return Err(OperatorRefusal::Behind(id));
     }
     // Two voters at one address could never both be there.
     let replaced = replacement::replaced_by(metrics, id);
@@ -371,6 +373,8 @@ mod tests {
         assert_eq!(promote(&[2, 3]), Err(OperatorRefusal::Silent(4)));
         assert_eq!(promote(&[4]), Err(OperatorRefusal::NoMajority(4)));
         assert_eq!(promote(&[2, 4]), Ok(()));
+        let just_joined = super::promotion(&leader(&[2]), 4, RECENT, &[1, 2, 4].into());
+        assert_eq!(just_joined, Err(OperatorRefusal::Behind(4)));
     }
 
     #[test]
