@@ -34,6 +34,7 @@
 //! | `snapshots` | the newest snapshot |
 //! | `data_directory` | all of these together, checked against each other |
 //! | `scrub` | finds and repairs damage while the store is open |
+//! | [`raft_formats`] | the bytes of Raft's votes, log ids and entries |
 //! | `log` | Raft's log and vote on the WAL |
 //! | `store` | [`Storage`], the interface for the other crates |
 //! | [`memory`] | log and snapshots in memory, for tests |
@@ -75,6 +76,7 @@ mod format;
 mod log;
 pub mod memory;
 mod metadata;
+pub mod raft_formats;
 mod scrub;
 #[cfg(test)]
 mod simulation;

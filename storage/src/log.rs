@@ -37,11 +37,12 @@ use openraft::errors::LeaderChanged;
 use openraft::storage::{IOFlushed, LeaderBoundedStreamError, RaftLogStorage};
 use openraft::type_config::alias::{LeaderIdOf, LogIdOf, VoteOf};
 use openraft::vote::RaftVote;
-use openraft::{LogIdOptionExt, LogState, OptionalSend, RaftLogReader, RaftTypeConfig};
+use openraft::{LogIdOptionExt, LogState, OptionalSend, RaftLogReader};
 use support::machine::spawn_blocking;
 
 use crate::data_directory::DataDirectory;
 use crate::error::Error;
+use crate::raft_formats::LogTypes;
 use crate::wal::{Completion, NumberedVote, Op, SMALL_BYTES_MAX, WriteRequest};
 use submitted::{encode, read_entry};
 
@@ -51,12 +52,12 @@ pub(crate) use submitted::SubmittedLog;
 const READ_BYTES_MAX: usize = 1 << 20;
 
 /// Raft's log and vote on disk. Handles share one log.
-pub struct LogStore<C: RaftTypeConfig> {
+pub struct LogStore<C: LogTypes> {
     directory: Arc<DataDirectory>,
     submitted: Arc<Mutex<SubmittedLog<C>>>,
 }
 
-impl<C: RaftTypeConfig> Clone for LogStore<C> {
+impl<C: LogTypes> Clone for LogStore<C> {
     fn clone(&self) -> Self {
         LogStore {
             directory: Arc::clone(&self.directory),
@@ -65,7 +66,7 @@ impl<C: RaftTypeConfig> Clone for LogStore<C> {
     }
 }
 
-impl<C: RaftTypeConfig> Debug for LogStore<C> {
+impl<C: LogTypes> Debug for LogStore<C> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("LogStore")
             .field("directory", &self.directory)
@@ -73,7 +74,7 @@ impl<C: RaftTypeConfig> Debug for LogStore<C> {
     }
 }
 
-impl<C: RaftTypeConfig> LogStore<C> {
+impl<C: LogTypes> LogStore<C> {
     pub(crate) fn new(
         directory: Arc<DataDirectory>,
         submitted: Arc<Mutex<SubmittedLog<C>>>,
@@ -100,7 +101,7 @@ impl<C: RaftTypeConfig> LogStore<C> {
     }
 }
 
-impl<C: RaftTypeConfig> LogStore<C>
+impl<C: LogTypes> LogStore<C>
 where
     C::Entry: Clone,
 {
@@ -170,7 +171,7 @@ where
     }
 }
 
-impl<C: RaftTypeConfig> RaftLogReader<C> for LogStore<C>
+impl<C: LogTypes> RaftLogReader<C> for LogStore<C>
 where
     C::Entry: Clone,
 {
@@ -216,7 +217,7 @@ where
     }
 }
 
-impl<C: RaftTypeConfig> RaftLogStorage<C> for LogStore<C>
+impl<C: LogTypes> RaftLogStorage<C> for LogStore<C>
 where
     C::Entry: Clone,
 {

@@ -19,7 +19,6 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use openraft::RaftTypeConfig;
 use rustix::fs::FlockOperation;
 use rustix::io::Errno;
 use support::format_version::WrittenVersion;
@@ -31,6 +30,7 @@ use crate::error::Error;
 use crate::format;
 use crate::log::{LogStore, SubmittedLog};
 use crate::metadata::{self, Metadata};
+use crate::raft_formats::LogTypes;
 use crate::scrub::StoredPart;
 use crate::snapshots::SnapshotStore;
 use crate::wal::{DiskReserve, LogMetrics, SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN};
@@ -280,7 +280,7 @@ impl Storage {
 
     /// Returns Raft's log and vote. All calls give handles of one log; a second type config is
     /// refused.
-    pub fn log_store<C: RaftTypeConfig>(&self) -> Result<LogStore<C>, Error> {
+    pub fn log_store<C: LogTypes>(&self) -> Result<LogStore<C>, Error> {
         let mut log = self.log.lock().unwrap_or_else(PoisonError::into_inner);
         let submitted = match &*log {
             Some(submitted) => submitted

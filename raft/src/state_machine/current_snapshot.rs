@@ -15,16 +15,30 @@ use std::time::Instant;
 use bytes::Bytes;
 use openraft::type_config::alias::{SnapshotMetaOf, SnapshotOf};
 use storage::SnapshotStore;
+use storage::raft_formats::{Formatted, HasFormat};
 use support::metrics::{Counter, DurationHistogram};
 
 use crate::type_config::{LogId, TypeConfig};
 use engine::lock_table::{self, Image, LockTable};
-use support::codec::Format;
+use support::codec::{self, Format};
 use support::machine::spawn_blocking;
 
-pub(crate) const META_FORMAT: Format = Format {
+pub(crate) const META_FORMAT: MetaFormat = MetaFormat(Format {
     what: "a snapshot's description",
-};
+});
+
+/// The format of a snapshot's description on disk.
+pub(crate) struct MetaFormat(Format);
+
+impl MetaFormat {
+    pub(crate) fn encode(self, version: u8, meta: &SnapshotMetaOf<TypeConfig>) -> Vec<u8> {
+        self.0.encode(version, &meta.to_format())
+    }
+
+    pub(crate) fn decode(self, bytes: &[u8]) -> Result<SnapshotMetaOf<TypeConfig>, codec::Error> {
+        self.0.decode(bytes).map(|Formatted(meta)| meta)
+    }
+}
 
 /// The current snapshot. Clones share it.
 #[derive(Clone)]

@@ -3,21 +3,20 @@
 
 use std::collections::VecDeque;
 
+use openraft::LogIdOptionExt;
 use openraft::entry::RaftEntry;
 use openraft::type_config::alias::{EntryOf, LogIdOf, VoteOf};
-use openraft::{LogIdOptionExt, RaftTypeConfig};
-use serde::Serialize;
-use serde::de::DeserializeOwned;
 use support::codec;
 
 use crate::error::Error;
+use crate::raft_formats::{Formatted, HasFormat, LogTypes};
 use crate::wal::{EntryLocation, Op, Wal};
 
 /// Bytes of the newest entries, encoded, that stay in memory after they are durable.
 const CACHE_BYTES_MAX: usize = 16 << 20;
 
 /// The log as Raft has asked for it.
-pub(crate) struct SubmittedLog<C: RaftTypeConfig> {
+pub(crate) struct SubmittedLog<C: LogTypes> {
     /// The newest durable vote.
     pub(super) vote: Option<VoteOf<C>>,
     /// Number of the newest submitted vote.
@@ -32,7 +31,7 @@ pub(crate) struct SubmittedLog<C: RaftTypeConfig> {
     cache_bytes: usize,
 }
 
-struct CachedEntry<C: RaftTypeConfig> {
+struct CachedEntry<C: LogTypes> {
     entry: EntryOf<C>,
     bytes: usize,
     /// Number of the submitted operation that appends it.
@@ -40,14 +39,14 @@ struct CachedEntry<C: RaftTypeConfig> {
 }
 
 /// Consecutive entries to be read: the first ones from the disk, the others from the cache.
-pub(super) struct ReadPlan<C: RaftTypeConfig> {
+pub(super) struct ReadPlan<C: LogTypes> {
     /// Index of the first entry.
     pub(super) first: u64,
     pub(super) on_disk: Vec<EntryLocation>,
     pub(super) cached: Vec<EntryOf<C>>,
 }
 
-impl<C: RaftTypeConfig> SubmittedLog<C> {
+impl<C: LogTypes> SubmittedLog<C> {
     /// Takes over the log that a recovery found.
     pub(crate) fn recover(wal: &Wal) -> Result<SubmittedLog<C>, Error> {
         let recovered = wal.recovered();
@@ -177,7 +176,7 @@ impl<C: RaftTypeConfig> SubmittedLog<C> {
     }
 }
 
-impl<C: RaftTypeConfig> SubmittedLog<C>
+impl<C: LogTypes> SubmittedLog<C>
 where
     C::Entry: Clone,
 {
@@ -214,8 +213,9 @@ where
 }
 
 /// Encodes a value that may have at most `bytes_max` bytes.
-pub(super) fn encode(value: &impl Serialize, bytes_max: usize) -> Result<Vec<u8>, Error> {
-    let bytes = codec::encode(value).map_err(|error| Error::Refused(error.to_string()))?;
+pub(super) fn encode(value: &impl HasFormat, bytes_max: usize) -> Result<Vec<u8>, Error> {
+    let bytes =
+        codec::encode(&value.to_format()).map_err(|error| Error::Refused(error.to_string()))?;
     if bytes.len() > bytes_max {
         let length = bytes.len();
         return Err(Error::Refused(format!(
@@ -225,13 +225,14 @@ pub(super) fn encode(value: &impl Serialize, bytes_max: usize) -> Result<Vec<u8>
     Ok(bytes)
 }
 
-fn decode<T: DeserializeOwned>(bytes: &[u8], what: &str) -> Result<T, Error> {
+fn decode<T: HasFormat>(bytes: &[u8], what: &str) -> Result<T, Error> {
     codec::decode(bytes, bytes.len())
+        .map(|Formatted(value)| value)
         .map_err(|error| Error::Refused(format!("a {what} of another type of log: {error}")))
 }
 
 /// Reads an entry from its segment. Blocks on the disk.
-pub(super) fn read_entry<C: RaftTypeConfig>(
+pub(super) fn read_entry<C: LogTypes>(
     location: &EntryLocation,
     index: u64,
 ) -> Result<C::Entry, Error> {
