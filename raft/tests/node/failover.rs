@@ -125,3 +125,24 @@ async fn false_alarms_of_two_followers_in_turn_do_not_depose_the_leader() {
         leads_on(&cluster, leader, epoch, term);
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_that_reaches_one_of_four_followers_lets_the_connected_three_elect() {
+    let mut cluster = Cluster::started_with_links(5, defaults()).await;
+    cluster.acquire("before").await;
+    cluster.until_equal().await;
+    let (leader, _) = cluster.until_serving().await;
+    drop(cluster.kill((leader + 1) % 5));
+    // The leader's heartbeats still reach the fifth node, whose vote the other two need.
+    for follower in [(leader + 2) % 5, (leader + 3) % 5] {
+        cluster.separate(leader, follower);
+    }
+    let cut = Instant::now();
+    cluster
+        .until("another node serves", |cluster| {
+            cluster.serving().filter(|(number, _)| *number != leader)
+        })
+        .await;
+    println!("served again after {:?}", cut.elapsed());
+    cluster.acquire("after").await;
+}
