@@ -45,6 +45,7 @@ part_build() {
     install python3 python3 || true
     run cargo test --workspace --locked --no-run
     run tests/it/next_version/build
+    optional "the history of the repository" tests/it/released_version/build
 }
 
 # These four are the README's `cargo test --workspace`.
@@ -72,6 +73,16 @@ end_to_end() {
 # The update of a running cluster. The next version is this one with a patch.
 part_next_version() {
     end_to_end next_version
+}
+
+# A rolling upgrade from the released server, and the rollback.
+part_released_version() {
+    if tests/it/released_version/build; then
+        end_to_end released_version
+    else
+        [ $? = 2 ]
+        not_run "the upgrade from the released server needs the history of the repository"
+    fi
 }
 
 part_web_page() {

@@ -15,5 +15,6 @@ mod harness;
 mod next_version;
 mod protocol;
 mod recovery;
+mod released_version;
 mod security;
 mod timing;

@@ -26,6 +26,17 @@ pub(crate) fn next_version() -> PathBuf {
     path
 }
 
+/// The commit of the release that the binary under test must work with.
+pub(crate) const RELEASED_COMMIT: &str = "5f3f836";
+
+/// The path of the server that was built from [`RELEASED_COMMIT`].
+pub(crate) fn released_version() -> PathBuf {
+    let name = format!("ticketing-{RELEASED_COMMIT}");
+    let path = Path::new(env!("CARGO_BIN_EXE_ticketing")).with_file_name(name);
+    assert!(path.exists(), "run tests/it/released_version/build first");
+    path
+}
+
 /// The binary under test in a session of its own: without the terminal that the tests may have.
 pub(crate) fn detached() -> Command {
     let mut command = heeding("setsid");

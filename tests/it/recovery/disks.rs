@@ -15,7 +15,7 @@ const FIRST_SEGMENT: &str = "wal/0000000000000001.log";
 
 /// Does `what` to a node's system calls of one name, until the result is dropped. With `files`,
 /// only to the calls on them.
-pub(super) fn inject(node: &Server, call: &str, what: &str, files: &[&str]) -> Process {
+pub(crate) fn inject(node: &Server, call: &str, what: &str, files: &[&str]) -> Process {
     let pid = node.process().pid().to_string();
     let mut strace = Command::new("strace");
     strace.args([

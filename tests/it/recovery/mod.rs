@@ -1,6 +1,6 @@
 //! The procedures of docs/RECOVERY.md and docs/DISKS.md, carried out as an operator would.
 
-mod disks;
+pub(crate) mod disks;
 mod members;
 mod mistakes;
 mod new_cluster;
@@ -17,7 +17,7 @@ const TOKEN: &str = "operator";
 
 /// The end of a subcommand.
 #[derive(Debug)]
-struct Ended {
+pub(crate) struct Ended {
     code: i32,
     output: String,
     errors: String,
@@ -38,7 +38,7 @@ impl Ended {
     }
 }
 
-fn prepare(size: u16, flags: &[&str]) -> Cluster {
+pub(crate) fn prepare(size: u16, flags: &[&str]) -> Cluster {
     let mut cluster = Cluster::prepare(gate::shared(), size, flags);
     for node in &mut cluster.nodes {
         node.set_variable("ADMIN_TOKEN", TOKEN);
@@ -52,7 +52,7 @@ fn start(flags: &[&str]) -> Cluster {
     cluster
 }
 
-fn start_clients(cluster: &Cluster) -> Clients {
+pub(crate) fn start_clients(cluster: &Cluster) -> Clients {
     let addresses: Vec<_> = cluster
         .nodes
         .iter()
@@ -98,17 +98,17 @@ fn inspect(cluster: &Cluster, node: usize) -> Ended {
 }
 
 /// Repeats a subcommand until it succeeds: on a busy machine there may be no leader for a while.
-fn run_until_done(cluster: &Cluster, arguments: &[&str]) -> Ended {
+pub(crate) fn run_until_done(cluster: &Cluster, arguments: &[&str]) -> Ended {
     eventually(&arguments.join(" "), SETTLE, || {
         Some(run(cluster, arguments)).filter(|ended| ended.code == 0)
     })
 }
 
-fn status(node: &Server) -> Value {
+pub(crate) fn status(node: &Server) -> Value {
     try_get(&node.admin, "/v1/status").map_or(Value::Null, |answer| answer.json())
 }
 
-fn await_ready(node: &Server) {
+pub(crate) fn await_ready(node: &Server) {
     eventually("a node is ready", SETTLE, || {
         (status(node)["ready"] == true).then_some(())
     });
@@ -143,7 +143,7 @@ fn add(cluster: &Cluster, node: usize) {
 }
 
 /// Waits for a grant of a new key, and returns the key and its token.
-fn grant(cluster: &mut Cluster, name: &str) -> (String, u64) {
+pub(crate) fn grant(cluster: &mut Cluster, name: &str) -> (String, u64) {
     let mut attempt = 0;
     eventually("a grant", SETTLE, || {
         // An acquire whose answer was lost keeps its key.
@@ -156,14 +156,14 @@ fn grant(cluster: &mut Cluster, name: &str) -> (String, u64) {
     })
 }
 
-fn assert_held(cluster: &mut Cluster, key: &str) {
+pub(crate) fn assert_held(cluster: &mut Cluster, key: &str) {
     assert_eq!(
         cluster.ask(&acquire(key, 0, 1, 2)),
         Frame::wait_over(2, key)
     );
 }
 
-fn kill_all(cluster: &mut Cluster) {
+pub(crate) fn kill_all(cluster: &mut Cluster) {
     for node in cluster.nodes.iter_mut().filter(|node| node.is_up()) {
         node.kill();
     }

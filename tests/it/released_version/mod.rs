@@ -1,0 +1,137 @@
+//! A rolling upgrade from the released server under load, and the rollback.
+//!
+//! `build` makes that server from the history of the repository. These tests guard every format
+//! that two builds share: the data directory, Raft's messages, snapshots and control requests.
+
+use std::path::Path;
+
+use crate::harness::clients::Clients;
+use crate::harness::process::{RELEASED_COMMIT, released_version};
+use crate::harness::{Cluster, SETTLE, Server, eventually};
+use crate::recovery::{
+    assert_held, await_ready, grant, kill_all, prepare, run_until_done, start_clients, status,
+};
+
+const SNAPSHOT_ENTRIES: u64 = 50;
+
+#[test]
+#[ignore = "needs the released version"]
+fn a_cluster_is_upgraded_and_rolled_back_under_load_without_losing_a_lock() {
+    let released = released_version();
+    let mut cluster = prepare(3, &["--snapshot-entries", &SNAPSHOT_ENTRIES.to_string()]);
+    for node in &mut cluster.nodes {
+        node.set_binary(Some(&released));
+    }
+    cluster.start_all();
+    for node in &cluster.nodes {
+        await_ready(node);
+        assert!(runs_released(node));
+    }
+    let clients = start_clients(&cluster);
+    clients.check("before the upgrade");
+
+    let mut grants = vec![grant(&mut cluster, "before")];
+    for (binary, step) in [(None, "upgrade"), (Some(&*released), "rollback")] {
+        for index in 0..cluster.nodes.len() {
+            restart_with(&mut cluster.nodes[index], binary);
+            clients.check(&format!("{step} of node {index}"));
+            if index == 0 {
+                work_across_builds(&mut cluster, &clients, step);
+            }
+            grants.push(grant(&mut cluster, &format!("{step}{index}")));
+        }
+        // Each build recovers from a crash what the two have written together.
+        kill_all(&mut cluster);
+        cluster.start_all();
+        cluster.nodes.iter().for_each(await_ready);
+        clients.check(&format!("after the {step} and a crash of all nodes"));
+        for (key, _) in &grants {
+            assert_held(&mut cluster, key);
+        }
+    }
+    assert!(grants.is_sorted_by(|a, b| a.1 < b.1), "{grants:?}");
+    clients.finish();
+}
+
+#[test]
+#[ignore = "needs the released version"]
+fn empty_nodes_of_both_builds_form_one_cluster() {
+    let released = released_version();
+    // The first node initiates the bootstrap, so each build has both roles once.
+    for released_nodes in [0..1, 1..3] {
+        let mut cluster = prepare(3, &[]);
+        for node in &mut cluster.nodes[released_nodes] {
+            node.set_binary(Some(&released));
+        }
+        cluster.start_all();
+        cluster.nodes.iter().for_each(await_ready);
+        grant(&mut cluster, "key");
+    }
+}
+
+fn runs_released(node: &Server) -> bool {
+    let status = status(node);
+    let version = status["version"].as_str().expect("a node has a version");
+    version.ends_with(RELEASED_COMMIT)
+}
+
+/// Restarts a node with the released binary, or with the current one for `None`.
+fn restart_with(node: &mut Server, binary: Option<&Path>) {
+    assert!(node.stop().success());
+    node.set_binary(binary);
+    node.start();
+    await_ready(node);
+    assert_eq!(runs_released(node), binary.is_some());
+}
+
+/// Makes node 0, which runs another build than the other two, exchange every kind of message with
+/// node 1 in both directions.
+fn work_across_builds(cluster: &mut Cluster, clients: &Clients, step: &str) {
+    for (leader, follower) in [(0, 1), (1, 0)] {
+        transfer(cluster, leader);
+        catch_up_by_snapshot(cluster, leader, follower);
+        transfer(cluster, leader);
+        replace(cluster, follower);
+        clients.check(&format!("{step}, node {leader} leads"));
+    }
+    // The two that remain run different builds, and need each other's vote.
+    transfer(cluster, 2);
+    cluster.nodes[2].kill();
+    clients.check(&format!("{step}, after a failover"));
+    cluster.nodes[2].start();
+    await_ready(&cluster.nodes[2]);
+}
+
+fn transfer(cluster: &mut Cluster, to: usize) {
+    let address = cluster.nodes[to].address.clone();
+    while cluster.settle() != to {
+        run_until_done(cluster, &["leader", "transfer", "--to", &address, "--yes"]);
+    }
+}
+
+/// Keeps a follower down until the entries that it lacks are purged.
+fn catch_up_by_snapshot(cluster: &mut Cluster, leader: usize, follower: usize) {
+    let index = |node: &Server, field: &str| status(node)[field].as_u64();
+    cluster.nodes[follower].kill();
+    let node = &cluster.nodes[leader];
+    let last = index(node, "last_log_index").expect("the leader has a log");
+    eventually("the follower's next entry is purged", SETTLE, || {
+        index(node, "purged_index").filter(|purged| *purged > last)
+    });
+    let node = &mut cluster.nodes[follower];
+    let logged = node.log().len();
+    node.start();
+    eventually("a snapshot is installed", SETTLE, || {
+        node.log()[logged..].find("installed a snapshot from the leader")
+    });
+    await_ready(node);
+}
+
+/// Restarts a node empty, and waits until it is a voter again.
+fn replace(cluster: &mut Cluster, index: usize) {
+    let node = &mut cluster.nodes[index];
+    node.kill();
+    node.wipe();
+    node.start();
+    await_ready(node);
+}
