@@ -74,7 +74,7 @@ impl PeerHandler for PeerService {
         self.reserve.has_room(bytes)
     }
 
-    fn admits_vote(&self, _id: u64) -> bool {
+    fn admits_vote(&self) -> bool {
         let node = self.node.get();
         node.is_some_and(|node| participant::has_log(&node.context))
     }

@@ -9,14 +9,22 @@
 //! - *Entries with a gap, or of a term before the last one.* openraft relies on their order, so it
 //!   is checked here.
 
+use std::time::Duration;
+
 use openraft::EntryPayload;
 use openraft::entry::RaftEntry;
 use openraft::raft::AppendEntriesRequest;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, Serializer};
+use storage::raft_formats::{self, Formatted, HasFormat};
 
 use super::error::Error;
 use super::messages::{check_leader_vote, decode};
 use crate::type_config::{LogEntry, LogId, TypeConfig, Vote};
+
+/// Maximum time between two answers of a follower whose disk is slow. After it, the disk or the
+/// connection is considered to hang. An append may wait for two syncs: the one in progress, and its
+/// own.
+pub(super) const SLOW_APPEND_MAX: Duration = Duration::from_secs(5);
 
 /// Encoded entries after which a request is divided, in bytes. A larger entry is sent alone. A
 /// follower takes a part whole or not at all, so it is small beside the reserve of its log.
@@ -31,10 +39,18 @@ const MEMBER_BYTES: usize = 1024;
 /// A part of a request as it is sent. Its encoding is that of [`ReceivedPart`].
 #[derive(Serialize)]
 pub(super) struct AppendPart<'a> {
-    pub(super) vote: &'a Vote,
+    #[serde(with = "raft_formats")]
+    pub(super) vote: Vote,
+    #[serde(with = "raft_formats")]
     pub(super) prev_log_id: Option<LogId>,
-    pub(super) leader_commit: &'a Option<LogId>,
+    #[serde(with = "raft_formats")]
+    pub(super) leader_commit: Option<LogId>,
+    #[serde(serialize_with = "serialize_entries")]
     pub(super) entries: &'a [LogEntry],
+}
+
+fn serialize_entries<S: Serializer>(entries: &[LogEntry], out: S) -> Result<S::Ok, S::Error> {
+    out.collect_seq(entries.iter().map(HasFormat::to_format))
 }
 
 impl AppendPart<'_> {
@@ -56,9 +72,9 @@ pub(super) fn divide(request: &AppendEntriesRequest<TypeConfig>) -> Vec<AppendPa
     loop {
         let (entries, after) = rest.split_at(entries_in_one_part(rest));
         let part = AppendPart {
-            vote: &request.vote,
+            vote: request.vote,
             prev_log_id,
-            leader_commit: &request.leader_commit,
+            leader_commit: request.leader_commit,
             entries,
         };
         prev_log_id = part.last_log_id();
@@ -89,10 +105,13 @@ fn entries_in_one_part(entries: &[LogEntry]) -> usize {
 /// A part of a request as it is received.
 #[derive(Deserialize)]
 struct ReceivedPart {
+    #[serde(with = "raft_formats")]
     vote: Vote,
+    #[serde(with = "raft_formats")]
     prev_log_id: Option<LogId>,
+    #[serde(with = "raft_formats")]
     leader_commit: Option<LogId>,
-    entries: Vec<LogEntry>,
+    entries: Vec<Formatted<LogEntry>>,
 }
 
 /// Decodes a part of a request of the peer `from`. For openraft it is a whole request.
@@ -107,6 +126,7 @@ pub(super) fn decode_append(
         entries,
     } = decode(content)?;
     check_leader_vote(from, &vote)?;
+    let entries: Vec<_> = entries.into_iter().map(|Formatted(entry)| entry).collect();
     let mut prev = prev_log_id;
     for entry in &entries {
         let id = entry.log_id();

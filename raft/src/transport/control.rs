@@ -23,8 +23,8 @@ pub trait PeerHandler: Send + Sync + 'static {
     /// Answers a control request. Both are at most [`CONTROL_BYTES_MAX`] long.
     fn answer_control(&self, from: PeerIdentity, request: Vec<u8>) -> BoxFuture<'static, Vec<u8>>;
 
-    /// Returns true if votes and pre-votes of this node may reach Raft.
-    fn admits_vote(&self, node_id: u64) -> bool;
+    /// Returns true if this node takes part in elections yet.
+    fn admits_vote(&self) -> bool;
 
     /// Returns true if the log can take entries of so many bytes now.
     fn admits_entries(&self, bytes: usize) -> bool;

@@ -6,19 +6,18 @@
 //!   takes for granted is checked before it gets there: votes of the kind that the message carries,
 //!   and entries in order ([`append_entries`](super::append_entries)). A peer may only speak for
 //!   itself: the node id in a vote must be the one that the handshake proved.
-//!
-//! openraft's own types are encoded as they are. Their encoding changes only with the version of
-//! openraft, which is pinned; a change of either is a new [format version](crate::format_version).
 
 use bytes::Bytes;
 use openraft::raft::{TransferLeaderRequest, VoteRequest};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use storage::raft_formats;
 use support::codec;
 
 use super::connection::Connection;
 use super::error::Error;
 use super::frame::FRAME_BYTES_MAX;
+use super::raft_messages::{Candidacy, Transfer};
 use crate::type_config::{SnapshotMeta, TypeConfig, Vote};
 
 /// Greatest snapshot that is sent or received, in bytes: three times what 65,536 keys of greatest
@@ -56,8 +55,8 @@ pub(super) type Answer<T> = Result<T, Denial>;
 /// Why a request was not served. The connection stays usable.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub(super) enum Denial {
-    /// Votes of this peer do not reach Raft here.
-    #[error("the asker is not a member")]
+    /// The node takes no part in this election.
+    #[error("the node does not vote")]
     NotAdmitted,
     /// This node receives as many snapshots as it allows.
     #[error("too many snapshots at once")]
@@ -125,7 +124,7 @@ pub(super) async fn ask<Q: Serialize, A: DeserializeOwned>(
 
 /// Decodes a vote or pre-vote request of the peer `from`.
 pub(super) fn decode_vote(from: u64, content: &[u8]) -> Result<VoteRequest<TypeConfig>, Error> {
-    let request: VoteRequest<TypeConfig> = decode(content)?;
+    let request = VoteRequest::from(decode::<Candidacy>(content)?);
     if request.vote.committed || request.vote.leader_id.voted_for != from {
         return Err(Error::Malformed(
             "a vote that is not the peer's own candidacy",
@@ -139,7 +138,7 @@ pub(super) fn decode_transfer(
     from: u64,
     content: &[u8],
 ) -> Result<TransferLeaderRequest<TypeConfig>, Error> {
-    let request: TransferLeaderRequest<TypeConfig> = decode(content)?;
+    let request = TransferLeaderRequest::from(decode::<Transfer>(content)?);
     check_leader_vote(from, request.from_leader())?;
     Ok(request)
 }
@@ -148,8 +147,10 @@ pub(super) fn decode_transfer(
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct SnapshotBegin {
     /// The leader's vote.
+    #[serde(with = "raft_formats")]
     pub(super) vote: Vote,
     /// The last log entry and the membership that the snapshot covers.
+    #[serde(with = "raft_formats")]
     pub(super) meta: SnapshotMeta,
     /// The size of the snapshot in bytes.
     pub(super) bytes: u64,
@@ -197,15 +198,15 @@ mod tests {
     #[test]
     fn a_peer_speaks_only_for_itself() {
         let vote = VoteRequest::<TypeConfig>::new(Vote::new(4, LEADER), None);
-        let bytes = codec::encode(&vote).unwrap();
+        let bytes = codec::encode(&Candidacy::from(vote)).unwrap();
         assert!(decode_vote(LEADER, &bytes).is_ok());
         assert!(decode_vote(LEADER + 1, &bytes).is_err());
         let committed = VoteRequest::<TypeConfig>::new(Vote::new_committed(4, LEADER), None);
-        assert!(decode_vote(LEADER, &codec::encode(&committed).unwrap()).is_err());
+        assert!(decode_vote(LEADER, &codec::encode(&Candidacy::from(committed)).unwrap()).is_err());
 
         let from_leader = Vote::new_committed(4, LEADER);
         let transfer = TransferLeaderRequest::<TypeConfig>::new(from_leader, 1, None);
-        let bytes = codec::encode(&transfer).unwrap();
+        let bytes = codec::encode(&Transfer::from(transfer)).unwrap();
         assert!(decode_transfer(LEADER, &bytes).is_ok());
         assert!(decode_transfer(LEADER + 1, &bytes).is_err());
     }

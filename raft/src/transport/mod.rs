@@ -5,7 +5,7 @@
 //! | kind | carries | time limits |
 //! |---|---|---|
 //! | control | requests that the node defines; the only kind before a node has a cluster | the caller's |
-//! | Raft | append streams (many requests in flight), votes, transfers of leadership | openraft's `soft_ttl`; at least 500 ms for an append |
+//! | Raft | append streams (many requests in flight), votes, transfers of leadership | openraft's `soft_ttl`; for an append at least 500 ms, and up to 5 s while heartbeats are answered |
 //! | snapshot | snapshots, in chunks that are answered one by one | a chunk 10 s, installing 60 s |
 //!
 //! # The path of an append
@@ -33,7 +33,7 @@
 //! | `seal` | encrypts the frames after the handshake, and notices changed ones |
 //! | `connection` | frames over one TCP connection |
 //! | `handshake` | proves that both know the cluster's secret, and agrees on a version |
-//! | `messages`, `append_entries` | the messages in the frames, checked before openraft sees them |
+//! | `raft_messages`, `messages`, `append_entries` | the messages in the frames, checked before openraft sees them |
 //! | `control`, `snapshot` | the two simple kinds of connection, both sides |
 //! | `dialer` | opens authenticated connections |
 //! | `network` | the sending side of openraft's requests |
@@ -45,12 +45,14 @@
 //!   `handshake`.
 //! - Attackers on the path between two nodes: `seal`.
 //! - False lengths and streams that are cut: `frame`.
-//! - Peers that are broken or claim to be others: `messages` checks what they send. Votes of nodes
-//!   that are no members never reach openraft (`server/raft_connection.rs`).
+//! - Peers that are broken or claim to be others: `messages` checks what they send. A node without
+//!   a log gives no vote (`server/raft_connection.rs`).
 //! - Floods, silence, too many connections: `server`.
 //! - Dead and stopped peers: a timeout on every answer, and keep-alive on idle connections. Nothing
 //!   is retried here: openraft repeats unanswered requests, and it may, because appends and votes
 //!   are idempotent.
+//! - Slow disks: heartbeats do not wait for them (`server/acknowledged.rs`), and appends get more
+//!   time (`network`).
 //! - A leader whose process died: the end of its append streams is reported
 //!   (`server/leader_streams.rs`). It is a hint only.
 //!
@@ -73,6 +75,7 @@ mod handshake;
 mod identity;
 mod messages;
 mod network;
+mod raft_messages;
 mod seal;
 mod server;
 mod snapshot;

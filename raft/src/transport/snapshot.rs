@@ -29,6 +29,7 @@ use super::error::Error;
 use super::messages::{
     self, Answer, Denial, MessageKind, SNAPSHOT_BYTES_MAX, SnapshotBegin, SnapshotChunk,
 };
+use super::raft_messages::ChunkAnswer;
 use crate::type_config::{TypeConfig, Vote};
 
 /// Length of a chunk in bytes.
@@ -43,9 +44,6 @@ const INSTALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// Most snapshots that one node receives at the same time: one, and one more for a new leader while
 /// the old one's has not timed out.
 pub(super) const RECEIVED_AT_ONCE_MAX: usize = 2;
-
-/// The answer to a chunk: the response of Raft to the last, nothing to the others.
-type ChunkAnswer = Option<SnapshotResponse<TypeConfig>>;
 
 /// Sends one snapshot and waits until the peer has installed it.
 pub(super) async fn send(
@@ -83,9 +81,9 @@ pub(super) async fn send(
             CHUNK_TIMEOUT
         };
         let step = messages::ask(connection, MessageKind::SnapshotChunk, &chunk);
-        let answer: ChunkAnswer = with_timeout(time_limit, step).await?;
+        let ChunkAnswer(answer) = with_timeout(time_limit, step).await?;
         match answer {
-            Some(response) if is_last => return Ok(response),
+            Some(vote) if is_last => return Ok(SnapshotResponse::new(vote)),
             None if !is_last => start = end,
             _ => return Err(Error::Malformed("an answer to another chunk")),
         }
@@ -127,10 +125,11 @@ where
             };
             let is_durable = raft.append_entries(nothing).await.is_ok();
             let installed = installed.ok().filter(|_| is_durable);
-            Ok(installed.map(Some).ok_or(Denial::Stopped))
+            let answer = installed.map(|response| ChunkAnswer(Some(response.vote)));
+            Ok(answer.ok_or(Denial::Stopped))
         };
         let installed = with_timeout(INSTALL_TIMEOUT, installing).await?;
-        answer::<ChunkAnswer>(connection, MessageKind::SnapshotChunk, installed).await?;
+        answer(connection, MessageKind::SnapshotChunk, installed).await?;
     }
     Ok(())
 }
@@ -159,7 +158,12 @@ async fn receive(connection: &mut Connection, bytes: u64) -> Result<Bytes, Error
         if received == bytes {
             return Ok(data.into());
         }
-        answer::<ChunkAnswer>(connection, MessageKind::SnapshotChunk, Ok(None)).await?;
+        answer(
+            connection,
+            MessageKind::SnapshotChunk,
+            Ok(ChunkAnswer(None)),
+        )
+        .await?;
     }
 }
 

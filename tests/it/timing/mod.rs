@@ -4,3 +4,4 @@
 mod admission;
 mod failover;
 mod leases;
+mod slow_disks;

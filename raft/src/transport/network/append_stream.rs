@@ -18,22 +18,21 @@
 use std::collections::VecDeque;
 use std::pin::Pin;
 use std::task::{Context, Poll};
-use std::time::Duration;
 
 use futures_util::{Stream, StreamExt};
 use openraft::LogIdOptionExt;
-use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, StreamAppendError, StreamAppendResult,
-};
+use openraft::raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult};
 use support::timer::LazyTimer;
 use tokio::time::Instant;
 
+use super::answer_timeout::AnswerTimeout;
 use super::connection_pool::PooledConnection;
 use super::metrics::PeerMetrics;
 use super::progress::ReplicationProgress;
 use crate::transport::append_entries::{AppendPart, divide};
 use crate::transport::error::{Error, RpcError};
 use crate::transport::messages::{self, MessageKind};
+use crate::transport::raft_messages::AppendAnswer;
 use crate::type_config::{LogId, TypeConfig};
 
 /// Most requests in flight on one stream.
@@ -52,8 +51,9 @@ pub(super) struct AppendStream<'c, S> {
     /// `None` once openraft has no more requests.
     requests: Option<S>,
     in_flight: VecDeque<InFlightAppend>,
-    answer_timeout: Duration,
-    answer_due: Instant,
+    answer_timeout: AnswerTimeout,
+    /// Since when the next answer is awaited.
+    waiting_since: Instant,
     timer: LazyTimer,
     progress: &'c ReplicationProgress,
     metrics: &'c PeerMetrics,
@@ -79,7 +79,7 @@ where
         connection: PooledConnection,
         returned: &'c mut Option<PooledConnection>,
         requests: S,
-        answer_timeout: Duration,
+        answer_timeout: AnswerTimeout,
         progress: &'c ReplicationProgress,
         metrics: &'c PeerMetrics,
     ) -> Self {
@@ -90,7 +90,7 @@ where
             requests: Some(requests),
             in_flight: VecDeque::new(),
             answer_timeout,
-            answer_due: Instant::now() + answer_timeout,
+            waiting_since: Instant::now(),
             timer: LazyTimer::new(),
             progress,
             metrics,
@@ -116,7 +116,7 @@ where
                         return Err(Error::LagsBehindLog);
                     }
                     if self.in_flight.is_empty() {
-                        self.answer_due = Instant::now() + self.answer_timeout;
+                        self.waiting_since = Instant::now();
                     }
                     for part in divide(&request) {
                         connection
@@ -160,7 +160,7 @@ where
         }
         while let Poll::Ready(frame) = connection.connection.poll_frame(cx)? {
             let frame = frame.ok_or_else(|| Error::unexpected_end("between two answers"))?;
-            self.answer_due = Instant::now() + self.answer_timeout;
+            self.waiting_since = Instant::now();
             if connection.abandoned > 0 {
                 connection.abandoned -= 1;
                 continue;
@@ -171,8 +171,12 @@ where
             self.metrics.round_trips.observe(request.sent.elapsed());
             return Poll::Ready(Ok(Some(self.result(answer, &request)?)));
         }
-        if !self.in_flight.is_empty() && self.timer.poll(self.answer_due, cx).is_ready() {
-            return Poll::Ready(Err(Error::Timeout(self.answer_timeout)));
+        if !self.in_flight.is_empty() {
+            let heard = self.progress.last_heard(self.follower);
+            let deadline = self.answer_timeout.deadline(self.waiting_since, heard);
+            if self.timer.poll(deadline, cx).is_ready() {
+                return Poll::Ready(Err(Error::Timeout(deadline - self.waiting_since)));
+            }
         }
         Poll::Pending
     }
@@ -180,29 +184,28 @@ where
     /// Converts an answer to what openraft expects, which names the entries that were sent.
     fn result(
         &self,
-        answer: AppendEntriesResponse<TypeConfig>,
+        answer: AppendAnswer,
         request: &InFlightAppend,
     ) -> Result<StreamAppendResult<TypeConfig>, Error> {
         Ok(match answer {
-            AppendEntriesResponse::Success => {
-                if let Some(last) = request.last {
-                    self.progress
-                        .acknowledge(self.follower, request.term, last.index);
-                }
+            AppendAnswer::Success => {
+                let index = request.last.map(|last| last.index);
+                self.progress
+                    .acknowledge(self.follower, request.term, index);
                 Ok(request.last)
             }
-            AppendEntriesResponse::HigherVote(vote) => Err(StreamAppendError::HigherVote(vote)),
-            AppendEntriesResponse::Conflict if request.is_prev_acknowledged => {
+            AppendAnswer::HigherVote(vote) => Err(StreamAppendError::HigherVote(vote)),
+            AppendAnswer::Conflict if request.is_prev_acknowledged => {
                 self.progress.report_lost_entries(self.follower);
                 return Err(Error::EntriesLost);
             }
-            AppendEntriesResponse::Conflict => {
+            AppendAnswer::Conflict => {
                 let prev = request
                     .prev
                     .ok_or(Error::Malformed("a conflict before the first entry"))?;
                 Err(StreamAppendError::Conflict(prev))
             }
-            AppendEntriesResponse::PartialSuccess(_) => {
+            AppendAnswer::PartialSuccess(_) => {
                 return Err(Error::Malformed("a partial success, which is never sent"));
             }
         })

@@ -11,12 +11,12 @@
 //!   the same steps.
 //! - *A large transfer before a heartbeat.* Heartbeats, replication and snapshots have connections
 //!   of their own.
-//! - *A slow disk taken for a dead peer.* A heartbeat gets openraft's `soft_ttl`. An append gets at
-//!   least [`APPEND_TIMEOUT_MIN`], since a timeout means to send everything again to a peer that is
-//!   behind already; heartbeats tell meanwhile whether it lives.
+//! - *A slow disk taken for a dead peer.* A heartbeat gets openraft's `soft_ttl`. An append gets
+//!   more time while heartbeats show that the peer is alive ([`answer_timeout`]).
 //! - *A follower that lags for long* and so keeps the log from being purged, because openraft is
 //!   about to send it those entries: [`PeerNetwork::stop_sending_up_to`] ends such streams.
 
+mod answer_timeout;
 mod append_stream;
 mod commit_delay;
 mod connection_pool;
@@ -26,7 +26,6 @@ mod progress;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
 
 use openraft::RaftNetworkFactory;
 use tokio::sync::watch;
@@ -41,10 +40,6 @@ use progress::ReplicationProgress;
 
 pub use metrics::PeerMetrics;
 pub use peer_client::PeerClient;
-
-/// The least time that an answer to an append request gets. Disks were seen to take 100 ms for one
-/// sync.
-const APPEND_TIMEOUT_MIN: Duration = Duration::from_millis(500);
 
 /// Creates the clients for openraft's replication, heartbeats and elections.
 #[derive(Clone, Debug)]
@@ -98,7 +93,7 @@ impl RaftNetworkFactory<TypeConfig> for PeerNetwork {
 
     async fn new_client(&mut self, target: u64, node: &Peer) -> PeerClient {
         self.client(target, node, ConnectionKind::Raft)
-            .with_append_timeout_min(APPEND_TIMEOUT_MIN)
+            .for_entries()
     }
 
     async fn new_heartbeat_client(&mut self, target: u64, node: &Peer) -> PeerClient {

@@ -33,6 +33,7 @@ use serde::de::DeserializeOwned;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
+use super::answer_timeout::AnswerTimeout;
 use super::append_stream::AppendStream;
 use super::commit_delay::CommitDelay;
 use super::connection_pool::{ConnectionPool, PooledConnection};
@@ -43,6 +44,7 @@ use crate::transport::dialer::Dialer;
 use crate::transport::error::{Error, RpcError};
 use crate::transport::handshake::ConnectionKind;
 use crate::transport::messages::{self, MessageKind};
+use crate::transport::raft_messages::{Candidacy, Transfer, TransferAnswer, VoteAnswer};
 use crate::transport::snapshot;
 use crate::type_config::{TypeConfig, Vote};
 
@@ -65,8 +67,8 @@ pub struct PeerClient {
     node_id: u64,
     address: String,
     kind: ConnectionKind,
-    /// The least time that an answer to an append request gets.
-    append_timeout_min: Duration,
+    /// True if its append requests carry entries, so that their answers wait for a disk.
+    is_for_entries: bool,
     connection: Option<PooledConnection>,
     dial: Option<RunningDial>,
     /// Dials that failed since the last successful one.
@@ -88,16 +90,16 @@ impl PeerClient {
             node_id,
             address,
             kind,
-            append_timeout_min: Duration::ZERO,
+            is_for_entries: false,
             connection: None,
             dial: None,
             failed_dials: 0,
         }
     }
 
-    /// Gives answers to append requests at least this much time.
-    pub(super) fn with_append_timeout_min(mut self, time_limit: Duration) -> Self {
-        self.append_timeout_min = time_limit;
+    /// Gives answers to append requests the time that a disk needs.
+    pub(super) fn for_entries(mut self) -> Self {
+        self.is_for_entries = true;
         self
     }
 
@@ -263,12 +265,17 @@ impl NetStreamAppend<TypeConfig> for PeerClient {
             let time_limit = option.soft_ttl();
             let connection = self.connect(time_limit).await;
             let connection = connection.map_err(|error| error.to_rpc_error())?;
+            let timeout = match self.is_for_entries {
+                // openraft's hard limit is the heartbeat interval.
+                true => AnswerTimeout::of_entries(option.hard_ttl()),
+                false => AnswerTimeout::fixed(time_limit),
+            };
             let stream = AppendStream::new(
                 self.node_id,
                 connection,
                 &mut self.connection,
                 CommitDelay::new(input),
-                time_limit.max(self.append_timeout_min),
+                timeout,
                 &self.shared.progress,
                 &self.shared.metrics,
             );
@@ -283,7 +290,9 @@ impl NetVote<TypeConfig> for PeerClient {
         rpc: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
-        self.ask(MessageKind::Vote, &rpc, &option).await
+        let request = Candidacy::from(rpc);
+        let answer: VoteAnswer = self.ask(MessageKind::Vote, &request, &option).await?;
+        Ok(answer.into())
     }
 
     async fn pre_vote(
@@ -291,7 +300,9 @@ impl NetVote<TypeConfig> for PeerClient {
         rpc: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
-        self.ask(MessageKind::PreVote, &rpc, &option).await
+        let request = Candidacy::from(rpc);
+        let answer: VoteAnswer = self.ask(MessageKind::PreVote, &request, &option).await?;
+        Ok(answer.into())
     }
 }
 
@@ -301,7 +312,9 @@ impl NetTransferLeader<TypeConfig> for PeerClient {
         req: TransferLeaderRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, RpcError> {
-        self.ask(MessageKind::TransferLeader, &req, &option).await
+        let (kind, request) = (MessageKind::TransferLeader, Transfer::from(req));
+        let answer: TransferAnswer = self.ask(kind, &request, &option).await?;
+        Ok(answer.into())
     }
 }
 
@@ -323,7 +336,9 @@ impl NetSnapshot<TypeConfig> for PeerClient {
                 && let Some(last) = snapshot.meta.last_log_id
             {
                 let term = vote.leader_id.term;
-                shared.progress.acknowledge(self.node_id, term, last.index);
+                shared
+                    .progress
+                    .acknowledge(self.node_id, term, Some(last.index));
             }
             self.connection = Some(connection);
             Ok(response)

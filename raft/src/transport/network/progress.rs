@@ -18,17 +18,26 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::watch;
+use tokio::time::Instant;
 
-/// Most followers that are remembered; a cluster has a handful.
+/// Maximum number of followers that are remembered. A cluster has a handful at a time, but each
+/// replaced node has a new id, so the one that has been silent longest is dropped.
 const FOLLOWERS_MAX: usize = 128;
 
 /// The progress of all followers.
 #[derive(Debug)]
 pub(crate) struct ReplicationProgress {
-    match_indexes: Mutex<BTreeMap<u64, MatchIndex>>,
+    followers: Mutex<BTreeMap<u64, Follower>>,
     with_lost_entries: watch::Sender<BTreeSet<u64>>,
     /// The first log entry that is still sent.
     first_sent: AtomicU64,
+}
+
+#[derive(Debug)]
+struct Follower {
+    match_index: MatchIndex,
+    /// When its newest acknowledgement arrived.
+    heard: Instant,
 }
 
 /// The newest entry that a follower has acknowledged, in the term of the leader that it was
@@ -36,35 +45,48 @@ pub(crate) struct ReplicationProgress {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct MatchIndex {
     term: u64,
-    index: u64,
+    index: Option<u64>,
 }
 
 impl ReplicationProgress {
     /// Creates the progress of followers that have acknowledged nothing yet.
     pub(crate) fn new() -> Self {
         Self {
-            match_indexes: Mutex::default(),
+            followers: Mutex::default(),
             with_lost_entries: watch::Sender::new(BTreeSet::new()),
             first_sent: AtomicU64::new(0),
         }
     }
 
     /// Records that `follower` has acknowledged all entries up to `index` to the leader of `term`.
-    pub(crate) fn acknowledge(&self, follower: u64, term: u64, index: u64) {
-        let new = MatchIndex { term, index };
-        let mut match_indexes = self.match_indexes();
-        if let Some(current) = match_indexes.get_mut(&follower) {
-            *current = new.max(*current);
-        } else if match_indexes.len() < FOLLOWERS_MAX {
-            match_indexes.insert(follower, new);
+    pub(crate) fn acknowledge(&self, follower: u64, term: u64, index: Option<u64>) {
+        let (match_index, heard) = (MatchIndex { term, index }, Instant::now());
+        let mut followers = self.followers();
+        if let Some(known) = followers.get_mut(&follower) {
+            known.match_index = match_index.max(known.match_index);
+            known.heard = heard;
+            return;
         }
+        if followers.len() >= FOLLOWERS_MAX
+            && let Some((&silent, _)) = followers.iter().min_by_key(|(_, known)| known.heard)
+        {
+            followers.remove(&silent);
+        }
+        followers.insert(follower, Follower { match_index, heard });
+    }
+
+    /// Returns when the newest acknowledgement of `follower` arrived.
+    pub(crate) fn last_heard(&self, follower: u64) -> Option<Instant> {
+        self.followers().get(&follower).map(|known| known.heard)
     }
 
     /// Returns true if `follower` has acknowledged the entry at `index` to the leader of `term`.
     pub(crate) fn is_acknowledged(&self, follower: u64, term: u64, index: u64) -> bool {
-        let match_indexes = self.match_indexes();
-        let current = match_indexes.get(&follower);
-        current.is_some_and(|current| current.term == term && current.index >= index)
+        let current = self
+            .followers()
+            .get(&follower)
+            .map(|known| known.match_index);
+        current.is_some_and(|current| current.term == term && current.index >= Some(index))
     }
 
     /// Records that `follower` no longer has entries that it acknowledged.
@@ -89,9 +111,10 @@ impl ReplicationProgress {
         index >= self.first_sent.load(Ordering::Relaxed)
     }
 
-    fn match_indexes(&self) -> MutexGuard<'_, BTreeMap<u64, MatchIndex>> {
-        let match_indexes = self.match_indexes.lock();
-        match_indexes.unwrap_or_else(PoisonError::into_inner)
+    fn followers(&self) -> MutexGuard<'_, BTreeMap<u64, Follower>> {
+        self.followers
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -102,15 +125,29 @@ mod tests {
     #[test]
     fn an_acknowledgement_counts_in_its_term_only() {
         let progress = ReplicationProgress::new();
-        progress.acknowledge(7, 3, 10);
-        progress.acknowledge(7, 3, 8);
+        progress.acknowledge(7, 3, Some(10));
+        progress.acknowledge(7, 3, Some(8));
         assert!(progress.is_acknowledged(7, 3, 10));
         assert!(!progress.is_acknowledged(7, 3, 11));
         assert!(!progress.is_acknowledged(7, 4, 10), "another term");
         assert!(!progress.is_acknowledged(8, 3, 10), "another follower");
-        progress.acknowledge(7, 4, 5);
-        progress.acknowledge(7, 3, 20);
+        progress.acknowledge(7, 4, Some(5));
+        progress.acknowledge(7, 3, Some(20));
         let is_acknowledged = progress.is_acknowledged(7, 4, 6);
         assert!(!is_acknowledged, "a late answer of the old term");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn current_followers_are_tracked_after_any_number_of_replacements() {
+        let progress = ReplicationProgress::new();
+        progress.acknowledge(0, 3, Some(10));
+        for replacement in 1..3 * FOLLOWERS_MAX as u64 {
+            tokio::time::advance(std::time::Duration::from_secs(1)).await;
+            progress.acknowledge(0, 3, None);
+            progress.acknowledge(replacement, 3, Some(10));
+            assert!(progress.is_acknowledged(replacement, 3, 10));
+            assert!(progress.is_acknowledged(0, 3, 10));
+        }
+        assert_eq!(progress.followers().len(), FOLLOWERS_MAX);
     }
 }

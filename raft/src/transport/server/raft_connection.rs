@@ -4,12 +4,13 @@
 //! has arrived, hands every request to Raft in order, and writes the answers in order, one write
 //! for all that are ready. Faults answered:
 //!
-//! - *A removed node* that would raise the term: its votes and pre-votes are answered here and
-//!   never reach Raft.
+//! - *A vote that this node may not give yet*, because it has no log: the request is denied here
+//!   and never reaches Raft.
 //! - *A peer that sends without reading*: requests in progress and bytes to be written are bounded,
 //!   and nothing is read while either bound is reached.
 //! - *Entries that come faster than a full disk is purged* are denied. To the leader that is a lost
 //!   request, which it repeats after a pause. Heartbeats have no entries and are answered.
+//! - *A slow disk*: heartbeats do not wait for it, see [`Acknowledged`].
 //! - *A peer that is gone without a word*: the connection ends when nothing has come for a while.
 
 use std::collections::VecDeque;
@@ -20,17 +21,19 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use openraft::Raft;
-use openraft::raft::{AppendEntriesResponse, TransferLeaderResponse, VoteResponse};
+use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
 use openraft::storage::RaftStateMachine;
 use support::timer::LazyTimer;
 use tokio::time::Instant;
 
+use super::acknowledged::Acknowledged;
 use super::leader_streams::{LeaderStream, LeaderStreams};
 use crate::transport::append_entries::decode_append;
 use crate::transport::connection::Connection;
 use crate::transport::control::PeerHandler;
 use crate::transport::error::Error;
 use crate::transport::messages::{self, Answer, Denial, MessageKind};
+use crate::transport::raft_messages::{AppendAnswer, TransferAnswer, VoteAnswer};
 use crate::type_config::{TypeConfig, Vote};
 
 /// Requests of one connection that Raft works on at the same time.
@@ -55,6 +58,7 @@ where
     raft: Raft<TypeConfig, SM>,
     handler: Arc<dyn PeerHandler>,
     leader_streams: LeaderStreams,
+    acknowledged: Acknowledged,
     idle_timeout: Duration,
     idle_until: Instant,
     timer: LazyTimer,
@@ -73,10 +77,10 @@ impl Request {
 }
 
 enum RaftAnswer {
-    Append(Answer<AppendEntriesResponse<TypeConfig>>),
-    Vote(Answer<VoteResponse<TypeConfig>>),
-    PreVote(Answer<VoteResponse<TypeConfig>>),
-    TransferLeader(Answer<TransferLeaderResponse<TypeConfig>>),
+    Append(Answer<AppendAnswer>),
+    Vote(Answer<VoteAnswer>),
+    PreVote(Answer<VoteAnswer>),
+    TransferLeader(Answer<TransferAnswer>),
 }
 
 impl RaftAnswer {
@@ -103,6 +107,7 @@ where
         raft: Raft<TypeConfig, SM>,
         handler: Arc<dyn PeerHandler>,
         leader_streams: LeaderStreams,
+        acknowledged: Acknowledged,
         idle_timeout: Duration,
     ) -> Self {
         Self {
@@ -114,6 +119,7 @@ where
             raft,
             handler,
             leader_streams,
+            acknowledged,
             idle_timeout,
             idle_until: Instant::now() + idle_timeout,
             timer: LazyTimer::new(),
@@ -163,12 +169,12 @@ where
                 if !request.entries.is_empty() && !self.handler.admits_entries(self.request_bytes) {
                     return Ok(Request::Answered(RaftAnswer::Append(Err(Denial::NoRoom))));
                 }
+                let acknowledged = self.acknowledged.clone();
                 Ok(Request::in_progress(async move {
-                    let answer = raft.append_entries(request).await;
-                    RaftAnswer::Append(answer.map_err(|_| Denial::Stopped))
+                    RaftAnswer::Append(append(&raft, &acknowledged, request).await)
                 }))
             }
-            MessageKind::Vote | MessageKind::PreVote if !self.handler.admits_vote(self.from) => {
+            MessageKind::Vote | MessageKind::PreVote if !self.handler.admits_vote() => {
                 messages::decode_vote(self.from, &content)?;
                 Ok(Request::Answered(match kind {
                     MessageKind::Vote => RaftAnswer::Vote(Err(Denial::NotAdmitted)),
@@ -179,21 +185,21 @@ where
                 let request = messages::decode_vote(self.from, &content)?;
                 Ok(Request::in_progress(async move {
                     let answer = raft.vote(request).await;
-                    RaftAnswer::Vote(answer.map_err(|_| Denial::Stopped))
+                    RaftAnswer::Vote(answer.map(Into::into).map_err(|_| Denial::Stopped))
                 }))
             }
             MessageKind::PreVote => {
                 let request = messages::decode_vote(self.from, &content)?;
                 Ok(Request::in_progress(async move {
                     let answer = raft.pre_vote(request).await;
-                    RaftAnswer::PreVote(answer.map_err(|_| Denial::Stopped))
+                    RaftAnswer::PreVote(answer.map(Into::into).map_err(|_| Denial::Stopped))
                 }))
             }
             MessageKind::TransferLeader => {
                 let request = messages::decode_transfer(self.from, &content)?;
                 Ok(Request::in_progress(async move {
                     let answer = raft.handle_transfer_leader(request).await;
-                    RaftAnswer::TransferLeader(answer.map_err(|_| Denial::Stopped))
+                    RaftAnswer::TransferLeader(answer.map(Into::into).map_err(|_| Denial::Stopped))
                 }))
             }
             MessageKind::Control | MessageKind::SnapshotBegin | MessageKind::SnapshotChunk => Err(
@@ -233,5 +239,37 @@ where
             has_answers = true;
         }
         Ok(has_answers)
+    }
+}
+
+/// Hands an append request to Raft and returns the answer. A request without entries that only
+/// repeats an acknowledgement does not wait for the disk.
+async fn append<SM>(
+    raft: &Raft<TypeConfig, SM>,
+    acknowledged: &Acknowledged,
+    request: AppendEntriesRequest<TypeConfig>,
+) -> Answer<AppendAnswer>
+where
+    SM: RaftStateMachine<TypeConfig, SnapshotData = Bytes>,
+{
+    let vote = request.vote;
+    let last_entry = request.entries.last().map(|entry| entry.log_id);
+    let last = last_entry.or(request.prev_log_id);
+    let is_repeated = last_entry.is_none() && acknowledged.covers(vote, last);
+    let still_follows = async {
+        let current = raft.with_raft_state(|state| *state.vote_ref()).await;
+        current.is_ok_and(|current| current == vote)
+    };
+    tokio::select! {
+        // Raft gets the request before the question, and its own answer counts if it has one.
+        biased;
+        answer = raft.append_entries(request) => {
+            let answer = answer.map_err(|_| Denial::Stopped)?;
+            if answer == AppendEntriesResponse::Success {
+                acknowledged.record(vote, last);
+            }
+            Ok(answer.into())
+        }
+        true = still_follows, if is_repeated => Ok(AppendAnswer::Success),
     }
 }

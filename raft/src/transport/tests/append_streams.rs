@@ -5,7 +5,6 @@ use std::time::Duration;
 use futures_util::{StreamExt, stream};
 use openraft::errors::RPCError;
 use openraft::network::NetStreamAppend;
-use openraft::raft::AppendEntriesResponse::{Conflict, Success};
 use openraft::raft::{AppendEntriesRequest, StreamAppendError, VoteRequest};
 
 use super::nodes::*;
@@ -13,6 +12,8 @@ use super::scripted::*;
 use crate::transport::append_entries::AppendPart;
 use crate::transport::handshake::ConnectionKind;
 use crate::transport::messages::{self, MessageKind};
+use crate::transport::raft_messages::AppendAnswer::{Conflict, Success};
+use crate::transport::raft_messages::Candidacy;
 use crate::transport::{LeaderStreamEnded, PeerNetwork};
 use crate::type_config::{TypeConfig, Vote};
 
@@ -85,9 +86,9 @@ async fn requests_go_out_before_earlier_ones_are_answered() {
 /// Returns a heartbeat as it is sent.
 fn empty_part(vote: &Vote) -> AppendPart<'_> {
     AppendPart {
-        vote,
+        vote: *vote,
         prev_log_id: None,
-        leader_commit: &None,
+        leader_commit: None,
         entries: &[],
     }
 }
@@ -108,7 +109,7 @@ async fn answers_come_in_the_order_of_their_requests_whatever_is_ready_first() {
     .repeat(5);
     for kind in &kinds {
         let vote = leader_vote(LEADER);
-        let candidacy = VoteRequest::<TypeConfig>::new(Vote::new(9, LEADER), None);
+        let candidacy = Candidacy::from(VoteRequest::new(Vote::new(9, LEADER), None));
         let queued = connection.queue(|out| match kind {
             MessageKind::Append => messages::encode(*kind, &empty_part(&vote), out),
             kind => messages::encode(*kind, &candidacy, out),

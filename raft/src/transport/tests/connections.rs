@@ -3,13 +3,13 @@
 use std::time::{Duration, Instant};
 
 use openraft::errors::RPCError;
-use openraft::raft::AppendEntriesResponse::{HigherVote, Success};
 use tokio::sync::oneshot;
 
 use super::nodes::*;
 use super::scripted::*;
 use crate::transport::error::RpcError;
 use crate::transport::messages::{self, MessageKind};
+use crate::transport::raft_messages::AppendAnswer::{HigherVote, Success};
 use crate::type_config::Vote;
 
 /// Longer than a heartbeat takes.

@@ -11,14 +11,15 @@ use tokio::sync::oneshot;
 use super::nodes::*;
 use super::scripted::*;
 use crate::transport::messages::MessageKind;
+use crate::transport::raft_messages::VoteAnswer;
 use crate::type_config::{TypeConfig, Vote};
 
 fn candidacy(term: u64) -> VoteRequest<TypeConfig> {
     VoteRequest::new(Vote::new(term, LEADER), None)
 }
 
-fn response(term: u64, is_granted: bool) -> VoteResponse<TypeConfig> {
-    VoteResponse::new(Vote::new(term, LEADER), None, is_granted)
+fn response(term: u64, is_granted: bool) -> VoteAnswer {
+    VoteResponse::new(Vote::new(term, LEADER), None, is_granted).into()
 }
 
 #[tokio::test]
@@ -102,7 +103,7 @@ async fn a_pre_vote_that_reaches_no_peer_is_an_error() {
 }
 
 #[tokio::test]
-async fn votes_of_a_removed_node_do_not_reach_raft() {
+async fn requests_for_votes_do_not_reach_raft_until_the_node_admits_them() {
     let follower = node(FOLLOWER, false).await;
     let mut client = ScriptedLeader::new().client(follower.address()).await;
     let admits_votes = &follower.server.handler.admits_votes;

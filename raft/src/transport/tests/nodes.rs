@@ -151,7 +151,7 @@ impl PeerHandler for EchoHandler {
         self.admits_entries.load(Ordering::SeqCst)
     }
 
-    fn admits_vote(&self, _node_id: u64) -> bool {
+    fn admits_vote(&self) -> bool {
         self.admits_votes.load(Ordering::SeqCst)
     }
 }

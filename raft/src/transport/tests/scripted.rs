@@ -6,7 +6,7 @@ use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use openraft::RaftNetworkFactory;
 use openraft::network::{NetStreamAppend, RPCOption};
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, StreamAppendResult};
+use openraft::raft::{AppendEntriesRequest, StreamAppendResult};
 use serde::Serialize;
 use tokio::net::{TcpListener, TcpStream};
 
@@ -15,6 +15,7 @@ use crate::transport::connection::Connection;
 use crate::transport::error::RpcError;
 use crate::transport::handshake::{self, ConnectionKind};
 use crate::transport::messages::{self, Answer, MessageKind};
+use crate::transport::raft_messages::AppendAnswer;
 use crate::transport::{PeerClient, PeerNetwork};
 use crate::type_config::{Peer, TypeConfig};
 
@@ -173,7 +174,7 @@ impl ScriptedConnection {
             .unwrap();
     }
 
-    pub(super) async fn answer_append(&mut self, response: AppendEntriesResponse<TypeConfig>) {
+    pub(super) async fn answer_append(&mut self, response: AppendAnswer) {
         self.answer(MessageKind::Append, response).await;
     }
 }

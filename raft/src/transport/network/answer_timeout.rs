@@ -1,0 +1,67 @@
+//! How long an append stream waits for the next answer.
+//!
+//! A timeout means sending everything again, so a follower with a slow disk must get the time that
+//! it needs. But a connection that has been through a partition must be replaced soon: TCP may take
+//! many seconds to retransmit on it. Heartbeats tell the two apart, because they have a connection
+//! of their own and do not wait for the disk.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::transport::append_entries::SLOW_APPEND_MAX;
+
+/// Minimum time for the answer to a request with entries.
+const APPEND_TIMEOUT_MIN: Duration = Duration::from_millis(500);
+
+/// The time limits for one answer.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct AnswerTimeout {
+    /// The limit while the follower answers nothing else either.
+    silent: Duration,
+    /// The limit in any case.
+    max: Duration,
+}
+
+impl AnswerTimeout {
+    /// Returns a limit that nothing extends.
+    pub(super) fn fixed(limit: Duration) -> Self {
+        Self {
+            silent: limit,
+            max: limit,
+        }
+    }
+
+    /// Returns the limits for requests with entries.
+    pub(super) fn of_entries(heartbeat_interval: Duration) -> Self {
+        let silent = APPEND_TIMEOUT_MIN.max(heartbeat_interval * 2);
+        let max = silent.max(SLOW_APPEND_MAX);
+        Self { silent, max }
+    }
+
+    /// Returns the deadline for an answer that is awaited `since` then, from a follower whose
+    /// newest answer on any connection came at `heard`.
+    pub(super) fn deadline(self, since: Instant, heard: Option<Instant>) -> Instant {
+        let alive = heard.map_or(since, |heard| heard.max(since));
+        (alive + self.silent).min(since + self.max)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn heartbeats_extend_the_time_for_entries_up_to_a_limit() {
+        let start = Instant::now();
+        let at = |ms| start + Duration::from_millis(ms);
+        let entries = AnswerTimeout::of_entries(Duration::from_millis(200));
+        assert_eq!(entries.deadline(at(100), None), at(600));
+        assert_eq!(entries.deadline(at(100), Some(at(0))), at(600));
+        assert_eq!(entries.deadline(at(100), Some(at(2000))), at(2500));
+        assert_eq!(entries.deadline(at(100), Some(at(5000))), at(5100));
+
+        let heartbeat = AnswerTimeout::fixed(Duration::from_millis(150));
+        assert_eq!(heartbeat.deadline(at(100), Some(at(200))), at(250));
+    }
+}
