@@ -2,8 +2,9 @@
 //!
 //! Faults answered:
 //!
-//! - *An address that changes.* The name is resolved again for every connection; nothing is cached.
-//! - *A peer that accepts and sends nothing.* Name, connection and handshake share one timeout.
+//! - *A slow name server.* Resolving the name does not count against the dial's timeout
+//!   ([`Resolver`]).
+//! - *A peer that accepts and sends nothing.* Connection and handshake share one timeout.
 //! - *A socket that connects to itself.* If a process dials a free port of the ephemeral range on
 //!   its own host, the kernel may connect the socket to itself (TCP's simultaneous open, RFC 9293,
 //!   section 3.5). No process listens there, so it is reported as refused.
@@ -18,7 +19,6 @@ use support::log_limiter::LogLimiter;
 use support::metrics::Counter;
 use support::net::TcpStream;
 use support::secret::Secret;
-use tokio::net::lookup_host;
 use tokio::time::timeout;
 
 use super::connection::Connection;
@@ -26,16 +26,18 @@ use super::control;
 use super::error::{Error, Refusal};
 use super::handshake::{self, ConnectionKind};
 use super::identity::Identity;
+use super::resolver::Resolver;
 use super::tls::{PeerTls, TlsMode};
 
-/// Time limit for the name, the connection and the handshake together.
+/// Time limit for the connection and the handshake together.
 const DIAL_TIMEOUT: Duration = Duration::from_millis(1000);
 
 /// Time limit for a whole probe. A host that is up refuses within a round trip.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(50);
 
-/// Most addresses of one name that are tried.
-const ADDRESSES_MAX: usize = 8;
+/// The time for which a dial or a probe waits for a lookup before it uses the name's last good
+/// addresses. It leaves a probe more than half of its time.
+const LOOKUP_WAIT: Duration = Duration::from_millis(20);
 
 /// The result of probing an address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,6 +61,7 @@ pub(crate) struct DialMetrics {
 #[derive(Clone, Debug)]
 pub struct Dialer {
     own: Arc<Identity>,
+    resolver: Arc<Resolver>,
     log: Arc<LogLimiter>,
     metrics: Arc<DialMetrics>,
 }
@@ -68,6 +71,7 @@ impl Dialer {
     pub fn new(identity: Arc<Identity>) -> Self {
         Self {
             own: identity,
+            resolver: Arc::default(),
             log: Arc::default(),
             metrics: Arc::default(),
         }
@@ -75,20 +79,22 @@ impl Dialer {
 
     /// Finds out within 50 ms whether a process listens at `address` (`host:port`).
     pub async fn probe(&self, address: &str) -> ProbeResult {
-        timeout(PROBE_TIMEOUT, probe(address))
+        timeout(PROBE_TIMEOUT, probe(&self.resolver, address))
             .await
             .unwrap_or(ProbeResult::Unknown)
     }
 
     /// Resolves the host of `address` (`host:port`). Returns nothing if that fails.
     pub async fn ip_addresses(&self, address: &str) -> Vec<IpAddr> {
-        let resolved = timeout(DIAL_TIMEOUT, resolve(address)).await;
+        let resolved = self.resolver.resolve(address, DIAL_TIMEOUT / 2);
+        let resolved = timeout(DIAL_TIMEOUT, resolved).await;
         let addresses = resolved.ok().and_then(Result::ok).unwrap_or_default();
         addresses.into_iter().map(|address| address.ip()).collect()
     }
 
     /// Sends one control request to the node at `address`, on a connection of its own, and returns
-    /// the answer. Works without a cluster id. `time_limit` is for all of it.
+    /// the answer. Works without a cluster id. `time_limit` is for all of it; a name lookup that
+    /// takes longer continues, and serves the next call.
     pub async fn control(
         &self,
         address: &str,
@@ -116,9 +122,11 @@ impl Dialer {
         if kind != ConnectionKind::Control && !self.own.takes_part() {
             return Err(Error::Refused(Refusal::NotReady));
         }
+        let resolved = self.resolver.resolve(address, LOOKUP_WAIT).await;
+        let resolved = resolved.map_err(|source| connect_error(address, source))?;
         let tls = self.own.credentials().current_tls();
         let dialled = async {
-            let open = |tls| self.open(address, kind, expected_node_id, tls);
+            let open = |tls| self.open(address, &resolved, kind, expected_node_id, tls);
             let Some(tls) = &tls else {
                 return open(None).await;
             };
@@ -161,6 +169,7 @@ impl Dialer {
     async fn open(
         &self,
         address: &str,
+        resolved: &[SocketAddr],
         kind: ConnectionKind,
         expected_node_id: Option<u64>,
         tls: Option<&PeerTls>,
@@ -168,7 +177,9 @@ impl Dialer {
         let own = &self.own;
         // The oldest first; see the handshake's documentation.
         for Secret(secret) in own.credentials().secrets.get().iter().rev() {
-            let mut connection = Connection::dialled(connect(address).await?, address, tls).await?;
+            let socket = connect(resolved).await;
+            let socket = socket.map_err(|source| connect_error(address, source))?;
+            let mut connection = Connection::dialled(socket, address, tls).await?;
             match handshake::dial(&mut connection, own, secret, kind, expected_node_id).await {
                 Err(Error::Refused(Refusal::Secret)) => continue,
                 ended => ended?,
@@ -188,22 +199,22 @@ impl Dialer {
     }
 }
 
-async fn connect(address: &str) -> Result<TcpStream, Error> {
-    let failed = |source| Error::Connect {
-        address: address.to_owned(),
-        source,
-    };
-    let addresses = resolve(address).await.map_err(failed)?;
+fn connect_error(address: &str, source: io::Error) -> Error {
+    let address = address.to_owned();
+    Error::Connect { address, source }
+}
+
+async fn connect(addresses: &[SocketAddr]) -> io::Result<TcpStream> {
     let share = DIAL_TIMEOUT / u32::try_from(addresses.len().max(1)).unwrap_or(u32::MAX);
     let mut last = io::Error::new(io::ErrorKind::NotFound, "the name has no address");
-    for socket_address in addresses {
+    for &socket_address in addresses {
         match timeout(share, connect_to(socket_address)).await {
             Ok(Ok(stream)) => return Ok(stream),
             Ok(Err(error)) => last = error,
             Err(_) => last = io::ErrorKind::TimedOut.into(),
         }
     }
-    Err(failed(last))
+    Err(last)
 }
 
 async fn connect_to(address: SocketAddr) -> io::Result<TcpStream> {
@@ -214,12 +225,8 @@ async fn connect_to(address: SocketAddr) -> io::Result<TcpStream> {
     Ok(stream)
 }
 
-async fn resolve(address: &str) -> io::Result<Vec<SocketAddr>> {
-    Ok(lookup_host(address).await?.take(ADDRESSES_MAX).collect())
-}
-
-async fn probe(address: &str) -> ProbeResult {
-    let Ok(addresses) = resolve(address).await else {
+async fn probe(resolver: &Resolver, address: &str) -> ProbeResult {
+    let Ok(addresses) = resolver.resolve(address, LOOKUP_WAIT).await else {
         return ProbeResult::Unknown;
     };
     let mut seen = ProbeResult::Unknown;

@@ -35,6 +35,7 @@
 //! | `handshake` | proves that both know the cluster's secret, and agrees on a version |
 //! | `raft_messages`, `messages`, `append_entries` | the messages in the frames, checked before openraft sees them |
 //! | `control`, `snapshot` | the two simple kinds of connection, both sides |
+//! | `resolver` | looks up names, and remembers their last good addresses |
 //! | `dialer` | opens authenticated connections |
 //! | `network` | the sending side of openraft's requests |
 //! | `server` | the receiving side of all connections |
@@ -53,6 +54,7 @@
 //!   are idempotent.
 //! - Slow disks: heartbeats do not wait for them (`server/acknowledged.rs`), and appends get more
 //!   time (`network`).
+//! - Slow name servers: `resolver`.
 //! - A leader whose process died: the end of its append streams is reported
 //!   (`server/leader_streams.rs`). It is a hint only.
 //!
@@ -76,6 +78,7 @@ mod identity;
 mod messages;
 mod network;
 mod raft_messages;
+mod resolver;
 mod seal;
 mod server;
 mod snapshot;

@@ -3,6 +3,7 @@
 mod compose;
 mod liveness;
 mod monitoring;
+mod name_servers;
 mod names;
 mod pods;
 mod stateful_set;
