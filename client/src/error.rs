@@ -62,8 +62,9 @@ pub enum Error {
     /// This client had too many calls under way until the call's time was over. Nothing was sent.
     #[error("too many calls at once")]
     ClientCapacity,
-    /// The other end does not speak the protocol.
-    #[error("the server does not speak the protocol")]
+    /// TLS failed, as with a certificate that is not trusted, or the other end does not speak the
+    /// protocol.
+    #[error("the server's TLS certificate is not trusted, or it does not speak the protocol")]
     Protocol,
     /// The server ended the connection for a reason that this version of the client does not know.
     /// Newer servers may have new ones.

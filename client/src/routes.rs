@@ -210,7 +210,21 @@ impl Routes {
             NodeConnection::Down(reason @ DisconnectReason::UnknownReason(_)) => Some(reason),
             _ => None,
         });
-        unknown.cloned().unwrap_or(DisconnectReason::Lost).into()
+        if let Some(unknown) = unknown {
+            return unknown.clone().into();
+        }
+        // A refusal ends the connection, but that node was reached.
+        let has_refused = self.nodes.iter().any(|node| {
+            matches!(
+                node.connection,
+                NodeConnection::Down(DisconnectReason::Refused | DisconnectReason::NotLeading)
+            )
+        });
+        if has_refused {
+            Error::NoLeader
+        } else {
+            Error::NotConnected
+        }
     }
 
     /// Sends every session the same message.

@@ -245,6 +245,18 @@ fn a_reason_that_is_not_known_ends_no_waiting_and_is_told_in_the_end() {
     assert!(matches!(f.routes.unserved(), Error::NoLeader));
 }
 
+#[test]
+fn a_node_that_refused_was_reached() {
+    for refusal in [DisconnectReason::Refused, DisconnectReason::NotLeading] {
+        let mut f = Fixture::new(2);
+        f.disconnect(0, DisconnectReason::Lost);
+        f.disconnect(1, refusal);
+        assert!(matches!(f.routes.unserved(), Error::NoLeader));
+        f.disconnect(1, DisconnectReason::Lost);
+        assert!(matches!(f.routes.unserved(), Error::NotConnected));
+    }
+}
+
 /// An event that changes the routes.
 #[derive(Clone, Debug)]
 enum Event {
