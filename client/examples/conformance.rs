@@ -8,7 +8,7 @@ use std::io::{self, BufRead as _};
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use ticketing_client::{Client, Error, ReleaseOutcome, Ticket};
+use ticketing_client::{Client, Error, ReleaseOutcome, Token};
 use tokio::sync::{mpsc, oneshot};
 
 #[tokio::main(flavor = "current_thread")]
@@ -34,6 +34,8 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
             let (sender, end) = oneshot::channel();
             tokio::spawn(acquire(client.clone(), call.clone(), instruction, end));
             calls.insert(call, sender);
+        } else if instruction["do"] == "release_token" {
+            tokio::spawn(release_token(client.clone(), call, instruction));
         } else if let Some(end) = calls.remove(&call) {
             // A call that has ended by itself needs no end.
             let _ = end.send(());
@@ -47,17 +49,20 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
 async fn acquire(client: Client, call: String, instruction: Value, mut end: oneshot::Receiver<()>) {
     let seconds = |name: &str| Duration::from_secs(instruction[name].as_u64().expect("a number"));
     let key = instruction["key"].as_str().expect("a key");
-    let asked = client
+    let mut asked = client
         .lock(key, Duration::ZERO)
         .wait(seconds("wait_s"))
         .lease(seconds("lease_s"));
+    if instruction["await_answer"] == true {
+        asked = asked.await_answer();
+    }
     let acquired = tokio::select! {
         _ = &mut end => return report(&call, "cancelled", json!({})),
         acquired = asked => acquired,
     };
     let ticket = match acquired {
         Ok(ticket) => ticket,
-        Err(error) => return report_error(&call, &error),
+        Err(error) => return report_error(&client, &call, &error),
     };
     report(
         &call,
@@ -69,28 +74,38 @@ async fn acquire(client: Client, call: String, instruction: Value, mut end: ones
     );
     tokio::select! {
         () = ticket.lease_over() => report(&call, "lost", json!({})),
-        Ok(()) = end => release(&call, ticket).await,
+        Ok(()) = end => report_release(&client, &call, ticket.release().await),
     }
 }
 
-async fn release(call: &str, ticket: Ticket) {
-    match ticket.release().await {
+async fn release_token(client: Client, call: String, instruction: Value) {
+    let text = |name: &str| instruction[name].as_str().expect("a string");
+    let token = Token::new(text("token").parse().expect("a token"));
+    report_release(&client, &call, client.release(text("key"), token).await);
+}
+
+fn report_release(client: &Client, call: &str, outcome: Result<ReleaseOutcome, Error>) {
+    match outcome {
         Ok(ReleaseOutcome::Released) => report(call, "released", json!({})),
         Ok(ReleaseOutcome::NotCurrent) => report(call, "not_current", json!({})),
         // It is unknown whether the lock was held until now.
         Ok(ReleaseOutcome::Over) => report(call, "indeterminate", json!({})),
-        Err(error) => report_error(call, &error),
+        Err(error) => report_error(client, call, &error),
     }
 }
 
-fn report_error(call: &str, error: &Error) {
+fn report_error(client: &Client, call: &str, error: &Error) {
     let outcome = match error {
         Error::Timeout => "timed_out",
         Error::Busy => "busy",
         error if error.is_definitive() => "refused",
         _ => "indeterminate",
     };
-    report(call, outcome, json!({ "reason": error.to_string() }));
+    let reason = match client.unlisted_leader() {
+        Some(leader) => format!("{error}: the leader is at {leader}"),
+        None => error.to_string(),
+    };
+    report(call, outcome, json!({ "reason": reason }));
 }
 
 fn report(call: &str, outcome: &str, mut details: Value) {

@@ -327,6 +327,9 @@ impl Call {
             {
                 Err("it says that the grant has ended, and it has not".into())
             }
+            Outcome::Released | Outcome::NotCurrent if report.remaining_ms > Some(0) => {
+                Err("it reports time left on a lock that it released".into())
+            }
             Outcome::Lost if now < self.told_at + at_least(seconds(self.lease_s)) => {
                 Err("it says that a lease is over that is not".into())
             }

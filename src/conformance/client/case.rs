@@ -5,6 +5,9 @@
 
 use serde::Deserialize;
 
+/// The address of a leader that no client is given. The name never resolves.
+pub(super) const UNLISTED_LEADER: &str = "leader.invalid:5225";
+
 /// One situation, and the steps that bring it about.
 #[derive(Debug)]
 pub struct Case {
@@ -29,6 +32,8 @@ pub(super) enum Role {
     Leads,
     /// It announces this node, and refuses with `M`.
     Follows(usize),
+    /// The same, for a leader at [`UNLISTED_LEADER`].
+    FollowsUnlisted,
     /// It refuses with `E no_leader`.
     Leaderless,
     /// It refuses with `E not_active`.
@@ -59,7 +64,16 @@ pub(super) enum Step {
         key: &'static str,
         wait_s: u8,
         lease_s: u8,
+        /// True if the call is to last until the wait in its frame has expired.
+        await_answer: bool,
     },
+    /// The client is told to release a token under this key, without a ticket.
+    ReleaseToken {
+        call: &'static str,
+        key: &'static str,
+    },
+    /// The adapter's input ends, so it closes the client while the case continues.
+    Close,
     /// The client is told to withdraw a call.
     Cancel(&'static str),
     /// The client is told to release the call's grant.
@@ -96,6 +110,9 @@ pub(super) enum Step {
     /// The role of a node changes. One that dies is not done before the client has closed its
     /// connections.
     Become(usize, Role),
+    /// Lets time pass, but only until the client ends its side of the call's connection. An answer
+    /// in the next step still reaches a client that keeps reading, like one that was in flight.
+    InFlight { call: &'static str, ms: u64 },
     /// Lets time pass.
     Pause { ms: u64 },
 }

@@ -8,13 +8,14 @@ use super::case::Outcome::{
     Cancelled, Granted, Indeterminate, Lost, NotCurrent, Refused, Released, TimedOut,
 };
 use super::case::Role::{
-    Dead, Follows, Inactive, Leaderless, Leads, OtherToken, Silent, Single, Stopping,
+    Dead, Follows, FollowsUnlisted, Inactive, Leaderless, Leads, OtherToken, Silent, Single,
+    Stopping,
 };
 use super::case::Step::{
-    Answer, AnswerInPieces, AnswerReleases, Become, Cancel, Elect, EndGrant, GivenBack,
-    HoldReleases, Pause, Probed, Reason, Release, WaitLeft,
+    Answer, AnswerInPieces, AnswerReleases, Become, Cancel, Close, Elect, EndGrant, GivenBack,
+    HoldReleases, InFlight, Pause, Probed, Reason, Release, ReleaseToken, WaitLeft,
 };
-use super::case::{Case, Outcome, Step};
+use super::case::{Case, Outcome, Step, UNLISTED_LEADER};
 
 /// As long as a key can be: 128 bytes.
 const LONGEST_KEY: &str = "ключ/🔑/012345678901234567890123456789012345678901234567890123456789012345678901234567890123456789012345678901234567890123";
@@ -32,6 +33,7 @@ const fn acquire_key(call: &'static str, key: &'static str, wait_s: u8, lease_s:
         key,
         wait_s,
         lease_s,
+        await_answer: false,
     }
 }
 
@@ -262,6 +264,31 @@ pub const CASES: &[Case] = &[
         ],
     },
     Case {
+        name: "timeout-after-late-connection",
+        duty: "A call that awaits its answer takes the `T` that a rounded-up wait delays.",
+        nodes: &[Silent],
+        steps: &[
+            // This shows that the adapter has started, so the pauses count from the next call.
+            acquire("b", 1, 30),
+            says("b", &[Refused]),
+            Step::Acquire {
+                call: "a",
+                key: "a",
+                wait_s: 3,
+                lease_s: 30,
+                await_answer: true,
+            },
+            Pause { ms: 700 },
+            Become(1, Single),
+            asked("a", 1),
+            // Until after the call's own deadline, and before the end of the 3 s in its frame.
+            // Meanwhile probes correct the round trip that the slow handshake suggested.
+            Pause { ms: 2500 },
+            Answer(&[WaitOver("a")]),
+            says("a", &[TimedOut]),
+        ],
+    },
+    Case {
         name: "late-grant",
         duty: "A grant that comes after the end of its call is given back.",
         nodes: &[Single],
@@ -309,6 +336,37 @@ pub const CASES: &[Case] = &[
         ],
     },
     Case {
+        name: "withdrawn-before-closing",
+        duty: "A client that closes still releases a grant in flight to a withdrawn call.",
+        nodes: &[Single],
+        steps: &[
+            acquire("a", 60, 30),
+            asked("a", 1),
+            Cancel("a"),
+            says("a", &[Cancelled]),
+            Close,
+            InFlight { call: "a", ms: 200 },
+            Answer(&[Grant("a", 7)]),
+            releasing("a", 1),
+        ],
+    },
+    Case {
+        name: "invalid-release",
+        duty: "A release with an invalid key is not sent, and harms no other call.",
+        nodes: &[Single],
+        steps: &[
+            acquire("a", 60, 30),
+            asked("a", 1),
+            ReleaseToken {
+                call: "b",
+                key: "two words",
+            },
+            says("b", &[Refused]),
+            Answer(&[Grant("a", 7)]),
+            says("a", &[Granted]),
+        ],
+    },
+    Case {
         name: "wrong-auth-token",
         duty: "A refused auth token is reported, and nothing is held.",
         nodes: &[OtherToken],
@@ -319,6 +377,16 @@ pub const CASES: &[Case] = &[
         duty: "A wait in which no server served is no timeout: nothing is known of the lock.",
         nodes: &[Leaderless, Leaderless],
         steps: &[acquire("a", 1, 30), says("a", &[Refused])],
+    },
+    Case {
+        name: "unlisted-leader",
+        duty: "If the leader is not among the client's addresses, the error names it.",
+        nodes: &[FollowsUnlisted],
+        steps: &[
+            acquire("a", 3, 30),
+            says("a", &[Refused]),
+            Reason(UNLISTED_LEADER),
+        ],
     },
     Case {
         name: "error-without-a-promise",

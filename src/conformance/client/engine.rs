@@ -164,7 +164,9 @@ impl Engine {
             let began = self.began.unwrap_or(now);
             if !self.is_done(step, began)? {
                 let until = match step {
-                    Step::Pause { ms } => began + Duration::from_millis(*ms),
+                    Step::Pause { ms } | Step::InFlight { ms, .. } => {
+                        began + Duration::from_millis(*ms)
+                    }
                     _ => began + STEP_TIMEOUT,
                 };
                 if now < until {
@@ -187,15 +189,19 @@ impl Engine {
             if let Some(report) = self.calls.leftover() {
                 return Err(format!("it reported more than it should have: {report:?}").into());
             }
-            self.out.saw("client < end of input");
-            self.out.actions.push(Action::CloseInput);
-            self.is_ending = true;
+            self.close_input();
         }
         let until = *self.began.get_or_insert(now) + STEP_TIMEOUT;
         if now < until {
             return Ok(Progress::Waiting(until));
         }
         Err(self.timed_out("the end of the client's process"))
+    }
+
+    fn close_input(&mut self) {
+        self.out.saw("client < end of input");
+        self.out.actions.push(Action::CloseInput);
+        self.is_ending = true;
     }
 
     fn timed_out(&self, what: &str) -> Failure {
@@ -212,12 +218,24 @@ impl Engine {
                 key,
                 wait_s,
                 lease_s,
+                await_answer,
             } => {
                 self.calls.told(call, key, wait_s, lease_s, now);
-                self.tell(&json!({
+                let mut instruction = json!({
                     "call": call, "do": "acquire", "key": key, "wait_s": wait_s, "lease_s": lease_s,
-                }));
+                });
+                if await_answer {
+                    instruction["await_answer"] = true.into();
+                }
+                self.tell(&instruction);
             }
+            Step::ReleaseToken { call, key } => {
+                self.calls.told(call, key, 0, 0, now);
+                self.tell(
+                    &json!({ "call": call, "do": "release_token", "key": key, "token": "7" }),
+                );
+            }
+            Step::Close => self.close_input(),
             Step::Cancel(call) => self.tell(&json!({ "call": call, "do": "cancel" })),
             Step::Release(call) => self.tell(&json!({ "call": call, "do": "release" })),
             Step::Answer(answers) => self.answer(answers, false),
@@ -248,6 +266,7 @@ impl Engine {
             | Step::Reason(_)
             | Step::GivenBack(_)
             | Step::Probed { .. }
+            | Step::InFlight { .. }
             | Step::Pause { .. } => {}
         }
     }
@@ -336,7 +355,16 @@ impl Engine {
                 }
                 true
             }
-            Step::Releasing { call, node } => self.calls.get(call).releasing_at == Some(node),
+            Step::Releasing { call, node } => {
+                let is_releasing = self.calls.get(call).releasing_at == Some(node);
+                if self.has_ended && !is_releasing {
+                    return Err(Failure {
+                        why: "it exited without releasing the grant".into(),
+                        may_be_late: true,
+                    });
+                }
+                is_releasing
+            }
             Step::Says { call, any_of } => return self.says(call, any_of),
             Step::Reason(words) => {
                 if !self.reason.contains(words) {
@@ -357,6 +385,11 @@ impl Engine {
                 probed.is_some_and(|at| at >= request.at + Duration::from_secs(after_s))
             }
             Step::Become(node, Role::Dead) => !self.nodes.is_closing(node),
+            Step::InFlight { call, ms } => {
+                let request = self.calls.get(call).request.as_ref();
+                let session = request.expect("a request was awaited").session;
+                !self.nodes.is_open(session) || now >= began + Duration::from_millis(ms)
+            }
             Step::Pause { ms } => now >= began + Duration::from_millis(ms),
             _ => true,
         };
@@ -374,9 +407,11 @@ impl Engine {
             self.reason = report.reason;
             return Ok(true);
         }
+        let needs_answer =
+            any_of.contains(&Outcome::Granted) || any_of.contains(&Outcome::TimedOut);
         Err(Failure {
             why: format!("it should have said one of {any_of:?}, and said {report:?}"),
-            may_be_late: is_late && any_of.contains(&Outcome::Granted),
+            may_be_late: is_late && needs_answer,
         })
     }
 }

@@ -8,7 +8,7 @@ use wire::{
     verify,
 };
 
-use super::case::Role;
+use super::case::{Role, UNLISTED_LEADER};
 use super::event::{Action, Output, SessionId};
 
 /// The auth token of every case. Not all of its characters are ASCII.
@@ -236,6 +236,7 @@ impl Nodes {
         };
         let refusal = match role {
             Role::Follows(leader) => Reply::Moved(self.nodes[leader - 1].address.clone()),
+            Role::FollowsUnlisted => Reply::Moved(UNLISTED_LEADER.to_owned()),
             Role::Leaderless => Reply::Error(Reason::NoLeader),
             _ if role.serves() && !session.refused => return false,
             _ => Reply::Error(Reason::NotActive),
@@ -249,12 +250,12 @@ impl Nodes {
     fn announce(&self, id: SessionId, out: &mut Output) {
         let node = self.node_of(id);
         let leader = match self.role_behind(id) {
-            Role::Leads => node,
-            Role::Follows(leader) => leader,
+            Role::Leads => &self.nodes[node - 1].address,
+            Role::Follows(leader) => &self.nodes[leader - 1].address,
+            Role::FollowsUnlisted => UNLISTED_LEADER,
             _ => return,
         };
-        let news = Reply::Leader(self.nodes[leader - 1].address.clone());
-        send(id, node, &news, out);
+        send(id, node, &Reply::Leader(leader.to_owned()), out);
     }
 
     /// Answers a release that came now, or keeps the answer back.

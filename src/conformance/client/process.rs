@@ -15,7 +15,11 @@ use super::network::NetworkEvent;
 use super::nodes::AUTH_TOKEN;
 
 /// Variables that would tell the client of other servers.
-const OTHER_VARIABLES: [&str; 2] = ["TICKETING_AUTH_TOKEN_FILE", "TICKETING_CA"];
+const OTHER_VARIABLES: [&str; 3] = [
+    "TICKETING_AUTH_TOKEN_FILE",
+    "TICKETING_CA",
+    "TICKETING_FOLLOW",
+];
 
 /// The standard input of the client. Its drop asks the client to end.
 pub(super) struct Instructions(Option<ChildStdin>);

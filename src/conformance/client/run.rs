@@ -85,6 +85,8 @@ async fn play(
     let mut client = process::start(command, &addresses, sender, &mut tasks)?;
     let mut writers: BTreeMap<SessionId, Writer> = BTreeMap::new();
     let mut engine = Engine::new(case, &addresses);
+    // A connection whose input has ended still gets the answers that this event brings about.
+    let mut disconnected = None;
     let started = Instant::now();
     let ended = loop {
         let progress = engine.advance(started.elapsed());
@@ -101,6 +103,9 @@ async fn play(
                 Action::CloseInput => client.close(),
             }
         }
+        if let Some(session) = disconnected.take() {
+            writers.remove(&session);
+        }
         let until = match progress {
             Ok(Progress::Waiting(until)) => started + until,
             ended => break ended,
@@ -110,7 +115,7 @@ async fn play(
         };
         writers.extend(writer);
         if let Event::Disconnected(session) = &event {
-            writers.remove(session);
+            disconnected = Some(*session);
         }
         if let Err(failure) = engine.event(event, started.elapsed()) {
             break Err(failure);
