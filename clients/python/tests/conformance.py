@@ -5,7 +5,6 @@ It checks the asyncio client, or with the argument ``blocking`` the one for prog
 
 import asyncio
 import json
-import os
 import sys
 import threading
 from pathlib import Path
@@ -15,8 +14,6 @@ sys.path.insert(0, str(Path(__file__).resolve().parent.parent / "src"))
 import ticketing
 import ticketing.blocking
 
-ADDRESSES = os.environ["TICKETING_ADDRS"].split(",")
-AUTH_TOKEN = os.environ["TICKETING_AUTH_TOKEN"]
 RELEASED = {
     ticketing.ReleaseOutcome.RELEASED: "released",
     ticketing.ReleaseOutcome.NOT_CURRENT: "not_current",
@@ -37,6 +34,8 @@ def report_error(call, error):
         outcome = "timed_out"
     elif isinstance(error, ticketing.Busy):
         outcome = "busy"
+    elif isinstance(error, ValueError):
+        outcome = "refused"
     else:
         outcome = "refused" if error.is_definitive else "indeterminate"
     report(call, outcome, reason=str(error))
@@ -61,7 +60,7 @@ async def hold(broker, instruction, end):
         for task in waiting:
             task.cancel()
         if end.is_set():
-            report(call, RELEASED[await ticket.release()])
+            report(call, RELEASED[await ticket.release()], remaining_ms=int(ticket.remaining() * 1000))
         else:
             report(call, "lost")
     except asyncio.CancelledError:
@@ -73,7 +72,7 @@ async def hold(broker, instruction, end):
 async def check_asyncio():
     loop = asyncio.get_running_loop()
     calls = {}
-    async with ticketing.Broker(ADDRESSES, auth_token=AUTH_TOKEN) as broker:
+    async with ticketing.Client.from_env() as broker:
         while True:
             line = await loop.run_in_executor(None, sys.stdin.readline)
             if not line:
@@ -85,6 +84,11 @@ async def check_asyncio():
                 calls[call] = loop.create_task(hold(broker, instruction, end)), end
             elif instruction["do"] == "release":
                 calls[call][1].set()
+            elif instruction["do"] == "release_token":
+                try:
+                    report(call, RELEASED[await broker.release(instruction["key"], int(instruction["token"]))])
+                except (ticketing.Error, ValueError) as error:
+                    report_error(call, error)
             else:
                 calls[call][0].cancel()
 
@@ -97,14 +101,14 @@ def hold_blocking(broker, instruction, end):
         while not end.wait(0.01):
             if ticket.remaining() == 0:
                 return report(call, "lost")
-        report(call, RELEASED[ticket.release()])
+        report(call, RELEASED[ticket.release()], remaining_ms=int(ticket.remaining() * 1000))
     except ticketing.Error as error:
         report_error(call, error)
 
 
 def check_blocking():
     calls = {}
-    with ticketing.blocking.Broker(ADDRESSES, auth_token=AUTH_TOKEN) as broker:
+    with ticketing.blocking.Client.from_env() as broker:
         for line in sys.stdin:
             instruction = json.loads(line)
             call = instruction["call"]
@@ -114,6 +118,11 @@ def check_blocking():
                 threading.Thread(target=hold_blocking, args=arguments, daemon=True).start()
             elif instruction["do"] == "release":
                 calls[call].set()
+            elif instruction["do"] == "release_token":
+                try:
+                    report(call, RELEASED[broker.release(instruction["key"], int(instruction["token"]))])
+                except (ticketing.Error, ValueError) as error:
+                    report_error(call, error)
             else:
                 # Only an exception in its own thread withdraws a blocking call.
                 report(call, "unsupported")

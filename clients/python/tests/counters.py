@@ -2,8 +2,6 @@
 
 import asyncio
 import json
-import os
-import ssl
 import sys
 import threading
 from pathlib import Path
@@ -59,10 +57,7 @@ async def main():
     is_over = threading.Event()
     threading.Thread(target=lambda: (sys.stdin.read(), is_over.set()), daemon=True).start()
     counters = [Counter() for _ in range(KEYS)]
-    ca = os.environ.get("TICKETING_CA")
-    tls = ssl.create_default_context(cafile=ca) if ca else None
-    addresses = os.environ["TICKETING_ADDRS"].split(",")
-    async with ticketing.Broker(addresses, auth_token=os.environ["TICKETING_AUTH_TOKEN"], tls=tls) as broker:
+    async with ticketing.Client.from_env() as broker:
         await asyncio.gather(*(work(broker, counters, task, is_over) for task in range(TASKS)))
     assert all(counter.value == counter.operations for counter in counters), "every counter is exact"
     print(json.dumps({"operations": sum(counter.operations for counter in counters)}))

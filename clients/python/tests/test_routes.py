@@ -27,6 +27,16 @@ class Choice(unittest.TestCase):
         routes.disconnected(2, False, 0.0)
         self.assertEqual(routes.choose(0.0), ("b", None))
 
+    def test_followed_addresses_are_bounded_and_a_dead_one_makes_room(self):
+        routes = Routes(["a"], followed_max=1)
+        routes.connected(0, "a", 0.0)
+        self.assertEqual([routes.follow(address) for address in "abbc"], [None, 1, None, None])
+        routes.leader_announced(0, "b", 0.0)
+        self.assertFalse(routes.stop_following(1))
+        routes.leader_announced(0, "a", 0.0)
+        self.assertEqual([routes.stop_following(0), routes.stop_following(1)], [False, True])
+        self.assertEqual(routes.follow("c"), 1)
+
     def test_the_leader_is_found_whatever_was_announced_before(self):
         for seed in range(500):
             chance = random.Random(seed)

@@ -2,8 +2,8 @@
 
 For programs that use asyncio::
 
-    async with ticketing.Broker(["127.0.0.1:5225"], auth_token="secret") as broker:
-        async with broker.lock("order-1", wait=5, lease=30) as ticket:
+    async with ticketing.Client(["127.0.0.1:5225"], auth_token="secret") as client:
+        async with client.lock("order-1", wait=5, lease=30) as ticket:
             ...  # the work, with ticket.token as the fencing token of every write
 
 :mod:`ticketing.blocking` has the same for all others.
@@ -11,7 +11,8 @@ For programs that use asyncio::
 An outcome is never guessed: :attr:`Error.is_definitive` says whether it is certain that nothing is held.
 """
 
-from ._broker import Broker, ReleaseOutcome, Ticket
+from ._backend import ReleaseOutcome
+from ._client import Client, current_ticket
 from ._errors import (
     AuthRefused,
     Busy,
@@ -25,13 +26,19 @@ from ._errors import (
     NoLeader,
     NotConnected,
     ProtocolError,
+    TlsError,
     UnknownReason,
 )
+from ._ticket import Ticket
+
+#: The former name of :class:`Client`.
+Broker = Client
 
 __all__ = [
     "AuthRefused",
     "Broker",
     "Busy",
+    "Client",
     "Closed",
     "Error",
     "Indeterminate",
@@ -44,5 +51,7 @@ __all__ = [
     "ProtocolError",
     "ReleaseOutcome",
     "Ticket",
+    "TlsError",
     "UnknownReason",
+    "current_ticket",
 ]

@@ -44,7 +44,11 @@ class AuthRefused(Error):
 
 
 class ProtocolError(Error):
-    """The other end does not speak the protocol, or its certificate is not accepted."""
+    """The other end does not speak the protocol."""
+
+
+class TlsError(ProtocolError):
+    """The TLS handshake failed: the certificate is not trusted, or the server does not use TLS."""
 
 
 class UnknownReason(Error):
@@ -57,9 +61,13 @@ class UnknownReason(Error):
         #: The outcome is unknown if the request was sent.
         self.is_definitive = not sent
 
+    def __reduce__(self) -> tuple[type[UnknownReason], tuple[str, bool]]:
+        # Process pools and Celery pickle exceptions.
+        return type(self), (self.reason, not self.is_definitive)
+
 
 class Closed(Error):
-    """The broker is closed."""
+    """The client is closed."""
 
 
 class LeaseOver(Error):

@@ -12,7 +12,8 @@ too, as each node announces a leader only once. So:
   soon as it can serve.
 
 Where no node announces a leader at a known address (a single server), any connection is tried after a short
-pause. Addresses that are not configured are never dialled.
+pause. An address that is not configured is dialled only by a client that follows the leader. It is dropped when a
+dial fails and no node names it as the leader any more.
 """
 
 from __future__ import annotations
@@ -44,7 +45,10 @@ class _Node(Generic[Session]):
 class Routes(Generic[Session]):
     """All addresses, and what is known of the nodes there."""
 
-    def __init__(self, addresses: list[str]) -> None:
+    def __init__(self, addresses: list[str], followed_max: int = 0) -> None:
+        self._configured = len(addresses)
+        self._followed_max = followed_max
+        #: The configured nodes, then the followed ones. A place without an address is free.
         self._nodes: list[_Node[Session]] = [_Node(address) for address in addresses]
         self._leader: int | None = None
         #: The node that answered last, if no connected one counts as the leader.
@@ -53,6 +57,36 @@ class Routes(Generic[Session]):
         self._is_cluster = False
         self._announcements = 0
         self._next = 0
+
+    def address(self, index: int) -> str:
+        return self._nodes[index].address
+
+    def follow(self, address: str) -> int | None:
+        """Adds the address of a leader, if it is new and there is room. Returns its index."""
+        if self._find(address) is not None:
+            return None
+        index = next((index for index, node in enumerate(self._nodes) if not node.address), len(self._nodes))
+        if index >= self._configured + self._followed_max:
+            return None
+        self._nodes[index : index + 1] = [_Node(address)]
+        return index
+
+    def stop_following(self, index: int) -> bool:
+        """Drops a followed address that cannot be dialled, unless it is named as the leader. Returns whether it did."""
+        is_named = any(node.session is not None and node.leader == index for node in self._nodes)
+        if index < self._configured or is_named:
+            return False
+        self._nodes[index] = _Node("")
+        return True
+
+    def is_other_node(self, index: int, address: str) -> bool:
+        """Returns whether ``address`` is surely not the node at ``index``. A configured address may be another name
+        of a followed one."""
+        other = self._find(address)
+        return other is not None and other != index and (other < self._configured or index >= self._configured)
+
+    def _find(self, address: str) -> int | None:
+        return next((index for index, node in enumerate(self._nodes) if address and node.address == address), None)
 
     def is_connected(self) -> bool:
         return any(node.session is not None for node in self._nodes)
@@ -85,8 +119,7 @@ class Routes(Generic[Session]):
         dialling now."""
         self._is_cluster = True
         self._announcements += 1
-        addresses = [node.address for node in self._nodes]
-        leader = addresses.index(address) if address in addresses else None
+        leader = self._find(address)
         self._nodes[source].announced = self._announcements
         self._nodes[source].leader = leader
         if leader is None:

@@ -19,9 +19,10 @@ import asyncio
 import enum
 import math
 from collections import deque
-from typing import NamedTuple, Protocol
+from typing import NamedTuple, Protocol, cast
 
 from . import _clock, _wire
+from ._backend import Grant
 from ._errors import AuthRefused, Busy, Error, Indeterminate, LockTimeout, NoLeader, UnknownReason
 
 #: The longest round trip, in seconds, for which a caller waits after its deadline.
@@ -53,23 +54,11 @@ class EndReason(enum.Enum):
     #: The server refused the auth token, and all that was sent behind it.
     AUTH = enum.auto()
     PROTOCOL = enum.auto()
+    #: The TLS handshake failed in a way that a retry does not fix.
+    TLS = enum.auto()
     #: The server gave a reason that is not known here.
     UNKNOWN = enum.auto()
     CLOSED = enum.auto()
-
-
-class Grant(NamedTuple):
-    """A lock that was granted."""
-
-    key: bytes
-    token: int
-    lease_s: int
-    #: A moment that is surely not after the grant.
-    since: _clock.Reading
-
-    def remaining(self) -> float:
-        """Returns the seconds for which the lock is surely still held."""
-        return max(0.0, self.lease_s - _clock.passed(self.since))
 
 
 class Refused(NamedTuple):
@@ -91,7 +80,7 @@ class ReleaseAnswer(enum.Enum):
 
 
 class SessionOwner(Protocol):
-    """The broker, as its sessions see it."""
+    """The connections of a client, as their sessions see them."""
 
     def session_opened(self, session: Session) -> None: ...
 
@@ -105,6 +94,8 @@ class SessionOwner(Protocol):
     def no_leader_known(self) -> None: ...
 
     def served(self, session: Session) -> None: ...
+
+    def withdrawn_call_answered(self) -> None: ...
 
     def release_in_background(self, key: bytes, token: int) -> None: ...
 
@@ -139,8 +130,8 @@ class Session(asyncio.Protocol):
     def __init__(self, owner: SessionOwner, index: int, auth_token: bytes) -> None:
         self.index = index
         self.end_reason: EndReason | None = None
-        #: The server's words, if the reason is not known here.
-        self.unknown_reason = ""
+        #: The cause of the end in the words of the system, or of the server if its reason is not known here.
+        self.detail = ""
         #: True once the lock table answered.
         self.has_served = False
         self._owner = owner
@@ -165,14 +156,16 @@ class Session(asyncio.Protocol):
     # What the event loop calls.
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        assert isinstance(transport, asyncio.WriteTransport)
-        self._transport = transport
+        # The transports of uvloop have the methods of this class, but do not inherit from it.
+        self._transport = cast(asyncio.WriteTransport, transport)
         self._connected_at = self._loop.time()
 
     def connection_lost(self, exc: Exception | None) -> None:
-        self.end(EndReason.LOST)
+        self.end(EndReason.LOST, str(exc or ""))
 
     def data_received(self, data: bytes) -> None:
+        if self.end_reason is not None:
+            return
         self._input += data
         try:
             if not self.opened.done() and not self._take_challenge():
@@ -258,8 +251,7 @@ class Session(asyncio.Protocol):
         elif reason in _KNOWN_FAULTS or not _wire.is_unknown_reason(reason):
             self.end(EndReason.PROTOCOL)
         else:
-            self.unknown_reason = reason.decode("ascii")
-            self.end(EndReason.UNKNOWN)
+            self.end(EndReason.UNKNOWN, reason.decode("ascii"))
 
     def _refused(self) -> None:
         # Only the nodes of a cluster say this, and such a node announces itself before it serves.
@@ -328,7 +320,7 @@ class Session(asyncio.Protocol):
         _fail(call.answer, Indeterminate("there was no answer"))
         call.stop_timer()
         overdue = max(call.due, self._loop.time()) + LATE_ANSWER_TIMEOUT
-        call.timer = self._loop.call_at(overdue, self.end, EndReason.LOST)
+        call.timer = self._loop.call_at(overdue, self.end, EndReason.LOST, "no answer in time")
 
     def _withdraw(self, owner: int, call: _Acquire) -> None:
         if owner in self._acquires:
@@ -341,16 +333,27 @@ class Session(asyncio.Protocol):
     def _forget(self, owner: int, call: _Acquire) -> None:
         del self._acquires[owner]
         call.stop_timer()
+        if call.answer.done():
+            self._owner.withdrawn_call_answered()
 
-    async def release(self, key: bytes, token: int) -> ReleaseAnswer:
+    def withdraw_all(self) -> None:
+        """Ends all acquires for their callers. Their answers are still read."""
+        for owner, call in self._acquires.items():
+            self._give_up(owner, call)
+
+    def has_withdrawn(self) -> bool:
+        """Returns whether the server owes an answer to an acquire that has no caller."""
+        return any(call.answer.done() for call in self._acquires.values())
+
+    def release(self, key: bytes, token: int) -> asyncio.Future[ReleaseAnswer]:
         """Releases a grant."""
         answer: asyncio.Future[ReleaseAnswer] = self._loop.create_future()
         self._send_release(key, token, answer)
-        return await answer
+        return answer
 
     def _send_release(self, key: bytes, token: int, answer: asyncio.Future[ReleaseAnswer] | None) -> None:
         # The host may be gone, or the process may have been stopped.
-        timer = self._loop.call_later(RELEASE_ANSWER_TIMEOUT, self.end, EndReason.LOST)
+        timer = self._loop.call_later(RELEASE_ANSWER_TIMEOUT, self.end, EndReason.LOST, "no answer in time")
         self._releases.setdefault((token, key), deque()).append(_Release(answer, timer))
         self._write(_wire.encode_release(token, key))
 
@@ -382,11 +385,11 @@ class Session(asyncio.Protocol):
             self._transport.write(bytes(self._output))
         self._output.clear()
 
-    def end(self, reason: EndReason) -> None:
+    def end(self, reason: EndReason, detail: str = "") -> None:
         """Closes the connection, and ends all requests on it."""
         if self.end_reason is not None:
             return
-        self.end_reason = reason
+        self.end_reason, self.detail = reason, detail
         if self._transport is not None:
             self._flush()
             if reason is EndReason.LOST:
@@ -428,7 +431,7 @@ class Session(asyncio.Protocol):
         elif reason is EndReason.AUTH:
             _fail(call.answer, AuthRefused("the auth token was refused"))
         elif reason is EndReason.UNKNOWN:
-            _fail(call.answer, UnknownReason(self.unknown_reason, sent=True))
+            _fail(call.answer, UnknownReason(self.detail, sent=True))
         else:
             _fail(call.answer, Indeterminate("the connection was lost before the answer came"))
 

@@ -2,36 +2,43 @@
 
 ::
 
-    with ticketing.blocking.Broker(["127.0.0.1:5225"], auth_token="secret") as broker:
-        with broker.lock("order-1", wait=5, lease=30) as ticket:
+    with ticketing.blocking.Client(["127.0.0.1:5225"], auth_token="secret") as client:
+        with client.lock("order-1", wait=5, lease=30) as ticket:
             ...  # the work, with ticket.token as the fencing token of every write
 
-A broker has a thread of its own, in which an event loop runs the asyncio client. All methods can be called
-from any thread.
+A client has one thread, in which an event loop runs the asyncio client. All methods can be called from any thread,
+and in a forked child, which makes its own connections.
 """
 
 from __future__ import annotations
 
 import asyncio
-import concurrent.futures
 import contextlib
+import contextvars
+import functools
+import inspect
+import os
 import ssl
-import threading
-from collections.abc import Coroutine, Iterable, Iterator
-from types import TracebackType
-from typing import Any, TypeVar
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from typing import TYPE_CHECKING, Any, TypeVar, cast
 
-from . import _broker
-from ._broker import ReleaseOutcome
-from ._errors import Closed, Error, LockLost
+from . import _client, _settings, _ticket
+from ._backend import ReleaseOutcome
+from ._errors import Closed, LockLost, LockTimeout
+from ._runner import Call, Runner
 
-__all__ = ["Broker", "Ticket"]
+if TYPE_CHECKING:
+    from typing_extensions import Self
 
-Result = TypeVar("Result")
+__all__ = ["Broker", "Client", "Ticket", "current_ticket"]
+
+Function = TypeVar("Function", bound=Callable[..., Any])
+
+_CURRENT_TICKET: contextvars.ContextVar[Ticket] = contextvars.ContextVar("ticketing.blocking.current_ticket")
 
 
-class Broker:
-    """A client of one server or cluster. See :class:`ticketing.Broker` for the arguments."""
+class Client:
+    """A client of one server or cluster. See :class:`ticketing.Client` for the arguments."""
 
     def __init__(
         self,
@@ -39,79 +46,119 @@ class Broker:
         *,
         auth_token: str | bytes = b"",
         tls: ssl.SSLContext | None = None,
+        follow_leader: bool = False,
     ) -> None:
-        self._broker = _broker.Broker(addresses, auth_token=auth_token, tls=tls)
-        self._loop = asyncio.new_event_loop()
-        self._thread = threading.Thread(target=self._loop.run_forever, name="ticketing", daemon=True)
-        self._thread.start()
+        self._runner = Runner(_client.Client(addresses, auth_token=auth_token, tls=tls, follow_leader=follow_leader))
 
-    def __enter__(self) -> Broker:
+    @classmethod
+    def from_env(cls, environ: Mapping[str, str] | None = None) -> Self:
+        """Returns a client that is configured like the command line, see :meth:`ticketing.Client.from_env`."""
+        return cls(**_settings.from_environment(environ))
+
+    def __enter__(self) -> Self:
         return self
 
-    def __exit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        trace: TracebackType | None,
-    ) -> None:
+    def __exit__(self, *_: object) -> None:
         self.close()
 
     def acquire(self, key: str, *, wait: float = 10.0, lease: float = 30.0, work_budget: float = 0.0) -> Ticket:
-        """Acquires a lock, see :meth:`ticketing.Broker.acquire`. An exception that comes meanwhile, like
+        """Acquires a lock, see :meth:`ticketing.Client.acquire`. An exception that comes meanwhile, like
         ``KeyboardInterrupt``, withdraws the request."""
-        ticket = self._run(self._broker.acquire(key, wait=wait, lease=lease, work_budget=work_budget))
-        return Ticket(self, ticket)
+        client = self._runner.client
+        call = Call(self._runner, lambda: client.acquire(key, wait=wait, lease=lease, work_budget=work_budget))
+        try:
+            return Ticket(self._runner, call.run())
+        except BaseException:
+            call.undo(_give_back)
+            raise
+
+    def try_acquire(self, key: str, *, lease: float = 30.0, work_budget: float = 0.0) -> Ticket | None:
+        """Acquires the lock if it is free. Returns None if others hold it."""
+        try:
+            return self.acquire(key, wait=0, lease=lease, work_budget=work_budget)
+        except LockTimeout:
+            return None
 
     @contextlib.contextmanager
     def lock(self, key: str, *, wait: float = 10.0, lease: float = 30.0, work_budget: float = 0.0) -> Iterator[Ticket]:
         """Holds a lock while a block runs. :class:`ticketing.LockLost` is raised at its end if another client
-        may have held the lock before. Nothing ends the block earlier: see :meth:`Ticket.remaining`."""
-        ticket = self.acquire(key, wait=wait, lease=lease, work_budget=work_budget)
+        may have held the lock before. Nothing ends the block earlier: see :meth:`Ticket.remaining`. The block may
+        release the ticket early. A child that is forked in the block leaves the release to its parent."""
+        client = self._runner.client
+        call = Call(self._runner, lambda: client.acquire(key, wait=wait, lease=lease, work_budget=work_budget))
+        process = os.getpid()
+        ticket = None
         try:
+            ticket = Ticket(self._runner, call.run())
             yield ticket
-        except BaseException:
-            with contextlib.suppress(Error):
-                ticket.release()
+            was_held = os.getpid() != process or ticket._finish()
+        except BaseException as error:
+            if os.getpid() == process:
+                call.undo(_give_back)
+                # The garbage collector raises GeneratorExit in any thread, also in the one that must answer.
+                if ticket is not None and not isinstance(error, GeneratorExit):
+                    ticket._finish()
             raise
-        within_lease = ticket.remaining() > 0
-        try:
-            outcome = ticket.release()
-        except Error:
-            outcome = ReleaseOutcome.OVER
-        if outcome is ReleaseOutcome.NOT_CURRENT or (outcome is ReleaseOutcome.OVER and not within_lease):
+        if not was_held:
             raise LockLost("the lock was lost before the work was done")
+
+    @contextlib.contextmanager
+    def try_lock(self, key: str, *, lease: float = 30.0, work_budget: float = 0.0) -> Iterator[Ticket | None]:
+        """Like :meth:`lock`, but the block gets None at once if others hold the lock."""
+        with contextlib.ExitStack() as stack:
+            try:
+                ticket = stack.enter_context(self.lock(key, wait=0, lease=lease, work_budget=work_budget))
+            except LockTimeout:
+                ticket = None
+            yield ticket
+
+    def locked(
+        self, key: str | Callable[..., str], *, wait: float = 10.0, lease: float = 30.0, work_budget: float = 0.0
+    ) -> Callable[[Function], Function]:
+        """Returns a decorator that runs a function under :meth:`lock`. ``key`` may be a function of the same
+        arguments. :func:`current_ticket` returns the ticket."""
+
+        def decorate(function: Function) -> Function:
+            deferred = (inspect.iscoroutinefunction, inspect.isgeneratorfunction, inspect.isasyncgenfunction)
+            if any(is_deferred(function) for is_deferred in deferred):
+                raise TypeError(f"the body of {function!r} would run after the lock is released")
+
+            @functools.wraps(function)
+            def run_locked(*args: Any, **kwargs: Any) -> Any:
+                name = key if isinstance(key, str) else key(*args, **kwargs)
+                with self.lock(name, wait=wait, lease=lease, work_budget=work_budget) as ticket:
+                    outer = _CURRENT_TICKET.set(ticket)
+                    try:
+                        return function(*args, **kwargs)
+                    finally:
+                        _CURRENT_TICKET.reset(outer)
+
+            return cast(Function, run_locked)
+
+        return decorate
 
     def release(self, key: str, token: int) -> ReleaseOutcome:
         """Releases a grant by its token. It is tried for 5 s."""
-        return self._run(self._broker.release(key, token))
+        return self._runner.run(lambda: self._runner.client.release(key, token))
+
+    def wait_ready(self, timeout: float = 5.0) -> None:
+        """Returns once a leader serves, see :meth:`ticketing.Client.wait_ready`."""
+        self._runner.run(lambda: self._runner.client.wait_ready(timeout))
 
     def close(self) -> None:
-        """Finishes the releases under way, for at most 5 s, and closes all connections."""
-        if self._loop.is_closed():
-            return
-        self._run(self._broker.close())
-        self._loop.call_soon_threadsafe(self._loop.stop)
-        self._thread.join()
-        self._loop.close()
+        """Ends the calls that wait, finishes the releases and closes all connections. This takes at most 5 s."""
+        self._runner.close()
 
-    def _run(self, call: Coroutine[Any, Any, Result]) -> Result:
-        if self._loop.is_closed():
-            call.close()
-            raise Closed("the broker is closed")
-        running: concurrent.futures.Future[Result] = asyncio.run_coroutine_threadsafe(call, self._loop)
-        try:
-            return running.result()
-        except BaseException:
-            # Without effect if it is the call's own.
-            running.cancel()
-            raise
+
+#: The former name of :class:`Client`.
+Broker = Client
 
 
 class Ticket:
     """A lock that is held until :meth:`remaining` is 0."""
 
-    def __init__(self, broker: Broker, ticket: _broker.Ticket) -> None:
-        self._broker = broker
+    def __init__(self, runner: Runner, ticket: _ticket.Ticket) -> None:
+        self._runner = runner
         self._ticket = ticket
         #: The lock's name.
         self.key = ticket.key
@@ -119,18 +166,40 @@ class Ticket:
         self.token = ticket.token
 
     def remaining(self) -> float:
-        """Returns the seconds for which the lock is surely still held."""
+        """Returns the seconds for which the lock is surely still held: 0 once a release has started."""
         return self._ticket.remaining()
 
     def wait_lease_over(self, timeout: float) -> bool:
         """Waits until the lease is over, for at most ``timeout`` seconds. Returns whether it is."""
-        with contextlib.suppress(asyncio.TimeoutError):
-            self._broker._run(asyncio.wait_for(self._ticket.lease_over(), timeout))
-        return self.remaining() == 0
+
+        async def wait() -> None:
+            with contextlib.suppress(asyncio.TimeoutError):
+                await asyncio.wait_for(self._ticket.lease_over(), timeout)
+
+        self._runner.run(wait)
+        return self._ticket._grant.remaining() == 0
 
     def release(self) -> ReleaseOutcome:
         """Releases the lock. It is tried for 5 s. After an error the lock ends with its lease."""
-        return self._broker._run(self._ticket.release())
+        return self._runner.run(self._ticket.release)
 
     def __repr__(self) -> str:
         return repr(self._ticket)
+
+    def _finish(self) -> bool:
+        try:
+            return self._runner.run(self._ticket._finish)
+        except Closed:
+            return self.remaining() > 0 or self._ticket._is_released_in_time
+
+
+def current_ticket() -> Ticket:
+    """Returns the ticket of the innermost running function that has the decorator :meth:`Client.locked`."""
+    ticket = _CURRENT_TICKET.get(None)
+    if ticket is None:
+        raise LookupError("no function with the decorator Client.locked is running")
+    return ticket
+
+
+def _give_back(ticket: _ticket.Ticket) -> None:
+    ticket._release_in_background()

@@ -68,5 +68,18 @@ class Locks(unittest.IsolatedAsyncioTestCase):
 
         async with Server() as server:
             outcomes = await asyncio.get_running_loop().run_in_executor(None, work, server.address)
-            self.assertEqual(outcomes[0], ticketing.ReleaseOutcome.RELEASED)
-            self.assertEqual(server.released, ["a", "b", "b"])
+            self.assertEqual(outcomes, (ticketing.ReleaseOutcome.RELEASED, ticketing.ReleaseOutcome.NOT_CURRENT))
+            self.assertEqual(server.released, ["a", "b"])
+
+    async def test_a_client_that_follows_is_ready_at_the_leader_that_a_node_names(self):
+        async with Server() as leader, Server(leader=leader.address) as follower:
+            async with ticketing.Client([follower.address]) as client:
+                with self.assertRaises(ticketing.NoLeader):
+                    await client.wait_ready(2)
+            self.assertEqual(leader.connections, 0)
+            with self.assertLogs("ticketing", "DEBUG") as log:
+                async with ticketing.Client([follower.address], follow_leader=True) as client:
+                    await client.wait_ready(60)
+                    await client.acquire("a", wait=60)
+            self.assertEqual(leader.asked, ["a"])
+            self.assertIn(f"DEBUG:ticketing:connected to {leader.address}", log.output)

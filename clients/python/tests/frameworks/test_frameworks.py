@@ -1,0 +1,89 @@
+"""The installed client in the servers that Python programs are deployed in. `clients/test python` runs this."""
+
+import asyncio
+import contextlib
+import os
+import signal
+import socket
+import ssl
+import subprocess
+import sys
+import time
+import urllib.request
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import pytest
+import uvloop
+
+import ticketing
+
+CALLS = 6
+PATIENCE = 120
+
+
+@pytest.fixture
+def start(ticketing_server, tmp_path):
+    """Starts a module in a process group of its own, with the server in its environment."""
+    environment = {
+        **os.environ,
+        "TICKETING_ADDRS": ",".join(ticketing_server.addresses),
+        "TICKETING_AUTH_TOKEN": ticketing_server.auth_token,
+        "PYTHONPATH": str(Path(__file__).parent),
+        "HOME": str(tmp_path),
+        "XDG_RUNTIME_DIR": str(tmp_path),
+        "CALLS": str(CALLS),
+    }
+    processes = []
+
+    def start(command, *descriptors):
+        options = {"cwd": tmp_path, "env": environment, "pass_fds": descriptors, "start_new_session": True}
+        processes.append(subprocess.Popen([sys.executable, "-m", *command.split()], **options))
+
+    yield start
+    for process in processes:
+        with contextlib.suppress(ProcessLookupError):
+            os.killpg(process.pid, signal.SIGKILL)
+        process.wait()
+
+
+@pytest.mark.parametrize(
+    ("command", "place"),
+    [
+        ("uvicorn asgi_app:app --lifespan off --fd {}", "uvloop"),
+        ("gunicorn wsgi_app:app --preload --workers 2 --bind fd://{}", "worker"),
+    ],
+)
+def test_every_request_gets_the_lock(start, command, place):
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        url = f"http://127.0.0.1:{listener.getsockname()[1]}/"
+        start(command.format(listener.fileno()), listener.fileno())
+
+    def request(_):
+        with urllib.request.urlopen(url, timeout=PATIENCE) as response:
+            return response.read().decode()
+
+    with ThreadPoolExecutor(CALLS) as pool:
+        assert set(pool.map(request, range(CALLS))) == {f"{place} {token + 1}" for token in range(CALLS)}
+
+
+def test_every_task_of_a_prefork_worker_gets_the_lock(start, tmp_path):
+    start("celery --app celery_app worker --pool prefork --concurrency 2 --without-mingle --without-gossip")
+    until = time.monotonic() + PATIENCE
+    while len(list(tmp_path.glob("*.done"))) < CALLS and time.monotonic() < until:
+        time.sleep(0.05)
+    assert {file.stem for file in tmp_path.glob("*.done")} == {f"worker-{token + 1}" for token in range(CALLS)}
+
+
+def test_uvloop_resolves_names_and_reports_a_tls_failure(ticketing_server):
+    addresses = [address.replace("127.0.0.1", "localhost") for address in ticketing_server.addresses]
+
+    async def use():
+        async with ticketing.Client(addresses, auth_token=ticketing_server.auth_token) as client:
+            await client.wait_ready(PATIENCE)
+        async with ticketing.Client(addresses, tls=ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)) as client:
+            with pytest.raises(ticketing.TlsError):
+                await client.wait_ready(PATIENCE)
+        assert asyncio.all_tasks() == {asyncio.current_task()}
+
+    uvloop.run(use())
