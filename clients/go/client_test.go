@@ -1,65 +1,21 @@
 package ticketing
 
 import (
-	"bufio"
 	"context"
-	"encoding/binary"
 	"errors"
-	"io"
 	"net"
+	"os"
+	"path/filepath"
+	"reflect"
+	"strings"
 	"testing"
 	"time"
 )
 
-// serve plays a server that grants every lock. The grants of the key "lost" are over before they are released.
+// serve returns a client of a new server.
 func serve(t *testing.T) *Client {
-	t.Helper()
-	listener, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { listener.Close() })
-	go func() {
-		for {
-			conn, err := listener.Accept()
-			if err != nil {
-				return
-			}
-			go answer(conn)
-		}
-	}()
-	client, err := New(Config{Addresses: []string{listener.Addr().String()}})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(client.Close)
-	return client
+	return newClient(t, Config{Addresses: []string{newServer(t, nil).address}})
 }
-
-func answer(conn net.Conn) {
-	defer conn.Close()
-	input := bufio.NewReader(conn)
-	_, _ = io.WriteString(conn, "SHA-256 aB3dEf_g\n")
-	_, _ = input.ReadString('\n')
-	for token := uint64(1); ; token++ {
-		op, err := input.ReadByte()
-		if err != nil {
-			return
-		}
-		header := make([]byte, map[byte]int{'A': 10, 'R': 8}[op])
-		_, _ = io.ReadFull(input, header)
-		key, _ := input.ReadString('\n')
-		switch {
-		case op == 'A':
-			header = append(binary.BigEndian.AppendUint64(nil, token), header[2:]...)
-		case key == "lost\n" || key == probeKey+"\n":
-			op = 'N'
-		}
-		_, _ = conn.Write(append(append([]byte{op}, header...), key...))
-	}
-}
-
-var options = Options{Wait: time.Minute, Lease: 30 * time.Second}
 
 func TestWorkUnderALockIsFollowedByTheRelease(t *testing.T) {
 	client := serve(t)
@@ -122,10 +78,7 @@ func TestArgumentsAreCheckedBeforeAnythingIsSent(t *testing.T) {
 }
 
 func TestACallEndsWithItsContextAndWithItsClient(t *testing.T) {
-	client, err := New(Config{Addresses: []string{"127.0.0.1:1"}})
-	if err != nil {
-		t.Fatal(err)
-	}
+	client := newClient(t, Config{Addresses: []string{listen(t, func(net.Conn) {})}})
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
 	if _, err := client.Acquire(ctx, "a", options); !errors.Is(err, context.Canceled) {
@@ -135,5 +88,62 @@ func TestACallEndsWithItsContextAndWithItsClient(t *testing.T) {
 	client.Close()
 	if _, err := client.Acquire(context.Background(), "a", options); !errors.Is(err, ErrClosed) {
 		t.Errorf("got %v", err)
+	}
+}
+
+// messages is a Logger.
+type messages chan string
+
+func (m messages) Debug(msg string, _ ...any) { m.Warn(msg) }
+func (m messages) Warn(msg string, _ ...any) {
+	select {
+	case m <- msg:
+	default:
+	}
+}
+
+func TestAClientThatFollowsIsReadyAtTheLeaderThatANodeNames(t *testing.T) {
+	t.Parallel()
+	leader := newServer(t, nil)
+	addresses := []string{listen(t, follow(leader.address))}
+	short, cancel := context.WithTimeout(context.Background(), 2*time.Second)
+	defer cancel()
+	if err := newClient(t, Config{Addresses: addresses}).WaitReady(short); !errors.Is(err, ErrNoLeader) {
+		t.Errorf("got %v", err)
+	}
+	log := make(messages, 1)
+	client := newClient(t, Config{Addresses: addresses, FollowLeader: true, Logger: log})
+	long, cancel := context.WithTimeout(context.Background(), time.Minute)
+	defer cancel()
+	if err := client.WaitReady(long); err != nil {
+		t.Fatal(err)
+	}
+	if message := <-log; message != "ticketing: connected" {
+		t.Errorf("got %q", message)
+	}
+}
+
+func TestTheVariablesOfTheCommandLineAreRead(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "token")
+	if err := os.WriteFile(file, []byte("\nnew\r\nold\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	good := map[string]string{"ADDRS": "a:1, b:2", "AUTH_TOKEN_FILE": file, "FOLLOW": "true", "AUTH_TOKEN": "", "CA": ""}
+	for name, value := range good {
+		t.Setenv("TICKETING_"+name, value)
+	}
+	expected := Config{Addresses: []string{"a:1", "b:2"}, AuthToken: []byte("new"), FollowLeader: true}
+	if config, err := ConfigFromEnv(); err != nil || !reflect.DeepEqual(config, expected) {
+		t.Errorf("got %v, %v", config, err)
+	}
+	bad := map[string]string{
+		"ADDRS": "http://a:1", "AUTH_TOKEN_FILE": file + "x", "FOLLOW": "maybe", "AUTH_TOKEN": "a", "CA": file,
+	}
+	for name, value := range bad {
+		t.Setenv("TICKETING_"+name, value)
+		if _, err := ConfigFromEnv(); !errors.Is(err, ErrInvalidInput) || !strings.Contains(err.Error(), "TICKETING_"+name) {
+			t.Errorf("%s: %v", name, err)
+		}
+		t.Setenv("TICKETING_"+name, good[name])
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/tls"
 	"errors"
+	"io"
 	"math/rand"
 	"net"
 	"time"
@@ -23,42 +24,59 @@ const (
 	workingAfter = 5 * time.Second
 )
 
+// A connector keeps one address connected.
+type connector struct {
+	index   int
+	address string
+	// dialNow ends the pause before the next dial.
+	dialNow chan struct{}
+	// failure is the reason why the address is not connected; nil if it is, or was not tried yet. mu guards it.
+	failure error
+}
+
+// startConnector starts to dial the node at index. The caller has the lock mu.
+func (c *connections) startConnector(index int) {
+	c.connectors[index] = &connector{index: index, address: c.routes.nodes[index].address, dialNow: make(chan struct{}, 1)}
+	c.tasks.Add(1)
+	go c.keepConnected(c.connectors[index])
+}
+
 // keepConnected dials, waits for the end of the connection, and dials again until the client is closed. The pauses
 // are random, so that many clients do not come back to a node at the same moment.
-func (c *Client) keepConnected(index int) {
+func (c *connections) keepConnected(node *connector) {
 	defer c.tasks.Done()
-	ctx, cancel := context.WithCancel(context.Background())
-	defer cancel()
-	go func() {
-		select {
-		case <-c.closed:
-			cancel()
-		case <-ctx.Done():
-		}
-	}()
-	random := rand.New(rand.NewSource(time.Now().UnixNano() + int64(index)))
-	failures := 0
-	for {
+	random := rand.New(rand.NewSource(time.Now().UnixNano() + int64(node.index)))
+	failures, logged := 0, ""
+	for c.running.Err() == nil {
 		started := time.Now()
-		if session := c.dial(ctx, index); session != nil {
+		session := c.dial(node)
+		if session != nil {
+			c.config.Logger.Debug("ticketing: connected", "address", node.address)
 			<-session.ended
-			c.mu.Lock()
-			hasServed := session.hasServed
-			c.mu.Unlock()
-			if hasServed || time.Since(started) >= workingAfter {
-				failures = 0
-			}
 		}
-		timer := time.NewTimer(pause(failures, random.Float64()))
-		failures++
-		select {
-		case <-timer.C:
-		case <-c.dialNow[index]:
-			timer.Stop()
-		case <-c.closed:
-			timer.Stop()
+		c.mu.Lock()
+		failure := node.failure
+		hasWorked := session != nil && (session.hasServed || time.Since(started) >= workingAfter)
+		isDropped := session == nil && c.routes.stopFollowing(node.index)
+		if isDropped {
+			c.connectors[node.index] = nil
+		}
+		c.mu.Unlock()
+		if isDropped || c.running.Err() != nil {
 			return
 		}
+		if hasWorked {
+			failures, logged = 0, ""
+		}
+		// A node that stays down is reported once. A refusal is part of every change of leader.
+		log := c.config.Logger.Debug
+		if failure.Error() != logged && failure != ErrNoLeader {
+			log = c.config.Logger.Warn
+		}
+		log("ticketing: no connection", "address", node.address, "error", failure)
+		logged = failure.Error()
+		sleep(pause(failures, random.Float64()), node.dialNow, c.running.Done())
+		failures++
 	}
 }
 
@@ -75,42 +93,74 @@ func pause(failures int, share float64) time.Duration {
 }
 
 // dial makes an authenticated connection. It returns nil if that fails, and notes why.
-func (c *Client) dial(ctx context.Context, index int) *session {
-	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
+func (c *connections) dial(node *connector) *session {
+	ctx, cancel := context.WithTimeout(c.running, connectTimeout)
 	defer cancel()
-	conn, err := c.connect(ctx, c.config.Addresses[index])
+	conn, err := c.connect(ctx, node.address)
 	var roundTrip time.Duration
 	var input []byte
 	reason, text := endLost, ""
 	if err == nil {
-		deadline, _ := ctx.Deadline()
-		_ = conn.SetDeadline(deadline)
+		stop := interruptWhenDone(ctx, conn)
 		roundTrip, input, reason, text, err = authenticate(conn, c.config.AuthToken)
-		_ = conn.SetDeadline(time.Time{})
+		stop()
 		if err != nil {
 			conn.Close()
 		}
 	} else if isTLSFault(err) {
-		reason = endProtocol
+		reason = endTLS
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if err != nil {
-		c.disconnected(index, reason, text)
+		if text == "" {
+			text = describe(err)
+		}
+		c.disconnected(node.index, reason, text)
 		return nil
 	}
-	if c.isClosed {
+	if c.running.Err() != nil {
 		conn.Close()
 		return nil
 	}
-	session := c.start(index, conn, roundTrip, input)
-	c.failures[index] = nil
-	c.routes.connected(index, session, time.Now())
+	session := c.start(node.index, conn, roundTrip, input)
+	node.failure = nil
+	c.routes.connected(node.index, session, time.Now())
 	c.notify()
 	return session
 }
 
-func (c *Client) connect(ctx context.Context, address string) (net.Conn, error) {
+// interruptWhenDone makes reads and writes fail once ctx has ended, until stop is called.
+func interruptWhenDone(ctx context.Context, conn net.Conn) (stop func()) {
+	stopping, stopped := make(chan struct{}), make(chan struct{})
+	go func() {
+		defer close(stopped)
+		select {
+		case <-ctx.Done():
+			_ = conn.SetDeadline(time.Now())
+		case <-stopping:
+		}
+	}()
+	return func() {
+		close(stopping)
+		<-stopped
+		_ = conn.SetDeadline(time.Time{})
+	}
+}
+
+// describe returns the text of a failure without the local port, so that equal failures have equal texts.
+func describe(err error) string {
+	var operation *net.OpError
+	switch {
+	case errors.Is(err, io.EOF):
+		return "the server closed the connection during the handshake"
+	case errors.As(err, &operation):
+		return operation.Err.Error()
+	}
+	return err.Error()
+}
+
+func (c *connections) connect(ctx context.Context, address string) (net.Conn, error) {
 	dialer := net.Dialer{KeepAlive: keepAliveInterval}
 	if c.config.TLS == nil {
 		return dialer.DialContext(ctx, "tcp", address)
@@ -122,7 +172,9 @@ func (c *Client) connect(ctx context.Context, address string) (net.Conn, error) 
 // isTLSFault tells whether the other end does not speak TLS, or has a certificate that is not accepted.
 func isTLSFault(err error) bool {
 	var network net.Error
-	return !errors.As(err, &network) && !errors.Is(err, context.Canceled)
+	// A server that is full or stopping closes the connection, and so does a proxy without a backend.
+	isEOF := errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF)
+	return !isEOF && !errors.As(err, &network) && !errors.Is(err, context.Canceled)
 }
 
 var errHandshake = errors.New("the handshake failed")

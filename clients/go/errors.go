@@ -23,10 +23,14 @@ var (
 	ErrNotConnected = errors.New("no server could be reached")
 	// ErrNoLeader: no server that leads took the request in time. Others may hold the lock or not.
 	ErrNoLeader = errors.New("no server that leads took the request")
-	// ErrProtocol: the other end does not speak the protocol, or its certificate is not accepted.
+	// ErrProtocol: the other end does not speak the protocol.
 	ErrProtocol = errors.New("the server does not speak the protocol")
+	// ErrTLS: the certificate is not trusted, or the server does not use TLS. It also matches ErrProtocol.
+	ErrTLS error = tlsError{}
 	// ErrClosed: the client is closed.
 	ErrClosed = errors.New("the client is closed")
+	// ErrLeaseOver: the lease ended before the work under WithLock did.
+	ErrLeaseOver = errors.New("the lease ended before the work did")
 	// ErrLockLost: the work was done, but another client may have held the lock before its end.
 	ErrLockLost = errors.New("the lock was lost before the work was done")
 )
@@ -34,7 +38,7 @@ var (
 // IsDefinitive reports whether a call that ended with err surely changed nothing that lasts, and never
 // will. After any other error the lock may stay held until its lease ends, by a grant that no caller got.
 func IsDefinitive(err error) bool {
-	for _, unknown := range []error{ErrIndeterminate, ErrInsufficientLease, ErrLockLost} {
+	for _, unknown := range []error{ErrIndeterminate, ErrInsufficientLease, ErrLeaseOver, ErrLockLost} {
 		if errors.Is(err, unknown) {
 			return false
 		}
@@ -56,9 +60,14 @@ func (e *UnknownReasonError) Error() string {
 	return fmt.Sprintf("the server refused for a reason that this client does not know: %s", e.Reason)
 }
 
-// A withdrawnError is that of a call whose context ended when its request may have been sent.
-type withdrawnError struct{ cause error }
+// A causedError matches both its kind and its cause.
+type causedError struct{ kind, cause error }
 
-func (e *withdrawnError) Error() string        { return fmt.Sprintf("%v: %v", ErrIndeterminate, e.cause) }
-func (e *withdrawnError) Is(target error) bool { return target == ErrIndeterminate }
-func (e *withdrawnError) Unwrap() error        { return e.cause }
+func (e *causedError) Error() string        { return fmt.Sprintf("%v: %v", e.kind, e.cause) }
+func (e *causedError) Is(target error) bool { return errors.Is(e.kind, target) }
+func (e *causedError) Unwrap() error        { return e.cause }
+
+type tlsError struct{}
+
+func (tlsError) Error() string        { return "the TLS handshake failed" }
+func (tlsError) Is(target error) bool { return target == ErrProtocol }

@@ -27,10 +27,13 @@ const none = -1
 //     soon as it can serve.
 //
 // Where no node announces a leader at a known address (a single server), any connection is tried after a short
-// pause. Addresses that are not configured are never dialled.
+// pause. An address that is not configured is dialled only by a client that follows the leader. It is dropped when a
+// dial fails and no node names it as the leader any more.
 type routes struct {
-	nodes  []node
-	leader int
+	// nodes are the configured ones, then the followed ones. A place without an address is free.
+	nodes      []node
+	configured int
+	leader     int
 	// served is the node that answered last, if no connected one counts as the leader.
 	served          int
 	leaderlessSince time.Time
@@ -52,7 +55,7 @@ type node struct {
 }
 
 func newRoutes(addresses []string) routes {
-	r := routes{leader: none, served: none}
+	r := routes{configured: len(addresses), leader: none, served: none}
 	for _, address := range addresses {
 		r.nodes = append(r.nodes, node{address: address, leader: none})
 	}
@@ -70,11 +73,50 @@ func (r *routes) isConnected() bool {
 
 func (r *routes) find(address string) int {
 	for i := range r.nodes {
-		if r.nodes[i].address == address {
+		if address != "" && r.nodes[i].address == address {
 			return i
 		}
 	}
 	return none
+}
+
+// follow adds the address of a leader, if it is new and there is room. It returns its index, or none.
+func (r *routes) follow(address string) int {
+	if r.find(address) != none {
+		return none
+	}
+	for index := r.configured; index < r.configured+followedMax; index++ {
+		if index == len(r.nodes) {
+			r.nodes = append(r.nodes, node{})
+		}
+		if r.nodes[index].address == "" {
+			r.nodes[index] = node{address: address, leader: none}
+			return index
+		}
+	}
+	return none
+}
+
+// stopFollowing drops a followed address that cannot be dialled, unless it is named as the leader. It reports whether
+// it did.
+func (r *routes) stopFollowing(index int) bool {
+	if index < r.configured {
+		return false
+	}
+	for i := range r.nodes {
+		if r.nodes[i].session != nil && r.nodes[i].leader == index {
+			return false
+		}
+	}
+	r.nodes[index] = node{leader: none}
+	return true
+}
+
+// isOtherNode reports whether address is surely not the node at index. A configured address may be another name of a
+// followed one.
+func (r *routes) isOtherNode(index int, address string) bool {
+	other := r.find(address)
+	return other != none && other != index && (other < r.configured || index >= r.configured)
 }
 
 // leaderSession returns the connection to the node that counts as the leader, if there is one.

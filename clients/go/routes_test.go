@@ -83,3 +83,17 @@ func TestTheLeaderIsFoundWhateverWasAnnouncedBefore(t *testing.T) {
 		}
 	}
 }
+
+func TestFollowedAddressesAreBoundedAndADeadOneMakesRoom(t *testing.T) {
+	r, _ := connectedRoutes("a")
+	for index := 1; index <= followedMax; index++ {
+		address := string(rune('a' + index))
+		if r.follow(address) != index || r.follow(address) != none {
+			t.Fatalf("%s is not followed exactly once", address)
+		}
+	}
+	r.leaderAnnounced(0, "b", begin)
+	if r.follow("z") != none || r.stopFollowing(0) || r.stopFollowing(1) || !r.stopFollowing(2) || r.follow("z") != 2 {
+		t.Errorf("got %v", r.nodes)
+	}
+}

@@ -37,6 +37,8 @@ const (
 	// endAuth: the server refused the auth token, and all that was sent behind it.
 	endAuth
 	endProtocol
+	// endTLS: the TLS handshake failed in a way that a retry does not fix.
+	endTLS
 	// endUnknown: the server gave a reason that is not known here.
 	endUnknown
 )
@@ -61,7 +63,7 @@ var errRefusedInQueue = errors.New("refused in the queue")
 // they decide. So if a release is answered before the grant, it was also sent before the grant. While an acquire
 // waits, a release of token 0 is sent each second, which changes nothing.
 type session struct {
-	client    *Client
+	client    *connections
 	index     int
 	conn      net.Conn
 	roundTrip time.Duration
@@ -101,22 +103,6 @@ type acquireAnswer struct {
 	err   error
 }
 
-// A grant is a lock that was granted.
-type grant struct {
-	key   string
-	token uint64
-	lease time.Duration
-	// since is surely not after the grant.
-	since reading
-}
-
-func (g grant) remaining() time.Duration {
-	if left := g.lease - readClocks().since(g.since); left > 0 {
-		return left
-	}
-	return 0
-}
-
 type releaseID struct {
 	token uint64
 	key   string
@@ -145,7 +131,7 @@ const (
 
 // start makes a session of a connection that is through its handshake. input is what was read behind it. The
 // caller has the client's lock.
-func (c *Client) start(index int, conn net.Conn, roundTrip time.Duration, input []byte) *session {
+func (c *connections) start(index int, conn net.Conn, roundTrip time.Duration, input []byte) *session {
 	s := &session{
 		client:    c,
 		index:     index,
@@ -235,9 +221,8 @@ func (s *session) take(r reply) {
 	case 'N':
 		s.released(r.number, r.body, releaseNotCurrent)
 	case 'L':
-		leader := s.client.routes.find(r.body)
-		s.mayHaveLed = s.mayHaveLed || leader == none || leader == s.index
 		s.client.leaderAnnounced(s.index, r.body)
+		s.mayHaveLed = s.mayHaveLed || !s.client.routes.isOtherNode(s.index, r.body)
 		return
 	case 'M':
 		s.client.moved(s.index, r.body)
@@ -249,6 +234,7 @@ func (s *session) take(r reply) {
 	}
 	if !s.hasServed && !s.isEnded {
 		s.hasServed = true
+		s.client.referredTo = ""
 		s.client.routes.hasServed(s.index)
 		s.client.notify()
 	}
@@ -257,7 +243,7 @@ func (s *session) take(r reply) {
 func (s *session) takeError(reason string) {
 	switch {
 	case reason == "no_leader":
-		s.client.routes.isCluster = true
+		s.client.routes.isCluster, s.client.referredTo = true, ""
 		s.refused()
 	case reason == "not_active":
 		s.end(endRefused, "")
@@ -313,6 +299,7 @@ func (s *session) notAcquired(owner uint64, key string, err error) {
 
 func (s *session) forget(owner uint64, call *acquireCall) {
 	delete(s.acquires, owner)
+	s.client.notifyClose()
 	call.isAnswered = true
 	if call.abandoned != nil {
 		call.abandoned.Stop()
@@ -364,7 +351,7 @@ func (s *session) acquire(
 ) (grant, error) {
 	c := s.client
 	c.mu.Lock()
-	if s.isEnded {
+	if s.isEnded || c.isClosing {
 		c.mu.Unlock()
 		return grant{}, errRefused
 	}
@@ -394,7 +381,9 @@ func (s *session) acquire(
 	case answer := <-call.answer:
 		return answer.grant, answer.err
 	case <-ctx.Done():
-		return grant{}, s.giveUp(owner, call, &withdrawnError{ctx.Err()})
+		return grant{}, s.giveUp(owner, call, &causedError{ErrIndeterminate, ctx.Err()})
+	case <-c.closing:
+		return grant{}, s.giveUp(owner, call, ErrIndeterminate)
 	case <-timer.C:
 	}
 	c.mu.Lock()
@@ -553,7 +542,7 @@ func (s *session) lastAnswer(call *acquireCall, reason endReason, text string) e
 		case call.isLate && wasQueued:
 			return ErrTimeout
 		case call.isLate:
-			return ErrNoLeader
+			return s.client.noLeader()
 		case wasQueued:
 			return errRefusedInQueue
 		}

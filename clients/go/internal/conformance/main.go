@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"os"
 	"strconv"
-	"strings"
 	"sync"
 	"time"
 
@@ -20,6 +19,7 @@ type instruction struct {
 	Call  string `json:"call"`
 	Do    string `json:"do"`
 	Key   string `json:"key"`
+	Token uint64 `json:"token,string"`
 	Wait  int    `json:"wait_s"`
 	Lease int    `json:"lease_s"`
 }
@@ -85,24 +85,29 @@ func hold(ctx context.Context, client *ticketing.Client, told instruction, relea
 	case <-release:
 	}
 	released, err := ticket.Release(ctx)
+	reportRelease(told.Call, released, ticket.Remaining(), err)
+}
+
+func reportRelease(name string, released ticketing.ReleaseOutcome, remaining time.Duration, err error) {
 	switch {
 	case err != nil:
-		reportError(told.Call, err)
+		reportError(name, err)
 	case released == ticketing.Released:
-		report(outcome{Call: told.Call, Outcome: "released"})
+		report(outcome{Call: name, Outcome: "released", RemainingMs: remaining.Milliseconds()})
 	case released == ticketing.NotCurrent:
-		report(outcome{Call: told.Call, Outcome: "not_current"})
+		report(outcome{Call: name, Outcome: "not_current", RemainingMs: remaining.Milliseconds()})
 	default:
 		// It is unknown whether the lock was held until now.
-		report(outcome{Call: told.Call, Outcome: "indeterminate"})
+		report(outcome{Call: name, Outcome: "indeterminate"})
 	}
 }
 
 func main() {
-	client, err := ticketing.New(ticketing.Config{
-		Addresses: strings.Split(os.Getenv("TICKETING_ADDRS"), ","),
-		AuthToken: []byte(os.Getenv("TICKETING_AUTH_TOKEN")),
-	})
+	config, err := ticketing.ConfigFromEnv()
+	if err != nil {
+		panic(err)
+	}
+	client, err := ticketing.New(config)
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		os.Exit(1)
@@ -123,6 +128,11 @@ func main() {
 			go hold(ctx, client, told, begun.release)
 		case "release":
 			close(calls[told.Call].release)
+		case "release_token":
+			go func() {
+				released, err := client.Release(context.Background(), told.Key, told.Token)
+				reportRelease(told.Call, released, 0, err)
+			}()
 		case "cancel":
 			calls[told.Call].cancel()
 		}

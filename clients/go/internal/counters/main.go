@@ -3,12 +3,9 @@ package main
 
 import (
 	"context"
-	"crypto/tls"
-	"crypto/x509"
 	"fmt"
 	"io"
 	"os"
-	"strings"
 	"sync"
 	"time"
 
@@ -74,17 +71,9 @@ func work(ctx context.Context, client *ticketing.Client, counters []counter, tas
 }
 
 func run() error {
-	config := ticketing.Config{
-		Addresses: strings.Split(os.Getenv("TICKETING_ADDRS"), ","),
-		AuthToken: []byte(os.Getenv("TICKETING_AUTH_TOKEN")),
-	}
-	if file := os.Getenv("TICKETING_CA"); file != "" {
-		pem, err := os.ReadFile(file)
-		if err != nil {
-			return err
-		}
-		config.TLS = &tls.Config{RootCAs: x509.NewCertPool()}
-		config.TLS.RootCAs.AppendCertsFromPEM(pem)
+	config, err := ticketing.ConfigFromEnv()
+	if err != nil {
+		return err
 	}
 	client, err := ticketing.New(config)
 	if err != nil {

@@ -1,0 +1,150 @@
+package ticketing
+
+import (
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"strconv"
+	"strings"
+)
+
+const (
+	// AddressesMax is the most addresses that a client can have.
+	AddressesMax = 16
+	// devAddresses are those of `ticketing dev`.
+	devAddresses = "127.0.0.1:5225,127.0.0.1:5226,127.0.0.1:5227"
+)
+
+// A Config has the settings of a client.
+type Config struct {
+	// Addresses are those of all nodes, each as host:port and spelled as in the cluster's own configuration. No
+	// other address is dialled without FollowLeader.
+	Addresses []string
+	// AuthToken is the secret that clients and servers share.
+	AuthToken []byte
+	// TLS turns TLS on, unless it is nil.
+	TLS *tls.Config
+	// FollowLeader lets the client dial a leader that a node names, so one address is enough. The nodes then decide
+	// where the client connects; without TLS, so can an attacker on the path.
+	FollowLeader bool
+	// Logger receives connections, their failures, and failed releases. Nothing is logged if it is nil.
+	Logger Logger
+}
+
+// A Logger takes a message and alternating keys and values. *slog.Logger is one.
+type Logger interface {
+	Debug(msg string, args ...any)
+	Warn(msg string, args ...any)
+}
+
+type noLogger struct{}
+
+func (noLogger) Debug(string, ...any) {}
+func (noLogger) Warn(string, ...any)  {}
+
+// ConfigFromEnv reads the variables that the command line reads: TICKETING_ADDRS, TICKETING_AUTH_TOKEN or
+// TICKETING_AUTH_TOKEN_FILE, TICKETING_CA and TICKETING_FOLLOW. An empty variable counts as not set. The default
+// addresses are those of `ticketing dev`.
+func ConfigFromEnv() (Config, error) {
+	config := Config{Addresses: strings.Split(devAddresses, ","), AuthToken: []byte(os.Getenv("TICKETING_AUTH_TOKEN"))}
+	for _, variable := range []struct {
+		name string
+		read func(value string) error
+	}{
+		{"TICKETING_ADDRS", config.readAddresses},
+		{"TICKETING_AUTH_TOKEN_FILE", config.readAuthToken},
+		{"TICKETING_CA", config.readAuthorities},
+		{"TICKETING_FOLLOW", config.readFollow},
+	} {
+		if value := os.Getenv(variable.name); value != "" {
+			if err := variable.read(value); err != nil {
+				return Config{}, &causedError{ErrInvalidInput, fmt.Errorf("%s is %q: %w", variable.name, value, err)}
+			}
+		}
+	}
+	return config, nil
+}
+
+func (c *Config) readAddresses(list string) error {
+	c.Addresses = nil
+	for _, address := range strings.Split(list, ",") {
+		address = strings.TrimSpace(address)
+		if !isAddress(address) {
+			return errors.New("an address is host:port")
+		}
+		c.Addresses = append(c.Addresses, address)
+	}
+	return nil
+}
+
+func (c *Config) readAuthToken(path string) error {
+	if len(c.AuthToken) > 0 {
+		return errors.New("TICKETING_AUTH_TOKEN is set too: give one of them")
+	}
+	text, err := os.ReadFile(path)
+	if err != nil {
+		return err
+	}
+	for _, line := range strings.Split(string(text), "\n") {
+		if c.AuthToken = []byte(strings.TrimSuffix(line, "\r")); len(c.AuthToken) > 0 {
+			return nil
+		}
+	}
+	return errors.New("the file has no token")
+}
+
+func (c *Config) readAuthorities(path string) error {
+	pem, err := os.ReadFile(path)
+	if err != nil {
+		return err
+	}
+	c.TLS = &tls.Config{RootCAs: x509.NewCertPool()}
+	if !c.TLS.RootCAs.AppendCertsFromPEM(pem) {
+		return errors.New("the file has no PEM certificate")
+	}
+	return nil
+}
+
+func (c *Config) readFollow(value string) error {
+	switch value {
+	case "true", "1", "yes":
+		c.FollowLeader = true
+	case "false", "0", "no":
+	default:
+		return errors.New("it must be true or false")
+	}
+	return nil
+}
+
+// checked returns a copy that the caller can no longer change, without duplicate addresses.
+func (c Config) checked() (Config, error) {
+	given, seen := c.Addresses, map[string]bool{}
+	c.Addresses = nil
+	for _, address := range given {
+		if !isAddress(address) {
+			return c, fmt.Errorf("%w: not an address of the form host:port: %q", ErrInvalidInput, address)
+		}
+		if !seen[address] {
+			seen[address] = true
+			c.Addresses = append(c.Addresses, address)
+		}
+	}
+	if len(c.Addresses) < 1 || len(c.Addresses) > AddressesMax {
+		return c, fmt.Errorf("%w: 1 to %d addresses are needed", ErrInvalidInput, AddressesMax)
+	}
+	c.AuthToken = append([]byte(nil), c.AuthToken...)
+	c.TLS = c.TLS.Clone()
+	if c.Logger == nil {
+		c.Logger = noLogger{}
+	}
+	return c, nil
+}
+
+func isAddress(address string) bool {
+	_, port, err := net.SplitHostPort(address)
+	number, notPort := strconv.ParseUint(port, 10, 16)
+	return err == nil && notPort == nil && number != 0 && len(address) < frameBytesMax
+}

@@ -1,0 +1,409 @@
+package ticketing
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"sync"
+	"time"
+)
+
+const (
+	// followedMax is the maximum number of leaders' addresses that a client keeps beside the configured ones.
+	followedMax = 8
+	// tryTimeout is the time that the answer to an immediate try may take.
+	tryTimeout = 5 * time.Second
+	// releaseTimeout is the time for which a release is tried, over new connections if necessary.
+	releaseTimeout = 5 * time.Second
+)
+
+// connections is the backend for real servers: one connection to each node, and the way of a request through them.
+type connections struct {
+	config Config
+	// closing is closed when acquires must end; running ends when the connections must.
+	closing chan struct{}
+	running context.Context
+	stop    context.CancelFunc
+	// tasks are the goroutines that keep the connections.
+	tasks sync.WaitGroup
+
+	// mu guards all below, and the sessions.
+	mu     sync.Mutex
+	routes routes
+	// connectors has the same indexes as routes.nodes; nil for a free place.
+	connectors []*connector
+	// referredTo is the address to which a node last referred a request, until a leader serves.
+	referredTo string
+	// changed is closed, and replaced, when something that waits may continue.
+	changed chan struct{}
+	owners  uint64
+	// calls counts the acquires and releases in progress.
+	calls     int
+	isClosing bool
+}
+
+func connect(config Config) *connections {
+	c := &connections{
+		config:     config,
+		closing:    make(chan struct{}),
+		routes:     newRoutes(config.Addresses),
+		connectors: make([]*connector, len(config.Addresses)+followedMax),
+		changed:    make(chan struct{}),
+	}
+	c.running, c.stop = context.WithCancel(context.Background())
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for index := range config.Addresses {
+		c.startConnector(index)
+	}
+	return c
+}
+
+func (c *connections) acquire(ctx context.Context, key string, wait, lease time.Duration) (grant, error) {
+	deadline := time.Now().Add(wait)
+	if wait == 0 {
+		deadline = time.Now().Add(tryTimeout)
+	}
+	ctxDeadline, isShortened := ctx.Deadline()
+	if isShortened = isShortened && ctxDeadline.Before(deadline); isShortened {
+		deadline = ctxDeadline
+	}
+	c.mu.Lock()
+	c.calls++
+	c.mu.Unlock()
+	granted, err := c.askLeader(ctx, key, wait == 0, lease, deadline)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	defer c.callEnded()
+	switch {
+	case err == nil && ctx.Err() != nil:
+		c.releaseInBackground(granted.key, granted.token)
+		return grant{}, &causedError{ErrIndeterminate, ctx.Err()}
+	case err == nil && c.isClosing:
+		c.releaseInBackground(granted.key, granted.token)
+		return grant{}, &causedError{ErrIndeterminate, ErrClosed}
+	case isShortened && (err == ErrTimeout && wait > 0 || isUnserved(err)):
+		return grant{}, &causedError{err, context.DeadlineExceeded}
+	}
+	return granted, err
+}
+
+// askLeader sends an acquire until a node does not refuse it.
+func (c *connections) askLeader(
+	ctx context.Context, key string, isTry bool, lease time.Duration, deadline time.Time,
+) (grant, error) {
+	wasQueued := false
+	for {
+		session, err := c.route(ctx, deadline, true)
+		if wasQueued && isUnserved(err) {
+			return grant{}, ErrTimeout
+		}
+		if err != nil {
+			return grant{}, err
+		}
+		granted, err := session.acquire(ctx, key, isTry, lease, deadline)
+		if err != errRefused && err != errRefusedInQueue {
+			return granted, err
+		}
+		wasQueued = wasQueued || err == errRefusedInQueue
+	}
+}
+
+func isUnserved(err error) bool {
+	return errors.Is(err, ErrNoLeader) || errors.Is(err, ErrNotConnected)
+}
+
+func (c *connections) release(key string, token uint64) *pendingRelease {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.releaseInBackground(key, token)
+}
+
+// releaseInBackground is release for a caller that has the lock mu.
+func (c *connections) releaseInBackground(key string, token uint64) *pendingRelease {
+	release := &pendingRelease{done: make(chan struct{})}
+	c.calls++
+	go func() {
+		ctx, cancel := context.WithTimeout(context.Background(), releaseTimeout)
+		defer cancel()
+		release.outcome, release.err = c.releaseAtLeader(ctx, key, token)
+		if release.err != nil {
+			c.config.Logger.Warn(
+				"ticketing: a release failed; the lease will end the lock", "key", key, "token", token, "error", release.err)
+		}
+		close(release.done)
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		c.callEnded()
+	}()
+	return release
+}
+
+// releaseAtLeader sends a release until it is answered. ctx has a deadline.
+func (c *connections) releaseAtLeader(ctx context.Context, key string, token uint64) (ReleaseOutcome, error) {
+	deadline, _ := ctx.Deadline()
+	// wasSent is true if an earlier try may have ended the grant.
+	wasSent := false
+	for {
+		session, err := c.route(ctx, deadline, false)
+		if err != nil && wasSent {
+			return 0, &causedError{ErrIndeterminate, err}
+		}
+		if err != nil {
+			return 0, err
+		}
+		answer, err := session.release(ctx, key, token)
+		if err != nil {
+			return 0, &causedError{ErrIndeterminate, err}
+		}
+		switch answer {
+		case releaseDone:
+			return Released, nil
+		case releaseNotCurrent:
+			if wasSent {
+				return Over, nil
+			}
+			return NotCurrent, nil
+		case releaseUnanswered:
+			wasSent = true
+		}
+	}
+}
+
+func (c *connections) waitReady(ctx context.Context) error {
+	if _, has := ctx.Deadline(); !has {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, releaseTimeout)
+		defer cancel()
+	}
+	// Only a leader answers a release, and token 0 changes nothing.
+	_, err := c.releaseAtLeader(ctx, probeKey, 0)
+	if errors.Is(err, ErrIndeterminate) {
+		err = errors.Unwrap(err)
+	}
+	if err == context.DeadlineExceeded {
+		return &causedError{ErrNoLeader, err}
+	}
+	return err
+}
+
+func (c *connections) callEnded() {
+	c.calls--
+	c.notifyClose()
+}
+
+// notifyClose wakes close, if it waits for calls and answers.
+func (c *connections) notifyClose() {
+	if c.isClosing {
+		c.notify()
+	}
+}
+
+func (c *connections) close() {
+	started := time.Now()
+	c.mu.Lock()
+	if !c.isClosing {
+		c.isClosing = true
+		close(c.closing)
+		c.notify()
+	}
+	// A grant may be in flight to a withdrawn call. Closing before it arrives would leave the lock held.
+	for c.calls > 0 || c.isAnswerOwed() {
+		left := lateAnswerTimeout - time.Since(started)
+		if c.calls > 0 {
+			left = releaseTimeout - time.Since(started)
+		}
+		if left <= 0 {
+			break
+		}
+		changed := c.changed
+		c.mu.Unlock()
+		sleep(left, changed, nil)
+		c.mu.Lock()
+	}
+	c.stop()
+	for index := range c.routes.nodes {
+		if session := c.routes.nodes[index].session; session != nil {
+			session.end(endLost, "")
+		}
+	}
+	c.notify()
+	c.mu.Unlock()
+	c.tasks.Wait()
+}
+
+func (c *connections) isAnswerOwed() bool {
+	for index := range c.routes.nodes {
+		if session := c.routes.nodes[index].session; session != nil && len(session.acquires) > 0 {
+			return true
+		}
+	}
+	return false
+}
+
+// route returns the connection for the next request. It returns none once ctx has ended.
+func (c *connections) route(ctx context.Context, deadline time.Time, isAcquire bool) (*session, error) {
+	for {
+		ctxErr := contextError(ctx)
+		c.mu.Lock()
+		now := time.Now()
+		session, until := c.routes.choose(now)
+		var err error
+		switch {
+		case c.running.Err() != nil || isAcquire && c.isClosing:
+			err = ErrClosed
+		case session == nil && !now.Before(deadline):
+			// This names the cause, which the error of ctx would not.
+			err = c.unserved()
+		case ctxErr != nil:
+			err = ctxErr
+		case session == nil:
+			err = c.lastingFailure()
+		}
+		changed := c.changed
+		c.mu.Unlock()
+		if err != nil {
+			return nil, err
+		}
+		if session != nil {
+			return session, nil
+		}
+		if until.IsZero() || until.After(deadline) {
+			until = deadline
+		}
+		sleep(until.Sub(now), changed, ctx.Done())
+	}
+}
+
+// sleep returns after the duration, or when one of the channels is ready.
+func sleep(duration time.Duration, one, other <-chan struct{}) {
+	timer := time.NewTimer(duration)
+	defer timer.Stop()
+	select {
+	case <-timer.C:
+	case <-one:
+	case <-other:
+	}
+}
+
+// unserved returns the error of a call that timed out before it could be sent.
+func (c *connections) unserved() error {
+	if err := c.lastingFailure(); err != nil {
+		return err
+	}
+	// A refusal ends the connection, but that node was reached.
+	isReached := c.routes.isConnected()
+	var causes []string
+	var unknown *UnknownReasonError
+	for _, connector := range c.connectors {
+		if connector != nil && connector.failure != nil {
+			isReached = isReached || connector.failure == ErrNoLeader
+			errors.As(connector.failure, &unknown)
+			causes = append(causes, fmt.Sprintf("%s: %v", connector.address, connector.failure))
+		}
+	}
+	switch {
+	case isReached:
+		return c.noLeader()
+	case unknown != nil:
+		return unknown
+	case len(causes) > 0:
+		return fmt.Errorf("%w: %s", ErrNotConnected, strings.Join(causes, "; "))
+	}
+	return ErrNotConnected
+}
+
+func (c *connections) noLeader() error {
+	index := c.routes.find(c.referredTo)
+	switch {
+	case c.referredTo == "" || index != none && index < c.routes.configured:
+		return ErrNoLeader
+	case c.config.FollowLeader:
+		return fmt.Errorf("%w: the leader is at %s, which could not be reached", ErrNoLeader, c.referredTo)
+	}
+	return fmt.Errorf("%w: the leader is at %s, which is not among the addresses", ErrNoLeader, c.referredTo)
+}
+
+// lastingFailure returns the reason why no address will serve: each was tried, none is connected, and at least one
+// failed in a way that waiting does not fix.
+func (c *connections) lastingFailure() error {
+	var found error
+	for _, connector := range c.connectors {
+		switch {
+		case connector == nil:
+		case connector.failure == nil:
+			return nil
+		case connector.failure == ErrAuth || errors.Is(connector.failure, ErrProtocol) && found == nil:
+			found = connector.failure
+		}
+	}
+	return found
+}
+
+// notify wakes everything that waits for a change.
+func (c *connections) notify() {
+	close(c.changed)
+	c.changed = make(chan struct{})
+}
+
+func (c *connections) leaderAnnounced(source int, address string) {
+	if address != c.referredTo {
+		c.referredTo = ""
+	}
+	former := c.routes.leaderSession()
+	c.follow(address)
+	c.dialLeader(c.routes.leaderAnnounced(source, address, time.Now()))
+	if former != nil && former != c.routes.leaderSession() {
+		former.superseded()
+	}
+}
+
+func (c *connections) moved(source int, address string) {
+	c.referredTo = address
+	c.follow(address)
+	c.dialLeader(c.routes.moved(source, address, time.Now()))
+}
+
+func (c *connections) follow(address string) {
+	if c.config.FollowLeader && isAddress(address) {
+		if index := c.routes.follow(address); index != none {
+			c.startConnector(index)
+		}
+	}
+}
+
+func (c *connections) dialLeader(leader int) {
+	if leader != none {
+		select {
+		case c.connectors[leader].dialNow <- struct{}{}:
+		default:
+		}
+	}
+	c.notify()
+}
+
+// disconnected notes the end of a connection, or of an attempt to make one. text has the details.
+func (c *connections) disconnected(index int, reason endReason, text string) {
+	var failure error
+	switch reason {
+	case endAuth:
+		failure = ErrAuth
+	case endProtocol:
+		failure = ErrProtocol
+	case endTLS:
+		failure = fmt.Errorf("%w: %s: %s", ErrTLS, c.connectors[index].address, text)
+	case endUnknown:
+		failure = &UnknownReasonError{Reason: text}
+	case endRefused, endNotLeading:
+		failure = ErrNoLeader
+	default:
+		if text == "" {
+			text = "the connection was lost"
+		}
+		failure = errors.New(text)
+	}
+	c.connectors[index].failure = failure
+	c.routes.disconnected(index, failure == ErrNoLeader, time.Now())
+	c.notify()
+}
