@@ -6,7 +6,7 @@ import java.time.Duration;
  * How a lock is asked for. Fractions of a second are rounded up.
  *
  * @param maxWait the time limit of the whole call: 0 to 255 s. 0 is one immediate try, whose answer may
- *     take 5 s
+ *     take 5 s. The server counts whole seconds, so after a slow connect the call can end up to a second later
  * @param lease the longest duration of the grant: 1 to 250 s
  * @param workBudget the time that the work needs, its longest pauses and its commit or rollback included. A
  *     grant with less left of its lease is given back

@@ -2,6 +2,7 @@ package ticketing;
 
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ExecutionException;
+import java.util.concurrent.Executor;
 
 /** How callers get the answers that the dispatcher gives. */
 final class Answers {
@@ -24,7 +25,8 @@ final class Answers {
      * Returns a future for users. What depends on it does not run in the thread that has the dispatcher's
      * lock, and completing it changes nothing.
      */
-    static <T> CompletableFuture<T> apart(CompletableFuture<T> answer) {
-        return answer.isDone() ? answer.copy() : answer.thenApplyAsync(value -> value);
+    static <T> CompletableFuture<T> apart(CompletableFuture<T> answer, Executor pool) {
+        // Unlike thenApplyAsync, this moves a failure to the pool too.
+        return answer.isDone() ? answer.copy() : answer.whenCompleteAsync((value, failure) -> {}, pool);
     }
 }

@@ -2,7 +2,9 @@ package ticketing;
 
 import java.io.IOException;
 import java.io.InputStream;
+import java.lang.System.Logger.Level;
 import java.nio.ByteBuffer;
+import java.util.Objects;
 import java.util.concurrent.Semaphore;
 import java.util.concurrent.ThreadLocalRandom;
 import java.util.concurrent.TimeUnit;
@@ -46,6 +48,10 @@ final class Connector implements Runnable {
         dialNow.release();
     }
 
+    boolean isStopped() {
+        return isStopped;
+    }
+
     void stop() {
         isStopped = true;
         dialer.stop();
@@ -55,22 +61,39 @@ final class Connector implements Runnable {
     @Override
     public void run() {
         int failures = 0;
+        String logged = null;
         while (!isStopped) {
             long started = System.nanoTime();
+            DisconnectReason reason;
             try {
-                boolean hasServed = serve(dialer.dial(address));
-                if (hasServed || System.nanoTime() - started >= WORKING_AFTER) failures = 0;
+                Session session = serve(dialer.dial(address));
+                reason = session.endReason;
+                if (session.hasServed || System.nanoTime() - started >= WORKING_AFTER) {
+                    failures = 0;
+                    logged = null;
+                }
             } catch (DialException failure) {
-                dispatcher.unreachable(index, failure.reason);
+                reason = failure.reason;
+                synchronized (dispatcher) {
+                    dispatcher.unreachable(index, reason);
+                    if (dispatcher.stopFollowing(index)) isStopped = true;
+                }
             }
-            if (!isStopped) rest(pauseMs(failures, ThreadLocalRandom.current().nextDouble()));
+            if (isStopped) return;
+            // A node that stays down is reported once. A refusal is part of every change of leader.
+            String cause = Objects.toString(reason.detail(), reason.kind().name());
+            String message = "no connection to " + (cause.startsWith(address) ? cause : address + ": " + cause);
+            Connections.LOG.log(message.equals(logged) || reason.isRefusal() ? Level.DEBUG : Level.WARNING, message);
+            logged = message;
+            rest(pauseMs(failures, ThreadLocalRandom.current().nextDouble()));
             failures++;
         }
     }
 
-    /** Serves calls over a connection until it ends. Returns whether the lock table ever answered. */
-    private boolean serve(Dialer.Connection connection) {
+    /** Serves calls over a connection until it ends. */
+    private Session serve(Dialer.Connection connection) {
         Session session = new SocketLink(dispatcher, connection).start(index);
+        Connections.LOG.log(Level.DEBUG, () -> "connected to " + address);
         String detail = address + ": the connection was closed";
         try {
             InputStream in = connection.socket().getInputStream();
@@ -89,7 +112,7 @@ final class Connector implements Runnable {
         }
         synchronized (dispatcher) {
             session.end(new DisconnectReason(DisconnectReason.Kind.LOST, detail));
-            return session.hasServed;
+            return session;
         }
     }
 

@@ -8,6 +8,9 @@ import java.net.Socket;
 import java.net.SocketException;
 import java.net.StandardSocketOptions;
 import java.net.UnknownHostException;
+import java.util.List;
+import java.util.regex.Pattern;
+import javax.net.ssl.SNIHostName;
 import javax.net.ssl.SSLContext;
 import javax.net.ssl.SSLException;
 import javax.net.ssl.SSLParameters;
@@ -21,6 +24,9 @@ final class Dialer {
 
     /** The time in s after which a quiet connection is probed, to notice that its host is gone. */
     private static final int KEEP_ALIVE_AFTER_S = 30;
+
+    /** A host name of one label, like that of a service in Kubernetes or Compose. */
+    private static final Pattern SHORT_NAME = Pattern.compile("[A-Za-z]([A-Za-z0-9-]{0,61}[A-Za-z0-9])?");
 
     private final byte[] authToken;
     private final SSLContext tls;
@@ -62,6 +68,9 @@ final class Dialer {
                 failure = new DialException(kindOf(lost), address + ": " + lost.getMessage());
             } catch (DialException refused) {
                 failure = refused;
+            } catch (RuntimeException unexpected) {
+                // It would end the connector's thread, and the address would never be dialled again.
+                failure = new DialException(DisconnectReason.Kind.LOST, address + ": " + unexpected);
             }
         }
         throw failure;
@@ -111,6 +120,8 @@ final class Dialer {
         SSLParameters parameters = socket.getSSLParameters();
         // Makes it check that the certificate is that of the host.
         parameters.setEndpointIdentificationAlgorithm("HTTPS");
+        // Java sends the server name by itself only if it has a dot.
+        if (SHORT_NAME.matcher(host).matches()) parameters.setServerNames(List.of(new SNIHostName(host)));
         socket.setSSLParameters(parameters);
         socket.startHandshake();
         return socket;
@@ -121,7 +132,7 @@ final class Dialer {
         Throwable cause = exception.getCause();
         boolean isTls = exception instanceof SSLException;
         boolean isLost = cause instanceof EOFException || cause instanceof SocketException;
-        return isTls && !isLost ? DisconnectReason.Kind.PROTOCOL : DisconnectReason.Kind.LOST;
+        return isTls && !isLost ? DisconnectReason.Kind.TLS : DisconnectReason.Kind.LOST;
     }
 
     static void close(Socket socket) {

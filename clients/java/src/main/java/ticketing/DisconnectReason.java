@@ -16,6 +16,8 @@ record DisconnectReason(Kind kind, String detail) {
         AUTH,
         /** The other end broke the protocol, or does not speak it. */
         PROTOCOL,
+        /** The certificate is not trusted, or the other end does not use TLS. */
+        TLS,
         /** The client was closed. */
         CLOSED,
     }
@@ -26,6 +28,9 @@ record DisconnectReason(Kind kind, String detail) {
 
     /** Returns the exception of a call of which nothing was sent, for this reason. */
     TicketingException unsentException() {
+        if (kind == Kind.TLS) {
+            return new TicketingException(TicketingException.Reason.PROTOCOL, "the TLS handshake failed", detail);
+        }
         return new TicketingException(
                 switch (kind) {
                     case AUTH -> TicketingException.Reason.AUTH;
@@ -35,12 +40,17 @@ record DisconnectReason(Kind kind, String detail) {
                 detail);
     }
 
+    /** Returns whether the node was reached, and refused to serve. */
+    boolean isRefusal() {
+        return event() == AcquireState.Event.SESSION_REFUSED;
+    }
+
     /** Returns what this means for the acquires that have no answer. */
     AcquireState.Event event() {
         return switch (kind) {
             case REFUSED, NOT_LEADING -> AcquireState.Event.SESSION_REFUSED;
             case AUTH -> AcquireState.Event.AUTH_REFUSED;
-            case LOST, PROTOCOL, CLOSED -> AcquireState.Event.SESSION_LOST;
+            case LOST, PROTOCOL, TLS, CLOSED -> AcquireState.Event.SESSION_LOST;
         };
     }
 }

@@ -20,15 +20,12 @@ import java.util.function.IntConsumer;
  * node leads, it is tried there too, and the first answer counts. However often a token is released, that
  * ends at most one grant.
  */
-final class Dispatcher implements Session.Events {
+final class Dispatcher implements Backend, Session.Events {
     /** The most acquires that can be under way. Servers take fewer of all their clients together. */
     private static final int ACQUIRES_MAX = 16_384;
 
     /** The most releases that can be under way: as many as the locks that a cluster can hold. */
     private static final int RELEASES_MAX = 65_536;
-
-    /** The time in ns for which a release is tried, reconnects included. */
-    private static final long RELEASE_TIMEOUT = 5_000_000_000L;
 
     /** The longest round trip for which a caller waits after its deadline. */
     private static final long ROUND_TRIP_MAX = 500_000_000L;
@@ -57,18 +54,19 @@ final class Dispatcher implements Session.Events {
      * {@code time} is made with this dispatcher's lock, which is the dispatcher itself. {@code dialNow} is
      * told the index of a node that is said to lead and is worth dialling.
      */
-    Dispatcher(List<String> addresses, Function<Object, Time> time, IntConsumer dialNow) {
+    Dispatcher(List<String> addresses, int followedMax, Function<Object, Time> time, IntConsumer dialNow) {
         this.time = time.apply(this);
-        this.routes = new Routes<>(addresses, this::superseded);
+        this.routes = new Routes<>(addresses, followedMax, this::superseded);
         this.dialNow = dialNow;
     }
 
-    Time time() {
+    @Override
+    public Time time() {
         return time;
     }
 
-    /** Asks for a lock. */
-    synchronized Call.Acquire acquire(Call.AcquireRequest request) {
+    @Override
+    public synchronized Call.Acquire acquire(Call.AcquireRequest request) {
         Call.Acquire call = new Call.Acquire(nextOwner++, request);
         if (isClosing) {
             call.answer.completeExceptionally(new TicketingException(TicketingException.Reason.CLOSED));
@@ -83,8 +81,8 @@ final class Dispatcher implements Session.Events {
         return call;
     }
 
-    /** Withdraws an acquire whose caller is gone. If it has a grant already, that is given back. */
-    synchronized void abandon(Call.Acquire call) {
+    @Override
+    public synchronized void abandon(Call.Acquire call) {
         if (acquires.contains(call)) {
             happen(call, AcquireState.Event.ABANDONED, null);
         } else if (!call.answer.isCompletedExceptionally()) {
@@ -93,8 +91,8 @@ final class Dispatcher implements Session.Events {
         }
     }
 
-    /** Releases a grant. */
-    synchronized CompletableFuture<ReleaseOutcome> release(String key, long token) {
+    @Override
+    public synchronized CompletableFuture<ReleaseOutcome> release(String key, long token, long timeout) {
         Call.Release call = new Call.Release(key, token);
         if (closed.isDone()) {
             call.answer.completeExceptionally(new TicketingException(TicketingException.Reason.CLOSED));
@@ -103,7 +101,7 @@ final class Dispatcher implements Session.Events {
                     new TicketingException(TicketingException.Reason.TOO_MANY_CALLS));
         } else {
             releases.add(call);
-            call.timer = time.after(RELEASE_TIMEOUT, () -> fail(call, routes.unserved()));
+            call.timer = time.after(timeout, () -> fail(call, routes.unserved()));
             submit(call);
         }
         return call.answer;
@@ -114,10 +112,30 @@ final class Dispatcher implements Session.Events {
         release(key, token);
     }
 
-    /**
-     * Ends the acquires, finishes the releases, and closes the connections. Returns the end of that.
-     */
-    synchronized CompletableFuture<Void> close() {
+    /** Returns the end of the releases that are in progress. It has no failure. */
+    synchronized CompletableFuture<?> releasesEnded() {
+        // A ready check is a release of token 0, with a timeout of any length.
+        CompletableFuture<?>[] answers =
+                releases.stream().filter(call -> call.token != 0).map(call -> call.answer).toArray(CompletableFuture[]::new);
+        return CompletableFuture.allOf(answers).exceptionally(failure -> null);
+    }
+
+    /** Runs {@code step} under the lock when the last call has ended. */
+    void whenClosed(Runnable step) {
+        closed.thenRun(step);
+    }
+
+    synchronized String address(int index) {
+        return routes.address(index);
+    }
+
+    /** Drops a followed address that cannot be dialled, unless it is needed. Returns whether it did. */
+    synchronized boolean stopFollowing(int index) {
+        return routes.stopFollowing(index);
+    }
+
+    @Override
+    public synchronized CompletableFuture<Void> close() {
         if (!isClosing) {
             isClosing = true;
             for (Call.Acquire call : List.copyOf(acquires)) {
@@ -184,6 +202,7 @@ final class Dispatcher implements Session.Events {
 
     @Override
     public boolean leaderAnnounced(Session session, String address) {
+        follow(address);
         dial(routes.leaderAnnounced(session.index, address, time.now()));
         sendQueued();
         return !routes.isOtherNode(session.index, address);
@@ -191,8 +210,12 @@ final class Dispatcher implements Session.Events {
 
     @Override
     public void refused(Session session, String address) {
-        if (address == null) routes.noLeaderKnown();
-        else dial(routes.moved(session.index, address, time.now()));
+        if (address == null) {
+            routes.noLeaderKnown();
+        } else {
+            follow(address);
+            dial(routes.moved(session.index, address, time.now()));
+        }
     }
 
     @Override
@@ -281,6 +304,10 @@ final class Dispatcher implements Session.Events {
         }
     }
 
+    private void follow(String address) {
+        if (Connections.isAddress(address)) dial(routes.follow(address));
+    }
+
     private void dial(int index) {
         if (index >= 0) dialNow.accept(index);
     }
@@ -319,8 +346,14 @@ final class Dispatcher implements Session.Events {
 
     private void setDeadline(Call.Acquire call, long delay) {
         if (call.timer != null) call.timer.cancel();
-        call.timer =
-                time.after(Math.max(0, delay), () -> happen(call, AcquireState.Event.DEADLINE, null));
+        call.timer = time.after(Math.max(0, delay), () -> deadlinePassed(call));
+    }
+
+    private void deadlinePassed(Call.Acquire call) {
+        // The wait in the frame was rounded up, so the server may owe its answer only later.
+        long owedIn = call.state == AcquireState.SENT ? call.waitEnd - time.now() : 0;
+        if (owedIn > 0) setDeadline(call, owedIn);
+        else happen(call, AcquireState.Event.DEADLINE, null);
     }
 
     private void fail(Call.Acquire call, TicketingException exception) {
@@ -339,10 +372,17 @@ final class Dispatcher implements Session.Events {
     }
 
     private void fail(Call.Release call, TicketingException exception) {
-        boolean isUnknown = call.wasTried || call.session != null;
+        // Token 0 changes nothing, so its outcome is never unknown.
+        boolean isUnknown = call.token != 0 && (call.wasTried || call.session != null);
+        TicketingException failure =
+                isUnknown ? new TicketingException(TicketingException.Reason.INDETERMINATE) : exception;
         end(call);
-        call.answer.completeExceptionally(
-                isUnknown ? new TicketingException(TicketingException.Reason.INDETERMINATE) : exception);
+        call.answer.completeExceptionally(failure);
+        if (call.token == 0) return;
+        String release = "releasing " + call.key + " with token " + Long.toUnsignedString(call.token);
+        String message = release + " failed; its lease will end it: " + failure.getMessage();
+        // A log handler may wait, which nothing may do under the lock.
+        Threads.ANSWERS.execute(() -> Connections.LOG.log(System.Logger.Level.WARNING, message));
     }
 
     private void end(Call.Acquire call) {

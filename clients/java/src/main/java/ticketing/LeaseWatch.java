@@ -7,7 +7,8 @@ final class LeaseWatch {
     private boolean hasInterrupted;
 
     LeaseWatch(Ticket ticket) {
-        ticket.leaseOver().thenRun(this::interrupt);
+        // In the timer's own thread: no pool, however busy, delays the interrupt.
+        ticket.expired().thenRun(this::interrupt);
     }
 
     private synchronized void interrupt() {

@@ -7,7 +7,8 @@ import java.util.function.Consumer;
 /**
  * Chooses the connection for the next request. Plain data: events in, a choice out.
  *
- * <p>There is one connection to each configured address, and no other address is ever dialled. The nodes
+ * <p>There is one connection to each configured address. A client that follows the leader also dials the
+ * addresses that nodes name, and drops one when a dial fails and no node names it any more. The nodes
  * of a cluster announce who leads ({@code L}), and the newest announcement counts, whichever node made it.
  * It can be wrong, as a leader that was cut off still announces itself. That costs one refusal, which is
  * definitive.
@@ -73,7 +74,11 @@ final class Routes<S> {
      */
     record Route<S>(S session, DisconnectReason failure, long waitUntil) {}
 
+    /** The configured nodes, then the followed ones. A place without an address is free. */
     private final List<Node> nodes = new ArrayList<>();
+
+    private final int configured;
+    private final int followedMax;
     private final Consumer<S> superseded;
 
     /** The node that counts as the leader, connected or not. */
@@ -85,8 +90,8 @@ final class Routes<S> {
     /** The time since which neither of these two is connected. */
     private long leaderlessSince;
 
-    /** The leader's address, if a node refused a request for it and it is not configured. */
-    private String unlistedLeader;
+    /** The leader's address, if a node refused a request for it and no leader has served since. */
+    private String referredTo;
 
     /** True once a node has spoken of leaders. */
     private boolean isCluster;
@@ -97,15 +102,43 @@ final class Routes<S> {
     private int next;
 
     /** {@code superseded} is told the connection of a leader when another node leads. */
-    Routes(List<String> addresses, Consumer<S> superseded) {
+    Routes(List<String> addresses, int followedMax, Consumer<S> superseded) {
         for (String address : addresses) nodes.add(new Node(address));
+        this.configured = addresses.size();
+        this.followedMax = followedMax;
         this.superseded = superseded;
     }
 
-    /** Returns whether {@code address} is surely another node than the one at {@code index}. */
+    String address(int index) {
+        return nodes.get(index).address;
+    }
+
+    /** Adds the address of a leader, if it is new and there is room. Returns its index, or a negative number. */
+    int follow(String address) {
+        if (indexOf(address) != NONE) return NONE;
+        int free = indexOf("");
+        if (free != NONE) nodes.set(free, new Node(address));
+        else if (nodes.size() < configured + followedMax) nodes.add(new Node(address));
+        return indexOf(address);
+    }
+
+    /** Drops a followed address, unless a node names it as the leader. Returns whether it did. */
+    boolean stopFollowing(int index) {
+        boolean isNamed = nodes.stream().anyMatch(node -> node.isConnected() && node.announcedLeader == index);
+        if (index < configured || isNamed) return false;
+        Node free = new Node("");
+        free.down = new DisconnectReason(DisconnectReason.Kind.LOST);
+        nodes.set(index, free);
+        return true;
+    }
+
+    /**
+     * Returns whether {@code address} is surely another node than the one at {@code index}. A configured address
+     * may be another name of a followed one.
+     */
     boolean isOtherNode(int index, String address) {
         int other = indexOf(address);
-        return other != NONE && other != index;
+        return other != NONE && other != index && (other < configured || index >= configured);
     }
 
     /** Returns the open connections. */
@@ -115,11 +148,12 @@ final class Routes<S> {
 
     /** Returns the exception of a call whose time is over before a connection could take it. */
     TicketingException unserved() {
-        if (nodes.stream().anyMatch(Node::isConnected)) {
-            String detail =
-                    unlistedLeader == null
-                            ? null
-                            : "the leader is at " + unlistedLeader + ", which is not among the addresses";
+        // A refusal ends the connection, but that node was reached.
+        if (nodes.stream().anyMatch(node -> node.isConnected() || node.down != null && node.down.isRefusal())) {
+            int index = indexOf(referredTo);
+            boolean isUnlisted = referredTo != null && (index == NONE || index >= configured);
+            String problem = followedMax > 0 ? "could not be reached" : "is not among the addresses";
+            String detail = isUnlisted ? "the leader is at " + referredTo + ", which " + problem : null;
             return new TicketingException(TicketingException.Reason.NO_LEADER, detail);
         }
         String detail = null;
@@ -143,7 +177,7 @@ final class Routes<S> {
     void disconnected(int index, DisconnectReason reason, long now) {
         boolean wasKnown = isLeaderKnown();
         Node node = nodes.get(index);
-        node.hasRefused |= reason.event() == AcquireState.Event.SESSION_REFUSED;
+        node.hasRefused |= reason.isRefusal();
         node.session = null;
         node.down = reason;
         if (served == index) served = NONE;
@@ -163,7 +197,7 @@ final class Routes<S> {
         nodes.get(from).announcedLeader = index;
         nodes.get(from).announcement = announcements;
         if (index == NONE) return NONE;
-        unlistedLeader = null;
+        if (!address.equals(referredTo)) referredTo = null;
         Node announced = nodes.get(index);
         if (index == from) announced.hasRefused = false;
         // A node that refused announces itself as soon as it can serve.
@@ -188,19 +222,19 @@ final class Routes<S> {
             noLeaderKnown();
             return NONE;
         }
-        unlistedLeader = address;
+        referredTo = address;
         return leaderAnnounced(from, address, now);
     }
 
     /** A node says that it knows no leader. */
     void noLeaderKnown() {
-        unlistedLeader = null;
+        referredTo = null;
         isCluster = true;
     }
 
     /** The node at {@code index} gave an answer from the lock table. */
     void answered(int index) {
-        unlistedLeader = null;
+        referredTo = null;
         nodes.get(index).hasRefused = false;
         if (nodes.get(index).isConnected() && connectedLeader() == NONE) {
             leader = NONE;
@@ -280,7 +314,8 @@ final class Routes<S> {
             if (node.down == null) return null;
             DisconnectReason.Kind kind = node.down.kind();
             boolean isAuth = kind == DisconnectReason.Kind.AUTH;
-            if (isAuth || (kind == DisconnectReason.Kind.PROTOCOL && failure == null)) failure = node.down;
+            boolean isProtocol = kind == DisconnectReason.Kind.PROTOCOL || kind == DisconnectReason.Kind.TLS;
+            if (isAuth || (isProtocol && failure == null)) failure = node.down;
         }
         return failure;
     }

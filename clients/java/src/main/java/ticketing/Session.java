@@ -22,7 +22,7 @@ final class Session {
     private static final long PROBE_INTERVAL = 1_000_000_000L;
 
     /** The key in probes. Any would do: token 0 never holds a key. */
-    private static final String PROBE_KEY = "probe";
+    static final String PROBE_KEY = "probe";
 
     /** The time that a server has to answer a release before the connection counts as lost. */
     private static final long RELEASE_ANSWER_TIMEOUT = 6_500_000_000L;
@@ -89,8 +89,10 @@ final class Session {
     /** True if the node may have announced itself as the leader, which it does before it serves. */
     private boolean mayHaveLed;
 
+    /** The reason why the connection ended; null until it has. */
+    DisconnectReason endReason;
+
     private boolean isWriting;
-    private boolean isEnded;
 
     /** The time of the newest release, or that of the first acquire after a time without any. */
     private long quietSince;
@@ -110,7 +112,7 @@ final class Session {
     void write(Collection<Call> queue) {
         long now = time.now();
         boolean isProbeDue = probeDue() <= now;
-        if (isWriting || isEnded || (queue.isEmpty() && !isProbeDue)) return;
+        if (isWriting || endReason != null || (queue.isEmpty() && !isProbeDue)) return;
         ClockReading at = time.read();
         out.clear();
         if (isProbeDue) putRelease(new Call.Release(PROBE_KEY, 0), true, now, at);
@@ -145,7 +147,7 @@ final class Session {
     /** Takes the frames that have arrived whole out of {@code bytes}. */
     void received(ByteBuffer bytes) {
         try {
-            while (!isEnded) {
+            while (endReason == null) {
                 Reply reply = Frames.take(bytes);
                 if (reply == null) return;
                 take(reply);
@@ -157,8 +159,8 @@ final class Session {
 
     /** Ends the connection. */
     void end(DisconnectReason reason) {
-        if (isEnded) return;
-        isEnded = true;
+        if (endReason != null) return;
+        endReason = reason;
         if (tick != null) tick.cancel();
         link.close();
         events.ended(this, reason);
@@ -287,7 +289,7 @@ final class Session {
         // A probe whose time has come waits for the connection to take bytes.
         long at = Math.min(due, isWriting ? NEVER : probeDue());
         // A timer that is set to an earlier time is left alone.
-        if (isEnded || at >= tickAt) return;
+        if (endReason != null || at >= tickAt) return;
         if (tick != null) tick.cancel();
         tickAt = at;
         tick = time.after(Math.max(0, at - time.now()), this::tick);

@@ -9,17 +9,17 @@ public final class Ticket implements AutoCloseable {
     private static final long LEASE_CHECK_INTERVAL = 1_000_000_000L;
 
     private final Grant grant;
-    private final Dispatcher dispatcher;
-    private final CompletableFuture<Void> leaseOver = new CompletableFuture<>();
+    private final Backend backend;
 
     /** Is set once the end of the lease is awaited. */
     private Time.Timer leaseCheck;
 
     private CompletableFuture<ReleaseOutcome> released;
+    private volatile boolean isReleasedInTime;
 
-    Ticket(Grant grant, Dispatcher dispatcher) {
+    Ticket(Grant grant, Backend backend) {
         this.grant = grant;
-        this.dispatcher = dispatcher;
+        this.backend = backend;
     }
 
     /** Returns the lock's name. */
@@ -37,10 +37,10 @@ public final class Ticket implements AutoCloseable {
 
     /**
      * Returns the time for which the lock is surely still held. It is counted from before the server granted
-     * the lock, on a clock that goes on while the machine sleeps.
+     * the lock, on a clock that goes on while the machine sleeps. It is zero once a release has started.
      */
     public Duration remaining() {
-        return Duration.ofNanos(grant.remaining(dispatcher.time().read()));
+        return isReleasedInTime ? Duration.ZERO : Duration.ofNanos(grant.remaining(backend.time().read()));
     }
 
     /**
@@ -49,10 +49,7 @@ public final class Ticket implements AutoCloseable {
      * not completed any more.
      */
     public CompletableFuture<Void> leaseOver() {
-        synchronized (dispatcher) {
-            if (leaseCheck == null && released == null) checkLease();
-        }
-        return leaseOver.copy();
+        return Answers.apart(expired(), Threads.LEASES);
     }
 
     /**
@@ -68,10 +65,10 @@ public final class Ticket implements AutoCloseable {
 
     /** Releases the lock as {@link #release} does, without waiting. */
     public CompletableFuture<ReleaseOutcome> releaseAsync() {
-        return Answers.apart(startRelease());
+        return Answers.apart(startRelease(), Threads.ANSWERS);
     }
 
-    /** Releases the lock in the background, unless that was done already. */
+    /** Releases the lock in the background, unless that was done already. The exit of the JVM waits for it. */
     @Override
     public void close() {
         startRelease();
@@ -82,10 +79,30 @@ public final class Ticket implements AutoCloseable {
         return "Ticket[" + key() + ", token " + Long.toUnsignedString(token()) + "]";
     }
 
+    /** Returns the end of the lease. What depends on it runs under the backend's lock, and must not wait. */
+    CompletableFuture<Void> expired() {
+        synchronized (backend) {
+            if (leaseCheck == null && released == null) checkLease();
+        }
+        return grant.expired();
+    }
+
+    /** Releases the lock unless the work did. Returns whether it was held until its release. */
+    boolean finish() throws InterruptedException {
+        // The server's answer decides. Without one the client's own clock does.
+        try {
+            ReleaseOutcome outcome = release();
+            return outcome == ReleaseOutcome.OVER ? isReleasedInTime : outcome == ReleaseOutcome.RELEASED;
+        } catch (TicketingException unanswered) {
+            return isReleasedInTime;
+        }
+    }
+
     private CompletableFuture<ReleaseOutcome> startRelease() {
-        synchronized (dispatcher) {
+        synchronized (backend) {
             if (released == null) {
-                released = dispatcher.release(grant.key(), grant.token());
+                isReleasedInTime = !remaining().isZero();
+                released = backend.release(grant.key(), grant.token());
                 if (leaseCheck != null) leaseCheck.cancel();
             }
             return released;
@@ -93,13 +110,8 @@ public final class Ticket implements AutoCloseable {
     }
 
     private void checkLease() {
-        long remaining = grant.remaining(dispatcher.time().read());
-        long next = Math.min(remaining, LEASE_CHECK_INTERVAL);
-        leaseCheck = dispatcher.time().after(next, remaining == 0 ? this::endLease : this::checkLease);
-    }
-
-    private void endLease() {
-        // What depends on it is not run in this thread, which has the dispatcher's lock.
-        leaseOver.completeAsync(() -> null);
+        long remaining = grant.remaining(backend.time().read());
+        if (remaining == 0) grant.expired().complete(null);
+        else leaseCheck = backend.time().after(Math.min(remaining, LEASE_CHECK_INTERVAL), this::checkLease);
     }
 }

@@ -58,7 +58,12 @@ public final class TicketingException extends RuntimeException {
 
     /** {@code detail} is what a server or the system said about it, for people, or null. */
     TicketingException(Reason reason, String detail) {
-        super(detail == null ? reason.message : reason.message + ": " + detail);
+        this(reason, reason.message, detail);
+    }
+
+    /** {@code message} replaces that of the reason. */
+    TicketingException(Reason reason, String message, String detail) {
+        super(detail == null ? message : message + ": " + detail);
         this.reason = reason;
     }
 

@@ -29,7 +29,7 @@ import javax.net.ssl.SSLContext;
 public class BrokerTest {
     private static final AcquireOptions LONG = AcquireOptions.DEFAULT.withMaxWait(Duration.ofSeconds(60));
     private static final Path RESOURCES = Path.of("src/test/resources");
-    private static final Path CERTIFICATE = RESOURCES.resolve("cert.pem");
+    static final Path CERTIFICATE = RESOURCES.resolve("cert.pem");
     private static final BiPredicate<Request, Socket> AS_USUAL = (request, socket) -> false;
 
     private static Service service(BiPredicate<Request, Socket> answer) throws IOException {
@@ -66,7 +66,7 @@ public class BrokerTest {
     }
 
     /** Returns the sockets of a server with the certificate for tests, which is its own authority. */
-    private static ServerSocketFactory tlsSockets() throws IOException, GeneralSecurityException {
+    static ServerSocketFactory tlsSockets() throws IOException, GeneralSecurityException {
         String pem = Files.readString(RESOURCES.resolve("key.pem")).replaceAll("-----.*-----", "");
         KeySpec spec = new PKCS8EncodedKeySpec(Base64.getMimeDecoder().decode(pem));
         PrivateKey key = KeyFactory.getInstance("EC").generatePrivate(spec);

@@ -13,7 +13,7 @@ final class Cluster {
 
     Cluster(int nodes) {
         List<String> addresses = List.of("a:1", "b:1", "c:1").subList(0, nodes);
-        dispatcher = new Dispatcher(addresses, lock -> time, dialled::add);
+        dispatcher = new Dispatcher(addresses, 0, lock -> time, dialled::add);
     }
 
     Peer connect(int index) {

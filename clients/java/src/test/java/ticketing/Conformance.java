@@ -25,12 +25,10 @@ public final class Conformance {
 
     private Conformance() {}
 
-    public static void main(String[] arguments) throws IOException {
-        String[] addresses = System.getenv("TICKETING_ADDRS").split(",");
-        String authToken = System.getenv().getOrDefault("TICKETING_AUTH_TOKEN", "");
+    public static void main(String[] arguments) throws IOException, InterruptedException {
         Map<String, CompletableFuture<Ticket>> calls = new HashMap<>();
         BufferedReader in = new BufferedReader(new InputStreamReader(System.in, StandardCharsets.UTF_8));
-        try (Broker broker = Broker.builder(addresses).authToken(authToken).build()) {
+        try (Client broker = Client.fromEnv()) {
             for (String line = in.readLine(); line != null; line = in.readLine()) {
                 Map<String, String> instruction = new HashMap<>();
                 Matcher fields = FIELD.matcher(line);
@@ -39,6 +37,7 @@ public final class Conformance {
                 switch (instruction.get("do")) {
                     case "acquire" -> calls.put(call, acquire(broker, call, instruction));
                     case "release" -> release(call, calls.get(call).join());
+                    case "release_token" -> releaseToken(broker, call, instruction);
                     case "cancel" -> calls.get(call).cancel(true);
                     default -> report(call, "unsupported", "");
                 }
@@ -47,7 +46,7 @@ public final class Conformance {
     }
 
     private static CompletableFuture<Ticket> acquire(
-            Broker broker, String call, Map<String, String> instruction) {
+            Client broker, String call, Map<String, String> instruction) {
         AcquireOptions options =
                 AcquireOptions.DEFAULT
                         .withMaxWait(Duration.ofSeconds(Long.parseLong(instruction.get("wait_s"))))
@@ -73,16 +72,29 @@ public final class Conformance {
         ticket.releaseAsync()
                 .whenComplete(
                         (outcome, failure) -> {
-                            if (failure != null) {
-                                reportFailure(call, failure);
-                                return;
-                            }
-                            switch (outcome) {
-                                case RELEASED -> report(call, "released", "");
-                                case NOT_CURRENT -> report(call, "not_current", "");
-                                case OVER -> report(call, "indeterminate", "");
-                            }
+                            if (failure != null) reportFailure(call, failure);
+                            else reportRelease(call, outcome, ",\"remaining_ms\":" + ticket.remaining().toMillis());
                         });
+    }
+
+    private static void releaseToken(Client broker, String call, Map<String, String> instruction)
+            throws InterruptedException {
+        long token = Long.parseUnsignedLong(instruction.get("token"));
+        try {
+            reportRelease(call, broker.release(instruction.get("key"), token), "");
+        } catch (IllegalArgumentException invalid) {
+            report(call, "refused", "");
+        } catch (TicketingException failure) {
+            reportFailure(call, failure);
+        }
+    }
+
+    private static void reportRelease(String call, ReleaseOutcome outcome, String details) {
+        switch (outcome) {
+            case RELEASED -> report(call, "released", details);
+            case NOT_CURRENT -> report(call, "not_current", details);
+            case OVER -> report(call, "indeterminate", details);
+        }
     }
 
     private static void reportFailure(String call, Throwable failure) {

@@ -1,6 +1,5 @@
 package ticketing;
 
-import java.nio.file.Path;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
@@ -43,14 +42,9 @@ public final class Counters {
     }
 
     public static void main(String[] arguments) throws Exception {
-        Broker.Builder settings =
-                Broker.builder(System.getenv("TICKETING_ADDRS").split(","))
-                        .authToken(System.getenv("TICKETING_AUTH_TOKEN"));
-        String ca = System.getenv("TICKETING_CA");
-        if (ca != null) settings.tls(Tls.trust(Path.of(ca)));
         List<Counter> counters = Stream.generate(Counter::new).limit(KEYS).toList();
         ExecutorService threads = Executors.newFixedThreadPool(TASKS);
-        try (Broker broker = settings.build()) {
+        try (Client broker = Client.fromEnv()) {
             List<Future<?>> working = new ArrayList<>();
             for (int task = 0; task < TASKS; task++) {
                 int first = task;
@@ -70,7 +64,7 @@ public final class Counters {
         System.out.println("{\"operations\": " + operations + "}");
     }
 
-    private static Void work(Broker broker, List<Counter> counters, int task) throws InterruptedException {
+    private static Void work(Client broker, List<Counter> counters, int task) throws InterruptedException {
         for (int operation = task; !isOver; operation++) {
             int index = operation % KEYS;
             try {

@@ -45,6 +45,38 @@ public class DispatcherTest {
         Check.equal(cluster.connect(0).next('A').waitSeconds(), 3, "2.5 s, rounded up");
     }
 
+    public void testAfterALateConnectionTheCallWaitsForTheAnswerThatTheServerOwes() {
+        Cluster cluster = new Cluster(1);
+        Call.Acquire asked = cluster.ask("k", 1);
+        cluster.time.passMs(400);
+        Peer peer = cluster.connect(0);
+        Request request = peer.next('A');
+        cluster.time.passMs(900);
+        peer.refuse('T', request);
+        Check.equal(answerOf(asked.answer), TIMEOUT);
+    }
+
+    public void testAFollowerThatRefusedWasReachedAndTheErrorNamesItsLeader() {
+        Cluster cluster = new Cluster(1);
+        Peer peer = cluster.connect(0);
+        Call.Acquire asked = cluster.ask("k", 1);
+        peer.say('M', "x:1");
+        cluster.time.passMs(1000);
+        String message = Check.thrown(TicketingException.class, () -> Answers.await(asked.answer)).getMessage();
+        Check.that(message.matches("no server that leads.*x:1, which is not among the addresses"), message);
+    }
+
+    public void testFollowedAddressesAreBoundedAndADeadOneMakesRoom() {
+        Routes<String> routes = new Routes<>(List.of("a:1"), 1, former -> {});
+        routes.connected(0, "a", 0);
+        Check.equal(List.of("a:1", "b:1", "b:1", "c:1").stream().map(routes::follow).toList(), List.of(-1, 1, -1, -1));
+        routes.leaderAnnounced(0, "b:1", 0);
+        Check.that(!routes.stopFollowing(1), "it is named as the leader");
+        routes.leaderAnnounced(0, "a:1", 0);
+        Check.that(!routes.stopFollowing(0) && routes.stopFollowing(1), "only a followed address is dropped");
+        Check.equal(routes.follow("c:1"), 1);
+    }
+
     public void testARequestThatWasLostWithItsConnectionIsNotSentAgain() {
         Cluster cluster = new Cluster(1);
         Peer peer = cluster.connect(0);
@@ -113,7 +145,7 @@ public class DispatcherTest {
             if (wasSeenToLead) peer.answer('N', probe);
             peer.say('E', "not_active");
             cluster.time.passMs(2000);
-            Check.equal(answerOf(asked.answer), wasSeenToLead ? TIMEOUT : NOT_CONNECTED);
+            Check.equal(answerOf(asked.answer), wasSeenToLead ? TIMEOUT : NO_LEADER);
         }
     }
 

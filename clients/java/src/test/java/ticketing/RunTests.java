@@ -16,7 +16,8 @@ public final class RunTests {
                     DispatcherTest.class,
                     BrokerTest.class,
                     RandomTest.class,
-                    ReadmeTest.class);
+                    ClientTest.class,
+                    RuntimeTest.class);
 
     private RunTests() {}
 

@@ -1,5 +1,6 @@
 package ticketing;
 
+import java.io.BufferedInputStream;
 import java.io.IOException;
 import java.io.InputStream;
 import java.net.InetAddress;
@@ -48,6 +49,10 @@ final class Service implements AutoCloseable {
         while (token < grants || !held.isEmpty()) wait();
     }
 
+    synchronized boolean isEmpty() {
+        return held.isEmpty();
+    }
+
     @Override
     public void close() throws IOException {
         server.close();
@@ -76,18 +81,24 @@ final class Service implements AutoCloseable {
                 socket.getOutputStream().write(Request.reply('E', "auth_failed"));
                 return;
             }
-            byte[] bytes = new byte[16 * 1024];
-            for (int count = in.read(bytes); count > 0; count = in.read(bytes)) {
-                // The frames of these tests are small and come whole.
-                ByteBuffer frames = ByteBuffer.wrap(bytes, 0, count);
-                while (frames.hasRemaining()) {
-                    Request request = Request.take(frames);
-                    if (!answer.test(request, socket)) socket.getOutputStream().write(decide(request));
-                }
+            InputStream frames = new BufferedInputStream(in);
+            for (Request request = read(frames); request != null; request = read(frames)) {
+                if (!answer.test(request, socket)) socket.getOutputStream().write(decide(request));
             }
         } catch (IOException lost) {
             // The client has gone.
         }
+    }
+
+    /** Returns the next request, or null at the end of the input. */
+    private static Request read(InputStream in) throws IOException {
+        ByteBuffer frame = ByteBuffer.allocate(Frames.FRAME_BYTES_MAX + 1);
+        for (int next = in.read(); next >= 0; next = in.read()) {
+            frame.put((byte) next);
+            boolean isInHeader = frame.position() <= (frame.get(0) == 'A' ? 11 : 9);
+            if (next == '\n' && !isInHeader) return Request.take(frame.flip());
+        }
+        return null;
     }
 
     private synchronized byte[] decide(Request request) {

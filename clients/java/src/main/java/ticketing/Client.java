@@ -1,0 +1,213 @@
+package ticketing;
+
+import java.nio.charset.StandardCharsets;
+import java.time.Duration;
+import java.util.List;
+import java.util.Map;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.ExecutionException;
+import java.util.concurrent.TimeUnit;
+import javax.net.ssl.SSLContext;
+
+/**
+ * A client of one server or cluster, with one connection to each node. Any number of threads can use it.
+ *
+ * <p>A call gets one deadline here. The dispatcher passes it to the connection of the node that leads, or
+ * queues it until there is one. An acquire is sent a second time only after a definitive refusal. If an
+ * outcome is unknown, the client says so and does not guess. A grant that comes when no caller waits for it
+ * is given back.
+ *
+ * <p>It logs to the {@link System.Logger} named {@code ticketing}.
+ */
+public sealed class Client implements Locker, AutoCloseable permits MemoryClient {
+    /** The time limit of an immediate try, which the server answers at once. */
+    private static final Duration IMMEDIATE_TIMEOUT = Duration.ofSeconds(5);
+
+    private final Backend backend;
+
+    /** The settings of a client that is to be built. */
+    public static final class Builder {
+        private final List<String> addresses;
+        private byte[] authToken = {};
+        private SSLContext tls;
+        private boolean followsLeader;
+
+        private Builder(String... addresses) {
+            this.addresses = List.of(addresses).stream().distinct().toList();
+        }
+
+        /** Sets the secret that clients and servers share. It is empty unless set. */
+        public Builder authToken(String authToken) {
+            return authToken(authToken.getBytes(StandardCharsets.UTF_8));
+        }
+
+        /** Sets a secret that need not be text. */
+        public Builder authToken(byte[] authToken) {
+            this.authToken = authToken.clone();
+            return this;
+        }
+
+        /** Connects with TLS. {@link Tls} makes contexts. */
+        public Builder tls(SSLContext tls) {
+            this.tls = tls;
+            return this;
+        }
+
+        /**
+         * Lets the client dial a leader that a node names, so one address is enough. The nodes then decide where
+         * the client connects; without TLS, so can an attacker on the path.
+         */
+        public Builder followLeader(boolean followsLeader) {
+            this.followsLeader = followsLeader;
+            return this;
+        }
+
+        /** Builds the client, which starts to connect. */
+        public Client build() {
+            return new Client(Connections.open(addresses, authToken, tls, followsLeader));
+        }
+    }
+
+    Client(Backend backend) {
+        this.backend = backend;
+    }
+
+    /**
+     * Returns the settings of a client of these nodes: 1 to 16 addresses, each as {@code host:port} and
+     * spelled as in the cluster's own configuration.
+     */
+    public static Builder builder(String... addresses) {
+        return new Builder(addresses);
+    }
+
+    /** Returns a client without an auth token and TLS, see {@link #builder}. */
+    public static Client connect(String... addresses) {
+        return builder(addresses).build();
+    }
+
+    /**
+     * Returns a client that is configured like the command line: by {@code TICKETING_ADDRS}, {@code
+     * TICKETING_AUTH_TOKEN} or {@code TICKETING_AUTH_TOKEN_FILE}, {@code TICKETING_CA} and {@code
+     * TICKETING_FOLLOW}. Without them it uses the addresses of {@code ticketing dev}.
+     *
+     * @throws IllegalArgumentException if a variable has a bad value
+     */
+    public static Client fromEnv() {
+        return fromEnv(System.getenv());
+    }
+
+    /** Does what {@link #fromEnv()} does, with these variables. */
+    public static Client fromEnv(Map<String, String> variables) {
+        Environment environment = new Environment(variables);
+        return builder(environment.addresses())
+                .authToken(environment.authToken())
+                .tls(environment.tls())
+                .followLeader(environment.followsLeader())
+                .build();
+    }
+
+    @Override
+    public Ticket acquire(String key, AcquireOptions options) throws InterruptedException {
+        if (Thread.interrupted()) throw new InterruptedException();
+        Call.Acquire call = backend.acquire(request(key, options));
+        try {
+            return ticket(Answers.await(call.answer), options);
+        } catch (InterruptedException interrupted) {
+            backend.abandon(call);
+            throw interrupted;
+        }
+    }
+
+    @Override
+    public CompletableFuture<Ticket> acquireAsync(String key, AcquireOptions options) {
+        Call.Acquire call = backend.acquire(request(key, options));
+        CompletableFuture<Ticket> result = new CompletableFuture<>();
+        result.whenComplete(
+                (ticket, failure) -> {
+                    // The user cancelled it, or gave it a time limit. Otherwise the call has ended, and at
+                    // worst its grant is released twice.
+                    if (failure != null) backend.abandon(call);
+                });
+        call.answer.whenCompleteAsync(
+                (grant, failure) -> {
+                    if (result.isDone()) return;
+                    try {
+                        result.complete(ticket(Answers.await(call.answer), options));
+                    } catch (TicketingException | InterruptedException exception) {
+                        result.completeExceptionally(exception);
+                    }
+                },
+                Threads.ANSWERS);
+        return result;
+    }
+
+    @Override
+    public <T, E extends Exception> T withLock(String key, AcquireOptions options, Work<T, E> work)
+            throws E, InterruptedException {
+        try (Ticket ticket = acquire(key, options)) {
+            LeaseWatch watch = new LeaseWatch(ticket);
+            T done;
+            try {
+                done = work.run(ticket);
+            } catch (Throwable failure) {
+                if (!watch.end()) throw failure;
+                TicketingException over = new TicketingException(TicketingException.Reason.LEASE_OVER);
+                over.addSuppressed(failure);
+                throw over;
+            }
+            watch.end();
+            if (ticket.finish()) return done;
+            throw new TicketingException(TicketingException.Reason.LOCK_LOST);
+        }
+    }
+
+    @Override
+    public ReleaseOutcome release(String key, long token) throws InterruptedException {
+        return Answers.await(backend.release(key, token));
+    }
+
+    /**
+     * Returns once a leader has answered a request that changes nothing. Calls work without this.
+     *
+     * @throws TicketingException with the cause, after {@code timeout} at the latest
+     */
+    public void waitReady(Duration timeout) throws InterruptedException {
+        if (timeout.isNegative() || timeout.isZero()) {
+            throw new IllegalArgumentException("timeout must be positive, not " + timeout);
+        }
+        Answers.await(backend.release(Session.PROBE_KEY, 0, TimeUnit.NANOSECONDS.convert(timeout)));
+    }
+
+    /**
+     * Ends the acquires, finishes the releases and closes the connections. This takes at most 5 s. Locks that
+     * are still held end with their leases.
+     */
+    @Override
+    public void close() {
+        try {
+            backend.close().get();
+        } catch (InterruptedException interrupted) {
+            // The connections are closed in the background then.
+            Thread.currentThread().interrupt();
+        } catch (ExecutionException impossible) {
+            throw new IllegalStateException(impossible);
+        }
+    }
+
+    /** Makes a ticket of a grant, or gives it back if too little is left of it. */
+    private Ticket ticket(Grant grant, AcquireOptions options) {
+        Ticket ticket = new Ticket(grant, backend);
+        Duration remaining = ticket.remaining();
+        if (!remaining.isZero() && remaining.compareTo(options.workBudget()) >= 0) return ticket;
+        ticket.close();
+        throw new TicketingException(TicketingException.Reason.INSUFFICIENT_LEASE);
+    }
+
+    private Call.AcquireRequest request(String key, AcquireOptions options) {
+        long wait = AcquireOptions.wholeSeconds(options.maxWait());
+        Duration timeout = wait == 0 ? IMMEDIATE_TIMEOUT : Duration.ofSeconds(wait);
+        int lease = (int) AcquireOptions.wholeSeconds(options.lease());
+        long deadline = backend.time().now() + timeout.toNanos();
+        return new Call.AcquireRequest(key, lease, wait == 0, deadline, options.askAgain());
+    }
+}

@@ -1,0 +1,94 @@
+package ticketing;
+
+import java.util.HashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.regex.Matcher;
+import java.util.regex.Pattern;
+import javax.net.ssl.SSLContext;
+
+/** Sets up the backend for real servers: a dispatcher, and one connector for each address. */
+final class Connections {
+    static final System.Logger LOG = System.getLogger("ticketing");
+
+    /** The maximum number of configured addresses. */
+    private static final int ADDRESSES_MAX = 16;
+
+    /** The maximum number of leaders' addresses that a client keeps beside the configured ones. */
+    private static final int FOLLOWED_MAX = 8;
+
+    private static final Pattern ADDRESS = Pattern.compile("[^/]+:(\\d{1,5})");
+
+    private final byte[] authToken;
+    private final SSLContext tls;
+    private final Dispatcher dispatcher;
+
+    /** By the index of their node. The dispatcher's lock guards it. */
+    private final Map<Integer, Connector> connectors = new HashMap<>();
+
+    /** The client's threads are daemons, so the program could exit before a release is sent. This waits for it. */
+    private final Thread exitHook;
+
+    private Connections(List<String> addresses, byte[] authToken, SSLContext tls, int followedMax) {
+        this.authToken = authToken;
+        this.tls = tls;
+        dispatcher = new Dispatcher(addresses, followedMax, SystemTime::new, this::dialNow);
+        exitHook = new Thread(() -> dispatcher.releasesEnded().join(), "ticketing-exit");
+    }
+
+    /** Checks the addresses, and starts to connect. {@code tls} may be null. */
+    static Backend open(List<String> addresses, byte[] authToken, SSLContext tls, boolean followsLeader) {
+        if (addresses.isEmpty() || addresses.size() > ADDRESSES_MAX) {
+            throw new IllegalArgumentException("1 to " + ADDRESSES_MAX + " addresses are needed");
+        }
+        addresses.forEach(Connections::checkAddress);
+        Connections connections = new Connections(addresses, authToken, tls, followsLeader ? FOLLOWED_MAX : 0);
+        connections.start(addresses.size());
+        return connections.dispatcher;
+    }
+
+    static boolean isAddress(String address) {
+        Matcher parts = ADDRESS.matcher(address);
+        int port = parts.matches() ? Integer.parseInt(parts.group(1)) : 0;
+        return port >= 1 && port <= 65_535;
+    }
+
+    static void checkAddress(String address) {
+        if (!isAddress(address)) {
+            throw new IllegalArgumentException("not an address of the form host:port: " + address);
+        }
+    }
+
+    private void start(int nodes) {
+        unlessExiting(() -> Runtime.getRuntime().addShutdownHook(exitHook));
+        synchronized (dispatcher) {
+            dispatcher.whenClosed(this::stop);
+            for (int index = 0; index < nodes; index++) dialNow(index);
+        }
+    }
+
+    private void stop() {
+        connectors.values().forEach(Connector::stop);
+        unlessExiting(() -> Runtime.getRuntime().removeShutdownHook(exitHook));
+    }
+
+    /** Ends the pause of the connector at {@code index}, or starts one for an address that is new there. */
+    private void dialNow(int index) {
+        Connector running = connectors.get(index);
+        if (running != null && !running.isStopped()) {
+            running.dialNow();
+            return;
+        }
+        Connector connector = new Connector(dispatcher, index, dispatcher.address(index), new Dialer(authToken, tls));
+        connectors.put(index, connector);
+        Threads.background("ticketing-read", connector).start();
+    }
+
+    private static void unlessExiting(Runnable changeOfHooks) {
+        try {
+            changeOfHooks.run();
+        } catch (IllegalStateException exiting) {
+            // A client may be opened or closed by another shutdown hook.
+        }
+    }
+}

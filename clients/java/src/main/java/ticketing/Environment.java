@@ -1,0 +1,76 @@
+package ticketing;
+
+import java.io.IOException;
+import java.nio.charset.StandardCharsets;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.security.GeneralSecurityException;
+import java.util.Arrays;
+import java.util.Map;
+import javax.net.ssl.SSLContext;
+
+/** The variables that the command line reads. An empty variable counts as not set. */
+record Environment(Map<String, String> variables) {
+    /** The addresses of {@code ticketing dev}. */
+    private static final String DEV_ADDRESSES = "127.0.0.1:5225,127.0.0.1:5226,127.0.0.1:5227";
+
+    private interface Parser<T> {
+        T parse(String value) throws IOException, GeneralSecurityException;
+    }
+
+    String[] addresses() {
+        return read(
+                "TICKETING_ADDRS",
+                DEV_ADDRESSES.split(","),
+                list -> {
+                    String[] addresses = Arrays.stream(list.split(",", -1)).map(String::strip).toArray(String[]::new);
+                    Arrays.stream(addresses).forEach(Connections::checkAddress);
+                    return addresses;
+                });
+    }
+
+    byte[] authToken() {
+        String token = variables.getOrDefault("TICKETING_AUTH_TOKEN", "");
+        return read(
+                "TICKETING_AUTH_TOKEN_FILE",
+                token.getBytes(StandardCharsets.UTF_8),
+                path -> {
+                    if (!token.isEmpty()) {
+                        throw new IllegalArgumentException("TICKETING_AUTH_TOKEN is set too: give one of them");
+                    }
+                    // Latin-1 keeps every byte as it is.
+                    for (String line : Files.readString(Path.of(path), StandardCharsets.ISO_8859_1).split("\r?\n")) {
+                        if (!line.isEmpty()) return line.getBytes(StandardCharsets.ISO_8859_1);
+                    }
+                    throw new IllegalArgumentException("the file has no token");
+                });
+    }
+
+    /** Returns null for plain TCP. */
+    SSLContext tls() {
+        return read("TICKETING_CA", null, path -> Tls.trust(Path.of(path)));
+    }
+
+    boolean followsLeader() {
+        return read(
+                "TICKETING_FOLLOW",
+                false,
+                value ->
+                        switch (value) {
+                            case "true", "1", "yes" -> true;
+                            case "false", "0", "no" -> false;
+                            default -> throw new IllegalArgumentException("it must be true or false");
+                        });
+    }
+
+    private <T> T read(String name, T otherwise, Parser<T> parser) {
+        String value = variables.getOrDefault(name, "");
+        try {
+            return value.isEmpty() ? otherwise : parser.parse(value);
+        } catch (IOException | GeneralSecurityException | IllegalArgumentException bad) {
+            // The message of a file's exception is only its path.
+            String cause = bad instanceof IOException ? "cannot read it: " + bad : bad.getMessage();
+            throw new IllegalArgumentException(name + " is \"" + value + "\": " + cause, bad);
+        }
+    }
+}

@@ -1,0 +1,24 @@
+package ticketing;
+
+/**
+ * A client with a lock table of its own, for testing programs that use locks. It is a real client in everything
+ * but the network. Leases expire in real time, or when the test calls {@link #expire}.
+ */
+public final class MemoryClient extends Client {
+    private final MemoryTable table;
+
+    /** Creates a client in which no lock is held. */
+    public MemoryClient() {
+        this(new MemoryTable());
+    }
+
+    private MemoryClient(MemoryTable table) {
+        super(table);
+        this.table = table;
+    }
+
+    /** Ends the lease on {@code key} now, as if its time had passed. Returns whether the lock was held. */
+    public boolean expire(String key) {
+        return table.expire(key);
+    }
+}

@@ -1,0 +1,179 @@
+package ticketing;
+
+import java.io.IOException;
+import java.lang.management.ManagementFactory;
+import java.lang.management.ThreadMXBean;
+import java.net.InetAddress;
+import java.net.ServerSocket;
+import java.net.Socket;
+import java.nio.file.Path;
+import java.time.Duration;
+import java.util.List;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CountDownLatch;
+import java.util.concurrent.ForkJoinPool;
+import java.util.concurrent.TimeUnit;
+import java.util.function.BiPredicate;
+import java.util.stream.IntStream;
+import javax.net.ServerSocketFactory;
+import javax.net.ssl.ExtendedSSLSession;
+import javax.net.ssl.SNIHostName;
+import javax.net.ssl.SSLContext;
+import javax.net.ssl.SSLSocket;
+
+/** The client where it meets the JVM: pools, processors, the exit, interrupts and TLS. */
+public class RuntimeTest {
+    private static final AcquireOptions LONG =
+            AcquireOptions.DEFAULT.withMaxWait(Duration.ofSeconds(250)).withLease(Duration.ofSeconds(250));
+
+    private static Broker broker(String address) {
+        return Broker.builder(address).authToken("secret").build();
+    }
+
+    /** Runs a program below in a JVM of its own, which sees this many processors. */
+    private static void run(String program, int processors, Service service) throws Exception {
+        String java = Path.of(System.getProperty("java.home"), "bin", "java").toString();
+        String classes = location(RuntimeTest.class) + System.getProperty("path.separator") + location(Broker.class);
+        List<String> command =
+                List.of(java, "-XX:ActiveProcessorCount=" + processors, "-XX:TieredStopAtLevel=1", "-cp", classes,
+                        RuntimeTest.class.getName(), program, service.address());
+        Process process = new ProcessBuilder(command).redirectErrorStream(true).start();
+        String output = new String(process.getInputStream().readAllBytes());
+        Check.equal(process.waitFor(), 0, output);
+    }
+
+    private static Path location(Class<?> type) throws Exception {
+        return Path.of(type.getProtectionDomain().getCodeSource().getLocation().toURI());
+    }
+
+    public static void main(String[] arguments) throws Exception {
+        // It is not closed, like a client in a static field.
+        Broker broker = broker(arguments[1]);
+        switch (arguments[0]) {
+            case "busy-pool" -> workWhileTheCommonPoolIsBusy(broker);
+            case "many-calls" -> makeManyCalls(broker);
+            default -> broker.acquire("k", LONG).close();
+        }
+    }
+
+    private static void workWhileTheCommonPoolIsBusy(Broker broker) throws Exception {
+        CountDownLatch busy = new CountDownLatch(ForkJoinPool.getCommonPoolParallelism());
+        for (long threads = busy.getCount(); threads > 0; threads--) {
+            ForkJoinPool.commonPool().submit(() -> {
+                busy.countDown();
+                return new CountDownLatch(1).await(1, TimeUnit.DAYS);
+            });
+        }
+        busy.await();
+        broker.acquireAsync("async", LONG).get(60, TimeUnit.SECONDS).releaseAsync().get(60, TimeUnit.SECONDS);
+        Broker.Work<Boolean, Exception> work = ticket -> new CountDownLatch(1).await(60, TimeUnit.SECONDS);
+        AcquireOptions brief = LONG.withLease(Duration.ofSeconds(1));
+        TicketingException.Reason reason;
+        // The machine may stand still for longer than the lease.
+        do {
+            reason = Check.thrown(TicketingException.class, () -> broker.withLock("k", brief, work)).reason();
+        } while (reason == TicketingException.Reason.INSUFFICIENT_LEASE);
+        Check.equal(reason, TicketingException.Reason.LEASE_OVER);
+    }
+
+    private static void makeManyCalls(Broker broker) {
+        ThreadMXBean threads = ManagementFactory.getThreadMXBean();
+        List<CompletableFuture<Ticket>> calls =
+                IntStream.range(0, 10_000).mapToObj(number -> broker.acquireAsync("k" + number, LONG)).toList();
+        Check.equal(calls.stream().map(call -> call.join().token()).distinct().count(), 10_000L);
+        Check.that(threads.getTotalStartedThreadCount() < 100, threads.getTotalStartedThreadCount() + " threads");
+    }
+
+    public void testNothingDependsOnTheCommonPool() throws Exception {
+        try (Service service = new Service()) {
+            run("busy-pool", 4, service);
+        }
+    }
+
+    public void testManyCallsAtOnceNeedFewThreads() throws Exception {
+        try (Service service = new Service()) {
+            run("many-calls", 2, service);
+        }
+    }
+
+    public void testTheExitWaitsForARelease() throws Exception {
+        CountDownLatch first = new CountDownLatch(1);
+        // The first release is lost with its connection, so only a JVM that waits can finish it.
+        BiPredicate<Request, Socket> losing =
+                (request, socket) -> {
+                    if (request.op() != 'R' || request.token() == 0 || first.getCount() == 0) return false;
+                    first.countDown();
+                    Dialer.close(socket);
+                    return true;
+                };
+        try (Service service = new Service(ServerSocketFactory.getDefault(), losing, "secret")) {
+            run("exit", 2, service);
+            Check.that(service.isEmpty(), "the lock is still held");
+        }
+    }
+
+    public void testAnInterruptedThreadSendsNothing() throws Exception {
+        try (Service service = new Service(); Broker broker = broker(service.address())) {
+            broker.acquire("first", LONG);
+            Thread.currentThread().interrupt();
+            Check.thrown(InterruptedException.class, () -> broker.acquire("interrupted", LONG));
+            Check.equal(broker.acquire("next", LONG).token(), 2L);
+        }
+    }
+
+    public void testTheWorkMayReleaseItsTicketOfWhichNothingRemainsThen() throws Exception {
+        try (Service service = new Service(); Broker broker = broker(service.address())) {
+            Broker.Work<Duration, Exception> work =
+                    ticket -> {
+                        ticket.release();
+                        return ticket.remaining();
+                    };
+            Check.equal(broker.withLock("k", LONG, work), Duration.ZERO);
+        }
+    }
+
+    public void testAShortHostNameIsSentAsTheTlsServerName() throws Exception {
+        CompletableFuture<Object> names = new CompletableFuture<>();
+        BiPredicate<Request, Socket> noting =
+                (request, socket) -> {
+                    names.complete(((ExtendedSSLSession) ((SSLSocket) socket).getSession()).getRequestedServerNames());
+                    return false;
+                };
+        try (Service service = new Service(BrokerTest.tlsSockets(), noting, "");
+                Broker broker =
+                        Broker.builder(service.address().replace("127.0.0.1", "localhost"))
+                                .tls(Tls.trust(BrokerTest.CERTIFICATE))
+                                .build()) {
+            broker.acquire("k", LONG);
+            Check.equal(names.join(), List.of(new SNIHostName("localhost")));
+        }
+    }
+
+    public void testAnUntrustedCertificateIsNamed() throws Exception {
+        try (Service service = new Service(BrokerTest.tlsSockets(), (request, socket) -> false, "");
+                Broker broker = Broker.builder(service.address()).tls(SSLContext.getDefault()).build()) {
+            String message = Check.thrown(TicketingException.class, () -> broker.acquire("k", LONG)).getMessage();
+            Check.that(message.matches("the TLS handshake failed: .*certif.*"), message);
+        }
+    }
+
+    public void testAConnectionThatEndsInTheTlsHandshakeIsRetried() throws Exception {
+        try (ServerSocket server = new ServerSocket(0, 50, InetAddress.getByName("127.0.0.1"));
+                Broker broker =
+                        Broker.builder("127.0.0.1:" + server.getLocalPort()).tls(SSLContext.getDefault()).build()) {
+            Runnable closing =
+                    () -> {
+                        while (!server.isClosed()) {
+                            try (Socket socket = server.accept()) {
+                                socket.getInputStream().read(new byte[4096]);
+                            } catch (IOException closed) {
+                                // The client has gone, or the test is over.
+                            }
+                        }
+                    };
+            Threads.background("test-close", closing).start();
+            AcquireOptions brief = LONG.withMaxWait(Duration.ofSeconds(1));
+            Check.fails(TicketingException.Reason.NOT_CONNECTED, () -> broker.acquire("k", brief));
+        }
+    }
+}
