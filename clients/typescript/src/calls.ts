@@ -5,40 +5,10 @@
  */
 
 import type { AcquireState } from "./acquire-state.js";
+import type { AcquireRequest, Grant, ReleaseOutcome } from "./backend.js";
 import type { TicketingError } from "./errors.js";
 import type { Session } from "./session.js";
 import type { ClockReading, Timer } from "./time.js";
-
-/** A lock that the server gave to this client. */
-export interface Grant {
-  readonly key: string;
-  readonly token: bigint;
-  readonly leaseMs: number;
-  /** A moment that is surely not after the grant. */
-  readonly since: ClockReading;
-}
-
-/**
- * The result of a release.
- *
- * - `released`: the release ended the grant: the lock was held until then.
- * - `not_current`: the grant had ended before: its lease was over, or its token had been released.
- * - `over`: the grant has ended, but it is unknown whether the lock was held until now. An earlier try
- *   of this release may have ended the grant; its answer was lost.
- */
-export type ReleaseOutcome = "released" | "not_current" | "over";
-
-/** What a caller asks for, checked. */
-export interface AcquireRequest {
-  readonly key: string;
-  readonly leaseSeconds: number;
-  /** True for one immediate try. */
-  readonly isImmediate: boolean;
-  /** The end of the call in ms, by the clock that ends calls. */
-  readonly deadline: number;
-  /** True if another request is made when a connection is lost before the answer came. */
-  readonly asksAgain: boolean;
-}
 
 /** An acquire without an answer. */
 export class AcquireCall {

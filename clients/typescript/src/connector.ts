@@ -8,7 +8,9 @@
 
 import { type Connection, Dial, type DialOptions } from "./dial.js";
 import type { Dispatcher } from "./dispatcher.js";
-import type { DisconnectReason } from "./errors.js";
+import { type DisconnectReason, isRefusal } from "./errors.js";
+import type { Session } from "./session.js";
+import type { Logger } from "./settings.js";
 import type { Time, Timer } from "./time.js";
 
 /** The longest pause after a connection that worked, and after the first dial that failed. */
@@ -22,32 +24,59 @@ const WORKING_AFTER_MS = 5000;
 export class Connector {
   private dialling: Dial | undefined;
   private pause: { readonly timer: Timer; readonly end: () => void } | undefined;
-  private isStopped = false;
+  private readonly address: string;
+  isStopped = false;
 
   constructor(
     private readonly dispatcher: Dispatcher,
     private readonly index: number,
-    private readonly address: string,
     private readonly options: DialOptions,
     private readonly time: Time,
-  ) {}
+    private readonly logger: Logger,
+  ) {
+    this.address = dispatcher.address(index);
+  }
 
-  /** Keeps the address connected until {@link stop} is called. */
+  /** Keeps the address connected until {@link stop} is called, or it is not followed any more. */
   async run(): Promise<void> {
     let failures = 0;
+    let logged: string | undefined;
     while (!this.isStopped) {
       const started = this.time.now();
-      this.dialling = new Dial(this.address, this.options, this.time);
-      try {
-        const connection = await this.dialling.connection;
-        this.dialling = undefined;
-        const hasServed = await this.serve(connection);
-        if (hasServed || this.time.now() - started >= WORKING_AFTER_MS) failures = 0;
-      } catch (reason) {
-        this.dispatcher.unreachable(this.index, reason as DisconnectReason);
+      const dialled = await this.dial();
+      let reason: DisconnectReason;
+      if ("socket" in dialled) {
+        this.logger.debug(`ticketing: connected to ${this.address}`);
+        const session = await this.serve(dialled);
+        reason = session.endReason ?? { kind: "lost" };
+        if (session.hasServed || this.time.now() - started >= WORKING_AFTER_MS) {
+          [failures, logged] = [0, undefined];
+        }
+      } else {
+        reason = dialled;
+        this.dispatcher.unreachable(this.index, reason);
+        this.isStopped ||= this.dispatcher.stopFollowing(this.index);
       }
-      if (!this.isStopped) await this.rest(pauseMs(failures, Math.random()));
+      if (this.isStopped || this.dispatcher.isClosed) return;
+      // A node that stays down is reported once. A refusal is part of every change of leader.
+      const cause = (reason.detail ?? reason.kind).replace(`${this.address}: `, "");
+      const message = `ticketing: no connection to ${this.address}: ${cause}`;
+      this.logger[message === logged || isRefusal(reason) ? "debug" : "warn"](message);
+      logged = message;
+      await this.rest(pauseMs(failures, Math.random()));
       failures += 1;
+    }
+  }
+
+  private async dial(): Promise<Connection | DisconnectReason> {
+    try {
+      this.dialling = new Dial(this.address, this.options, this.time);
+      return await this.dialling.connection.catch((reason: DisconnectReason) => reason);
+    } catch (error) {
+      // Node.js throws for some hosts. Nothing awaits the connector, so that would end the process.
+      return { kind: "lost", detail: `${this.address}: ${error}` };
+    } finally {
+      this.dialling = undefined;
     }
   }
 
@@ -62,8 +91,8 @@ export class Connector {
     this.pause?.end();
   }
 
-  /** Serves calls over a connection until it ends. Returns whether the lock table ever answered. */
-  private serve({ socket, roundTripMs }: Connection): Promise<boolean> {
+  /** Serves calls over a connection until it ends. */
+  private serve({ socket, roundTripMs }: Connection): Promise<Session> {
     return new Promise((resolve) => {
       const link = {
         send(bytes: Uint8Array) {
@@ -73,7 +102,7 @@ export class Connector {
         },
         close() {
           socket.destroy();
-          resolve(session.hasServed);
+          resolve(session);
         },
       };
       const session = this.dispatcher.connected(this.index, link, roundTripMs);

@@ -5,6 +5,7 @@ import * as tls from "node:tls";
 
 import type { DisconnectReason } from "./errors.js";
 import { proof, readChallenge } from "./handshake.js";
+import type { TlsOptions } from "./settings.js";
 import { type Time, type Timer } from "./time.js";
 
 /**
@@ -18,14 +19,6 @@ const CONNECT_TIMEOUT_MS = 5000;
 
 /** The time after which a quiet connection is probed, to notice that its host is gone. */
 const KEEP_ALIVE_AFTER_MS = 30_000;
-
-/** The settings of TLS, all in PEM. A certificate of one's own is for proxies that ask for it. */
-export interface TlsOptions {
-  /** The authorities to trust instead of those that Node.js comes with. */
-  readonly ca?: string;
-  readonly cert?: string;
-  readonly key?: string;
-}
 
 export interface DialOptions {
   readonly authToken: string | Uint8Array;
@@ -83,7 +76,7 @@ export class Dial {
       socket.on("data", onData);
       // An error is always followed by this.
       let failure: DisconnectReason = { kind: "lost", detail: `${address} can't be reached` };
-      socket.on("error", (error) => (failure = reasonOf(address, error)));
+      socket.on("error", (error) => (failure = reasonOf(address, error, options)));
       socket.on("close", () => fail(failure));
     });
   }
@@ -103,13 +96,20 @@ function split(address: string): { readonly host: string; readonly port: number 
 function open(host: string, port: number, options: TlsOptions | undefined): net.Socket {
   // The addresses of a name are tried side by side.
   const to = { host, port, autoSelectFamily: true };
-  const socket = options ? tls.connect({ ...options, ...to }) : net.connect(to);
+  // Proxies route by the server name, which Node.js sends only if asked to. It must not be an IP address.
+  const name = net.isIP(host) ? {} : { servername: host };
+  const socket = options ? tls.connect({ ...name, ...options, ...to }) : net.connect(to);
   return socket.setNoDelay(true).setKeepAlive(true, KEEP_ALIVE_AFTER_MS);
 }
 
 /** Tells a server that does not speak TLS, or whose certificate is refused, from one that is away. */
-function reasonOf(address: string, error: Error & { readonly code?: string }): DisconnectReason {
+function reasonOf(
+  address: string,
+  error: Error & { readonly code?: string },
+  options: DialOptions,
+): DisconnectReason {
   const code = error.code ?? "";
   const isNetwork = /^E(?!RR_|PROTO)/.test(code) || code.startsWith("ERR_SOCKET");
-  return { kind: isNetwork ? "lost" : "protocol", detail: `${address}: ${error.message || code}` };
+  const kind = isNetwork || !options.tls ? "lost" : "tls";
+  return { kind, detail: `${address}: ${error.message || code}` };
 }

@@ -7,17 +7,12 @@
  */
 
 import { type AcquireEvent, react } from "./acquire-state.js";
-import {
-  AcquireCall,
-  type AcquireRequest,
-  type Call,
-  type Grant,
-  ReleaseCall,
-  type ReleaseOutcome,
-} from "./calls.js";
+import type { AcquireRequest, Answer, Grant, ReleaseOutcome } from "./backend.js";
+import { AcquireCall, type Call, ReleaseCall } from "./calls.js";
 import { type DisconnectReason, TicketingError, unsentError } from "./errors.js";
 import { Routes } from "./routes.js";
 import { type Link, Session, type SessionEvents } from "./session.js";
+import { type Logger, isAddress } from "./settings.js";
 import type { Time, Timer } from "./time.js";
 
 /** The most acquires that can be under way. Servers take fewer of all their clients together. */
@@ -57,8 +52,9 @@ export class Dispatcher implements SessionEvents {
     addresses: readonly string[],
     private readonly time: Time,
     private readonly dialNow: (index: number) => void,
+    private readonly options: { readonly followedMax?: number; readonly logger?: Logger } = {},
   ) {
-    this.routes = new Routes(addresses, (former) => this.superseded(former));
+    this.routes = new Routes(addresses, (former) => this.superseded(former), options.followedMax);
     this.closed = new Promise((resolve) => (this.resolveClosed = resolve));
   }
 
@@ -83,13 +79,13 @@ export class Dispatcher implements SessionEvents {
   }
 
   /** Releases a grant. */
-  release(key: string, token: bigint, answer: (answer: ReleaseOutcome | TicketingError) => void) {
+  release(key: string, token: bigint, answer: Answer<ReleaseOutcome>, timeoutMs = RELEASE_TIMEOUT_MS) {
     if (this.isClosed || this.releases.size >= RELEASES_MAX) {
       return answer(new TicketingError(this.isClosed ? "closed" : "too_many_calls"));
     }
     const call = new ReleaseCall(key, token, answer);
     this.releases.add(call);
-    call.timer = this.time.after(RELEASE_TIMEOUT_MS, () => {
+    call.timer = this.time.after(timeoutMs, () => {
       if (call.session) call.wasTried = true;
       this.failRelease(call, this.routes.unserved());
     });
@@ -117,6 +113,15 @@ export class Dispatcher implements SessionEvents {
       this.endIfIdle();
     }
     return this.closed;
+  }
+
+  address(index: number): string {
+    return this.routes.address(index);
+  }
+
+  /** Drops a followed address that cannot be dialled, unless it is needed. Returns whether it did. */
+  stopFollowing(index: number): boolean {
+    return this.routes.stopFollowing(index);
   }
 
   /** The node at `index` is connected. */
@@ -159,6 +164,7 @@ export class Dispatcher implements SessionEvents {
   }
 
   leaderAnnounced(session: Session, address: string): boolean {
+    this.follow(address);
     const leader = this.routes.leaderAnnounced(session.index, address, this.time.now());
     if (leader !== undefined) this.dialNow(leader);
     this.sendQueued();
@@ -167,6 +173,7 @@ export class Dispatcher implements SessionEvents {
 
   refused(session: Session, address: string | undefined): void {
     if (address === undefined) return this.routes.noLeaderKnown();
+    this.follow(address);
     const leader = this.routes.moved(session.index, address, this.time.now());
     if (leader !== undefined) this.dialNow(leader);
   }
@@ -198,6 +205,11 @@ export class Dispatcher implements SessionEvents {
     // They are older than those in the queue.
     this.queue = new Set([...rerouted, ...this.queue]);
     this.sendQueued();
+  }
+
+  private follow(address: string): void {
+    const index = isAddress(address) ? this.routes.follow(address) : undefined;
+    if (index !== undefined) this.dialNow(index);
   }
 
   /** Another node leads. The acquires stay, as the former leader may have granted them. */
@@ -279,7 +291,12 @@ export class Dispatcher implements SessionEvents {
 
   private setDeadline(call: AcquireCall, ms: number): void {
     call.timer?.cancel();
-    call.timer = this.time.after(Math.max(0, ms), () => this.happen(call, "deadline"));
+    call.timer = this.time.after(Math.max(0, ms), () => {
+      // The wait in the frame was rounded up, so the server may owe its answer only later.
+      const owedInMs = call.state === "sent" ? call.waitEnd - this.time.now() : 0;
+      if (owedInMs > 0) this.setDeadline(call, owedInMs);
+      else this.happen(call, "deadline");
+    });
   }
 
   private failAcquire(call: AcquireCall, error: TicketingError): void {
@@ -297,7 +314,12 @@ export class Dispatcher implements SessionEvents {
 
   private failRelease(call: ReleaseCall, error: TicketingError): void {
     this.endRelease(call);
-    call.answer(call.wasTried ? new TicketingError("indeterminate") : error);
+    // Token 0 changes nothing, so its outcome is never unknown.
+    if (call.token === 0n) return call.answer(error);
+    const failure = call.wasTried ? new TicketingError("indeterminate") : error;
+    call.answer(failure);
+    const release = `releasing ${JSON.stringify(call.key)} with token ${call.token}`;
+    this.options.logger?.warn(`ticketing: ${release} failed; its lease will end it: ${failure.message}`);
   }
 
   private endAcquire(call: AcquireCall): void {

@@ -50,9 +50,9 @@ export class TicketingError extends Error {
    */
   readonly definitive: boolean;
 
-  /** `detail` is what a server or the system said about it, for people. */
-  constructor(code: ErrorCode, detail?: string) {
-    const { definitive, message } = MEANINGS[code];
+  /** `detail` is what a server or the system said about it, for people. `message` replaces the code's. */
+  constructor(code: ErrorCode, detail?: string, message: string = MEANINGS[code].message) {
+    const { definitive } = MEANINGS[code];
     super(detail === undefined ? message : `${message}: ${detail}`);
     this.code = code;
     this.definitive = definitive;
@@ -72,14 +72,24 @@ export interface DisconnectReason {
     | "auth"
     /** The other end broke the protocol, or does not speak it. */
     | "protocol"
+    /** The certificate is not trusted, or the other end does not use TLS. */
+    | "tls"
     /** The client was closed. */
     | "closed";
   /** What a server or the system said, for people. */
   readonly detail?: string | undefined;
 }
 
+/** Returns whether the node was reached, and refused to serve. */
+export function isRefusal(reason: DisconnectReason | undefined): boolean {
+  return reason?.kind === "refused" || reason?.kind === "not_leading";
+}
+
 /** Returns the error of a call of which nothing was sent, for this reason. */
 export function unsentError(reason: DisconnectReason): TicketingError {
+  if (reason.kind === "tls") {
+    return new TicketingError("protocol", reason.detail, "the TLS handshake failed");
+  }
   const isLasting = reason.kind === "auth" || reason.kind === "protocol";
   return new TicketingError(isLasting ? reason.kind : "not_connected", reason.detail);
 }

@@ -37,6 +37,7 @@ const utf8 = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
 
 /** Returns why `key` is not a lock's name, or nothing if it is one. */
 export function keyFault(key: string): string | undefined {
+  if (typeof key !== "string") return `a key is a string, not ${typeof key}`;
   // A carriage return is nearly always left over from the end of a line.
   if (/[ \n\r]/.test(key)) return "a key must not contain a space or a line end";
   if (/[\ud800-\udfff]/u.test(key)) return "a key must be well-formed text";

@@ -1,7 +1,8 @@
 /**
  * Chooses the connection for the next request. Plain data: events in, a choice out.
  *
- * There is one connection to each configured address, and no other address is ever dialled. The nodes
+ * There is one connection to each configured address. A client that follows the leader also dials the
+ * addresses that nodes name, and drops one when a dial fails and no node names it any more. The nodes
  * of a cluster announce who leads (`L`), and the newest announcement counts, whichever node made it.
  * It can be wrong, as a leader that was cut off still announces itself. That costs one refusal, which
  * is definitive.
@@ -19,7 +20,7 @@
  * other by other addresses), any connection is tried after a short pause.
  */
 
-import { type DisconnectReason, TicketingError } from "./errors.js";
+import { type DisconnectReason, TicketingError, isRefusal } from "./errors.js";
 
 /** The time that a new connection has for an announcement before its node is tried without one. */
 const ANNOUNCEMENT_TIMEOUT_MS = 50;
@@ -61,15 +62,17 @@ export type Route<S> =
 
 /** All configured addresses, and what is known of their nodes. `S` is a connection. */
 export class Routes<S> {
+  /** The configured nodes, then the followed ones. A place without an address is free. */
   private readonly nodes: ConfiguredNode<S>[];
+  private readonly configured: number;
   /** The node that counts as the leader, connected or not. */
   private leader: number | undefined;
   /** The node that answered last, if no connected node counts as the leader. */
   private served: number | undefined;
   /** The time since which neither of these two is connected. */
   private leaderlessSince: number | undefined;
-  /** The leader's address, if a node refused a request for it and it is not configured. */
-  private unlistedLeader: string | undefined;
+  /** The leader's address, if a node refused a request for it and no leader has served since. */
+  private referredTo: string | undefined;
   /** True once a node has spoken of leaders. */
   private isCluster = false;
   private announcements = 0;
@@ -80,13 +83,43 @@ export class Routes<S> {
   constructor(
     addresses: readonly string[],
     private readonly superseded: (session: S) => void,
+    private readonly followedMax = 0,
   ) {
     this.nodes = addresses.map((address) => ({ address, refused: false }));
+    this.configured = addresses.length;
   }
 
-  /** Returns whether `address` is surely another node than the one at `index`. */
+  address(index: number): string {
+    return this.node(index).address;
+  }
+
+  /** Adds the address of a leader, if it is new and there is room. Returns its index. */
+  follow(address: string): number | undefined {
+    if (this.indexOf(address) >= 0) return undefined;
+    const free = this.indexOf("");
+    const index = free < 0 ? this.nodes.length : free;
+    if (index >= this.configured + this.followedMax) return undefined;
+    this.nodes[index] = { address, refused: false };
+    return index;
+  }
+
+  /** Drops a followed address, unless a node names it as the leader. Returns whether it did. */
+  stopFollowing(index: number): boolean {
+    const isNamed = this.nodes.some(
+      ({ connected }) => typeof connected?.announced === "object" && connected.announced.leader === index,
+    );
+    if (index < this.configured || isNamed) return false;
+    this.nodes[index] = { address: "", refused: false, down: { kind: "lost" } };
+    return true;
+  }
+
+  /**
+   * Returns whether `address` is surely another node than the one at `index`. A configured address may
+   * be another name of a followed one.
+   */
   isOtherNode(index: number, address: string): boolean {
-    return this.nodes.some((node, other) => other !== index && node.address === address);
+    const other = this.indexOf(address);
+    return other >= 0 && other !== index && (other < this.configured || index >= this.configured);
   }
 
   /** Returns the open connections. */
@@ -96,10 +129,13 @@ export class Routes<S> {
 
   /** Returns the error of a call whose time is over before a connection could take it. */
   unserved(): TicketingError {
-    if (this.nodes.some((node) => node.connected)) {
-      const unlisted = this.unlistedLeader;
-      const detail = unlisted && `the leader is at ${unlisted}, which is not among the addresses`;
-      return new TicketingError("no_leader", detail);
+    // A refusal ends the connection, but that node was reached.
+    if (this.nodes.some((node) => node.connected || isRefusal(node.down))) {
+      const leader = this.referredTo;
+      const isListed = this.nodes.slice(0, this.configured).some((node) => node.address === leader);
+      if (leader === undefined || isListed) return new TicketingError("no_leader");
+      const problem = this.followedMax > 0 ? "could not be reached" : "is not among the addresses";
+      return new TicketingError("no_leader", `the leader is at ${leader}, which ${problem}`);
     }
     const detail = this.nodes.find((node) => node.down?.detail)?.down?.detail;
     return new TicketingError("not_connected", detail);
@@ -116,7 +152,7 @@ export class Routes<S> {
   /** The connection to the node at `index` has ended or could not be made. */
   disconnected(index: number, reason: DisconnectReason, now: number): void {
     const node = this.node(index);
-    if (reason.kind === "refused" || reason.kind === "not_leading") node.refused = true;
+    if (isRefusal(reason)) node.refused = true;
     node.connected = undefined;
     node.down = reason;
     if (this.served === index) this.served = undefined;
@@ -132,13 +168,13 @@ export class Routes<S> {
   leaderAnnounced(from: number, address: string, now: number): number | undefined {
     this.isCluster = true;
     this.announcements += 1;
-    const index = this.nodes.findIndex((node) => node.address === address);
+    const index = this.indexOf(address);
     const announcing = this.node(from).connected;
     if (announcing) {
       announcing.announced = index < 0 ? "unlisted" : { leader: index, number: this.announcements };
     }
     if (index < 0) return undefined;
-    this.unlistedLeader = undefined;
+    if (address !== this.referredTo) this.referredTo = undefined;
     const leader = this.node(index);
     if (index === from) leader.refused = false;
     // A node that refused announces itself as soon as it can serve.
@@ -159,19 +195,19 @@ export class Routes<S> {
       this.noLeaderKnown();
       return undefined;
     }
-    this.unlistedLeader = address;
+    this.referredTo = address;
     return this.leaderAnnounced(from, address, now);
   }
 
   /** A node says that it knows no leader. */
   noLeaderKnown(): void {
-    this.unlistedLeader = undefined;
+    this.referredTo = undefined;
     this.isCluster = true;
   }
 
   /** The node at `index` gave an answer from the lock table. */
   answered(index: number): void {
-    this.unlistedLeader = undefined;
+    this.referredTo = undefined;
     const node = this.node(index);
     node.refused = false;
     if (node.connected && this.connectedLeader() === undefined) {
@@ -260,7 +296,11 @@ export class Routes<S> {
     if (this.nodes.some((node) => node.down === undefined)) return undefined;
     const reasons = this.nodes.map((node) => node.down);
     const first = (kind: string) => reasons.find((reason) => reason?.kind === kind);
-    return first("auth") ?? first("protocol");
+    return first("auth") ?? first("tls") ?? first("protocol");
+  }
+
+  private indexOf(address: string): number {
+    return this.nodes.findIndex((node) => node.address === address);
   }
 
   private node(index: number): ConfiguredNode<S> {

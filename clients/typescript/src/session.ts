@@ -7,7 +7,8 @@
  * release of token 0, which changes nothing.
  */
 
-import { AcquireCall, type Call, type Grant, type ReleaseCall, type ReleaseOutcome } from "./calls.js";
+import { type Grant, PROBE_KEY, type ReleaseOutcome } from "./backend.js";
+import { AcquireCall, type Call, type ReleaseCall } from "./calls.js";
 import type { DisconnectReason } from "./errors.js";
 import {
   type Reply,
@@ -20,9 +21,6 @@ import { type ClockReading, type Time, type Timer, later } from "./time.js";
 
 /** The interval at which a connection with waiting acquires sends a release. */
 const PROBE_INTERVAL_MS = 1000;
-
-/** The key in probes. Any would do: token 0 never holds a key. */
-const PROBE_KEY = "probe";
 
 /** The time that a server has to answer a release before the connection counts as lost. */
 const RELEASE_ANSWER_MS_MAX = 6500;
@@ -77,7 +75,8 @@ export class Session {
   /** True if the node may have announced itself as the leader, which it does before it serves. */
   private mayHaveLed = false;
   private isWriting = false;
-  private isEnded = false;
+  /** The reason why the connection ended, once it has. */
+  endReason: DisconnectReason | undefined;
   /** The time of the newest release, or that of the first acquire after a time without any. */
   private quietSince = 0;
   private tickTimer: { readonly at: number; readonly timer: Timer } | undefined;
@@ -96,7 +95,7 @@ export class Session {
   write(queue: Set<Call> = new Set()): void {
     const now = this.time.now();
     const isProbeDue = this.probeDue() <= now;
-    if (this.isWriting || this.isEnded || (queue.size === 0 && !isProbeDue)) return;
+    if (this.isWriting || this.endReason || (queue.size === 0 && !isProbeDue)) return;
     const at = this.time.read();
     const frames: Buffer[] = [];
     if (isProbeDue) frames.push(this.releaseFrame(PROBE_KEY, 0n, undefined, now, at));
@@ -131,7 +130,7 @@ export class Session {
   received(bytes: Buffer): void {
     try {
       for (const reply of this.decoder.decode(bytes)) {
-        if (this.isEnded) return;
+        if (this.endReason) return;
         this.take(reply);
       }
     } catch (error) {
@@ -142,8 +141,8 @@ export class Session {
 
   /** Ends the connection. */
   end(reason: DisconnectReason): void {
-    if (this.isEnded) return;
-    this.isEnded = true;
+    if (this.endReason) return;
+    this.endReason = reason;
     this.tickTimer?.timer.cancel();
     this.link.close();
     this.events.ended(this, reason);
@@ -273,7 +272,7 @@ export class Session {
     // A probe whose time has come waits for the connection to take bytes.
     const at = Math.min(oldest?.due ?? Infinity, this.isWriting ? Infinity : this.probeDue());
     // A timer that is set to an earlier time is left alone.
-    if (this.isEnded || at === Infinity || (this.tickTimer && this.tickTimer.at <= at)) return;
+    if (this.endReason || at === Infinity || (this.tickTimer && this.tickTimer.at <= at)) return;
     this.tickTimer?.timer.cancel();
     const timer = this.time.after(Math.max(0, at - this.time.now()), () => this.tick());
     this.tickTimer = { at, timer };

@@ -1,8 +1,10 @@
 /** Runs all tests: `node dist/test/all.js`. */
 
 import "./acquire-state.test.js";
-import "./broker.test.js";
+import "./client.test.js";
 import "./dispatcher.test.js";
+import "./memory.test.js";
 import "./protocol.test.js";
 import "./random.test.js";
-import "./readme.test.js";
+import "./runtime.test.js";
+import "./settings.test.js";

@@ -5,7 +5,8 @@
 
 import assert from "node:assert/strict";
 
-import type { AcquireCall, Grant, ReleaseOutcome } from "../src/calls.js";
+import type { Grant, ReleaseOutcome } from "../src/backend.js";
+import type { AcquireCall } from "../src/calls.js";
 import { Dispatcher } from "../src/dispatcher.js";
 import { TicketingError } from "../src/errors.js";
 import type { Link, Session } from "../src/session.js";

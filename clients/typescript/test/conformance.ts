@@ -2,13 +2,14 @@
 
 import { createInterface } from "node:readline";
 
-import { Broker, TicketingError } from "../src/index.js";
+import { Client, type ReleaseOutcome, TicketingError } from "../src/index.js";
 
 /** A line from the standard input. */
 interface Instruction {
   readonly call: string;
-  readonly do: "acquire" | "release" | "cancel";
+  readonly do: "acquire" | "release" | "release_token" | "cancel";
   readonly key: string;
+  readonly token: string;
   readonly wait_s: number;
   readonly lease_s: number;
 }
@@ -19,13 +20,14 @@ interface Call {
   readonly release: () => void;
 }
 
-const broker = new Broker({
-  addresses: process.env["TICKETING_ADDRS"]?.split(",") ?? [],
-  authToken: process.env["TICKETING_AUTH_TOKEN"] ?? "",
-});
+const broker = Client.fromEnv();
 
 function report(call: string, outcome: string, details: object = {}): void {
   process.stdout.write(`${JSON.stringify({ call, outcome, ...details })}\n`);
+}
+
+function reportRelease(call: string, outcome: ReleaseOutcome, details: object = {}): void {
+  report(call, outcome === "over" ? "indeterminate" : outcome, details);
 }
 
 function outcomeOf({ code, definitive }: TicketingError): string {
@@ -47,8 +49,7 @@ async function hold(
     report(call, "granted", { token: String(ticket.token), remaining_ms });
     ticket.signal.addEventListener("abort", () => report(call, "lost"));
     await releasing;
-    const outcome = await ticket.release();
-    report(call, outcome === "over" ? "indeterminate" : outcome);
+    reportRelease(call, await ticket.release(), { remaining_ms: Math.ceil(ticket.remainingMs()) });
   } catch (error) {
     if (cancelling.aborted) return report(call, "cancelled");
     if (!(error instanceof TicketingError)) throw error;
@@ -64,6 +65,11 @@ for await (const line of createInterface({ input: process.stdin })) {
     call?.cancelling.abort();
   } else if (instruction.do === "release") {
     call?.release();
+  } else if (instruction.do === "release_token") {
+    broker.release(instruction.key, BigInt(instruction.token)).then(
+      (outcome) => reportRelease(instruction.call, outcome),
+      (error) => report(instruction.call, error instanceof RangeError ? "refused" : outcomeOf(error)),
+    );
   } else {
     const cancelling = new AbortController();
     const releasing = new Promise<void>((release) => {

@@ -1,11 +1,10 @@
 /** Increments counters under locks until its input ends, see clients/README.md. */
 
 import assert from "node:assert/strict";
-import { readFileSync } from "node:fs";
 import { createInterface } from "node:readline";
 import { setTimeout } from "node:timers";
 
-import { Broker, type Ticket, TicketingError } from "../src/index.js";
+import { Client, type Ticket, TicketingError } from "../src/index.js";
 
 const KEYS = 8;
 const TASKS = 24;
@@ -34,12 +33,7 @@ class Counter {
 
 const sleep = (ms: number) => new Promise<void>((resolve) => setTimeout(resolve, ms));
 
-const ca = process.env["TICKETING_CA"];
-const broker = new Broker({
-  addresses: process.env["TICKETING_ADDRS"]?.split(",") ?? [],
-  authToken: process.env["TICKETING_AUTH_TOKEN"] ?? "",
-  ...(ca ? { tls: { ca: readFileSync(ca, "utf8") } } : {}),
-});
+const broker = Client.fromEnv();
 const counters = Array.from({ length: KEYS }, () => new Counter());
 let isOver = false;
 

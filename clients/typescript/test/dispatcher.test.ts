@@ -3,8 +3,9 @@
 import assert from "node:assert/strict";
 import test from "node:test";
 
-import type { Grant } from "../src/calls.js";
+import type { Grant } from "../src/backend.js";
 import type { TicketingError } from "../src/errors.js";
+import { Routes } from "../src/routes.js";
 import { Ticket } from "../src/ticket.js";
 import { elapsed } from "../src/time.js";
 import { type Asked, Cluster, tokenOf } from "./cluster.js";
@@ -42,6 +43,38 @@ test("a late connection does not start the wait anew", () => {
   cluster.ask("k", 5);
   cluster.time.pass(2500);
   assert.equal(cluster.connect(0).next("A").wait, 3, "2.5 s, rounded up");
+});
+
+test("after a late connection the call waits for the answer that the server owes", () => {
+  const cluster = new Cluster(1);
+  const asked = cluster.ask("k", 1);
+  cluster.time.pass(400);
+  const peer = cluster.connect(0);
+  const request = peer.next("A");
+  cluster.time.pass(900);
+  peer.refuse("T", request);
+  assert.equal(asked.answer, "timeout");
+});
+
+test("a follower that refused was reached, and the error names its leader", () => {
+  const cluster = new Cluster(1);
+  const peer = cluster.connect(0);
+  let message = "";
+  const request = { key: "k", leaseSeconds: 30, isImmediate: false, deadline: 1000, asksAgain: false };
+  cluster.dispatcher.acquire(request, (answer) => (message = (answer as TicketingError).message));
+  peer.say("M", [], "x:1");
+  cluster.time.pass(1000);
+  assert(/^no server that leads.*x:1, which is not among the addresses/.test(message), message);
+});
+
+test("followed addresses are bounded, and a dead one makes room", () => {
+  const routes = new Routes<string>(["a:1"], () => {}, 1);
+  routes.connected(0, "a", 0);
+  assert.deepEqual(["a:1", "b:1", "b:1", "c:1"].map((to) => routes.follow(to)), [undefined, 1, undefined, undefined]);
+  routes.leaderAnnounced(0, "b:1", 0);
+  assert(!routes.stopFollowing(1));
+  routes.leaderAnnounced(0, "a:1", 0);
+  assert.deepEqual([routes.stopFollowing(0), routes.stopFollowing(1), routes.follow("c:1")], [false, true, 1]);
 });
 
 test("a request that was lost with its connection is not sent again", () => {
@@ -112,7 +145,7 @@ test("a wait in a leader's queue was one for others though the leader stopped", 
     if (wasSeenToLead) peer.answer("N", probe);
     peer.say("E", [], "not_active");
     cluster.time.pass(2000);
-    assert.equal(asked.answer, wasSeenToLead ? "timeout" : "not_connected");
+    assert.equal(asked.answer, wasSeenToLead ? "timeout" : "no_leader");
   }
 });
 

@@ -19,7 +19,7 @@ export const LONG = { waitMs: 60_000 } as const;
 export class Service {
   private readonly server: net.Server;
   private readonly sockets = new Set<net.Socket>();
-  private readonly held = new Map<string, bigint>();
+  readonly held = new Map<string, bigint>();
   private token = 0n;
   private wake = () => {};
 
@@ -70,11 +70,11 @@ export class Service {
         isProven = true;
         rest = rest.subarray(end + 1);
       }
-      // The frames of these tests are small and come whole.
-      for (const request of requestsIn(rest)) {
+      const whole = wholeFrames(rest);
+      for (const request of requestsIn(rest.subarray(0, whole))) {
         if (!this.answer(request, socket)) this.decide(request, socket);
       }
-      rest = Buffer.alloc(0);
+      rest = rest.subarray(whole);
     });
   }
 
@@ -91,5 +91,14 @@ export class Service {
       this.held.set(key, this.token);
       socket.write(frame("A", [this.token, owner], key));
     }
+  }
+}
+
+/** Returns the number of bytes at the start that are whole requests. */
+function wholeFrames(bytes: Buffer): number {
+  for (let start = 0; ; ) {
+    const end = bytes.indexOf("\n", start + (bytes[start] === 0x41 ? 11 : 9));
+    if (end < 0) return start;
+    start = end + 1;
   }
 }

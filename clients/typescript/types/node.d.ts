@@ -33,6 +33,10 @@ declare module "node:os" {
   export function uptime(): number;
 }
 
+declare module "node:util" {
+  export function debuglog(section: string): (format: string, ...values: unknown[]) => void;
+}
+
 declare module "node:timers" {
   export interface Timeout {
     unref(): this;
@@ -46,6 +50,9 @@ declare module "node:crypto" {
     update(data: string | Uint8Array): this;
     digest(encoding: "base64url"): string;
   }
+  export class X509Certificate {
+    constructor(pem: string);
+  }
   export function createHash(algorithm: "sha256"): Hash;
 }
 
@@ -57,6 +64,8 @@ declare module "node:net" {
     once(event: "lookup" | "connect" | "secureConnect", listener: () => void): this;
     off(event: "data", listener: (bytes: Buffer) => void): this;
     write(data: string | Uint8Array, callback?: (error?: Error | null) => void): boolean;
+    /** The name that the client sent, on the server's end of a TLS connection. */
+    readonly servername?: string | false;
     end(): this;
     pause(): this;
     resume(): this;
@@ -86,7 +95,9 @@ declare module "node:tls" {
     readonly ca?: string;
     readonly cert?: string;
     readonly key?: string;
+    readonly servername?: string;
   }): Socket;
+  export function createSecureContext(options: object): unknown;
   export function createServer(
     options: { readonly cert: string; readonly key: string },
     connected: (socket: Socket) => void,
@@ -94,8 +105,12 @@ declare module "node:tls" {
 }
 
 declare module "node:fs" {
-  export function readFileSync(path: string | URL, encoding: "utf8"): string;
-  export function writeFileSync(path: URL, text: string): void;
+  export function readFileSync(path: string | URL, encoding: "utf8" | "latin1"): string;
+  export function writeFileSync(path: string, text: string): void;
+}
+
+declare module "node:url" {
+  export function fileURLToPath(url: URL): string;
 }
 
 declare module "node:readline" {

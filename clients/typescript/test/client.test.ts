@@ -3,7 +3,8 @@
 import assert from "node:assert/strict";
 import test from "node:test";
 
-import { Broker, type BrokerOptions, TicketingError } from "../src/index.js";
+import { Broker, type BrokerOptions, Client, TicketingError } from "../src/index.js";
+import { frame } from "./cluster.js";
 import { CERT, LONG, Service } from "./loopback.js";
 
 /** Runs `body` with a service and a client of it. */
@@ -98,6 +99,25 @@ test("a client comes back to a server that was away", async () => {
     const ticket = await broker.acquire("k", LONG);
     assert.equal(await ticket.release(), "released");
   });
+});
+
+test("a client that follows is ready at the leader that a node names", async () => {
+  const leader = new Service(false);
+  const address = await leader.listen();
+  const follower = new Service(false, (_, socket) => (socket.write(frame("M", [], address)), true));
+  const options = { addresses: [await follower.listen()], authToken: "secret" };
+  const log: string[] = [];
+  const logger = { debug: (line: string) => log.push(line), warn: (line: string) => log.push(line) };
+  const [staying, following] = [new Client(options), new Client({ ...options, followLeader: true, logger })];
+  try {
+    await assert.rejects(staying.waitReady(2000), hasCode("no_leader"));
+    await following.waitReady(60_000);
+    assert(log.includes(`ticketing: connected to ${address}`));
+  } finally {
+    await Promise.all([staying.close(), following.close()]);
+    leader.close();
+    follower.close();
+  }
 });
 
 test("arguments are checked before anything is sent", async () => {

@@ -1,16 +1,12 @@
 /** The client of one server or cluster: its settings are checked here, and its calls begin here. */
 
-import type { AcquireCall, AcquireRequest, ReleaseOutcome } from "./calls.js";
-import { Connector } from "./connector.js";
-import type { TlsOptions } from "./dial.js";
-import { Dispatcher } from "./dispatcher.js";
+import { type AcquireRequest, type Backend, PROBE_KEY, type ReleaseOutcome, release } from "./backend.js";
+import { Connections } from "./connections.js";
 import { TicketingError } from "./errors.js";
 import { keyFault } from "./frames.js";
+import { type ClientOptions, type Environment, optionsFromEnv } from "./settings.js";
 import { Ticket } from "./ticket.js";
 import { type Time, systemTime } from "./time.js";
-
-/** The most addresses that a broker can have. */
-const ADDRESSES_MAX = 16;
 
 /** The longest wait and the longest lease in seconds. */
 const WAIT_SECONDS_MAX = 255;
@@ -22,22 +18,16 @@ const LEASE_MS_DEFAULT = 30_000;
 /** The time limit of an immediate try, which the server answers at once. */
 const IMMEDIATE_TIMEOUT_MS = 5000;
 
-export interface BrokerOptions {
-  /**
-   * The addresses of all nodes: 1 to 16, each as `host:port` and spelled as in the cluster's own
-   * configuration. No other address is ever dialled.
-   */
-  readonly addresses: readonly string[];
-  /** The secret that clients and servers share. It is empty unless set. */
-  readonly authToken?: string | Uint8Array;
-  /** Turns TLS on. `{}` trusts the authorities that Node.js comes with. */
-  readonly tls?: TlsOptions;
-}
+const READY_TIMEOUT_MS_DEFAULT = 5000;
+
+/** The longest delay of a timer in Node.js. */
+const TIMER_MS_MAX = 2 ** 31 - 1;
 
 export interface AcquireOptions {
   /**
    * The time limit of the whole call: 0 to 255 s, fractions of a second rounded up; 10 s unless set. 0
-   * is one immediate try, whose answer may take 5 s.
+   * is one immediate try, whose answer may take 5 s. The server counts whole seconds, so after a slow
+   * connect the call can end up to a second later.
    */
   readonly waitMs?: number;
   /** The longest duration of the grant: 1 to 250 s, rounded up likewise; 30 s unless set. */
@@ -57,28 +47,14 @@ export interface AcquireOptions {
   readonly askAgain?: boolean;
 }
 
-/** A client of one server or cluster, with one connection to each node. */
-export class Broker {
-  private readonly dispatcher: Dispatcher;
-  private readonly connectors: Connector[];
+/** Takes and releases locks. `Client` and `MemoryClient` are lockers. */
+export type Locker = Pick<BaseClient, "acquire" | "tryAcquire" | "withLock" | "release">;
+
+/** The calls of a client, on any backend. */
+export class BaseClient {
   private readonly time: Time = systemTime;
 
-  /** Begins to connect. The connections keep the process running until {@link close} is called. */
-  constructor({ addresses, authToken = "", tls }: BrokerOptions) {
-    const distinct = [...new Set(addresses)];
-    if (distinct.length < 1 || distinct.length > ADDRESSES_MAX) {
-      throw new RangeError(`1 to ${ADDRESSES_MAX} addresses are needed`);
-    }
-    for (const address of distinct) checkAddress(address);
-    this.dispatcher = new Dispatcher(distinct, this.time, (index) => {
-      this.connectors[index]?.dialNow();
-    });
-    this.connectors = distinct.map(
-      (address, index) =>
-        new Connector(this.dispatcher, index, address, { authToken, tls }, this.time),
-    );
-    for (const connector of this.connectors) void connector.run();
-  }
+  protected constructor(private readonly backend: Backend) {}
 
   /**
    * Asks for the lock `key`: 1 to 128 bytes of UTF-8 without space and newline.
@@ -91,22 +67,34 @@ export class Broker {
     const { request, budgetMs } = this.check(key, options);
     signal?.throwIfAborted();
     return new Promise((resolve, reject) => {
-      let call: AcquireCall | undefined;
       const abort = () => {
         reject(signal?.reason);
-        if (call) this.dispatcher.abandon(call);
+        withdraw();
       };
       signal?.addEventListener("abort", abort);
-      call = this.dispatcher.acquire(request, (answer) => {
+      const withdraw = this.backend.acquire(request, (answer) => {
         signal?.removeEventListener("abort", abort);
         if (answer instanceof TicketingError) return reject(answer);
-        const ticket = new Ticket(answer, this.dispatcher, this.time);
+        const ticket = new Ticket(answer, this.backend, this.time);
         const remainingMs = ticket.remainingMs();
         if (remainingMs > 0 && remainingMs >= budgetMs) return resolve(ticket);
-        this.dispatcher.giveBack(answer.key, answer.token);
+        this.backend.release(answer.key, answer.token, () => {});
         reject(new TicketingError("insufficient_lease"));
       });
     });
+  }
+
+  /** Acquires the lock if it is free. Returns `undefined` if others hold it. */
+  async tryAcquire(
+    key: string,
+    options: Omit<AcquireOptions, "waitMs"> = {},
+  ): Promise<Ticket | undefined> {
+    try {
+      return await this.acquire(key, { ...options, waitMs: 0 });
+    } catch (error) {
+      if (error instanceof TicketingError && error.code === "timeout") return undefined;
+      throw error;
+    }
   }
 
   /**
@@ -114,7 +102,8 @@ export class Broker {
    *
    * If the lease ends first, `ticket.signal` is aborted, and the work should stop. If another client may
    * have held the lock before its end, the call is rejected with `lock_lost` though the work was done.
-   * A release that fails after work within the lease is no error: the lease ends the grant.
+   * A release that fails after work within the lease is no error: the lease ends the grant. The work
+   * may release the ticket early.
    */
   async withLock<T>(
     key: string,
@@ -126,34 +115,45 @@ export class Broker {
     try {
       done = await work(ticket);
     } catch (error) {
-      ticket.release().catch(() => {});
+      // The error may end the process, and with it a release in the background.
+      await ticket.release().catch(() => {});
       throw error;
     }
-    const isWithinLease = ticket.remainingMs() > 0;
-    // The server's answer decides. Without one the client's own clock does.
-    const outcome = await ticket.release().catch(() => "over" as const);
-    if (outcome === "over" ? isWithinLease : outcome === "released") return done;
-    throw new TicketingError("lock_lost");
+    await ticket.finish();
+    return done;
   }
 
   /** Releases a grant by its token, from anywhere. This is tried for 5 s. */
   async release(key: string, token: bigint): Promise<ReleaseOutcome> {
     checkKey(key);
-    return new Promise((resolve, reject) => {
-      this.dispatcher.release(key, token, (answer) => {
-        if (answer instanceof TicketingError) reject(answer);
-        else resolve(answer);
-      });
-    });
+    if (typeof token !== "bigint" || BigInt.asUintN(64, token) !== token) {
+      throw new RangeError(`a token is an unsigned 64-bit bigint, not the ${typeof token} ${String(token)}`);
+    }
+    return release(this.backend, key, token);
+  }
+
+  /**
+   * Resolves once a leader has answered a request that changes nothing. Otherwise it is rejected with
+   * the error that names the cause, after `timeoutMs` at the latest. Calls work without this.
+   */
+  async waitReady(timeoutMs = READY_TIMEOUT_MS_DEFAULT): Promise<void> {
+    if (!(timeoutMs > 0 && timeoutMs <= TIMER_MS_MAX)) {
+      throw new RangeError(`timeoutMs must be 1 to ${TIMER_MS_MAX}, not ${timeoutMs}`);
+    }
+    await release(this.backend, PROBE_KEY, 0n, timeoutMs);
   }
 
   /**
    * Ends the acquires, finishes the releases and closes the connections. This takes at most 5 s. Locks
    * that are still held end with their leases.
    */
-  async close(): Promise<void> {
-    await this.dispatcher.close();
-    for (const connector of this.connectors) connector.stop();
+  close(): Promise<void> {
+    return this.backend.close();
+  }
+
+  /** Closes the client at the end of an `await using` block. */
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.close();
   }
 
   private check(key: string, options: AcquireOptions) {
@@ -176,10 +176,19 @@ export class Broker {
   }
 }
 
-function checkAddress(address: string): void {
-  const port = Number(/^.+:(\d{1,5})$/.exec(address)?.[1]);
-  if (!(port >= 1 && port <= 65_535)) {
-    throw new RangeError(`not an address of the form host:port: ${JSON.stringify(address)}`);
+/** A client of one server or cluster, with one connection to each node. */
+export class Client extends BaseClient {
+  /**
+   * Starts to connect. The connections keep the process running until {@link close} is called. Throws a
+   * `RangeError` if an option is invalid.
+   */
+  constructor(options: ClientOptions) {
+    super(new Connections(options));
+  }
+
+  /** Returns a client that is configured like the command line, see {@link optionsFromEnv}. */
+  static fromEnv(env?: Environment): Client {
+    return new Client(optionsFromEnv(env));
   }
 }
 
@@ -191,6 +200,6 @@ function checkKey(key: string): void {
 /** Returns the duration in whole seconds, rounded up. */
 function wholeSeconds(what: string, ms: number, min: number, max: number): number {
   const seconds = Math.ceil(ms / 1000);
-  if (seconds >= min && seconds <= max) return seconds;
+  if (ms >= 0 && seconds >= min && seconds <= max) return seconds;
   throw new RangeError(`${what} must be ${min * 1000} to ${max * 1000}, not ${ms}`);
 }

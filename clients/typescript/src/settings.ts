@@ -1,0 +1,131 @@
+/** The settings of a client: their checks, and the environment variables of the command line. */
+
+import { X509Certificate } from "node:crypto";
+import { readFileSync } from "node:fs";
+import { createSecureContext } from "node:tls";
+
+/** The maximum number of configured addresses. */
+const ADDRESSES_MAX = 16;
+
+/** The addresses of `ticketing dev`. */
+const DEV_ADDRESSES = "127.0.0.1:5225,127.0.0.1:5226,127.0.0.1:5227";
+
+/** The settings of TLS, all in PEM. A certificate of one's own is for proxies that ask for it. */
+export interface TlsOptions {
+  /** The authorities to trust instead of those that Node.js comes with. */
+  readonly ca?: string;
+  readonly cert?: string;
+  readonly key?: string;
+}
+
+/** Receives connections, their failures, and failed releases. `console`, pino and winston fit. */
+export interface Logger {
+  debug(message: string): void;
+  warn(message: string): void;
+}
+
+export interface ClientOptions {
+  /**
+   * The addresses of all nodes: 1 to 16, each as `host:port` and spelled as in the cluster's own
+   * configuration. No other address is dialled without `followLeader`.
+   */
+  readonly addresses: readonly string[];
+  /** The secret that clients and servers share. It is empty unless set. */
+  readonly authToken?: string | Uint8Array;
+  /** Turns TLS on. `{}` trusts the authorities that Node.js comes with. */
+  readonly tls?: TlsOptions;
+  /**
+   * Lets the client dial a leader that a node names, so one address is enough. The nodes then decide
+   * where the client connects; without TLS, so can an attacker on the path.
+   */
+  readonly followLeader?: boolean;
+  /** Without one, `NODE_DEBUG=ticketing` prints the log. */
+  readonly logger?: Logger;
+}
+
+/** The variables of a process, like `process.env`. */
+export type Environment = Readonly<Record<string, string | undefined>>;
+
+/**
+ * Throws a `RangeError` for an invalid setting. Later it would throw in an event handler, where no
+ * caller can catch it and the process ends.
+ */
+export function checkOptions({ addresses, authToken = "", tls }: ClientOptions): void {
+  const count = typeof addresses === "string" ? 0 : new Set(addresses).size;
+  if (count < 1 || count > ADDRESSES_MAX) {
+    throw new RangeError(`a list of 1 to ${ADDRESSES_MAX} addresses is needed`);
+  }
+  for (const address of addresses) checkAddress(address);
+  if (typeof authToken !== "string" && !ArrayBuffer.isView(authToken)) {
+    throw new RangeError(`authToken must be a string or bytes, not ${typeof authToken}`);
+  }
+  if (tls) naming("tls is invalid", () => checkTls(tls));
+}
+
+export function isAddress(address: string): boolean {
+  const port = Number(/^[^/]+:(\d{1,5})$/.exec(address)?.[1]);
+  return typeof address === "string" && port >= 1 && port <= 65_535;
+}
+
+/**
+ * Reads the variables that the command line reads: `TICKETING_ADDRS`, `TICKETING_AUTH_TOKEN` or
+ * `TICKETING_AUTH_TOKEN_FILE`, `TICKETING_CA` and `TICKETING_FOLLOW`. An empty variable counts as not
+ * set. The default addresses are those of `ticketing dev`. A bad value throws a `RangeError`.
+ */
+export function optionsFromEnv(env: Environment = process.env): ClientOptions {
+  const read = <T>(name: string, parse: (value: string) => T): T | undefined => {
+    const value = env[name];
+    return value ? naming(`${name} is ${JSON.stringify(value)}`, () => parse(value)) : undefined;
+  };
+  const token = env["TICKETING_AUTH_TOKEN"] ?? "";
+  const tokenInFile = read("TICKETING_AUTH_TOKEN_FILE", (path) => {
+    if (token) throw new RangeError("TICKETING_AUTH_TOKEN is set too: give one of them");
+    return readToken(path);
+  });
+  const tls = read("TICKETING_CA", (path) => checkTls({ ca: readFileSync(path, "utf8") }));
+  return {
+    addresses: read("TICKETING_ADDRS", parseAddresses) ?? parseAddresses(DEV_ADDRESSES),
+    authToken: tokenInFile ?? token,
+    followLeader: read("TICKETING_FOLLOW", parseBoolean) ?? false,
+    ...(tls && { tls }),
+  };
+}
+
+function checkAddress(address: string): string {
+  if (isAddress(address)) return address;
+  throw new RangeError(`not an address of the form host:port: ${JSON.stringify(address)}`);
+}
+
+function checkTls(tls: TlsOptions): TlsOptions {
+  createSecureContext({ ...tls });
+  // Node.js ignores authorities that it cannot parse, and then trusts no server.
+  for (const pem of [tls.ca || []].flat()) new X509Certificate(pem);
+  return tls;
+}
+
+function parseAddresses(list: string): string[] {
+  return list.split(",").map((address) => checkAddress(address.trim()));
+}
+
+function parseBoolean(value: string): boolean {
+  if (["true", "1", "yes"].includes(value)) return true;
+  if (["false", "0", "no"].includes(value)) return false;
+  throw new RangeError("it must be true or false");
+}
+
+/** Returns the first line that is not empty. Latin-1 keeps every byte as it is. */
+function readToken(path: string): Uint8Array {
+  const lines = readFileSync(path, "latin1").split("\n");
+  const token = lines.map((line) => line.replace(/\r$/, "")).find((line) => line !== "");
+  if (token === undefined) throw new RangeError("the file has no token");
+  return Buffer.from(token, "latin1");
+}
+
+/** Runs `step`, and puts `subject` before the message of what it throws. */
+function naming<T>(subject: string, step: () => T): T {
+  try {
+    return step();
+  } catch (cause) {
+    throw new RangeError(`${subject}: ${(cause as Error).message}`, { cause });
+  }
+}

@@ -1,0 +1,109 @@
+/** The client where it meets Node.js: untyped callers, TLS, and many calls at once. */
+
+import assert from "node:assert/strict";
+import { readFileSync } from "node:fs";
+import * as net from "node:net";
+import test from "node:test";
+
+import { Broker, type BrokerOptions } from "../src/index.js";
+import { CERT, LONG, Service } from "./loopback.js";
+
+async function withClient(
+  service: Service,
+  options: (address: string) => Partial<BrokerOptions>,
+  body: (client: Broker) => Promise<void>,
+): Promise<void> {
+  const address = await service.listen();
+  const client = new Broker({ addresses: [address], authToken: "secret", ...options(address) });
+  try {
+    await body(client);
+  } finally {
+    await client.close();
+    service.close();
+  }
+}
+
+const plain = () => ({});
+
+test("a bad argument to release harms no other call", async () => {
+  await withClient(new Service(false), plain, async (client) => {
+    // They are made before the connection is, so they would be written with the acquire.
+    const asked = client.acquire("k", LONG);
+    const bad = [["k", 7], ["k", "7"], ["k", -1n], ["k", 2n ** 64n], [Buffer.from("k"), 7n]];
+    const releases = bad.map(([key, token]) => client.release(key as string, token as bigint));
+    await Promise.all(releases.map((release) => assert.rejects(release, RangeError)));
+    assert.equal(await (await asked).release(), "released");
+  });
+});
+
+test("a bad setting is thrown by the constructor", async () => {
+  const service = new Service(true);
+  const addresses = [await service.listen()];
+  try {
+    for (const options of [{ tls: { cert: "no PEM" } }, { tls: { ca: "no PEM" } }, { authToken: 7 }]) {
+      assert.throws(() => new Broker({ addresses, ...options } as BrokerOptions).close(), RangeError);
+    }
+  } finally {
+    service.close();
+  }
+});
+
+test("the name of the host is sent as the TLS server name", async () => {
+  let name: unknown;
+  const service = new Service(true, (_, socket) => ((name = socket.servername), false));
+  const byName = (address: string) => ({
+    addresses: [address.replace("127.0.0.1", "localhost")],
+    tls: { ca: CERT },
+  });
+  await withClient(service, byName, async (client) => void (await client.acquire("k", LONG)));
+  assert.equal(name, "localhost");
+});
+
+test("an untrusted certificate is named", async () => {
+  await withClient(new Service(true), () => ({ tls: {} }), async (client) => {
+    const expected = { code: "protocol", message: /^the TLS handshake failed: .*certificate/ };
+    await assert.rejects(client.acquire("k", LONG), expected);
+  });
+});
+
+test("a connection that ends in the TLS handshake is retried", async () => {
+  const server = net.createServer((socket) => socket.on("error", () => {}).on("data", () => socket.end()));
+  await new Promise<void>((resolve) => server.listen(0, "127.0.0.1", resolve));
+  const client = new Broker({ addresses: [`127.0.0.1:${server.address().port}`], tls: {} });
+  try {
+    await assert.rejects(client.acquire("k", { waitMs: 1000 }), { code: "not_connected" });
+  } finally {
+    await client.close();
+    server.close();
+  }
+});
+
+test("the lock is released before the error of the work can end the process", async () => {
+  const service = new Service(false);
+  await withClient(service, plain, async (client) => {
+    await assert.rejects(client.withLock("k", LONG, () => Promise.reject(new Error("failed"))), /failed/);
+    assert.equal(service.held.size, 0);
+  });
+});
+
+test("the work may release its ticket, of which nothing remains then", async () => {
+  await withClient(new Service(false), plain, async (client) => {
+    await client.withLock("k", LONG, async (ticket) => {
+      await ticket.release();
+      assert.deepEqual([ticket.remainingMs(), ticket.signal.aborted], [0, false]);
+    });
+  });
+});
+
+test("10,000 calls at once need no threads", async () => {
+  await withClient(new Service(false), plain, async (client) => {
+    const options = { waitMs: 250_000, leaseMs: 250_000 };
+    const calls = Array.from({ length: 10_000 }, (_, number) => client.acquire(`k${number}`, options));
+    await calls[0];
+    if (process.platform === "linux") {
+      const threads = Number(/^Threads:\s*(\d+)/m.exec(readFileSync("/proc/self/status", "utf8"))?.[1]);
+      assert(threads < 100, `${threads} threads`);
+    }
+    assert.equal(new Set((await Promise.all(calls)).map(({ token }) => token)).size, 10_000);
+  });
+});
