@@ -25,7 +25,7 @@ part_style() {
 part_lint() {
     install go golang-go
     install shellcheck shellcheck
-    python_tools lint ruff==0.17.8 mypy==2.5.0
+    python_tools lint ruff==0.17.8 mypy==2.5.0 pytest==9.2.0
     run .ci/lint
 }
 
@@ -97,7 +97,7 @@ part_rust_client() {
     optional "micromamba or rustup" client/check "$server"
 }
 
-# client LANGUAGE: its own tests, the conformance kit, and leaders that are killed.
+# client LANGUAGE: its own tests, the conformance kit, its package, and leaders that are killed.
 client() {
     SERVER_BINARY=$server optional "its language, python3 and openssl" clients/test "$1"
 }
@@ -113,11 +113,17 @@ part_go_client() {
 
 part_java_client() {
     install javac default-jdk-headless || true
+    install mvn maven || true
+    for plugin in compiler jar resources; do
+        install "/usr/share/doc/libmaven-$plugin-plugin-java/copyright" "libmaven-$plugin-plugin-java" || true
+    done
+    install /usr/share/doc/libsurefire-java/copyright libsurefire-java || true
     client java
 }
 
 part_typescript_client() {
     install node nodejs || true
+    install npm npm || true
     install tsc node-typescript || true
     client typescript
 }
@@ -232,11 +238,6 @@ part_book() {
     else
         not_run "the book needs mdbook"
     fi
-}
-
-part_client_packages() {
-    optional setuptools clients/pack python "$target/dist"
-    optional "npm and tsc" clients/pack typescript "$target/dist"
 }
 
 # The manifests, without a cluster. The schemas can be missing where a registry can't be reached; that

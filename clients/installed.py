@@ -1,0 +1,171 @@
+"""Checks a client as its users get it: installed in an empty folder outside the checkout.
+
+Each language installs its package, and from a git URL where the ecosystem can, and looks for the licences. Then it runs
+every example of its README unchanged, and its program in `compat`, which was written for the last release.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import shutil
+import subprocess
+import sys
+import tempfile
+import zipfile
+from collections.abc import Iterable
+from dataclasses import dataclass
+from pathlib import Path
+
+CLIENTS = Path(__file__).resolve().parent
+LICENCES = ("LICENSE-APACHE", "LICENSE-MIT")
+
+#: Seconds that a command may take: the machine may be busy.
+COMMAND_TIMEOUT = 300
+
+#: The runtimes in which the Python client is tested.
+FRAMEWORKS = ["celery==5.7.0", "gunicorn==27.0.1", "pytest==9.2.0", "uvicorn==0.58.0", "uvloop==0.24.0"]
+
+#: Debian's Maven plugins, with which no registry is needed.
+DEBIAN_MAVEN = Path("/usr/share/maven-repo")
+
+
+@dataclass
+class Project:
+    """The empty folder of a user's project, and the cluster that its programs use."""
+
+    language: str
+    folder: Path
+    #: A folder that outlives the run.
+    cache: Path
+    binary: str
+    addresses: list[str]
+    follower: str
+
+    def run(self, *command: str | Path, **variables: str) -> None:
+        print("==>", *command, flush=True)
+        subprocess.run(command, cwd=self.folder, env={**os.environ, **variables}, check=True, timeout=COMMAND_TIMEOUT)
+
+    def pack(self, *options: str) -> Path:
+        self.run(CLIENTS / "pack", self.language, "package", *options)
+        [package] = (self.folder / "package").iterdir()
+        return package
+
+    def repository(self) -> str:
+        """Returns the URL of a repository with the client as it is now, committed or not."""
+        root = self.folder / "repository.git"
+        built = shutil.ignore_patterns("build", "*.egg-info")
+        shutil.copytree(CLIENTS / self.language, root / "clients" / self.language, ignore=built)
+        author = ["-c", "user.name=test", "-c", "user.email=test@example.invalid"]
+        for command in (["init", "--quiet"], ["add", "."], [*author, "commit", "--quiet", "--message", "Add it"]):
+            self.run("git", "-C", root, *command)
+        return root.as_uri()
+
+    def examples(self, fence: str) -> list[str]:
+        readme = (CLIENTS / self.language / "README.md").read_text()
+        blocks = re.findall(r"^```(\w*)\n(.*?)^```", readme, re.MULTILINE | re.DOTALL)
+        if {name for name, _ in blocks} - {"sh"} != {fence}:
+            sys.exit(f"the README must have examples in `{fence}`, and only commands in `sh` beside them")
+        return [code for name, code in blocks if name == fence]
+
+    def run_example(self, code: str, file: str, *command: str | Path) -> None:
+        """The example gets the address of one follower, so it also shows that the client finds the leader."""
+        (self.folder / file).write_text(code)
+        self.run(*command, file, TICKETING_ADDRS=self.follower, TICKETING_FOLLOW="true")
+
+    def copy(self, path: str) -> str:
+        return Path(shutil.copy(CLIENTS / path, self.folder)).name
+
+
+def require_licences(files: Iterable[str | Path]) -> None:
+    missing = set(LICENCES) - {Path(file).name for file in files}
+    if missing:
+        sys.exit(f"the package lacks {' and '.join(sorted(missing))}")
+
+
+def check_python(project: Project) -> None:
+    python = project.cache / "venv/bin/python"
+    if not python.exists():
+        project.run("python3", "-m", "venv", project.cache / "venv")
+    install = [str(python), "-m", "pip", "install", "--quiet", "--disable-pip-version-check", "--no-compile"]
+    project.run(*install, *FRAMEWORKS)
+    project.run(*install, "--target", "from-git", f"git+{project.repository()}#subdirectory=clients/python")
+    require_licences(project.folder.glob("from-git/ticketing_client-*/licenses/*"))
+    project.run(python, "-S", "-c", "import ticketing.blocking", PYTHONPATH="from-git")
+    wheel = project.pack()
+    files = zipfile.ZipFile(wheel).namelist()
+    require_licences(files)
+    if "ticketing/py.typed" not in files:
+        sys.exit("the wheel lacks py.typed")
+    project.run(*install, "--force-reinstall", wheel)
+    pytest = [str(python), "-m", "pytest", "--quiet", f"--ticketing-binary={project.binary}"]
+    for code in project.examples("python"):
+        project.run_example(code, "example.py", *(pytest if "def test_" in code else [str(python)]))
+    project.run(python, project.copy("compat/program.py"), *project.addresses)
+    shutil.copytree(CLIENTS / "python/tests/frameworks", project.folder / "frameworks")
+    project.run(*pytest, "frameworks")
+
+
+def check_go(project: Project) -> None:
+    module = "example.invalid/repository.git/clients/go"
+    # git maps the host to the local repository, and may use no other transport.
+    offline = {
+        "GIT_CONFIG_COUNT": "3",
+        "GIT_CONFIG_KEY_0": f"url.{project.repository()}.insteadOf",
+        "GIT_CONFIG_VALUE_0": "https://example.invalid/repository",
+        "GIT_CONFIG_KEY_1": "protocol.allow",
+        "GIT_CONFIG_VALUE_1": "never",
+        "GIT_CONFIG_KEY_2": "protocol.file.allow",
+        "GIT_CONFIG_VALUE_2": "always",
+        "GOPRIVATE": "example.invalid",
+        "GOPROXY": "off",
+        "GOMODCACHE": str(project.folder / "modules"),
+        "GOFLAGS": "-modcacherw",
+    }
+    project.run("git", "-C", "repository.git", "tag", "clients/go/v0.1.0")
+    project.folder /= "program"
+    project.folder.mkdir()
+    project.run("go", "mod", "init", "program")
+    project.run("go", "mod", "edit", "-require=ticketing@v0.1.0", f"-replace=ticketing={module}@v0.1.0")
+    project.copy("compat/go/main.go")
+    project.run("go", "mod", "tidy", **offline)
+    project.run("go", "mod", "vendor", **offline)
+    require_licences(project.folder.glob("vendor/ticketing/*"))
+    project.run("go", "run", "main.go", *project.addresses)
+    for code in project.examples("go"):
+        is_test = "func Test" in code
+        project.run_example(code, "example_test.go" if is_test else "example.go", "go", "test" if is_test else "run")
+
+
+def check_java(project: Project) -> None:
+    options = []
+    surefire = sorted(DEBIAN_MAVEN.glob("org/apache/maven/plugins/maven-surefire-plugin/[0-9]*"))
+    if surefire:
+        # Maven writes to its repository, so it gets a tree of links.
+        project.run("cp", "--recursive", "--symbolic-link", DEBIAN_MAVEN, "maven")
+        options = ["--offline", f"-Dmaven.repo.local={project.folder}/maven", f"-Dsurefire.version={surefire[0].name}"]
+    jar = project.pack(*options)
+    require_licences(zipfile.ZipFile(jar).namelist())
+    for code in project.examples("java"):
+        project.run_example(code, "Example.java", "java", "-ea", "-cp", jar)
+    project.run("java", "-cp", jar, project.copy("compat/Program.java"), *project.addresses)
+
+
+def check_typescript(project: Project) -> None:
+    project.run("npm", "install", "--offline", "--no-audit", "--loglevel=error", "--prefix", ".", project.pack())
+    require_licences(project.folder.glob("node_modules/ticketing-client/*"))
+    for code in project.examples("js"):
+        project.run_example(code, "example.cjs" if "require(" in code else "example.mjs", "node")
+    project.run("tsc", "--strict", "--target", "es2022", "--module", "node16", project.copy("compat/program.mts"))
+    project.run("node", "program.mjs", *project.addresses)
+
+
+CHECKS = {"go": check_go, "java": check_java, "python": check_python, "typescript": check_typescript}
+
+
+def check(language: str, cache: Path, binary: str, addresses: list[str], follower: str) -> None:
+    for name in LICENCES:
+        if (CLIENTS / language / name).read_bytes() != (CLIENTS.parent / name).read_bytes():
+            sys.exit(f"clients/{language}/{name} differs from {name}")
+    with tempfile.TemporaryDirectory() as folder:
+        CHECKS[language](Project(language, Path(folder), cache, binary, addresses, follower))
