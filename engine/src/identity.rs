@@ -36,6 +36,13 @@ pub struct Quota {
     pub waiters_max: usize,
 }
 
+impl Quota {
+    /// Returns true if at least one of its limits is set.
+    pub(crate) fn is_limited(self) -> bool {
+        self.keys_max.min(self.waiters_max) < usize::MAX
+    }
+}
+
 /// A name, and what is allowed under it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Identity {
@@ -84,7 +91,7 @@ pub enum Denial {
     Prefix,
     /// It has all the keys that its quota allows.
     Keys,
-    /// It has all the waiters that its quota allows.
+    /// It has all the waiters, or all the acquires without a wait, that its quota allows.
     Waiters,
 }
 

@@ -299,8 +299,7 @@ impl<C: Consensus> Driver<C> {
                 });
             }
             Query::Release { key, token, answer } => {
-                // To the coordinator it is a grant that is to be given back without its client.
-                self.handle(now, Event::Undelivered { key, token });
+                self.handle(now, Event::ForcedRelease { key, token });
                 let _ = answer.send(());
             }
         }

@@ -54,6 +54,13 @@ pub enum Event {
         /// The grant that no client was told of.
         token: Token,
     },
+    /// An operator ends a grant without its holder.
+    ForcedRelease {
+        /// The lock's name.
+        key: Key,
+        /// The grant to end.
+        token: Token,
+    },
     /// The apply stream: this process may serve.
     Activated(Activation),
     /// The apply stream: a batch was applied.

@@ -30,6 +30,8 @@ pub struct CoordinatorMetrics {
     pub expired: u64,
     /// Grants that no client could be told of, and that the coordinator releases itself.
     pub given_back: u64,
+    /// Grants that an operator released by force.
+    pub forced: u64,
     /// Acquires that met a limit while a gate was closed, by gate.
     pub busy: BusyByGate,
     /// From an acquire's arrival to its grant, in nanoseconds; only of those that were granted.
@@ -54,6 +56,7 @@ impl Default for CoordinatorMetrics {
         Self {
             expired: 0,
             given_back: 0,
+            forced: 0,
             busy: BusyByGate::default(),
             waits: Histogram::new(SPAN_NANOS),
             holds: Histogram::new(SPAN_NANOS),

@@ -157,6 +157,11 @@ impl Coordinator {
                     serving.give_back(&key, token);
                 }
             }
+            Event::ForcedRelease { key, token } => {
+                if let Some(serving) = &mut self.serving {
+                    serving.force_release(&key, token);
+                }
+            }
             Event::Activated(activation) => self.activated(activation, effects),
             Event::Applied { epoch, applied } => {
                 if let Some(serving) = &mut self.serving

@@ -25,7 +25,7 @@ use super::serving::{PendingRelease, Serving};
 use super::sessions::{Input, Session};
 use super::step::Step;
 use super::waiters::{Waiter, WaiterId};
-use crate::identity::{Requester, Right};
+use crate::identity::{Denial, Identity, Requester, Right};
 
 /// The token that is never issued. Clients release it to learn the time, which needs no right.
 const NO_TOKEN: Token = Token::new(0);
@@ -54,8 +54,9 @@ impl Serving {
         let counted_as = self.admit(&key, deadline <= step.now);
         let identity = &requester.identity;
         let allowed = identity.check(Right::Acquire, key.as_str()).and_then(|()| {
-            let claim = counted_as.map(Claim::Acquire);
-            claim.map_or(Ok(()), |claim| self.quotas.check(identity, &key, claim))
+            counted_as.map_or(Ok(()), |counted_as| {
+                self.check_quota(identity, &key, counted_as)
+            })
         });
         let (Some(counted_as), Ok(())) = (counted_as, allowed) else {
             match allowed {
@@ -92,6 +93,22 @@ impl Serving {
             let has_room = queued < self.admission.waiters_per_key_max;
             (has_room && self.admission.waiters.is_open()).then_some(CountedAs::Waiter)
         }
+    }
+
+    /// Checks that the quota of `identity` has room for an acquire that has just arrived.
+    fn check_quota(
+        &self,
+        identity: &Identity,
+        key: &Key,
+        counted_as: CountedAs,
+    ) -> Result<(), Denial> {
+        self.quotas
+            .check(identity, key, Claim::Acquire(counted_as))?;
+        let is_taken = || self.keys.get(key).is_some_and(|state| !state.is_open());
+        if identity.quota.is_some() && counted_as == CountedAs::InFlight && is_taken() {
+            self.quotas.check_try(identity)?;
+        }
+        Ok(())
     }
 
     /// Takes in a release of a session that may ask. It always goes to the table, whatever its

@@ -41,7 +41,7 @@ pub(super) struct PendingRelease {
     pub(super) token: Token,
     /// The token in the request and its reply; it differs if the requester may not release it.
     pub(super) echo: Token,
-    /// The requester. `None`: the coordinator itself, because no client was told of the grant.
+    /// The requester. `None` for a compensating or a forced release.
     pub(super) session: Option<SessionId>,
 }
 
@@ -166,25 +166,33 @@ impl Serving {
         self.keys.tidy(key);
     }
 
-    /// Releases a grant that no client was told of, unless it has ended or is being released
-    /// anyway. So there is at most one such release per held key, and it needs no admission.
+    /// Releases a grant that no client was told of.
     pub(super) fn give_back(&mut self, key: &Key, token: Token) {
-        let Some(state) = self.keys.get_mut(key) else {
-            return;
+        self.metrics.given_back += u64::from(self.release_without_session(key, token));
+    }
+
+    /// Releases a grant for an operator.
+    pub(super) fn force_release(&mut self, key: &Key, token: Token) {
+        self.metrics.forced += u64::from(self.release_without_session(key, token));
+    }
+
+    /// Releases a grant and returns true, unless it has ended or is being released anyway. So there
+    /// is at most one such release per held key, and it needs no admission.
+    fn release_without_session(&mut self, key: &Key, token: Token) -> bool {
+        let held = self.keys.get_mut(key).and_then(|state| state.held.as_mut());
+        let Some(held) = held
+            .filter(|held| held.grant.token == token && held.release == ReleaseProgress::NotAsked)
+        else {
+            return false;
         };
-        if let Some(held) = &mut state.held
-            && held.grant.token == token
-            && held.release == ReleaseProgress::NotAsked
-        {
-            held.release = ReleaseProgress::Pending;
-            self.metrics.given_back += 1;
-            let release = PendingRelease {
-                token,
-                echo: token,
-                session: None,
-            };
-            self.push_release(key.clone(), release);
-        }
+        held.release = ReleaseProgress::Pending;
+        let release = PendingRelease {
+            token,
+            echo: token,
+            session: None,
+        };
+        self.push_release(key.clone(), release);
+        true
     }
 
     /// Has one of the next batches release `key`.

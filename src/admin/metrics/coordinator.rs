@@ -23,6 +23,11 @@ pub(super) fn add(page: &mut Page, driver: &DriverReport) {
         "Grants that could not be told to their client and that this node released itself.",
         metrics.given_back,
     );
+    page.counter(
+        "ticketing_forced_releases_total",
+        "Grants that an operator released by force on this node.",
+        metrics.forced,
+    );
     page.histogram(
         "ticketing_acquire_wait_seconds",
         "From the arrival of an acquire to its grant; only of those that were granted.",

@@ -42,8 +42,12 @@ fn key(text: &str) -> Key {
 
 /// Asks for a lock; returns the reason if that is denied.
 fn acquire(world: &mut World, session: SessionId, name: &str) -> Option<Denial> {
+    acquire_within(world, session, name, Wait(60))
+}
+
+fn acquire_within(world: &mut World, session: SessionId, name: &str, wait: Wait) -> Option<Denial> {
     let acquire = Acquire {
-        wait: Wait(60),
+        wait,
         lease: Lease::from_seconds(10).expect("a lease"),
         owner: Owner(0),
         key: key(name),
@@ -135,6 +139,37 @@ fn a_key_counts_once_from_the_first_acquire_to_the_end_of_the_last_grant() {
     release(&mut world, "web/1", 1);
     commit(&mut world);
     assert_eq!(acquire(&mut world, WEB, "web/3"), None);
+}
+
+#[test]
+fn a_flood_of_tries_is_bounded_by_the_quota_and_leaves_room_for_others() {
+    const UNSET: usize = usize::MAX;
+    for (keys_max, waiters_max, expected) in [
+        (1, 0, 32),
+        (100, 20, 120),
+        (1, UNSET, 1024),
+        (UNSET, 0, 1024),
+        (UNSET, UNSET, 2000),
+    ] {
+        let mut world = start();
+        let quota = Some(Quota {
+            keys_max,
+            waiters_max,
+        });
+        world.handle(Event::IdentityChanged(
+            WEB,
+            requester(Identity { quota, ..web() }),
+        ));
+        acquire(&mut world, WEB, "web/1");
+        commit(&mut world);
+        // The second round shows that answered tries give their places back.
+        for free in ["pay/1", "pay/2"] {
+            let tries = (0..2000).map(|_| acquire_within(&mut world, WEB, "web/1", Wait(0)));
+            assert_eq!(tries.filter(Option::is_none).count(), expected);
+            assert_eq!(acquire(&mut world, OTHER, free), None);
+            commit(&mut world);
+        }
+    }
 }
 
 #[test]

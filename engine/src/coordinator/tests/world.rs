@@ -560,6 +560,7 @@ fn describe(now: u64, event: &Event) -> String {
         },
         Event::Closed(session) => format!("close s{}", session.0),
         Event::Undelivered { key, token } => format!("undelivered {key} token={token}"),
+        Event::ForcedRelease { .. } => unreachable!("no plan has an operator"),
         Event::Stopping => "stop".to_owned(),
         Event::Tick => "tick".to_owned(),
         Event::Activated(_) | Event::Applied { .. } | Event::Status(_) => {
