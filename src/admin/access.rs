@@ -9,13 +9,16 @@
 //! Names of locks are data of the service's users, so beyond the machine they are shown only to
 //! clients with the token; health and metrics contain none. Tokens are compared in constant time.
 //!
+//! A request that another node has relayed is on loopback only if its client is, too: see
+//! [`relay`](super::relay).
+//!
 //! The admin token allows everything. The token of a named identity can stand in its place, and
 //! allows what the identity's rights and prefixes do. The one auth token of clients allows nothing.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use axum::http::StatusCode;
+use axum::http::{HeaderMap, StatusCode, header};
 use engine::identity::{Denial, Identity, Right};
 use subtle::{Choice, ConstantTimeEq};
 use support::log_limiter::LogLimiter;
@@ -30,6 +33,10 @@ pub(super) struct ClientAddress(pub(super) SocketAddr);
 
 /// The beginning of the header field that carries the token.
 const SCHEME: &str = "Bearer ";
+
+/// The header field that marks a relayed request of a client beyond loopback. It only takes the
+/// loopback exemption away, so a client gains nothing by sending it.
+pub(super) const REMOTE_CLIENT: &str = "ticketing-remote-client";
 
 /// A permission that a request needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -86,15 +93,15 @@ impl AccessPolicy {
         }
     }
 
-    /// Checks a request that came with this `Authorization` field. Returns the name of its
-    /// identity, if it needs one.
+    /// Checks a request that came with these header fields. Returns the name of its identity, if
+    /// it needs one.
     pub(super) fn check(
         &self,
         needed: Permission<'_>,
-        authorization: Option<&[u8]>,
+        headers: &HeaderMap,
     ) -> Result<Option<Arc<str>>, AccessDenied> {
         let only_reads = matches!(needed, Permission::Read | Permission::List(_));
-        if only_reads && self.loopback {
+        if only_reads && self.loopback && !headers.contains_key(REMOTE_CLIENT) {
             return Ok(None);
         }
         let (tokens, identities) = (self.tokens.get(), self.identities.get());
@@ -106,7 +113,9 @@ impl AccessPolicy {
             let sentence = format!("{off}: set ADMIN_TOKEN or ADMIN_TOKEN_FILE on the server");
             return Err((StatusCode::FORBIDDEN, sentence));
         }
-        let shown = authorization.and_then(|field| field.strip_prefix(SCHEME.as_bytes()));
+        let authorization = headers.get(header::AUTHORIZATION);
+        let shown =
+            authorization.and_then(|field| field.as_bytes().strip_prefix(SCHEME.as_bytes()));
         let Some(shown) = shown else {
             let sentence = "this needs the server's admin token: Authorization: Bearer TOKEN";
             return Err((StatusCode::UNAUTHORIZED, sentence.to_owned()));
@@ -158,7 +167,8 @@ mod tests {
         // The auth token of clients is no admin token.
         let clients = Identities::unnamed(["x", "tt", ""].map(wire::AuthToken::new));
         let policy = AccessPolicy::new(Vec::from_iter(tokens).into(), clients.into(), loopback);
-        match policy.check(needed, shown.map(str::as_bytes)) {
+        let field = shown.map(|shown| (header::AUTHORIZATION, shown.parse().unwrap()));
+        match policy.check(needed, &HeaderMap::from_iter(field)) {
             Ok(_) => 200,
             Err((status, _)) => status.as_u16(),
         }

@@ -1,8 +1,12 @@
 //! Requests to `/leader/v1/...`, which any node passes to the leader over the peer port.
 //!
-//! The way gives no right. The node that is asked checks that the client may read from it. The
-//! leader then treats the request as one to its own endpoint, with the client's token and address.
-//! The prefix is gone by then, so a request is passed on once at most.
+//! The way gives no right. The leader treats the request as one to its own endpoint, with the
+//! client's token and address. The prefix is gone by then, so a request is passed on once at most.
+//!
+//! Fault answered: *a relayed request that inherits the leader's loopback exemption.* The node that
+//! is asked checks that the client could read the same from it ([`permission`]), and the leader
+//! exempts only clients that were on loopback themselves. Either check protects a cluster whose
+//! other node runs an older version, which lacks it.
 
 use std::net::SocketAddr;
 
@@ -21,7 +25,7 @@ use support::codec;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
-use super::access::ClientAddress;
+use super::access::{ClientAddress, Permission, REMOTE_CLIENT};
 
 /// The beginning of a path that is meant for the leader.
 pub const LEADER_PREFIX: &str = "/leader";
@@ -42,6 +46,18 @@ struct PassedAnswer {
     status: u16,
     headers: Vec<(String, Vec<u8>)>,
     body: Vec<u8>,
+}
+
+/// Returns the permission that a request needs to be passed on; `prefix` is from its query.
+pub(super) fn permission<'a>(head: &Parts, prefix: &'a str) -> Permission<'a> {
+    match head.uri.path().strip_prefix(LEADER_PREFIX) {
+        // The leader checks the token of every change itself, on loopback too.
+        _ if !head.method.is_safe() => Permission::Read,
+        Some("/v1/status") => Permission::Read,
+        Some("/v1/locks") => Permission::List(prefix),
+        // Any other answer may name any key, also that of a route which is added later.
+        _ => Permission::List(""),
+    }
 }
 
 /// Returns the leader's answer to a request, or a sentence about why there is none.
@@ -105,6 +121,9 @@ async fn answer(bytes: &[u8], routes: Router) -> Option<Vec<u8>> {
     if let Some(authorization) = passed.authorization {
         request = request.header(header::AUTHORIZATION, authorization);
     }
+    if !passed.client.ip().to_canonical().is_loopback() {
+        request = request.header(REMOTE_CLIENT, "1");
+    }
     let request = request.body(Body::empty()).ok()?;
     let Ok(response) = TowerToHyperService::new(routes).call(request).await;
     let (head, body) = response.into_parts();
@@ -119,4 +138,40 @@ async fn answer(bytes: &[u8], routes: Router) -> Option<Vec<u8>> {
         body,
     })
     .ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use axum::http::{HeaderMap, StatusCode};
+    use axum::routing::get;
+
+    use super::super::access::AccessPolicy;
+    use super::*;
+    use crate::config::Secret;
+    use crate::identities::Identities;
+
+    async fn on_loopback(headers: HeaderMap) -> StatusCode {
+        let tokens = vec![Secret(b"t".to_vec())];
+        let policy = AccessPolicy::new(tokens.into(), Identities::unnamed([]).into(), true);
+        let checked = policy.check(Permission::List(""), &headers);
+        checked.map_or_else(|(status, _)| status, |_| StatusCode::OK)
+    }
+
+    #[tokio::test]
+    async fn a_leader_on_loopback_exempts_only_clients_on_loopback() {
+        for (client, authorization, expected) in [
+            ("127.0.0.1:1", None, 200),
+            ("[::ffff:127.0.0.1]:1", None, 200),
+            ("192.0.2.1:1", None, 401),
+            ("192.0.2.1:1", Some("Bearer t"), 200),
+        ] {
+            // The fields in the order in which released versions send them.
+            let client: SocketAddr = client.parse().unwrap();
+            let request = (client, "GET", "/v1/top", authorization.map(str::as_bytes));
+            let routes = Router::new().route("/v1/top", get(on_loopback));
+            let answer = answer(&codec::encode(&request).unwrap(), routes).await;
+            let status = response(&answer.unwrap()).unwrap().status();
+            assert_eq!(status, expected, "{client}");
+        }
+    }
 }

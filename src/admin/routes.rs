@@ -151,11 +151,7 @@ async fn to_leader(
     Query(query): Query<LocksQuery>,
     head: Parts,
 ) -> Response {
-    // A leader whose endpoint is on loopback lets every client read, so this node decides that.
-    let needed = match head.uri.path().strip_prefix(LEADER_PREFIX) {
-        Some("/v1/locks") => Permission::List(&query.prefix),
-        _ => Permission::Read,
-    };
+    let needed = relay::permission(&head, &query.prefix);
     if let Err(denied) = endpoint.check(needed, &head.headers) {
         return deny(denied);
     }
@@ -413,9 +409,7 @@ impl Endpoint {
         needed: Permission,
         headers: &HeaderMap,
     ) -> Result<Option<Arc<str>>, AccessDenied> {
-        let authorization = headers.get(header::AUTHORIZATION);
-        self.access
-            .check(needed, authorization.map(HeaderValue::as_bytes))
+        self.access.check(needed, headers)
     }
 }
 
