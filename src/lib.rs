@@ -8,6 +8,7 @@ pub mod conformance;
 pub mod driver;
 mod escape;
 pub mod identities;
+mod input;
 pub mod node;
 pub mod reload;
 pub mod server;

@@ -34,7 +34,8 @@ pub struct AcquireArgs {
     #[command(flatten)]
     request: LockRequestArgs,
     /// How the grant is printed
-    #[arg(long, value_enum, value_name = "FORMAT", default_value_t = GrantFormat::Text)]
+    #[arg(long, value_enum, ignore_case = true, value_name = "FORMAT",
+          default_value_t = GrantFormat::Text)]
     output: GrantFormat,
     /// The lock's name
     key: String,

@@ -16,6 +16,7 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use super::environment::{file, secret, variable};
+use crate::input::value;
 
 /// Where the nodes of `ticketing dev` have their endpoints unless told otherwise.
 const DEV_ADDRESSES: &str = "127.0.0.1:7225,127.0.0.1:7226,127.0.0.1:7227";
@@ -47,7 +48,7 @@ pub(super) struct AdminArgs {
     /// 127.0.0.1:7225,127.0.0.1:7226,127.0.0.1:7227]
     #[arg(long, value_name = "HOST:PORT,...", value_delimiter = ',')]
     admin: Vec<String>,
-    /// File whose first line is the admin token [env TICKETING_ADMIN_TOKEN_FILE, or the token
+    /// File with the admin token [env TICKETING_ADMIN_TOKEN_FILE, or the token
     /// itself in env TICKETING_ADMIN_TOKEN]
     #[arg(long, value_name = "FILE")]
     admin_token_file: Option<PathBuf>,
@@ -56,7 +57,7 @@ pub(super) struct AdminArgs {
           value_parser = clap::value_parser!(u64).range(1..=60_000))]
     timeout_ms: u64,
     /// A table for people, or JSON
-    #[arg(long, value_enum, default_value_t = OutputFormat::Table)]
+    #[arg(long, value_enum, ignore_case = true, default_value_t = OutputFormat::Table)]
     output: OutputFormat,
     /// The same as --output json
     #[arg(long, conflicts_with = "output")]
@@ -110,14 +111,14 @@ impl AdminArgs {
         };
         // `ticketing dev` shows them with the scheme, for browsers.
         let bare = |address: &str| {
-            let address = address.trim().trim_end_matches('/');
+            let address = address.trim_end_matches('/');
             address
                 .strip_prefix("http://")
                 .unwrap_or(address)
                 .to_owned()
         };
-        let addresses: Vec<String> = list.split(',').map(bare).collect();
-        if addresses.iter().any(String::is_empty) {
+        let addresses: Vec<String> = value::list(&list).map(bare).collect();
+        if addresses.is_empty() || addresses.iter().any(String::is_empty) {
             return Err(format!("{source} is {list:?}: an address is empty"));
         }
         let count = addresses.len();
@@ -131,7 +132,7 @@ impl AdminArgs {
 
     fn token(&self) -> Result<Option<String>, String> {
         let path = self.admin_token_file.as_ref();
-        let token_file = file("--admin-token-file", path, TOKEN_FILE_VARIABLE);
+        let token_file = file("--admin-token-file", path, TOKEN_FILE_VARIABLE)?;
         let token = secret(ADMIN_TOKEN_VARIABLE, token_file)?;
         let text = token.map(|token| String::from_utf8(token.0)).transpose();
         // The error would show the token.

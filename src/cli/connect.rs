@@ -4,7 +4,9 @@ use std::path::PathBuf;
 
 use client::{Client, Tls};
 
-use super::environment::{NamedFile, file, secret, variable};
+use super::environment::{NamedFile, about, file, secret, variable};
+use crate::input::pem::PemFile;
+use crate::input::value;
 
 /// Where `ticketing dev` listens unless told otherwise.
 const DEV_ADDRESSES: &str = "127.0.0.1:5225,127.0.0.1:5226,127.0.0.1:5227";
@@ -32,7 +34,7 @@ pub struct ConnectArgs {
     /// enough in --addrs [env TICKETING_FOLLOW=true]
     #[arg(long)]
     follow: bool,
-    /// File whose first line is the auth token [env TICKETING_AUTH_TOKEN_FILE, or the token itself
+    /// File with the auth token [env TICKETING_AUTH_TOKEN_FILE, or the token itself
     /// in env TICKETING_AUTH_TOKEN]
     #[arg(long, value_name = "FILE")]
     auth_token_file: Option<PathBuf>,
@@ -48,10 +50,8 @@ impl ConnectArgs {
         let (addresses, auth_token) = (self.addresses()?, self.auth_token()?);
         let mut builder = Client::builder().addresses(addresses).token(auth_token);
         builder = builder.follow_leader(self.follows()?);
-        if let Some((name, path)) = self.authorities() {
-            let tls = Tls::from_pem_file(&path);
-            let tls = tls.map_err(|e| format!("{name} is {:?}: {e}", path.display().to_string()));
-            builder = builder.tls(tls?);
+        if let Some(file) = self.authorities()? {
+            builder = builder.tls(trust(&file).map_err(|error| about(&file, &error))?);
         }
         builder.build().map_err(|error| error.to_string())
     }
@@ -59,7 +59,7 @@ impl ConnectArgs {
     /// Returns the addresses and the auth token for connections without TLS, or one line about the
     /// argument that is wrong.
     pub(super) fn plain(&self) -> Result<(Vec<String>, Vec<u8>), String> {
-        match self.authorities() {
+        match self.authorities()? {
             Some((name, _)) => Err(format!("{name} is set: this speaks no TLS")),
             None => Ok((self.addresses()?, self.auth_token()?)),
         }
@@ -70,13 +70,8 @@ impl ConnectArgs {
         let Some(value) = variable(FOLLOW_VARIABLE).filter(|_| !self.follow) else {
             return Ok(self.follow);
         };
-        match value.to_str() {
-            Some("true" | "1" | "yes") => Ok(true),
-            Some("false" | "0" | "no") => Ok(false),
-            _ => Err(format!(
-                "{FOLLOW_VARIABLE} is {value:?}: it must be true or false"
-            )),
-        }
+        value::switch(&value.to_string_lossy())
+            .map_err(|allowed| format!("{FOLLOW_VARIABLE} is {value:?}: {allowed}"))
     }
 
     /// Returns true if the servers are where `ticketing dev` listens.
@@ -87,13 +82,13 @@ impl ConnectArgs {
 
     fn auth_token(&self) -> Result<Vec<u8>, String> {
         let path = self.auth_token_file.as_ref();
-        let token_file = file("--auth-token-file", path, AUTH_TOKEN_FILE_VARIABLE);
+        let token_file = file("--auth-token-file", path, AUTH_TOKEN_FILE_VARIABLE)?;
         let token = secret(AUTH_TOKEN_VARIABLE, token_file)?;
         Ok(token.unwrap_or_default().0)
     }
 
     /// Returns the file of the certificate authorities, if TLS is on.
-    pub(super) fn authorities(&self) -> Option<NamedFile> {
+    pub(super) fn authorities(&self) -> Result<Option<NamedFile>, String> {
         file("--ca", self.ca.as_ref(), CA_VARIABLE)
     }
 
@@ -113,8 +108,22 @@ impl ConnectArgs {
                 "{name} is {list:?}: an address is host:port, without http:// or the like"
             ));
         }
-        Ok(list.split(',').map(|addr| addr.trim().to_owned()).collect())
+        let addresses: Vec<String> = value::list(&list).map(str::to_owned).collect();
+        if addresses.is_empty() {
+            return Err(format!("{name} is {list:?}: it has no host:port"));
+        }
+        Ok(addresses)
     }
+}
+
+/// Returns settings of TLS that trust the authorities in this file.
+fn trust(file: &NamedFile) -> Result<Tls, String> {
+    let (certificates, warnings) = PemFile::read(&file.1)?.certificates()?;
+    for warning in &warnings {
+        complain!("warning: {}", about(file, warning));
+    }
+    let pem: String = certificates.into_iter().map(|one| one.pem).collect();
+    Tls::from_pem(pem).map_err(|error| error.to_string())
 }
 
 /// Returns a line about the leader if the nodes point to one whose address was not given.

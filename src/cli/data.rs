@@ -6,6 +6,7 @@ use clap::{Args, Subcommand};
 
 use super::admin_client::OutputFormat;
 use super::change::{ConfirmArgs, Failure};
+use super::environment::path_parser;
 use super::facts;
 use super::run::block_on;
 use super::stopped_node::StoppedNode;
@@ -16,6 +17,7 @@ pub enum DataCommand {
     /// Verify a data directory, and show its newest entry and token, the tail of its log included
     Inspect {
         /// The data directory
+        #[arg(value_parser = path_parser())]
         dir: PathBuf,
         /// Print one JSON object
         #[arg(long)]
@@ -29,6 +31,7 @@ pub enum DataCommand {
 #[derive(Args, Debug)]
 pub struct LiftVerdictArgs {
     /// The data directory
+    #[arg(value_parser = path_parser())]
     dir: PathBuf,
     #[command(flatten)]
     confirm: ConfirmArgs,

@@ -14,8 +14,7 @@ use std::time::Duration;
 
 use client::{Client, Error};
 use rustls::{CertificateError, ClientConfig, RootCertStore};
-use rustls_pki_types::pem::PemObject as _;
-use rustls_pki_types::{CertificateDer, ServerName};
+use rustls_pki_types::ServerName;
 use support::tls::crypto_provider;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::TcpStream;
@@ -23,6 +22,7 @@ use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
 use super::connect::{ConnectArgs, unlisted_leader};
+use crate::input::pem::PemFile;
 
 /// How long a name may take to be resolved, a connection to be made, and a server to say something.
 const STEP_TIMEOUT: Duration = Duration::from_secs(2);
@@ -57,6 +57,16 @@ enum Finding {
     WrongAuthority,
     #[error("its certificate is for {0}, not for the name that was given")]
     WrongName(String),
+    #[error(
+        "its certificate names no host: make it again with `-addext subjectAltName=DNS:HOST`, or \
+         IP:ADDRESS"
+    )]
+    NoNames,
+    #[error(
+        "its certificate is an authority's (CA:TRUE), as `openssl req -x509` makes it by default: \
+         make it again with `-addext basicConstraints=CA:FALSE`"
+    )]
+    IsAuthority,
     #[error("its certificate has expired")]
     Expired,
     #[error("its certificate is not valid yet: is the clock of this machine right?")]
@@ -85,7 +95,8 @@ pub(super) async fn explain(args: &ConnectArgs, client: &Client, error: &Error) 
     let Ok(addresses) = args.addresses() else {
         return error.to_string();
     };
-    let tls = args.authorities().and_then(|(_, path)| connector(&path));
+    let tls = args.authorities().ok().flatten();
+    let tls = tls.and_then(|(_, path)| connector(&path));
     let tasks: Vec<_> = addresses
         .into_iter()
         .chain(client.unlisted_leader().filter(|_| follows))
@@ -208,6 +219,13 @@ fn refused_by_tls(error: &io::Error) -> Finding {
         Some(Expired | ExpiredContext { .. }) => return Finding::Expired,
         Some(NotValidYet | NotValidYetContext { .. }) => return Finding::NotValidYet,
         Some(NotValidForName) => return Finding::WrongName("another name".to_owned()),
+        Some(NotValidForNameContext { presented, .. }) if presented.is_empty() => {
+            return Finding::NoNames;
+        }
+        // rustls has no variant for this error of its verifier.
+        Some(CertificateError::Other(other)) if other.to_string().contains("CaUsedAsEndEntity") => {
+            return Finding::IsAuthority;
+        }
         Some(NotValidForNameContext { presented, .. }) => {
             let names: Vec<_> = presented.iter().map(|name| bare_name(name)).collect();
             return Finding::WrongName(names.join(", "));
@@ -242,8 +260,8 @@ fn tls_error(error: &io::Error) -> Option<&rustls::Error> {
 /// Returns a connector that trusts the authorities in this file, as the client library does.
 fn connector(path: &Path) -> Option<TlsConnector> {
     let mut roots = RootCertStore::empty();
-    let certificates = CertificateDer::pem_file_iter(path).ok()?;
-    roots.add_parsable_certificates(certificates.filter_map(Result::ok));
+    let (certificates, _) = PemFile::read(path).ok()?.certificates().ok()?;
+    roots.add_parsable_certificates(certificates.into_iter().map(|one| one.der));
     trusting(roots)
 }
 

@@ -14,6 +14,7 @@ use super::admin_client;
 use super::exit::EXIT_FAILURE;
 use super::run::{block_on, or_usage};
 use crate::config::{ADMIN_BIND, PORT, Setting, admin_address, from_environment};
+use crate::input::text;
 
 /// The arguments of `health`.
 #[derive(Args, Debug)]
@@ -37,7 +38,7 @@ pub struct HealthArgs {
 pub fn run(args: &HealthArgs) -> u8 {
     let address = match &args.admin {
         Some(address) => Ok(address.clone()),
-        None => own_address(&|setting| Some(from_environment(setting)?.1)),
+        None => own_address(&|setting| Some(text::clean(&from_environment(setting)?.1).to_owned())),
     };
     let address = match or_usage(address) {
         Ok(address) => address,

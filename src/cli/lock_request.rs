@@ -45,6 +45,9 @@ pub(super) struct LockRequestArgs {
     /// The exit code when others hold the lock until the wait is over, instead of 75
     #[arg(long, visible_alias = "skip-code", value_name = "CODE")]
     conflict_exit_code: Option<u8>,
+    /// Print nothing about waiting, or about others holding the lock; errors are still printed
+    #[arg(long, short)]
+    quiet: bool,
 }
 
 impl LockRequestArgs {
@@ -97,6 +100,7 @@ impl LockRequestArgs {
         budget: Duration,
     ) -> Result<Ticket, Error> {
         let wait = Duration::from_secs(self.wait.into());
+
         let ticket = async {
             // The wait for the lock begins when there is a server to ask.
             let connect_timeout = match self.wait {
@@ -110,9 +114,9 @@ impl LockRequestArgs {
                 .lease(self.lease())
                 .await_answer();
             if !self.once {
-                request = request.ask_again(|| {
-                    complain!("the connection was lost before the answer came: asking again");
-                });
+                let notice: fn() =
+                    || complain!("the connection was lost before the answer came: asking again");
+                request = request.ask_again(if self.quiet { || {} } else { notice });
             }
             request.await
         };
@@ -120,7 +124,7 @@ impl LockRequestArgs {
         tokio::select! {
             biased;
             outcome = &mut ticket => return outcome,
-            () = sleep(NOTICE_AFTER), if wait > NOTICE_AFTER => {}
+            () = sleep(NOTICE_AFTER), if wait > NOTICE_AFTER && !self.quiet => {}
         }
         if client.is_connected() {
             complain!("waiting for the lock {key:?}, for up to {} s", self.wait);
@@ -143,6 +147,14 @@ impl LockRequestArgs {
         key: &str,
     ) -> u8 {
         let code = error_code(error);
+        let is_conflict = matches!(error, Error::Timeout);
+        let exit_code = self
+            .conflict_exit_code
+            .filter(|_| is_conflict)
+            .unwrap_or(code);
+        if is_conflict && self.quiet {
+            return exit_code;
+        }
         let reason = explain(connect, client, error).await;
         if code == EXIT_NOT_ACQUIRED {
             let cause = match error {
@@ -154,10 +166,7 @@ impl LockRequestArgs {
         } else {
             complain!("{reason}");
         }
-        let is_conflict = matches!(error, Error::Timeout);
-        self.conflict_exit_code
-            .filter(|_| is_conflict)
-            .unwrap_or(code)
+        exit_code
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::fmt::Display;
 use std::fs::{self, File};
-use std::io::{self, Read, Write};
+use std::io::{self, IsTerminal as _, Read, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
@@ -14,6 +14,7 @@ use raft::backup::Backup;
 use super::admin_client::{ANSWER_BYTES_MAX, AdminArgs, OutputFormat};
 use super::answering_nodes::AnsweringNodes;
 use super::change::Failure;
+use super::environment::path_parser;
 use super::facts;
 use super::new_cluster::NewClusterArgs;
 use super::run::block_on;
@@ -22,6 +23,9 @@ use super::stopped_node::StoppedNode;
 /// The last second of the year 9999, which is the last that can be printed.
 const SAVED_AT_MAX: u64 = 253_402_300_799;
 
+/// The file name that stands for standard input or output.
+const STANDARD_STREAM: &str = "-";
+
 /// The subcommands of `snapshot`.
 #[derive(Subcommand, Debug)]
 pub enum SnapshotCommand {
@@ -29,7 +33,8 @@ pub enum SnapshotCommand {
     Save(SaveArgs),
     /// Verify a saved file and show what it has
     Inspect {
-        /// The file
+        /// The file, or - for standard input
+        #[arg(value_parser = path_parser())]
         file: PathBuf,
         /// Print one JSON object
         #[arg(long)]
@@ -42,7 +47,8 @@ pub enum SnapshotCommand {
 /// The arguments of `snapshot save`.
 #[derive(Args, Debug)]
 pub struct SaveArgs {
-    /// The file; one that exists is replaced when the new one is whole
+    /// The file, or - for standard output; one that exists is replaced when the new one is whole
+    #[arg(value_parser = path_parser())]
     file: PathBuf,
     #[command(flatten)]
     admin: AdminArgs,
@@ -51,7 +57,8 @@ pub struct SaveArgs {
 /// The arguments of `snapshot restore`.
 #[derive(Args, Debug)]
 pub struct RestoreArgs {
-    /// The file
+    /// The file, or - for standard input
+    #[arg(value_parser = path_parser())]
     file: PathBuf,
     #[command(flatten)]
     new: NewClusterArgs,
@@ -72,6 +79,12 @@ pub fn run(command: &SnapshotCommand) -> u8 {
 }
 
 async fn save(args: &SaveArgs) -> Result<(), Failure> {
+    let is_stream = args.file.as_os_str() == STANDARD_STREAM;
+    if is_stream && io::stdout().is_terminal() {
+        return Err(Failure::usage(
+            "a backup is binary: redirect standard output",
+        ));
+    }
     let client = args.admin.client().map_err(Failure::usage)?;
     // A node that was cut off would replace a good backup by an old state with a new date.
     let node = AnsweringNodes::up_to_date(&client)
@@ -84,6 +97,11 @@ async fn save(args: &SaveArgs) -> Result<(), Failure> {
         return Err(Failure::of(address, &answer));
     }
     let backup = Backup::decode(&answer.body).map_err(|error| failure(address, error))?;
+    if is_stream {
+        let mut out = io::stdout().lock();
+        let written = out.write_all(&answer.body).and_then(|()| out.flush());
+        return written.map_err(|error| failure("standard output", error));
+    }
     write(&args.file, &answer.body).map_err(|error| failure(args.file.display(), error))?;
     show(backup, args.admin.output() == OutputFormat::Json);
     Ok(())
@@ -116,7 +134,11 @@ fn write(path: &Path, bytes: &[u8]) -> io::Result<()> {
 
 fn read(path: &Path) -> Result<Backup, Failure> {
     let mut bytes = Vec::new();
-    File::open(path)
+    let source: io::Result<Box<dyn Read>> = match path.as_os_str() == STANDARD_STREAM {
+        true => Ok(Box::new(io::stdin())),
+        false => File::open(path).map(|file| Box::new(file) as _),
+    };
+    source
         .and_then(|file| file.take(ANSWER_BYTES_MAX as u64).read_to_end(&mut bytes))
         .map_err(|error| failure(path.display(), error))?;
     Backup::decode(&bytes).map_err(|error| failure(path.display(), error))

@@ -10,6 +10,7 @@ use super::reader::{ConfigError, Reader, SECRET_BYTES_MIN, shortest};
 use super::settings::{
     ADMIN_BIND, ADMIN_HOSTS, ADMIN_TOKEN, ADMIN_TOKEN_FILE, CLUSTER_PEERS, PORT,
 };
+use crate::input::value;
 
 /// Distance from a node's client port to the port of its admin endpoint, where none is given.
 pub const ADMIN_PORT_OFFSET: u16 = 2000;
@@ -38,7 +39,7 @@ pub fn admin_address(client_port: u16) -> Option<SocketAddr> {
 /// Reads them; `None` when the endpoint is off.
 pub(super) fn admin(reader: &Reader<'_>, client_port: u16) -> Result<Option<Admin>, ConfigError> {
     let address = match reader.given(ADMIN_BIND).as_deref() {
-        Some(OFF) => return Ok(None),
+        Some(text) if text.eq_ignore_ascii_case(OFF) => return Ok(None),
         Some(text) => text
             .parse::<SocketAddr>()
             .ok()
@@ -64,19 +65,20 @@ pub(super) fn admin(reader: &Reader<'_>, client_port: u16) -> Result<Option<Admi
 
 fn hosts(reader: &Reader<'_>) -> Result<Vec<String>, ConfigError> {
     let list = reader.text(ADMIN_HOSTS);
-    let given = list.split_terminator(',').map(str::trim);
+    let given: Vec<&str> = value::list(&list).collect();
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "-._".contains(c);
-    if !given
-        .clone()
-        .all(|name| !name.is_empty() && name.chars().all(is_plain))
-    {
+    if !given.iter().all(|name| name.chars().all(is_plain)) {
         let allowed = "it must be host names without ports, such as lock1,lock1.example.net";
         return Err(reader.refuse(ADMIN_HOSTS, allowed));
     }
     // A single server has no peers.
     let peers = parse_peers(&reader.text(CLUSTER_PEERS)).unwrap_or_default();
     let of_peers = peers.iter().flat_map(PeerAddress::hosts);
-    Ok(given.chain(of_peers).map(str::to_owned).collect())
+    Ok(given
+        .into_iter()
+        .chain(of_peers)
+        .map(str::to_owned)
+        .collect())
 }
 
 fn tokens(reader: &Reader<'_>, address: SocketAddr) -> Result<Vec<Secret>, ConfigError> {

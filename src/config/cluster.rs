@@ -9,10 +9,10 @@ use raft::node::HEARTBEAT_MS;
 use raft::transport::PeerCredentials;
 use support::secret::Secret;
 
-use super::peers::{PeerAddress, parse_peers};
+use super::peers::{PeerAddress, UNSPECIFIED, parse_peers};
 use super::reader::{ConfigError, Reader, SECRET_BYTES_MIN, shortest};
 use super::settings::{
-    CLUSTER_BOOTSTRAP, CLUSTER_DOWNGRADE_MINUTES, CLUSTER_ELECTION_TIMEOUT_MS,
+    BIND, CLUSTER_BOOTSTRAP, CLUSTER_DOWNGRADE_MINUTES, CLUSTER_ELECTION_TIMEOUT_MS,
     CLUSTER_HEARTBEAT_MS, CLUSTER_PEERS, CLUSTER_QUARANTINE_SECONDS, CLUSTER_REBUILD,
     CLUSTER_REPLACE_AFTER, CLUSTER_SCRUB_SECONDS, CLUSTER_SECRET, CLUSTER_SECRET_FILE,
     CLUSTER_SELF, CLUSTER_TOKEN_FLOOR, DATA_DIR, PEER_BIND, PEER_TLS, PEER_TLS_CA, PEER_TLS_CERT,
@@ -105,9 +105,11 @@ pub(super) fn cluster(reader: &Reader<'_>, bind: IpAddr) -> Result<Option<Cluste
             ),
         )
     })?;
-    let data_dir = reader.path(DATA_DIR);
+    let data_dir = reader.path(DATA_DIR)?;
     let data_dir = data_dir.ok_or_else(|| reader.refuse(DATA_DIR, "a cluster needs it"))?;
+    let client_bind = bind;
     let bind = peer_bind(reader)?.unwrap_or(bind);
+    warn_of_unreachable(reader, &own, &peers, client_bind, bind);
     let is_local = bind.is_loopback() && peers.iter().all(PeerAddress::is_loopback);
     let secrets = move |reader: &Reader<'_>| cluster_secrets(reader, is_local);
     let credentials = PeerCredentials {
@@ -147,12 +149,48 @@ pub(super) fn cluster(reader: &Reader<'_>, bind: IpAddr) -> Result<Option<Cluste
     }))
 }
 
+/// Warns of addresses that only this machine can reach. They are no error: a proxy or a tunnel may
+/// stand in between, and a name may resolve to loopback.
+fn warn_of_unreachable(
+    reader: &Reader<'_>,
+    own: &PeerAddress,
+    peers: &[PeerAddress],
+    client_bind: IpAddr,
+    peer_bind: IpAddr,
+) {
+    let local = peers.iter().find(|peer| peer.is_loopback());
+    let remote = peers.iter().find(|peer| *peer != own && !peer.is_local());
+    if let Some(remote) = remote.map(|peer| &peer.raft) {
+        if peer_bind.is_loopback() {
+            let setting = reader.given(PEER_BIND).map_or(BIND, |_| PEER_BIND);
+            let doubt = format_args!(
+                "this node listens for peers on loopback ({peer_bind}), where {remote} can't reach \
+                 it from another host: bind to an address of this machine, or to 0.0.0.0"
+            );
+            reader.warn(setting, doubt);
+        } else if client_bind.is_loopback() {
+            let doubt = format_args!(
+                "this node listens for clients on loopback ({client_bind}), where those of other \
+                 hosts can't reach it when it leads"
+            );
+            reader.warn(BIND, doubt);
+        }
+        if let Some(local) = local.map(|peer| &peer.raft) {
+            let doubt = format_args!("{local} is on loopback, where {remote} would dial itself");
+            reader.warn(CLUSTER_PEERS, doubt);
+        }
+    }
+    if let Some(address) = peers.iter().find_map(PeerAddress::unspecified) {
+        reader.warn(CLUSTER_PEERS, format_args!("{address} {UNSPECIFIED}"));
+    }
+}
+
 /// Reads the address for peers. A container knows its address on a network only by a name.
 fn peer_bind(reader: &Reader<'_>) -> Result<Option<IpAddr>, ConfigError> {
     let Some(host) = reader.given(PEER_BIND) else {
         return Ok(None);
     };
-    let addresses = (host.as_str(), 0).to_socket_addrs();
+    let addresses = (host.trim_matches(['[', ']']), 0).to_socket_addrs();
     let address = addresses.into_iter().flatten().next().ok_or_else(|| {
         reader.refuse(
             PEER_BIND,

@@ -7,6 +7,7 @@
 //! read inside `Reader::reloadable`, and then follows them.
 
 mod admin;
+mod certificate;
 mod cluster;
 mod description;
 mod peers;
@@ -32,9 +33,12 @@ pub use settings::{SETTINGS, Setting, SettingValue};
 pub use support::secret::Secret;
 pub use variables::{check_variables, from_environment, is_own_variable, overridden_variables};
 
-pub(crate) use settings::{ADMIN_BIND, PORT};
+pub(crate) use settings::{
+    ADMIN_BIND, ADMIN_TOKEN, ADMIN_TOKEN_FILE, ALLOW_READABLE_SECRETS, PORT,
+};
 
 use crate::identities::Identities;
+use crate::input::{secrets, text};
 use crate::reload::WatchedFiles;
 use reader::{Reader, SECRET_BYTES_MIN, shortest};
 use settings::{
@@ -91,10 +95,14 @@ impl Config {
     /// Reads and checks all settings.
     pub fn resolve(lookup: Lookup<'_>) -> Result<Self, ConfigError> {
         let reader = Reader::new(lookup);
-        let bind = reader.text(BIND).parse::<IpAddr>().map_err(|_| {
-            let allowed = "it must be an IP address such as 127.0.0.1, 0.0.0.0 or ::";
-            reader.refuse(BIND, allowed)
-        })?;
+        let bind = reader.text(BIND);
+        let bind = bind
+            .trim_matches(['[', ']'])
+            .parse::<IpAddr>()
+            .map_err(|_| {
+                let allowed = "it must be an IP address such as 127.0.0.1, 0.0.0.0 or ::";
+                reader.refuse(BIND, allowed)
+            })?;
         let port = reader.number(PORT)?;
         let tls = tls::for_clients(&reader)?;
         let mut warnings = secrets_in_flags(lookup);
@@ -121,7 +129,7 @@ impl Config {
                 "json" => LogFormat::Json,
                 _ => LogFormat::Text,
             },
-            warnings,
+            warnings: [warnings, reader.warnings.take()].concat(),
             watched: reader.watched.take(),
         })
     }
@@ -133,9 +141,14 @@ fn identities(reader: &Reader<'_>, bind: IpAddr) -> Result<Identities, ConfigErr
     };
     let read = match reader.names_given(&[AUTH_TOKEN, AUTH_TOKEN_FILE]).first() {
         Some(other) => Err(format!("{other} is set too: move that token into the file")),
-        None => support::secret::read_file(&path).and_then(|bytes| Identities::parse(&bytes)),
+        None => text::read_file(&path, secrets::FILE_BYTES_MAX),
     };
-    read.map_err(|error| reader.refuse(IDENTITIES_FILE, error))
+    let identities = read.and_then(|bytes| Identities::parse(&bytes));
+    let identities = identities.map_err(|error| reader.refuse(IDENTITIES_FILE, error))?;
+    for warning in identities.warnings() {
+        reader.warn(IDENTITIES_FILE, warning);
+    }
+    Ok(identities)
 }
 
 fn tokens(reader: &Reader<'_>, bind: IpAddr) -> Result<Vec<AuthToken>, ConfigError> {

@@ -1,13 +1,19 @@
 //! The list of a cluster's initial members: `host:port[=host:port],...`.
 
 use std::collections::BTreeSet;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+
+use crate::input::value;
 
 /// Distance from a node's client port to its peer port, where none is given.
 pub const PEER_PORT_OFFSET: u16 = 1000;
 
 /// Longest host name in an address, in bytes: with its port it must fit `M` and `L` frames.
 const HOST_BYTES_MAX: usize = 185;
+
+/// The fault of an address such as 0.0.0.0.
+pub(super) const UNSPECIFIED: &str = "is an address to listen on, which no other host can dial: \
+                                      write the node's own name or IP address";
 
 /// An initial member's two addresses, as configured.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -32,11 +38,19 @@ impl PeerAddress {
 
     /// True where peers reach it on this machine only.
     pub(super) fn is_loopback(&self) -> bool {
-        let Some((host, _)) = split_address(&self.raft) else {
-            return false;
-        };
-        let host = host.trim_start_matches('[').trim_end_matches(']');
-        host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
+        let host = split_address(&self.raft).map_or("", |(host, _)| host);
+        host.eq_ignore_ascii_case("localhost") || ip(&self.raft).is_some_and(|ip| ip.is_loopback())
+    }
+
+    /// Returns true if dialling its peer address reaches the dialer's own machine.
+    pub(super) fn is_local(&self) -> bool {
+        self.is_loopback() || ip(&self.raft).is_some_and(|ip| ip.is_unspecified())
+    }
+
+    /// Returns the first of its addresses whose host is 0.0.0.0 or `[::]`.
+    pub(super) fn unspecified(&self) -> Option<&String> {
+        let mut addresses = [&self.client, &self.raft].into_iter();
+        addresses.find(|address| ip(address).is_some_and(|ip| ip.is_unspecified()))
     }
 }
 
@@ -44,7 +58,7 @@ impl PeerAddress {
 pub(super) fn parse_peers(list: &str) -> Result<Vec<PeerAddress>, String> {
     let mut peers = Vec::new();
     let mut seen = BTreeSet::new();
-    for entry in list.split(',').map(str::trim) {
+    for entry in value::list(list) {
         let (client, raft) = match entry.split_once('=') {
             Some((client, raft)) => (client, Some(raft)),
             None => (entry, None),
@@ -64,7 +78,10 @@ pub(super) fn parse_peers(list: &str) -> Result<Vec<PeerAddress>, String> {
             }
         };
         for address in [client, raft.as_str()] {
-            if !seen.insert(address.to_owned()) {
+            if let Some(fault) = split_address(address).and_then(|(host, _)| host_fault(host)) {
+                return Err(format!("{address}: {fault}"));
+            }
+            if !seen.insert(address.to_ascii_lowercase()) {
                 return Err(format!("{address} stands in the list twice"));
             }
         }
@@ -79,7 +96,39 @@ pub(super) fn parse_peers(list: &str) -> Result<Vec<PeerAddress>, String> {
             peers.len()
         ));
     }
+    // On a single machine such an address works, and only gets a warning.
+    if let Some(address) = peers.iter().find_map(PeerAddress::unspecified)
+        && !peers.iter().all(PeerAddress::is_local)
+    {
+        return Err(format!("{address} {UNSPECIFIED}"));
+    }
     Ok(peers)
+}
+
+/// Says why `host` is neither a name nor the IP address of one machine.
+fn host_fault(host: &str) -> Option<&'static str> {
+    if let Some(inside) = host.strip_prefix('[') {
+        let address = inside.split(['%', ']']).next().unwrap_or_default();
+        let is_valid = address.parse::<Ipv6Addr>().is_ok();
+        return (!is_valid).then_some("only an IPv6 address stands in brackets");
+    }
+    // The resolver would read 10.0.1 as 10.0.0.1, and 010 as 8.
+    if host.chars().all(|c| c.is_ascii_digit() || c == '.') {
+        return match host.parse::<Ipv4Addr>() {
+            Ok(ip) if ip.is_multicast() || ip.is_broadcast() => Some("it is no single host"),
+            Ok(_) => None,
+            Err(_) => Some("an IPv4 address has four numbers from 0 to 255, without leading zeros"),
+        };
+    }
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "-._".contains(c);
+    let is_name = host.chars().all(is_plain) && !host.starts_with('.') && !host.contains("..");
+    (!is_name).then_some("a host name has only letters, digits, '-' and '_' between its dots")
+}
+
+/// Returns the host of `host:port` if it is an IP address.
+fn ip(address: &str) -> Option<IpAddr> {
+    let (host, _) = split_address(address)?;
+    host.trim_matches(['[', ']']).parse().ok()
 }
 
 /// `host:port` in two; IPv6 hosts stand in brackets.
@@ -127,6 +176,20 @@ mod tests {
             complaint("a:65000"),
             "\"a:65000\": its port + 1000 is no port; add =host:port"
         );
-        assert_eq!(complaint(""), "\"\" is not host:port");
+        assert_eq!(complaint(""), "it must have 1, 3, 5 or 7 entries, not 0");
+        for (address, fault) in [
+            ("0.0.0.0:1", "address to listen on"),
+            ("[::]:1", "address to listen on"),
+            ("10.0.0.300:1", "four numbers"),
+            ("10.0.1:1", "four numbers"),
+            ("10.0.0.010:1", "four numbers"),
+            ("224.0.0.1:1", "no single host"),
+            ("[10.0.0.1]:1", "IPv6"),
+            ("${HOST}:1", "host name"),
+            ("a..example:1", "host name"),
+        ] {
+            let line = complaint(&format!("a:1,b:1,{address}"));
+            assert!(line.starts_with(address) && line.contains(fault), "{line}");
+        }
     }
 }

@@ -1,98 +1,184 @@
 //! Certificates and private keys, from the PEM files that settings name.
+//!
+//! rustls decides what is valid. The checks here come first, because its errors name neither the
+//! file nor what to do.
 
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::SystemTime;
 
-use der::asn1::{AnyRef, GeneralizedTime, UtcTime};
-use der::{Decode as _, SliceReader, Tag, Tagged as _};
-use rustls_pki_types::pem::{self, PemObject as _};
+use rustls::sign::CertifiedKey;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
+use support::tls::crypto_provider;
 
+use super::certificate::CertificateFields;
 use super::reader::{ConfigError, Reader};
 use super::settings::Setting;
+use crate::input::pem::{PemCertificate, PemFile};
 use crate::reload::CertificateEnd;
 
-/// Reads at least one certificate. None of them may have expired.
-pub(super) fn certificates(
+/// A server's own certificate with its issuers, and its key.
+pub(super) struct OwnCertificate {
+    pub(super) chain: Vec<CertificateDer<'static>>,
+    pub(super) key: PrivateKeyDer<'static>,
+    /// The reason why rustls refuses it at the other end of a connection, whatever that trusts.
+    pub(super) fault: Option<&'static str>,
+}
+
+/// The authorities of a bundle that have not expired.
+pub(super) struct Authorities {
+    pub(super) valid: Vec<CertificateDer<'static>>,
+    /// Half a sentence about each of the others.
+    pub(super) expired: Vec<String>,
+}
+
+struct Certificate {
+    line: usize,
+    der: CertificateDer<'static>,
+    fields: CertificateFields,
+}
+
+impl Certificate {
+    /// Returns half a sentence if it has expired.
+    fn expiry(&self) -> Option<String> {
+        let (line, end) = (self.line, self.fields.end);
+        let at = humantime::format_rfc3339_seconds(end);
+        (end < SystemTime::now()).then(|| format!("the certificate in line {line} expired at {at}"))
+    }
+}
+
+/// Reads a chain in which no certificate has expired, and the key of its first certificate.
+pub(super) fn own_certificate(
+    reader: &Reader<'_>,
+    chain_setting: &Setting,
+    key_setting: &Setting,
+) -> Result<OwnCertificate, ConfigError> {
+    let chain = certificates(reader, chain_setting)?;
+    if let Some(expiry) = chain.iter().find_map(Certificate::expiry) {
+        return Err(reader.refuse(chain_setting, expiry));
+    }
+    let path = reader.secret_path(key_setting)?.unwrap_or_default();
+    let key = PemFile::read(&path).and_then(|file| file.private_key());
+    let key = key.map_err(|error| reader.refuse(key_setting, error))?;
+    check_pair(reader, (chain_setting, &chain), (key_setting, &key))?;
+    let fault = fault(chain[0].fields);
+    let chain = in_use(reader, chain_setting, chain);
+    Ok(OwnCertificate { chain, key, fault })
+}
+
+/// Reads a bundle of authorities. One that has expired gets a warning and is left out, since
+/// rustls would still trust it.
+pub(super) fn authorities(
     reader: &Reader<'_>,
     setting: &Setting,
-) -> Result<Vec<CertificateDer<'static>>, ConfigError> {
-    let certificates: Vec<_> = CertificateDer::pem_file_iter(reader.text(setting))
-        .and_then(Iterator::collect)
-        .map_err(|error| unreadable(reader, setting, &error))?;
-    let ends: der::Result<Vec<_>> = certificates.iter().map(|one| end(one)).collect();
-    let ends = ends.map_err(|_| reader.refuse(setting, "a certificate in it is malformed"))?;
-    let Some(at) = ends.into_iter().min() else {
-        return Err(reader.refuse(setting, "it holds no certificate"));
-    };
-    if at < SystemTime::now() {
-        let at = humantime::format_rfc3339_seconds(at);
-        return Err(reader.refuse(setting, format_args!("a certificate in it expired at {at}")));
-    }
-    let flag = setting.flag;
-    reader
-        .certificates
-        .borrow_mut()
-        .push(CertificateEnd { flag, at });
-    Ok(certificates)
-}
-
-/// Reads a private key.
-pub(super) fn private_key(
-    reader: &Reader<'_>,
-    setting: &Setting,
-) -> Result<PrivateKeyDer<'static>, ConfigError> {
-    PrivateKeyDer::from_pem_file(reader.secret_path(setting)?.unwrap_or_default())
-        .map_err(|error| unreadable(reader, setting, &error))
-}
-
-fn unreadable(reader: &Reader<'_>, setting: &Setting, error: &pem::Error) -> ConfigError {
-    match error {
-        pem::Error::Io(error) => reader.refuse(setting, format_args!("cannot read it: {error}")),
-        pem::Error::NoItemsFound => reader.refuse(setting, "it holds no private key"),
-        // These errors quote the file, which may hold a key.
-        _ => reader.refuse(setting, "it is not PEM, or not complete"),
-    }
-}
-
-/// Returns the field `notAfter` of an X.509 certificate.
-fn end(certificate: &[u8]) -> der::Result<SystemTime> {
-    let signed = field(AnyRef::from_der(certificate)?, 0)?;
-    // Before the validity stand the version, which is optional, the serial number, the algorithm
-    // and the issuer.
-    let has_version = field(signed, 0)?.tag() != Tag::Integer;
-    let validity = field(signed, 3 + usize::from(has_version))?;
-    let end = field(validity, 1)?;
-    let since_epoch = match end.tag() {
-        Tag::UtcTime => end.decode_as::<UtcTime>()?.to_unix_duration(),
-        _ => end.decode_as::<GeneralizedTime>()?.to_unix_duration(),
-    };
-    Ok(UNIX_EPOCH + since_epoch)
-}
-
-fn field(sequence: AnyRef<'_>, index: usize) -> der::Result<AnyRef<'_>> {
-    let mut fields = SliceReader::new(sequence.value())?;
-    for _ in 0..index {
-        AnyRef::decode(&mut fields)?;
-    }
-    AnyRef::decode(&mut fields)
-}
-
-#[cfg(test)]
-mod tests {
-    use rcgen::{CertificateParams, KeyPair, date_time_ymd};
-
-    use super::*;
-
-    #[test]
-    fn the_end_is_read_in_both_of_its_encodings_and_of_no_part() {
-        for year in [2049, 2050] {
-            let mut params = CertificateParams::default();
-            params.not_after = date_time_ymd(year, 2, 3);
-            let certificate = params.self_signed(&KeyPair::generate().unwrap()).unwrap();
-            let bytes = certificate.der();
-            let at = humantime::format_rfc3339_seconds(end(bytes).unwrap());
-            assert_eq!(at.to_string(), format!("{year}-02-03T00:00:00Z"));
-            assert!((0..bytes.len()).all(|length| end(&bytes[..length]).is_err()));
+) -> Result<Authorities, ConfigError> {
+    let (mut valid, mut expired) = (Vec::new(), Vec::new());
+    for certificate in certificates(reader, setting)? {
+        match certificate.expiry() {
+            Some(expiry) => expired.push(expiry),
+            None => valid.push(certificate),
         }
+    }
+    if valid.is_empty() {
+        return Err(reader.refuse(setting, expired.join("; ")));
+    }
+    for expiry in &expired {
+        reader.warn(
+            setting,
+            format_args!("{expiry} and is not trusted: remove it"),
+        );
+    }
+    let valid = in_use(reader, setting, valid);
+    Ok(Authorities { valid, expired })
+}
+
+/// Reads at least one certificate.
+fn certificates(reader: &Reader<'_>, setting: &Setting) -> Result<Vec<Certificate>, ConfigError> {
+    let path = reader.path(setting)?.unwrap_or_default();
+    let read = PemFile::read(&path).and_then(|file| file.certificates());
+    let (certificates, warnings) = read.map_err(|error| reader.refuse(setting, error))?;
+    for warning in warnings {
+        reader.warn(setting, warning);
+    }
+    let parse = |PemCertificate { line, der, .. }| match CertificateFields::parse(&der) {
+        Ok(fields) => Ok(Certificate { line, der, fields }),
+        Err(_) => Err(reader.refuse(
+            setting,
+            format!("the certificate in line {line} is malformed"),
+        )),
+    };
+    certificates.into_iter().map(parse).collect()
+}
+
+/// Notes when the first of these certificates expires, for the metric.
+fn in_use(
+    reader: &Reader<'_>,
+    setting: &Setting,
+    certificates: Vec<Certificate>,
+) -> Vec<CertificateDer<'static>> {
+    let (flag, first) = (
+        setting.flag,
+        certificates.iter().map(|one| one.fields.end).min(),
+    );
+    let end = first.map(|at| CertificateEnd { flag, at });
+    reader.certificates.borrow_mut().extend(end);
+    certificates.into_iter().map(|one| one.der).collect()
+}
+
+/// Checks that the key belongs to the first certificate of the chain.
+fn check_pair(
+    reader: &Reader<'_>,
+    (chain_setting, chain): (&Setting, &[Certificate]),
+    (key_setting, key): (&Setting, &PrivateKeyDer<'static>),
+) -> Result<(), ConfigError> {
+    let signer = crypto_provider()
+        .key_provider
+        .load_private_key(key.clone_key());
+    let signer = signer.map_err(|_| {
+        let allowed = "the key is malformed, or none of RSA with 2048 to 4096 bits, ECDSA on P-256 \
+                       or P-384, and Ed25519";
+        reader.refuse(key_setting, allowed)
+    })?;
+    let matches =
+        |one: &Certificate| CertifiedKey::new(vec![one.der.clone()], signer.clone()).keys_match();
+    let Err(error) = matches(&chain[0]) else {
+        return Ok(());
+    };
+    if let Some(own) = chain.iter().find(|one| matches(one).is_ok()) {
+        let why = format_args!(
+            "the chain is in the wrong order: move the certificate in line {}, which belongs to \
+             the key, to the top, and put its issuers behind it",
+            own.line
+        );
+        return Err(reader.refuse(chain_setting, why));
+    }
+    Err(match error {
+        rustls::Error::InconsistentKeys(_) => {
+            let chain = reader.text(chain_setting);
+            let why = format_args!(
+                "this key belongs to no certificate in {chain}: was only one of them replaced?"
+            );
+            reader.refuse(key_setting, why)
+        }
+        // Such as version 1, which `openssl x509 -req` makes when it is given no extensions.
+        _ => match fault(chain[0].fields) {
+            Some(fault) => reader.refuse(chain_setting, fault),
+            None => reader.refuse(chain_setting, format_args!("cannot use it: {error}")),
+        },
+    })
+}
+
+fn fault(own: CertificateFields) -> Option<&'static str> {
+    if own.is_authority {
+        Some(
+            "the certificate is an authority's (CA:TRUE), as `openssl req -x509` makes it by \
+             default: make it again with `-addext basicConstraints=CA:FALSE -addext \
+             subjectAltName=DNS:HOST`",
+        )
+    } else if !own.has_names {
+        Some(
+            "the certificate has no subjectAltName, and its common name does not count: make it \
+             again with `-addext subjectAltName=DNS:HOST`, or IP:ADDRESS",
+        )
+    } else {
+        None
     }
 }

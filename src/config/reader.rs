@@ -11,9 +11,11 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::PathBuf;
 
 use support::reloadable::Reloadable;
-use support::secret::{self, Secret};
+use support::secret::Secret;
 
 use super::settings::{ALLOW_READABLE_SECRETS, PREFIX, SETTINGS, Setting, SettingValue};
+use crate::input::secrets::{self, WrittenSecret};
+use crate::input::{text, value};
 use crate::reload::{CertificateEnd, Loaded, WatchedFiles};
 
 /// Shortest token, or secret of a cluster, that is accepted beyond loopback, in bytes.
@@ -59,6 +61,8 @@ pub(super) struct Reader<'a> {
     pub(super) watched: RefCell<Vec<WatchedFiles>>,
     /// The ends of the certificates that were read.
     pub(super) certificates: RefCell<Vec<CertificateEnd>>,
+    /// A line about each value that is allowed but probably not meant.
+    pub(super) warnings: RefCell<Vec<String>>,
 }
 
 impl<'a> Reader<'a> {
@@ -67,6 +71,7 @@ impl<'a> Reader<'a> {
             lookup,
             watched: RefCell::default(),
             certificates: RefCell::default(),
+            warnings: RefCell::default(),
         }
     }
 
@@ -77,7 +82,8 @@ impl<'a> Reader<'a> {
         files: &[&Setting],
         read: impl Fn(&Reader<'_>) -> Result<T, ConfigError> + Send + Sync + 'static,
     ) -> Result<Reloadable<T>, ConfigError> {
-        let paths: Vec<_> = files.iter().filter_map(|file| self.path(file)).collect();
+        let paths = files.iter().filter_map(|file| self.path(file).transpose());
+        let paths = paths.collect::<Result<Vec<_>, _>>()?;
         if paths.is_empty() {
             return read(self).map(Reloadable::from);
         }
@@ -89,10 +95,14 @@ impl<'a> Reader<'a> {
             Ok(Loaded {
                 value: read(&reader).map_err(|error| error.0)?,
                 certificates: reader.certificates.take(),
+                warnings: reader.warnings.take(),
             })
         };
         let name = self.names_given(files).join(" ");
         let (files, value) = WatchedFiles::load(name, paths, load).map_err(ConfigError)?;
+        self.warnings
+            .borrow_mut()
+            .extend_from_slice(files.warnings());
         self.watched.borrow_mut().push(files);
         Ok(value)
     }
@@ -100,7 +110,7 @@ impl<'a> Reader<'a> {
     /// Returns the path of a file with secrets, unless all users may read or write it. Its group
     /// may: that is how Kubernetes and systemd hand secrets to a service.
     pub(super) fn secret_path(&self, setting: &Setting) -> Result<Option<PathBuf>, ConfigError> {
-        let path = self.path(setting);
+        let path = self.path(setting)?;
         // The caller says why a file can't be read.
         let file = path.as_ref().and_then(|path| path.metadata().ok());
         let mode = file
@@ -109,14 +119,21 @@ impl<'a> Reader<'a> {
         if !self.switch(ALLOW_READABLE_SECRETS)? && mode & 0o006 != 0 {
             let allowed = format_args!(
                 "its mode is {mode:04o}, so it is open to every user of this machine: run \
-                 `chmod o= FILE`, or set --allow-readable-secrets"
+                 `chmod o= FILE` (in Kubernetes, give the volume `defaultMode: 0440` and the pod \
+                 an `fsGroup`), or set --allow-readable-secrets"
             );
             return Err(self.refuse(setting, allowed));
         }
         Ok(path)
     }
 
+    /// Returns the value without the blanks and quotes around it.
     pub(super) fn given(&self, setting: &Setting) -> Option<String> {
+        self.literal(setting)
+            .map(|value| text::clean(&value).to_owned())
+    }
+
+    fn literal(&self, setting: &Setting) -> Option<String> {
         (self.lookup)(setting).map(|(_, value)| value)
     }
 
@@ -133,8 +150,17 @@ impl<'a> Reader<'a> {
             .unwrap_or_else(|| setting.default.to_owned())
     }
 
-    pub(super) fn path(&self, setting: &Setting) -> Option<PathBuf> {
-        self.given(setting).map(PathBuf::from)
+    pub(super) fn path(&self, setting: &Setting) -> Result<Option<PathBuf>, ConfigError> {
+        let path = self.literal(setting).map(|path| value::path(path.into()));
+        path.transpose()
+            .map_err(|fault| self.refuse(setting, fault))
+    }
+
+    /// Adds a warning about a setting's value, which names it as an error would.
+    pub(super) fn warn(&self, setting: &Setting, doubt: impl fmt::Display) {
+        self.warnings
+            .borrow_mut()
+            .push(self.refuse(setting, doubt).0);
     }
 
     /// The error about a setting's value.
@@ -171,7 +197,9 @@ impl<'a> Reader<'a> {
             panic!("{} is no choice", setting.flag);
         };
         let text = self.text(setting);
-        let word = words.split('|').find(|word| *word == text);
+        let word = words
+            .split('|')
+            .find(|word| word.eq_ignore_ascii_case(&text));
         word.ok_or_else(|| {
             let allowed = words.replace('|', " or ");
             self.refuse(setting, format_args!("it must be {allowed}"))
@@ -179,35 +207,41 @@ impl<'a> Reader<'a> {
     }
 
     pub(super) fn switch(&self, setting: &Setting) -> Result<bool, ConfigError> {
-        match self.text(setting).as_str() {
-            "true" | "1" | "yes" => Ok(true),
-            "false" | "0" | "no" => Ok(false),
-            _ => Err(self.refuse(setting, "it must be true or false")),
-        }
+        value::switch(&self.text(setting)).map_err(|allowed| self.refuse(setting, allowed))
     }
 
-    /// The secret that is given directly or as the first line of a file, and which of the two
-    /// settings it came from. A second line is a second one, for the time in which the first is
-    /// introduced. An empty one when neither setting is there.
+    /// Returns all spellings of the secret that is given directly or in a file, and which of the
+    /// two settings it came from. A file may hold a second secret, for the time in which the first
+    /// is introduced. An empty one when neither setting is there.
     pub(super) fn secrets<'s>(
         &self,
         direct: &'s Setting,
         file: &'s Setting,
     ) -> Result<(&'s Setting, Vec<Secret>), ConfigError> {
         let flag = format!("--{}", direct.flag);
-        let given = self
-            .given(direct)
-            .map(|text| (flag.as_str(), text.into_bytes()));
+        let literal = self.literal(direct);
+        let given = literal
+            .as_ref()
+            .map(|text| (flag.as_str(), text.as_bytes()));
         let path = self.secret_path(file)?;
-        let secrets = secret::read(given, path.as_deref());
-        let mut secrets = secrets.map_err(|error| self.refuse(file, error))?;
+        let setting = if path.is_some() { file } else { direct };
+        let read = secrets::read(given, path.as_deref());
+        let read = read.map_err(|error| self.refuse(setting, error))?;
+        if let Some(WrittenSecret { line, .. }) = read.found.get(SECRETS_MAX) {
+            let allowed = format_args!(
+                "the file must hold one or two lines besides comments, and line {line} is a third"
+            );
+            return Err(self.refuse(file, allowed));
+        }
+        for warning in read.warnings {
+            self.warn(setting, warning);
+        }
+        let spellings = read.found.into_iter().flat_map(WrittenSecret::spellings);
+        let mut secrets: Vec<Secret> = spellings.collect();
         if secrets.is_empty() {
             secrets.push(Secret::default());
         }
-        if secrets.len() > SECRETS_MAX {
-            return Err(self.refuse(file, "the file must hold one or two lines"));
-        }
-        Ok((if path.is_some() { file } else { direct }, secrets))
+        Ok((setting, secrets))
     }
 }
 

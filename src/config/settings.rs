@@ -79,7 +79,7 @@ settings! {
     AUTH_TOKEN = "auth-token", "AUTH_TOKEN", Secret("TOKEN"), "",
         "Token that clients prove to know; empty: none";
     AUTH_TOKEN_FILE = "auth-token-file", "AUTH_TOKEN_FILE", Text("FILE"), "",
-        "File whose first line is the token; a second line is another valid one";
+        "File with the token, or with two valid ones on a line each";
     IDENTITIES_FILE = "identities-file", "IDENTITIES_FILE", Text("FILE"), "",
         "File of named tokens with their prefixes, rights and limits, instead of one auth token";
     ALLOW_NO_AUTH = "allow-no-auth", "ALLOW_NO_AUTH", Switch, "false",
@@ -100,7 +100,7 @@ settings! {
     CLUSTER_SECRET = "cluster-secret", "CLUSTER_SECRET", Secret("SECRET"), "",
         "Secret that peers prove to know; needed when a peer is not on loopback";
     CLUSTER_SECRET_FILE = "cluster-secret-file", "CLUSTER_SECRET_FILE", Text("FILE"), "",
-        "File whose first line is the cluster secret; a second line is another valid one";
+        "File with the cluster secret, or with two valid ones on a line each";
     PEER_BIND = "peer-bind", "CLUSTER_PEER_BIND", Text("HOST"), "",
         "Address to listen on for peers, or a name that is resolved at the start";
     PEER_TLS = "peer-tls", "CLUSTER_PEER_TLS", Choice("off|allow|require"), "off",
@@ -159,7 +159,7 @@ settings! {
         "Bearer token of the admin endpoint: what changes something is off without one, and beyond \
          loopback so are status and locks";
     ADMIN_TOKEN_FILE = "admin-token-file", "ADMIN_TOKEN_FILE", Text("FILE"), "",
-        "File whose first line is the admin token; a second line is another valid one";
+        "File with the admin token, or with two valid ones on a line each";
     LOG_FORMAT = "log-format", "LOG_FORMAT", Choice("text|json"), "text",
         "Format of the log on standard error; its level is set by RUST_LOG";
 }

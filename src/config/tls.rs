@@ -1,11 +1,11 @@
 //! The settings of TLS.
 
 use raft::transport::{PeerTls, TlsMode};
-use rustls::ServerConfig;
+use rustls::{CertificateError, ServerConfig};
 use support::reloadable::Reloadable;
 use support::tls::crypto_provider;
 
-use super::pem::{certificates, private_key};
+use super::pem::{OwnCertificate, authorities, own_certificate};
 use super::reader::{ConfigError, Reader};
 use super::settings::{PEER_TLS, PEER_TLS_CA, PEER_TLS_CERT, PEER_TLS_KEY, TLS_CERT, TLS_KEY};
 
@@ -24,8 +24,12 @@ pub(super) fn for_clients(
 }
 
 fn server_config(reader: &Reader<'_>) -> Result<ServerConfig, ConfigError> {
-    let chain = certificates(reader, TLS_CERT)?;
-    let key = private_key(reader, TLS_KEY)?;
+    let OwnCertificate { chain, key, fault } = own_certificate(reader, TLS_CERT, TLS_KEY)?;
+    // Clients that use OpenSSL accept such a certificate, so it may be in use.
+    if let Some(fault) = fault {
+        let doubt = format_args!("the command line and the Rust client will refuse it: {fault}");
+        reader.warn(TLS_CERT, doubt);
+    }
     ServerConfig::builder_with_provider(crypto_provider())
         .with_safe_default_protocol_versions()
         .and_then(|builder| builder.with_no_client_auth().with_single_cert(chain, key))
@@ -56,16 +60,37 @@ pub(super) fn for_peers(
         return Err(reader.refuse(missing, "--peer-tls needs it"));
     }
     let read = move |reader: &Reader<'_>| {
-        let chain = certificates(reader, PEER_TLS_CERT)?;
-        let key = private_key(reader, PEER_TLS_KEY)?;
-        let authorities = certificates(reader, PEER_TLS_CA)?;
-        PeerTls::new(mode, &own, chain, key, authorities).map_err(|error| {
-            let allowed = format_args!(
-                "it must belong to --peer-tls-key, be signed by --peer-tls-ca, and be for the host \
-                 of {own} as server and client: {error}"
-            );
-            reader.refuse(PEER_TLS_CERT, allowed)
+        let OwnCertificate { chain, key, fault } =
+            own_certificate(reader, PEER_TLS_CERT, PEER_TLS_KEY)?;
+        if let Some(fault) = fault {
+            return Err(reader.refuse(PEER_TLS_CERT, fault));
+        }
+        let authorities = authorities(reader, PEER_TLS_CA)?;
+        PeerTls::new(mode, &own, chain, key, authorities.valid).map_err(|error| {
+            let allowed = requirement(&error, &own, &authorities.expired);
+            reader.refuse(PEER_TLS_CERT, format_args!("{allowed}: {error}"))
         })
     };
     reader.reloadable(&files, read).map(Some)
+}
+
+/// Returns the requirement that a node's certificate has failed with `error`.
+fn requirement(error: &rustls::Error, own: &str, expired: &[String]) -> String {
+    use CertificateError::{BadSignature, InvalidPurpose, InvalidPurposeContext, UnknownIssuer};
+    match error {
+        rustls::Error::InvalidCertificate(UnknownIssuer | BadSignature) => {
+            let expired = expired.iter().map(|expiry| format!(" (there, {expiry})"));
+            format!(
+                "it must be signed by an authority in --peer-tls-ca{}, or be followed by the \
+                 intermediate certificates that lead to one",
+                String::from_iter(expired)
+            )
+        }
+        rustls::Error::InvalidCertificate(InvalidPurpose | InvalidPurposeContext { .. }) => {
+            "it needs extendedKeyUsage=serverAuth,clientAuth".to_owned()
+        }
+        _ => format!(
+            "it must be signed by --peer-tls-ca, and be for the host of {own} as server and client"
+        ),
+    }
 }

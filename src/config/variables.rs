@@ -13,7 +13,8 @@ use std::ffi::OsString;
 use strsim::damerau_levenshtein;
 
 use super::reader::{ConfigError, Source};
-use super::settings::{PREFIX, SETTINGS, Setting};
+use super::settings::{PREFIX, SETTINGS, Setting, SettingValue};
+use crate::input::text;
 
 /// The beginnings of names that belong to this program.
 const PREFIXES: [&str; 2] = [PREFIX, "CLUSTER_"];
@@ -60,7 +61,23 @@ fn values(setting: &Setting) -> impl Iterator<Item = (Source, String)> {
     [Source::PrefixedEnvironment, Source::Environment]
         .into_iter()
         .filter_map(|source| Some((source, std::env::var(source.name(setting)).ok()?)))
-        .filter(|(_, value)| !value.is_empty())
+        .filter(|(source, value)| is_set(setting, value) && !is_link(&source.name(setting), value))
+}
+
+/// Returns false for an empty value, also as an env file passes it: `""`, or a carriage return. A
+/// blank secret is set, so that its reader can refuse it.
+fn is_set(setting: &Setting, value: &str) -> bool {
+    match setting.value {
+        SettingValue::Secret(_) => !value.is_empty(),
+        _ => !text::clean(value).is_empty(),
+    }
+}
+
+/// Returns true for the address of a Kubernetes service. That of a service named `ticketing-server`
+/// or `server` has the name of a setting.
+fn is_link(name: &str, value: &str) -> bool {
+    let schemes = ["tcp://", "udp://", "sctp://"];
+    name.ends_with("_PORT") && schemes.iter().any(|scheme| value.starts_with(scheme))
 }
 
 /// Returns true if a variable of this name is one of this program, or looks like one.
@@ -106,14 +123,11 @@ fn known_names() -> impl Iterator<Item = String> {
 
 /// Returns true for a variable by which Kubernetes tells of a service.
 fn is_of_service(name: &str, value: &str) -> bool {
-    let is_address = ["tcp://", "udp://", "sctp://"]
-        .iter()
-        .any(|scheme| value.starts_with(scheme));
     let mut behind_port = name.split("_PORT_").skip(1);
     name.ends_with("_SERVICE_HOST")
         || name.ends_with("_SERVICE_PORT")
         || name.contains("_SERVICE_PORT_")
-        || (name.ends_with("_PORT") && is_address)
+        || is_link(name, value)
         || behind_port.any(|rest| rest.starts_with(|c: char| c.is_ascii_digit()))
 }
 

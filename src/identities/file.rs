@@ -6,8 +6,11 @@
 use std::collections::BTreeSet;
 
 use engine::identity::{DEFAULT_NAME, Identity, Quota, Right};
-use serde::Deserialize;
+use serde::de::IntoDeserializer as _;
+use serde::{Deserialize, Deserializer};
 use wire::Key;
+
+use crate::input::text;
 
 /// The name under which the admin token acts.
 pub const ADMIN_NAME: &str = "admin";
@@ -39,14 +42,36 @@ struct IdentityTable {
     name: String,
     tokens: Vec<String>,
     prefixes: Vec<String>,
+    #[serde(deserialize_with = "rights")]
     rights: Vec<Right>,
     max_keys: Option<usize>,
     max_waiters: Option<usize>,
+    max_connections: Option<usize>,
 }
 
-/// Returns each identity with its tokens, or half a sentence about the first fault.
-pub(super) fn parse(bytes: &[u8]) -> Result<Vec<(Identity, Vec<String>)>, String> {
-    let file: IdentitiesFile = toml::from_slice(bytes).map_err(|error| describe(&error, bytes))?;
+/// One identity of the file.
+#[derive(Debug)]
+pub(super) struct FileEntry {
+    pub(super) identity: Identity,
+    pub(super) tokens: Vec<String>,
+    /// Most connections that it may have to one node.
+    pub(super) connections_max: usize,
+}
+
+/// Reads rights in any case, and `force-release` as the command line would spell it.
+fn rights<'de, D: Deserializer<'de>>(list: D) -> Result<Vec<Right>, D::Error> {
+    let names = Vec::<String>::deserialize(list)?.into_iter();
+    let names = names.map(|name| name.trim().to_ascii_lowercase().replace('-', "_"));
+    names
+        .map(|name| Right::deserialize(name.into_deserializer()))
+        .collect()
+}
+
+/// Returns each identity, or half a sentence about the first fault.
+pub(super) fn parse(bytes: &[u8]) -> Result<Vec<FileEntry>, String> {
+    let text = text::decode(bytes)
+        .map_err(|line| format!("line {line}: this is not UTF-8 text; save the file as UTF-8"))?;
+    let file: IdentitiesFile = toml::from_str(&text).map_err(|error| describe(&error, &text))?;
     if !(1..=IDENTITIES_MAX).contains(&file.identity.len()) {
         return Err(format!("it must hold 1 to {IDENTITIES_MAX} identities"));
     }
@@ -72,10 +97,17 @@ pub(super) fn parse(bytes: &[u8]) -> Result<Vec<(Identity, Vec<String>)>, String
 }
 
 /// Says where the file is malformed and what is expected there, but not what was found.
-fn describe(error: &toml::de::Error, bytes: &[u8]) -> String {
-    let before = bytes.iter().take(error.span().map_or(0, |span| span.start));
-    let line = before.filter(|byte| **byte == b'\n').count() + 1;
+fn describe(error: &toml::de::Error, text: &str) -> String {
+    let at = error.span().map_or(0, |span| span.start);
+    let line = text::line_at(text.as_bytes(), at);
     let message = error.message();
+    if text
+        .lines()
+        .nth(line - 1)
+        .is_some_and(|line| line.contains(['“', '”', '‘', '’']))
+    {
+        return format!("line {line}: it has typographic quotes; use \" instead");
+    }
     match message.rsplit_once("expected ") {
         Some((_, expected)) => format!("line {line}: expected {expected}"),
         None if message.starts_with("missing field") => format!("line {line}: {message}"),
@@ -119,7 +151,7 @@ impl IdentityTable {
         Ok(())
     }
 
-    fn split(self) -> (Identity, Vec<String>) {
+    fn split(self) -> FileEntry {
         let quota = Quota {
             keys_max: self.max_keys.unwrap_or(usize::MAX),
             waiters_max: self.max_waiters.unwrap_or(usize::MAX),
@@ -130,7 +162,39 @@ impl IdentityTable {
             rights: self.rights,
             quota: Some(quota),
         };
-        (identity, self.tokens)
+        FileEntry {
+            identity,
+            tokens: self.tokens,
+            connections_max: self.max_connections.unwrap_or(usize::MAX),
+        }
+    }
+}
+
+impl FileEntry {
+    /// Returns half a sentence about each value that is valid but probably not meant.
+    pub(super) fn warnings(&self) -> Vec<String> {
+        let name = &self.identity.name;
+        let mut warnings = Vec::new();
+        for prefix in &self.identity.prefixes {
+            if let Some(at) = prefix.find(['*', '?', '^', '%']) {
+                let (plain, sign) = (&prefix[..at], &prefix[at..=at]);
+                let advice = match sign == "*" && at + 1 == prefix.len() {
+                    true => format!("; write {plain:?} for all keys that begin with that"),
+                    false => String::new(),
+                };
+                warnings.push(format!(
+                    "identity {name}: `{sign}` is no wildcard, so the prefix {prefix:?} covers \
+                     only keys that begin with exactly that text{advice}"
+                ));
+            }
+        }
+        if self.tokens.iter().any(|token| text::clean(token) != token) {
+            warnings.push(format!(
+                "identity {name}: a token has spaces or quotes around it, which the command line \
+                 removes from its own token"
+            ));
+        }
+        warnings
     }
 }
 
@@ -151,8 +215,19 @@ max_keys = 3
         let document = include_str!("../../docs/IDENTITIES.md");
         let example = document.split("```").find_map(|b| b.strip_prefix("toml"));
         let identities = parse(example.unwrap().as_bytes()).unwrap();
-        let quota = identities[0].0.quota.unwrap();
+        let quota = identities[0].identity.quota.unwrap();
         assert_eq!((quota.keys_max, quota.waiters_max), (1000, 200));
+    }
+
+    #[test]
+    fn a_file_from_windows_is_read_like_a_clean_one() {
+        let typed = format!("\u{feff}{FILE}").replace('\n', "\r\n");
+        let typed = typed.replace("acquire", "Acquire");
+        let utf16 = typed.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        let clean = format!("{:?}", parse(FILE.as_bytes()).unwrap());
+        for bytes in [utf16, typed.into_bytes()] {
+            assert_eq!(format!("{:?}", parse(&bytes).unwrap()), clean);
+        }
     }
 
     #[test]
@@ -171,6 +246,10 @@ max_keys = 3
             (FILE.replace(tokens, "[hidden]"), "line 3: "),
             (FILE.replace(tokens, "['hidden']"), "16 to 128 bytes"),
             (FILE.replace(tokens, "[]"), "one or two tokens"),
+            (
+                FILE.replace(tokens, "[“hidden”]"),
+                "line 3: it has typographic",
+            ),
             (FILE.replace("pay/", "pay /"), "prefixes of valid keys"),
             (FILE.replace("pay", "a b"), "identity 1: a name has"),
             (FILE.replace("pay", "admin"), "reserved"),

@@ -30,7 +30,10 @@ enum IdentitySource {
     File {
         /// The identity of each token, in the same order.
         by_token: Vec<Arc<Identity>>,
+        /// The `max_connections` of each token's identity, in the same order.
+        connections_max: Vec<usize>,
         hash: String,
+        warnings: Vec<String>,
     },
 }
 
@@ -46,16 +49,46 @@ impl Identities {
     /// Reads an identities file. An error is half a sentence about it, and quotes no token.
     pub fn parse(bytes: &[u8]) -> Result<Self, String> {
         let (mut tokens, mut by_token) = (Vec::new(), Vec::new());
-        for (identity, own) in file::parse(bytes)? {
-            tokens.extend(own.into_iter().map(AuthToken::new));
-            by_token.resize(tokens.len(), Arc::new(identity));
+        let (mut connections_max, mut warnings) = (Vec::new(), Vec::new());
+        for entry in file::parse(bytes)? {
+            warnings.extend(entry.warnings());
+            tokens.extend(entry.tokens.into_iter().map(AuthToken::new));
+            by_token.resize(tokens.len(), Arc::new(entry.identity));
+            connections_max.resize(tokens.len(), entry.connections_max);
         }
         let hash = Sha256::digest(bytes).into_iter().take(HASH_BYTES);
         let hash = hash.map(|byte| format!("{byte:02x}")).collect();
         Ok(Self {
             tokens,
-            source: IdentitySource::File { by_token, hash },
+            source: IdentitySource::File {
+                by_token,
+                connections_max,
+                hash,
+                warnings,
+            },
         })
+    }
+
+    /// Returns half a sentence about each value of the file that is probably not meant.
+    pub fn warnings(&self) -> &[String] {
+        match &self.source {
+            IdentitySource::Default(_) => &[],
+            IdentitySource::File { warnings, .. } => warnings,
+        }
+    }
+
+    /// Returns the name of the file's identity that has `token`, and its limit on connections.
+    pub fn connection_quota(&self, token: &AuthToken) -> Option<(Arc<str>, usize)> {
+        let IdentitySource::File {
+            by_token,
+            connections_max,
+            ..
+        } = &self.source
+        else {
+            return None;
+        };
+        let at = self.tokens.iter().position(|known| known == token)?;
+        Some((Arc::clone(&by_token[at].name), connections_max[at]))
     }
 
     /// Returns all tokens that a handshake accepts.

@@ -20,6 +20,8 @@ use std::time::SystemTime;
 
 use support::reloadable::Reloadable;
 
+use crate::input::text;
+
 /// Most bytes of a file that are compared.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
@@ -38,6 +40,8 @@ pub struct Loaded<T> {
     pub value: T,
     /// The ends of the certificates in it.
     pub certificates: Vec<CertificateEnd>,
+    /// A line about each part of the files that is allowed but probably not meant.
+    pub warnings: Vec<String>,
 }
 
 /// The reason for a look at the files.
@@ -61,6 +65,7 @@ pub struct WatchedFiles {
     paths: Vec<PathBuf>,
     load: Arc<dyn Fn() -> Result<Loaded<Install>, String> + Send + Sync>,
     certificates: Vec<CertificateEnd>,
+    warnings: Vec<String>,
     in_use: Contents,
     last_seen: Contents,
     refused: Option<Contents>,
@@ -83,6 +88,7 @@ impl WatchedFiles {
             Ok(Loaded::<Install> {
                 value: Box::new(move || shared.set(next.value)),
                 certificates: next.certificates,
+                warnings: next.warnings,
             })
         };
         let files = Self {
@@ -90,6 +96,7 @@ impl WatchedFiles {
             paths,
             load: Arc::new(load),
             certificates: first.certificates,
+            warnings: first.warnings,
             last_seen: in_use.clone(),
             in_use,
             refused: None,
@@ -103,6 +110,11 @@ impl WatchedFiles {
 
     pub(super) fn certificates(&self) -> &[CertificateEnd] {
         &self.certificates
+    }
+
+    /// Returns the warnings about the files that are in use.
+    pub(crate) fn warnings(&self) -> &[String] {
+        &self.warnings
     }
 
     pub(super) fn is_refused(&self) -> bool {
@@ -128,7 +140,7 @@ impl WatchedFiles {
         match loaded {
             Ok(loaded) => {
                 (loaded.value)();
-                self.certificates = loaded.certificates;
+                (self.certificates, self.warnings) = (loaded.certificates, loaded.warnings);
                 (self.in_use, self.refused) = (seen, None);
                 Some(Ok(()))
             }
@@ -144,7 +156,7 @@ impl WatchedFiles {
         for ((path, old), new) in self.paths.iter().zip(&self.in_use).zip(seen) {
             let fault = match (old, new) {
                 (_, None) => "is gone or can't be read",
-                (Some(old), Some(new)) if old.ends_with(b"\n") && !new.ends_with(b"\n") => {
+                (Some(old), Some(new)) if ends_a_line(old) && !ends_a_line(new) => {
                     "looks half-written: its last line has no line break"
                 }
                 _ => continue,
@@ -160,6 +172,10 @@ impl fmt::Debug for WatchedFiles {
         // The contents are secrets.
         f.debug_tuple("WatchedFiles").field(&self.paths).finish()
     }
+}
+
+fn ends_a_line(bytes: &[u8]) -> bool {
+    text::decode(bytes).map_or(bytes.ends_with(b"\n"), |text| text.ends_with('\n'))
 }
 
 fn contents(paths: &[PathBuf]) -> Contents {

@@ -71,7 +71,12 @@ fn look(group: &mut WatchedFiles, occasion: Occasion) {
     let (news, files) = (group.look(occasion), group.name());
     match news {
         None => {}
-        Some(Ok(())) => tracing::info!(files, "reloaded"),
+        Some(Ok(())) => {
+            for warning in group.warnings() {
+                tracing::warn!("{warning}");
+            }
+            tracing::info!(files, "reloaded");
+        }
         Some(Err(error)) => {
             tracing::warn!(files, %error, "not reloaded: the values from before stay in use");
         }

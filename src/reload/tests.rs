@@ -22,6 +22,7 @@ fn watched() -> (NamedTempFile, WatchedFiles, Reloadable<String>) {
             text => Ok(Loaded {
                 value: text.to_owned(),
                 certificates: Vec::new(),
+                warnings: Vec::new(),
             }),
         }
     };

@@ -3,6 +3,7 @@
 //! The nodes are real: separate processes with data directories of their own, so that killing one
 //! by hand shows how a cluster goes on. They end with this process, whatever way it ends.
 
+mod admin_token;
 mod leader;
 
 use std::collections::BTreeMap;
@@ -16,6 +17,8 @@ use clap::Args;
 use tokio::process::{Child, Command};
 use tokio::sync::mpsc;
 
+use self::admin_token::AdminToken;
+use super::environment::path_parser;
 use super::exit::EXIT_USAGE;
 use super::run::block_on;
 use super::signals::{Signals, stop_ignoring_children};
@@ -45,7 +48,7 @@ pub struct DevArgs {
     #[arg(long, default_value_t = 5225)]
     port: u16,
     /// Where the nodes keep their data; without it a temporary directory that is removed at the end
-    #[arg(long)]
+    #[arg(long, value_parser = path_parser())]
     data_dir: Option<PathBuf>,
 }
 
@@ -98,6 +101,7 @@ async fn run_nodes(args: &DevArgs, dir: &Path, temporary: bool) -> io::Result<()
         .map(|node| format!("127.0.0.1:{}", args.port + node))
         .collect();
     check_ports(args)?;
+    let admin_token = AdminToken::given_or_new(dir)?;
     let (ends_in, mut ends) = mpsc::channel(16);
     let (leaders_in, mut leaders) = mpsc::channel(16);
     let mut stops = Vec::new();
@@ -108,7 +112,7 @@ async fn run_nodes(args: &DevArgs, dir: &Path, temporary: bool) -> io::Result<()
         dir.display()
     );
     for (number, (port, address)) in (args.port..).zip(&addresses).enumerate() {
-        let child = start_node(port, &addresses, number, dir)?;
+        let child = start_node(port, &addresses, number, dir, &admin_token)?;
         let process = child.id().unwrap_or(0);
         let admin = admin_address(port).expect("that there is one was checked first");
         say!(
@@ -133,7 +137,7 @@ async fn run_nodes(args: &DevArgs, dir: &Path, temporary: bool) -> io::Result<()
                 let process = processes.get(&address).filter(|_| address != leader);
                 let Some(process) = process else { continue };
                 if leader.is_empty() {
-                    introduce(&addresses, temporary);
+                    introduce(args, &addresses, &admin_token, temporary);
                 }
                 say!("{address} leads (process {process})");
                 leader = address;
@@ -186,12 +190,17 @@ fn check_ports(args: &DevArgs) -> io::Result<()> {
 }
 
 /// Prints commands to try, once there is a leader.
-fn introduce(addresses: &[String], temporary: bool) {
+fn introduce(args: &DevArgs, addresses: &[String], admin_token: &AdminToken, temporary: bool) {
     say!("\nTake a lock from another shell:");
     say!(
         "  ticketing lock --addrs {} demo -- sh -c 'echo token $TICKETING_TOKEN'",
         addresses.join(",")
     );
+    let admins = (args.port..args.port + args.nodes).filter_map(admin_address);
+    let admins: Vec<String> = admins.map(|address| address.to_string()).collect();
+    say!("For `status`, `leader transfer`, `snapshot save` and the other admin commands:");
+    say!("  export TICKETING_ADMIN_ADDRS={}", admins.join(","));
+    say!("  {}", admin_token.instruction());
     let removal = if temporary {
         " and removes the data"
     } else {
@@ -201,7 +210,13 @@ fn introduce(addresses: &[String], temporary: bool) {
     say!("Ctrl-C stops everything{removal}.\n");
 }
 
-fn start_node(port: u16, addresses: &[String], number: usize, dir: &Path) -> io::Result<Child> {
+fn start_node(
+    port: u16,
+    addresses: &[String],
+    number: usize,
+    dir: &Path,
+    admin_token: &AdminToken,
+) -> io::Result<Child> {
     let data = dir.join(format!("node-{}", number + 1));
     std::fs::create_dir_all(&data)?;
     let log = std::fs::OpenOptions::new()
@@ -214,6 +229,7 @@ fn start_node(port: u16, addresses: &[String], number: usize, dir: &Path) -> io:
         command.env_remove(name);
     }
     command
+        .envs(admin_token.variables())
         .args(["serve", "--port", &port.to_string()])
         .args(["--parent", &std::process::id().to_string()])
         .args([

@@ -62,7 +62,8 @@ pub struct LockArgs {
     #[command(flatten)]
     request: LockRequestArgs,
     /// The treatment of a command that still runs when the lease is about to end
-    #[arg(long, value_enum, value_name = "WHAT", default_value_t = OnLeaseEnd::Term)]
+    #[arg(long, value_enum, ignore_case = true, value_name = "WHAT",
+          default_value_t = OnLeaseEnd::Term)]
     on_lease_end: OnLeaseEnd,
     /// How long a command that was told to end has until it is killed, in seconds [default: 5, or a
     /// fifth of the lease if that is less]
@@ -117,14 +118,14 @@ async fn run_locked(args: &LockArgs, policy: EndPolicy, budget: Duration) -> io:
     let granted = SharedInstant::now();
     // In this order, so that the time in between makes the lease look shorter.
     let lease_end = granted + ticket.remaining();
-    let code = supervised(args, policy, &ticket, lease_end, &mut signals).await;
-    let end = code.map(|code| CommandEnd {
+    let (code, is_stopping) = supervised(args, policy, &ticket, lease_end, &mut signals).await?;
+    let end = CommandEnd {
         code,
         held: granted.elapsed(),
         lease_over: lease_end.remaining().is_zero().then(|| lease_end.elapsed()),
-    });
-    let end = end?;
-    if was_started(end.code) && !keep(granted + args.hold(), lease_end, &mut signals).await {
+    };
+    let until = granted + args.hold();
+    if was_started(end.code) && !keep(until, lease_end, is_stopping, &mut signals).await {
         let _ = ticket.detach();
         return Ok(end.code);
     }
@@ -143,9 +144,15 @@ fn was_started(code: u8) -> bool {
 
 /// Keeps the lock until then. Returns false if it is to be left to its lease, which a signal asks
 /// for (this host goes down, say, and another one must not begin) or which is over already.
-async fn keep(until: SharedInstant, lease_end: SharedInstant, signals: &mut Signals) -> bool {
+/// `is_stopping` says that such a signal came while the command ran.
+async fn keep(
+    until: SharedInstant,
+    lease_end: SharedInstant,
+    is_stopping: bool,
+    signals: &mut Signals,
+) -> bool {
     while !until.remaining().is_zero() {
-        if lease_end.remaining().is_zero() {
+        if is_stopping || lease_end.remaining().is_zero() {
             return false;
         }
         tokio::select! {
@@ -157,14 +164,15 @@ async fn keep(until: SharedInstant, lease_end: SharedInstant, signals: &mut Sign
     true
 }
 
-/// Runs the command under the ticket and waits until none of its processes is left.
+/// Runs the command under the ticket and waits until none of its processes is left. Returns its
+/// exit code, and true if a signal has asked this process to stop meanwhile.
 async fn supervised(
     args: &LockArgs,
     policy: EndPolicy,
     ticket: &Ticket,
     lease_end: SharedInstant,
     signals: &mut Signals,
-) -> io::Result<u8> {
+) -> io::Result<(u8, bool)> {
     let in_job = has_terminal();
     let process = SupervisorArgs::new(policy, lease_end, !in_job, &args.command);
     let mut process = process.into_process();
@@ -184,12 +192,13 @@ async fn supervised(
     let mut supervisor = tokio::process::Command::from(process).spawn()?;
     let lease_over = ticket.lease_over();
     tokio::pin!(lease_over);
-    let mut is_over = false;
+    let (mut is_over, mut is_stopping) = (false, false);
     loop {
         tokio::select! {
             biased;
-            status = supervisor.wait() => return status.map(|status| ended(status, is_over)),
+            status = supervisor.wait() => return Ok((ended(status?, is_over), is_stopping)),
             signal = signals.next() => {
+                is_stopping |= ![Signal::USR1, Signal::USR2].contains(&signal.signal);
                 if !(in_job && reached_job(&signal)) {
                     send(&supervisor, signal.signal);
                 }

@@ -10,12 +10,14 @@ use std::path::{Path, PathBuf};
 use clap::Command;
 use clap_complete::Shell;
 
+use super::environment::path_parser;
 use super::exit::EXIT_FAILURE;
 
 /// The arguments of `completions`.
 #[derive(clap::Args, Clone, Debug)]
 pub struct CompletionsArgs {
     /// The shell
+    #[arg(ignore_case = true)]
     shell: Shell,
 }
 
@@ -23,7 +25,7 @@ pub struct CompletionsArgs {
 #[derive(clap::Args, Clone, Debug)]
 pub struct ManArgs {
     /// The folder that gets a page for each subcommand; without it the main page is printed
-    #[arg(long, value_name = "DIR")]
+    #[arg(long, value_name = "DIR", value_parser = path_parser())]
     out: Option<PathBuf>,
 }
 

@@ -6,7 +6,9 @@ use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
 use crate::harness::ports::Ports;
-use crate::harness::process::{Process, children, detached, is_alive, output, show};
+use crate::harness::process::{
+    Process, children, detached, detached_shell, is_alive, output, show,
+};
 use crate::harness::{PATIENCE, SETTLE, eventually, gate};
 
 /// The command, in the background.
@@ -21,6 +23,10 @@ struct Dev {
 impl Dev {
     /// Starts it and waits until it has introduced itself.
     fn start() -> Self {
+        Self::start_with(&[])
+    }
+
+    fn start_with(environment: &[(&str, &str)]) -> Self {
         let gate = gate::shared();
         let dir = TempDir::new().expect("a temporary directory");
         let mut ports = Ports::with_default_offsets(3);
@@ -28,6 +34,7 @@ impl Dev {
         let mut command = detached();
         command
             .args(["dev", "--port", &port.to_string()])
+            .envs(environment.iter().copied())
             .env("TMPDIR", dir.path());
         let process = Process::spawn("dev", command, &dir.path().join("log"));
         let mut dev = Self {
@@ -121,6 +128,35 @@ fn it_starts_three_nodes_reports_an_end_and_stops_all_on_interrupt() {
     assert_eq!(dev.process.wait(2 * PATIENCE).code(), Some(0));
     all_gone(&nodes);
     assert_eq!(dev.leftovers(), Vec::<String>::new());
+}
+
+/// Runs the admin commands in a shell that has the exports which `dev` shows, and then `setup`.
+fn administer(dev: &mut Dev, setup: &str) {
+    let exports =
+        ["ADDRS", "TOKEN"].map(|name| dev.until(&format!("export TICKETING_ADMIN_{name}")));
+    let script = format!(
+        "set -e\n{}\n{setup}
+        token=$(\"$0\" acquire --addrs 127.0.0.1:{} --follow --lease 250 --output token job)
+        for command in locks members 'inspect job' 'release --force job --reason test --yes'; do
+            \"$0\" $command
+        done
+        \"$0\" snapshot save - | \"$0\" snapshot inspect - | grep \"last token *$token\"
+        \"$0\" leader transfer --yes",
+        exports.join("\n"),
+        dev.port
+    );
+    let mut shell = detached_shell(&script);
+    shell.current_dir(&dev._dir);
+    let said = output(shell, SETTLE);
+    assert!(said.status.success(), "{said:?}");
+    assert!(!dev._dir.path().join("-").exists());
+}
+
+#[test]
+fn admin_commands_work_with_the_token_that_it_makes_or_is_given() {
+    administer(&mut Dev::start(), "");
+    let mut dev = Dev::start_with(&[("ADMIN_TOKEN", "given")]);
+    administer(&mut dev, "export TICKETING_ADMIN_TOKEN=given");
 }
 
 #[test]

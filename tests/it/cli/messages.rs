@@ -221,6 +221,40 @@ fn a_lock_is_kept_after_a_short_command() {
     assert_eq!(code_of(lock(&server.address, &too_long)), code::USAGE);
 }
 
+#[test]
+fn a_signal_during_the_command_ends_the_hold_and_leaves_the_lock_taken() {
+    let server = Server::single(&[]);
+    let flags = ["--lease", "250", "--hold-at-least", "200", "job", "--"];
+    let command = ["sh", "-c", "echo begun; exec sleep 200"];
+    let mut running = Running::start(lock(&server.address, &[&flags[..], &command].concat()));
+    running.said("begun");
+    running.process.signal(Signal::TERM);
+    assert_eq!(running.code(), 128 + Signal::TERM.as_raw());
+    fails_to_acquire(&server, &["--wait", "0", "job", "--", "true"]);
+}
+
+#[test]
+fn quiet_hides_that_others_hold_the_lock_and_no_error() {
+    let server = Server::single(&[]);
+    let mut holder = Raw::connect(&server.address);
+    holder.ask(acquire("job", 0, 250, 1)).token();
+    let skips = [
+        "--quiet",
+        "--wait",
+        "3",
+        "--skip-code",
+        "0",
+        "job",
+        "--",
+        "false",
+    ];
+    let said = output(lock(&server.address, &skips), SETTLE);
+    assert!(said.status.success() && said.stderr.is_empty(), "{said:?}");
+    let mut ports = Ports::reserve(1);
+    let nowhere = format!("127.0.0.1:{}", ports.next());
+    unserved(&nowhere, &["--quiet"], "connection refused");
+}
+
 fn fails_to_acquire(server: &Server, rest: &[&str]) {
     assert_eq!(code_of(lock(&server.address, rest)), code::NOT_ACQUIRED);
 }

@@ -2,8 +2,10 @@
 
 mod escaping;
 mod peers;
+mod pem_files;
 mod reload;
 mod secrets;
+mod token_files;
 mod web_pages;
 
 use rustix::process::Signal;
