@@ -14,7 +14,7 @@
 
 use std::any::Any;
 use std::fs::{self, File};
-use std::os::unix::fs::PermissionsExt as _;
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -337,7 +337,9 @@ fn make_private(path: &Path) -> std::io::Result<()> {
     let is_empty = entries.all(|entry| entry.file_name() == "lost+found");
     let private = fs::Permissions::from_mode(mode & 0o700);
     let is_closed = is_empty && fs::set_permissions(path, private).is_ok();
-    if !is_closed && mode & 0o007 != 0 {
+    // Only the owner could follow the advice, and a pod does not own its `fsGroup` volume.
+    let is_own = fs::metadata(path)?.uid() == rustix::process::geteuid().as_raw();
+    if is_own && !is_closed && mode & 0o007 != 0 {
         let path = path.display();
         tracing::warn!(%path, "a directory of this node is open to all users: chmod 700 it");
     }

@@ -1,10 +1,10 @@
 //! The places that a secret must not get to.
 
 use std::fs::{self, Permissions};
-use std::os::unix::fs::PermissionsExt as _;
+use std::os::unix::fs::{PermissionsExt as _, chown};
 use std::os::unix::process::ExitStatusExt as _;
 
-use rustix::process::{Resource, Rlimit, Signal, getrlimit, prlimit};
+use rustix::process::{Resource, Rlimit, Signal, geteuid, getrlimit, prlimit};
 use ticketing::config::{Config, Setting, Source};
 
 use super::{NODE, check, reload, secret_file};
@@ -115,5 +115,13 @@ fn the_data_directory_is_its_owners_alone() {
     node.kill();
     open();
     node.start();
+    node.stop();
     assert_eq!(node.log().matches("chmod 700").count(), 1);
+    // Like a pod's volume, which the node can't change. Only root can give a directory away.
+    if geteuid().is_root() {
+        chown(&dir, Some(65_534), None).unwrap();
+        node.start();
+        node.stop();
+        assert_eq!(node.log().matches("chmod 700").count(), 1);
+    }
 }
