@@ -9,6 +9,7 @@ pub mod driver;
 mod escape;
 pub mod identities;
 mod input;
+mod logging;
 pub mod node;
 pub mod reload;
 pub mod server;

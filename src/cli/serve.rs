@@ -1,15 +1,10 @@
 //! `ticketing serve`: one node, in the foreground.
 
-use tracing_subscriber::EnvFilter;
-
 use super::exit::{EXIT_FAILURE, EXIT_USAGE};
 use super::server_settings::ServerSettings;
-use crate::config::{Config, LogFormat, ShownSetting};
-use crate::escape::LogWriter;
+use crate::config::{Config, ShownSetting};
+use crate::logging::{Log, LogFilter};
 use crate::{VERSION, node};
-
-/// Log level when `RUST_LOG` is not set. The node itself reports an error that stops openraft.
-const DEFAULT_LOG: &str = "info,openraft=off";
 
 /// The arguments of `serve`.
 #[derive(clap::Args, Debug)]
@@ -35,7 +30,13 @@ pub fn run(args: &ServeArgs) -> u8 {
     {
         return EXIT_FAILURE;
     }
-    start_log(config.log_format);
+    let log = match Log::start(config.log_format, LogFilter::from_environment()) {
+        Ok(log) => log,
+        Err(error) => {
+            complain!("the log could not start: {error}");
+            return EXIT_FAILURE;
+        }
+    };
     log_start(&config, &args.settings);
     raise_file_limit();
     // Sessions and the driver share one thread: waking a second one costs more than a request does.
@@ -50,7 +51,7 @@ pub fn run(args: &ServeArgs) -> u8 {
     match outcome {
         Ok(()) => 0,
         Err(error) => {
-            complain!("{error}");
+            log.fail(error);
             EXIT_FAILURE
         }
     }
@@ -87,26 +88,6 @@ fn follow_parent(parent: u32) -> bool {
     let asked = set_parent_process_death_signal(Some(Signal::TERM));
     let now = getppid().map(|pid| pid.as_raw_nonzero().get());
     asked.is_ok() && now == i32::try_from(parent).ok()
-}
-
-fn start_log(format: LogFormat) {
-    // An empty variable would turn everything off.
-    let given = std::env::var(EnvFilter::DEFAULT_ENV).ok();
-    let given = given.filter(|filter| !filter.is_empty());
-    let filter = given.and_then(|filter| EnvFilter::try_new(filter).ok());
-    let filter = filter.unwrap_or_else(|| EnvFilter::new(DEFAULT_LOG));
-    let log = tracing_subscriber::fmt()
-        .with_env_filter(filter)
-        .with_writer(|| LogWriter(std::io::stderr()))
-        // The writer can't tell colours from what a peer has sent.
-        .with_ansi(false)
-        // A line that can't be written (a full disk, a closed pipe) is lost. An error about it
-        // would panic in the middle of the logged work.
-        .log_internal_errors(false);
-    match format {
-        LogFormat::Text => log.init(),
-        LogFormat::Json => log.json().init(),
-    }
 }
 
 /// Raises the soft limit on open files to the hard one, which operators set. The usual 1,024 is

@@ -8,6 +8,7 @@ use crate::config::{
     Config, ConfigError, SETTINGS, Setting, SettingValue, ShownSetting, Source, check_variables,
     from_environment, overridden_variables,
 };
+use crate::logging::LogFilter;
 
 /// The flags of the settings, made from their table.
 #[derive(Debug)]
@@ -69,6 +70,9 @@ impl ServerSettings {
         check_variables(std::env::vars_os())?;
         let mut config = Config::resolve(&|setting| self.lookup(setting))?;
         config.warnings.extend(overridden_variables());
+        config
+            .warnings
+            .extend(LogFilter::from_environment().warnings);
         Ok(config)
     }
 

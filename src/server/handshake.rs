@@ -57,13 +57,16 @@ pub(super) async fn authenticate<T: ClientStream>(
     };
     match verdict {
         Ok(position) => Ok((tokens[position].clone(), received)),
-        Err(reason) => {
-            let mut last = Vec::new();
-            encode_reply(&Reply::Error(reason), &mut last);
-            send(stream, &last).await?;
-            Err(HandshakeError::Refused(reason))
-        }
+        Err(reason) => Err(refuse(stream, reason).await),
     }
+}
+
+/// Sends the client the reason why it gets no session.
+pub(super) async fn refuse<T: ClientStream>(stream: &mut T, reason: Reason) -> HandshakeError {
+    let mut last = Vec::new();
+    encode_reply(&Reply::Error(reason), &mut last);
+    let sent = send(stream, &last).await;
+    sent.err().unwrap_or(HandshakeError::Refused(reason))
 }
 
 fn nonce() -> Result<Nonce, HandshakeError> {

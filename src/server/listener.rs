@@ -9,6 +9,7 @@
 //! when no slot is free, by the rules of [`support::admission`]; one that has authenticated never
 //! is.
 
+use std::io;
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
@@ -27,6 +28,7 @@ use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 use wire::{AuthToken, Reason};
 
+use super::connection_quotas::CountedConnection;
 use super::handshake::{self, HandshakeError};
 use super::metrics::{ClientFailure, ServerMetrics};
 use super::read_buffer::ReadBuffer;
@@ -215,8 +217,14 @@ async fn accept_tls<S: Socket>(
     };
     match accepted {
         Ok(Ok(stream)) => return Some((stream, inbox)),
-        Ok(Err((_, mut stream))) => {
-            context.metrics.record(client, ClientFailure::Tls);
+        Ok(Err((error, mut stream))) => {
+            // A TCP probe closes or resets the connection before the server has anything to say.
+            let is_probe = stream.bytes_taken() == 0 && error.kind() != io::ErrorKind::InvalidData;
+            let failure = match is_probe {
+                true => ClientFailure::Lost,
+                false => ClientFailure::Tls,
+            };
+            context.metrics.record(client, failure);
             // Else the driver, which runs as long as there are inboxes, would wait for this client.
             drop(inbox);
             shut_down(&mut stream, true).await;
@@ -232,6 +240,7 @@ async fn accept_tls<S: Socket>(
 /// A connection whose client has authenticated.
 struct Authenticated<T> {
     token: AuthToken,
+    counted: Option<CountedConnection>,
     stream: T,
     /// The bytes that the client sent behind the handshake.
     received: ReadBuffer,
@@ -248,12 +257,24 @@ async fn authenticate<T: ClientStream>(
     inbox: Inbox,
 ) -> Option<Authenticated<T>> {
     let identities = context.identities.get();
-    let authenticated =
-        handshake::authenticate(&mut stream, identities.tokens(), context.stopped());
+    let authenticated = async {
+        let (token, received) =
+            handshake::authenticate(&mut stream, identities.tokens(), context.stopped()).await?;
+        match context.metrics.by_identity.admit(&identities, &token) {
+            Ok(counted) => Ok((token, counted, received)),
+            Err(identity) => {
+                context.metrics.log_over_quota(client, &identity);
+                // This reason is definitive: the client knows that the requests which it sent
+                // behind its digest were not carried out.
+                Err(handshake::refuse(&mut stream, Reason::NotActive).await)
+            }
+        }
+    };
     let failure = match timeout_at(deadline, authenticated).await {
-        Ok(Ok((token, received))) => {
+        Ok(Ok((token, counted, received))) => {
             return Some(Authenticated {
                 token,
+                counted,
                 stream,
                 received,
                 inbox,
@@ -287,6 +308,7 @@ fn start_session<T: ClientStream>(
             context.metrics.sessions.add_one();
             let Authenticated {
                 token,
+                counted,
                 stream,
                 received,
                 inbox,
@@ -297,7 +319,7 @@ fn start_session<T: ClientStream>(
             let session = Box::new(Session::new(id, client, stream, received, inbox, metrics));
             tokio::spawn(async move {
                 session.run(token).await;
-                drop(slot);
+                drop((slot, counted));
             });
         }
         Some(None) => {}

@@ -11,6 +11,8 @@ use support::log_limiter::LogLimiter;
 use support::metrics::Counter;
 use wire::Reason;
 
+use super::connection_quotas::ConnectionQuotas;
+
 /// Counts of connections, by what became of them.
 #[derive(Debug, Default)]
 pub struct ServerMetrics {
@@ -38,7 +40,10 @@ pub struct ServerMetrics {
     pub slow: Counter,
     /// Sessions that were closed because of a defect of the server.
     pub panicked: Counter,
+    /// The connections of each named identity.
+    pub by_identity: ConnectionQuotas,
     turned_away_log: LogLimiter,
+    quota_log: LogLimiter,
     handshake_log: LogLimiter,
     session_log: LogLimiter,
     panic_log: LogLimiter,
@@ -72,6 +77,14 @@ pub(super) enum ClientFailure {
 }
 
 impl ServerMetrics {
+    /// Logs, within the usual limit, that `identity` has no room for the connection of `client`.
+    pub(super) fn log_over_quota(&self, client: SocketAddr, identity: &str) {
+        if let Some(dropped) = self.quota_log.admit() {
+            let reason = "max_connections";
+            tracing::warn!(identity, %client, reason, dropped, "a connection is denied");
+        }
+    }
+
     /// Counts a failure of `client`, and may log it.
     pub(super) fn record(&self, client: SocketAddr, failure: ClientFailure) {
         use ClientFailure as F;

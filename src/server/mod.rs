@@ -5,6 +5,7 @@
 //! |---|---|
 //! | `listener` | accepts connections, bounds their number, runs their handshakes within one time limit |
 //! | `handshake` | the authentication: challenge, answer, verdict |
+//! | `connection_quotas` | the connections of each identity, and their limit |
 //! | `stream` | plain or TLS: what the socket took, what the client may have read, how to close |
 //! | `session` | one authenticated connection: reads, writes, end |
 //! | `timeouts` | the time limits of a session |
@@ -16,6 +17,7 @@
 //! replies by not reading from it. What the bounds can't hold back is cut off, as PROTOCOL section
 //! 7 says.
 
+mod connection_quotas;
 mod handshake;
 mod listener;
 mod metrics;
@@ -47,6 +49,7 @@ use crate::driver::{self, DriverTask, Queries};
 use crate::identities::Identities;
 use listener::ConnectionContext;
 
+pub use connection_quotas::{ConnectionQuotas, IdentityConnections};
 pub use metrics::ServerMetrics;
 
 /// How long a stop waits for the sessions to write their last replies, once they were told to

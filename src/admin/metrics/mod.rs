@@ -21,14 +21,15 @@ use page::Page;
 
 use super::health;
 use super::report::NodeReport;
+use crate::logging;
 use crate::reload::ReloadStatus;
-use crate::server::ServerMetrics;
+use crate::server::{ServerMetrics, ServerView};
 
 /// The content type of the text format.
 pub(super) const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 /// Makes the page.
-pub(super) fn page(report: &NodeReport, server: &ServerMetrics, files: &ReloadStatus) -> String {
+pub(super) fn page(report: &NodeReport, server: &ServerView, files: &ReloadStatus) -> String {
     let mut page = Page::default();
     page.labelled_gauge(
         "ticketing_build_info",
@@ -42,9 +43,15 @@ pub(super) fn page(report: &NodeReport, server: &ServerMetrics, files: &ReloadSt
         "1 if this node can do its part (what /readyz says), else 0.",
         ready,
     );
+    page.counter(
+        "ticketing_log_lines_dropped_total",
+        "Log lines that were lost because standard error did not take them.",
+        logging::dropped_lines(),
+    );
     process::add(&mut page);
     files::add(&mut page, files);
-    connections(&mut page, report, server);
+    connections(&mut page, report, server.metrics());
+    connections_by_identity(&mut page, server);
     if let Some(driver) = &report.driver {
         coordinator::add(&mut page, driver);
     }
@@ -55,6 +62,23 @@ pub(super) fn page(report: &NodeReport, server: &ServerMetrics, files: &ReloadSt
         node::add_locks(&mut page, &report.table());
     }
     page.text()
+}
+
+fn connections_by_identity(page: &mut Page, server: &ServerView) {
+    let identities = server.identities().get();
+    let counts = server.metrics().by_identity.report(&identities);
+    page.labelled_gauge(
+        "ticketing_identity_connections",
+        "Connections that an identity has to this node.",
+        "identity",
+        counts.iter().map(|(name, count)| (&**name, count.open)),
+    );
+    page.labelled_counter(
+        "ticketing_identity_connections_denied_total",
+        "Connections that were refused because their identity had reached max_connections.",
+        "identity",
+        counts.iter().map(|(name, count)| (&**name, count.refused)),
+    );
 }
 
 fn connections(page: &mut Page, report: &NodeReport, server: &ServerMetrics) {

@@ -68,6 +68,18 @@ async fn plaintext_is_disconnected() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_tcp_probe_is_no_failure_of_tls() {
+    let server = TestServer::single_with(config(9, Some(pair().0)));
+    drop(server.connect(LARGE_PIPE));
+    sleep(Duration::from_secs(1)).await;
+    let metrics = server.metrics();
+    assert_eq!(
+        (metrics.failed_lost.get(), metrics.failed_tls.get()),
+        (1, 0)
+    );
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_ten_seconds_include_the_tls_handshake() {
     let (acceptor, connector) = pair();
     let server = TestServer::single_with(config(9, Some(acceptor)));

@@ -3,7 +3,7 @@
 use sha2::{Digest as _, Sha256};
 use tempfile::TempDir;
 
-use crate::harness::http::{get, request};
+use crate::harness::http::{get, request, try_get};
 use crate::harness::metrics::Page;
 use crate::harness::process::{binary, output};
 use crate::harness::raw::Received;
@@ -163,6 +163,75 @@ fn the_admin_endpoint_allows_an_identity_its_rights_within_its_prefixes() {
     }
     server.logs(&["an admin request is denied", "identity=\"pay\""]);
     server.logs(&["by force", "identity=\"on-call\""]);
+    let page = Page::of(&server.admin);
+    assert_eq!(page.get("ticketing_compensating_releases_total"), 0.0);
+    assert_eq!(page.get("ticketing_forced_releases_total"), 1.0);
+}
+
+#[test]
+fn a_relayed_request_gains_no_right_at_a_leader_on_loopback() {
+    let file = IdentitiesFile::new();
+    let mut cluster = Cluster::prepare(gate::shared(), 3, &file.flags());
+    cluster.nodes.iter_mut().for_each(Server::spawn);
+    let ask = |node: &Server, token, path| {
+        request("GET", &node.admin, path, &format!("Bearer {token}")).status
+    };
+    let follower = eventually("a follower", SETTLE, || {
+        cluster.nodes.iter().position(|node| {
+            try_get(&node.admin, "/v1/status").is_some_and(|answer| {
+                let status = answer.json();
+                status["ready"] == true && status["active"] == false
+            })
+        })
+    });
+    let node = &mut cluster.nodes[follower];
+    eventually("a relay without a token", SETTLE, || {
+        (get(&node.admin, "/leader/v1/top").status == 200).then_some(())
+    });
+    node.kill();
+    node.set_variable("ADMIN_BIND", &node.admin.replace("127.0.0.1", "0.0.0.0"));
+    node.start();
+    for (token, path, expected) in [
+        (PLATFORM, "/leader/v1/top", 200),
+        (ON_CALL, "/leader/v1/status", 200),
+        (ON_CALL, "/leader/v1/locks?prefix=pay/", 200),
+        (ON_CALL, "/leader/v1/top", 403),
+        (ON_CALL, "/leader/v1/top?prefix=pay/", 403),
+        (ON_CALL, "/leader/v1/locks", 403),
+        (ON_CALL, "/leader/v1/snapshot", 403),
+    ] {
+        let status = eventually("an answer of the leader", SETTLE, || {
+            Some(ask(node, token, path)).filter(|status| *status != 503)
+        });
+        assert_eq!(status, expected, "{token} {path}");
+    }
+}
+
+#[test]
+fn an_identity_gets_no_more_connections_than_its_quota() {
+    let file = IdentitiesFile::new();
+    file.write(&FILE.replace("max_keys = 1", "max_connections = 2"));
+    let server = Server::single(&file.flags());
+    let connect = |token| {
+        let mut session = Raw::connect_with(&server.address, token);
+        let answer = session.ask(release("k", 0));
+        (session, answer == Frame::not_released(0, "k"), answer)
+    };
+    let [first, second, (mut third, _, answer)] = [WEB; 3].map(connect);
+    assert!(first.1 && second.1 && connect(PAY).1);
+    assert_eq!(answer, Frame::error("not_active"));
+    third.expect_end();
+    server.logs(&[
+        r#"a connection is denied identity="web""#,
+        "max_connections",
+    ]);
+    let page = Page::of(&server.admin);
+    for (name, expected) in [("connections", 2.0), ("connections_denied_total", 1.0)] {
+        let series = format!(r#"ticketing_identity_{name}{{identity="web"}}"#);
+        assert_eq!(page.get(&series), expected, "{series}");
+    }
+    drop(first);
+    eventually("its place is free", SETTLE, || connect(WEB).1.then_some(()));
 }
 
 #[test]

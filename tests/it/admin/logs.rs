@@ -40,6 +40,7 @@ fn a_flood_of_failed_handshakes_is_a_line_a_second_with_a_count() {
         fail(&server);
     }
     let seconds = start.elapsed().as_secs();
+    server.logs(&[FAILED]);
     let lines = told(&server);
     assert!(
         (1..=seconds + 1).contains(&(lines.len() as u64)),
@@ -107,10 +108,8 @@ fn the_log_is_json_on_request_and_silent_about_requests() {
     let lines = |server: &Server| server.log().lines().count();
     get(&server.admin, "/v1/status");
     let before = eventually("it has said that it serves", SETTLE, || {
-        server
-            .log()
-            .contains("admin endpoint")
-            .then(|| lines(&server))
+        let serves = server.log().contains("serving clients");
+        serves.then(|| lines(&server))
     });
     for owner in 0..200 {
         let token = session.ask(acquire("job", 0, 30, owner)).token();

@@ -8,6 +8,7 @@ mod logs;
 mod manual;
 mod metrics;
 mod operators;
+mod stalled_log;
 mod status;
 mod truth;
 mod warnings;

@@ -18,6 +18,7 @@ mod start_errors;
 mod surroundings;
 mod terminal;
 mod top;
+mod typed_values;
 mod version;
 mod waits;
 

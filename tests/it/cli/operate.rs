@@ -72,6 +72,7 @@ fn a_lock_is_inspected_and_released_without_its_token() {
         Frame::not_released(token, "job")
     );
     // One line says who did what, when, and why.
+    cluster.nodes[leader].logs(&["by force"]);
     let log = cluster.nodes[leader].log();
     let audit = log
         .lines()

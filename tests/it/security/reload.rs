@@ -62,6 +62,7 @@ fn a_file_behind_a_link_that_moves_is_followed_unless_it_is_half_written() {
     let _new = point_at("new\n");
     await_refused(&server, 0.0);
     assert!(admits(&server, "new") && !admits(&server, "old"));
+    await_line(&server, "not reloaded");
     assert_eq!(server.log().matches("not reloaded").count(), 1);
 }
 
