@@ -101,14 +101,12 @@ fn describe(error: &toml::de::Error, text: &str) -> String {
     let at = error.span().map_or(0, |span| span.start);
     let line = text::line_at(text.as_bytes(), at);
     let message = error.message();
-    if text
-        .lines()
-        .nth(line - 1)
-        .is_some_and(|line| line.contains(['“', '”', '‘', '’']))
-    {
-        return format!("line {line}: it has typographic quotes; use \" instead");
+    let content = text.lines().nth(line - 1).unwrap_or_default();
+    if content.contains(['“', '”', '‘', '’', '\u{a0}']) {
+        return format!("line {line}: it has typographic quotes or a non-breaking space");
     }
     match message.rsplit_once("expected ") {
+        Some((_, "usize")) => format!("line {line}: expected a whole number, without quotes"),
         Some((_, expected)) => format!("line {line}: expected {expected}"),
         None if message.starts_with("missing field") => format!("line {line}: {message}"),
         None => format!("line {line}: this is not valid TOML"),
@@ -246,6 +244,7 @@ max_keys = 3
             (FILE.replace(tokens, "[hidden]"), "line 3: "),
             (FILE.replace(tokens, "['hidden']"), "16 to 128 bytes"),
             (FILE.replace(tokens, "[]"), "one or two tokens"),
+            (FILE.replace("= 3", "= '3'"), "line 6: expected a whole"),
             (
                 FILE.replace(tokens, "[“hidden”]"),
                 "line 3: it has typographic",

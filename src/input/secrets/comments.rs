@@ -50,7 +50,8 @@ fn kind(bytes: &[u8]) -> LineKind {
         Err(_) => bytes.iter().copied().map(char::from).collect(),
     };
     let line = text::trim(&line);
-    if text::clean(line).is_empty() {
+    // The second is the fence of a code block that was pasted from a chat.
+    if text::clean(line).is_empty() || line == "```" {
         return LineKind::Comment;
     }
     let is_marked = line.starts_with(['#', ';']) || line.starts_with("//");

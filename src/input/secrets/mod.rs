@@ -98,6 +98,16 @@ fn from_file(bytes: &[u8]) -> Result<Secrets, String> {
         // Random bytes, or text with a comment in an old encoding.
         Err(_) => literal.clone(),
     };
+    // They would hide the `#` of a comment.
+    if let Some(index) = decoded
+        .iter()
+        .find_map(|text| text.lines().position(has_colour_code))
+    {
+        return Err(format!(
+            "line {} has colour codes of a terminal: remove them",
+            index + 1
+        ));
+    }
     let mut secrets = Secrets::default();
     for (index, kind) in comments::classify(&lines).into_iter().enumerate() {
         let (line, number) = (lines[index], index + 1);
@@ -130,6 +140,10 @@ fn from_file(bytes: &[u8]) -> Result<Secrets, String> {
         return Err(why.to_owned());
     }
     Ok(secrets)
+}
+
+fn has_colour_code(line: &str) -> bool {
+    line.contains("\u{1b}[")
 }
 
 /// Returns what is strange about a secret that is used as it is.

@@ -31,6 +31,7 @@ fn a_comment_or_a_blank_line_is_no_secret_in_any_spelling() {
         b"\xc2\xa0",
         b"\"\"",
         b"\0",
+        b"```",
     ] {
         let shown = comment.escape_ascii();
         for lines in [[comment, b"token"], [b"token", comment]] {
@@ -104,6 +105,12 @@ fn a_secret_is_what_its_author_sees_and_its_bytes_stay_valid() {
     assert_eq!(accepted(&utf16), [&b"a"[..], b"\xff\xfea\0\r\0"]);
     let appended = from_file(&[&utf16[..], b"\n"].concat()).unwrap_err();
     assert!(appended.contains("UTF-16"), "{appended}");
+}
+
+#[test]
+fn a_comment_in_colour_is_refused() {
+    let error = from_file(b"token\n\x1b[32m# a comment\x1b[0m\n").unwrap_err();
+    assert!(error.starts_with("line 2 has colour codes"), "{error}");
 }
 
 #[test]
