@@ -203,6 +203,10 @@ fn plan(change: MemberChange, member: &MemberStatus, members: &[MemberStatus]) -
         .filter(is_other_voter)
         .find(|other| other.address == *address);
     match (change, replaced) {
+        (MemberChange::Promote, _) if member.kind == MemberKind::Voter => format!(
+            "{address} ({id}) has its vote already. A node that was started empty at this address \
+             has another id: repeat this when `ticketing members` lists it as a learner"
+        ),
         (MemberChange::Promote, Some(old)) => format!(
             "{address} ({id}) replaces voter {}, whose data is never admitted again",
             old.node_id
@@ -344,6 +348,9 @@ mod tests {
         assert_eq!(
             plan(MemberChange::Promote, &members[3], &members),
             "c:1 (1c) replaces voter 0c, whose data is never admitted again"
+        );
+        assert!(
+            plan(MemberChange::Promote, &members[2], &members).contains("has its vote already")
         );
         let new = member("0d", "d:1", MemberKind::Learner, Some(20));
         assert_eq!(
