@@ -10,11 +10,16 @@ pub(super) mod web_page;
 
 use serde::{Deserialize, Serialize};
 
+use super::locks::locks;
 use super::report::NodeView;
-use super::status::{self, Mode, NodeStatus};
+use super::status::{self, MemberStatus, Mode, NodeStatus};
 pub use panels::Panel;
 use samples::Sample;
 pub(super) use samples::Samples;
+
+/// A member is flagged when it has not answered the leader for this long, as by the alert
+/// `TicketingPeerSilent`.
+const SILENT_MS: u64 = 5_000;
 
 /// One node's picture of the service, for people. Programs read `/v1/status` and `/metrics`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -27,13 +32,22 @@ pub struct Top {
     pub term: Option<u64>,
     /// Grants in each second of the last two minutes, oldest first.
     pub grants_per_second: Vec<u64>,
+    /// Sentences about what needs attention: silent members, and the node's notices.
+    #[serde(default)]
+    pub warnings: Vec<String>,
     /// The tables.
     pub panels: Vec<Panel>,
 }
 
 /// Makes the answer. Returns `None` if the coordinator's task does not answer in time.
 pub(super) async fn top(view: &NodeView, samples: &Samples) -> Option<Top> {
-    let (report, keys) = tokio::join!(view.report(), view.key_usage(panels::KEYS_MAX));
+    let (report, keys, held) = tokio::join!(
+        view.report(),
+        view.key_usage(panels::KEYS_MAX),
+        view.locks(String::new(), panels::KEYS_MAX)
+    );
+    // The other tables are worth showing when Raft does not answer.
+    let held = held.map(|(listing, inspections)| locks(listing, &inspections).locks);
     let (keys, status) = (keys?, status::status(&report));
     let window = samples.window(Sample::of(&report)?);
     let changes = view.node.as_ref().map(|node| node.leader_history());
@@ -42,6 +56,7 @@ pub(super) async fn top(view: &NodeView, samples: &Samples) -> Option<Top> {
         active: status.active,
         term: status.term,
         grants_per_second: samples.grants_per_second(),
+        warnings: warnings(&status),
         panels: vec![
             panels::members(&status),
             panels::failovers(&changes.unwrap_or_default()),
@@ -49,8 +64,28 @@ pub(super) async fn top(view: &NodeView, samples: &Samples) -> Option<Top> {
             panels::latencies(&window),
             panels::busiest_keys(&keys.recent, window.acquires()),
             panels::queues(&keys.longest_queues),
+            panels::held_locks(&held.unwrap_or_default()),
         ],
     })
+}
+
+fn warnings(status: &NodeStatus) -> Vec<String> {
+    let silence = |member: &MemberStatus| {
+        let address = &member.address;
+        match member.last_contact_ms {
+            // Only a leader hears from the others.
+            _ if !status.active || Some(&member.node_id) == status.node_id.as_ref() => None,
+            None => Some(format!("{address} has not answered this leader")),
+            Some(ms) => {
+                let seconds = ms / 1000;
+                (ms > SILENT_MS).then(|| format!("{address} has not answered for {seconds} s"))
+            }
+        }
+    };
+    let silent = status.members.iter().flatten().filter_map(silence);
+    let notices = status.notices.iter();
+    let notices = notices.map(|(topic, text)| format!("{topic}: {text}"));
+    silent.chain(notices).collect()
 }
 
 fn heading(status: &NodeStatus) -> String {

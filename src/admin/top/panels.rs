@@ -10,6 +10,7 @@ use support::metrics::Histogram;
 use wire::Key;
 
 use super::samples::{Sample, Window};
+use crate::admin::locks::ListedLock;
 use crate::admin::status::{MemberKind, NodeStatus};
 
 /// Most rows of a table of keys.
@@ -134,6 +135,14 @@ pub(super) fn queues(longest: &[(Key, usize)]) -> Panel {
         .iter()
         .map(|(key, waiters)| [key.to_string(), waiters.to_string()]);
     panel("Longest queues", ["key", "waiters"], rows)
+}
+
+pub(super) fn held_locks(locks: &[ListedLock]) -> Panel {
+    let rows = locks.iter().map(|lock| {
+        let left = age(Duration::from_millis(lock.remaining_ms));
+        [lock.key.clone(), lock.token.to_string(), left]
+    });
+    panel("Held locks", ["key", "token", "left"], rows)
 }
 
 /// Returns the bucket's bound for a percentile of the nanoseconds that `end` has and `start` not.

@@ -1,4 +1,4 @@
-// Shows /v1/top once a second. All that the node says is set as text, never as markup.
+// Shows the leader's /v1/top once a second. All that the node says is set as text, never as markup.
 "use strict";
 
 const INTERVAL_MS = 1000;
@@ -26,9 +26,10 @@ function panel({ title, columns, rows }) {
   return element("section", element("h2", title), rows.length > 0 ? table : "none");
 }
 
-function show({ heading, active, grants_per_second: grants, panels }) {
+function show({ heading, active, grants_per_second: grants, warnings = [], panels }) {
   byId("heading").textContent = printable(heading);
   byId("heading").classList.toggle("inactive", !active);
+  byId("warnings").replaceChildren(...warnings.map((text) => element("p", printable(text))));
   const peak = Math.max(0, ...grants);
   const bar = (rate, index) => `M${CHART_SECONDS - grants.length + index} 1v${-rate / (peak || 1)}h0.85V1z`;
   byId("peak").textContent = `Grants per second, peak ${peak}`;
@@ -37,13 +38,24 @@ function show({ heading, active, grants_per_second: grants, panels }) {
   byId("picture").hidden = false;
 }
 
+const ask = (path) => fetch(path, { headers, signal: AbortSignal.timeout(ANSWER_TIMEOUT_MS) });
+
+// Only the leader has rates and queues. Without its answer, this node's own is shown.
+async function orLeaders(own) {
+  if (own.active) {
+    return own;
+  }
+  const answer = await ask("leader/v1/top").catch(() => null);
+  return answer?.ok ? answer.json() : own;
+}
+
 async function refresh() {
   let problem = "";
   try {
-    const answer = await fetch("v1/top", { headers, signal: AbortSignal.timeout(ANSWER_TIMEOUT_MS) });
+    const answer = await ask("v1/top");
     byId("login").hidden = ![401, 403].includes(answer.status);
     if (answer.ok) {
-      show(await answer.json());
+      show(await orLeaders(await answer.json()));
     } else {
       problem = await answer.text();
     }

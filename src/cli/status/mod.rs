@@ -1,8 +1,8 @@
 //! `ticketing status`: the nodes of a cluster in one table.
 //!
 //! Each node is asked. Its role and its applied index come from itself, its lag and the time of its
-//! last contact from the leader. Contradictions stand below the table: two leaders, nodes of
-//! different clusters, equal indices with different states.
+//! last contact from the leader, which is asked through a follower if need be. Contradictions stand
+//! below the table: two leaders, nodes of different clusters, equal indices with different states.
 
 mod inconsistencies;
 mod notices;
@@ -20,7 +20,7 @@ use serde::Serialize;
 use super::admin_client::{AdminArgs, AdminClient, OutputFormat};
 use super::exit::EXIT_FAILURE;
 use super::run::{block_on, has_colours, or_usage, say_unescaped};
-use crate::admin::NodeStatus;
+use crate::admin::{LEADER_PREFIX, NodeStatus};
 use crate::escape;
 use report::NodeAnswer;
 
@@ -60,7 +60,7 @@ pub fn run(args: &StatusArgs) -> u8 {
                 let text = serde_json::to_string_pretty(&Nodes { nodes: &nodes });
                 say!("{}", text.expect("plain data always encodes"));
             }
-            OutputFormat::Table => say_unescaped(&table(&nodes)),
+            OutputFormat::Table => say_unescaped(&table(&with_leader(&client, &nodes).await)),
         }
         let is_ready = |node: &NodeAnswer| node.status.as_ref().is_some_and(|s| s.ready);
         let known: Vec<_> = nodes
@@ -92,6 +92,28 @@ async fn ask(client: &AdminClient) -> Vec<NodeAnswer> {
     nodes.collect()
 }
 
+/// Adds the leader's answer, through a follower, if the leader is not among `nodes`.
+async fn with_leader(client: &AdminClient, nodes: &[NodeAnswer]) -> Vec<NodeAnswer> {
+    let known = nodes
+        .iter()
+        .filter_map(|node| Some((node, node.status.as_ref()?)));
+    let is_known = |address: &String| known.clone().any(|(_, known)| known.address == *address);
+    let mut nodes = nodes.to_vec();
+    let lacks_leader = |status: &NodeStatus| status.leader.as_ref().is_some_and(|l| !is_known(l));
+    if let Some((follower, _)) = known.clone().find(|(_, status)| lacks_leader(status)) {
+        let admin = format!("{}{LEADER_PREFIX}", follower.admin);
+        // Without its answer the heading still names the leader.
+        if let Ok(status) = client.ask::<NodeStatus>(&admin, "/v1/status").await {
+            nodes.push(NodeAnswer {
+                admin,
+                status: Some(status),
+                error: None,
+            });
+        }
+    }
+    nodes
+}
+
 /// Returns the text for people, escaped.
 fn table(nodes: &[NodeAnswer]) -> String {
     let lines = report::lines(nodes)
@@ -106,15 +128,13 @@ async fn watch(client: &AdminClient, output: OutputFormat) -> io::Result<u8> {
         let nodes = ask(client).await;
         let text = match output {
             OutputFormat::Json => escape::lines(&serde_json::to_string(&Nodes { nodes: &nodes })?),
-            OutputFormat::Table if io::stdout().is_terminal() => {
-                format!(
-                    "{}{}{}",
-                    cursor::Goto(1, 1),
-                    clear::AfterCursor,
-                    table(&nodes)
-                )
+            OutputFormat::Table => {
+                let table = table(&with_leader(client, &nodes).await);
+                match io::stdout().is_terminal() {
+                    true => format!("{}{}{table}", cursor::Goto(1, 1), clear::AfterCursor),
+                    false => table + "\n",
+                }
             }
-            OutputFormat::Table => table(&nodes) + "\n",
         };
         match writeln!(io::stdout(), "{text}") {
             Err(error) if error.kind() == io::ErrorKind::BrokenPipe => return Ok(0),

@@ -77,12 +77,17 @@ fn heading(known: &[&NodeStatus], leader: Option<&NodeStatus>) -> Vec<Line> {
         (Mode::Cluster, leader) => {
             let term = known.iter().filter_map(|status| status.term).max();
             let id = known.iter().find_map(|status| status.cluster_id.as_deref());
+            let named = known.iter().filter(|status| status.term == term);
+            let named = named.filter_map(|status| status.leader.as_ref());
+            // A leader that has answered says itself whether it serves.
+            let mut named = named.filter(|leader| known.iter().all(|s| s.address != **leader));
+            let leader = leader.map(|leader| &leader.address).or(named.next());
             format!(
                 "cluster {}, term {}, version {}, {}",
                 id.map_or("(none yet)", short),
                 term.map_or("-".to_owned(), grouped),
                 first.version,
-                leader.map_or("no leader".to_owned(), |l| format!("{} leads", l.address)),
+                leader.map_or("no leader".to_owned(), |l| format!("{l} leads")),
             )
         }
     };

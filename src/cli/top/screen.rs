@@ -1,4 +1,4 @@
-//! Draws a picture: the heading, a chart of the grants if there is room, and the tables in pairs.
+//! Draws a picture: the heading, a chart of the grants if there is room, and the tables in rows.
 
 use ratatui::Frame;
 use ratatui::layout::Constraint::{Fill, Length};
@@ -25,10 +25,10 @@ pub(super) fn draw(frame: &mut Frame<'_>, picture: &Picture, colours: bool) {
         Some(top) => line(&top.heading).style(colour(Color::Yellow)),
         None => line("no node answers").bold(),
     });
+    let warnings = picture.top.iter().flat_map(|top| &top.warnings);
     head.extend(
-        picture
-            .problems
-            .iter()
+        warnings
+            .chain(&picture.problems)
             .map(|problem| line(problem).style(colour(Color::Red))),
     );
     let chart_lines = CHART_LINES * u16::from(frame.area().height >= CHART_FROM_LINES);
@@ -51,19 +51,23 @@ pub(super) fn draw(frame: &mut Frame<'_>, picture: &Picture, colours: bool) {
 
 /// Draws from the top down, so a small screen loses the last rows of the last tables.
 fn draw_tables(frame: &mut Frame<'_>, panels: &[Panel], mut rest: Rect) {
-    for pair in panels.chunks(2) {
+    // Two pairs, and then the narrow tables of keys side by side.
+    let (pairs, keys) = panels.split_at(panels.len().min(4));
+    for group in pairs.chunks(2).chain(keys.chunks(3)) {
         // Many failovers must leave room for the tables below them.
         let rows_beside = usize::from(frame.area().height / 6);
-        let rows = pair.iter().map(|panel| panel.rows.len()).max().unwrap_or(0);
-        let rows = rows.min(rows_beside.max(pair[0].rows.len()));
+        let rows = group
+            .iter()
+            .map(|panel| panel.rows.len())
+            .max()
+            .unwrap_or(0);
+        let rows = rows.min(rows_beside.max(group[0].rows.len()));
         let [area, below] =
             Layout::vertical([Length(cells(rows + FRAME_LINES)), Fill(1)]).areas(rest);
         rest = below;
-        for (panel, half) in pair
-            .iter()
-            .zip(Layout::horizontal([Fill(1); 2]).areas::<2>(area))
-        {
-            frame.render_widget(table(panel, half.width), half);
+        let parts = Layout::horizontal(vec![Fill(1); group.len()]).split(area);
+        for (panel, part) in group.iter().zip(parts.iter()) {
+            frame.render_widget(table(panel, part.width), *part);
         }
     }
 }
@@ -118,14 +122,15 @@ mod tests {
         let panel = |(number, rows)| Panel {
             title: format!("table {number}"),
             columns: vec!["key".into(), "waiters".into()],
-            rows: vec![vec![format!("{number}\u{1b}[2J\u{202e}"), "7".into()]; rows],
+            rows: vec![vec![format!("{number}\u{1b}\u{202e}"), "7".into()]; rows],
         };
         let top = Top {
             heading: "a:1 leads".into(),
             active: true,
             term: Some(1),
             grants_per_second: vec![0, 5, 9],
-            panels: (1..).zip([3, 8, 5, 4, 10, 10]).map(panel).collect(),
+            warnings: vec!["c:1 has not answered".into()],
+            panels: (1..).zip([3, 8, 5, 4, 10, 10, 10]).map(panel).collect(),
         };
         let picture = Picture {
             top: Some(top),
@@ -139,13 +144,14 @@ mod tests {
     #[test]
     fn a_standard_terminal_shows_rows_of_every_table_escaped() {
         let screen = drawn(80, 24);
-        for number in 1..=6 {
+        for number in 1..=7 {
             assert!(
-                screen.contains(&format!("{number}\\u{{1b}}[2J\\u{{202e}}")),
+                screen.contains(&format!("{number}\\u{{1b}}\\u{{202e}}")),
                 "{screen}"
             );
         }
         assert!(screen.contains("a:1 leads") && screen.contains("b:1: refused"));
+        assert!(screen.contains("c:1 has not answered"));
     }
 
     #[test]

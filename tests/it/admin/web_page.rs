@@ -2,7 +2,7 @@
 
 use crate::harness::browser::Browser;
 use crate::harness::http::get;
-use crate::harness::{Raw, Server, acquire};
+use crate::harness::{Cluster, Raw, Server, acquire};
 
 const TOKEN: &str = "the-admin-token-of-this-test";
 
@@ -51,4 +51,18 @@ fn a_browser_asks_for_the_token_shows_keys_as_text_and_notices_changes() {
 
     server.kill();
     browser.shows("The node does not answer");
+}
+
+#[test]
+#[ignore = "needs chromium and chromedriver"]
+fn the_page_of_a_follower_has_the_held_locks_and_flags_a_dead_voter() {
+    let mut cluster = Cluster::start(3);
+    cluster.ask(&acquire("held", 0, 250, 1));
+    let leader = cluster.settle();
+    let (follower, dead) = (cluster.others(leader)[0], cluster.others(leader)[1]);
+    let browser = Browser::open(&format!("http://{}/", cluster.nodes[follower].admin));
+    browser.shows(" leads in term ");
+    browser.shows("left\nheld\t1\t");
+    cluster.nodes[dead].kill();
+    browser.shows(&format!("{} has not answered", cluster.nodes[dead].address));
 }

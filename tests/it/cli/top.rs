@@ -85,6 +85,34 @@ fn a_failover_from_before_its_start_is_shown() {
 }
 
 #[test]
+fn one_follower_gives_the_whole_picture() {
+    let mut cluster = Cluster::start(3);
+    cluster.ask(&acquire("held", 0, 250, 1));
+    let leader = cluster.settle();
+    let dead = cluster.others(leader)[0];
+    cluster.nodes[dead].kill();
+    let silent = format!("{} has not answered", cluster.nodes[dead].address);
+    eventually("a follower shows what the leader knows", SETTLE, || {
+        let leader = cluster.leader();
+        let follower = &cluster.nodes[cluster.others(leader)[0]].admin;
+        let leads = format!("{} leads", cluster.nodes[leader].address);
+        let mut status = binary();
+        status.args(["status", "--admin", follower]);
+        let status = String::from_utf8(output(status, SETTLE).stdout).expect("it is text");
+        let top = top(follower, &[]);
+        let is_whole = top.starts_with(&leads)
+            && top.contains(&silent)
+            && rows(follower, "Held locks")?.first()?[0] == "held"
+            && status.contains(&leads)
+            && cluster
+                .nodes
+                .iter()
+                .all(|node| status.contains(&node.address));
+        is_whole.then_some(())
+    });
+}
+
+#[test]
 fn the_terminal_is_restored_after_a_key_and_after_a_signal() {
     let server = Server::single(&[]);
     let line = format!(
