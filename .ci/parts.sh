@@ -260,3 +260,10 @@ part_alerts() {
         not_run "the test of the alerts needs promtool"
     fi
 }
+
+# The manifests and the chart on a real Kubernetes. It takes minutes, so it runs only by name, after `build`.
+part_real_kubernetes() {
+    install containerd containerd
+    conda_tool kubelet kubernetes-server=1.34.3 kubernetes-client=1.34.3 kubernetes-helm=4 etcd cni-plugins
+    optional "root, containerd and runc" deploy/test/real-kubernetes/run "$server" "$target/tools/kubelet"
+}

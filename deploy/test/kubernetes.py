@@ -103,6 +103,9 @@ def check_references(overlay, objects, settings):
              for rule in policy["spec"].get("ingress", []) for port in rule["ports"]]
     for name in used:
         expect(name in ports, f"{overlay}: no port is called {name}")
+    outwards = {port["port"] for rule in one(objects, "NetworkPolicy")["spec"]["egress"]
+                for port in rule["ports"]}
+    expect({"peer", "client"} <= outwards, f"{overlay}: a pod does not reach the leader's ports")
 
     volumes = {volume["name"] for volume in pod["volumes"]}
     volumes |= {claim["metadata"]["name"] for claim in spec["volumeClaimTemplates"]}

@@ -1,6 +1,7 @@
 # Clients may come from anywhere in the cluster (they need the token), peers only from peers, and
 # the admin port is for the probes of the machine that a pod runs on, which no policy can shut out.
-# Outwards a node reaches its peers and the name service.
+# Outwards a node reaches its peers and the name service. A command in its pod also reaches their
+# client ports, because any of them may lead.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -30,6 +31,8 @@ spec:
               app.kubernetes.io/name: ticketing
       ports:
         - port: peer
+          protocol: TCP
+        - port: client
           protocol: TCP
     - ports:
         - port: 53

@@ -7,7 +7,7 @@ spec:
   replicas: 3
   # A cluster is bootstrapped only when all of its members are there, so none may wait for another.
   podManagementPolicy: Parallel
-  # One after the other, each ready before the next is stopped.
+  # One after the other, but without regard to a pod that is down already: use ../update.sh.
   updateStrategy:
     type: RollingUpdate
   # The volumes are the locks. They go when an operator deletes them, never with the set.
@@ -41,6 +41,8 @@ spec:
         - topologyKey: kubernetes.io/hostname
           maxSkew: 1
           whenUnsatisfiable: DoNotSchedule
+          # Else a tainted control plane counts as an empty machine, and keeps a pod pending.
+          nodeTaintsPolicy: Honor
           labelSelector:
             matchLabels:
               app.kubernetes.io/name: ticketing

@@ -4,6 +4,9 @@
 # Name with tag or digest.
 image: ticketing:local
 
+# The number of nodes. deploy/README.md says how to change it in a running cluster.
+replicas: 3
+
 # The secret with auth-token, cluster-secret and admin-token. The chart does not make it.
 secretName: ticketing
 

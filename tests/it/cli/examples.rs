@@ -350,13 +350,23 @@ const EXAMPLES: &[(&str, &str, Trial)] = &[
     ),
     (
         "deploy/README.md",
-        "kubectl --namespace ticketing exec",
+        "kubectl --namespace ticketing exec ticketing-0",
         Trial::Elsewhere("by hand: it needs a Kubernetes"),
     ),
     (
         "deploy/README.md",
-        "kubectl --namespace ticketing set env",
-        Trial::Elsewhere("by hand: it needs a Kubernetes"),
+        "deploy/kubernetes/update.sh ticketing kubectl --namespace",
+        Trial::Elsewhere("deploy/test/real-kubernetes"),
+    ),
+    (
+        "deploy/README.md",
+        "deploy/kubernetes/update.sh ticketing kubectl apply",
+        Trial::Elsewhere("deploy/test/real-kubernetes"),
+    ),
+    (
+        "deploy/README.md",
+        "kubectl --namespace ticketing exec ticketing-1",
+        Trial::Elsewhere("deploy/test/real-kubernetes"),
     ),
     (
         "deploy/README.md",

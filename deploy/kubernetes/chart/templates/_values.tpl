@@ -4,6 +4,15 @@
   {{ $container := first $pod.containers }}
   {{ $settings := deepCopy .values.settings }}
 
+  {{ set .spec "replicas" (int .values.replicas) }}
+  {{ $peers := list }}
+  {{ range until (int .values.replicas) }}
+    {{ $peers = append $peers (printf "ticketing-%d.ticketing-peers.$(POD_NAMESPACE).svc:5225" .) }}
+  {{ end }}
+  {{ range $container.env }}
+    {{ if eq .name "CLUSTER_PEERS" }}{{ set . "value" (join "," $peers) }}{{ end }}
+  {{ end }}
+
   {{ set $container "image" .values.image }}
   {{ mergeOverwrite $container.resources .values.resources }}
   {{ mergeOverwrite (first .spec.volumeClaimTemplates).spec .values.volumeClaim }}
