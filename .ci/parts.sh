@@ -179,6 +179,16 @@ part_power_cuts() {
         --tables small --snapshots often --out "$target/jepsen"
 }
 
+# Full disks, shared blocks and power cuts on XFS. The mounts end with their namespace.
+part_loop_mounts() {
+    if ! has_namespaces; then
+        not_run "the tests on XFS need root and namespaces"
+        return
+    fi
+    install mkfs.xfs xfsprogs
+    run unshare --mount cargo test --workspace --test it --locked -- --ignored on_xfs
+}
+
 # The image is the real one but for its binary, which is the one that the other parts test.
 part_containers() {
     base=ticketing-runtime-base:local

@@ -274,7 +274,18 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     }
 
     async fn get_current_snapshot(&mut self) -> io::Result<Option<SnapshotOf<TypeConfig, Bytes>>> {
-        self.current_snapshot.load().await
+        match self.current_snapshot.load().await {
+            // A follower needs it, and the file is corrupt. The table in memory is at least as new,
+            // so it serves as well; the scrub repairs the file. At a start there is no table yet.
+            Err(_) if self.last_applied.is_some() => {
+                let image = self.applier.table().image();
+                Ok(Some(SnapshotOf::<TypeConfig, Bytes> {
+                    meta: self.snapshot_meta(),
+                    snapshot: self.current_snapshot.encode(image).await?,
+                }))
+            }
+            loaded => loaded,
+        }
     }
 }
 

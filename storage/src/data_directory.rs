@@ -12,6 +12,8 @@ use std::fs::File;
 use std::io;
 use std::sync::Arc;
 
+use tokio::sync::Notify;
+
 use crate::disk::Directory;
 use crate::error::Error;
 use crate::failure::Failure;
@@ -44,6 +46,8 @@ pub(crate) struct DataDirectory {
     pub(crate) snapshots: SnapshotStore,
     pub(crate) metadata: Arc<MetadataStore>,
     pub(crate) failure: Failure,
+    /// Notified when a read fails of which the running node has the content in memory.
+    pub(crate) failed_reads: Arc<Notify>,
     _lock: File,
 }
 
@@ -73,7 +77,8 @@ impl DataDirectory {
         metadata.attach(wal.watermark())?;
         check_vote(&wal, &metadata)?;
         check_snapshot(&wal, &metadata)?;
-        let snapshots = SnapshotStore::on_disk(Arc::clone(&metadata));
+        let failed_reads = Arc::new(Notify::new());
+        let snapshots = SnapshotStore::on_disk(Arc::clone(&metadata), Arc::clone(&failed_reads));
         snapshots.verify()?;
         let vote_copy = VoteCopy::start(Arc::clone(&metadata))
             .map_err(|error| Error::io("start threads for", &wal.path(), error))?;
@@ -83,6 +88,7 @@ impl DataDirectory {
             snapshots,
             metadata,
             failure,
+            failed_reads,
             _lock: lock,
         })
     }

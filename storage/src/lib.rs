@@ -28,6 +28,9 @@
 //! |---|---|
 //! | `error`, `failure` | errors, and the first failure, which ends the store |
 //! | `disk` | file operations, real or simulated |
+//! | `directories` | creates, locks and removes real directories |
+//! | `disk_blocks` | takes back the blocks that a copy shares |
+//! | `set_aside` | keeps corrupt data for diagnosis, while there is room |
 //! | `format` | the version of a data directory |
 //! | `wal` | the write-ahead log; knows bytes, not Raft |
 //! | `metadata`, `vote_copy` | ids, small values, the copy of the vote |
@@ -69,7 +72,9 @@
 //! [`save_vote`]: openraft::storage::RaftLogStorage::save_vote
 
 mod data_directory;
+mod directories;
 mod disk;
+mod disk_blocks;
 mod error;
 mod failure;
 mod format;
@@ -78,6 +83,7 @@ pub mod memory;
 mod metadata;
 pub mod raft_formats;
 mod scrub;
+mod set_aside;
 #[cfg(test)]
 mod simulation;
 mod snapshots;

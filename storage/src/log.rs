@@ -20,6 +20,13 @@
 //! written after all entries that were submitted before it, so a log that ends before it has lost
 //! some, and is refused. A clean stop writes it.
 //!
+//! **Fault: an entry that a follower needs is corrupt.** Raft stops at any error of a read, and a
+//! leader that stops beside a follower without data leaves no quorum. If the entry is committed,
+//! the state machine has its effect in memory, or reads it next and stops the node. So replication
+//! gets no entries instead of an error, which openraft sends as a heartbeat, and the
+//! [scrub](crate::scrub) is notified. It purges the entry, and the follower gets a snapshot. Any
+//! other failed read fails the store: nothing on this node can replace the entry.
+//!
 //! **Votes do not go back**, whichever component asks: a vote that is less than the current one, or
 //! that is for another candidate of the same term, is refused.
 
@@ -30,6 +37,7 @@ use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, RangeBounds};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use futures_util::{Stream, StreamExt};
 use openraft::entry::RaftEntry;
@@ -51,10 +59,19 @@ pub(crate) use submitted::SubmittedLog;
 /// Bytes of entries, encoded, that are read for one step of a stream or one limited read.
 const READ_BYTES_MAX: usize = 1 << 20;
 
+/// Pause after replication could not read an entry. It retries until the entry is purged.
+const FAILED_READ_PAUSE: Duration = Duration::from_millis(100);
+
 /// Raft's log and vote on disk. Handles share one log.
 pub struct LogStore<C: LogTypes> {
     directory: Arc<DataDirectory>,
     submitted: Arc<Mutex<SubmittedLog<C>>>,
+}
+
+/// An entry that could not be read from its segment.
+struct UnreadableEntry {
+    index: u64,
+    error: Error,
 }
 
 impl<C: LogTypes> Clone for LogStore<C> {
@@ -108,25 +125,46 @@ where
     /// Reads live entries of `start..end`: at least one if there is one, and no more than have
     /// `bytes_max` bytes.
     async fn read(&self, range: (u64, u64), bytes_max: usize) -> io::Result<Vec<C::Entry>> {
+        let entries = self.try_read(range, bytes_max).await?;
+        entries.map_err(|unreadable| self.fail(unreadable))
+    }
+
+    /// The same, but leaves it to the caller what an unreadable entry means for the store.
+    async fn try_read(
+        &self,
+        range: (u64, u64),
+        bytes_max: usize,
+    ) -> io::Result<Result<Vec<C::Entry>, UnreadableEntry>> {
         let plan = self
             .lock()
             .plan_read(&self.directory.wal, range, bytes_max)?;
         if plan.on_disk.is_empty() {
-            return Ok(plan.cached);
+            return Ok(Ok(plan.cached));
         }
         // Old entries are mostly in the page cache. Where they are not, a disk read must not block
         // the runtime of Raft's core.
-        let from_disk = spawn_blocking(move || -> Result<Vec<_>, Error> {
-            let entries = plan.on_disk.iter().zip(plan.first..);
-            entries
-                .map(|(location, index)| read_entry::<C>(location, index))
-                .collect()
+        let from_disk = spawn_blocking(move || -> Result<Vec<_>, UnreadableEntry> {
+            let read = |(location, index)| {
+                read_entry::<C>(location, index).map_err(|error| UnreadableEntry { index, error })
+            };
+            plan.on_disk.iter().zip(plan.first..).map(read).collect()
         });
         let entries = from_disk.await.map_err(io::Error::other)?;
-        // Raft stops at this error; the store's failure is what the operator is told.
-        let mut entries = entries.map_err(|error| self.directory.failure.fail(error))?;
-        entries.extend(plan.cached);
-        Ok(entries)
+        Ok(entries.map(|mut entries| {
+            entries.extend(plan.cached);
+            entries
+        }))
+    }
+
+    /// Fails the store. Raft stops at the returned error; the operator sees the store's failure.
+    fn fail(&self, unreadable: UnreadableEntry) -> io::Error {
+        self.directory.failure.fail(unreadable.error).into()
+    }
+
+    /// Returns true if a snapshot from memory can replace this entry.
+    fn is_repairable(&self, unreadable: &UnreadableEntry) -> bool {
+        let is_of_disk = matches!(unreadable.error, Error::Corrupted { .. } | Error::Io { .. });
+        is_of_disk && unreadable.index < self.lock().committed.next_index()
     }
 
     /// Reads `range` part by part. With a leader, ends with an error unless the vote is a committed
@@ -182,8 +220,17 @@ where
         self.read(bounds(&range), usize::MAX).await
     }
 
+    /// openraft calls this for replication only.
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<C::Entry>> {
-        self.read((start, end), READ_BYTES_MAX).await
+        match self.try_read((start, end), READ_BYTES_MAX).await? {
+            Ok(entries) => Ok(entries),
+            Err(unreadable) if self.is_repairable(&unreadable) => {
+                self.directory.failed_reads.notify_one();
+                tokio::time::sleep(FAILED_READ_PAUSE).await;
+                Ok(Vec::new())
+            }
+            Err(unreadable) => Err(self.fail(unreadable)),
+        }
     }
 
     async fn entries_stream<RB>(

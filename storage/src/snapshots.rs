@@ -25,6 +25,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use bytes::Bytes;
 use siphasher::sip::SipHasher24;
 use support::format_version::WrittenVersion;
+use tokio::sync::Notify;
 
 use crate::disk::{DiskFile, PART_BYTES, open_preallocated};
 use crate::error::Error;
@@ -44,8 +45,8 @@ pub struct SnapshotStore(Arc<Backend>);
 #[derive(Debug)]
 enum Backend {
     Memory(Mutex<Option<StoredSnapshot>>, WrittenVersion),
-    /// The lock is held while a snapshot is read or written.
-    Disk(Arc<MetadataStore>, Mutex<()>),
+    /// The lock is held while a snapshot is read or written. A failed read notifies the scrub.
+    Disk(Arc<MetadataStore>, Mutex<()>, Arc<Notify>),
 }
 
 /// A snapshot as it was saved.
@@ -65,15 +66,19 @@ impl SnapshotStore {
         )))
     }
 
-    pub(crate) fn on_disk(metadata: Arc<MetadataStore>) -> SnapshotStore {
-        SnapshotStore(Arc::new(Backend::Disk(metadata, Mutex::default())))
+    pub(crate) fn on_disk(
+        metadata: Arc<MetadataStore>,
+        failed_reads: Arc<Notify>,
+    ) -> SnapshotStore {
+        let backend = Backend::Disk(metadata, Mutex::default(), failed_reads);
+        SnapshotStore(Arc::new(backend))
     }
 
     /// Returns the format version that this node writes. It does not keep the directory open.
     pub fn written_version(&self) -> &WrittenVersion {
         match &*self.0 {
             Backend::Memory(_, version) => version,
-            Backend::Disk(metadata, _) => metadata.version(),
+            Backend::Disk(metadata, ..) => metadata.version(),
         }
     }
 
@@ -85,7 +90,7 @@ impl SnapshotStore {
                 written.raise(version);
                 Ok(())
             }
-            Backend::Disk(metadata, _) => metadata.raise_version(version),
+            Backend::Disk(metadata, ..) => metadata.raise_version(version),
         }
     }
 
@@ -113,7 +118,7 @@ impl SnapshotStore {
                 *stored.lock().unwrap_or_else(PoisonError::into_inner) = Some(new);
                 Ok(())
             }
-            Backend::Disk(metadata, lock) => {
+            Backend::Disk(metadata, lock, _) => {
                 let _guard = lock.lock().unwrap_or_else(PoisonError::into_inner);
                 save(metadata, meta, data, change)
             }
@@ -123,7 +128,7 @@ impl SnapshotStore {
     /// Gives both files at least this length, so that a save needs no room on the disk. The store
     /// opens even if the disk is full already.
     pub(crate) fn preallocate(&self, bytes: u64) -> Result<(), Error> {
-        let Backend::Disk(metadata, _) = &*self.0 else {
+        let Backend::Disk(metadata, ..) = &*self.0 else {
             return Ok(());
         };
         for name in FILES {
@@ -140,24 +145,25 @@ impl SnapshotStore {
         Ok(())
     }
 
-    /// Returns the current snapshot after verifying its checksum. An error fails the store. Blocks
-    /// on the disk.
+    /// Returns the current snapshot after verifying its checksum. An error does not fail the
+    /// store, since the next save repairs the file: see
+    /// [`Storage::failed_read`](crate::Storage::failed_read). Blocks on the disk.
     pub fn load(&self) -> Result<Option<StoredSnapshot>, Error> {
         match &*self.0 {
             Backend::Memory(stored, _) => Ok(stored
                 .lock()
                 .unwrap_or_else(PoisonError::into_inner)
                 .clone()),
-            Backend::Disk(metadata, lock) => {
+            Backend::Disk(metadata, lock, failed_reads) => {
                 let _guard = lock.lock().unwrap_or_else(PoisonError::into_inner);
-                load(metadata).map_err(|error| metadata.failure().fail(error))
+                load(metadata).inspect_err(|_| failed_reads.notify_one())
             }
         }
     }
 
     /// Verifies the current snapshot. Damage does not fail the store: the next save repairs it.
     pub(crate) fn verify(&self) -> Result<(), Error> {
-        let Backend::Disk(metadata, lock) = &*self.0 else {
+        let Backend::Disk(metadata, lock, _) = &*self.0 else {
             return Ok(());
         };
         let _guard = lock.lock().unwrap_or_else(PoisonError::into_inner);

@@ -13,45 +13,48 @@
 //! moment and does not fail.
 
 use std::any::Any;
-use std::fs::{self, File};
-use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
+use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use rustix::fs::FlockOperation;
-use rustix::io::Errno;
 use support::format_version::WrittenVersion;
 use tokio::sync::watch;
 
 use crate::data_directory::{ClusterStart, DataDirectory};
+use crate::directories::{create_directory, lock};
 use crate::disk::{Directory, OsDirectory};
 use crate::error::Error;
-use crate::format;
 use crate::log::{LogStore, SubmittedLog};
 use crate::metadata::{self, Metadata};
 use crate::raft_formats::LogTypes;
 use crate::scrub::StoredPart;
 use crate::snapshots::SnapshotStore;
-use crate::wal::{DiskReserve, LogMetrics, SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN};
+use crate::wal::{DiskReserve, LogMetrics, SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN, SPARE_SEGMENTS};
+use crate::{disk_blocks, format, set_aside};
 
 /// Default size of a segment.
 pub const SEGMENT_BYTES: u32 = 4 << 20;
-/// Time between two attempts to lock a directory that another process has open.
-const LOCK_POLL: Duration = Duration::from_millis(10);
 
 /// Settings of a data directory.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// Size of a new log segment in bytes, 16 KiB to 256 MiB; existing segments keep theirs. An
     /// entry must fit into one segment. A new directory takes two segments at once, and
-    /// [`SPARE_SEGMENTS`](crate::SPARE_SEGMENTS) more soon.
+    /// [`SPARE_SEGMENTS`] more soon.
     pub segment_bytes: u32,
     /// Size of the space that each of the two snapshots has from the start, in bytes. Saving a
     /// larger snapshot needs room on the disk.
     pub snapshot_bytes: u64,
     /// Time to wait for another process to close the directory.
     pub lock_timeout: Duration,
+}
+
+impl Options {
+    /// Returns the bytes of the segments and snapshot files that a new directory takes.
+    fn preallocated_bytes(&self) -> u64 {
+        (2 + SPARE_SEGMENTS as u64) * u64::from(self.segment_bytes) + 2 * self.snapshot_bytes
+    }
 }
 
 impl Default for Options {
@@ -68,6 +71,8 @@ impl Default for Options {
 #[derive(Clone, Debug)]
 pub struct Storage {
     directory: Arc<DataDirectory>,
+    /// `None` on a simulated disk.
+    path: Option<Arc<Path>>,
     /// The [`SubmittedLog`] of the one log store; only the callers of
     /// [`log_store`](Storage::log_store) know its type.
     log: Arc<Mutex<Option<Box<dyn Any + Send + Sync>>>>,
@@ -84,10 +89,16 @@ impl Storage {
         }
         let directory = create_directory(dir)?;
         let lock = lock(&directory.path("lock"), options.lock_timeout)?;
+        set_aside::make_room(&directory, options.preallocated_bytes())?;
         format::check(&directory)?;
+        // Before the first write, which needs room as long as its block is shared.
+        disk_blocks::claim(dir);
         let wal = Arc::new(create_directory(&directory.path("wal"))?);
         let metadata = Arc::new(create_directory(&directory.path("meta"))?);
-        Storage::open_in(wal, metadata, &options, lock)
+        Ok(Storage {
+            path: Some(dir.into()),
+            ..Storage::open_in(wal, metadata, &options, lock)?
+        })
     }
 
     /// Returns the cluster of a directory that can't be opened, if that much can be read. Changes
@@ -105,9 +116,6 @@ impl Storage {
     /// Moves all data of a directory that can't be opened into its folder `damaged`, in the place
     /// of what was there, and returns that folder. The next [`open`](Self::open) makes a node with
     /// a new id. Blocks on the disk.
-    ///
-    /// The file `format` goes first. So after a crash in the middle the directory is still refused
-    /// as damaged, and a second call moves the rest.
     pub fn set_aside(dir: &Path) -> Result<PathBuf, Error> {
         let directory = OsDirectory(dir.to_owned());
         if !directory.path("meta").join(metadata::FILES[0]).exists() {
@@ -118,22 +126,7 @@ impl Storage {
         }
         // Without a wait: a process that has the directory open may have mended it.
         let _lock = lock(&directory.path("lock"), Duration::ZERO)?;
-        let aside = create_directory(&directory.path("damaged"))?;
-        for name in ["format", "wal", "meta"] {
-            let (from, to) = (directory.path(name), aside.path(name));
-            if !from.exists() {
-                continue;
-            }
-            let failed = |error| Error::io("set aside", &from, error);
-            if to.is_dir() {
-                fs::remove_dir_all(&to).map_err(failed)?;
-            }
-            fs::rename(&from, &to)
-                .and_then(|()| aside.sync())
-                .and_then(|()| directory.sync())
-                .map_err(failed)?;
-        }
-        Ok(aside.0)
+        set_aside::move_data(&directory)
     }
 
     /// Opens the data directory on a simulated disk, or makes it.
@@ -159,6 +152,7 @@ impl Storage {
         directory.snapshots.preallocate(options.snapshot_bytes)?;
         Ok(Storage {
             directory: Arc::new(directory),
+            path: None,
             log: Arc::default(),
         })
     }
@@ -209,6 +203,20 @@ impl Storage {
     /// fail the store. Blocks on the disk.
     pub fn verify(&self, part: StoredPart) -> Result<(), Error> {
         self.directory.verify(part)
+    }
+
+    /// Waits until a read of the snapshot or of a committed entry has failed, which does not fail
+    /// the store. The one caller should then [verify](Self::verify) all parts.
+    pub async fn failed_read(&self) {
+        self.directory.failed_reads.notified().await;
+    }
+
+    /// Gives each file disk blocks of its own again, if a copy has come to share them. Blocks on
+    /// the disk.
+    pub fn claim_blocks(&self) {
+        if let Some(path) = &self.path {
+            disk_blocks::claim(path);
+        }
     }
 
     /// Begins the repair of a part. A new snapshot, and a purge of the log up to it, complete it.
@@ -311,59 +319,5 @@ impl Storage {
     fn metadata(&self) -> Arc<Metadata> {
         let metadata = self.directory.metadata.current();
         metadata.expect("an open directory has metadata")
-    }
-}
-
-/// Makes a directory durably, with its parents.
-fn create_directory(path: &Path) -> Result<OsDirectory, Error> {
-    let failed = |error| Error::io("create", path, error);
-    let new: Vec<_> = path.ancestors().take_while(|path| !path.exists()).collect();
-    fs::create_dir_all(path).map_err(failed)?;
-    make_private(path).map_err(failed)?;
-    for path in new {
-        let parent = path.parent().filter(|path| !path.as_os_str().is_empty());
-        let parent = OsDirectory(parent.unwrap_or(Path::new(".")).to_owned());
-        parent.sync().map_err(failed)?;
-    }
-    Ok(OsDirectory(path.to_owned()))
-}
-
-/// Gives an empty directory the mode 0700. One with content keeps its mode: it may be `/var/lib`,
-/// named by mistake. So does one of another user, such as a pod's volume; the directories that are
-/// made in it hold all data.
-fn make_private(path: &Path) -> std::io::Result<()> {
-    let mode = fs::metadata(path)?.permissions().mode();
-    let mut entries = fs::read_dir(path)?.flatten();
-    let is_empty = entries.all(|entry| entry.file_name() == "lost+found");
-    let private = fs::Permissions::from_mode(mode & 0o700);
-    let is_closed = is_empty && fs::set_permissions(path, private).is_ok();
-    // Only the owner could follow the advice, and a pod does not own its `fsGroup` volume.
-    let is_own = fs::metadata(path)?.uid() == rustix::process::geteuid().as_raw();
-    if is_own && !is_closed && mode & 0o007 != 0 {
-        let path = path.display();
-        tracing::warn!(%path, "a directory of this node is open to all users: chmod 700 it");
-    }
-    Ok(())
-}
-
-/// Takes the lock of the directory; waits for another process to release it.
-fn lock(path: &Path, timeout: Duration) -> Result<File, Error> {
-    let failed = |error| Error::io("lock", path, error);
-    let mut options = File::options();
-    options.read(true).write(true).create(true).truncate(false);
-    let file = options.open(path).map_err(failed)?;
-    let deadline = Instant::now() + timeout;
-    loop {
-        match rustix::fs::flock(&file, FlockOperation::NonBlockingLockExclusive) {
-            Ok(()) => return Ok(file),
-            Err(Errno::WOULDBLOCK) if Instant::now() < deadline => std::thread::sleep(LOCK_POLL),
-            Err(Errno::WOULDBLOCK) => {
-                return Err(Error::Locked {
-                    path: path.to_owned(),
-                });
-            }
-            Err(Errno::INTR) => {}
-            Err(error) => return Err(failed(error.into())),
-        }
     }
 }

@@ -92,6 +92,12 @@ impl CurrentSnapshot {
         blocking(move || current.read()).await
     }
 
+    /// Encodes the image, and leaves the disk as it is.
+    pub(super) async fn encode(&self, image: Image) -> io::Result<Bytes> {
+        let version = self.snapshots.written_version().get();
+        blocking(move || Ok(image.encode(version).into())).await
+    }
+
     /// Encodes the image and makes it the current snapshot, unless a newer one has come meanwhile.
     pub(super) async fn build(
         &self,

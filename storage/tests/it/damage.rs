@@ -513,3 +513,32 @@ async fn a_damaged_line_is_not_taken_for_another_format() {
         assert!(matches!(error, storage::Error::Corrupted { .. }), "{error}");
     }
 }
+
+#[tokio::test]
+async fn a_corrupt_entry_that_replication_reads_fails_the_store_only_if_it_is_not_committed() {
+    use openraft::RaftLogReader as _;
+    use openraft::storage::RaftLogStorage as _;
+
+    let dir = machine::fast_directory();
+    let open = || {
+        let storage = machine::open(dir.path()).unwrap();
+        (storage.log_store::<machine::Config>().unwrap(), storage)
+    };
+    let (mut log, storage) = open();
+    let entries = (0..2).map(|index| machine::entry(1, index, 2_000));
+    machine::append(&mut log, entries.collect()).await.unwrap();
+    let committed = Some(machine::log_id(1, 0));
+    log.save_committed(committed).await.unwrap();
+    drop((log, storage));
+
+    // After a start no entry is cached.
+    let (mut log, storage) = open();
+    for offset in [1_000, 3_000] {
+        write(&dir.path().join("wal/0000000000000001.log"), offset, b"xx");
+    }
+    assert!(log.limited_get_log_entries(0, 2).await.unwrap().is_empty());
+    storage.failed_read().await;
+    assert!(storage.failed().borrow().is_none());
+    assert!(log.limited_get_log_entries(1, 2).await.is_err());
+    assert!(storage.failed().borrow().is_some());
+}

@@ -6,6 +6,7 @@ pub(crate) mod clients;
 pub(crate) mod cluster;
 pub(crate) mod gate;
 pub(crate) mod http;
+pub(crate) mod loop_disk;
 pub(crate) mod metrics;
 pub(crate) mod ports;
 pub(crate) mod process;

@@ -1,6 +1,8 @@
 //! The procedures of docs/RECOVERY.md and docs/DISKS.md, carried out as an operator would.
 
+mod corrupt_reads;
 pub(crate) mod disks;
+mod full_disks;
 mod members;
 mod mistakes;
 mod new_cluster;

@@ -107,7 +107,12 @@ pub(crate) async fn assemble(config: Config, origin: u64) -> Result<Assembled, E
         catch_up: CatchUp::default(),
         reserve: storage.reserve(),
     };
-    let scrub = scrub::run(Arc::clone(&context), storage.clone(), scrub_period);
+    let scrub = scrub::run(
+        Arc::clone(&context),
+        storage.clone(),
+        peers.network.clone(),
+        scrub_period,
+    );
     let log_size = LogSizeLimit {
         storage,
         raft: raft.clone(),

@@ -55,6 +55,8 @@ pub(super) struct AppendStream<'c, S> {
     /// Since when the next answer is awaited.
     waiting_since: Instant,
     timer: LazyTimer,
+    /// True for replication, false for heartbeats.
+    reads_log: bool,
     progress: &'c ReplicationProgress,
     metrics: &'c PeerMetrics,
 }
@@ -92,9 +94,17 @@ where
             answer_timeout,
             waiting_since: Instant::now(),
             timer: LazyTimer::new(),
+            reads_log: false,
             progress,
             metrics,
         }
+    }
+
+    /// Marks a stream of replication. It delays a purge even if its requests have no entries, as is
+    /// the case while the next entry is corrupt.
+    pub(super) fn reading_log(mut self, reads_log: bool) -> Self {
+        self.reads_log = reads_log;
+        self
     }
 
     /// Queues the requests that are there, as long as there is room for them.
@@ -112,7 +122,7 @@ where
                 Poll::Ready(None) => self.requests = None,
                 Poll::Ready(Some(request)) => {
                     let first = request.prev_log_id.next_index();
-                    if !request.entries.is_empty() && !self.progress.is_sent(first) {
+                    if self.reads_log && !self.progress.is_sent(first) {
                         return Err(Error::LagsBehindLog);
                     }
                     if self.in_flight.is_empty() {

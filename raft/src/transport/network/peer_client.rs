@@ -278,7 +278,8 @@ impl NetStreamAppend<TypeConfig> for PeerClient {
                 timeout,
                 &self.shared.progress,
                 &self.shared.metrics,
-            );
+            )
+            .reading_log(self.is_for_entries);
             Ok(Box::pin(stream) as BoxStream<'s, _>)
         })
     }

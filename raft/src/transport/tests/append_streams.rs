@@ -55,6 +55,10 @@ async fn entries_that_are_to_be_purged_are_not_sent() {
     assert!(error.to_string().contains("lags"), "{error}");
     let conflict = Err(StreamAppendError::Conflict(log_id(LEADER, 4)));
     assert_eq!(first_answer(5).await.unwrap(), conflict);
+    // Replication that cannot read its next entry sends none, and must not delay the purge either.
+    let error = heartbeat(&mut client, Duration::from_secs(4)).await;
+    assert!(error.unwrap_err().to_string().contains("lags"));
+    let mut client = leader.heartbeat_client(follower.address()).await;
     heartbeat(&mut client, Duration::from_secs(4))
         .await
         .unwrap();
