@@ -280,6 +280,7 @@ fn open(dir: &Path) -> Result<Storage, storage::Error> {
         snapshot_bytes: SNAPSHOT_BYTES_MAX,
         ..Options::default()
     };
+    raft::migration::migrate(dir, &options)?;
     let storage = Storage::open(dir, options)?;
     storage.log_store::<TypeConfig>()?;
     Ok(storage)

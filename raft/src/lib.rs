@@ -188,6 +188,7 @@ pub mod backup;
 mod entry;
 pub mod format_version;
 mod incarnation;
+pub mod migration;
 pub mod node;
 pub mod recovery;
 mod replica;

@@ -62,6 +62,23 @@ pub enum Error {
         /// Its version.
         version: u8,
     },
+    /// The directory is of the first release, and [`migrate`](crate::migrate) was not called.
+    #[error(
+        "{} has the format of the first release. `ticketing serve` migrates it at its start",
+        path.display()
+    )]
+    NeedsMigration {
+        /// The data directory.
+        path: PathBuf,
+    },
+    /// A directory of the first release could not be migrated.
+    #[error("cannot migrate {} from format 1, and left it unchanged: {why}", path.display())]
+    NotMigrated {
+        /// The data directory.
+        path: PathBuf,
+        /// The cause, and for corrupt data the advice.
+        why: String,
+    },
     /// A write or a sync failed earlier. The content of the disk is unknown since then, so the
     /// process must stop.
     #[error("storage stopped after a failure: {0}")]
@@ -131,6 +148,14 @@ impl Error {
         }
     }
 
+    /// Makes the error for a migration that `cause` has ended.
+    pub(crate) fn not_migrated(path: &Path, cause: &Error) -> Error {
+        Error::NotMigrated {
+            path: path.to_owned(),
+            why: cause.to_string(),
+        }
+    }
+
     /// Makes the error for a part of a file that has an unknown version.
     pub(crate) fn unknown_version(path: &Path, part: &str, unknown: UnknownVersion) -> Error {
         Error::UnknownVersion {
@@ -145,6 +170,8 @@ impl From<Error> for io::Error {
         let kind = match &error {
             Error::Io { source, .. } => source.kind(),
             Error::Corrupted { .. }
+            | Error::NeedsMigration { .. }
+            | Error::NotMigrated { .. }
             | Error::UnknownFormat { .. }
             | Error::UnknownVersion { .. } => io::ErrorKind::InvalidData,
             Error::Poisoned(_) => io::ErrorKind::BrokenPipe,

@@ -40,6 +40,7 @@
 //! | [`raft_formats`] | the bytes of Raft's votes, log ids and entries |
 //! | `log` | Raft's log and vote on the WAL |
 //! | `store` | [`Storage`], the interface for the other crates |
+//! | `migration` | converts a directory of the first release |
 //! | [`memory`] | log and snapshots in memory, for tests |
 //!
 //! # Formats on disk
@@ -61,7 +62,7 @@
 //! Each decoder has one `match` on the version that it finds. To change a format, add an arm for
 //! the new version, and write what the version asked for has. Files of both versions may stand side
 //! by side: old segments go with the next purges. A change of the layout can't be taken back, so
-//! there should be none.
+//! there should be no further one; [`migrate`] converts layout 1.
 //!
 //! # Left out
 //!
@@ -81,6 +82,7 @@ mod format;
 mod log;
 pub mod memory;
 mod metadata;
+mod migration;
 pub mod raft_formats;
 mod scrub;
 mod set_aside;
@@ -96,6 +98,7 @@ pub use data_directory::ClusterStart;
 pub use disk::simulated::{Crash, SimulatedDisk};
 pub use error::{Error, REBUILD_ADVICE};
 pub use log::LogStore;
+pub use migration::{Conversion, migrate};
 pub use scrub::StoredPart;
 pub use snapshots::{SnapshotStore, StoredSnapshot};
 pub use store::{Options, SEGMENT_BYTES, Storage};

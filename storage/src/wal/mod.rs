@@ -17,10 +17,12 @@
 //! | [`disk_reserve`] | spare segments for a full disk |
 //! | [`segment_pool`] | prepares and recycles segments in the background |
 //! | [`loaded_segment`], [`unused_files`], [`recovery`] | opens a log: torn or damaged? |
+//! | [`layout_1`] | reads the log of the first release, for its migration |
 //! | [`queue`], [`recent_syncs`], [`writer`] | the one IO thread |
 
 mod disk_reserve;
 mod index;
+mod layout_1;
 mod loaded_segment;
 mod queue;
 mod recent_syncs;
@@ -53,6 +55,7 @@ use segment_pool::SegmentPool;
 use writer::{LiveSegments, Writer};
 
 pub use disk_reserve::{DiskReserve, SPARE_SEGMENTS};
+pub(crate) use layout_1::OldLog;
 pub(crate) use queue::{Completion, WriteRequest};
 pub use recent_syncs::RecentSyncs;
 pub(crate) use record::{NumberedVote, Op, SMALL_BYTES_MAX};

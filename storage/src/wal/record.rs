@@ -36,7 +36,7 @@ pub(crate) const SMALL_BYTES_MAX: usize = 240;
 const VOTE_BYTES: usize = 8 + 2 + SMALL_BYTES_MAX;
 
 /// The kind of the first record of a segment, in every version.
-const KIND_HEAD: u8 = 1;
+pub(super) const KIND_HEAD: u8 = 1;
 const KIND_VOTE: u8 = 2;
 const KIND_ENTRY: u8 = 3;
 const KIND_TRUNCATE: u8 = 4;
@@ -132,7 +132,7 @@ impl Op {
     }
 
     /// Reads a payload of version 1; `None` if it is not one of that kind.
-    fn read_payload(kind: u8, payload: &[u8]) -> Option<Op> {
+    pub(super) fn read_payload(kind: u8, payload: &[u8]) -> Option<Op> {
         match kind {
             KIND_VOTE => {
                 let (number, rest) = split_u64(payload)?;

@@ -163,7 +163,7 @@ fn remove_temporary_files(directory: &dyn Directory) -> Result<(), Error> {
     Ok(())
 }
 
-fn list_segments(directory: &dyn Directory) -> Result<BTreeSet<u64>, Error> {
+pub(super) fn list_segments(directory: &dyn Directory) -> Result<BTreeSet<u64>, Error> {
     let names = directory.list();
     let names = names.map_err(|error| Error::io("list", &directory.path(""), error))?;
     Ok(names
@@ -172,7 +172,7 @@ fn list_segments(directory: &dyn Directory) -> Result<BTreeSet<u64>, Error> {
         .collect())
 }
 
-fn missing(directory: &dyn Directory, number: u64, newest: u64) -> Error {
+pub(super) fn missing(directory: &dyn Directory, number: u64, newest: u64) -> Error {
     let what = format!("the segment is missing (the newest is {newest})");
     Error::corrupted(&directory.path(&segment::name(number)), what)
 }

@@ -30,7 +30,7 @@ pub(crate) const SEGMENT_BYTES_MAX: u32 = 256 << 20;
 /// Longest head, in bytes: everything in it is small.
 pub(crate) const HEAD_BYTES_MAX: usize = 2 << 10;
 
-const MAGIC: [u8; 8] = *b"TICKLOG\0";
+pub(super) const MAGIC: [u8; 8] = *b"TICKLOG\0";
 
 /// An open segment.
 #[derive(Debug)]

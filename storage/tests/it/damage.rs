@@ -493,7 +493,7 @@ async fn half_a_directory_is_refused() {
 #[tokio::test]
 async fn another_format_is_refused_untouched() {
     let fixture = Fixture::new().await;
-    for text in ["ticketing data, format 1\n", "ticketing data, format 99\n"] {
+    for text in ["ticketing data, format 2\n", "ticketing data, format 99\n"] {
         fixture
             .check(&format!("format {text:?}"), Expected::Refuses, |dir| {
                 fs::write(dir.join("format"), text).unwrap();
