@@ -37,6 +37,10 @@ use wire::{Key, Token};
 use crate::acquire::release_after_work;
 use crate::{ClientBuilder, Error, ReleaseOutcome};
 
+#[doc(hidden)]
+#[allow(deprecated)]
+pub use crate::deprecated::blocking::Broker;
+
 /// The runtime that the client's clones and its tickets share.
 #[derive(Debug)]
 struct SharedRuntime(Option<Runtime>);

@@ -110,6 +110,9 @@ mod leadership;
 mod semaphore;
 mod ticket;
 
+// The API of the first release.
+mod deprecated;
+
 // What a store must check. Documentation only.
 pub mod fencing;
 
@@ -123,6 +126,9 @@ mod tests;
 pub use acquire::{Acquire, DEFAULT_LEASE, DEFAULT_WAIT};
 pub use call::ReleaseOutcome;
 pub use client::{ADDRESSES_MAX, Client, ClientBuilder};
+#[doc(hidden)]
+#[allow(deprecated)]
+pub use deprecated::{Broker, BrokerAcquire, Builder};
 pub use error::Error;
 pub use leadership::Leadership;
 #[cfg(any(test, feature = "simulation"))]

@@ -17,7 +17,7 @@ use crate::Error;
 
 /// The settings of TLS. Each server must prove itself by a certificate of an authority in them.
 #[derive(Clone)]
-pub struct Tls(Arc<ClientConfig>);
+pub struct Tls(pub(crate) Arc<ClientConfig>);
 
 impl Tls {
     /// Trusts the certificate authorities of the system.
