@@ -15,6 +15,7 @@ mod harness;
 mod next_version;
 mod protocol;
 mod recovery;
+mod released;
 mod released_version;
 mod security;
 mod timing;

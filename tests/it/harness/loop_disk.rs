@@ -39,6 +39,15 @@ impl LoopDisk {
             .args([self.image.path(), &self.root]));
     }
 
+    /// Drops all that is not synced, and mounts the file system again. No process may use it.
+    pub(crate) fn cut_power(&self) {
+        run(Command::new("xfs_io")
+            .args(["-x", "-c", "shutdown"])
+            .arg(&self.root));
+        run(Command::new("umount").arg(&self.root));
+        self.mount();
+    }
+
     /// Returns the free space in bytes.
     pub(crate) fn free_bytes(&self) -> u64 {
         let space = rustix::fs::statvfs(&self.root).expect("it is mounted");

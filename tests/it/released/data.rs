@@ -1,0 +1,211 @@
+//! The data directories and backups of the releases open with everything in them.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use super::{ADMIN_TOKEN, CURRENT, releases, run};
+use crate::harness::http::try_get;
+use crate::harness::loop_disk;
+use crate::harness::{Cluster, Frame, Raw, SETTLE, Server, acquire, eventually, gate, release};
+
+/// The only member of each stored cluster. A node refuses data with another address than its own,
+/// but may listen elsewhere.
+const MEMBER: &str = "127.77.0.1:9225";
+
+/// The longest lease. Cluster time stands still while no node runs, so the locks are still held.
+const LEASE_SECONDS: u8 = 250;
+
+/// The content of a stored data directory.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct State {
+    pub(super) node_id: String,
+    pub(super) cluster_id: String,
+    term: u64,
+    pub(super) tokens_granted: u64,
+    /// The tokens of the held locks, by key.
+    pub(super) locks: BTreeMap<String, u64>,
+}
+
+impl State {
+    pub(super) fn of(release: &Path) -> Self {
+        let text = fs::read(release.join("state.json")).expect("each release has it");
+        serde_json::from_slice(&text).expect("`record` wrote it")
+    }
+}
+
+/// Prepares a node with the address of the stored clusters.
+pub(super) fn prepare() -> Cluster {
+    let mut cluster = Cluster::prepare(gate::shared(), 1, &["--snapshot-entries", "64"]);
+    let node = &mut cluster.nodes[0];
+    // The peer port is fixed, so each test takes a loopback address of its own.
+    let (_, port) = node.address.split_once(':').expect("it has a port");
+    let port: u16 = port.parse().expect("a number");
+    let ip = format!("127.77.{}.{}", port >> 8, port & 0xff);
+    node.address = format!("{ip}:{port}");
+    node.set_variable("SOCKET_BIND", &ip);
+    node.set_variable("ADMIN_TOKEN", ADMIN_TOKEN);
+    node.set_flag("--cluster-self", MEMBER);
+    node.set_flag("--cluster-peers", &format!("{MEMBER}=127.77.0.1:9226"));
+    cluster
+}
+
+/// Unpacks the data directory of a release as `dir`.
+pub(super) fn unpack(release: &Path, dir: &Path) {
+    fs::create_dir_all(dir).expect("it can be made");
+    let mut tar = Command::new("tar");
+    tar.args(["--extract", "--gzip", "--no-same-owner", "--file"]);
+    loop_disk::run(tar.arg(release.join("data.tar.gz")).current_dir(dir));
+}
+
+fn status(node: &Server) -> Value {
+    try_get(&node.admin, "/v1/status").map_or(Value::Null, |answer| answer.json())
+}
+
+/// Starts the node, and returns a session once it serves.
+fn start(node: &mut Server) -> Raw {
+    node.start();
+    eventually("the node serves", SETTLE, || {
+        node.assert_running();
+        let status = status(node);
+        (status["ready"] == true && status["active"] == true).then_some(())
+    });
+    Raw::connect(&node.address)
+}
+
+fn ask(session: &mut Raw, request: Vec<u8>) -> Frame {
+    session.send(request);
+    session.reply_within(SETTLE)
+}
+
+/// Checks that the node holds exactly the locks of `state`, and releases them.
+fn assert_holds(node: &Server, session: &mut Raw, state: &State) {
+    assert_eq!(status(node)["active_keys"], state.locks.len());
+    for (key, token) in &state.locks {
+        assert_eq!(
+            ask(session, acquire(key, 0, 1, 1)),
+            Frame::wait_over(1, key)
+        );
+        assert_eq!(
+            ask(session, release(key, *token)),
+            Frame::released(*token, key)
+        );
+    }
+}
+
+#[test]
+fn the_data_directory_of_each_release_opens_whole() {
+    for release in releases() {
+        println!("{}", release.display());
+        let (state, mut cluster) = (State::of(&release), prepare());
+        let node = &mut cluster.nodes[0];
+        unpack(&release, node.data_dir());
+        // The second start reads what the first one has written.
+        start(node);
+        assert!(status(node)["term"].as_u64() > Some(state.term), "the vote");
+        node.kill();
+        let mut session = start(node);
+
+        let status = status(node);
+        assert_eq!(status["node_id"], state.node_id);
+        assert_eq!(status["cluster_id"], state.cluster_id);
+        assert_eq!(status["members"][0]["address"], MEMBER);
+        assert_eq!(status["members"][0]["kind"], "voter");
+        assert_holds(node, &mut session, &state);
+        let token = ask(&mut session, acquire("new", 0, 1, 1)).token();
+        assert_eq!(token, state.tokens_granted + 1);
+    }
+}
+
+#[test]
+fn the_backup_of_each_release_can_be_restored() {
+    let mut releases = releases();
+    releases.retain(|release| release.join("backup").exists());
+    assert!(!releases.is_empty());
+    for release in releases {
+        println!("{}", release.display());
+        let (state, mut cluster) = (State::of(&release), prepare());
+        let mut arguments = vec!["snapshot", "restore", "backup", "--quarantine=0", "--yes"];
+        arguments.extend(cluster.nodes[0].flags().iter().map(String::as_str));
+        let restored = run(Path::new(CURRENT), &release, &arguments, &[]);
+        assert!(restored.status.success(), "{restored:?}");
+
+        let node = &mut cluster.nodes[0];
+        let mut session = start(node);
+        assert_holds(node, &mut session, &state);
+        assert!(ask(&mut session, acquire("new", 0, 1, 1)).token() > state.tokens_granted);
+    }
+}
+
+/// Has `binary` write a data directory with a snapshot, a log tail and held locks into `folder`,
+/// and a backup if it can make one.
+pub(super) fn record(binary: &Path, folder: &Path) {
+    let mut cluster = prepare();
+    let node = &mut cluster.nodes[0];
+    node.set_binary(Some(binary));
+    let mut session = start(node);
+    let mut locks = BTreeMap::new();
+    // Long keys, so that the snapshot is larger than a block.
+    let mut grant = |session: &mut Raw, number: u64| {
+        let key = format!("{number:k>120}");
+        let token = ask(session, acquire(&key, 0, LEASE_SECONDS, 1)).token();
+        if number.is_multiple_of(4) {
+            assert_eq!(
+                ask(session, release(&key, token)),
+                Frame::released(token, &key)
+            );
+        } else {
+            locks.insert(key, token);
+        }
+    };
+    (1..=60).for_each(|number| grant(&mut session, number));
+    eventually("the log is purged behind a snapshot", SETTLE, || {
+        status(node)["purged_index"].as_u64()
+    });
+    // The tail gets the entries of a new term too. The last token is in no held lock.
+    node.kill();
+    let mut session = start(node);
+    (61..=68).for_each(|number| grant(&mut session, number));
+
+    let status = status(node);
+    let number = |name: &str| status[name].as_u64().expect("the status has it");
+    let text = |name: &str| status[name].as_str().expect("the status has it").to_owned();
+    assert!(number("snapshot_index") + 10 < number("last_log_index"));
+    let state = State {
+        node_id: text("node_id"),
+        cluster_id: text("cluster_id"),
+        term: number("term"),
+        tokens_granted: number("tokens_granted"),
+        locks,
+    };
+    let json = serde_json::to_string_pretty(&state).expect("plain data");
+    fs::write(folder.join("state.json"), json + "\n").expect("it can be written");
+
+    let succeeds = |arguments: &[&str]| run(binary, folder, arguments, &[]).status.success();
+    if succeeds(&["snapshot", "--help"]) {
+        let _ = fs::remove_file(folder.join("backup"));
+        assert!(succeeds(&[
+            "snapshot",
+            "save",
+            "backup",
+            "--admin",
+            &node.admin
+        ]));
+    }
+    node.kill();
+    pack(node.data_dir(), &folder.join("data.tar.gz"));
+}
+
+/// Packs a data directory without the zeros of its preallocated files.
+fn pack(dir: &Path, archive: &Path) {
+    let sparse = dir.with_extension("sparse");
+    let mut copy = Command::new("cp");
+    loop_disk::run(copy.args(["-r", "--sparse=always"]).args([dir, &sparse]));
+    let mut tar = Command::new("tar");
+    tar.args(["--create", "--gzip", "--sparse", "--sort=name", "--file"]);
+    loop_disk::run(tar.arg(archive).arg(".").current_dir(sparse));
+}

@@ -1,0 +1,61 @@
+//! Guards for what was released: its data opens, and programs written against it keep working.
+//!
+//! Each folder in `fixtures` is named after a released commit. The script `add` makes one.
+//!
+//! | file | content | guard |
+//! |---|---|---|
+//! | `data.tar.gz`, `state.json`, `backup` | a data directory and a backup that the commit's binary wrote, and what they hold | [`data`] |
+//! | `surface.txt` | its subcommands, flags, variables, exit codes, routes, JSON fields and metrics | [`surface`] |
+//! | `program.rs` | a program against its Rust API | [`programs`] |
+//!
+//! Never edit a fixture to make a guard pass.
+
+mod data;
+mod migration;
+mod programs;
+mod surface;
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Output};
+
+use crate::harness::SETTLE;
+use crate::harness::process::{clean, output};
+
+const ADMIN_TOKEN: &str = "operator";
+
+/// The binary under test.
+const CURRENT: &str = env!("CARGO_BIN_EXE_ticketing");
+
+fn fixtures() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/it/released/fixtures")
+}
+
+/// Returns the folders of all releases.
+fn releases() -> Vec<PathBuf> {
+    let folders = fs::read_dir(fixtures()).expect("the fixtures are there");
+    let releases: Vec<_> = folders.flatten().map(|folder| folder.path()).collect();
+    assert!(releases.len() >= 2, "{releases:?}");
+    releases
+}
+
+/// Runs a build of the program in `dir`, with the admin token.
+fn run(binary: &Path, dir: &Path, arguments: &[&str], variables: &[(&str, &str)]) -> Output {
+    let mut command = clean(Command::new(binary));
+    command
+        .args(arguments)
+        .current_dir(dir)
+        .env("TICKETING_ADMIN_TOKEN", ADMIN_TOKEN)
+        .envs(variables.iter().copied());
+    output(command, 2 * SETTLE)
+}
+
+#[test]
+#[ignore = "no test: tests/it/released/add runs it to write the fixtures of a release"]
+fn record_release() {
+    let variable = |name| std::env::var(name).expect("the script sets it");
+    let binary = PathBuf::from(variable("RELEASED_BINARY"));
+    let folder = fixtures().join(variable("RELEASED_COMMIT"));
+    data::record(&binary, &folder);
+    surface::record(&binary, &folder);
+}

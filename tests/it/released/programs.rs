@@ -1,0 +1,19 @@
+//! A program against the Rust API of each release still compiles, and runs against today's server.
+
+/// Declares the test of the program in this file.
+macro_rules! program {
+    ($name:ident, $file:tt) => {
+        #[path = $file]
+        #[allow(deprecated, reason = "a release's API may be deprecated since")]
+        mod $name;
+
+        #[test]
+        fn $name() {
+            $name::run(&crate::harness::Server::single(&[]).address);
+        }
+    };
+}
+
+program!(unreleased, "program.rs");
+program!(commit_bf08901, "fixtures/bf08901/program.rs");
+program!(commit_5f3f836, "fixtures/5f3f836/program.rs");

@@ -1,0 +1,300 @@
+//! Everything of a release that scripts and monitoring can depend on is still there.
+//!
+//! One probe observes a binary and lists what it finds, one fact a line. The facts of the binary
+//! under test must include those of each release. Subcommands, flags, variables and metrics are
+//! discovered; a new route or JSON output needs a line in [`ROUTES`] or [`COMMANDS`].
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::Path;
+
+use serde_json::Value;
+
+use super::{ADMIN_TOKEN, CURRENT, releases, run};
+use crate::harness::http::request;
+use crate::harness::ports::Ports;
+use crate::harness::{Cluster, SETTLE, acquire, eventually, gate};
+
+type Facts = BTreeSet<String>;
+
+/// Probes before a fact counts as missing: on a busy machine a command may meet an election.
+const ATTEMPTS_MAX: usize = 3;
+
+/// Requests to the leader's admin endpoint. The last one ends its leadership.
+const ROUTES: &[&str] = &[
+    "GET /",
+    "GET /livez",
+    "GET /readyz",
+    "GET /readyz?verbose",
+    "GET /metrics",
+    "GET /v1/status",
+    "GET /v1/locks",
+    "GET /v1/locks?prefix=held&limit=1",
+    "GET /v1/locks?limit=0",
+    "GET /v1/top",
+    "GET /v1/snapshot",
+    "GET /leader/v1/status",
+    "POST /v1/locks/release?key=held&token=1&reason=test",
+    "POST /v1/members/1/promote",
+    "POST /v1/members/1/remove",
+    "POST /v1/leader/transfer",
+];
+
+/// Command lines, in order. `held` is held. Words in capitals are replaced: `ADMIN` by the leader's
+/// admin address, `CLOSED` by an address without a server, `TOKEN` by the token of `mine`.
+const COMMANDS: &[&str] = &[
+    "--version",
+    "acquire free --lease 250",
+    "acquire output --lease 250 --output json",
+    "acquire held --wait 0 --conflict-exit-code 3",
+    "acquire held --wait 0",
+    "acquire free --wait 0 --addrs CLOSED",
+    "acquire free --wait 0 --auth-token-file wrong-token",
+    "acquire free --lease 0",
+    "release held 0",
+    "release mine TOKEN",
+    "lock a true",
+    "lock b false",
+    "lock c env",
+    "lock d ./wrong-token",
+    "lock e ./missing",
+    "lock --lease 4 --kill-after 1 f sleep 60",
+    "lock --wait 0 held true",
+    "bench --operations 20 --tasks 2",
+    "bench --operations 20 --tasks 2 --json",
+    "status --admin ADMIN",
+    "status --admin ADMIN --json",
+    "status --admin ADMIN --output json",
+    "status --admin CLOSED",
+    "locks --admin ADMIN --json",
+    "locks --admin ADMIN --output json --prefix held --limit 1",
+    "inspect held --admin ADMIN --json",
+    "members --admin ADMIN --json",
+    "top --admin ADMIN --json",
+    "health --admin ADMIN",
+    "health --admin ADMIN --live",
+    "health --admin CLOSED",
+    "snapshot save backup --admin ADMIN",
+    "snapshot inspect backup --json",
+    "config check",
+    "config show",
+    "completions bash",
+    "man",
+    "serve --port 0",
+];
+
+/// Commands that need the first node stopped.
+const STOPPED_COMMANDS: &[&str] = &["data inspect node-1 --json"];
+
+/// Labels whose values differ between runs or versions.
+const OPEN_LABELS: &[&str] = &["le", "peer", "version"];
+
+#[test]
+fn the_surface_of_each_release_is_still_there() {
+    let mut missing = BTreeSet::new();
+    for release in releases() {
+        let text = fs::read_to_string(release.join("surface.txt")).expect("each release has it");
+        assert!(text.lines().count() > 100, "{}", release.display());
+        let commit = release.file_name().unwrap().display().to_string();
+        missing.extend(text.lines().map(|fact| (fact.to_owned(), commit.clone())));
+    }
+    for _ in 0..ATTEMPTS_MAX {
+        let facts = probe(Path::new(CURRENT));
+        missing.retain(|(fact, _)| !facts.contains(fact));
+        if missing.is_empty() {
+            return;
+        }
+    }
+    let lines = missing
+        .iter()
+        .map(|(fact, commit)| format!("\n{commit}: {fact}"));
+    panic!("released, and gone:{}", lines.collect::<String>());
+}
+
+/// Writes the facts of `binary` into `folder`. Those that depend on the run are left out.
+pub(super) fn record(binary: &Path, folder: &Path) {
+    let stable = &probe(binary) & &probe(binary);
+    let text: String = stable.into_iter().map(|fact| fact + "\n").collect();
+    fs::write(folder.join("surface.txt"), text).expect("it can be written");
+}
+
+fn probe(binary: &Path) -> Facts {
+    let mut facts = Facts::new();
+    probe_help(binary, &[], &mut facts);
+
+    // With a long election timeout the leader stays the same on a busy machine.
+    let flags = ["--cluster-election-timeout-ms", "4000"];
+    let mut cluster = Cluster::prepare(gate::shared(), 3, &flags);
+    for node in &mut cluster.nodes {
+        node.set_binary(Some(binary));
+        node.set_variable("ADMIN_TOKEN", ADMIN_TOKEN);
+    }
+    cluster.start_all();
+    for node in &cluster.nodes {
+        eventually("a node is ready", SETTLE, || {
+            (request("GET", &node.admin, "/readyz", "").status == 200).then_some(())
+        });
+    }
+    cluster.ask(&acquire("held", 0, 250, 1));
+    let token = cluster.ask(&acquire("mine", 5, 250, 1)).token().to_string();
+    let leader = cluster.leader();
+    let admin = cluster.nodes[leader].admin.clone();
+    let mut ports = Ports::reserve(1);
+    let closed = format!("127.0.0.1:{}", ports.next());
+    fs::write(cluster.dir().join("wrong-token"), "wrong").expect("it can be written");
+
+    let words = [("ADMIN", &*admin), ("CLOSED", &closed), ("TOKEN", &token)];
+    for line in COMMANDS {
+        probe_command(binary, &cluster, line, &words, &mut facts);
+    }
+    for route in ROUTES {
+        probe_route(&admin, route, &mut facts);
+    }
+    cluster.nodes[0].stop();
+    for line in STOPPED_COMMANDS {
+        probe_command(binary, &cluster, line, &words, &mut facts);
+    }
+    facts
+}
+
+/// Adds the subcommands, flags, variables and exit codes in the help of a command and those below.
+fn probe_help(binary: &Path, command: &[&str], facts: &mut Facts) {
+    let help = run(
+        binary,
+        Path::new("/"),
+        &[command, &["--help"]].concat(),
+        &[],
+    );
+    let help = String::from_utf8(help.stdout).expect("help is text");
+    let name = [&["ticketing"], command].concat().join(" ");
+    facts.insert(format!("{name}: exists"));
+    let mut section = "";
+    for line in help.lines().filter(|line| !line.trim().is_empty()) {
+        let indent = line.len() - line.trim_start().len();
+        let first = line.split_whitespace().next().expect("it is not blank");
+        if indent == 0 {
+            section = line;
+        } else if section == "Commands:" && indent == 2 && first != "help" {
+            probe_help(binary, &[command, &[first]].concat(), facts);
+        } else if section == "Exit codes:" && first.parse::<u8>().is_ok() {
+            facts.insert(format!("{name}: documents exit code {first}"));
+        } else if first.starts_with('-') && (indent <= 6 || line.contains("[alias")) {
+            let flags = line.split([' ', ',', '[']).filter(|word| !word.is_empty());
+            let flags = flags.take_while(|word| word.starts_with('-'));
+            facts.extend(flags.map(|flag| format!("{name}: flag {flag}")));
+        } else if let Some((_, aliases)) = line.split_once("[alias") {
+            let flags = aliases
+                .split([' ', ',', ']'])
+                .filter(|word| word.starts_with('-'));
+            facts.extend(flags.map(|flag| format!("{name}: flag {flag}")));
+        }
+    }
+    let words = help.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
+    let words: Vec<_> = words.filter(|word| !word.is_empty()).collect();
+    for pair in words.windows(2) {
+        if pair[0] == "env" && pair[1] == pair[1].to_uppercase() {
+            facts.insert(format!("{name}: variable {}", pair[1]));
+        }
+    }
+}
+
+/// Adds the exit code and the output's fields of a command line, if the binary has all its words.
+fn probe_command(
+    binary: &Path,
+    cluster: &Cluster,
+    line: &str,
+    words: &[(&str, &str)],
+    facts: &mut Facts,
+) {
+    let arguments: Vec<_> = line.split(' ').collect();
+    let names = (0..=arguments.len()).map(|end| [&["ticketing"], &arguments[..end]].concat());
+    let mut names = names.map(|name| name.join(" "));
+    let name = names.rfind(|name| facts.contains(&format!("{name}: exists")));
+    let name = name.expect("the program itself exists");
+    let mut flags = arguments.iter().filter(|word| word.starts_with("--"));
+    if (name == "ticketing" && !line.starts_with("--"))
+        || flags.any(|flag| !facts.contains(&format!("{name}: flag {flag}")))
+    {
+        return;
+    }
+    let value = |word| words.iter().find(|(name, _)| *name == word);
+    let arguments = arguments
+        .iter()
+        .map(|word| value(*word).map_or(*word, |found| found.1));
+    let arguments: Vec<_> = arguments.collect();
+    let addresses: Vec<_> = cluster.nodes.iter().map(|node| &*node.address).collect();
+    let variables = [("TICKETING_ADDRS", &*addresses.join(","))];
+    let ended = run(binary, cluster.dir(), &arguments, &variables);
+
+    let subject = format!("ticketing {line}");
+    let code = ended.status.code().expect("it exits by itself");
+    facts.insert(format!("{subject}: exits with {code}"));
+    let printed = String::from_utf8_lossy(&ended.stdout);
+    add_json(&subject, &printed, facts);
+    if line.ends_with(" env") {
+        let names = printed
+            .lines()
+            .filter_map(|line| Some(line.split_once('=')?.0));
+        let names = names.filter(|name| name.starts_with("TICKETING_"));
+        // These two are inherited from this test, not set by the program.
+        let names =
+            names.filter(|name| !["TICKETING_ADDRS", "TICKETING_ADMIN_TOKEN"].contains(name));
+        facts.extend(names.map(|name| format!("{subject}: passes {name}")));
+    }
+}
+
+/// Adds the status and the content of the answer, if the binary has the route.
+fn probe_route(admin: &str, route: &str, facts: &mut Facts) {
+    let (method, path) = route.split_once(' ').expect("a method and a path");
+    let answer = request(method, admin, path, &format!("Bearer {ADMIN_TOKEN}"));
+    if answer.status == 404 {
+        return;
+    }
+    facts.insert(format!("{route}: status {}", answer.status));
+    add_json(route, &answer.body, facts);
+    for line in answer.body.lines() {
+        if path == "/metrics" {
+            add_metric(line, facts);
+        } else if let Some((check, _)) = line.strip_prefix("[+] ").and_then(|l| l.split_once(':')) {
+            facts.insert(format!("{route}: check {check}"));
+        }
+    }
+}
+
+fn add_metric(line: &str, facts: &mut Facts) {
+    if let Some((name, kind)) = line.strip_prefix("# TYPE ").and_then(|l| l.split_once(' ')) {
+        facts.insert(format!("metric {name}: {kind}"));
+    } else if let Some((name, rest)) = line.split_once('{').filter(|_| !line.starts_with('#')) {
+        let (labels, _) = rest.split_once('}').expect("the labels end");
+        for (label, value) in labels.split(',').filter_map(|label| label.split_once('=')) {
+            facts.insert(format!("metric {name}: label {label}"));
+            if !OPEN_LABELS.contains(&label) {
+                facts.insert(format!("metric {name}: label {label}={value}"));
+            }
+        }
+    }
+}
+
+/// Adds the path and the type of each field, if `text` is JSON.
+fn add_json(subject: &str, text: &str, facts: &mut Facts) {
+    let mut left = Vec::from_iter(serde_json::from_str(text).map(|json| (String::new(), json)));
+    while let Some((path, value)) = left.pop() {
+        let kind = match value {
+            Value::Null => None,
+            Value::Bool(_) => Some("boolean"),
+            Value::Number(_) => Some("number"),
+            Value::String(_) => Some("string"),
+            Value::Array(items) => {
+                left.extend(items.into_iter().map(|item| (format!("{path}[]"), item)));
+                Some("array")
+            }
+            Value::Object(fields) => {
+                let fields = fields.into_iter();
+                left.extend(fields.map(|(name, field)| (format!("{path}.{name}"), field)));
+                Some("object")
+            }
+        };
+        facts.insert(format!("{subject}: has json{path}"));
+        facts.extend(kind.map(|kind| format!("{subject}: has json{path} as {kind}")));
+    }
+}
