@@ -23,16 +23,16 @@ struct StalledServer {
 
 impl StalledServer {
     fn spawn(port: u16, admin: &str) -> Self {
-        let (log, mut stderr) = UnixStream::pair().unwrap();
-        stderr.set_nonblocking(true).unwrap();
+        let (log, mut stderr) = UnixStream::pair().expect("two sockets");
+        stderr.set_nonblocking(true).expect("it is open");
         while stderr.write(b"\n").is_ok() {}
-        stderr.set_nonblocking(false).unwrap();
+        stderr.set_nonblocking(false).expect("it is open");
         let mut command = binary();
         command.args(["serve", "--port", &port.to_string(), "--admin-bind", admin]);
         command
             .env("ADMIN_TOKEN", "t")
             .stderr(OwnedFd::from(stderr));
-        let child = command.spawn().unwrap();
+        let child = command.spawn().expect("the binary starts");
         Self { child, log }
     }
 
@@ -44,7 +44,9 @@ impl StalledServer {
     }
 
     fn end(&mut self) -> ExitStatus {
-        eventually("its end", SETTLE, || self.child.try_wait().unwrap())
+        eventually("its end", SETTLE, || {
+            self.child.try_wait().expect("a child")
+        })
     }
 }
 

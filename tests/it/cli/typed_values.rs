@@ -22,7 +22,7 @@ fn check(changed: &[(&str, &str)]) -> (i32, String) {
         .envs(changed.iter().copied());
     let said = output(command, SETTLE);
     let text = String::from_utf8_lossy(&[said.stdout, said.stderr].concat()).into_owned();
-    (said.status.code().unwrap(), text)
+    (said.status.code().expect("it exits by itself"), text)
 }
 
 #[test]

@@ -10,7 +10,7 @@ use crate::harness::process::{detached, output};
 use crate::harness::{SETTLE, Server};
 
 fn read(path: &str) -> String {
-    fs::read_to_string(path).unwrap()
+    fs::read_to_string(path).expect("the file is there")
 }
 
 fn as_peer(files: &TlsFiles) -> Result<String, String> {
@@ -27,7 +27,7 @@ fn lock(server: &Server, files: &TlsFiles) -> String {
 
 /// Returns the parameters of an authority that expires when `year` begins.
 fn authority_until(year: i32) -> CertificateParams {
-    let mut params = CertificateParams::new(["127.0.0.1".to_owned()]).unwrap();
+    let mut params = CertificateParams::new(["127.0.0.1".to_owned()]).expect("a valid name");
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     params.not_after = date_time_ymd(year, 1, 1);
     params
