@@ -43,11 +43,13 @@ fn checksums(dir: &Path) -> BTreeMap<PathBuf, u32> {
 /// Does to `dir` what a start does, and checks that all of the old state is there.
 fn assert_migrates(dir: &Path) {
     let expected = State::of(&first_release());
-    raft::migration::migrate(dir, &Options::default()).unwrap();
-    let storage = Storage::open(dir, Options::default()).unwrap();
+    raft::migration::migrate(dir, &Options::default()).expect("it migrates");
+    let storage = Storage::open(dir, Options::default()).expect("it opens");
     let runtime = tokio::runtime::Builder::new_current_thread().build();
-    let state = runtime.unwrap().block_on(StoredState::read(&storage));
-    let table = state.unwrap().table;
+    let state = runtime
+        .expect("a runtime")
+        .block_on(StoredState::read(&storage));
+    let table = state.expect("the log can be applied").table;
     assert_eq!(format!("{:016x}", storage.node_id()), expected.node_id);
     let cluster_id = storage.cluster_id().map(|id| format!("{id:032x}"));
     assert_eq!(cluster_id, Some(expected.cluster_id));
@@ -80,7 +82,7 @@ fn kill_at(node: &mut Server, call: &str, count: u32) -> bool {
             .status
             .success()
     );
-    fs::set_permissions(&script, fs::Permissions::from_mode(0o700)).unwrap();
+    fs::set_permissions(&script, fs::Permissions::from_mode(0o700)).expect("it is there");
 
     let before = node.log().len();
     let is_migrated = |node: &Server| node.log()[before..].contains("migrated the data directory");
@@ -102,11 +104,11 @@ fn interrupt_each_step(node: &mut Server, calls: &[&str], after_kill: impl Fn())
         for count in 1.. {
             reset(&dir);
             let before = checksums(&dir);
-            rustix::fs::syncfs(File::open(&dir).unwrap()).unwrap();
+            rustix::fs::syncfs(File::open(&dir).expect("it is there")).expect("it syncs");
             let is_interrupted = kill_at(node, call, count);
             after_kill();
 
-            let format = fs::read_to_string(dir.join("format")).unwrap();
+            let format = fs::read_to_string(dir.join("format")).expect("it is always there");
             println!("{call} {count}: {}", format.trim());
             if format.ends_with(" 1\n") {
                 let after = checksums(&dir);
@@ -168,15 +170,22 @@ fn assert_refused(node: &mut Server, reason: &str) {
 }
 
 fn overwrite(path: &Path, offset: u64, bytes: &[u8]) {
-    let file = File::options().write(true).open(path).unwrap();
-    file.write_all_at(bytes, offset).unwrap();
+    let file = File::options().write(true).open(path).expect("it is there");
+    file.write_all_at(bytes, offset).expect("it can be written");
 }
 
 /// Returns the offset after the last byte of a file that is not zero.
 fn used_bytes(path: &Path) -> u64 {
     let mut start = vec![0; 1 << 20];
-    let length = File::open(path).unwrap().read_at(&mut start, 0).unwrap();
-    start[..length].iter().rposition(|byte| *byte != 0).unwrap() as u64 + 1
+    let length = File::open(path)
+        .expect("it is there")
+        .read_at(&mut start, 0)
+        .expect("it can be read");
+    start[..length]
+        .iter()
+        .rposition(|byte| *byte != 0)
+        .expect("it has records") as u64
+        + 1
 }
 
 #[test]
