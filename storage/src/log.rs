@@ -178,7 +178,6 @@ where
         let start = (Some(range), VecDeque::new());
         futures_util::stream::unfold(start, move |(mut rest, mut ready)| {
             let reader = reader.clone();
-            let leader = leader.clone();
             async move {
                 if let Some(entry) = ready.pop_front() {
                     return Some((Ok(entry), (rest, ready)));
@@ -273,8 +272,8 @@ where
     async fn get_log_state(&mut self) -> io::Result<LogState<C>> {
         let log = self.lock();
         Ok(LogState {
-            last_purged_log_id: log.purged.clone(),
-            last_log_id: log.last.clone(),
+            last_purged_log_id: log.purged,
+            last_log_id: log.last,
         })
     }
 
@@ -324,7 +323,7 @@ where
     }
 
     async fn read_committed(&mut self) -> io::Result<Option<LogIdOf<C>>> {
-        Ok(self.lock().committed.clone())
+        Ok(self.lock().committed)
     }
 
     async fn append<I>(&mut self, entries: I, callback: IOFlushed<C>) -> io::Result<()>

@@ -54,7 +54,7 @@ impl<C: LogTypes> SubmittedLog<C> {
         let purged = recovered.purged.as_ref();
         let purged = purged.map(|purge| decode_id(&purge.id)).transpose()?;
         let vote = recovered.vote.as_ref();
-        let mut last = purged.clone();
+        let mut last = purged;
         let range = recovered
             .entries
             .map(|entries| (entries.first, entries.next));
@@ -143,11 +143,7 @@ impl<C: LogTypes> SubmittedLog<C> {
             self.cache_bytes -= cached.bytes;
         }
         // Entries before the first live one cannot be truncated, so `last` is live or purged.
-        self.last = if next > first {
-            last
-        } else {
-            self.purged.clone()
-        };
+        self.last = if next > first { last } else { self.purged };
         let range = (first, next.max(first));
         self.range = Some(range).filter(|_| next > first || self.purged.is_some());
     }
@@ -165,7 +161,7 @@ impl<C: LogTypes> SubmittedLog<C> {
         let first = self.range.map_or(0, |(first, _)| first).max(index + 1);
         self.range = Some((first, next.max(first)));
         if self.last.as_ref().is_none_or(|last| last.index <= index) {
-            self.last = Some(upto.clone());
+            self.last = Some(upto);
         }
         self.purged = Some(upto);
     }

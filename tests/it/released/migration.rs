@@ -112,7 +112,8 @@ fn interrupt_each_step(node: &mut Server, calls: &[&str], after_kill: impl Fn())
             println!("{call} {count}: {}", format.trim());
             if format.ends_with(" 1\n") {
                 let after = checksums(&dir);
-                assert!(before.iter().all(|(path, sum)| after[path] == *sum));
+                let is_kept = |(path, sum)| after.get(path) == Some(sum);
+                assert!(before.iter().all(is_kept), "an old file has changed");
             }
             *formats.entry(format).or_default() += 1;
             assert_migrates(&dir);

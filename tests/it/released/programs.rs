@@ -4,7 +4,7 @@
 macro_rules! program {
     ($name:ident, $file:tt) => {
         #[path = $file]
-        #[allow(deprecated, reason = "a release's API may be deprecated since")]
+        #[allow(deprecated, clippy::all, reason = "a released program never changes")]
         mod $name;
 
         #[test]
