@@ -91,9 +91,9 @@
 //!
 //! Raft has two ways to answer a question without writing to the log: asking a majority whether one
 //! still leads (*ReadIndex*, thesis, 6.4), and trusting a *lease* that the followers' election
-//! timers give to the leader (6.4.1). No answer to a client uses either. "Others hold the lock"
-//! is only said after the commit of a batch that was made after the question came. Under load that
-//! costs nothing, because batches are always under way, and it does not depend on any clock.
+//! timers give to the leader (6.4.1). This crate uses neither. "Others hold the lock" is only said
+//! after the commit of a batch that was made after the question came. Under load that costs
+//! nothing, because batches are always under way, and it does not depend on any clock.
 //!
 //! # How a cluster begins
 //!

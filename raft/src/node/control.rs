@@ -109,7 +109,8 @@ pub(crate) enum Answer {
     },
     /// Not now, or never. The reason is for people.
     Refused(String),
-    /// To [`Request::SyncTime`]: the median of the newest syncs, if there were enough.
+    /// To [`Request::SyncTime`]: the median of the newest syncs, if there were enough, or the
+    /// time of the last one if that is slow.
     SyncTime(Option<Duration>),
     /// To [`Request::StateHash`].
     StateHash {

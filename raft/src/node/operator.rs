@@ -23,7 +23,6 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use futures_util::future::join_all;
 use openraft::{ChangeMembers, ServerState};
 use tokio::time::timeout;
 
@@ -33,6 +32,7 @@ use super::contact::{
 use super::context::NodeContext;
 use super::control::{Answer, Request};
 use super::membership::change::{self, MembershipChange};
+use super::membership::presence::present_members;
 use super::membership::replacement;
 use super::quorum;
 
@@ -207,23 +207,6 @@ pub(crate) async fn remove(context: &NodeContext, id: u64) -> Result<(), Operato
     let present = present_members(context, None).await;
     let change = context.read_metrics(|m| removal(m, id, context.election_timeout, &present))?;
     begin(context, change)
-}
-
-/// Returns this node, and the members that answer now. It asks `learner` and those that have
-/// answered Raft recently, so that a node that is known to be down causes no delay.
-async fn present_members(context: &NodeContext, learner: Option<u64>) -> BTreeSet<u64> {
-    let candidates: Vec<(u64, String)> = context.read_metrics(|metrics| {
-        let is_recent = |id| replacement::runs(metrics, id, context.election_timeout);
-        let is_candidate = |id| id != context.id && (Some(id) == learner || is_recent(id));
-        let members = metrics.membership_config.nodes();
-        let members = members.filter(|(id, _)| is_candidate(**id));
-        members.map(|(id, peer)| (*id, peer.raft.clone())).collect()
-    });
-    let asked = candidates.into_iter().map(|(id, address)| async move {
-        (context.identity_at(&address).await?.id == id).then_some(id)
-    });
-    let answered = join_all(asked).await.into_iter().flatten();
-    answered.chain([context.id]).collect()
 }
 
 fn begin(context: &NodeContext, change: MembershipChange) -> Result<(), OperatorRefusal> {

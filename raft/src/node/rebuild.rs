@@ -9,9 +9,9 @@
 //!   of a leader with a quorum: that leader has every committed entry.
 //! - *A quorum that this node was a part of*, just before it restarted. The age of that quorum
 //!   proves nothing: a leader that was suspended with its clock takes an old one for new. So the
-//!   leader sends heartbeats after the question, and waits until a quorum has answered them, as
-//!   for a read in section 6.4 of Ongaro's thesis. A node that asks answers no heartbeat, so the
-//!   nodes that give their data up are never needed for a quorum.
+//!   leader asks the voters after the question, and a majority must answer. A node that asks
+//!   answers nothing, so the nodes that give their data up are never needed for a quorum.
+//!   (openraft's ReadIndex is no such proof: it can count an answer from before the question.)
 //! - *A leader of another cluster*, such as one that was restored at the same addresses. It has
 //!   none of this node's entries. So the node asks under its cluster id, and the handshake refuses
 //!   all others. If that id is lost too, it counts as a node of the cluster that most of
@@ -20,12 +20,13 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use openraft::ReadPolicy;
 use tokio::time::{sleep, timeout};
 
+use super::contact::{RaftMetrics, check_quorum};
 use super::context::NodeContext;
 use super::control::{Answer, Request};
-use super::survey;
+use super::membership::presence::present_members;
+use super::{quorum, survey};
 use crate::transport::{Dialer, PeerCredentials};
 use crate::type_config::Peer;
 
@@ -79,11 +80,15 @@ async fn leads(dialer: &Dialer, peer: &Peer) -> bool {
     survey::ask(dialer, &peer.raft, &Request::ProveQuorum).await == Some(Answer::QuorumProved)
 }
 
-/// Answers a damaged node. A leader without a quorum refuses when its lease time has passed.
+/// Answers a damaged node.
 pub(super) async fn answer(context: &NodeContext) -> Answer {
-    let proof = context.raft.get_read_linearizer(ReadPolicy::ReadIndex);
-    match proof.await {
-        Ok(_) => Answer::QuorumProved,
-        Err(_) => Answer::Refused("this node does not lead a quorum".into()),
+    let present = present_members(context, None).await;
+    let has_quorum = |metrics: &RaftMetrics| {
+        check_quorum(metrics, context.election_timeout).is_some()
+            && quorum::is_majority(metrics.membership_config.get_joint_config(), &present)
+    };
+    match context.read_metrics(has_quorum) {
+        true => Answer::QuorumProved,
+        false => Answer::Refused("this node does not lead a quorum".into()),
     }
 }

@@ -23,6 +23,7 @@ use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
 
 use super::context::NodeContext;
@@ -102,6 +103,12 @@ async fn pass(
     let silence = quarantine.max(context.election_timeout * SILENCE_TIMEOUTS);
     let mut last_seen = check.has_seen_rival.then(Instant::now);
     let mut status = context.leadership.status();
+    // Else a slow name server would make every rival look unreachable.
+    let peers = context.other_peers().into_iter();
+    let lookups: Vec<_> = peers
+        .map(|peer| anonymous.await_lookup(&peer.raft))
+        .collect();
+    join_all(lookups).await;
     loop {
         // An error means that the node is gone.
         let _ = status.wait_for(|status| status.leader.is_some()).await;

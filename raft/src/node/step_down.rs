@@ -96,9 +96,12 @@ pub(crate) fn answer(context: &NodeContext) -> Answer {
     if context.reserve.is_low() {
         return Answer::Refused("its disk has no room for acquires".into());
     }
-    // A sync that has not returned yet counts, too.
+    // Disks that have just turned slow together still have fast medians. So the newest sync counts
+    // too, and one that has not returned yet.
     let waiting = context.stall.borrow().map(|stall| stall.duration);
-    Answer::SyncTime(context.log_metrics.recent_syncs.median().max(waiting))
+    let syncs = &context.log_metrics.recent_syncs;
+    let newest = syncs.newest().filter(|newest| *newest >= SLOW_SYNC);
+    Answer::SyncTime(syncs.median().max(newest).max(waiting))
 }
 
 /// Transfers leadership whenever there is a reason and a successor. Runs as long as the node.

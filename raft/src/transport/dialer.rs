@@ -92,6 +92,12 @@ impl Dialer {
         addresses.into_iter().map(|address| address.ip()).collect()
     }
 
+    /// Waits until the host of `address` (`host:port`) has been looked up once, with or without
+    /// success. A silent name server can make that take longer than any request may.
+    pub async fn await_lookup(&self, address: &str) {
+        let _ = self.resolver.resolve(address, Duration::ZERO).await;
+    }
+
     /// Sends one control request to the node at `address`, on a connection of its own, and returns
     /// the answer. Works without a cluster id. `time_limit` is for all of it; a name lookup that
     /// takes longer continues, and serves the next call.

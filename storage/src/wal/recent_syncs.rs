@@ -18,6 +18,12 @@ impl RecentSyncs {
         times.push_front(took);
     }
 
+    /// Returns the last one.
+    pub fn newest(&self) -> Option<Duration> {
+        let times = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        times.front().copied()
+    }
+
     /// Returns the shortest of the last six; `None` before there were so many.
     pub fn shortest(&self) -> Option<Duration> {
         Some(self.sorted()?[0])

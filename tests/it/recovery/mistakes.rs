@@ -39,7 +39,7 @@ fn begin_cluster(cluster: &Cluster, node: usize, command: &[&str]) {
 /// Returns true if this node itself grants `key`.
 fn grants(node: &Server, key: &str) -> bool {
     let mut session = Raw::connect(&node.address);
-    session.send(&acquire(key, 0, 250, 1));
+    session.send(acquire(key, 0, 250, 1));
     let reply = session.receive_reply(SETTLE);
     matches!(reply, Received::Frame(Frame::Granted { .. }))
 }

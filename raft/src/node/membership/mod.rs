@@ -6,6 +6,7 @@
 //! | [`admission`] | the leader's side: what it does about a node that asks to join |
 //! | [`replacement`] | learners that wait for the place of a voter |
 //! | [`change`] | the one way to change the membership |
+//! | [`presence`] | which members answer right now |
 //! | [`follow`] | what each node does when the membership has changed |
 //!
 //! Changes are Raft's joint consensus (section 6 of the paper, <https://raft.github.io/raft.pdf>),
@@ -46,4 +47,5 @@ pub(crate) mod admission;
 pub(crate) mod change;
 pub(crate) mod follow;
 pub(crate) mod joining;
+pub(crate) mod presence;
 pub(crate) mod replacement;
