@@ -26,7 +26,7 @@ fn syncs_of_1100_ms_on_all_nodes_fail_no_acquire() {
     for acquires in [1, 12] {
         for _ in 0..acquires {
             owner += 1;
-            session.send(&acquire(format!("key{owner}"), 60, 60, owner));
+            session.send(acquire(format!("key{owner}"), 60, 60, owner));
             std::thread::sleep(Duration::from_millis(400));
         }
         for _ in 0..acquires {

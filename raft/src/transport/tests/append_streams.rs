@@ -15,7 +15,7 @@ use crate::transport::messages::{self, MessageKind};
 use crate::transport::raft_messages::AppendAnswer::{Conflict, Success};
 use crate::transport::raft_messages::Candidacy;
 use crate::transport::{LeaderStreamEnded, PeerNetwork};
-use crate::type_config::{TypeConfig, Vote};
+use crate::type_config::Vote;
 
 #[tokio::test]
 async fn a_pipelined_stream_is_answered_in_order_and_applied_in_order() {

@@ -214,13 +214,13 @@ fn transfers_of_leadership() {
 
 #[test]
 fn denials() {
-    pinned::<Answer<()>>(Ok(()), &["00000000"]);
+    pinned::<Answer<()>>(Ok(()), &["00000000"]).unwrap();
     for (denial, hex) in [
         (Denial::NotAdmitted, "00000000"),
         (Denial::Busy, "01000000"),
         (Denial::Stopped, "02000000"),
         (Denial::NoRoom, "03000000"),
     ] {
-        pinned::<Answer<()>>(Err(denial), &["01000000", hex]);
+        pinned::<Answer<()>>(Err(denial), &["01000000", hex]).unwrap_err();
     }
 }
