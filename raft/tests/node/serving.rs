@@ -82,8 +82,8 @@ async fn a_lone_follower_stops_naming_the_dead_leader_within_two_election_timeou
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_without_a_quorum_stops_serving_and_serves_again_in_the_same_term() {
     let mut cluster = Cluster::started(3, Settings::default()).await;
-    // Elections are allowed to interfere (the restarted nodes' timers run), so it takes a few
-    // rounds at most until the old leader is the first to reach them.
+    // On a busy machine the epoch may end before the leader's log is the longest. An election can
+    // interfere then, so it may take a few rounds.
     for round in 1.. {
         let (leader, epoch) = cluster.until_serving().await;
         let term = cluster.node(leader).status().term;
@@ -92,6 +92,9 @@ async fn a_leader_without_a_quorum_stops_serving_and_serves_again_in_the_same_te
         for other in others {
             drop(cluster.kill(other));
         }
+        // With the longer log, the leader refuses its vote to a follower that returns alone.
+        let longer = acquire_command(&format!("longer-{round}"));
+        cluster.node(leader).propose(epoch, longer);
         cluster
             .within(limit, "the leader stops serving", |c| {
                 c.node(leader).is_over(epoch).then_some(())
@@ -104,10 +107,9 @@ async fn a_leader_without_a_quorum_stops_serving_and_serves_again_in_the_same_te
         // What is proposed for the epoch that is over does not reach the log.
         let sequence = cluster.node(leader).propose(epoch, acquire_command("late"));
 
-        for other in others {
-            cluster.start(other).await;
-        }
+        cluster.start(others[0]).await;
         let (next, again) = cluster.until_serving().await;
+        cluster.start(others[1]).await;
         cluster.acquire(&format!("round-{round}")).await;
         assert_eq!(cluster.node(leader).outcome(sequence), None, "dropped");
         if next == leader && cluster.node(leader).status().term == term {

@@ -96,7 +96,9 @@ locks held 12, waiters 3, tokens granted 98,765, state 00f00d0000f00d00";
 fn nothing_is_hidden_when_no_node_answers_or_none_leads() {
     assert!(shown(&[gone(5)]).contains("unreachable"));
     let mut follower = node(6, NodeRole::Follower);
-    follower.status.as_mut().expect("there").ready = false;
+    assert!(shown(&[follower.clone()]).contains("127.0.0.1:5225 leads"));
+    let status = follower.status.as_mut().expect("there");
+    (status.ready, status.leader) = (false, None);
     let text = shown(&[follower]);
     assert!(
         text.contains("no leader") && text.contains("follower  no"),

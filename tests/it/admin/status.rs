@@ -148,7 +148,7 @@ fn flags_win_over_variables_and_empty_variables_count_as_not_set() {
     );
 
     for (variable, value, words) in [
-        (ADDRS, "127.0.0.1:1,", [ADDRS, "an address is empty"]),
+        (ADDRS, ",", [ADDRS, "an address is empty"]),
         (FILE, "/nowhere", [FILE, "cannot read it"]),
         (FILE, &empty, [FILE, "it holds no token"]),
     ] {
