@@ -29,6 +29,28 @@ pub trait SimulatedMachine: Send + Sync {
 
     /// Returns how long the disk of the running process takes for its next piece of work.
     fn disk_time(&self) -> Duration;
+
+    /// Takes note of a promise that the running process is about to send to a peer.
+    fn promise(&self, promise: Promise);
+}
+
+/// A statement to a peer that has to hold after a power cut.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Promise {
+    /// This node votes for no other candidate in this term. It may be the candidate itself.
+    Vote {
+        /// The term.
+        term: u64,
+        /// The candidate's node id.
+        candidate: u64,
+    },
+    /// This node follows the leader of a term, and has its log up to an entry.
+    Entries {
+        /// The leader's term.
+        term: u64,
+        /// The term and index of the entry; `None` if no entry is acknowledged.
+        last: Option<(u64, u64)>,
+    },
 }
 
 /// A connection that is being made.
@@ -68,6 +90,14 @@ pub fn is_simulated() -> bool {
 
 pub(crate) fn simulated() -> Option<Arc<dyn SimulatedMachine>> {
     SIMULATED.with(|simulated| simulated.get().cloned())
+}
+
+/// Reports a promise before it is sent, so that a simulation can compare it with the disk. Frames
+/// are encrypted, so its network cannot read them. Does nothing on a real machine.
+pub fn promise(promise: Promise) {
+    if let Some(machine) = simulated() {
+        machine.promise(promise);
+    }
 }
 
 /// Runs `work`, which waits for the disk, where it does not hold up the runtime.

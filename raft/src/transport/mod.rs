@@ -34,6 +34,7 @@
 //! | `connection` | frames over one TCP connection |
 //! | `handshake` | proves that both know the cluster's secret, and agrees on a version |
 //! | `raft_messages`, `messages`, `append_entries` | the messages in the frames, checked before openraft sees them |
+//! | `promises` | reports to a simulation which votes and acknowledgements are sent |
 //! | `control`, `snapshot` | the two simple kinds of connection, both sides |
 //! | `resolver` | looks up names, and remembers their last good addresses |
 //! | `dialer` | opens authenticated connections |
@@ -77,6 +78,7 @@ mod handshake;
 mod identity;
 mod messages;
 mod network;
+mod promises;
 mod raft_messages;
 mod resolver;
 mod seal;

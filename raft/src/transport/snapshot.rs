@@ -29,6 +29,7 @@ use super::error::Error;
 use super::messages::{
     self, Answer, Denial, MessageKind, SNAPSHOT_BYTES_MAX, SnapshotBegin, SnapshotChunk,
 };
+use super::promises;
 use super::raft_messages::ChunkAnswer;
 use crate::type_config::{TypeConfig, Vote};
 
@@ -110,6 +111,7 @@ where
         };
         answer(connection, MessageKind::SnapshotBegin, Ok(())).await?;
         let data = receive(connection, begin.bytes).await?;
+        let last = begin.meta.last_log_id;
         let snapshot = Snapshot {
             meta: begin.meta,
             snapshot: data,
@@ -125,6 +127,12 @@ where
             };
             let is_durable = raft.append_entries(nothing).await.is_ok();
             let installed = installed.ok().filter(|_| is_durable);
+            if installed
+                .as_ref()
+                .is_some_and(|answer| answer.vote == begin.vote)
+            {
+                promises::entries(&begin.vote, last);
+            }
             let answer = installed.map(|response| ChunkAnswer(Some(response.vote)));
             Ok(answer.ok_or(Denial::Stopped))
         };

@@ -11,6 +11,7 @@
 //! | `network` | connections in memory, with what goes wrong with them |
 //! | `process` | a runtime that can be paused and killed |
 //! | `server`, `clients` | the real server and the real client in such a process |
+//! | `durable` | what a power cut leaves of a node, compared with its votes and acknowledgements |
 //! | `node` | a host that starts and stops a server |
 //! | `settings` | what the seed decides |
 //! | `cluster`, `faults` | all nodes, and what happens to them |
@@ -23,6 +24,7 @@ mod client_hosts;
 mod clients;
 mod cluster;
 mod context;
+mod durable;
 mod entropy;
 mod faults;
 mod inspect;

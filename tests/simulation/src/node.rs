@@ -14,6 +14,7 @@ use support::format_version::{VERSION_MAX, VERSION_MIN};
 use ticketing::config::{Config, PeerAddress, Setting, Source};
 
 use crate::context::{HostId, ServerClock, enter, now_ms};
+use crate::durable::PromiseCheck;
 use crate::network::{Network, address_of};
 use crate::server::{Machine, ServerProcess};
 use crate::settings::Settings;
@@ -68,6 +69,9 @@ pub(crate) struct NodeHost {
     pub(crate) version_read: u8,
     /// True if it had a newer build before, so that the cluster may have gone on without it.
     pub(crate) is_downgraded: bool,
+    /// The first vote or acknowledgement that it sent before it was durable.
+    pub(crate) broken_promise: Option<String>,
+    promises: PromiseCheck,
     settings: Settings,
     network: Network,
     random: Rng,
@@ -99,6 +103,8 @@ impl NodeHost {
                 VERSION_MAX
             },
             is_downgraded: false,
+            broken_promise: None,
+            promises: PromiseCheck::default(),
             settings: settings.clone(),
             network,
             clock: Arc::new(ServerClock {
@@ -146,6 +152,7 @@ impl NodeHost {
             parts: Default::default(),
         };
         self.is_rebuilt = false;
+        self.promises = PromiseCheck::default();
         self.server = Some(ServerProcess::start(self.id, self.config(), machine));
         self.step()
     }
@@ -204,6 +211,7 @@ impl NodeHost {
         } else if self.paused == 0 {
             process.step();
             self.follow_rebuild();
+            self.check_promises();
             self.step_disk();
         }
         if self.disk.has_crashed() {
@@ -233,6 +241,18 @@ impl NodeHost {
         }
     }
 
+    /// Compares what the server has just sent with its disk.
+    fn check_promises(&mut self) {
+        for promise in self.network.take_promises() {
+            // Nothing is sent after a crash at an operation on the disk.
+            if !self.disk.has_crashed()
+                && let Err(broken) = self.promises.check(promise, &self.disk)
+            {
+                self.broken_promise.get_or_insert(broken);
+            }
+        }
+    }
+
     /// Lets the log write what waits, unless the disk is still busy.
     fn step_disk(&mut self) {
         let Some(server) = &mut self.server else {
@@ -246,6 +266,9 @@ impl NodeHost {
             // Raft hears of it in the time of its runtime.
             let _runtime = server.process.enter();
             storage.step();
+            if !self.disk.has_failed() {
+                self.promises.note_written(&storage);
+            }
             server.disk_busy_until = now_ms() + self.network.disk_ms();
         }
     }

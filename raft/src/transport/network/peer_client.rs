@@ -45,7 +45,7 @@ use crate::transport::error::{Error, RpcError};
 use crate::transport::handshake::ConnectionKind;
 use crate::transport::messages::{self, MessageKind};
 use crate::transport::raft_messages::{Candidacy, Transfer, TransferAnswer, VoteAnswer};
-use crate::transport::snapshot;
+use crate::transport::{promises, snapshot};
 use crate::type_config::{TypeConfig, Vote};
 
 /// Pauses between attempts to reach a peer, in milliseconds; the last one repeats.
@@ -291,6 +291,7 @@ impl NetVote<TypeConfig> for PeerClient {
         rpc: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
+        promises::vote(&rpc.vote);
         let request = Candidacy::from(rpc);
         let answer: VoteAnswer = self.ask(MessageKind::Vote, &request, &option).await?;
         Ok(answer.into())

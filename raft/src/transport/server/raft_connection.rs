@@ -33,6 +33,7 @@ use crate::transport::connection::Connection;
 use crate::transport::control::PeerHandler;
 use crate::transport::error::Error;
 use crate::transport::messages::{self, Answer, Denial, MessageKind};
+use crate::transport::promises;
 use crate::transport::raft_messages::{AppendAnswer, TransferAnswer, VoteAnswer};
 use crate::type_config::{TypeConfig, Vote};
 
@@ -184,7 +185,11 @@ where
             MessageKind::Vote => {
                 let request = messages::decode_vote(self.from, &content)?;
                 Ok(Request::in_progress(async move {
+                    let vote = request.vote;
                     let answer = raft.vote(request).await;
+                    if answer.as_ref().is_ok_and(|answer| answer.vote_granted) {
+                        promises::vote(&vote);
+                    }
                     RaftAnswer::Vote(answer.map(Into::into).map_err(|_| Denial::Stopped))
                 }))
             }
@@ -260,7 +265,7 @@ where
         let current = raft.with_raft_state(|state| *state.vote_ref()).await;
         current.is_ok_and(|current| current == vote)
     };
-    tokio::select! {
+    let answer = tokio::select! {
         // Raft gets the request before the question, and its own answer counts if it has one.
         biased;
         answer = raft.append_entries(request) => {
@@ -268,8 +273,12 @@ where
             if answer == AppendEntriesResponse::Success {
                 acknowledged.record(vote, last);
             }
-            Ok(answer.into())
+            answer.into()
         }
-        true = still_follows, if is_repeated => Ok(AppendAnswer::Success),
+        true = still_follows, if is_repeated => AppendAnswer::Success,
+    };
+    if matches!(answer, AppendAnswer::Success) {
+        promises::entries(&vote, last);
     }
+    Ok(answer)
 }

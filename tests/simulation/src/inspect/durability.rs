@@ -4,17 +4,8 @@
 //! if its log or its snapshot ends at that id or a greater one: then its node votes for no
 //! candidate that lacks the entry (section 5.4.1 of <https://raft.github.io/raft.pdf>).
 
-use std::error::Error;
-
-use futures_util::FutureExt;
-use openraft::storage::RaftLogStorage;
-use raft::type_config::{LogId, SnapshotMeta, TypeConfig};
-use storage::Crash;
-use support::codec::Format;
-
 use crate::cluster::Cluster;
-use crate::node::NodeHost;
-use crate::server::open_storage;
+use crate::durable::{DurableState, term_and_index};
 
 pub(super) fn check(cluster: &Cluster) -> Result<(), String> {
     // Disks are damaged on purpose then, or other hosts are voters.
@@ -36,7 +27,8 @@ pub(super) fn check(cluster: &Cluster) -> Result<(), String> {
                 host.id.0
             )
         };
-        copies += usize::from(last_after_power_cut(host).map_err(refused)? >= Some(applied));
+        let durable = DurableState::read(&host.disk).map_err(refused)?;
+        copies += usize::from(durable.last >= Some(term_and_index(applied)));
     }
     if 2 * copies <= hosts.len() {
         return Err(format!(
@@ -44,18 +36,4 @@ pub(super) fn check(cluster: &Cluster) -> Result<(), String> {
         ));
     }
     Ok(())
-}
-
-fn last_after_power_cut(host: &NodeHost) -> Result<Option<LogId>, Box<dyn Error>> {
-    let storage = open_storage(&host.disk.after(Crash::PowerCut))?;
-    let mut log = storage.log_store::<TypeConfig>()?;
-    let log = log
-        .get_log_state()
-        .now_or_never()
-        .expect("it is in memory")?;
-    let Some(snapshot) = storage.snapshots().load()? else {
-        return Ok(log.last_log_id);
-    };
-    let meta: SnapshotMeta = Format { what: "a snapshot" }.decode(&snapshot.meta)?;
-    Ok(log.last_log_id.max(meta.last_log_id))
 }

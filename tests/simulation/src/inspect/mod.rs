@@ -24,6 +24,11 @@ pub(crate) struct Inspector {
 impl Inspector {
     /// Checks what the nodes have just shown. An error names the promise that is broken.
     pub(crate) fn check(&mut self, cluster: &Cluster) -> Result<(), String> {
+        for host in &cluster.nodes {
+            if let Some(broken) = &host.broken_promise {
+                return Err(format!("node {} {broken}", host.id.0));
+            }
+        }
         self.agreement.check(cluster)?;
         self.quorum.check(cluster, LOOK_MS)?;
         if now_ms().is_multiple_of(DISK_LOOK_MS) {

@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use client::{MemoryFuture, MemoryNetwork, MemoryStream};
 use storage::SimulatedDisk;
-use support::machine::{Connecting, SimulatedListener, SimulatedMachine, SimulatedStream};
+use support::machine::{Connecting, Promise, SimulatedListener, SimulatedMachine, SimulatedStream};
 
 use crate::context::{self, HostId};
 use socket::{Dialling, Listener};
@@ -133,6 +133,11 @@ impl Network {
         until.saturating_sub(context::now_ms())
     }
 
+    /// Returns the promises that were sent since the last call.
+    pub(crate) fn take_promises(&self) -> Vec<Promise> {
+        std::mem::take(&mut self.0.lock().promises)
+    }
+
     /// Returns a hash of all that was delivered.
     pub(crate) fn fingerprint(&self) -> u64 {
         self.0.lock().fingerprint
@@ -151,6 +156,10 @@ impl SimulatedMachine for Network {
 
     fn disk_time(&self) -> Duration {
         Duration::from_millis(self.disk_stall_ms() + self.disk_ms())
+    }
+
+    fn promise(&self, promise: Promise) {
+        self.0.lock().promises.push(promise);
     }
 }
 

@@ -10,6 +10,7 @@ use std::task::{Context, Poll, Waker};
 
 use fastrand::Rng;
 use storage::SimulatedDisk;
+use support::machine::Promise;
 
 use super::connection::{Connection, End, Packet};
 use crate::context::{HostId, now_ms};
@@ -121,6 +122,8 @@ pub(super) struct NetworkState {
     pub(super) cuts: BTreeMap<(HostId, HostId), u32>,
     /// The disk of each node's process.
     pub(super) disks: BTreeMap<HostId, SimulatedDisk>,
+    /// The promises that the running process has sent in this step.
+    pub(super) promises: Vec<Promise>,
     ports: BTreeMap<SocketAddr, Port>,
     connections: BTreeMap<u64, Connection>,
     dials: BTreeMap<u64, Dial>,
@@ -156,6 +159,7 @@ impl NetworkState {
             kernels: kernels.collect(),
             cuts: BTreeMap::new(),
             disks: BTreeMap::new(),
+            promises: Vec::new(),
             ports: BTreeMap::new(),
             connections: BTreeMap::new(),
             dials: BTreeMap::new(),
