@@ -225,6 +225,7 @@ pub(crate) async fn status(node: usize) -> Option<NodeStatus> {
     }
     let body: Body = admin::get(node, "/v1/status").await?;
     Some(NodeStatus {
+        cluster: String::new(),
         node: client_address(node),
         term: body.term,
         role: body.role,

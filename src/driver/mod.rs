@@ -54,6 +54,7 @@ use std::time::Duration;
 use engine::coordinator::{Coordinator, Effect, Event, Limits, SessionId};
 use engine::{Consensus, Feed};
 use support::clock::Clock;
+use support::machine;
 use support::reloadable::Reloadable;
 use support::timer::LazyTimer;
 use tokio::sync::{Semaphore, mpsc, watch};
@@ -130,7 +131,7 @@ pub(crate) fn start(
         effects: Vec::new(),
         undelivered: Vec::new(),
     };
-    let task = tokio::spawn(driver.run(messages, queries, phase));
+    let task = machine::spawn_server_task(driver.run(messages, queries, phase));
     let inbox = Inbox {
         messages: message_sender,
         release_lane,

@@ -8,9 +8,10 @@
 
 use std::cell::OnceCell;
 use std::fmt::Debug;
+use std::future::poll_fn;
 use std::io;
 use std::net::SocketAddr;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -29,6 +30,9 @@ pub trait SimulatedMachine: Send + Sync {
 
     /// Returns how long the disk of the running process takes for its next piece of work.
     fn disk_time(&self) -> Duration;
+
+    /// Returns true if the thread that serves the clients of the running process blocks for good.
+    fn is_server_blocked(&self) -> bool;
 
     /// Takes note of a promise that the running process is about to send to a peer.
     fn promise(&self, promise: Promise);
@@ -98,6 +102,22 @@ pub fn promise(promise: Promise) {
     if let Some(machine) = simulated() {
         machine.promise(promise);
     }
+}
+
+/// Spawns a task of the thread that serves clients. A simulation has one thread for everything, so
+/// it stops this task to simulate that thread in a call that never returns.
+pub fn spawn_server_task(task: impl Future<Output = ()> + Send + 'static) -> JoinHandle<()> {
+    let Some(machine) = simulated() else {
+        return tokio::spawn(task);
+    };
+    tokio::spawn(async move {
+        let mut task = pin!(task);
+        poll_fn(|cx| match machine.is_server_blocked() {
+            true => Poll::Pending,
+            false => task.as_mut().poll(cx),
+        })
+        .await;
+    })
 }
 
 /// Runs `work`, which waits for the disk, where it does not hold up the runtime.

@@ -1,7 +1,7 @@
 //! The nodes of a run, with a service manager that restarts them and an operator who follows the
 //! advice of a node that refuses an old copy of its data. Other damage is left to the node.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use checker::history::{Damage, EventKind, NodeStatus, Recorder};
@@ -11,12 +11,22 @@ use storage::REBUILD_ADVICE;
 use support::format_version::VERSION_MAX;
 
 use crate::context::{HostId, now_ms};
+use crate::lost_state::LostState;
 use crate::network::Network;
 use crate::node::{NodeHost, leads, peer};
 use crate::settings::Settings;
 
 /// The pause before a server that failed is started again, in milliseconds.
 const RESTART_MS: u64 = 500;
+
+/// The token counter of a cluster.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct TokenCounter {
+    /// The greatest value that one of its nodes has shown.
+    pub(crate) tokens: u64,
+    /// When that value was first seen, in milliseconds.
+    pub(crate) moved_at: u64,
+}
 
 /// All nodes.
 pub(crate) struct Cluster {
@@ -30,6 +40,18 @@ pub(crate) struct Cluster {
     pub(crate) is_changing: bool,
     /// The node that leads, as far as is seen from inside.
     pub(crate) leader: Option<HostId>,
+    /// The token counter of each cluster that there was, by its id.
+    pub(crate) counters: BTreeMap<u128, TokenCounter>,
+    /// The clusters that an operator began with `recover` or `snapshot restore`.
+    pub(crate) recovered: BTreeSet<u128>,
+    /// The clusters that an operator has given up. Their nodes may refuse to run.
+    pub(crate) abandoned: BTreeSet<u128>,
+    /// The times in which an operator's command had made a cluster forget grants and releases.
+    pub(crate) lost_states: Vec<LostState>,
+    /// True while clients are kept away or have been told to stop: no grant is expected then.
+    pub(crate) is_idle: bool,
+    /// The first expectation of a fault that was not met.
+    pub(crate) failure: Option<String>,
     /// The state that each node showed last.
     statuses: Vec<Option<NodeStatus>>,
 }
@@ -50,6 +72,12 @@ impl Cluster {
             recorder,
             statuses: vec![None; settings.node_hosts()],
             leader: None,
+            counters: BTreeMap::new(),
+            recovered: BTreeSet::new(),
+            abandoned: BTreeSet::new(),
+            lost_states: Vec::new(),
+            is_idle: false,
+            failure: None,
         }
     }
 
@@ -79,7 +107,18 @@ impl Cluster {
             false => host.disk.has_failed().then_some(Damage::FailedDisk),
         };
         host.crash(storage::Crash::Kill);
-        if is_refused && host.may_be_removed {
+        host.was_removed |= is_refused && host.may_be_removed;
+        // A panic fails the run all the same.
+        let is_abandoned = host
+            .cluster_id
+            .is_some_and(|id| self.abandoned.contains(&id));
+        // A learner that has joined one of several new clusters finds most of its peers in others.
+        let is_outnumbered = how.contains("most nodes in CLUSTER_PEERS belong to another cluster")
+            && self
+                .lost_states
+                .last()
+                .is_some_and(|lost| lost.time.end == u64::MAX);
+        if host.was_removed || host.is_clone || is_abandoned || is_outnumbered {
             return;
         }
         if host.is_downgraded && how.contains("start the newer build") {
@@ -109,6 +148,16 @@ impl Cluster {
             if leads(seen) {
                 leader = leader.max(Some((seen.term, host.id)));
             }
+            if let Some(id) = seen.cluster_id {
+                let now = TokenCounter {
+                    tokens: seen.progress.table.tokens_granted,
+                    moved_at: now_ms(),
+                };
+                let counter = self.counters.entry(id).or_insert(now);
+                if now.tokens > counter.tokens {
+                    *counter = now;
+                }
+            }
             let status = status(host, seen);
             if let Some(status) = status.filter(|status| last.as_ref() != Some(status)) {
                 self.recorder.write(EventKind::Status(status.clone()));
@@ -122,6 +171,19 @@ impl Cluster {
             tracing::info!(?node, "leads");
             self.recorder.write(EventKind::Leader { node });
         }
+    }
+
+    /// Returns the greatest token of the clusters that were not given up.
+    pub(crate) fn greatest_token(&self) -> u64 {
+        let counters = self.counters.iter();
+        let kept = counters.filter(|(id, _)| !self.abandoned.contains(id));
+        kept.map(|(_, counter)| counter.tokens).max().unwrap_or(0)
+    }
+
+    /// Returns for how many milliseconds the cluster of a running node has granted nothing.
+    pub(crate) fn ms_without_grant(&self, host: &NodeHost) -> Option<u64> {
+        let counter = self.counters.get(&host.seen.as_ref()?.cluster_id?)?;
+        Some(now_ms() - counter.moved_at)
     }
 
     /// Records that all faults are over. The next look records every node anew.
@@ -161,6 +223,7 @@ impl Cluster {
 fn status(host: &NodeHost, seen: &Overview) -> Option<NodeStatus> {
     Some(NodeStatus {
         node: host.address(),
+        cluster: format!("{:032x}", seen.cluster_id?),
         term: seen.term,
         role: format!("{:?}", seen.role).to_lowercase(),
         names_itself: leads(seen),

@@ -95,7 +95,8 @@ impl PromiseCheck {
         if self.written.keeps(promise) && !self.count.is_multiple_of(READ_ONE_IN) {
             return Ok(());
         }
-        // A disk that a fault has corrupted shows nothing. `inspect::durability` reports all others.
+        // A disk that a fault has corrupted shows nothing. `inspect::durability` reports all
+        // others.
         let Ok(durable) = DurableState::read(disk) else {
             return Ok(());
         };

@@ -16,10 +16,13 @@
 //! | `settings` | what the seed decides |
 //! | `cluster`, `faults` | all nodes, and what happens to them |
 //! | `client_hosts` | the processes of clients, and what happens to them |
+//! | `canaries` | clients that show whether a cluster can grant |
+//! | `lost_state` | the answers that are not judged after a restore |
 //! | `inspect` | promises that only the inside of nodes and disks shows |
 //! | `run` | one run from its start to its verdict |
 //! | `trace` | the log of a run, with virtual time |
 
+mod canaries;
 mod client_hosts;
 mod clients;
 mod cluster;
@@ -28,6 +31,7 @@ mod durable;
 mod entropy;
 mod faults;
 mod inspect;
+mod lost_state;
 mod network;
 mod node;
 mod process;

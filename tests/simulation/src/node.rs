@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use checker::history::Damage;
+use engine::lock_table::TokenFloor;
 use fastrand::Rng;
 use raft::Node;
 use raft::node::{Overview, Role};
@@ -65,6 +66,14 @@ pub(crate) struct NodeHost {
     pub(crate) damage: Option<Damage>,
     /// True once an operator has asked to remove the node, which ends it.
     pub(crate) may_be_removed: bool,
+    /// True once the node has ended because it was removed.
+    pub(crate) was_removed: bool,
+    /// The cluster that its data belongs to.
+    pub(crate) cluster_id: Option<u128>,
+    /// True if it runs on a copy of the data and settings of another node. Its state is not judged.
+    pub(crate) is_clone: bool,
+    /// The token floor in its settings.
+    pub(crate) token_floor: TokenFloor,
     /// The greatest format version that its build reads.
     pub(crate) version_read: u8,
     /// True if it had a newer build before, so that the cluster may have gone on without it.
@@ -97,6 +106,10 @@ impl NodeHost {
             restart_at: 0,
             damage: None,
             may_be_removed: false,
+            was_removed: false,
+            cluster_id: None,
+            is_clone: false,
+            token_floor: TokenFloor::default(),
             version_read: if id.0 < settings.nodes {
                 VERSION_MIN
             } else {
@@ -182,6 +195,8 @@ impl NodeHost {
                 // Without a fault that did the damage, a rebuild would hide a defect of the store.
                 "CLUSTER_REBUILD" if self.damage.is_none() => "never".to_owned(),
                 "CLUSTER_SCRUB_SECONDS" => (SCRUB_PERIOD_MS / 1000).to_string(),
+                "CLUSTER_TOKEN_FLOOR" => self.token_floor.token.to_string(),
+                "CLUSTER_QUARANTINE_SECONDS" => self.token_floor.quarantine_seconds.to_string(),
                 "SNAPSHOT_ENTRIES" => self.settings.snapshot_entries.to_string(),
                 "MAX_WAITERS" => self.settings.waiters_per_key_max.to_string(),
                 "MAX_CONNECTIONS" => CONNECTIONS_MAX.to_string(),
@@ -221,6 +236,9 @@ impl NodeHost {
             return Ok(());
         };
         self.seen = None;
+        if let Some(storage) = server.storage() {
+            self.cluster_id = storage.cluster_id();
+        }
         let result = server.into_result();
         if self.disk.has_crashed() {
             self.disk = self.disk.after(Crash::Kill);
@@ -288,7 +306,7 @@ impl NodeHost {
     pub(crate) fn replace_disk(&mut self, disk: SimulatedDisk) {
         self.crash(Crash::Kill);
         self.disk = disk;
-        self.damage = None;
+        (self.damage, self.cluster_id, self.was_removed) = (None, None, false);
         (self.is_disk_full, self.may_be_removed) = (false, false);
     }
 
@@ -310,6 +328,11 @@ impl NodeHost {
         if let Some(server) = &self.server {
             server.terminate();
         }
+    }
+
+    /// Returns true if the server passed its last health check.
+    pub(crate) fn is_ready(&self) -> bool {
+        self.server.as_ref().is_some_and(ServerProcess::is_ready)
     }
 
     /// Calls the node inside its runtime, if it runs.
@@ -335,6 +358,10 @@ impl NodeHost {
 
     /// Brings [`seen`](Self::seen) up to date.
     pub(crate) fn look(&mut self) {
-        self.seen = self.with_node(|node| node.overview());
+        let seen = self.with_node(|node| node.overview());
+        if let Some(seen) = &seen {
+            self.cluster_id = seen.cluster_id;
+        }
+        self.seen = seen.filter(|_| !self.is_clone);
     }
 }

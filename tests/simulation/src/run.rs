@@ -13,6 +13,7 @@ use fastrand::Rng;
 use raft::node::ELECTION_TIMEOUT_MS;
 use tokio::sync::watch;
 
+use crate::canaries::Canaries;
 use crate::client_hosts::ClientHosts;
 use crate::cluster::Cluster;
 use crate::context::{HostId, moment, now_ms, set_now_ms};
@@ -24,8 +25,8 @@ use crate::settings::Settings;
 use crate::trace::TracedCalls;
 
 /// How long each phase after the last new fault may take, in milliseconds. It is more than the
-/// longest fault, the longest wait and the replacement of a node.
-const PHASE_MS_MAX: u64 = 120_000;
+/// longest fault, which is the slowest operator's restore of seven nodes.
+const PHASE_MS_MAX: u64 = 300_000;
 
 /// How long a cluster without faults may take to have a leader and all voters, in milliseconds.
 const WHOLE_MS_MAX: u64 = 15_000;
@@ -43,6 +44,7 @@ struct Life {
     network: Network,
     cluster: Rc<RefCell<Cluster>>,
     clients: ClientHosts,
+    canaries: Canaries,
     faults: Faults,
     inspector: Inspector,
     leader: watch::Sender<Option<String>>,
@@ -66,6 +68,7 @@ impl Life {
             stop: stop_clients.subscribe(),
         };
         Self {
+            canaries: Canaries::new(setup.connector.clone()),
             clients: ClientHosts::start(settings, setup),
             faults: Faults::new(settings.clone(), Rc::clone(&cluster), random.fork()),
             inspector: Inspector::default(),
@@ -100,6 +103,7 @@ impl Life {
             self.step()?;
         }
         self.stop_clients.send_replace(true);
+        self.cluster.borrow_mut().is_idle = true;
         self.step_until("the end of the clients", PHASE_MS_MAX, |life| {
             life.clients.have_ended()
         })?;
@@ -119,6 +123,9 @@ impl Life {
         self.faults.step();
         self.network.deliver();
         let mut cluster = self.cluster.borrow_mut();
+        if let Some(failure) = cluster.failure.take() {
+            return Err(failure);
+        }
         cluster.step();
         if now_ms().is_multiple_of(LOOK_MS) {
             let before = cluster.leader;
@@ -129,6 +136,10 @@ impl Life {
             }
             self.inspector.check(&cluster)?;
         }
+        if !cluster.is_idle {
+            self.canaries.start(&cluster);
+        }
+        self.canaries.step();
         self.clients.step();
         set_now_ms(now_ms() + 1);
         Ok(())
@@ -183,7 +194,15 @@ pub(crate) fn run(settings: &Settings, repeat: String) -> Report {
         .map(|fault| &fault.begin.kind)
         .collect();
     history.info.faults = kinds.into_iter().cloned().collect();
+    let lost_states = std::mem::take(&mut life.cluster.borrow_mut().lost_states);
+    for lost in &lost_states {
+        lost.excuse(&mut history);
+    }
     let mut verdict = Verdict::new(&history);
+    let early_grants = lost_states
+        .iter()
+        .filter_map(|lost| lost.early_grant(&history));
+    verdict.violations.extend(early_grants);
     verdict.violations.extend(lived.err().map(|text| Violation {
         checker: "inside".to_owned(),
         key: None,

@@ -3,20 +3,24 @@
 use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use raft::Node;
 use raft::type_config::TypeConfig;
 use storage::{Options, SimulatedDisk, Storage};
 use support::clock::Clock;
 use support::net::BoundPort;
+use ticketing::admin;
 use ticketing::config::Config;
 use ticketing::node::{Error, Host, serve};
 use ticketing::reload::ReloadStatus;
 use ticketing::server::ServerView;
 use tokio::sync::Notify;
+use tokio::time::sleep;
 
-use crate::context::{HostId, ServerClock};
+use crate::context::{HostId, ServerClock, now_ms};
 use crate::network::Network;
 use crate::process::Process;
 
@@ -25,6 +29,13 @@ const SEGMENT_BYTES: u32 = 32 << 10;
 
 /// More than the snapshot of any workload.
 const SNAPSHOT_BYTES: u64 = 16 << 10;
+
+/// The pause between two health checks.
+const HEALTH_PAUSE: Duration = Duration::from_millis(500);
+
+/// How long the answer "ready" counts, in milliseconds: the pause, and the time for the next
+/// answer.
+const READY_MS: u64 = 1_500;
 
 /// Opens the data directory on a disk and its log, each of which may find damage.
 pub(crate) fn open_storage(disk: &SimulatedDisk) -> Result<Storage, storage::Error> {
@@ -54,6 +65,8 @@ pub(crate) struct Parts {
     pub(crate) has_set_data_aside: bool,
     pub(crate) storage: Option<Storage>,
     pub(crate) node: Option<Arc<Node>>,
+    /// Until when its last health check counts as passed, in milliseconds.
+    ready_until: Arc<AtomicU64>,
 }
 
 impl Machine {
@@ -90,8 +103,21 @@ impl Host for Machine {
         Arc::clone(&self.clock) as _
     }
 
-    fn started(&self, _server: &ServerView, node: Option<&Arc<Node>>) {
-        self.parts().node = node.cloned();
+    fn started(&self, server: &ServerView, node: Option<&Arc<Node>>) {
+        let mut parts = self.parts();
+        parts.node = node.cloned();
+        let ready_until = Arc::clone(&parts.ready_until);
+        tokio::spawn(check_health(server.clone(), node.cloned(), ready_until));
+    }
+}
+
+/// Asks the server for its readiness again and again, as an orchestrator does.
+async fn check_health(server: ServerView, node: Option<Arc<Node>>, ready_until: Arc<AtomicU64>) {
+    loop {
+        let is_ready = admin::is_ready(server.clone(), node.clone()).await;
+        let until = if is_ready { now_ms() + READY_MS } else { 0 };
+        ready_until.store(until, Ordering::Relaxed);
+        sleep(HEALTH_PAUSE).await;
     }
 }
 
@@ -128,6 +154,11 @@ impl ServerProcess {
     /// Sends SIGTERM.
     pub(crate) fn terminate(&self) {
         self.stop.notify_one();
+    }
+
+    /// Returns true if it passed its last health check.
+    pub(crate) fn is_ready(&self) -> bool {
+        now_ms() < self.machine.parts().ready_until.load(Ordering::Relaxed)
     }
 
     /// Returns its store, once that is open.

@@ -16,20 +16,43 @@ const RUNS: &[&str] = &[
     "--seed=105 --faults=several-damaged,suspend --workload=mutex",
 ];
 
+/// Runs with mistakes of operators and with hangs. Each found the named patch in `jepsen/bugs`.
+const OUTAGES: &[&str] = &[
+    // `rivals-ignored`
+    "--seed=21 --faults=recover-beside --workload=expiry",
+    // `no-quarantine` and `news-of-lost-cluster`
+    "--seed=5 --faults=recover --workload=expiry",
+    // `dead-learner-promoted`
+    "--seed=5 --faults=members-down --workload=expiry",
+    // `stalled-leader-stays`
+    "--seed=1 --faults=hung-disk --workload=expiry",
+    // `minority-keeps-leader`
+    "--seed=3 --faults=stranded-leader --workload=expiry",
+];
+
 fn simulate(arguments: &[&str]) -> Output {
     let mut command = Command::new(env!("CARGO_BIN_EXE_simulation"));
     let output = command.arg("--brief").args(arguments).output();
     output.expect("the program was built with this test")
 }
 
-#[test]
-fn clusters_keep_their_promises_under_faults() {
-    for run in RUNS {
+fn assert_clean(runs: &[&str]) {
+    for run in runs {
         let output = simulate(&run.split(' ').collect::<Vec<_>>());
         let said = String::from_utf8_lossy(&output.stdout);
         println!("{said}");
         assert!(output.status.success(), "{run}: {said}");
     }
+}
+
+#[test]
+fn clusters_keep_their_promises_under_faults() {
+    assert_clean(RUNS);
+}
+
+#[test]
+fn mistakes_and_hangs_cause_no_second_holder_and_no_outage() {
+    assert_clean(OUTAGES);
 }
 
 #[test]

@@ -49,6 +49,8 @@ fn reach(kind: &str) -> Reach {
         | "planned-stop"
         | "slow-disk"
         | "stuck-disk"
+        | "hung-disk"
+        | "hung-log"
         | "full-disk"
         | "failed-disk"
         | "power-some"

@@ -17,10 +17,12 @@ pub(super) fn check(history: &History) -> Vec<Violation> {
 }
 
 fn different_states(history: &History) -> Vec<Violation> {
-    let mut known: BTreeMap<u64, &NodeStatus> = BTreeMap::new();
+    let mut known: BTreeMap<(&str, u64), &NodeStatus> = BTreeMap::new();
     let mut violations = Vec::new();
     for (at, status) in &history.statuses {
-        let first = known.entry(status.applied).or_insert(status);
+        let first = known
+            .entry((&status.cluster, status.applied))
+            .or_insert(status);
         if first.state_hash != status.state_hash {
             let text = format!(
                 "at index {} node {} has state {} and node {} has {}",

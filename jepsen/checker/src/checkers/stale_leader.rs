@@ -16,7 +16,7 @@ const LOOK_NS: u64 = 700 * MS;
 
 pub(super) fn check(history: &History) -> Vec<Violation> {
     let machine = QuietPeriods::of_machine(history);
-    let mut newest_term = 0;
+    let mut newest_terms = BTreeMap::new();
     // For each node and term: since when it is seen as a stale leader, and when last.
     let mut stale = BTreeMap::new();
     let mut violations = Vec::new();
@@ -25,12 +25,13 @@ pub(super) fn check(history: &History) -> Vec<Violation> {
         .iter()
         .filter(|(_, status)| status.names_itself && status.role == LEADER)
     {
-        newest_term = status.term.max(newest_term);
-        if status.term == newest_term {
+        let newest_term = newest_terms.entry(&status.cluster).or_insert(0);
+        *newest_term = status.term.max(*newest_term);
+        if status.term == *newest_term {
             continue;
         }
         let (since, last) = stale
-            .entry((&status.node, status.term))
+            .entry((&status.node, &status.cluster, status.term))
             .or_insert((*at, *at));
         if at - std::mem::replace(last, *at) > LOOK_NS || !machine.contain(*since, *at) {
             *since = *at;

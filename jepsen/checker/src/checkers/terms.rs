@@ -13,11 +13,13 @@ use crate::history::History;
 pub(super) const LEADER: &str = "leader";
 
 pub(super) fn check(history: &History) -> Vec<Violation> {
-    let mut leaders: BTreeMap<u64, &str> = BTreeMap::new();
+    let mut leaders: BTreeMap<(&str, u64), &str> = BTreeMap::new();
     let mut violations = Vec::new();
     let leading = history.statuses.iter();
     for (at, status) in leading.filter(|(_, status)| status.role == LEADER) {
-        let first = leaders.entry(status.term).or_insert(&status.node);
+        let first = leaders
+            .entry((&status.cluster, status.term))
+            .or_insert(&status.node);
         if *first != status.node {
             let (term, second) = (status.term, &status.node);
             let text = format!("nodes {first} and {second} both led term {term}");
@@ -43,6 +45,14 @@ mod tests {
     #[test]
     fn two_leaders_in_one_term_are_found() {
         assert_eq!(found(7), 1);
+    }
+
+    #[test]
+    fn each_cluster_has_terms_of_its_own() {
+        let build = HistoryBuilder::default().leads(1, "a", 7).leads(2, "b", 7);
+        let mut history = build.history();
+        history.statuses[1].1.cluster = "restored".to_owned();
+        assert_eq!(check(&history).len(), 0);
     }
 
     #[test]

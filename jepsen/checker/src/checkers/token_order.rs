@@ -6,6 +6,7 @@
 //! - Tokens begin at 1, and each grant takes the next. So each token below a known one was granted,
 //!   and if no client was told of it, then to an acquire of unknown outcome: when a token is
 //!   answered, no more tokens below it are missing than such acquires had been called.
+//!   Only a token floor skips tokens: those from the last known one up to the floor.
 
 use std::collections::BTreeMap;
 
@@ -30,7 +31,9 @@ fn left_out(history: &History) -> Vec<Violation> {
     let mut reported = 0;
     let mut violations = Vec::new();
     for gap in gaps(history) {
-        missing += gap.last - gap.first + 1;
+        let floors = history.token_floors.iter().copied();
+        let floor = floors.filter(|floor| *floor <= gap.last).max();
+        missing += gap.last - floor.unwrap_or(0).max(gap.first - 1);
         let called = unknown.partition_point(|called| *called < gap.granted_by) as u64;
         if missing - reported > called {
             let (first, last, next) = (gap.first, gap.last, gap.next);
@@ -100,6 +103,18 @@ mod tests {
             .grant("a", 1, 0, 5, 1)
             .grant("b", 1, 6, 9, 2);
         assert_eq!(count(build), 0);
+    }
+
+    #[test]
+    fn a_floor_excuses_only_the_tokens_up_to_it() {
+        let jump_to = |token| {
+            let build = HistoryBuilder::default().grant("a", 1, 0, 5, 1);
+            build.grant("a", 1, 6, 9, token).token_floor(100)
+        };
+        assert_eq!(count(jump_to(101)), 0);
+        assert_eq!(count(jump_to(102)), 1);
+        assert_eq!(count(jump_to(50)), 1);
+        assert_eq!(count(jump_to(101).grant("a", 1, 10, 12, 103)), 1);
     }
 
     #[test]

@@ -250,6 +250,11 @@ impl HistoryBuilder {
         self.add(ms, event)
     }
 
+    /// Adds a move of the token counter.
+    pub fn token_floor(self, token: u64) -> Self {
+        self.add(0, EventKind::TokenFloor { token })
+    }
+
     /// Adds the moment from which on nothing is broken.
     pub fn healed(self, ms: u64) -> Self {
         self.add(ms, EventKind::Healed)

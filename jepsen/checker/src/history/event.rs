@@ -56,6 +56,8 @@ pub enum EventKind {
     Installed { node: String, snapshots: u64 },
     /// A timer of the clients' process fired so many nanoseconds late: the machine was busy.
     Stalled { late: u64 },
+    /// An operator has moved the token counter up to this token.
+    TokenFloor { token: u64 },
     /// All faults were taken back and all nodes run.
     Healed,
     /// A node has not attended to one of its ports from `since` until now.
@@ -275,6 +277,9 @@ pub enum Damage {
 pub struct NodeStatus {
     /// Its client address.
     pub node: String,
+    /// The id of its cluster, in a run with several. Each has terms and indexes of its own.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub cluster: String,
     pub term: u64,
     /// `leader`, `follower`, ...
     pub role: String,

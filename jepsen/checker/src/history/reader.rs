@@ -30,6 +30,8 @@ pub struct History {
     pub unresponsive: Vec<(String, u64, u64)>,
     /// Snapshots of a leader that nodes have installed.
     pub snapshots_installed: u64,
+    /// The tokens that an operator has moved the counter up to.
+    pub token_floors: Vec<u64>,
     /// When all faults were taken back for good.
     pub healed: Option<u64>,
     /// The last event.
@@ -195,6 +197,7 @@ impl Reader {
             EventKind::Installed { snapshots, .. } => history.snapshots_installed += snapshots,
             EventKind::Stalled { late } => history.stalls.push((at.saturating_sub(late), at)),
             EventKind::Unresponsive { node, since } => history.unresponsive.push((node, since, at)),
+            EventKind::TokenFloor { token } => history.token_floors.push(token),
             EventKind::Healed => history.healed = Some(at),
         }
         Ok(())

@@ -5,9 +5,11 @@ use storage::Crash;
 
 use super::fault::{Fault, between};
 use crate::cluster::Cluster;
+use crate::context::HostId;
 use crate::inspect::LOOK_MS;
-use crate::node::SCRUB_PERIOD_MS;
+use crate::node::{SCRUB_PERIOD_MS, peer};
 use crate::server::open_storage;
+use crate::settings::SPARE_HOSTS;
 
 /// How many bits are changed, each before a start of its own.
 const CHANGED_BITS: u32 = 4;
@@ -18,6 +20,9 @@ const AGE_OF_COPY_MS: u64 = 4_500;
 
 /// How long the cluster goes on without a minority, in milliseconds.
 const APART_MS: u64 = 2_000;
+
+/// How long clones run at least, in milliseconds.
+const CLONE_MS_MIN: u64 = 2_000;
 
 pub(super) async fn wipe(mut fault: Fault) {
     let node = fault.aim();
@@ -49,6 +54,60 @@ pub(super) async fn put_old_copy_back(mut fault: Fault) {
         .until(|cluster| cluster.nodes[node].damage.is_none())
         .await;
     fault.until_whole().await;
+}
+
+/// Runs copies of idle nodes on the spare hosts for a moment, with the settings of the originals,
+/// as a restore drill does. The originals have to keep running, and to start again.
+pub(super) async fn run_clones(mut fault: Fault) {
+    fault.hit_all();
+    let count = fault.random.usize(1..=SPARE_HOSTS);
+    let originals = fault.random.choose_multiple(0..fault.size, count);
+    let hosts: Vec<usize> = (0..fault.cluster().nodes.len()).collect();
+    let clones = &hosts[fault.size..fault.size + count];
+    let drill = async {
+        until_idle(&fault).await;
+        for (clone, original) in clones.iter().zip(originals) {
+            let disk = fault.node(original).disk.copy();
+            let mut host = fault.node(*clone);
+            host.replace_disk(disk);
+            (host.own, host.is_clone) = (peer(HostId(original)), true);
+            host.kept_down -= 1;
+        }
+        fault.sleep(CLONE_MS_MIN + fault.duration_ms).await;
+        for clone in clones {
+            let mut host = fault.node(*clone);
+            host.wipe();
+            (host.own, host.is_clone) = (peer(HostId(*clone)), false);
+            host.kept_down += 1;
+        }
+    };
+    fault.cluster().is_idle = true;
+    fault
+        .cut(&between(&hosts, 0..fault.network.hosts()), drill)
+        .await;
+    fault.cluster().is_idle = false;
+    for node in 0..fault.size {
+        fault.node(node).crash(Crash::Kill);
+        fault.until_whole().await;
+    }
+}
+
+/// Waits until no log has grown for as long as a copy can be behind unnoticed.
+async fn until_idle(fault: &Fault) {
+    let last_logs = || -> Vec<_> {
+        let hosts = &fault.cluster().nodes;
+        hosts
+            .iter()
+            .map(|host| host.seen.as_ref()?.last_log)
+            .collect()
+    };
+    loop {
+        let before = last_logs();
+        fault.sleep(AGE_OF_COPY_MS).await;
+        if last_logs() == before {
+            return;
+        }
+    }
 }
 
 /// Has `node` lose data at the worst moment: it then reaches only nodes that missed the newest

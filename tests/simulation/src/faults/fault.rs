@@ -1,22 +1,29 @@
 //! One fault while it is on: its access to the cluster, its time, and its lines in the history.
 
-use std::cell::{RefCell, RefMut};
-use std::future::poll_fn;
+use std::cell::{Cell, RefCell, RefMut};
+use std::future::{pending, poll_fn};
 use std::rc::Rc;
 use std::task::Poll;
 
 use checker::history::{EventKind, FaultBegan, FaultEnded};
 use fastrand::Rng;
+use raft::node::ELECTION_TIMEOUT_MS;
 
 use crate::cluster::Cluster;
 use crate::context::{HostId, now_ms};
 use crate::network::Network;
 use crate::node::{NodeHost, peer};
 
-/// A fault. It must [`hit`](Self::hit) or [`aim`](Self::aim) once, and ends when it is dropped.
+/// How long a connected majority may take to elect a leader and grant, in milliseconds. It is three
+/// times what is promised, because any election can end in a split vote.
+const GRANT_MS_MAX: u64 = 15 * ELECTION_TIMEOUT_MS;
+
+/// A fault. It must [`hit`](Self::hit) or [`aim`](Self::aim) once before it does any harm, and ends
+/// when it is dropped.
 pub(super) struct Fault {
     number: u64,
     kind: &'static str,
+    has_begun: Cell<bool>,
     cluster: Rc<RefCell<Cluster>>,
     pub(super) network: Network,
     /// The number of initial members.
@@ -37,6 +44,7 @@ impl Fault {
         Self {
             number,
             kind,
+            has_begun: Cell::new(false),
             cluster,
             network,
             size,
@@ -55,6 +63,7 @@ impl Fault {
 
     /// Records that the fault begins at these nodes.
     pub(super) fn hit(&self, targets: &[usize]) {
+        self.has_begun.set(true);
         let (fault, kind) = (self.number, self.kind);
         tracing::info!(fault, kind, ?targets, "a fault begins");
         let cluster = self.cluster();
@@ -99,6 +108,40 @@ impl Fault {
         .await;
     }
 
+    /// Waits for a state of the cluster. The run fails unless it comes within so many milliseconds.
+    pub(super) async fn expect(&self, what: &str, ms_max: u64, holds: impl Fn(&Cluster) -> bool) {
+        let began = now_ms();
+        self.until(|cluster| holds(cluster) || now_ms() >= began + ms_max)
+            .await;
+        if holds(&self.cluster()) {
+            tracing::info!(what, ms = now_ms() - began, "came in time");
+        } else {
+            self.fail(&format!("{what} did not come within {ms_max} ms"))
+                .await;
+        }
+    }
+
+    /// Waits for a grant that a majority of the nodes has to make although others have just failed.
+    pub(super) async fn expect_grant(&self) {
+        // Grants that were in flight do not count.
+        self.sleep(ELECTION_TIMEOUT_MS).await;
+        let before = self.cluster().greatest_token();
+        let has_granted = |cluster: &Cluster| cluster.greatest_token() > before;
+        self.expect("a grant", GRANT_MS_MAX, has_granted).await;
+    }
+
+    /// Ends the run with a violation.
+    pub(super) async fn fail(&self, why: &str) {
+        self.cluster().failure = Some(format!("{}: {why}", self.kind));
+        pending().await
+    }
+
+    /// Waits for a random time of less than so many milliseconds.
+    pub(super) async fn hesitate(&mut self, ms_max: u64) {
+        let ms = self.random.u64(..ms_max);
+        self.sleep(ms).await;
+    }
+
     /// Waits until the initial members are the voters again.
     pub(super) async fn until_whole(&self) {
         self.until(|cluster| cluster.has_voters(cluster.size)).await;
@@ -139,6 +182,9 @@ impl Fault {
 
 impl Drop for Fault {
     fn drop(&mut self) {
+        if !self.has_begun.get() {
+            return;
+        }
         tracing::info!(fault = self.number, "a fault has ended");
         self.cluster().recorder.write(EventKind::Ended(FaultEnded {
             fault: self.number,

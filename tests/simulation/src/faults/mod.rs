@@ -7,9 +7,12 @@
 mod data;
 mod disk;
 mod fault;
+mod hangs;
 mod members;
 mod network;
+mod operator;
 mod process;
+mod recovery;
 mod sessions;
 mod versions;
 
@@ -65,6 +68,7 @@ const KINDS: &[FaultKind] = &[
     ("partition-alone", Overlap::Free, |f| Box::pin(network::cut_off(f))),
     ("partition-halves", Overlap::Free, |f| Box::pin(network::halve(f))),
     ("partition-random", Overlap::Free, |f| Box::pin(network::cut_at_random(f))),
+    ("stranded-leader", Overlap::Alone, |f| Box::pin(network::strand_leader(f))),
     ("clients-cut-off", Overlap::Free, |f| Box::pin(network::cut_clients_off(f))),
     ("delay", Overlap::Free, |f| Box::pin(network::delay(f))),
     ("strangers", Overlap::Free, |f| Box::pin(network::flood(f))),
@@ -72,6 +76,8 @@ const KINDS: &[FaultKind] = &[
     ("far-election", Overlap::Alone, |f| Box::pin(network::elect_far_apart(f))),
     ("slow-disk", Overlap::Free, |f| Box::pin(disk::slow_down(f))),
     ("stuck-disk", Overlap::Free, |f| Box::pin(disk::stall(f))),
+    ("hung-disk", Overlap::Free, |f| Box::pin(hangs::hang_disk(f))),
+    ("hung-log", Overlap::Free, |f| Box::pin(hangs::hang_log(f))),
     ("full-disk", Overlap::Free, |f| Box::pin(disk::fill(f))),
     ("all-disks-full", Overlap::Alone, |f| Box::pin(disk::fill_all(f))),
     ("failed-call", Overlap::Free, |f| Box::pin(disk::fail(f))),
@@ -83,6 +89,20 @@ const KINDS: &[FaultKind] = &[
     ("transfer", Overlap::Free, |f| Box::pin(members::transfer(f))),
     ("members", Overlap::Change, |f| Box::pin(members::grow_and_shrink(f))),
 ];
+
+/// The mistakes of operators. Each takes most of a run, so a run draws one kind at most.
+#[rustfmt::skip]
+const MISTAKES: &[FaultKind] = &[
+    ("restore", Overlap::Alone, |f| Box::pin(recovery::restore(f))),
+    ("recover", Overlap::Alone, |f| Box::pin(recovery::recover(f))),
+    ("recover-beside", Overlap::Alone, |f| Box::pin(recovery::recover_beside_old_cluster(f))),
+    ("token-floor", Overlap::Alone, |f| Box::pin(recovery::set_token_floor(f))),
+    ("clones", Overlap::Alone, |f| Box::pin(data::run_clones(f))),
+    ("members-down", Overlap::Alone, |f| Box::pin(members::command_while_down(f))),
+];
+
+/// Of so many runs one has mistakes of operators.
+const MISTAKES_ONE_IN: u8 = 3;
 
 /// The fault that can only come with the first start.
 const BOOTSTRAP: FaultKind = ("bootstrap", Overlap::Alone, |f| {
@@ -100,6 +120,7 @@ const BOOTSTRAP_ONE_IN: u8 = 5;
 pub(crate) fn names() -> Vec<&'static str> {
     KINDS
         .iter()
+        .chain(MISTAKES)
         .chain([&BOOTSTRAP])
         .map(|kind| kind.0)
         .collect()
@@ -129,7 +150,13 @@ impl Faults {
             true => vec![*kind; WEIGHTS[random.usize(..WEIGHTS.len())]],
             false => vec![*kind; usize::from(is_named(kind.0))],
         };
-        let kinds = KINDS.iter().flat_map(weighted).collect();
+        let mut kinds: Vec<FaultKind> = KINDS.iter().flat_map(weighted).collect();
+        kinds.extend(MISTAKES.iter().filter(|kind| is_named(kind.0)));
+        if settings.faults.is_empty() && random.u8(..MISTAKES_ONE_IN) == 0 {
+            // As often as all others together, since it has to wait for a moment without them.
+            let mistake = MISTAKES[random.usize(..MISTAKES.len())];
+            kinds.extend(vec![mistake; kinds.len().max(1)]);
+        }
         let mut faults = Self {
             settings,
             cluster,

@@ -106,6 +106,29 @@ pub(super) async fn halve(mut fault: Fault) {
     fault.cut(&between(&few, 0..fault.size), fault.last()).await;
 }
 
+/// Leaves a bare majority of followers that reach each other. The leader reaches some of them, too
+/// few for a quorum, and the other nodes are down. The followers have to elect one of their own.
+pub(super) async fn strand_leader(mut fault: Fault) {
+    let majority = fault.size / 2 + 1;
+    let leader = fault.cluster().leader;
+    let Some(HostId(leader)) = leader.filter(|_| majority > 2) else {
+        return;
+    };
+    let mut followers = fault.hit_all();
+    followers.retain(|node| *node != leader);
+    fault.random.shuffle(&mut followers);
+    let (connected, down) = followers.split_at(majority);
+    let unreached = &connected[fault.random.usize(1..majority - 1)..];
+    down.iter()
+        .for_each(|node| fault.node(*node).crash(Crash::Kill));
+    let takeover = async {
+        fault.expect_grant().await;
+        fault.last().await;
+    };
+    let links = between(&[leader], unreached.iter().copied());
+    fault.keep_down(down, fault.cut(&links, takeover)).await;
+}
+
 /// Cuts a third of the directions between nodes, which makes bridges and rings.
 pub(super) async fn cut_at_random(mut fault: Fault) {
     fault.hit_all();

@@ -1,6 +1,8 @@
 //! One bootstrap begins a log, an index is applied with one term, and a node's vote never goes back
 //! or to a second candidate of a term, also across its restarts. The last two are State Machine
 //! Safety and the rule for votes in figures 2 and 3 of <https://raft.github.io/raft.pdf>.
+//!
+//! Each cluster has a log of its own. A second bootstrap may follow only the loss of the first one.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,27 +18,31 @@ use crate::node::NodeHost;
 #[derive(Default)]
 pub(super) struct Agreement {
     /// The cluster id and the members with which the log began.
-    bootstrap: Option<(Option<u128>, BTreeSet<u64>)>,
-    /// By index.
-    applied: BTreeMap<u64, LogId>,
-    /// By node id.
-    votes: BTreeMap<u64, Vote>,
+    bootstrap: Option<(u128, BTreeSet<u64>)>,
+    /// By cluster id and index.
+    applied: BTreeMap<(u128, u64), LogId>,
+    /// By cluster id and node id.
+    votes: BTreeMap<(u128, u64), Vote>,
 }
 
 impl Agreement {
     pub(super) fn check(&mut self, cluster: &Cluster) -> Result<(), String> {
+        self.bootstrap
+            .take_if(|(id, _)| cluster.abandoned.contains(id));
         for host in &cluster.nodes {
             let Some(seen) = &host.seen else { continue };
-            let node = host.id.0;
-            if seen.last_log == Some(0) {
+            let (node, id) = (host.id.0, seen.cluster_id.unwrap_or_default());
+            let is_bootstrapped =
+                !cluster.recovered.contains(&id) && !cluster.abandoned.contains(&id);
+            if seen.last_log == Some(0) && is_bootstrapped {
                 let members = seen.members.iter().map(|member| member.id).collect();
-                let own = (seen.cluster_id, members);
+                let own = (id, members);
                 if *self.bootstrap.get_or_insert_with(|| own.clone()) != own {
                     return Err(format!("node {node} began the log of a second cluster"));
                 }
             }
             if let Some(own) = seen.progress.last_applied {
-                let first = *self.applied.entry(own.index()).or_insert(own);
+                let first = *self.applied.entry((id, own.index())).or_insert(own);
                 if first != own {
                     return Err(format!(
                         "node {node} applied {own}, and another one {first}"
@@ -46,7 +52,7 @@ impl Agreement {
             // The others refuse an old copy, so its vote counts nowhere.
             if host.damage != Some(Damage::OldCopy)
                 && let Some(vote) = durable_vote(host)
-                && let Some(before) = self.votes.insert(seen.node_id, vote)
+                && let Some(before) = self.votes.insert((id, seen.node_id), vote)
                 && vote.partial_cmp(&before).is_none_or(|order| order.is_lt())
             {
                 return Err(format!("node {node} has the vote {vote} after {before}"));

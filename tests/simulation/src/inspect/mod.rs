@@ -4,6 +4,7 @@
 mod agreement;
 mod durability;
 mod quorum;
+mod readiness;
 
 use crate::cluster::Cluster;
 use crate::context::now_ms;
@@ -19,6 +20,7 @@ const DISK_LOOK_MS: u64 = 1_370;
 pub(crate) struct Inspector {
     agreement: agreement::Agreement,
     quorum: quorum::LoneLeaders,
+    readiness: readiness::Readiness,
 }
 
 impl Inspector {
@@ -31,6 +33,7 @@ impl Inspector {
         }
         self.agreement.check(cluster)?;
         self.quorum.check(cluster, LOOK_MS)?;
+        self.readiness.check(cluster, LOOK_MS)?;
         if now_ms().is_multiple_of(DISK_LOOK_MS) {
             durability::check(cluster)?;
         }

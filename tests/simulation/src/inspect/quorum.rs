@@ -24,10 +24,13 @@ impl LoneLeaders {
             let heard = others.filter(|other| {
                 cluster.network.silence_ms(other.id, host.id) < ELECTION_TIMEOUT_MS
             });
-            // The cluster never has fewer voters than initial members.
+            // A joint membership has more voters than either of its two parts.
+            let members = host.seen.iter().flat_map(|seen| &seen.members);
+            let voters = members.filter(|member| member.voter).count();
+            let voters = voters.saturating_sub(usize::from(cluster.is_changing));
             let is_lone = host.seen.as_ref().is_some_and(leads)
                 && host.paused + host.suspended == 0
-                && 2 * (heard.count() + 1) <= cluster.size;
+                && 2 * (heard.count() + 1) <= voters.min(cluster.size);
             let lone_ms = self.0.entry(host.id).or_default();
             *lone_ms = if is_lone { *lone_ms + passed_ms } else { 0 };
             if *lone_ms > LONE_MS_MAX {

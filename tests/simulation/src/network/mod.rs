@@ -127,6 +127,16 @@ impl Network {
         *until = (context::now_ms() + ms).max(*until);
     }
 
+    /// Ends all stalls of a host's disk.
+    pub(crate) fn resume_disk(&self, host: HostId) {
+        self.0.lock().kernels[host.0].disk_stalled_until = 0;
+    }
+
+    /// Blocks the thread that serves a host's clients at this port, until the server's next start.
+    pub(crate) fn block_server(&self, host: HostId, port: u16) {
+        self.0.lock().kernels[host.0].blocked_port = Some(port);
+    }
+
     /// Returns for how many more milliseconds the disk of the running process stands still.
     pub(crate) fn disk_stall_ms(&self) -> u64 {
         let until = self.0.lock().kernels[context::host().0].disk_stalled_until;
@@ -156,6 +166,12 @@ impl SimulatedMachine for Network {
 
     fn disk_time(&self) -> Duration {
         Duration::from_millis(self.disk_stall_ms() + self.disk_ms())
+    }
+
+    fn is_server_blocked(&self) -> bool {
+        self.0.lock().kernels[context::host().0]
+            .blocked_port
+            .is_some()
     }
 
     fn promise(&self, promise: Promise) {

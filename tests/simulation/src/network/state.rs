@@ -88,6 +88,8 @@ struct Port {
 pub(super) struct Kernel {
     is_on: bool,
     pub(super) disk_stalled_until: u64,
+    /// The port of a thread that blocks until its process ends. Nothing is accepted or read there.
+    pub(super) blocked_port: Option<u16>,
     next_port: u16,
 }
 
@@ -151,6 +153,7 @@ impl NetworkState {
         let kernels = (0..hosts).map(|_| Kernel {
             is_on: true,
             disk_stalled_until: 0,
+            blocked_port: None,
             next_port: FIRST_OWN_PORT,
         });
         let mut state = Self {
@@ -330,6 +333,9 @@ impl NetworkState {
             return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));
         };
         let (own, other) = connection.split(end);
+        if self.kernels[own.host.0].blocked_port == Some(own.address.port()) {
+            return Poll::Pending;
+        }
         if !own.received.is_empty() && !buffer.is_empty() {
             let was_full = other.is_full(own);
             let count = buffer.len().min(own.received.len());
@@ -534,7 +540,8 @@ impl NetworkState {
     }
 
     pub(super) fn accept(&mut self, address: SocketAddr, cx: &Context<'_>) -> Poll<u64> {
-        let Some(port) = self.ports.get_mut(&address) else {
+        let is_blocked = self.kernels[host_of(address).0].blocked_port == Some(address.port());
+        let Some(port) = self.ports.get_mut(&address).filter(|_| !is_blocked) else {
             return Poll::Pending;
         };
         match port.waiting.pop_front() {
@@ -589,6 +596,7 @@ impl NetworkState {
 
     pub(super) fn switch_on(&mut self, host: HostId) {
         self.kernels[host.0].is_on = true;
+        self.kernels[host.0].blocked_port = None;
     }
 
     /// Breaks connections whose other host has been silent for long, or has forgotten them.
