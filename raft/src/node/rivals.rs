@@ -102,6 +102,7 @@ async fn pass(
     let quarantine = Duration::from_secs(check.quarantine_seconds.into());
     let silence = quarantine.max(context.election_timeout * SILENCE_TIMEOUTS);
     let mut last_seen = check.has_seen_rival.then(Instant::now);
+    let mut is_there = false;
     let mut status = context.leadership.status();
     // Else a slow name server would make every rival look unreachable.
     let peers = context.other_peers().into_iter();
@@ -115,7 +116,9 @@ async fn pass(
         let mut rivals = survey::clusters(anonymous, context.other_peers()).await;
         let own = context.identity.cluster_id();
         rivals.retain(|seen| seen.has_leader && Some(seen.cluster) != own);
-        if !rivals.is_empty() {
+        // A rival that the previous check saw may have granted until just now.
+        let was_there = std::mem::replace(&mut is_there, !rivals.is_empty());
+        if is_there || was_there {
             last_seen = Some(Instant::now());
         }
         let wait = last_seen.and_then(|at| silence.checked_sub(at.elapsed()));
