@@ -9,6 +9,8 @@
 //! - *All disks are slow, hung or full.* The successor must have no such stall, and its syncs must
 //!   be several times as fast as the delay here. So leadership stays where it is when the nodes are
 //!   alike, and does not go round in circles.
+//! - *New connections fail* while heartbeats continue on the old ones, so no voter can be asked. A
+//!   leader that can't serve then chooses one that answers its heartbeats.
 //! - *A thread of Raft that is blocked itself* sends no heartbeats, and the followers elect.
 //!
 //! The transfer is the one that operators ask for, and as safe.
@@ -146,7 +148,8 @@ pub(crate) async fn watch(context: Arc<NodeContext>) {
     }
 }
 
-/// Returns a voter that can serve and whose time for a sync `is_better`, if this node leads.
+/// Returns a voter that can serve and whose time for a sync `is_better`, if this node leads. A
+/// voter that does not answer has no known time, and comes last.
 async fn better_voter(
     context: &NodeContext,
     is_better: impl Fn(Option<Duration>) -> bool,
@@ -166,10 +169,13 @@ async fn better_voter(
         (id, context.ask(&address, &Request::SyncTime).await)
     };
     let mut answers: FuturesUnordered<_> = voters.into_iter().map(ask).collect();
+    let mut silent = None;
     while let Some((id, answer)) = answers.next().await {
-        if matches!(answer, Some(Answer::SyncTime(sync)) if is_better(sync)) {
-            return Some(id);
+        match answer {
+            Some(Answer::SyncTime(sync)) if is_better(sync) => return Some(id),
+            None => silent = Some(id),
+            Some(_) => {}
         }
     }
-    None
+    silent.filter(|_| is_better(None))
 }

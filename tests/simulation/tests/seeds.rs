@@ -16,7 +16,8 @@ const RUNS: &[&str] = &[
     "--seed=105 --faults=several-damaged,suspend --workload=mutex",
 ];
 
-/// Runs with mistakes of operators and with hangs. Each found the named patch in `jepsen/bugs`.
+/// Runs with mistakes of operators and with hangs. The names are those of the patches in
+/// `jepsen/bugs` that they found.
 const OUTAGES: &[&str] = &[
     // `rivals-ignored`
     "--seed=21 --faults=recover-beside --workload=expiry",
@@ -26,6 +27,8 @@ const OUTAGES: &[&str] = &[
     "--seed=5 --faults=members-down --workload=expiry",
     // `stalled-leader-stays`
     "--seed=1 --faults=hung-disk --workload=expiry",
+    // A stalled leader that could open no connection found no successor.
+    "--seed=160 --faults=hung-log,connections-refused --workload=expiry",
     // `minority-keeps-leader`
     "--seed=3 --faults=stranded-leader --workload=expiry",
 ];
