@@ -74,6 +74,9 @@ pub enum OperatorRefusal {
     /// The membership is being changed already.
     #[error("another change of the membership is under way")]
     Changing,
+    /// This restored or recovered node has not passed its check for other clusters.
+    #[error("this node waits until no other cluster has a leader: see `ticketing status`")]
+    HeldBack,
     /// There is no such member.
     #[error("{0:016x} is not a member")]
     NoMember(u64),
@@ -100,7 +103,7 @@ pub enum OperatorRefusal {
 impl OperatorRefusal {
     /// Returns true if the same request may succeed a little later.
     pub fn will_pass(&self) -> bool {
-        matches!(self, Self::Changing | Self::Behind(_))
+        matches!(self, Self::Changing | Self::HeldBack | Self::Behind(_))
     }
 }
 
@@ -197,6 +200,10 @@ fn check_successor(
 /// Gives the learner `id` a vote, in place of a voter with its address. Returns when the change is
 /// under way.
 pub(crate) async fn promote(context: &NodeContext, id: u64) -> Result<(), OperatorRefusal> {
+    // A second voter would be ready, and could be elected and grant without that check.
+    if context.leadership.is_held() {
+        return Err(OperatorRefusal::HeldBack);
+    }
     let present = present_members(context, Some(id)).await;
     let change = context.read_metrics(|m| promotion(m, id, context.election_timeout, &present))?;
     begin(context, change)

@@ -29,6 +29,8 @@ const OUTAGES: &[&str] = &[
     "--seed=1 --faults=hung-disk --workload=expiry",
     // A stalled leader that could open no connection found no successor.
     "--seed=160 --faults=hung-log,connections-refused --workload=expiry",
+    // Voters were added while the recovered node waited for a rival's leases, and were ready.
+    "--seed=302 --faults=recover --workload=stale-tokens",
     // `minority-keeps-leader`
     "--seed=3 --faults=stranded-leader --workload=expiry",
 ];

@@ -195,6 +195,11 @@ impl LeadershipRecord {
         }
     }
 
+    /// Returns true while no epoch may begin.
+    pub(crate) fn is_held(&self) -> bool {
+        self.lock().is_held
+    }
+
     /// Waits until a task other than the monitor has ended an epoch.
     pub(crate) async fn ended(&self) {
         self.ended.notified().await;
