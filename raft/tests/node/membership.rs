@@ -309,8 +309,12 @@ async fn a_removed_learner_that_has_become_a_voter_is_elected_by_a_node_that_saw
     drop(cluster.kill(1));
     cluster.acquire("replaced").await;
 
+    // Node 3 restarts too: if it leads already, it needs no vote.
+    cluster.until_equal().await;
     drop(cluster.kill(2));
+    drop(cluster.kill(3));
     cluster.start(0).await;
+    cluster.start(3).await;
     assert_eq!(cluster.acquire("elected").await.token.get(), 4);
 }
 
