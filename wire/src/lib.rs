@@ -5,6 +5,7 @@
 
 mod frame;
 mod handshake;
+pub mod level2;
 mod types;
 
 pub use frame::{
