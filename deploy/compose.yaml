@@ -36,7 +36,7 @@ x-node: &node
   restart: unless-stopped
   # A node hands its lead over and ends within 10 s.
   stop_grace_period: 15s
-  # docs/CAPACITY.md has what a node needs. No swap: a node that swaps misses heartbeats.
+  # docs/operations/CAPACITY.md has what a node needs. No swap: a node that swaps misses heartbeats.
   mem_limit: 512m
   memswap_limit: 512m
   pids_limit: 1024

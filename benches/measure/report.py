@@ -4,7 +4,7 @@ import re
 
 from .processes import ROOT
 
-PAGES = ["README.md", "docs/PERFORMANCE.md", "docs/CAPACITY.md"]
+PAGES = ["README.md", "docs/reference/PERFORMANCE.md", "docs/operations/CAPACITY.md"]
 
 
 def cell(value):

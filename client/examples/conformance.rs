@@ -1,4 +1,4 @@
-//! The adapter that lets `ticketing conformance client` check this client. docs/CONFORMANCE.md
+//! The adapter that lets `ticketing conformance client` check this client. docs/reference/CONFORMANCE.md
 //! describes the instructions that it reads and the outcomes that it writes.
 //!
 //! `ticketing conformance client -- target/debug/examples/conformance`

@@ -9,7 +9,7 @@ import (
 	"strings"
 )
 
-// Sizes and limits of the protocol, see docs/PROTOCOL.md.
+// Sizes and limits of the protocol, see docs/reference/PROTOCOL.md.
 const (
 	keyBytesMax           = 128
 	leaseSecondsMax       = 250

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// The examples are those of docs/PROTOCOL.md.
+// The examples are those of docs/reference/PROTOCOL.md.
 func TestTheDocumentedExamplesAreEncodedAsDocumented(t *testing.T) {
 	frame := appendAcquire(nil, 5, 30, 0x1122334455667788, "order-1")
 	if got := hex.EncodeToString(frame); got != "41051e11223344556677886f726465722d310a" {

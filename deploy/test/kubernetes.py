@@ -12,7 +12,7 @@ Schemas say nothing about what belongs together, so this is checked as well: nam
 that refer to each other, the rules of the restricted pod security standard, and that each variable
 given to the binary is one that it reads.
 
-The Helm chart must give the objects of the base. The manifests in docs/RECIPES.md meet the schemas too.
+The Helm chart must give the objects of the base. The manifests in docs/guide/RECIPES.md meet the schemas too.
 """
 
 import pathlib
@@ -206,7 +206,7 @@ def check_chart(versions, settings):
 
 
 def check_recipes(versions):
-    page = (OVERLAYS.parents[1] / "docs/RECIPES.md").read_text()
+    page = (OVERLAYS.parents[1] / "docs/guide/RECIPES.md").read_text()
     manifests = re.findall(r"```yaml\n(apiVersion.*?)```", page, re.DOTALL)
     expect(manifests, "recipes: there is no manifest")
     check_schemas("recipes", map(yaml.safe_load, manifests), versions)

@@ -1,5 +1,5 @@
 //! `ticketing conformance`: checks clients and servers of any language. The cases are in
-//! [`crate::conformance`], and docs/CONFORMANCE.md is for their users.
+//! [`crate::conformance`], and docs/reference/CONFORMANCE.md is for their users.
 
 use std::ffi::OsString;
 

@@ -1,7 +1,7 @@
 //! The exit codes, in one place: scripts tell a refusal from a failure by them.
 //!
 //! They follow sysexits where it has a word for it, and shells for what becomes of a command.
-//! The help and the man pages show [`CODES`]; a test compares docs/CLI.md with it.
+//! The help and the man pages show [`CODES`]; a test compares docs/reference/CLI.md with it.
 
 use client::Error;
 
@@ -99,7 +99,7 @@ mod tests {
 
     #[test]
     fn the_document_and_the_constants_agree() {
-        let document = include_str!("../../docs/CLI.md");
+        let document = include_str!("../../docs/reference/CLI.md");
         let rows: Vec<_> = document
             .lines()
             .filter_map(|line| {

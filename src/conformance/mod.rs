@@ -1,7 +1,7 @@
-//! Checks clients and servers of any language against docs/PROTOCOL.md.
+//! Checks clients and servers of any language against docs/reference/PROTOCOL.md.
 //!
 //! [`client`] plays the servers to a client, [`server`] a client to a server. In both the cases are
-//! data, and a result has all that happened in its case. docs/CONFORMANCE.md is for their users.
+//! data, and a result has all that happened in its case. docs/reference/CONFORMANCE.md is for their users.
 
 pub mod client;
 mod clock;
@@ -14,7 +14,7 @@ mod tests {
 
     #[test]
     fn the_cases_are_documented() {
-        let document = include_str!("../../docs/CONFORMANCE.md");
+        let document = include_str!("../../docs/reference/CONFORMANCE.md");
         let rows = document.lines().filter_map(|line| {
             let (name, duty) = line.strip_prefix("| `")?.split_once("` | ")?;
             Some((name, duty.strip_suffix(" |")?))

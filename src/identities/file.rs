@@ -1,4 +1,4 @@
-//! The identities file: TOML with one `[[identity]]` table for each; see docs/IDENTITIES.md.
+//! The identities file: TOML with one `[[identity]]` table for each; see docs/operations/IDENTITIES.md.
 //!
 //! `name`, `tokens`, `prefixes` and `rights` have no defaults, and an unknown field is an error. So
 //! a misspelt line widens no right. An error quotes nothing but a name: the file holds tokens.
@@ -210,7 +210,7 @@ max_keys = 3
 
     #[test]
     fn the_example_in_the_document_is_valid() {
-        let document = include_str!("../../docs/IDENTITIES.md");
+        let document = include_str!("../../docs/operations/IDENTITIES.md");
         let example = document.split("```").find_map(|b| b.strip_prefix("toml"));
         let identities = parse(example.unwrap().as_bytes()).unwrap();
         let quota = identities[0].identity.quota.unwrap();

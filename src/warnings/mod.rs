@@ -2,7 +2,7 @@
 //!
 //! A task looks at the node once a second, through the same reports as the admin endpoint, so no
 //! request pays for it. `episode` decides when a state has begun and ended; `cluster` and `gates`
-//! say which states there are. docs/LOGS.md tells operators what to do about each.
+//! say which states there are. docs/reference/LOGS.md tells operators what to do about each.
 
 mod cluster;
 mod episode;

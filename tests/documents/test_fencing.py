@@ -1,4 +1,4 @@
-"""Runs the code of docs/FENCING.md against real stores. A store that is not installed is skipped."""
+"""Runs the code of docs/guide/FENCING.md against real stores. A store that is not installed is skipped."""
 
 import importlib.util
 import json
@@ -17,7 +17,7 @@ INITDB = max(Path("/usr/lib/postgresql").glob("*/bin/initdb"), default=None)
 
 def function(heading, name):
     names = {}
-    exec(block("FENCING.md", heading), names)
+    exec(block("guide/FENCING.md", heading), names)
     return names[name]
 
 
@@ -29,7 +29,7 @@ class Fencing(ServerTest):
 
     def check_sql(self, heading, client, accepted, refused, count_waiting):
         """`client` reads SQL. It prints `accepted` or `refused` for the check of a token."""
-        table, transaction = block("FENCING.md", heading).split("\n\n")
+        table, transaction = block("guide/FENCING.md", heading).split("\n\n")
         check = transaction.split("--")[0]
         await_that("the database answers", lambda: run(*client, input="SELECT 1;").returncode == 0)
         said(*client, input=table)
@@ -141,4 +141,4 @@ class RustClient(unittest.TestCase):
     def test_its_documentation_has_the_same_sql(self):
         text = (ROOT / "client/src/fencing.rs").read_text().replace("//! ", "").replace("//!", "")
         for heading in ("PostgreSQL", "MySQL"):
-            self.assertIn(block("FENCING.md", heading), text)
+            self.assertIn(block("guide/FENCING.md", heading), text)

@@ -1,4 +1,4 @@
-"""Runs the commands of docs/RECIPES.md. Scripts stand in for the reader's jobs."""
+"""Runs the commands of docs/guide/RECIPES.md. Scripts stand in for the reader's jobs."""
 
 import re
 import subprocess
@@ -11,7 +11,7 @@ JOB = '[ -z "$TICKETING_TOKEN" ] || echo "$TICKETING_TOKEN" >>runs'
 
 def command_of(heading):
     """Returns the command of a recipe as a line for a shell."""
-    text = block("RECIPES.md", heading)
+    text = block("guide/RECIPES.md", heading)
     if words := re.search(r"command: \[(.*)\]", text):
         return words[1].replace(",", "")
     return re.search("ticketing lock .*", text)[0]
@@ -59,7 +59,7 @@ class Recipes(ServerTest):
         self.check_takes_its_turn(command_of("CI deploys"), "deploy/production", "deploy.sh")
 
     def test_an_apply_takes_its_turn(self):
-        self.check_takes_its_turn(block("RECIPES.md", "Terraform"), "deploy/production", "terraform")
+        self.check_takes_its_turn(block("guide/RECIPES.md", "Terraform"), "deploy/production", "terraform")
 
     def test_a_migration_takes_its_turn(self):
         self.check_takes_its_turn(command_of("Init containers"), "shop/schema", "migrate")
@@ -67,6 +67,6 @@ class Recipes(ServerTest):
     def test_two_hosts_do_each_batch_of_a_long_job_once(self):
         self.script("all-done.sh", 'touch runs; [ "$(wc -l <runs)" -ge 6 ]')
         self.script("next-batch.sh", f"set -e; mkdir alone; ./all-done.sh || {JOB}; rmdir alone")
-        hosts = [self.start(block("RECIPES.md", "Jobs longer than 250 s")) for _ in range(2)]
+        hosts = [self.start(block("guide/RECIPES.md", "Jobs longer than 250 s")) for _ in range(2)]
         self.assertEqual([host.wait(PATIENCE) for host in hosts], [0, 0])
         self.assertEqual(self.runs(), [1, 2, 3, 4, 5, 6])

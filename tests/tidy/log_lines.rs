@@ -1,9 +1,9 @@
-//! Every line that a server logs at the level INFO or above is explained in docs/LOGS.md.
+//! Every line that a server logs at the level INFO or above is explained in docs/reference/LOGS.md.
 
 use super::lexer::Token;
 use super::{Finding, Rule, Source};
 
-const PAGE: &str = include_str!("../../docs/LOGS.md");
+const PAGE: &str = include_str!("../../docs/reference/LOGS.md");
 
 /// The folders of the code that runs in a server.
 const FOLDERS: [&str; 4] = ["src/", "raft/src/", "storage/src/", "support/src/"];
@@ -24,7 +24,7 @@ pub(crate) fn check(source: &Source, tokens: &[Token<'_>], findings: &mut Vec<Fi
                 rule: Rule::LogLine,
                 file: source.file.clone(),
                 line: pair[0].line,
-                text: format!("docs/LOGS.md needs a row for `{start}`"),
+                text: format!("docs/reference/LOGS.md needs a row for `{start}`"),
             });
         }
     }

@@ -1,4 +1,4 @@
-"""The adapter for ``ticketing conformance client``, see docs/CONFORMANCE.md.
+"""The adapter for ``ticketing conformance client``, see docs/reference/CONFORMANCE.md.
 
 It checks the asyncio client, or with the argument ``blocking`` the one for programs without an event loop.
 """

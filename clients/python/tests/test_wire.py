@@ -1,4 +1,4 @@
-"""The frames, with the examples of docs/PROTOCOL.md."""
+"""The frames, with the examples of docs/reference/PROTOCOL.md."""
 
 import unittest
 

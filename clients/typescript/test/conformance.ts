@@ -1,4 +1,4 @@
-/** The adapter for `ticketing conformance client`, see docs/CONFORMANCE.md. */
+/** The adapter for `ticketing conformance client`, see docs/reference/CONFORMANCE.md. */
 
 import { createInterface } from "node:readline";
 

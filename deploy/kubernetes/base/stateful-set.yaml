@@ -121,7 +121,7 @@ spec:
               sleep:
                 seconds: 3
           # No limit on the processor: a throttled leader misses heartbeats. A pod has no field for
-          # processes or core dumps: see docs/CAPACITY.md.
+          # processes or core dumps: see docs/operations/CAPACITY.md.
           resources:
             requests:
               cpu: 250m

@@ -1,4 +1,4 @@
-//! A second reader of the client protocol, written from `docs/PROTOCOL.md` alone and as simply as
+//! A second reader of the client protocol, written from `docs/reference/PROTOCOL.md` alone and as simply as
 //! can be. It shares no line with the crate `wire`, so a mistake would have to be made twice.
 
 /// The ops of section 3 with the lengths of their headers.

@@ -10,7 +10,7 @@ use crate::harness::metrics::{PREFIXES, Page};
 use crate::harness::{Cluster, SETTLE, eventually, gate};
 
 fn manual() -> String {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/OPERATIONS.md");
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/operations/OPERATIONS.md");
     std::fs::read_to_string(path).expect("the manual is there")
 }
 
@@ -35,7 +35,7 @@ fn the_manual_lists_every_setting_as_it_is() {
     }
     assert!(
         manual().contains(&table),
-        "docs/OPERATIONS.md must hold this table of settings:\n\n{table}"
+        "docs/operations/OPERATIONS.md must hold this table of settings:\n\n{table}"
     );
 }
 

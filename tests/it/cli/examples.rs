@@ -23,29 +23,38 @@ cargo() { while [ "$1" != -- ]; do shift; done; shift; "$BINARY" "$@"; }
 
 const DOCUMENTS: [(&str, &str); 10] = [
     ("README.md", include_str!("../../../README.md")),
-    ("docs/RECIPES.md", include_str!("../../../docs/RECIPES.md")),
-    ("docs/CLI.md", include_str!("../../../docs/CLI.md")),
     (
-        "docs/CONFORMANCE.md",
-        include_str!("../../../docs/CONFORMANCE.md"),
+        "docs/guide/RECIPES.md",
+        include_str!("../../../docs/guide/RECIPES.md"),
     ),
     (
-        "docs/OPERATIONS.md",
-        include_str!("../../../docs/OPERATIONS.md"),
+        "docs/reference/CLI.md",
+        include_str!("../../../docs/reference/CLI.md"),
     ),
     (
-        "docs/RECOVERY.md",
-        include_str!("../../../docs/RECOVERY.md"),
+        "docs/reference/CONFORMANCE.md",
+        include_str!("../../../docs/reference/CONFORMANCE.md"),
     ),
     (
-        "docs/ROTATION.md",
-        include_str!("../../../docs/ROTATION.md"),
+        "docs/operations/OPERATIONS.md",
+        include_str!("../../../docs/operations/OPERATIONS.md"),
     ),
     (
-        "docs/STUCK_LOCK.md",
-        include_str!("../../../docs/STUCK_LOCK.md"),
+        "docs/operations/RECOVERY.md",
+        include_str!("../../../docs/operations/RECOVERY.md"),
     ),
-    ("docs/TESTING.md", include_str!("../../../docs/TESTING.md")),
+    (
+        "docs/operations/ROTATION.md",
+        include_str!("../../../docs/operations/ROTATION.md"),
+    ),
+    (
+        "docs/operations/STUCK_LOCK.md",
+        include_str!("../../../docs/operations/STUCK_LOCK.md"),
+    ),
+    (
+        "docs/internals/TESTING.md",
+        include_str!("../../../docs/internals/TESTING.md"),
+    ),
     (
         "deploy/README.md",
         include_str!("../../../deploy/README.md"),
@@ -134,7 +143,7 @@ const EXAMPLES: &[(&str, &str, Trial)] = &[
         Trial::Elsewhere("every test with a single server"),
     ),
     (
-        "docs/CLI.md",
+        "docs/reference/CLI.md",
         "ticketing lock --wait 0 --lease 120 --hold-at-least",
         Trial::Run {
             replaced: &[
@@ -146,7 +155,7 @@ const EXAMPLES: &[(&str, &str, Trial)] = &[
         },
     ),
     (
-        "docs/STUCK_LOCK.md",
+        "docs/operations/STUCK_LOCK.md",
         "ticketing inspect",
         Trial::Run {
             replaced: &[],
@@ -155,7 +164,7 @@ const EXAMPLES: &[(&str, &str, Trial)] = &[
         },
     ),
     (
-        "docs/CLI.md",
+        "docs/reference/CLI.md",
         "token=$(ticketing acquire",
         Trial::Run {
             replaced: &[],
@@ -164,7 +173,7 @@ const EXAMPLES: &[(&str, &str, Trial)] = &[
         },
     ),
     (
-        "docs/CLI.md",
+        "docs/reference/CLI.md",
         "ticketing completions bash",
         Trial::Run {
             replaced: &[
@@ -176,22 +185,22 @@ const EXAMPLES: &[(&str, &str, Trial)] = &[
         },
     ),
     (
-        "docs/RECIPES.md",
+        "docs/guide/RECIPES.md",
         "terraform plan",
         Trial::Elsewhere("tests/documents"),
     ),
     (
-        "docs/RECIPES.md",
+        "docs/guide/RECIPES.md",
         "until ./all-done.sh",
         Trial::Elsewhere("tests/documents"),
     ),
     (
-        "docs/CONFORMANCE.md",
+        "docs/reference/CONFORMANCE.md",
         "ticketing conformance client",
         Trial::Elsewhere("cli::conformance"),
     ),
     (
-        "docs/CONFORMANCE.md",
+        "docs/reference/CONFORMANCE.md",
         "ticketing conformance server",
         Trial::Run {
             // Without the flag the addresses come from the environment.
@@ -204,7 +213,7 @@ const EXAMPLES: &[(&str, &str, Trial)] = &[
         },
     ),
     (
-        "docs/OPERATIONS.md",
+        "docs/operations/OPERATIONS.md",
         "ticketing config check",
         Trial::Run {
             replaced: &[],
@@ -213,7 +222,7 @@ const EXAMPLES: &[(&str, &str, Trial)] = &[
         },
     ),
     (
-        "docs/OPERATIONS.md",
+        "docs/operations/OPERATIONS.md",
         "ticketing status --admin",
         Trial::Run {
             replaced: &[
@@ -225,7 +234,7 @@ const EXAMPLES: &[(&str, &str, Trial)] = &[
         },
     ),
     (
-        "docs/OPERATIONS.md",
+        "docs/operations/OPERATIONS.md",
         "export TICKETING_ADMIN_ADDRS",
         Trial::Run {
             replaced: &[
@@ -244,62 +253,62 @@ const EXAMPLES: &[(&str, &str, Trial)] = &[
         },
     ),
     (
-        "docs/RECOVERY.md",
+        "docs/operations/RECOVERY.md",
         "ticketing data inspect",
         Trial::Elsewhere("recovery::new_cluster"),
     ),
     (
-        "docs/RECOVERY.md",
+        "docs/operations/RECOVERY.md",
         "ticketing snapshot save",
         Trial::Elsewhere("recovery::new_cluster"),
     ),
     (
-        "docs/RECOVERY.md",
+        "docs/operations/RECOVERY.md",
         "ticketing snapshot restore",
         Trial::Elsewhere("recovery::new_cluster"),
     ),
     (
-        "docs/RECOVERY.md",
+        "docs/operations/RECOVERY.md",
         "ticketing recover --tokens-from",
         Trial::Elsewhere("recovery::new_cluster"),
     ),
     (
-        "docs/ROTATION.md",
+        "docs/operations/ROTATION.md",
         "key=",
         Trial::Elsewhere("security::peers"),
     ),
     (
-        "docs/TESTING.md",
+        "docs/internals/TESTING.md",
         "SIMULATION_SECONDS=600",
         Trial::Elsewhere("the tests of `engine` do it for less long"),
     ),
     (
-        "docs/TESTING.md",
+        "docs/internals/TESTING.md",
         "cargo test -p models",
         Trial::Elsewhere("the gate runs all tests"),
     ),
     (
-        "docs/TESTING.md",
+        "docs/internals/TESTING.md",
         "cargo run --release -p simulation",
         Trial::Elsewhere("its own tests run some seeds"),
     ),
     (
-        "docs/TESTING.md",
+        "docs/internals/TESTING.md",
         "tests/fuzz/run",
         Trial::Elsewhere("the gate fuzzes for less long"),
     ),
     (
-        "docs/TESTING.md",
+        "docs/internals/TESTING.md",
         "cargo run --release -p jepsen -- run",
         Trial::Elsewhere("the gate runs jepsen"),
     ),
     (
-        "docs/TESTING.md",
+        "docs/internals/TESTING.md",
         "cargo run --release -p jepsen -- power",
         Trial::Elsewhere("the gate runs jepsen"),
     ),
     (
-        "docs/TESTING.md",
+        "docs/internals/TESTING.md",
         "jepsen/bugs/run",
         Trial::Elsewhere("by hand: each bug takes minutes"),
     ),

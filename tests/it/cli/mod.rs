@@ -31,7 +31,7 @@ use tempfile::TempDir;
 use crate::harness::process::{Process, children, detached, is_alive, output, show};
 use crate::harness::{Cluster, PATIENCE, eventually};
 
-/// The exit codes that scripts rely on, as docs/CLI.md lists them.
+/// The exit codes that scripts rely on, as docs/reference/CLI.md lists them.
 mod code {
     pub(super) const USAGE: i32 = 64;
     pub(super) const NO_SERVER: i32 = 69;

@@ -1,4 +1,4 @@
-//! Mutual TLS between real nodes, by the steps of docs/ROTATION.md, and the address for peers.
+//! Mutual TLS between real nodes, by the steps of docs/operations/ROTATION.md, and the address for peers.
 
 use std::net::TcpStream;
 
@@ -136,7 +136,7 @@ fn settings_that_would_shut_a_node_out_or_leave_it_open_are_refused() {
 
 #[test]
 fn the_certificates_that_the_page_makes_are_accepted() {
-    let page = include_str!("../../../docs/ROTATION.md");
+    let page = include_str!("../../../docs/operations/ROTATION.md");
     let block = page.split("```").find_map(|part| part.strip_prefix("sh\n"));
     let check = "\"$0\" config check --data-dir data --cluster-secret 0123456789abcdef \
                  --cluster-peers $host:5225 --cluster-self $host:5225 --peer-tls require \

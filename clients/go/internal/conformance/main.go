@@ -1,4 +1,4 @@
-// Command conformance is the adapter for `ticketing conformance client`, see docs/CONFORMANCE.md.
+// Command conformance is the adapter for `ticketing conformance client`, see docs/reference/CONFORMANCE.md.
 package main
 
 import (

@@ -1,4 +1,4 @@
-"""The frames and the handshake as bytes, see docs/PROTOCOL.md. No I/O."""
+"""The frames and the handshake as bytes, see docs/reference/PROTOCOL.md. No I/O."""
 
 from __future__ import annotations
 

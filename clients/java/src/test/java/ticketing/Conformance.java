@@ -15,7 +15,7 @@ import java.util.concurrent.CompletableFuture;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
 
-/** The adapter for {@code ticketing conformance client}, see docs/CONFORMANCE.md. */
+/** The adapter for {@code ticketing conformance client}, see docs/reference/CONFORMANCE.md. */
 public final class Conformance {
     /** A field of an instruction. Their texts have no escapes. */
     private static final Pattern FIELD = Pattern.compile("\"(\\w+)\"\\s*:\\s*\"?([^\",}]*)");
