@@ -1,5 +1,6 @@
-//! The adapter that lets `ticketing conformance client` check this client. docs/reference/CONFORMANCE.md
-//! describes the instructions that it reads and the outcomes that it writes.
+//! The adapter that lets `ticketing conformance client` check this client.
+//! docs/reference/CONFORMANCE.md describes the instructions that it reads and the outcomes that it
+//! writes.
 //!
 //! `ticketing conformance client -- target/debug/examples/conformance`
 

@@ -1,4 +1,5 @@
-//! The API of the first release, as wrappers around today's. `docs/operations/UPGRADING.md` has the new names.
+//! The API of the first release, as wrappers around today's. `docs/operations/UPGRADING.md` has the
+//! new names.
 
 #![allow(deprecated, missing_docs, reason = "all of it is hidden")]
 

@@ -1,6 +1,6 @@
 # What a person should hear of. The object is one of Prometheus' operator; what is below `spec:` is
 # a rules file for a Prometheus without it. The conditions are for one cluster in each namespace
-# and job; docs/operations/OPERATIONS.md says what to do when a metric moves.
+# and job; docs/operations/ALERTS.md says what to do about each.
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
 metadata:

@@ -1,4 +1,5 @@
-//! The identities file: TOML with one `[[identity]]` table for each; see docs/operations/IDENTITIES.md.
+//! The identities file: TOML with one `[[identity]]` table for each; see
+//! docs/operations/IDENTITIES.md.
 //!
 //! `name`, `tokens`, `prefixes` and `rights` have no defaults, and an unknown field is an error. So
 //! a misspelt line widens no right. An error quotes nothing but a name: the file holds tokens.

@@ -1,7 +1,7 @@
 //! The client protocol as data: the types of its fields, its frames and its handshake.
 //!
-//! `docs/reference/PROTOCOL.md` is the same in words. Client and server share this crate. It has no sockets,
-//! no runtime and no clock, so tests can feed it byte by byte.
+//! `docs/reference/PROTOCOL.md` is the same in words. Client and server share this crate. It has no
+//! sockets, no runtime and no clock, so tests can feed it byte by byte.
 
 mod frame;
 mod handshake;

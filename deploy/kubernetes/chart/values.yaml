@@ -17,7 +17,7 @@ tlsSecretName: ""
 # that runs without needs one update with the setting `CLUSTER_PEER_TLS: allow` first.
 peerTlsSecretName: ""
 
-# Variables of the server (docs/operations/OPERATIONS.md). Set `CLUSTER_BOOTSTRAP: never` after the first start.
+# Variables of the server (docs/reference/SETTINGS.md). Set `CLUSTER_BOOTSTRAP: never` after the first start.
 settings: {}
 
 # Merged into the container's resources, such as `limits: {memory: 1Gi}`.

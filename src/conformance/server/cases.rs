@@ -1,4 +1,5 @@
-//! The cases for a server. Those for malformed frames are the table of errors in docs/reference/PROTOCOL.md.
+//! The cases for a server. Those for malformed frames are the table of errors in
+//! docs/reference/PROTOCOL.md.
 
 use super::case::Case;
 use super::case::Step::{

@@ -1,5 +1,6 @@
-//! A second reader of the client protocol, written from `docs/reference/PROTOCOL.md` alone and as simply as
-//! can be. It shares no line with the crate `wire`, so a mistake would have to be made twice.
+//! A second reader of the client protocol, written from `docs/reference/PROTOCOL.md` alone and as
+//! simply as can be. It shares no line with the crate `wire`, so a mistake would have to be made
+//! twice.
 
 /// The ops of section 3 with the lengths of their headers.
 pub const REQUESTS: &[(u8, usize)] = &[(b'A', 1 + 1 + 8), (b'R', 8)];

@@ -9,9 +9,9 @@ use crate::harness::certificates::{Authority, TlsFiles};
 use crate::harness::metrics::{PREFIXES, Page};
 use crate::harness::{Cluster, SETTLE, eventually, gate};
 
-fn manual() -> String {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/operations/OPERATIONS.md");
-    std::fs::read_to_string(path).expect("the manual is there")
+fn manual(page: &str) -> String {
+    let path = format!("{}/docs/{page}", env!("CARGO_MANIFEST_DIR"));
+    std::fs::read_to_string(path).expect("the page is there")
 }
 
 #[test]
@@ -34,8 +34,8 @@ fn the_manual_lists_every_setting_as_it_is() {
         .expect("a string takes everything");
     }
     assert!(
-        manual().contains(&table),
-        "docs/operations/OPERATIONS.md must hold this table of settings:\n\n{table}"
+        manual("reference/SETTINGS.md").contains(&table),
+        "docs/reference/SETTINGS.md must hold this table of settings:\n\n{table}"
     );
 }
 
@@ -43,7 +43,10 @@ fn the_manual_lists_every_setting_as_it_is() {
 fn the_manual_says_how_large_a_disk_must_be() {
     let mebibytes = raft::node::DATA_BYTES_MAX.div_ceil(1 << 20);
     let sentence = format!("A data directory takes up to {mebibytes} MiB");
-    assert!(manual().contains(&sentence), "{sentence}");
+    assert!(
+        manual("operations/DISKS.md").contains(&sentence),
+        "{sentence}"
+    );
 }
 
 #[test]
@@ -65,7 +68,7 @@ fn an_empty_variable_counts_as_not_set() {
 
 /// The names of metrics that stand at the beginning of a row of a table.
 fn documented() -> BTreeSet<String> {
-    let manual = manual();
+    let manual = manual("reference/METRICS.md");
     let rows = manual.lines().filter_map(|line| line.strip_prefix("| `"));
     let names = rows.filter_map(|row| row.split(['`', '{']).next());
     let is_metric = |name: &&str| PREFIXES.iter().any(|prefix| name.starts_with(prefix));

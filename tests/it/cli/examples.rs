@@ -21,44 +21,23 @@ ticketing() { "$BINARY" "$@"; }
 cargo() { while [ "$1" != -- ]; do shift; done; shift; "$BINARY" "$@"; }
 "#;
 
-const DOCUMENTS: [(&str, &str); 10] = [
-    ("README.md", include_str!("../../../README.md")),
-    (
-        "docs/guide/RECIPES.md",
-        include_str!("../../../docs/guide/RECIPES.md"),
-    ),
-    (
-        "docs/reference/CLI.md",
-        include_str!("../../../docs/reference/CLI.md"),
-    ),
-    (
-        "docs/reference/CONFORMANCE.md",
-        include_str!("../../../docs/reference/CONFORMANCE.md"),
-    ),
-    (
-        "docs/operations/OPERATIONS.md",
-        include_str!("../../../docs/operations/OPERATIONS.md"),
-    ),
-    (
-        "docs/operations/RECOVERY.md",
-        include_str!("../../../docs/operations/RECOVERY.md"),
-    ),
-    (
-        "docs/operations/ROTATION.md",
-        include_str!("../../../docs/operations/ROTATION.md"),
-    ),
-    (
-        "docs/operations/STUCK_LOCK.md",
-        include_str!("../../../docs/operations/STUCK_LOCK.md"),
-    ),
-    (
-        "docs/internals/TESTING.md",
-        include_str!("../../../docs/internals/TESTING.md"),
-    ),
-    (
-        "deploy/README.md",
-        include_str!("../../../deploy/README.md"),
-    ),
+/// Pairs each path from the root of the repository with the text of its file.
+macro_rules! documents {
+    ($($path:literal,)*) => { &[$(($path, include_str!(concat!("../../../", $path))),)*] };
+}
+
+const DOCUMENTS: &[(&str, &str)] = documents![
+    "README.md",
+    "deploy/README.md",
+    "docs/guide/RECIPES.md",
+    "docs/internals/TESTING.md",
+    "docs/operations/ADMINISTRATION.md",
+    "docs/operations/RECOVERY.md",
+    "docs/operations/ROTATION.md",
+    "docs/operations/STUCK_LOCK.md",
+    "docs/reference/CLI.md",
+    "docs/reference/CONFORMANCE.md",
+    "docs/reference/SETTINGS.md",
 ];
 
 /// How an example is tried.
@@ -213,7 +192,7 @@ const EXAMPLES: &[(&str, &str, Trial)] = &[
         },
     ),
     (
-        "docs/operations/OPERATIONS.md",
+        "docs/reference/SETTINGS.md",
         "ticketing config check",
         Trial::Run {
             replaced: &[],
@@ -222,7 +201,7 @@ const EXAMPLES: &[(&str, &str, Trial)] = &[
         },
     ),
     (
-        "docs/operations/OPERATIONS.md",
+        "docs/operations/ADMINISTRATION.md",
         "ticketing status --admin",
         Trial::Run {
             replaced: &[
@@ -234,7 +213,7 @@ const EXAMPLES: &[(&str, &str, Trial)] = &[
         },
     ),
     (
-        "docs/operations/OPERATIONS.md",
+        "docs/operations/ADMINISTRATION.md",
         "export TICKETING_ADMIN_ADDRS",
         Trial::Run {
             replaced: &[
@@ -499,7 +478,7 @@ impl Setting {
 #[test]
 fn every_example_has_a_trial_and_every_trial_an_example() {
     let mut found = Vec::new();
-    for (document, text) in DOCUMENTS {
+    for &(document, text) in DOCUMENTS {
         for block in blocks(text) {
             let rows = EXAMPLES.iter().enumerate();
             let mut rows = rows.filter(|(_, (in_document, start, _))| {
@@ -531,7 +510,7 @@ fn every_example_of_the_command_line_does_what_it_says() {
     setting.cluster.settle();
     let dir = setting.dir.path().to_owned();
     std::fs::write(dir.join("admin-token"), ADMIN_TOKEN).expect("it can be written");
-    for (document, text) in DOCUMENTS {
+    for &(document, text) in DOCUMENTS {
         for block in blocks(text) {
             let row = EXAMPLES.iter().find(|(in_document, start, _)| {
                 *in_document == document && block.starts_with(start)

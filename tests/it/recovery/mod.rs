@@ -1,4 +1,5 @@
-//! The procedures of docs/operations/RECOVERY.md and docs/operations/DISKS.md, carried out as an operator would.
+//! The procedures of docs/operations/RECOVERY.md and docs/operations/DISKS.md, carried out as an
+//! operator would.
 
 mod corrupt_reads;
 pub(crate) mod disks;

@@ -1,4 +1,5 @@
-//! Mutual TLS between real nodes, by the steps of docs/operations/ROTATION.md, and the address for peers.
+//! Mutual TLS between real nodes, by the steps of docs/operations/ROTATION.md, and the address for
+//! peers.
 
 use std::net::TcpStream;
 
