@@ -1,19 +1,13 @@
-//! The Ticketing server and its command line, as a library for tests and benchmarks. `node` is the
-//! one module that names every part.
+//! The command line of Ticketing, as a library for tests and benchmarks. The server's modules are
+//! re-exported under the paths that they had in this crate.
 
-pub mod admin;
 pub mod cli;
-pub mod config;
-pub mod conformance;
-pub mod driver;
-mod escape;
-pub mod identities;
-mod input;
-mod logging;
-pub mod node;
-pub mod reload;
-pub mod server;
-mod warnings;
+
+pub use conformance;
+pub use ticketing_server::{
+    admin, config, driver, identities, reload, sessions as server, start as node,
+};
+use ticketing_server::{escape, input, logging};
 
 /// The version, with the commit and the target of the build.
 pub const VERSION: &str = concat!(

@@ -2,7 +2,7 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use ticketing::config::{Config, Setting, Source};
+use ticketing_server::config::{Config, Setting, Source};
 
 // The input has lines like `SERVER_PORT=5225`.
 fuzz_target!(|input: &[u8]| {

@@ -12,7 +12,7 @@ use raft::node::{Overview, Role};
 use raft::type_config::Peer;
 use storage::{Crash, SimulatedDisk, Storage};
 use support::format_version::{VERSION_MAX, VERSION_MIN};
-use ticketing::config::{Config, PeerAddress, Setting, Source};
+use ticketing_server::config::{Config, PeerAddress, Setting, Source};
 
 use crate::context::{HostId, ServerClock, enter, now_ms};
 use crate::durable::PromiseCheck;

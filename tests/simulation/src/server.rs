@@ -1,4 +1,4 @@
-//! The process of a real server: [`ticketing::node::serve`] on a simulated machine.
+//! The process of a real server: [`ticketing_server::start::serve`] on a simulated machine.
 
 use std::io;
 use std::net::SocketAddr;
@@ -12,11 +12,11 @@ use raft::type_config::TypeConfig;
 use storage::{Options, SimulatedDisk, Storage};
 use support::clock::Clock;
 use support::net::BoundPort;
-use ticketing::admin;
-use ticketing::config::Config;
-use ticketing::node::{Error, Host, serve};
-use ticketing::reload::ReloadStatus;
-use ticketing::server::ServerView;
+use ticketing_server::admin;
+use ticketing_server::config::Config;
+use ticketing_server::reload::ReloadStatus;
+use ticketing_server::sessions::ServerView;
+use ticketing_server::start::{Error, Host, serve};
 use tokio::sync::Notify;
 use tokio::time::sleep;
 

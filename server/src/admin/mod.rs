@@ -1,0 +1,158 @@
+//! The admin endpoint: health, status, locks and metrics over HTTP, for people and their tools.
+//!
+//! ```text
+//!  probes, scrapers, `ticketing status` ──HTTP──► admin thread ──queries──► coordinator's task
+//!                                                      └────────────────────► node (Raft)
+//! ```
+//!
+//! # Faults answered
+//!
+//! - *Admin requests that slow down the service.* The endpoint has a thread and a runtime of its
+//!   own. It asks the coordinator's task through a short queue, between two rounds, for copies
+//!   whose size does not depend on the number of sessions, waiters or locks; and it reads Raft's
+//!   metrics. Many admin requests wait in that queue and delay only each other.
+//! - *Clients that stall or flood.* Connections are bounded, each answers one request, its head is
+//!   bounded in bytes and time, and so is the whole of it. Probes of health are answered all the
+//!   same (`listener`).
+//! - *A node that is stuck and reports that it is well.* Health is judged from answers that were
+//!   given for this very request, never from earlier ones (`report`), and the conditions of "ready"
+//!   are listed in one pure function (`health`).
+//! - *Clients without permission.* One function decides what a request may read and change
+//!   (`access`), another one keeps web pages out (`hosts`).
+//!
+//! Liveness asks one thing only: does the coordinator's task answer? Nothing about the cluster
+//! makes it fail, because restarting a node would not mend that.
+//!
+//! Left out on purpose: TLS (bind it to loopback, or to a network that only probes and scrapers
+//! reach), and anything that changes settings.
+
+mod access;
+mod health;
+mod hosts;
+mod listener;
+mod locks;
+mod metrics;
+mod relay;
+mod report;
+mod request_head;
+mod routes;
+mod status;
+mod top;
+
+use std::convert::Infallible;
+use std::net::TcpListener;
+use std::sync::Arc;
+use std::{io, thread};
+
+use raft::Node;
+use support::reloadable::Reloadable;
+use tokio::sync::oneshot;
+
+pub use locks::{LOCKS_DEFAULT, LOCKS_MAX, ListedClient, ListedLock, ListedWaiter, Locks};
+pub use relay::LEADER_PREFIX;
+pub use status::{MemberKind, MemberStatus, Mode, NodeRole, NodeStatus};
+pub use top::{Panel, Top};
+
+use crate::config::Secret;
+use crate::reload::ReloadStatus;
+use crate::sessions::ServerView;
+use access::AccessPolicy;
+use report::NodeView;
+use top::Samples;
+
+/// Settings of the endpoint, and the parts of the node that it shows.
+pub struct Config {
+    /// The bound port.
+    pub listener: TcpListener,
+    /// The bearer tokens that are valid, if there are any.
+    pub tokens: Reloadable<Vec<Secret>>,
+    /// The host names that it answers to, besides `localhost`.
+    pub hosts: Vec<String>,
+    /// The state of the files with secrets and certificates.
+    pub files: Reloadable<ReloadStatus>,
+    /// The node; `None` in single mode.
+    pub node: Option<Arc<Node>>,
+    /// The server for clients.
+    pub server: ServerView,
+    /// This node's client address.
+    pub address: String,
+}
+
+/// Returns true if `/readyz` would report this server as ready. It needs no endpoint.
+pub async fn is_ready(server: ServerView, node: Option<Arc<Node>>) -> bool {
+    let view = NodeView {
+        node,
+        server,
+        address: String::new(),
+        slots: listener::slots(),
+        files: ReloadStatus::default().into(),
+    };
+    health::is_ready(&health::readiness(&view.report().await))
+}
+
+/// The running endpoint; it ends when this is dropped.
+pub struct Admin {
+    _running: oneshot::Sender<()>,
+    ended: oneshot::Receiver<Infallible>,
+}
+
+impl Admin {
+    /// Starts the endpoint, in a thread of its own.
+    pub fn start(config: Config) -> io::Result<Self> {
+        config.listener.set_nonblocking(true)?;
+        let loopback = config.listener.local_addr()?.ip().is_loopback();
+        let relayed = config.node.as_ref().and_then(|node| node.relayed());
+        let view = Arc::new(NodeView {
+            node: config.node,
+            server: config.server,
+            address: config.address,
+            slots: listener::slots(),
+            files: config.files,
+        });
+        let samples = Arc::new(Samples::default());
+        let slots = view.slots.clone();
+        let access = AccessPolicy::new(config.tokens, view.server.identities().clone(), loopback);
+        let routes = routes::router(
+            access,
+            config.hosts,
+            Arc::clone(&view),
+            Arc::clone(&samples),
+        );
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()?;
+        let listener = {
+            let _inside = runtime.enter();
+            tokio::net::TcpListener::from_std(config.listener)?
+        };
+        let (running, stopped) = oneshot::channel();
+        let (serving, ended) = oneshot::channel();
+        let serve = async move {
+            let _serving = serving;
+            if let Some(requests) = relayed {
+                tokio::spawn(relay::serve(requests, routes.clone()));
+            }
+            tokio::select! {
+                () = listener::serve(listener, slots, routes) => {}
+                never = samples.collect(&view) => match never {},
+                // Resolves with an error when the `Admin` is dropped.
+                _ = stopped => {}
+            }
+        };
+        thread::Builder::new()
+            .name("admin".into())
+            .spawn(move || runtime.block_on(serve))?;
+        Ok(Self {
+            _running: running,
+            ended,
+        })
+    }
+
+    /// Waits until the endpoint fails, which only a defect in it brings about. Without the
+    /// endpoint, probes of health get no answer, and an orchestrator would kill the process with no
+    /// reason in the log.
+    pub async fn failed(&mut self) {
+        // Resolves with an error when the thread has ended.
+        let _ = (&mut self.ended).await;
+    }
+}

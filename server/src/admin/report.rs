@@ -1,0 +1,175 @@
+//! The state of this node at one moment, made for one request.
+//!
+//! The coordinator's task and the core of Raft are asked anew each time, and each has a bounded
+//! time to answer. One that does not answer is stuck, so what it published before is not believed.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use engine::coordinator::Inspection;
+use engine::lock_table::{Listing, Summary};
+use raft::Node;
+use raft::node::{Metrics, Notice, Overview};
+use support::admission::ConnectionSlots;
+use support::reloadable::Reloadable;
+use tokio::time::{sleep, timeout};
+use wire::{Key, Token};
+
+use crate::driver::{DriverReport, KeyUsage};
+use crate::reload::ReloadStatus;
+use crate::sessions::ServerView;
+
+/// How long the coordinator's task and the core of Raft may take to answer. Probes of health
+/// usually wait for a second, and must get an answer within it.
+const ANSWER_TIMEOUT: Duration = Duration::from_millis(800);
+
+/// How long the coordinator's task may take before the process counts as dead. It is longer,
+/// because a machine that is merely starved is no reason to kill the process.
+const LIVENESS_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How long the release of a lock by an operator may take: a commit, on a slow disk.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The time between two looks at a lock that is being released.
+const RELEASE_CHECK_INTERVAL: Duration = Duration::from_millis(10);
+
+/// The parts of this node that reports are made of.
+pub(super) struct NodeView {
+    /// `None` in single mode.
+    pub(super) node: Option<Arc<Node>>,
+    pub(super) server: ServerView,
+    /// This node's client address.
+    pub(super) address: String,
+    /// The connection slots of the admin endpoint.
+    pub(super) slots: ConnectionSlots,
+    /// The state of the files with secrets and certificates.
+    pub(super) files: Reloadable<ReloadStatus>,
+}
+
+/// The state of this node at one moment.
+pub(super) struct NodeReport {
+    /// The answer of the coordinator's task; `None` if there was none in time.
+    pub(super) driver: Option<DriverReport>,
+    /// `None` in single mode.
+    pub(super) raft: Option<RaftReport>,
+    /// This node's client address.
+    pub(super) address: String,
+    /// Open client connections.
+    pub(super) connections: usize,
+    /// Most client connections.
+    pub(super) connections_max: usize,
+    /// The hash of the identities file, if there is one.
+    pub(super) identities_hash: Option<String>,
+    /// Connections to the admin endpoint that were evicted.
+    pub(super) admin_evicted: u64,
+    /// True once a planned stop has begun.
+    pub(super) stopping: bool,
+}
+
+/// The state of this node as a part of its cluster.
+pub(super) struct RaftReport {
+    /// True if the core of Raft answers.
+    pub(super) responds: bool,
+    pub(super) overview: Overview,
+    pub(super) metrics: Metrics,
+    pub(super) notices: Vec<Notice>,
+}
+
+impl NodeReport {
+    /// Returns true if this node serves requests.
+    pub(super) fn active(&self) -> bool {
+        self.driver.as_ref().is_some_and(|driver| driver.active)
+    }
+
+    /// Returns the lock table, as far as it is known.
+    pub(super) fn table(&self) -> Summary {
+        // A node of a cluster knows it even if the coordinator's task does not answer.
+        let of_raft = self.raft.as_ref().map(|raft| raft.overview.progress.table);
+        let table = of_raft.or(self.driver.as_ref().map(|driver| driver.table));
+        table.unwrap_or_default()
+    }
+}
+
+impl NodeView {
+    /// Reports the state of this node. Takes at most [`ANSWER_TIMEOUT`].
+    pub(super) async fn report(&self) -> NodeReport {
+        let driver = timeout(ANSWER_TIMEOUT, self.server.driver().report());
+        let (driver, raft) = tokio::join!(driver, self.raft_report());
+        NodeReport {
+            driver: driver.ok().flatten(),
+            raft,
+            address: self.address.clone(),
+            connections: self.server.connections(),
+            connections_max: self.server.connections_max(),
+            identities_hash: self.server.identities().get().hash().map(str::to_owned),
+            admin_evicted: self.slots.evicted(),
+            stopping: self.server.is_stopping(),
+        }
+    }
+
+    async fn raft_report(&self) -> Option<RaftReport> {
+        let node = self.node.as_ref()?;
+        let responds = timeout(ANSWER_TIMEOUT, node.responds()).await;
+        Some(RaftReport {
+            responds: responds.unwrap_or(false),
+            overview: node.overview(),
+            metrics: node.metrics(),
+            notices: node.notices(),
+        })
+    }
+
+    /// Returns true if the coordinator's task answers at all.
+    pub(super) async fn is_live(&self) -> bool {
+        let report = timeout(LIVENESS_TIMEOUT, self.server.driver().report()).await;
+        report.is_ok_and(|report| report.is_some())
+    }
+
+    /// Returns the keys that are in demand; `None` if there is no answer in time.
+    pub(super) async fn key_usage(&self, queues_max: usize) -> Option<KeyUsage> {
+        let usage = self.server.driver().key_usage(queues_max);
+        timeout(ANSWER_TIMEOUT, usage).await.ok().flatten()
+    }
+
+    /// Lists the first `count_max` held locks whose keys begin with `prefix`, with the holder and
+    /// the queue of each. Returns `None` if there is no answer in time.
+    pub(super) async fn locks(
+        &self,
+        prefix: String,
+        count_max: usize,
+    ) -> Option<(Listing, Vec<Inspection>)> {
+        let driver = self.server.driver();
+        let both = async {
+            let listing = driver.locks(prefix, count_max).await?;
+            let locks = listing.locks.iter().map(|listed| listed.lock.clone());
+            let inspections = driver.inspect(locks.collect()).await?;
+            Some((listing, inspections))
+        };
+        timeout(ANSWER_TIMEOUT, both).await.ok().flatten()
+    }
+
+    /// Returns the token under which `key` is held: `Some(None)` if it is free, `None` if there is
+    /// no answer in time.
+    pub(super) async fn current_token(&self, key: &Key) -> Option<Option<Token>> {
+        // In order of key it comes before all that begin with it.
+        let (listing, _) = self.locks(key.as_str().to_owned(), 1).await?;
+        let first = listing
+            .locks
+            .first()
+            .filter(|listed| listed.lock.key == *key);
+        Some(first.map(|listed| listed.lock.grant.token))
+    }
+
+    /// Releases the grant `token` of `key`. Returns false if that is not seen to be done in time.
+    pub(super) async fn release(&self, key: &Key, token: Token) -> bool {
+        let done = async {
+            self.server.driver().release(key.clone(), token).await?;
+            while self.current_token(key).await? == Some(token) {
+                sleep(RELEASE_CHECK_INTERVAL).await;
+            }
+            Some(())
+        };
+        timeout(RELEASE_TIMEOUT, done)
+            .await
+            .is_ok_and(|done| done.is_some())
+    }
+}

@@ -1,0 +1,14 @@
+//! A running node, without a command line or a terminal. [`start`] is the one module that names
+//! every part.
+
+pub mod admin;
+pub mod config;
+pub mod driver;
+pub mod escape;
+pub mod identities;
+pub mod input;
+pub mod logging;
+pub mod reload;
+pub mod sessions;
+pub mod start;
+mod warnings;
