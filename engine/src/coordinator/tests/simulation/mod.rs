@@ -13,8 +13,7 @@
 //!
 //! A life that fails is made shorter, step by step, as long as it still fails. What is left is
 //! printed as a golden script: put it into `testscripts/coordinator` and mend the fault.
-//! `docs/internals/TESTING.md` says how to let it run for longer, and which faults it is known to
-//! find.
+//! `docs/internals/TESTING.md` says how to let it run for longer.
 
 mod exhaustive;
 mod life;
