@@ -67,6 +67,6 @@ class Recipes(ServerTest):
     def test_two_hosts_do_each_batch_of_a_long_job_once(self):
         self.script("all-done.sh", 'touch runs; [ "$(wc -l <runs)" -ge 6 ]')
         self.script("next-batch.sh", f"set -e; mkdir alone; ./all-done.sh || {JOB}; rmdir alone")
-        hosts = [self.start(block("guide/RECIPES.md", "Jobs longer than 250 s")) for _ in range(2)]
+        hosts = [self.start(block("guide/RECIPES.md", "Jobs in batches")) for _ in range(2)]
         self.assertEqual([host.wait(PATIENCE) for host in hosts], [0, 0])
         self.assertEqual(self.runs(), [1, 2, 3, 4, 5, 6])
