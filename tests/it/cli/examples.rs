@@ -117,11 +117,6 @@ const EXAMPLES: &[(&str, &str, Trial)] = &[
         },
     ),
     (
-        "README.md",
-        "cargo run --release -- serve",
-        Trial::Elsewhere("every test with a single server"),
-    ),
-    (
         "docs/reference/CLI.md",
         "ticketing lock --wait 0 --lease 120 --hold-at-least",
         Trial::Run {
