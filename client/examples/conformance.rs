@@ -6,11 +6,16 @@
 
 use std::collections::BTreeMap;
 use std::io::{self, BufRead as _};
+use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use ticketing_client::{Client, Error, ReleaseOutcome, Token};
-use tokio::sync::{mpsc, oneshot};
+use ticketing_client::{Acquire, Client, Error, Holder, ReleaseOutcome, Ticket, Token};
+use tokio::sync::mpsc::{self, UnboundedReceiver};
+use tokio::task::JoinSet;
+
+/// The later instructions for one call: the values of `do`.
+type Orders = UnboundedReceiver<Value>;
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -27,56 +32,135 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
             let _ = sender.send(instruction);
         }
     });
-    // For each call the sender that ends its waiting or its holding.
     let mut calls = BTreeMap::new();
     while let Some(instruction) = instructions.recv().await {
         let call = instruction["call"].as_str().expect("its name").to_owned();
-        if instruction["do"] == "acquire" {
-            let (sender, end) = oneshot::channel();
-            tokio::spawn(acquire(client.clone(), call.clone(), instruction, end));
-            calls.insert(call, sender);
-        } else if instruction["do"] == "release_token" {
-            tokio::spawn(release_token(client.clone(), call, instruction));
-        } else if let Some(end) = calls.remove(&call) {
-            // A call that has ended by itself needs no end.
-            let _ = end.send(());
-        }
+        let (sender, orders) = mpsc::unbounded_channel();
+        let (client, name) = (client.clone(), call.clone());
+        match instruction["do"].as_str().expect("a verb") {
+            "acquire" => tokio::spawn(acquire(client, name, instruction, orders)),
+            "acquire_all" => tokio::spawn(acquire_all(client, name, instruction, orders)),
+            "watch" => tokio::spawn(watch(client, name, instruction, orders)),
+            "release_token" => tokio::spawn(release_token(client, name, instruction)),
+            _ => {
+                // A call that has ended by itself needs no more instructions.
+                let send = |call: &mpsc::UnboundedSender<_>| call.send(instruction["do"].clone());
+                let _ = calls.get(&call).map(send);
+                continue;
+            }
+        };
+        calls.insert(call, sender);
     }
     client.close().await;
     Ok(())
 }
 
-/// Acquires a lock and holds it until it is told to end that, or until the lease is over.
-async fn acquire(client: Client, call: String, instruction: Value, mut end: oneshot::Receiver<()>) {
-    let seconds = |name: &str| Duration::from_secs(instruction[name].as_u64().expect("a number"));
-    let key = instruction["key"].as_str().expect("a key");
-    let mut asked = client
-        .lock(key, Duration::ZERO)
-        .wait(seconds("wait_s"))
-        .lease(seconds("lease_s"));
+/// Sets the options that an instruction names.
+fn configure<Held>(mut request: Acquire<Held>, instruction: &Value) -> Acquire<Held> {
+    let seconds = |name: &str| instruction[name].as_u64().map(Duration::from_secs);
+    request = request.lease(seconds("lease_s").expect("a lease"));
+    request = match seconds("wait_s") {
+        Some(wait) => request.wait(wait),
+        None => request.wait_forever(),
+    };
     if instruction["await_answer"] == true {
-        asked = asked.await_answer();
+        request = request.await_answer();
     }
+    if instruction["retry"] == true {
+        request = request.ask_again(|| ());
+    }
+    if instruction["renew"] == true {
+        request = request.renew();
+    }
+    if let Some(max_hold) = seconds("max_hold_s") {
+        request = request.max_hold(max_hold);
+    }
+    let request = request.label(instruction["label"].as_str().unwrap_or_default());
+    request.permits(instruction["limit"].as_u64().unwrap_or(1) as usize)
+}
+
+/// Acquires a lock and follows the instructions for it until it is told to release it.
+async fn acquire(client: Client, call: String, instruction: Value, mut orders: Orders) {
+    let key = instruction["key"].as_str().expect("a key");
     let acquired = tokio::select! {
-        _ = &mut end => return report(&call, "cancelled", json!({})),
-        acquired = asked => acquired,
+        _ = orders.recv() => return report(&call, "cancelled", json!({})),
+        acquired = configure(client.lock(key, Duration::ZERO), &instruction) => acquired,
     };
     let ticket = match acquired {
-        Ok(ticket) => ticket,
+        Ok(ticket) => Arc::new(ticket),
         Err(error) => return report_error(&client, &call, &error),
     };
-    report(
-        &call,
-        "granted",
-        json!({
-            "token": ticket.token().to_string(),
-            "remaining_ms": ticket.remaining().as_millis() as u64,
-        }),
-    );
-    tokio::select! {
-        () = ticket.lease_over() => report(&call, "lost", json!({})),
-        Ok(()) = end => report_release(&client, &call, ticket.release().await),
+    let mut granted = remaining(ticket.remaining());
+    granted["token"] = ticket.token().to_string().into();
+    report(&call, "granted", granted);
+    let (mut renewals, mut is_lost) = (JoinSet::new(), false);
+    loop {
+        tokio::select! {
+            biased;
+            _ = ticket.lost(), if !is_lost => {
+                is_lost = true;
+                report(&call, "lost", json!({}));
+            }
+            order = orders.recv() => match order.as_ref().and_then(Value::as_str) {
+                Some("remaining") => report(&call, "remaining", remaining(ticket.remaining())),
+                Some("renew") => drop(renewals.spawn(renew(call.clone(), ticket.clone()))),
+                Some(_) if !is_lost => break,
+                _ => return,
+            }
+        }
     }
+    renewals.shutdown().await;
+    let ticket = Arc::into_inner(ticket).expect("the renewals have ended");
+    report_release(&client, &call, ticket.release().await);
+}
+
+async fn renew(call: String, ticket: Arc<Ticket>) {
+    match ticket.renew().await {
+        Ok(left) => report(&call, "renewed", remaining(left)),
+        Err(_) => report(&call, "not_renewed", json!({})),
+    }
+}
+
+async fn acquire_all(client: Client, call: String, instruction: Value, mut orders: Orders) {
+    let keys = instruction["keys"].as_array().expect("a list");
+    let keys = keys.iter().map(|key| key.as_str().expect("a key"));
+    let request = configure(client.lock_all(keys, Duration::ZERO), &instruction);
+    let acquired = tokio::select! {
+        _ = orders.recv() => return report(&call, "cancelled", json!({})),
+        acquired = request => acquired,
+    };
+    let tickets = match acquired {
+        Ok(tickets) => tickets,
+        Err(error) => return report_error(&client, &call, &error),
+    };
+    let mut granted = remaining(tickets.remaining());
+    for ticket in tickets.iter() {
+        granted["tokens"][ticket.key().as_str()] = ticket.token().to_string().into();
+    }
+    report(&call, "granted", granted);
+    tokio::select! {
+        _ = tickets.lost() => report(&call, "lost", json!({})),
+        Some(_) = orders.recv() => report_release(&client, &call, tickets.release().await),
+    }
+}
+
+async fn watch(client: Client, call: String, instruction: Value, mut orders: Orders) {
+    let mut watch = client.watch(instruction["key"].as_str().expect("a key"));
+    loop {
+        let holders = tokio::select! {
+            _ = orders.recv() => return report(&call, "cancelled", json!({})),
+            holders = watch.next() => holders,
+        };
+        let describe = |holder: Holder| json!({ "token": holder.token.to_string(), "label": holder.label.as_str() });
+        match holders.map(|holders| Value::from_iter(holders.into_iter().map(describe))) {
+            Ok(holders) => report(&call, "holders", json!({ "holders": holders })),
+            Err(error) => return report_error(&client, &call, &error),
+        }
+    }
+}
+
+fn remaining(remaining: Duration) -> Value {
+    json!({ "remaining_ms": remaining.as_millis() as u64 })
 }
 
 async fn release_token(client: Client, call: String, instruction: Value) {
@@ -99,6 +183,8 @@ fn report_error(client: &Client, call: &str, error: &Error) {
     let outcome = match error {
         Error::Timeout => "timed_out",
         Error::Busy => "busy",
+        Error::Forbidden => "forbidden",
+        Error::Unsupported => "old_server",
         error if error.is_definitive() => "refused",
         _ => "indeterminate",
     };

@@ -16,6 +16,9 @@
 //!   released, a refusal ends the request. If neither comes in time, the session is closed, which
 //!   removes the request from the server's queue. As long as other calls wait on the session, that
 //!   is only done when the request's own wait is over and the server still says nothing.
+//! - A request under a claim whose caller retries ([`AcquireState::Replaceable`]) is cancelled as
+//!   soon as another node leads. The caller then sends a higher attempt, which is another request.
+//!   A grant under a claim is never released by its token, but left to [`crate::claim`].
 //!
 //! At any time one task changes a request (its session's, or the one that has the dispatcher's
 //! lock), so no two events meet. The caller takes the last step: [`check_grant`] judges an answer
@@ -34,6 +37,8 @@ pub(crate) enum AcquireState {
     Unsent,
     /// A byte may have been sent, and its caller waits.
     MaybeSent,
+    /// As [`Self::MaybeSent`], but under a claim, and its caller retries.
+    Replaceable,
     /// A byte may have been sent. The deadline has passed, and the caller waits for a refusal.
     Late,
     /// A byte may have been sent, and no caller waits any more.
@@ -55,6 +60,12 @@ pub(crate) enum AcquireEvent {
     TimedOut,
     /// The server is at a limit.
     Busy,
+    /// The identity may not make this request.
+    Forbidden,
+    /// The server says that a higher attempt or a withdrawal has overtaken it.
+    Overtaken,
+    /// Another node leads now.
+    LeaderChanged,
     /// The server refused the session with all that is unanswered on it.
     SessionRefused,
     /// The server refused the auth token, and so all that was sent behind it.
@@ -70,6 +81,7 @@ pub(crate) enum AcquireFailure {
     /// No server that leads took it in time.
     Unserved,
     Busy,
+    Forbidden,
     Indeterminate,
     Auth,
     Closed,
@@ -81,6 +93,7 @@ impl From<AcquireFailure> for Error {
             AcquireFailure::Timeout => Self::Timeout,
             AcquireFailure::Unserved => Self::NoLeader,
             AcquireFailure::Busy => Self::Busy,
+            AcquireFailure::Forbidden => Self::Forbidden,
             AcquireFailure::Indeterminate => Self::Indeterminate,
             AcquireFailure::Auth => Self::Auth,
             AcquireFailure::Closed => Self::Closed,
@@ -95,6 +108,8 @@ pub(crate) enum AcquireAction {
     Fail(AcquireFailure),
     /// The request ends, and no caller waits for it.
     Forget,
+    /// Nothing changes.
+    Keep,
     /// The caller waits for a refusal for one round trip more.
     AwaitRefusal,
     /// The caller, if one waits, gets `Indeterminate`. The answer is awaited a little longer.
@@ -123,28 +138,35 @@ pub(crate) fn react(state: AcquireState, event: AcquireEvent) -> AcquireAction {
         (Unsent, CallerDropped) => Forget,
         (Unsent, Closing) => Fail(AcquireFailure::Closed),
         (Unsent, Granted) => ReleaseGrant,
-        (Unsent, TimedOut | Busy) => ProtocolError,
-        (Unsent, SessionRefused | AuthRefused | SessionLost) => Reroute,
+        (Unsent, TimedOut | Busy | Forbidden | Overtaken) => ProtocolError,
+        (Unsent, LeaderChanged | SessionRefused | AuthRefused | SessionLost) => Reroute,
 
-        (MaybeSent, Deadline) => AwaitRefusal,
-        (MaybeSent, Granted) => Deliver,
-        (MaybeSent, SessionRefused) => Reroute,
+        (Replaceable, LeaderChanged) => Cancel,
+        (MaybeSent | Late | Cancelled, LeaderChanged) => Keep,
+
+        (MaybeSent | Replaceable, Deadline) => AwaitRefusal,
+        (MaybeSent | Replaceable, Granted) => Deliver,
+        (MaybeSent | Replaceable, SessionRefused) => Reroute,
 
         (Late, Deadline) => Cancel,
         (Late, Granted) => ReleaseGrant,
         (Late, SessionRefused) => Fail(AcquireFailure::Unserved),
 
-        (MaybeSent | Late, CallerDropped | Closing) => Cancel,
-        (MaybeSent | Late, TimedOut) => Fail(AcquireFailure::Timeout),
-        (MaybeSent | Late, Busy) => Fail(AcquireFailure::Busy),
-        (MaybeSent | Late, AuthRefused) => Fail(AcquireFailure::Auth),
-        (MaybeSent | Late, SessionLost) => Fail(AcquireFailure::Indeterminate),
+        (MaybeSent | Replaceable | Late, CallerDropped | Closing) => Cancel,
+        (MaybeSent | Replaceable | Late, TimedOut) => Fail(AcquireFailure::Timeout),
+        (MaybeSent | Replaceable | Late, Busy) => Fail(AcquireFailure::Busy),
+        (MaybeSent | Replaceable | Late, Forbidden) => Fail(AcquireFailure::Forbidden),
+        // This client overtakes only requests that it has cancelled.
+        (MaybeSent | Replaceable | Late, Overtaken) => ProtocolError,
+        (MaybeSent | Replaceable | Late, AuthRefused) => Fail(AcquireFailure::Auth),
+        (MaybeSent | Replaceable | Late, SessionLost) => Fail(AcquireFailure::Indeterminate),
 
         (Cancelled, Deadline) => CloseSession,
         // It is cancelled already; its deadline stays.
         (Cancelled, CallerDropped | Closing) => Cancel,
         (Cancelled, Granted) => ReleaseGrant,
-        (Cancelled, TimedOut | Busy | SessionRefused | AuthRefused | SessionLost) => Forget,
+        (Cancelled, TimedOut | Busy | Forbidden | Overtaken) => Forget,
+        (Cancelled, SessionRefused | AuthRefused | SessionLost) => Forget,
     }
 }
 
@@ -172,14 +194,17 @@ mod tests {
     use super::AcquireState::*;
     use super::*;
 
-    const STATES: [AcquireState; 4] = [Unsent, MaybeSent, Late, Cancelled];
-    const EVENTS: [AcquireEvent; 9] = [
+    const STATES: [AcquireState; 5] = [Unsent, MaybeSent, Replaceable, Late, Cancelled];
+    const EVENTS: [AcquireEvent; 12] = [
         Deadline,
         CallerDropped,
         Closing,
         Granted,
         TimedOut,
         Busy,
+        Forbidden,
+        Overtaken,
+        LeaderChanged,
         SessionRefused,
         AuthRefused,
         SessionLost,
@@ -199,7 +224,10 @@ mod tests {
     #[test]
     fn what_may_have_been_sent_is_sent_again_only_after_a_refusal() {
         let again = pairs(|state, _, action| action == Reroute && state != Unsent);
-        assert_eq!(again, [(MaybeSent, SessionRefused)]);
+        assert_eq!(
+            again,
+            [(MaybeSent, SessionRefused), (Replaceable, SessionRefused)]
+        );
     }
 
     #[test]
@@ -213,9 +241,15 @@ mod tests {
             [
                 (MaybeSent, TimedOut),
                 (MaybeSent, Busy),
+                (MaybeSent, Forbidden),
                 (MaybeSent, AuthRefused),
+                (Replaceable, TimedOut),
+                (Replaceable, Busy),
+                (Replaceable, Forbidden),
+                (Replaceable, AuthRefused),
                 (Late, TimedOut),
                 (Late, Busy),
+                (Late, Forbidden),
                 (Late, SessionRefused),
                 (Late, AuthRefused),
             ]
@@ -226,7 +260,7 @@ mod tests {
     fn every_grant_is_delivered_or_released() {
         for state in STATES {
             let taken = match state {
-                MaybeSent => Deliver,
+                MaybeSent | Replaceable => Deliver,
                 Unsent | Late | Cancelled => ReleaseGrant,
             };
             assert_eq!(react(state, Granted), taken);

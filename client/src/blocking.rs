@@ -32,10 +32,11 @@ use std::time::Duration;
 
 use tokio::runtime::{self, Runtime};
 use tokio::task::consume_budget;
+use wire::level2::{Claim, Holder};
 use wire::{Key, Token};
 
-use crate::acquire::release_after_work;
-use crate::{ClientBuilder, Error, ReleaseOutcome};
+use crate::acquire::{release_after_work, release_all_after_work};
+use crate::{BusyCause, ClientBuilder, Error, Loss, ReleaseOutcome};
 
 #[doc(hidden)]
 #[allow(deprecated)]
@@ -56,11 +57,8 @@ impl SharedRuntime {
         runtime.block_on(future)
     }
 
-    fn wait(&self, future: impl Future<Output = ()>) -> Result<(), Error> {
-        self.run(async {
-            future.await;
-            Ok(())
-        })
+    fn wait<T>(&self, future: impl Future<Output = T>) -> Result<T, Error> {
+        self.run(async { Ok(future.await) })
     }
 }
 
@@ -263,6 +261,169 @@ impl Client {
         })
     }
 
+    /// See [`crate::Client::lock_all`].
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use std::time::Duration;
+    /// # use ticketing_client::{Error, blocking::*};
+    /// # fn example(client: Client) -> Result<(), Error> {
+    /// let request = client.lock_all(["account-1", "account-2"], Duration::from_secs(10));
+    /// let tickets = request.acquire()?;
+    /// # Ok(()) }
+    /// ```
+    pub fn lock_all(
+        &self,
+        keys: impl IntoIterator<Item = impl TryInto<Key, Error: Display>>,
+        budget: Duration,
+    ) -> Acquire<crate::Tickets> {
+        Acquire {
+            request: self.client.lock_all(keys, budget),
+            runtime: Arc::clone(&self.runtime),
+        }
+    }
+
+    /// See [`crate::Client::elect`].
+    ///
+    /// # Errors
+    ///
+    /// Those of the asynchronous function.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use std::time::Duration;
+    /// # use ticketing_client::{Error, blocking::*};
+    /// # fn example(client: Client) -> Result<(), Error> {
+    /// let (lease, notice) = (Duration::from_secs(15), Duration::from_secs(3));
+    /// let leadership = client.elect("scheduler", "10.0.0.7:8080", lease, notice)?;
+    /// # Ok(()) }
+    /// ```
+    pub fn elect(
+        &self,
+        key: impl TryInto<Key, Error: Display>,
+        label: impl Into<String>,
+        lease: Duration,
+        notice: Duration,
+    ) -> Result<Leadership, Error> {
+        let elected = self.client.elect(key, label, lease, notice);
+        Ok(Leadership {
+            leadership: self.runtime.run(elected)?,
+            runtime: Arc::clone(&self.runtime),
+        })
+    }
+
+    /// See [`crate::Client::leader`].
+    ///
+    /// # Errors
+    ///
+    /// Those of the asynchronous function.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use ticketing_client::{Error, blocking::*};
+    /// # fn example(client: Client) -> Result<(), Error> {
+    /// println!("{:?} leads", client.leader("scheduler")?);
+    /// # Ok(()) }
+    /// ```
+    pub fn leader(&self, key: impl TryInto<Key, Error: Display>) -> Result<Option<Holder>, Error> {
+        self.runtime.run(self.client.leader(key))
+    }
+
+    /// See [`crate::Client::leaders`].
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use ticketing_client::{Error, blocking::*};
+    /// # fn example(client: Client) -> Result<(), Error> {
+    /// let mut leaders = client.leaders("scheduler");
+    /// # Ok(()) }
+    /// ```
+    pub fn leaders(&self, key: impl TryInto<Key, Error: Display>) -> Leaders {
+        Leaders {
+            leaders: self.client.leaders(key),
+            runtime: Arc::clone(&self.runtime),
+        }
+    }
+
+    /// See [`crate::Client::holders`].
+    ///
+    /// # Errors
+    ///
+    /// Those of the asynchronous function.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use ticketing_client::{Error, blocking::*};
+    /// # fn example(client: Client) -> Result<(), Error> {
+    /// println!("held by {:?}", client.holders("order-1")?);
+    /// # Ok(()) }
+    /// ```
+    pub fn holders(&self, key: impl TryInto<Key, Error: Display>) -> Result<Vec<Holder>, Error> {
+        self.runtime.run(self.client.holders(key))
+    }
+
+    /// See [`crate::Client::watch`].
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use ticketing_client::{Error, blocking::*};
+    /// # fn example(client: Client) -> Result<(), Error> {
+    /// let mut watch = client.watch("order-1");
+    /// # Ok(()) }
+    /// ```
+    pub fn watch(&self, key: impl TryInto<Key, Error: Display>) -> Watch {
+        Watch {
+            watch: self.client.watch(key),
+            runtime: Arc::clone(&self.runtime),
+        }
+    }
+
+    /// See [`crate::Client::renew`].
+    ///
+    /// # Errors
+    ///
+    /// Those of the asynchronous function.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use std::time::Duration;
+    /// # use ticketing_client::{Claim, Error, Token, blocking::*};
+    /// # fn example(client: Client, claim: Claim) -> Result<(), Error> {
+    /// let remaining = client.renew("order-1", Token::new(42), claim, Duration::from_secs(30))?;
+    /// # Ok(()) }
+    /// ```
+    pub fn renew(
+        &self,
+        key: impl TryInto<Key, Error: Display>,
+        token: Token,
+        claim: Claim,
+        lease: Duration,
+    ) -> Result<Duration, Error> {
+        self.runtime
+            .run(self.client.renew(key, token, claim, lease))
+    }
+
+    /// See [`crate::Client::busy_cause`].
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use ticketing_client::{Error, blocking::*};
+    /// # fn example(client: Client) -> Result<(), Error> {
+    /// let cause = client.busy_cause();
+    /// # Ok(()) }
+    /// ```
+    pub fn busy_cause(&self) -> Option<BusyCause> {
+        self.client.busy_cause()
+    }
+
     /// See [`crate::Client::release`].
     ///
     /// # Errors
@@ -356,14 +517,24 @@ impl Client {
 }
 
 /// A request for a lock, see [`crate::Acquire`].
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 #[must_use = "nothing is sent before `acquire` or `run` is called"]
-pub struct Acquire {
-    request: crate::Acquire,
+pub struct Acquire<Held = crate::Ticket> {
+    request: crate::Acquire<Held>,
     runtime: Arc<SharedRuntime>,
 }
 
-impl Acquire {
+// Not derived, which would require `Held: Clone`.
+impl<Held> Clone for Acquire<Held> {
+    fn clone(&self) -> Self {
+        Self {
+            request: self.request.clone(),
+            runtime: Arc::clone(&self.runtime),
+        }
+    }
+}
+
+impl<Held> Acquire<Held> {
     /// See [`crate::Acquire::wait`].
     ///
     /// # Examples
@@ -432,6 +603,110 @@ impl Acquire {
         self
     }
 
+    /// See [`crate::Acquire::wait_forever`].
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use std::time::Duration;
+    /// # use ticketing_client::{Error, blocking::*};
+    /// # fn example(client: Client) -> Result<(), Error> {
+    /// let request = client.lock("order-1", Duration::from_secs(10));
+    /// let ticket = request.wait_forever().acquire()?;
+    /// # Ok(()) }
+    /// ```
+    pub fn wait_forever(mut self) -> Self {
+        self.request = self.request.wait_forever();
+        self
+    }
+
+    /// See [`crate::Acquire::label`].
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use std::time::Duration;
+    /// # use ticketing_client::{Error, blocking::*};
+    /// # fn example(client: Client) -> Result<(), Error> {
+    /// let request = client.lock("order-1", Duration::from_secs(10));
+    /// let ticket = request.label("worker-3").acquire()?;
+    /// # Ok(()) }
+    /// ```
+    pub fn label(mut self, label: impl Into<String>) -> Self {
+        self.request = self.request.label(label);
+        self
+    }
+
+    /// See [`crate::Acquire::renew`].
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use std::time::Duration;
+    /// # use ticketing_client::{Error, blocking::*};
+    /// # fn example(client: Client) -> Result<(), Error> {
+    /// let request = client.lock("order-1", Duration::from_secs(10));
+    /// let ticket = request.renew().acquire()?;
+    /// # Ok(()) }
+    /// ```
+    pub fn renew(mut self) -> Self {
+        self.request = self.request.renew();
+        self
+    }
+
+    /// See [`crate::Acquire::max_hold`].
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use std::time::Duration;
+    /// # use ticketing_client::{Error, blocking::*};
+    /// # fn example(client: Client) -> Result<(), Error> {
+    /// let request = client.lock("order-1", Duration::from_secs(10));
+    /// let ticket = request.max_hold(Duration::from_secs(3600)).acquire()?;
+    /// # Ok(()) }
+    /// ```
+    pub fn max_hold(mut self, max_hold: Duration) -> Self {
+        self.request = self.request.max_hold(max_hold);
+        self
+    }
+
+    /// See [`crate::Acquire::shared`].
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use std::time::Duration;
+    /// # use ticketing_client::{Error, blocking::*};
+    /// # fn example(client: Client) -> Result<(), Error> {
+    /// let request = client.lock("order-1", Duration::from_secs(10));
+    /// let ticket = request.shared().acquire()?;
+    /// # Ok(()) }
+    /// ```
+    pub fn shared(mut self) -> Self {
+        self.request = self.request.shared();
+        self
+    }
+
+    /// See [`crate::Acquire::permits`].
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use std::time::Duration;
+    /// # use ticketing_client::{Error, blocking::*};
+    /// # fn example(client: Client) -> Result<(), Error> {
+    /// let request = client.lock("order-1", Duration::from_secs(10));
+    /// let ticket = request.permits(4).acquire()?;
+    /// # Ok(()) }
+    /// ```
+    pub fn permits(mut self, permits: usize) -> Self {
+        self.request = self.request.permits(permits);
+        self
+    }
+}
+
+impl Acquire {
     /// Sends the request and waits for the lock.
     ///
     /// # Errors
@@ -480,6 +755,54 @@ impl Acquire {
     }
 }
 
+impl Acquire<crate::Tickets> {
+    /// Sends the request and waits for all locks.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`crate::Acquire`].
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use std::time::Duration;
+    /// # use ticketing_client::{Error, blocking::*};
+    /// # fn example(client: Client) -> Result<(), Error> {
+    /// let request = client.lock_all(["account-1", "account-2"], Duration::from_secs(10));
+    /// let tickets = request.acquire()?;
+    /// # Ok(()) }
+    /// ```
+    pub fn acquire(self) -> Result<Tickets, Error> {
+        Ok(Tickets {
+            tickets: self.runtime.run(self.request.into_future())?,
+            runtime: self.runtime,
+        })
+    }
+
+    /// Asks for all locks, does `work` under them, and releases them.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`Acquire::run`].
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use std::time::Duration;
+    /// # use ticketing_client::{Error, blocking::*};
+    /// # fn example(client: Client) -> Result<(), Error> {
+    /// let request = client.lock_all(["account-1", "account-2"], Duration::from_secs(10));
+    /// request.run(|tickets| println!("moving money under {tickets:?}"))?;
+    /// # Ok(()) }
+    /// ```
+    pub fn run<T>(self, work: impl FnOnce(&Tickets) -> T) -> Result<T, Error> {
+        let held = self.acquire()?;
+        let done = work(&held);
+        held.runtime.run(release_all_after_work(held.tickets))?;
+        Ok(done)
+    }
+}
+
 /// A lock that this client holds. It has the functions of [`crate::Ticket`], too.
 #[derive(Debug)]
 #[must_use = "dropping a ticket releases the lock"]
@@ -507,6 +830,62 @@ impl Ticket {
     /// ```
     pub fn lease_over(&self) -> Result<(), Error> {
         self.runtime.wait(self.ticket.lease_over())
+    }
+
+    /// Blocks until a lock is lost, see [`crate::Ticket::lost`].
+    ///
+    /// # Errors
+    ///
+    /// [`Error::InvalidInput`] if this is called by asynchronous code.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use ticketing_client::{Error, blocking::*};
+    /// # fn example(ticket: Ticket) -> Result<(), Error> {
+    /// eprintln!("stopping: {}", ticket.lost()?);
+    /// # Ok(()) }
+    /// ```
+    pub fn lost(&self) -> Result<Loss, Error> {
+        self.runtime.wait(self.ticket.lost())
+    }
+
+    /// See [`crate::Ticket::renew`].
+    ///
+    /// # Errors
+    ///
+    /// Those of the asynchronous function.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use ticketing_client::{Error, blocking::*};
+    /// # fn example(ticket: Ticket) -> Result<(), Error> {
+    /// let remaining = ticket.renew()?;
+    /// # Ok(()) }
+    /// ```
+    pub fn renew(&self) -> Result<Duration, Error> {
+        self.runtime.run(self.ticket.renew())
+    }
+
+    /// Blocks until the next renewal, see [`crate::Ticket::renewed`].
+    ///
+    /// # Errors
+    ///
+    /// [`Error::LockLost`] if a lock is lost first, and [`Error::InvalidInput`] if this is called
+    /// by asynchronous code.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use ticketing_client::{Error, blocking::*};
+    /// # fn example(ticket: Ticket) -> Result<(), Error> {
+    /// ticket.renewed()?;
+    /// # Ok(()) }
+    /// ```
+    pub fn renewed(&self) -> Result<(), Error> {
+        self.runtime
+            .run(unless_lost(self.ticket.renewed(), self.ticket.lost()))
     }
 
     /// See [`crate::Ticket::release`].
@@ -552,7 +931,125 @@ impl Deref for Ticket {
     }
 }
 
-/// The right to lead for at most 250 s. It has the functions of [`crate::Leadership`], too.
+/// Several locks that this client holds. It has the functions of [`crate::Tickets`], too.
+#[derive(Debug)]
+#[must_use = "dropping the tickets releases the locks"]
+pub struct Tickets {
+    tickets: crate::Tickets,
+    runtime: Arc<SharedRuntime>,
+}
+
+impl Tickets {
+    /// Blocks until a lock is lost, see [`crate::Tickets::lost`].
+    ///
+    /// # Errors
+    ///
+    /// [`Error::InvalidInput`] if this is called by asynchronous code.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use ticketing_client::{Error, blocking::*};
+    /// # fn example(tickets: Tickets) -> Result<(), Error> {
+    /// eprintln!("stopping: {}", tickets.lost()?);
+    /// # Ok(()) }
+    /// ```
+    pub fn lost(&self) -> Result<Loss, Error> {
+        self.runtime.wait(self.tickets.lost())
+    }
+
+    /// See [`crate::Tickets::renew`].
+    ///
+    /// # Errors
+    ///
+    /// Those of the asynchronous function.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use ticketing_client::{Error, blocking::*};
+    /// # fn example(tickets: Tickets) -> Result<(), Error> {
+    /// let remaining = tickets.renew()?;
+    /// # Ok(()) }
+    /// ```
+    pub fn renew(&self) -> Result<Duration, Error> {
+        self.runtime.run(self.tickets.renew())
+    }
+
+    /// Blocks until the next renewal, see [`crate::Tickets::renewed`].
+    ///
+    /// # Errors
+    ///
+    /// [`Error::LockLost`] if a lock is lost first, and [`Error::InvalidInput`] if this is called
+    /// by asynchronous code.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use ticketing_client::{Error, blocking::*};
+    /// # fn example(tickets: Tickets) -> Result<(), Error> {
+    /// tickets.renewed()?;
+    /// # Ok(()) }
+    /// ```
+    pub fn renewed(&self) -> Result<(), Error> {
+        self.runtime
+            .run(unless_lost(self.tickets.renewed(), self.tickets.lost()))
+    }
+
+    /// See [`crate::Tickets::release`].
+    ///
+    /// # Errors
+    ///
+    /// Those of the asynchronous function.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use ticketing_client::{Error, blocking::*};
+    /// # fn example(tickets: Tickets) -> Result<(), Error> {
+    /// let outcome = tickets.release()?;
+    /// # Ok(()) }
+    /// ```
+    pub fn release(self) -> Result<ReleaseOutcome, Error> {
+        self.runtime.run(self.tickets.release())
+    }
+
+    /// See [`crate::Tickets::detach`].
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use ticketing_client::{Error, blocking::*};
+    /// # fn example(tickets: Tickets) -> Result<(), Error> {
+    /// let tokens = tickets.detach();
+    /// # Ok(()) }
+    /// ```
+    pub fn detach(self) -> Vec<(Key, Token)> {
+        self.tickets.detach()
+    }
+}
+
+impl Deref for Tickets {
+    type Target = crate::Tickets;
+
+    fn deref(&self) -> &crate::Tickets {
+        &self.tickets
+    }
+}
+
+/// Awaits a renewal. A thread cannot be cancelled, so it must not wait for one that never comes.
+async fn unless_lost(
+    renewed: impl Future<Output = ()>,
+    lost: impl Future<Output = Loss>,
+) -> Result<(), Error> {
+    tokio::select! {
+        biased;
+        _ = lost => Err(Error::LockLost),
+        () = renewed => Ok(()),
+    }
+}
+
+/// The right to lead. It has the functions of [`crate::Leadership`], too.
 #[derive(Debug)]
 #[must_use = "dropping it resigns"]
 pub struct Leadership {
@@ -605,5 +1102,69 @@ impl Deref for Leadership {
 
     fn deref(&self) -> &crate::Leadership {
         &self.leadership
+    }
+}
+
+/// See [`crate::Watch`]. [`Client::close`] in another thread ends a wait.
+#[derive(Debug)]
+#[must_use = "nothing is sent before `next` is called"]
+pub struct Watch {
+    watch: crate::Watch,
+    runtime: Arc<SharedRuntime>,
+}
+
+impl Watch {
+    /// See [`crate::Watch::next`].
+    ///
+    /// # Errors
+    ///
+    /// Those of the asynchronous function.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use ticketing_client::{Error, blocking::*};
+    /// # fn example(mut watch: Watch) -> Result<(), Error> {
+    /// println!("{:?}", watch.next()?);
+    /// # Ok(()) }
+    /// ```
+    #[allow(
+        clippy::should_implement_trait,
+        reason = "it never ends, and an error is no item"
+    )]
+    pub fn next(&mut self) -> Result<Vec<Holder>, Error> {
+        self.runtime.run(self.watch.next())
+    }
+}
+
+/// See [`crate::Leaders`]. [`Client::close`] in another thread ends a wait.
+#[derive(Debug)]
+#[must_use = "nothing is sent before `next` is called"]
+pub struct Leaders {
+    leaders: crate::Leaders,
+    runtime: Arc<SharedRuntime>,
+}
+
+impl Leaders {
+    /// See [`crate::Leaders::next`].
+    ///
+    /// # Errors
+    ///
+    /// Those of the asynchronous function.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use ticketing_client::{Error, blocking::*};
+    /// # fn example(mut leaders: Leaders) -> Result<(), Error> {
+    /// println!("{:?}", leaders.next()?);
+    /// # Ok(()) }
+    /// ```
+    #[allow(
+        clippy::should_implement_trait,
+        reason = "it never ends, and an error is no item"
+    )]
+    pub fn next(&mut self) -> Result<Option<Holder>, Error> {
+        self.runtime.run(self.leaders.next())
     }
 }

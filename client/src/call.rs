@@ -9,9 +9,11 @@ use std::time::Duration;
 
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tokio::time::Instant;
+use wire::level2::{Claim, Holders, Version};
 use wire::{Key, Lease, Owner, Token, Wait};
 
 use crate::Error;
+use crate::claim::CallClaim;
 use crate::clock::{ClockReading, LeaseValidity};
 
 /// The time for which a release is tried, reconnects included.
@@ -25,6 +27,7 @@ pub(crate) const LATE_ANSWER_TIMEOUT: Duration = Duration::from_millis(1500);
 pub(crate) enum Call {
     Acquire(AcquireCall),
     Release(ReleaseCall),
+    Repeatable(RepeatableCall),
 }
 
 /// One place under a limit; its drop makes the place free again.
@@ -33,7 +36,9 @@ pub(crate) type Permit = OwnedSemaphorePermit;
 /// An acquire without an answer.
 pub(crate) struct AcquireCall {
     pub(crate) owner: Owner,
-    pub(crate) key: Key,
+    /// The key and the claim. A session at level 1 sends only the key.
+    pub(crate) claim: Arc<CallClaim>,
+    pub(crate) attempt: u32,
     pub(crate) lease: Lease,
     /// True for one immediate try: the wait in the frame is 0.
     pub(crate) immediate: bool,
@@ -45,7 +50,8 @@ pub(crate) struct AcquireCall {
     /// True if a server that led had the request in its queue before it refused the session.
     pub(crate) was_queued: bool,
     pub(crate) reply: oneshot::Sender<Result<Grant, Error>>,
-    pub(crate) permit: Permit,
+    /// Shared by the attempts of a call.
+    pub(crate) permit: Arc<Permit>,
 }
 
 impl AcquireCall {
@@ -68,7 +74,11 @@ impl AcquireCall {
     }
 
     /// Answers the caller. Its place under the limit stays taken until the permit is dropped.
-    pub(crate) fn answer(self, answer: Result<Grant, Error>) -> Permit {
+    pub(crate) fn answer(self, answer: Result<Grant, Error>) -> Arc<Permit> {
+        if answer.is_err() && !self.claim.terms.retries {
+            // Not left to the caller, which may run only after the client has been closed.
+            self.claim.end();
+        }
         // If the caller is gone, the answer is dropped here, and a grant in it is released.
         let _ = self.reply.send(answer);
         self.permit
@@ -176,6 +186,68 @@ impl ReleaseCall {
     }
 }
 
+/// A request of level 2 that is safe to repeat, with the channel for its answer.
+pub(crate) enum Repeatable {
+    Renew {
+        token: Token,
+        claim: Claim,
+        lease: Lease,
+        reply: oneshot::Sender<Result<LeaseValidity, Error>>,
+    },
+    Withdraw {
+        claim: Claim,
+    },
+    Watch {
+        after: Version,
+        reply: oneshot::Sender<Result<Arc<Holders>, Error>>,
+    },
+}
+
+impl Repeatable {
+    /// Answers the caller, if there is one.
+    pub(crate) fn fail(self, error: Error) {
+        match self {
+            Self::Renew { reply, .. } => drop(reply.send(Err(error))),
+            Self::Watch { reply, .. } => drop(reply.send(Err(error))),
+            Self::Withdraw { .. } => {}
+        }
+    }
+}
+
+/// A renewal, a withdrawal or a watch without an answer.
+pub(crate) struct RepeatableCall {
+    /// Drawn anew whenever the call is submitted: a session that had it before may still be owed
+    /// an answer under the old one.
+    pub(crate) owner: Owner,
+    pub(crate) key: Key,
+    pub(crate) request: Repeatable,
+    /// The time at which it is given up.
+    pub(crate) deadline: Instant,
+    /// True if a byte of it may have been sent, on any connection.
+    pub(crate) sent: bool,
+    pub(crate) _permit: Arc<Permit>,
+}
+
+impl RepeatableCall {
+    /// Returns whether the caller has dropped its future.
+    pub(crate) fn is_cancelled(&self) -> bool {
+        match &self.request {
+            Repeatable::Renew { reply, .. } => reply.is_closed(),
+            Repeatable::Watch { reply, .. } => reply.is_closed(),
+            Repeatable::Withdraw { .. } => false,
+        }
+    }
+
+    /// Ends the call without an answer from a server.
+    pub(crate) fn give_up(self, error: Error) {
+        let may_be_done = self.sent && matches!(self.request, Repeatable::Renew { .. });
+        self.request.fail(match may_be_done {
+            true => Error::Indeterminate,
+            false => error,
+        });
+    }
+}
+
 /// Returns the duration in seconds, rounded up; `None` if that exceeds a `u64`.
 pub(crate) fn whole_seconds(duration: Duration) -> Option<u64> {
     duration
@@ -191,10 +263,13 @@ pub(crate) trait BackgroundRelease: Send + Sync {
 
 /// A grant that cannot get lost: unless it is disarmed, its drop releases it in the background. So
 /// it is released wherever it is dropped between the server's `A` and the end of the work.
+///
+/// A grant under a claim starts disarmed. Until the caller takes it, the claim's withdrawal ends it.
 pub(crate) struct Grant {
     releaser: Arc<dyn BackgroundRelease>,
     pub(crate) key: Key,
     pub(crate) token: Token,
+    pub(crate) claim: Option<Claim>,
     pub(crate) validity: LeaseValidity,
     armed: bool,
 }
@@ -204,15 +279,21 @@ impl Grant {
         releaser: Arc<dyn BackgroundRelease>,
         key: Key,
         token: Token,
+        claim: Option<Claim>,
         validity: LeaseValidity,
     ) -> Self {
         Self {
             releaser,
             key,
             token,
+            claim,
             validity,
-            armed: true,
+            armed: claim.is_none(),
         }
+    }
+
+    pub(crate) fn arm(&mut self) {
+        self.armed = true;
     }
 
     /// Leaves the release to the caller of this function.

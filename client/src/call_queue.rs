@@ -16,7 +16,7 @@ pub(crate) trait QueuedCall {
     /// Returns the latest end of the call.
     fn deadline(&self) -> Instant;
 
-    /// Returns the owner of an acquire; releases have none.
+    /// Returns the owner of an acquire; other calls are not looked up by theirs.
     fn owner(&self) -> Option<Owner>;
 }
 
@@ -25,13 +25,14 @@ impl QueuedCall for Call {
         match self {
             Self::Acquire(acquire) => acquire.deadline,
             Self::Release(release) => release.deadline,
+            Self::Repeatable(call) => call.deadline,
         }
     }
 
     fn owner(&self) -> Option<Owner> {
         match self {
             Self::Acquire(acquire) => Some(acquire.owner),
-            Self::Release(_) => None,
+            Self::Release(_) | Self::Repeatable(_) => None,
         }
     }
 }

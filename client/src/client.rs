@@ -5,28 +5,31 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
+use wire::level2::{Claim, Holder};
 use wire::{AuthToken, Key, Token, is_address};
 
 #[cfg(feature = "tls")]
 use crate::Tls;
-use crate::acquire::check_key;
+use crate::acquire::{check_key, check_lease};
 use crate::call::RELEASE_TIMEOUT;
-use crate::clock::Clock;
+use crate::clock::{Clock, LONG_TIME};
 use crate::dial::{Dialer, Transport};
 use crate::dispatcher::{ClientSettings, Dispatcher};
 use crate::handles::{DispatcherHandle, TaskGuard};
+use crate::leadership::CAMPAIGN_WAIT;
 use crate::limits::{ACQUIRES_DEFAULT, ACQUIRES_MAX};
 use crate::reconnect::{keep_connected, keep_followed, random};
-use crate::{Acquire, Error, Leadership, ReleaseOutcome, Ticket};
+use crate::renewal::RenewableGrant;
+use crate::tickets::order_keys;
+use crate::{
+    Acquire, BusyCause, Error, Leaders, Leadership, ReleaseOutcome, Ticket, Tickets, Watch, watch,
+};
 
 /// The most addresses that a client can have.
 pub const ADDRESSES_MAX: usize = 16;
 
 /// The most addresses of leaders that a client keeps beside the configured ones.
 const FOLLOWED_MAX: usize = 8;
-
-/// Stands for a time limit that is too long for the clock.
-const LONG_TIME: Duration = Duration::from_secs(30 * 365 * 24 * 3600);
 
 /// A client of one server or cluster. It is cheap to clone. When the last clone and the last ticket
 /// are dropped, it finishes the releases under way and closes its connections.
@@ -116,7 +119,7 @@ impl ClientBuilder {
         self
     }
 
-    /// Turns probing on or off; it is on unless set.
+    /// Turns probing on or off; it is on unless set. It matters only at protocol level 1.
     ///
     /// With it, the client sends a release of token 0 each second while an acquire waits. It
     /// changes nothing, but a lease can be counted from the newest one that was answered before the
@@ -288,7 +291,35 @@ impl Client {
     /// # Ok(()) }
     /// ```
     pub fn lock(&self, key: impl TryInto<Key, Error: Display>, budget: Duration) -> Acquire {
-        Acquire::new(self.0.clone(), check_key(key), None, budget)
+        let keys = check_key(key).map(|key| vec![key]);
+        Acquire::new(self.0.clone(), keys, None, budget)
+    }
+
+    /// Returns a request for up to [`KEYS_MAX`](crate::KEYS_MAX) locks, all or none, within one
+    /// wait. Its options apply to each key. Callers that name the same keys in different orders do
+    /// not deadlock. More than one key needs protocol level 2.
+    ///
+    /// If an earlier key is lost while a later one is awaited, the call ends with
+    /// [`Error::InsufficientLease`].
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use std::time::Duration;
+    /// # use ticketing_client::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// let tickets = client.lock_all(["account-1", "account-2"], Duration::from_secs(10)).await?;
+    /// println!("debiting under {:?}", tickets.token("account-1"));
+    /// tickets.release().await?;
+    /// # Ok(()) }
+    /// ```
+    pub fn lock_all(
+        &self,
+        keys: impl IntoIterator<Item = impl TryInto<Key, Error: Display>>,
+        budget: Duration,
+    ) -> Acquire<Tickets> {
+        let keys = order_keys(keys.into_iter().map(check_key));
+        Acquire::new(self.0.clone(), keys, None, budget)
     }
 
     /// Returns a request that tries for the lock `key` once: if others hold the lock, it ends with
@@ -342,6 +373,7 @@ impl Client {
     ///
     /// While all are held, the request waits in the queue of each, and counts that often against
     /// the limits of client and server. It ends as with [`Acquire::await_answer`].
+    /// New programs should prefer [`Acquire::permits`], which has one key and a fair queue.
     ///
     /// # Examples
     ///
@@ -359,12 +391,13 @@ impl Client {
         permits: usize,
         budget: Duration,
     ) -> Acquire {
-        Acquire::new(self.0.clone(), check_key(name), Some(permits), budget)
+        let keys = check_key(name).map(|key| vec![key]);
+        Acquire::new(self.0.clone(), keys, Some(permits), budget)
     }
 
-    /// Waits until this process leads among all that campaign for `key`, for one `lease` of **at
-    /// most 250 s**: see [`Leadership`]. `notice` is the time that the leader needs to stop.
-    /// [`Leadership::lost`] ends that long before the lease.
+    /// Does the same as [`elect`](Self::elect) without renewal, so it also works at protocol
+    /// level 1. Leadership lasts for one `lease`. The leader then stops and campaigns again, behind
+    /// the candidates that wait.
     ///
     /// The wait has no time limit and outlasts failures of the servers. Drop the future to end it.
     ///
@@ -372,7 +405,8 @@ impl Client {
     ///
     /// - [`Error::InvalidInput`], [`Error::UnsupportedDuration`]: an argument is invalid.
     /// - [`Error::InsufficientLease`]: the notice is not shorter than the lease.
-    /// - [`Error::Auth`], [`Error::Protocol`], [`Error::UnknownReason`], [`Error::Closed`].
+    /// - [`Error::Forbidden`], [`Error::Auth`], [`Error::Protocol`], [`Error::UnknownReason`],
+    ///   [`Error::Closed`].
     ///
     /// # Examples
     ///
@@ -399,8 +433,164 @@ impl Client {
         if notice >= lease {
             return Err(Error::InsufficientLease { granted: false });
         }
-        let request = self.lock(key, notice).lease(lease);
+        let request = self.lock(key, notice).lease(lease).wait(CAMPAIGN_WAIT);
         Leadership::win(self.dispatcher(), request, notice).await
+    }
+
+    /// Waits until this process leads among all candidates for `key`. The [`Leadership`] renews
+    /// itself, and others see `label` through [`leader`](Self::leader). A leader that crashes has a
+    /// successor after `lease`. `notice` is the time that the leader needs to stop: if renewals
+    /// fail, [`Leadership::lost`] ends that long before the lease.
+    ///
+    /// The wait has no time limit and outlasts failures of the servers. Drop the future to end it.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`campaign`](Self::campaign), and [`Error::Unsupported`].
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use std::time::Duration;
+    /// # use ticketing_client::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// # let lead = async {};
+    /// let (lease, notice) = (Duration::from_secs(15), Duration::from_secs(3));
+    /// let leadership = client.elect("scheduler", "10.0.0.7:8080", lease, notice).await?;
+    /// tokio::select! {
+    ///     biased;
+    ///     () = leadership.lost() => eprintln!("stepping down"),
+    ///     () = lead => {}
+    /// }
+    /// # Ok(()) }
+    /// ```
+    pub async fn elect(
+        &self,
+        key: impl TryInto<Key, Error: Display>,
+        label: impl Into<String>,
+        lease: Duration,
+        notice: Duration,
+    ) -> Result<Leadership, Error> {
+        if notice >= lease {
+            return Err(Error::InsufficientLease { granted: false });
+        }
+        let request = self.lock(key, notice).lease(lease).label(label);
+        Leadership::win(self.dispatcher(), request.renew().wait_forever(), notice).await
+    }
+
+    /// Returns the leader of the election for `key`, if there is one.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`holders`](Self::holders).
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use ticketing_client::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// if let Some(leader) = client.leader("scheduler").await? {
+    ///     println!("the scheduler is at {}", leader.label);
+    /// }
+    /// # Ok(()) }
+    /// ```
+    pub async fn leader(
+        &self,
+        key: impl TryInto<Key, Error: Display>,
+    ) -> Result<Option<Holder>, Error> {
+        Ok(self.holders(key).await?.into_iter().next())
+    }
+
+    /// Follows the leaders of the election for `key`.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use ticketing_client::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// let mut leaders = client.leaders("scheduler");
+    /// println!("{:?} leads", leaders.next().await?);
+    /// # Ok(()) }
+    /// ```
+    pub fn leaders(&self, key: impl TryInto<Key, Error: Display>) -> Leaders {
+        Leaders(self.watch(key))
+    }
+
+    /// Returns the holders of `key`, in order of token. It is tried for 5 s and needs the right
+    /// `read`. The answer is advisory, see [`Watch`].
+    ///
+    /// # Errors
+    ///
+    /// Those of [`Watch::next`], and [`Error::Busy`], [`Error::NotConnected`], [`Error::NoLeader`],
+    /// [`Error::ClientCapacity`], [`Error::UnknownReason`].
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use ticketing_client::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// for holder in client.holders("order-1").await? {
+    ///     println!("{:?} holds it under token {}", holder.label, holder.token);
+    /// }
+    /// # Ok(()) }
+    /// ```
+    pub async fn holders(
+        &self,
+        key: impl TryInto<Key, Error: Display>,
+    ) -> Result<Vec<Holder>, Error> {
+        let key = check_key(key).map_err(Error::InvalidInput)?;
+        watch::holders(self.dispatcher(), key).await
+    }
+
+    /// Follows the holders of `key`. This needs the right `read`.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use ticketing_client::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// let mut watch = client.watch("order-1");
+    /// println!("held by {:?}", watch.next().await?);
+    /// # Ok(()) }
+    /// ```
+    pub fn watch(&self, key: impl TryInto<Key, Error: Display>) -> Watch {
+        Watch::new(self.0.clone(), check_key(key))
+    }
+
+    /// Renews a grant by its token and [claim](Ticket::claim), for `lease` from now. Returns the
+    /// time for which it is surely still held. It is tried for 5 s.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`Ticket::renew`], and [`Error::InvalidInput`] or [`Error::UnsupportedDuration`]
+    /// for an invalid argument.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use std::time::Duration;
+    /// # use ticketing_client::*;
+    /// # async fn example(client: Client, token: Token, claim: Claim) -> Result<(), Error> {
+    /// let remaining = client.renew("order-1", token, claim, Duration::from_secs(30)).await?;
+    /// # Ok(()) }
+    /// ```
+    pub async fn renew(
+        &self,
+        key: impl TryInto<Key, Error: Display>,
+        token: Token,
+        claim: Claim,
+        lease: Duration,
+    ) -> Result<Duration, Error> {
+        let key = check_key(key).map_err(Error::InvalidInput)?;
+        let lease = check_lease(lease)?;
+        let grant = RenewableGrant {
+            key,
+            token,
+            claim,
+            lease,
+        };
+        let renewed = grant.request(self.dispatcher(), lease, RELEASE_TIMEOUT);
+        Ok(renewed.await?.remaining())
     }
 
     /// Releases a grant by its token, see [`Ticket::detach`]. The release is tried for 5 s. If the
@@ -492,11 +682,29 @@ impl Client {
         self.dispatcher().unlisted_leader()
     }
 
+    /// Returns why a server last refused one of this client's calls as [busy](Error::Busy). A
+    /// server at protocol level 1 gives no cause.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use ticketing_client::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// if let Some(cause) = client.busy_cause() {
+    ///     eprintln!("the server is busy: {cause}");
+    /// }
+    /// # Ok(()) }
+    /// ```
+    pub fn busy_cause(&self) -> Option<BusyCause> {
+        *self.dispatcher().busy_cause()
+    }
+
     /// Closes this client and its clones. This takes at most 5 s.
     ///
     /// Acquires end with [`Error::Closed`] or, if they may have been sent,
-    /// [`Error::Indeterminate`]. Releases are finished, over new connections if necessary. Then the
-    /// connections are closed. Locks that are still held end with their leases.
+    /// [`Error::Indeterminate`]. Releases and withdrawals are finished, over new connections if
+    /// necessary. Then the connections are closed. Renewals stop, so locks that are still held end
+    /// with their leases.
     ///
     /// # Examples
     ///

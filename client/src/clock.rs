@@ -23,7 +23,9 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::Instant;
-use wire::Lease;
+
+/// Stands for a time limit that is too long for the clock.
+pub(crate) const LONG_TIME: Duration = Duration::from_secs(30 * 365 * 24 * 3600);
 
 /// The source of [`ClockReading`]s.
 #[derive(Clone, Copy, Debug)]
@@ -70,14 +72,22 @@ impl ClockReading {
 pub(crate) struct LeaseValidity {
     /// A moment that is surely not after the grant.
     pub(crate) since: ClockReading,
-    pub(crate) lease: Lease,
+    pub(crate) length: Duration,
     pub(crate) clock: Clock,
 }
 
 impl LeaseValidity {
     /// Returns the part of the lease that is surely left.
     pub(crate) fn remaining(&self) -> Duration {
-        Duration::from_nanos(self.lease.nanos()).saturating_sub(self.clock.now().since(self.since))
+        self.length
+            .saturating_sub(self.clock.now().since(self.since))
+    }
+
+    /// Returns whether this ends no earlier than `other`, also if both have expired.
+    pub(crate) fn outlasts(&self, other: &Self) -> bool {
+        let now = self.clock.now();
+        self.length.saturating_add(now.since(other.since))
+            >= other.length.saturating_add(now.since(self.since))
     }
 }
 

@@ -7,22 +7,25 @@
 //! calls again.
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::runtime::Handle;
 use tokio::sync::mpsc::error::SendError;
 use tokio::sync::{Notify, oneshot, watch};
 use tokio::time::Instant;
+use wire::level2::Claim;
 use wire::{Key, Owner, Token};
 
 use crate::call::{
     BackgroundRelease, Call, Permit, RELEASE_TIMEOUT, ReleaseCall, ReleaseCaller, ReleaseOutcome,
+    Repeatable, RepeatableCall,
 };
 use crate::call_queue::CallQueue;
+use crate::claim::BackgroundWithdrawal;
 use crate::clock::{Clock, timeout_at};
 use crate::dial::Dialer;
-use crate::error::DisconnectReason;
+use crate::error::{BusyCause, DisconnectReason};
 use crate::lifecycle::{ClientPhase, Lifecycle};
 use crate::limits::CallLimits;
 use crate::routes::{Route, Routes, SessionMessage, SessionSender};
@@ -67,6 +70,8 @@ pub(crate) struct Dispatcher {
     /// Ends the pause before the next dial of an address; one for each.
     dial_now: Vec<Notify>,
     next_owner: AtomicU64,
+    /// See [`Client::busy_cause`](crate::Client::busy_cause).
+    busy_cause: Mutex<Option<BusyCause>>,
 }
 
 struct RoutesAndQueue {
@@ -90,6 +95,7 @@ impl Dispatcher {
             wake: Notify::new(),
             changed: watch::Sender::new(()),
             next_owner: AtomicU64::new(1),
+            busy_cause: Mutex::new(None),
         }
     }
 
@@ -110,7 +116,7 @@ impl Dispatcher {
     /// Awaits the answer to a call that ends at `deadline`.
     pub(crate) async fn receive<T>(
         &self,
-        answer: oneshot::Receiver<Result<T, Error>>,
+        answer: impl Future<Output = Result<Result<T, Error>, oneshot::error::RecvError>>,
         deadline: Instant,
     ) -> Result<T, Error> {
         let home = &self.settings.runtime;
@@ -126,10 +132,17 @@ impl Dispatcher {
     }
 
     /// Gives a call to a connection, or queues it.
-    pub(crate) fn submit(&self, call: Call) {
-        let refused_from = match call {
+    pub(crate) fn submit(&self, mut call: Call) {
+        let refused_from = match &mut call {
             Call::Acquire(_) => ClientPhase::Closing,
             Call::Release(_) => ClientPhase::Closed,
+            Call::Repeatable(repeatable) => {
+                let Some(owner) = self.next_owner() else {
+                    return fail(call, Error::Closed);
+                };
+                repeatable.owner = owner;
+                ClientPhase::Closed
+            }
         };
         let (rejected, is_queue_empty) = {
             let mut state = self.state();
@@ -153,6 +166,38 @@ impl Dispatcher {
         if let Some((call, error)) = rejected {
             fail(call, error);
         }
+    }
+
+    /// Submits a renewal, a withdrawal or a watch.
+    pub(crate) fn submit_repeatable(
+        &self,
+        key: Key,
+        request: Repeatable,
+        deadline: Instant,
+        permit: Arc<Permit>,
+    ) {
+        self.submit(Call::Repeatable(RepeatableCall {
+            owner: Owner::default(),
+            key,
+            request,
+            deadline,
+            sent: false,
+            _permit: permit,
+        }));
+    }
+
+    /// Returns at `moment`, or as soon as the client is being closed.
+    pub(crate) async fn pause_until(&self, moment: Instant) {
+        let closing = self.lifecycle.reached(ClientPhase::Closing);
+        // Boxed, because few calls ever pause.
+        Box::pin(timeout_at(&self.settings.runtime, moment, closing)).await;
+    }
+
+    /// Returns the cause of the newest refusal by a busy server, to read or to set it.
+    pub(crate) fn busy_cause(&self) -> MutexGuard<'_, Option<BusyCause>> {
+        self.busy_cause
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Cancels an acquire whose caller is gone.
@@ -421,6 +466,25 @@ impl BackgroundRelease for Dispatcher {
     }
 }
 
+impl BackgroundWithdrawal for Dispatcher {
+    fn withdraw_in_background(&self, key: Key, claim: Claim) {
+        let Some(permit) = self.limits.admit_background_release() else {
+            logging::warn!(
+                ?key,
+                "too many withdrawals, a possible grant is left to its lease"
+            );
+            return;
+        };
+        let deadline = Instant::now() + RELEASE_TIMEOUT;
+        self.submit_repeatable(
+            key,
+            Repeatable::Withdraw { claim },
+            deadline,
+            Arc::new(permit),
+        );
+    }
+}
+
 impl RoutesAndQueue {
     /// Gives `call` to a session or queues it. Returns it if no session will ever take it.
     fn send_or_queue(&mut self, call: Call, now: Instant) -> Option<(Call, Error)> {
@@ -463,5 +527,6 @@ fn fail(call: Call, error: Error) {
         Call::Acquire(acquire) => acquire.fail(error),
         Call::Release(release) if release.sent => release.give_up(),
         Call::Release(release) => release.answer(Err(error)),
+        Call::Repeatable(call) => call.give_up(error),
     }
 }

@@ -1,7 +1,7 @@
 //! The client's errors, told apart by what a caller does about them.
 
-use std::io;
 use std::time::Duration;
+use std::{fmt, io};
 
 /// The reason why a call did not do what was asked.
 #[derive(Debug, thiserror::Error)]
@@ -11,11 +11,21 @@ pub enum Error {
     /// said so, or had the request in its queue.
     #[error("the wait is over")]
     Timeout,
-    /// The server is at one of its limits. The lock was not acquired.
+    /// The server is at one of its limits, in quarantine, or out of disk space;
+    /// [`Client::busy_cause`](crate::Client::busy_cause) tells which. The lock was not acquired.
     #[error("the server is busy")]
     Busy,
+    /// The identity lacks the right or the prefix, or the lease exceeds its maximum hold. A server
+    /// at protocol level 1 reports this as [`Error::Busy`].
+    #[error("this identity lacks the right or the prefix, or the lease exceeds its maximum hold")]
+    Forbidden,
+    /// The call needs protocol level 2 (renewal, shared locks, several keys, watches), and the
+    /// leader does not offer it. Nothing was sent.
+    #[error("the leader lacks protocol level 2: finish upgrading the cluster")]
+    Unsupported,
     /// The request may have reached a server, and its outcome is unknown. An acquire may have been
-    /// granted; the lease ends the grant then. A release may have been done.
+    /// granted: it is withdrawn in the background, or else its lease ends it. A release or a
+    /// renewal may have been done.
     #[error("the outcome is unknown")]
     Indeterminate,
     /// The lease does not cover the work budget. The lock was not acquired.
@@ -47,6 +57,7 @@ pub enum Error {
     LeaseOver,
     /// The work under a lock was done, but the lock may have been lost before its end: another
     /// client released it by its token, or the work blocked its thread until the lease was over.
+    /// For a renewal: the lock is lost.
     #[error("the lock was lost before the work was done")]
     LockLost,
     /// No server could be reached in time. Nothing was sent.
@@ -101,12 +112,48 @@ impl Error {
         }
     }
 
+    /// Returns whether the same call may succeed later without anyone's help.
+    pub(crate) fn is_temporary(&self) -> bool {
+        matches!(
+            self,
+            Self::Timeout
+                | Self::Busy
+                | Self::Indeterminate
+                | Self::NotConnected
+                | Self::NoLeader
+                | Self::ClientCapacity
+                | Self::UnknownReason { .. }
+        )
+    }
+
     /// Returns whether the request may have been sent and has no answer.
     pub(crate) fn is_unanswered(&self) -> bool {
         matches!(
             self,
             Self::Indeterminate | Self::UnknownReason { sent: true, .. }
         )
+    }
+}
+
+/// The reason why a server was busy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum BusyCause {
+    /// A limit of the server, or the identity's quota, is reached.
+    Limit,
+    /// The cluster was recovered, and grants nothing until earlier leases have expired.
+    Quarantine,
+    /// The leader's disk is full.
+    DiskFull,
+}
+
+impl fmt::Display for BusyCause {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Limit => "a limit or this identity's quota is reached",
+            Self::Quarantine => "it is in quarantine until earlier leases have expired",
+            Self::DiskFull => "the leader's disk is full",
+        })
     }
 }
 

@@ -43,6 +43,11 @@ impl DispatcherHandle {
     pub(crate) fn new(dispatcher: Arc<Dispatcher>) -> Self {
         Self(Arc::new(CloseOnDrop(dispatcher)))
     }
+
+    /// Returns the dispatcher in a form that does not keep the client open.
+    pub(crate) fn shared(&self) -> &Arc<Dispatcher> {
+        &self.0.0
+    }
 }
 
 impl fmt::Debug for DispatcherHandle {

@@ -4,33 +4,31 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use wire::Token;
+use wire::level2::Holder;
 
 use crate::clock::timeout_at;
 use crate::dispatcher::Dispatcher;
-use crate::{Acquire, Error, ReleaseOutcome, Ticket};
+use crate::{Acquire, Error, Loss, ReleaseOutcome, Ticket, Watch};
 
 /// The wait of a candidate's request: the longest one, so that it keeps its place in the queue.
-const CAMPAIGN_WAIT: Duration = Duration::from_secs(255);
+pub(crate) const CAMPAIGN_WAIT: Duration = Duration::from_secs(255);
 
 /// The shortest time between two requests of a candidate.
 const CAMPAIGN_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The right to lead for one lease, won by [`Client::campaign`](crate::Client::campaign). Dropping
-/// it resigns in the background.
+/// The right to lead. Dropping it resigns in the background.
 ///
-/// **Leadership lasts at most 250 s**, because a lease can't be renewed. The leader then stops and
-/// campaigns again, behind the candidates that wait. So the leader changes with each lease while
-/// there are several. This suits work that another process can take over cheaply, such as a
-/// scheduler. It does not suit a primary that should stay for days.
+/// Won by [`Client::elect`](crate::Client::elect), it renews itself and lasts until the leader
+/// resigns, crashes, is cut off from the cluster or is released by force. Won by
+/// [`Client::campaign`](crate::Client::campaign), it lasts for one lease.
 ///
-/// A leader that crashes has a successor when its lease ends, so a short lease makes that gap
-/// short. A lost connection does not end leadership. A forced release by an operator does, and the
-/// leader is not told: let each write carry [`Leadership::token`].
+/// A leader that crashes has a successor when its lease expires, so a short lease makes that gap
+/// short. Let each write carry [`Leadership::token`]: a leader that was paused or released by force
+/// may learn of that late.
 #[derive(Debug)]
 #[must_use = "dropping it resigns"]
 pub struct Leadership {
     ticket: Ticket,
-    notice: Duration,
 }
 
 impl Leadership {
@@ -44,8 +42,8 @@ impl Leadership {
     ) -> Result<Self, Error> {
         loop {
             let next = Instant::now() + CAMPAIGN_INTERVAL;
-            match request.clone().wait(CAMPAIGN_WAIT).await_answer().await {
-                Ok(ticket) => return Ok(Self { ticket, notice }),
+            match request.clone().notice(notice).await_answer().await {
+                Ok(ticket) => return Ok(Self { ticket }),
                 Err(
                     Error::Timeout
                     | Error::Busy
@@ -75,7 +73,8 @@ impl Leadership {
         self.ticket.token()
     }
 
-    /// Returns whether the leader must stop: no more than the notice is left of its lease.
+    /// Returns whether the leader must stop: no more than the notice is left of its lease, or a
+    /// renewal was refused. Once true, it stays true.
     ///
     /// # Examples
     ///
@@ -88,7 +87,23 @@ impl Leadership {
     /// # Ok(()) }
     /// ```
     pub fn is_lost(&self) -> bool {
-        self.ticket.remaining() <= self.notice
+        self.loss().is_some()
+    }
+
+    /// Returns why the leader must stop, or `None` while it leads.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use ticketing_client::*;
+    /// # async fn example(leadership: Leadership) -> Result<(), Error> {
+    /// if let Some(loss) = leadership.loss() {
+    ///     eprintln!("stepping down: {loss}");
+    /// }
+    /// # Ok(()) }
+    /// ```
+    pub fn loss(&self) -> Option<Loss> {
+        self.ticket.loss()
     }
 
     /// Returns a future that ends when [`is_lost`](Self::is_lost) becomes true. It needs no server
@@ -108,7 +123,7 @@ impl Leadership {
     /// # Ok(()) }
     /// ```
     pub fn lost(&self) -> impl Future<Output = ()> + Send + use<> {
-        self.ticket.lease_down_to(self.notice)
+        self.ticket.lease_over()
     }
 
     /// Lets the next candidate lead at once.
@@ -127,5 +142,34 @@ impl Leadership {
     /// ```
     pub async fn resign(self) -> Result<ReleaseOutcome, Error> {
         self.ticket.release().await
+    }
+}
+
+/// The leaders of an election as they change, made by [`Client::leaders`](crate::Client::leaders).
+/// It is advisory, like any [`Watch`].
+#[derive(Debug)]
+#[must_use = "nothing is sent before `next` is called"]
+pub struct Leaders(pub(crate) Watch);
+
+impl Leaders {
+    /// Returns the current leader at the first call, and afterwards waits for a change. `None`
+    /// means that no one leads.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`Watch::next`].
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use ticketing_client::*;
+    /// # async fn example(mut leaders: Leaders) -> Result<(), Error> {
+    /// while let Some(leader) = leaders.next().await? {
+    ///     println!("sending requests to {}", leader.label);
+    /// }
+    /// # Ok(()) }
+    /// ```
+    pub async fn next(&mut self) -> Result<Option<Holder>, Error> {
+        Ok(self.0.next().await?.into_iter().next())
     }
 }

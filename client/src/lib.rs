@@ -17,9 +17,13 @@
 //! # Ok(()) }
 //! ```
 //!
-//! - [`Client::with_lock`] does the same in one call, and cancels the work when the lease ends.
-//! - [`Client::semaphore`] lets up to n holders work at a time.
-//! - [`Client::campaign`] elects one of several processes, for at most 250 s at a time.
+//! - [`Client::with_lock`] does the same in one call, and cancels the work when the lock is lost.
+//! - [`Acquire::renew`] keeps a lock for as long as the work takes, and [`Ticket::lost`] reports
+//!   when it is lost.
+//! - [`Acquire::shared`] and [`Acquire::permits`] let several holders work at a time.
+//! - [`Client::lock_all`] takes several keys without deadlocks.
+//! - [`Client::elect`] elects one of several processes, and [`Client::leaders`] follows it.
+//! - [`Client::watch`] follows the holders of a key and their [labels](Acquire::label).
 //! - [`fencing`] says what a database or an object store must check.
 //!
 //! Every future of this crate can be dropped at any await point.
@@ -35,8 +39,15 @@
 //! ([`Error::Indeterminate`]) and does not guess.
 //!
 //! A grant may arrive when no caller waits for it any more: its future was dropped, or its time was
-//! over. Such a grant is released in the background, as is that of a dropped [`Ticket`]. If the
-//! release fails, the lease ends the grant.
+//! over, or its connection was lost. The request is then withdrawn in the background, which
+//! releases the grant. A dropped [`Ticket`] is released, too. If that fails, the lease ends it.
+//!
+//! # Older servers
+//!
+//! Each connection negotiates its protocol level. At level 1, which a cluster speaks until its
+//! upgrade is complete, renewal, shared locks, several keys and watches fail with
+//! [`Error::Unsupported`], labels are dropped, and a grant whose reply was lost stays until its
+//! lease expires.
 //!
 //! # Waiting
 //!
@@ -52,7 +63,7 @@
 //! - A call that no server which leads took ends with [`Error::NoLeader`] or
 //!   [`Error::NotConnected`]. [`Error::Timeout`] always means that others held the lock.
 //! - When a leader crashes, the calls that it has end with [`Error::Indeterminate`]. With
-//!   [`ask_again`](Acquire::ask_again) they ask the next leader.
+//!   [`ask_again`](Acquire::ask_again) they retry on the next leader.
 //!
 //! # Features
 //!
@@ -86,6 +97,7 @@ mod tls;
 // The calls on their way, the queue of those without a connection, and the limits on their number.
 mod call;
 mod call_queue;
+mod claim;
 mod limits;
 
 // What callers and connections share: the dispatcher, which knows the route to the leader.
@@ -101,14 +113,22 @@ mod pending;
 mod reconnect;
 mod session;
 
+// One call's attempts, and the lease that it gets.
+mod attempts;
+mod lease;
+mod renewal;
+mod watch;
+
 // What users call.
 mod acquire;
 #[cfg(feature = "blocking")]
 pub mod blocking;
 mod client;
+mod environment;
 mod leadership;
 mod semaphore;
 mod ticket;
+mod tickets;
 
 // The API of the first release.
 mod deprecated;
@@ -129,13 +149,17 @@ pub use client::{ADDRESSES_MAX, Client, ClientBuilder};
 #[doc(hidden)]
 #[allow(deprecated)]
 pub use deprecated::{Broker, BrokerAcquire, Builder};
-pub use error::Error;
-pub use leadership::Leadership;
+pub use error::{BusyCause, Error};
+pub use leadership::{Leaders, Leadership};
+pub use lease::Loss;
 #[cfg(any(test, feature = "simulation"))]
 #[doc(hidden)]
 pub use memory::{MemoryFuture, MemoryNetwork, MemoryStream};
 pub use semaphore::PERMITS_MAX;
 pub use ticket::Ticket;
+pub use tickets::{KEYS_MAX, Tickets};
 #[cfg(feature = "tls")]
 pub use tls::Tls;
+pub use watch::Watch;
+pub use wire::level2::{Claim, Holder, Label};
 pub use wire::{Key, KeyError, Token};

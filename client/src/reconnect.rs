@@ -37,6 +37,8 @@ pub(crate) async fn keep_followed(task: TaskGuard, index: usize) {
 pub(crate) async fn keep_connected(task: TaskGuard, index: usize) {
     let dispatcher = task.dispatcher();
     let mut failures = 0;
+    // False after a refused hello: another would end the next connection, too, and so on.
+    let mut greets = true;
     loop {
         let address = dispatcher.begin_dial(index);
         let started = Instant::now();
@@ -48,8 +50,9 @@ pub(crate) async fn keep_connected(task: TaskGuard, index: usize) {
         match dialled {
             Ok(connection) => {
                 logging::debug!(address, "connected");
-                let served = session::run(Arc::clone(dispatcher), index, connection).await;
-                if served || started.elapsed() >= WORKING_AFTER {
+                let end = session::run(Arc::clone(dispatcher), index, connection, greets).await;
+                greets = !end.refused_hello;
+                if end.served || started.elapsed() >= WORKING_AFTER {
                     failures = 0;
                 }
             }

@@ -3,8 +3,7 @@
 //! Each key has one holder, so there are never more than n. A request first tries the keys one
 //! after the other, from a random one on: it then takes no key that it does not use. If all are
 //! held, it waits in the queues of all, so that no permit stays free while a request waits. It
-//! keeps the first grant. The protocol can't withdraw the other acquires: their grants are
-//! released as they come, like those of any dropped call.
+//! keeps the first grant. The other acquires end like any dropped call.
 
 use std::future::poll_fn;
 use std::pin::Pin;

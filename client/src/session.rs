@@ -20,16 +20,17 @@ use tokio::io::{AsyncRead as _, AsyncWrite as _, ReadBuf};
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 use tokio::task::yield_now;
 use tokio::time::{Instant, Sleep};
-use wire::{Decode, Reason, Reply, decode_reply, decode_unknown_reason};
+use wire::decode_unknown_reason;
+use wire::level2::{Cause, Decode, REPLY_BYTES_MAX, Reason, Reply, decode_reply};
 
 use crate::dial::{Connection, Stream};
 use crate::dispatcher::Dispatcher;
-use crate::error::DisconnectReason;
+use crate::error::{BusyCause, DisconnectReason};
 use crate::logging;
 use crate::pending::{NodeNews, PendingRequests};
 use crate::routes::SessionMessage;
 
-/// The most bytes that are read at once; more than the longest frame has.
+/// The size of the input buffer, until a long list of holders needs more.
 const READ_BYTES: usize = 16 * 1024;
 
 /// The approximate number of bytes that are written at once.
@@ -41,9 +42,22 @@ const MESSAGES: usize = 256;
 /// The yields after several answers. The first caller's request ends one of them early.
 const YIELDS: usize = 2;
 
-/// Serves calls over `connection` until it ends. Then every call was answered or handed on. Returns
-/// whether the lock table ever answered on this connection.
-pub(crate) async fn run(dispatcher: Arc<Dispatcher>, index: usize, connection: Connection) -> bool {
+/// What a connection that has ended means for the next one.
+pub(crate) struct SessionEnd {
+    /// True if the lock table ever answered on it.
+    pub(crate) served: bool,
+    /// True if the node refused the hello, as an older one does while it follows.
+    pub(crate) refused_hello: bool,
+}
+
+/// Serves calls over `connection` until it ends. Then every call was answered or handed on. Unless
+/// `greets` is set, the hello is only sent when a call needs it.
+pub(crate) async fn run(
+    dispatcher: Arc<Dispatcher>,
+    index: usize,
+    connection: Connection,
+    greets: bool,
+) -> SessionEnd {
     let (sender, messages) = unbounded_channel();
     let settings = &dispatcher.settings;
     let mut session = Session {
@@ -58,7 +72,7 @@ pub(crate) async fn run(dispatcher: Arc<Dispatcher>, index: usize, connection: C
         stream: connection.stream,
         messages,
         taken: Vec::with_capacity(MESSAGES),
-        input: vec![0; READ_BYTES].into_boxed_slice(),
+        input: vec![0; READ_BYTES],
         filled: 0,
         output: Vec::with_capacity(WRITE_BYTES),
         written: 0,
@@ -71,6 +85,9 @@ pub(crate) async fn run(dispatcher: Arc<Dispatcher>, index: usize, connection: C
         input_ended: false,
         dispatcher,
     };
+    if greets {
+        session.pending.greet(Instant::now());
+    }
     session.dispatcher.connected(index, sender);
     // If the client was closed before that, this session was not told.
     let reason = if session.dispatcher.is_closed() {
@@ -90,7 +107,7 @@ struct Session {
     messages: UnboundedReceiver<SessionMessage>,
     /// The messages that are being processed.
     taken: Vec<SessionMessage>,
-    input: Box<[u8]>,
+    input: Vec<u8>,
     /// The number of bytes in `input` that are read and not decoded yet.
     filled: usize,
     output: Vec<u8>,
@@ -150,6 +167,10 @@ impl Session {
     fn read(&mut self, cx: &mut Context<'_>) -> Result<usize, DisconnectReason> {
         let mut replies = 0;
         loop {
+            if self.filled == self.input.len() {
+                // No incomplete reply is that long.
+                self.input.resize(REPLY_BYTES_MAX, 0);
+            }
             let mut buf = ReadBuf::new(&mut self.input[self.filled..]);
             match Pin::new(&mut self.stream).poll_read(cx, &mut buf) {
                 Poll::Pending => return Ok(replies),
@@ -168,12 +189,13 @@ impl Session {
 
     fn decode(&mut self) -> Result<usize, DisconnectReason> {
         let (mut start, mut replies) = (0, 0);
+        let now = Instant::now();
         loop {
             match decode_reply(&self.input[start..self.filled]) {
                 Decode::Complete(reply, consumed) => {
                     start += consumed;
                     replies += 1;
-                    self.take_reply(reply)?;
+                    self.take_reply(reply, now)?;
                 }
                 Decode::Incomplete(keep_alives) => {
                     start += keep_alives;
@@ -195,13 +217,19 @@ impl Session {
         Ok(replies)
     }
 
-    fn take_reply(&mut self, reply: Reply) -> Result<(), DisconnectReason> {
+    fn take_reply(&mut self, reply: Reply, now: Instant) -> Result<(), DisconnectReason> {
         match &reply {
             Reply::Moved(address) => self.dispatcher.moved(self.index, address),
             Reply::Error(Reason::NoLeader) => self.dispatcher.no_leader_known(),
+            Reply::Busy { .. } => *self.dispatcher.busy_cause() = None,
+            Reply::Refused { cause, .. } => {
+                if let Some(cause) = busy_cause(*cause) {
+                    *self.dispatcher.busy_cause() = Some(cause);
+                }
+            }
             _ => {}
         }
-        match self.pending.reply(reply)? {
+        match self.pending.reply(reply, now)? {
             NodeNews::Leader(address) => {
                 if !self.dispatcher.is_other_node(self.index, &address) {
                     self.pending.may_lead();
@@ -212,7 +240,7 @@ impl Session {
                 self.served = true;
                 self.dispatcher.served(self.index);
             }
-            NodeNews::Served => {}
+            NodeNews::Served | NodeNews::Nothing => {}
         }
         Ok(())
     }
@@ -225,7 +253,7 @@ impl Session {
                     SessionMessage::Call(call) => self.pending.submit(call, now),
                     SessionMessage::Cancel(owner) => self.pending.cancel(owner, now),
                     SessionMessage::Superseded => {
-                        for call in self.pending.superseded() {
+                        for call in self.pending.superseded(now) {
                             self.dispatcher.submit(call);
                         }
                     }
@@ -310,7 +338,7 @@ impl Session {
     }
 
     /// Tells the dispatcher, so that it sends no more calls here, and hands on those that are left.
-    fn end(mut self, reason: DisconnectReason) -> bool {
+    fn end(mut self, reason: DisconnectReason) -> SessionEnd {
         logging::info!(
             address = self.dispatcher.address(self.index),
             ?reason,
@@ -318,6 +346,11 @@ impl Session {
         );
         self.dispatcher.disconnected(self.index, reason.clone());
         self.messages.close();
+        let refused_hello = self.pending.is_greeting()
+            && matches!(
+                reason,
+                DisconnectReason::Refused | DisconnectReason::NotLeading
+            );
         let mut rerouted = self.pending.end(&reason, self.bytes_taken);
         while let Ok(message) = self.messages.try_recv() {
             if let SessionMessage::Call(call) = message {
@@ -327,6 +360,18 @@ impl Session {
         for call in rerouted {
             self.dispatcher.submit(call);
         }
-        self.served
+        SessionEnd {
+            served: self.served,
+            refused_hello,
+        }
+    }
+}
+
+fn busy_cause(cause: Cause) -> Option<BusyCause> {
+    match cause {
+        Cause::Limit => Some(BusyCause::Limit),
+        Cause::Quarantine => Some(BusyCause::Quarantine),
+        Cause::DiskFull => Some(BusyCause::DiskFull),
+        Cause::Forbidden | Cause::Repeated | Cause::Superseded | Cause::Ended => None,
     }
 }

@@ -2,33 +2,77 @@
 
 use std::fmt;
 use std::future::Future;
+use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::runtime::Handle;
 use tokio::time::Instant;
-use wire::{Key, Token};
+use wire::level2::Claim;
+use wire::{Key, Lease, Token};
 
 use crate::Error;
 use crate::call::{Grant, RELEASE_TIMEOUT, ReleaseOutcome};
-use crate::clock::{LeaseValidity, sleep_until};
 use crate::handles::DispatcherHandle;
-
-/// The interval at which [`Ticket::lease_over`] reads the clock. Its timer stops while the machine
-/// sleeps, the clock does not.
-const LEASE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+use crate::lease::{HeldLease, Loss};
+use crate::renewal::{RenewableGrant, Renewer};
 
 /// A lock that this client holds until [`Ticket::remaining`] is zero. If it is dropped without
 /// [`Ticket::release`], it is released in the background and the outcome is not told.
 #[must_use = "dropping a ticket releases the lock"]
 pub struct Ticket {
+    /// First, so that the renewals stop before the grant is released.
+    renewer: Option<Renewer>,
     grant: Grant,
+    lease: Lease,
+    held: Arc<HeldLease>,
     /// Keeps the connections open for the release.
     dispatcher: DispatcherHandle,
 }
 
 impl Ticket {
-    pub(crate) fn new(grant: Grant, dispatcher: DispatcherHandle) -> Self {
-        Self { grant, dispatcher }
+    pub(crate) fn new(
+        grant: Grant,
+        dispatcher: DispatcherHandle,
+        lease: Lease,
+        notice: Duration,
+    ) -> Self {
+        Self {
+            renewer: None,
+            held: Arc::new(HeldLease::new(grant.validity, notice)),
+            grant,
+            lease,
+            dispatcher,
+        }
+    }
+
+    /// Starts the automatic renewals, unless they are running.
+    pub(crate) fn keep_renewed(&mut self, budget: Duration, is_exclusive: bool) {
+        if let (None, Some(grant)) = (&self.renewer, self.renewable()) {
+            let (dispatcher, held) = (Arc::clone(self.dispatcher.shared()), self.held.clone());
+            self.renewer = Some(Renewer::spawn(
+                dispatcher,
+                grant,
+                held,
+                budget,
+                is_exclusive,
+            ));
+        }
+    }
+
+    pub(crate) fn stop_renewing(&mut self) {
+        self.renewer = None;
+    }
+
+    pub(crate) fn limit_hold(&self, max_hold: Duration) {
+        self.held.limit_hold(max_hold);
+    }
+
+    fn renewable(&self) -> Option<RenewableGrant> {
+        Some(RenewableGrant {
+            claim: self.grant.claim?,
+            key: self.grant.key.clone(),
+            token: self.grant.token,
+            lease: self.lease,
+        })
     }
 
     /// Returns the lock's name.
@@ -61,7 +105,7 @@ impl Ticket {
     }
 
     /// Returns the time for which the lock is surely still held. It is counted from before the
-    /// server granted the lock, on a clock that goes on while the machine sleeps.
+    /// server granted or last renewed it, on a clock that goes on while the machine sleeps.
     ///
     /// # Examples
     ///
@@ -75,7 +119,7 @@ impl Ticket {
     /// # Ok(()) }
     /// ```
     pub fn remaining(&self) -> Duration {
-        self.grant.validity.remaining()
+        self.held.remaining()
     }
 
     /// Returns the time until which the lock is surely held, as far as is known now. Do not keep
@@ -95,8 +139,8 @@ impl Ticket {
         std::time::Instant::now() + self.remaining()
     }
 
-    /// Returns a future that ends when the lease is over by the client's own clock, so that work
-    /// can be cancelled in time.
+    /// Returns a future that ends when the lock is [lost](Self::lost), at the latest when the lease
+    /// expires by the client's own clock, so that work can be cancelled in time.
     ///
     /// After a sleep of the machine the end is noticed within a second of waking. The future does
     /// not borrow the ticket, and a release does not end it. It ends at once if no timer is left:
@@ -116,14 +160,108 @@ impl Ticket {
     /// # Ok(()) }
     /// ```
     pub fn lease_over(&self) -> impl Future<Output = ()> + Send + use<> {
-        self.lease_down_to(Duration::ZERO)
+        let lost = self.lost();
+        async move {
+            lost.await;
+        }
     }
 
-    /// Returns a future that ends when no more than `rest` is left of the lease.
-    pub(crate) fn lease_down_to(&self, rest: Duration) -> impl Future<Output = ()> + Send + use<> {
-        let validity = self.grant.validity;
-        let home = self.dispatcher.settings.runtime.clone();
-        async move { wait_until_left(rest, validity, &home).await }
+    /// Returns a future like [`lease_over`](Self::lease_over) that also tells why. It follows
+    /// renewals and needs no server to end. A loss is permanent, even if a late renewal succeeds.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use ticketing_client::*;
+    /// # async fn example(ticket: Ticket) -> Result<(), Error> {
+    /// # let work = async {};
+    /// tokio::select! {
+    ///     biased;
+    ///     loss = ticket.lost() => eprintln!("the work is cancelled: {loss}"),
+    ///     () = work => {}
+    /// }
+    /// # Ok(()) }
+    /// ```
+    pub fn lost(&self) -> impl Future<Output = Loss> + Send + use<> {
+        let (held, home) = (self.held.clone(), self.dispatcher.settings.runtime.clone());
+        async move { held.lost(&home).await }
+    }
+
+    /// Returns why the lock was lost, or `None` while it is held.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use ticketing_client::*;
+    /// # async fn example(ticket: Ticket) -> Result<(), Error> {
+    /// if let Some(loss) = ticket.loss() {
+    ///     eprintln!("stopping: {loss}");
+    /// }
+    /// # Ok(()) }
+    /// ```
+    pub fn loss(&self) -> Option<Loss> {
+        self.held.loss()
+    }
+
+    /// Extends the lease to its full length from now, under the same token, and returns
+    /// [`remaining`](Self::remaining). It is tried for 5 s.
+    /// [`Acquire::renew`](crate::Acquire::renew) does this automatically.
+    ///
+    /// # Errors
+    ///
+    /// - [`Error::LockLost`], [`Error::Forbidden`]: the lock is lost.
+    /// - [`Error::Unsupported`]: the lock was granted at protocol level 1.
+    /// - Those of [`Ticket::release`]: the lease stays as it was.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use ticketing_client::*;
+    /// # async fn example(ticket: Ticket) -> Result<(), Error> {
+    /// for batch in 0..1000 {
+    ///     ticket.renew().await?;
+    ///     // One batch, which takes less than the lease.
+    /// }
+    /// # Ok(()) }
+    /// ```
+    pub async fn renew(&self) -> Result<Duration, Error> {
+        let grant = self.renewable().ok_or(Error::Unsupported)?;
+        grant
+            .renew(&self.dispatcher, &self.held, RELEASE_TIMEOUT)
+            .await
+    }
+
+    /// Returns a future that ends at the first successful renewal after this call, and never if
+    /// there is none. Use it to pass each new deadline on, for example to a watchdog.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use ticketing_client::*;
+    /// # async fn example(ticket: Ticket) -> Result<(), Error> {
+    /// ticket.renewed().await;
+    /// println!("held for {:?} more", ticket.remaining());
+    /// # Ok(()) }
+    /// ```
+    pub fn renewed(&self) -> impl Future<Output = ()> + Send + use<> {
+        let (held, renewals) = (self.held.clone(), self.held.renewals());
+        async move { held.renewed_after(renewals).await }
+    }
+
+    /// Returns the secret with which another process can renew this grant
+    /// ([`Client::renew`](crate::Client::renew)), or `None` if it was granted at protocol level 1.
+    /// Keep it out of logs and command lines.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use ticketing_client::*;
+    /// # async fn example(ticket: Ticket) -> Result<(), Error> {
+    /// let secret: Option<[u8; 16]> = ticket.claim().map(Claim::to_bytes);
+    /// # Ok(()) }
+    /// ```
+    pub fn claim(&self) -> Option<Claim> {
+        self.grant.claim
     }
 
     /// Releases the lock. The release is tried for 5 s, over new connections if necessary. If the
@@ -149,9 +287,12 @@ impl Ticket {
     /// ```
     pub async fn release(self) -> Result<ReleaseOutcome, Error> {
         let Self {
+            renewer,
             mut grant,
             dispatcher,
+            ..
         } = self;
+        drop(renewer);
         let deadline = Instant::now() + RELEASE_TIMEOUT;
         // Until there is a place for the release, a drop of this future drops the grant, which is
         // released in the background then. If no place becomes free, the same happens, and the
@@ -167,7 +308,7 @@ impl Ticket {
     }
 
     /// Leaves the lock held and returns its token. The lock ends when the token is released
-    /// ([`Client::release`](crate::Client::release)), or with its lease.
+    /// ([`Client::release`](crate::Client::release)), or with its lease: renewals stop.
     ///
     /// # Examples
     ///
@@ -180,19 +321,6 @@ impl Ticket {
     pub fn detach(mut self) -> Token {
         self.grant.disarm();
         self.grant.token
-    }
-}
-
-async fn wait_until_left(rest: Duration, validity: LeaseValidity, home: &Handle) {
-    loop {
-        let remaining = validity.remaining().saturating_sub(rest);
-        if remaining.is_zero() {
-            return;
-        }
-        let next = Instant::now() + remaining.min(LEASE_CHECK_INTERVAL);
-        if sleep_until(home, next).await.is_err() {
-            return;
-        }
     }
 }
 

@@ -58,7 +58,8 @@ impl Tls {
     /// ```
     pub fn from_pem(pem: impl AsRef<[u8]>) -> Result<Self, Error> {
         let mut roots = RootCertStore::empty();
-        for certificate in CertificateDer::pem_slice_iter(pem.as_ref()) {
+        let pem = markers_on_own_lines(pem.as_ref());
+        for certificate in CertificateDer::pem_slice_iter(pem.as_bytes()) {
             let certificate = certificate.map_err(|error| invalid(&error))?;
             roots.add(certificate).map_err(|error| invalid(&error))?;
         }
@@ -119,6 +120,15 @@ impl fmt::Debug for Tls {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Tls(..)")
     }
+}
+
+/// The parser skips a section whose marker does not start its line, which is the case after a BOM,
+/// in indented text, and where two files were joined without a newline.
+fn markers_on_own_lines(pem: &[u8]) -> String {
+    let text = String::from_utf8_lossy(pem).replace("-----BEGIN ", "\n-----BEGIN ");
+    let blank = |c: char| c.is_whitespace() || c == '\u{feff}';
+    let lines: Vec<_> = text.lines().map(|line| line.trim_matches(blank)).collect();
+    lines.join("\n")
 }
 
 fn invalid(error: &dyn fmt::Display) -> Error {

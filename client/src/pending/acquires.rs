@@ -2,14 +2,17 @@
 //! table in [`acquire_state`](crate::acquire_state) says.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
-use wire::{Acquire, Key, Lease, Owner, Request, encode_request};
+use wire::level2::{self, Level, Request, encode_request};
+use wire::{Acquire, Key, Lease, Owner};
 
 use crate::Error;
 use crate::acquire_state::{AcquireAction, AcquireEvent, AcquireFailure, AcquireState, react};
 use crate::call::{AcquireCall, LATE_ANSWER_TIMEOUT, Permit, SentFrame};
+use crate::claim::CallClaim;
 use crate::clock::ClockReading;
 use crate::error::DisconnectReason;
 
@@ -17,7 +20,9 @@ use crate::error::DisconnectReason;
 const ROUND_TRIP_MAX: Duration = Duration::from_millis(500);
 
 pub(super) struct PendingAcquire {
-    key: Key,
+    pub(super) claim: Arc<CallClaim>,
+    /// The level of its frame, once that was made.
+    pub(super) level: Option<Level>,
     pub(super) lease: Lease,
     /// The time of its next [`AcquireEvent::Deadline`].
     deadline: Instant,
@@ -34,7 +39,7 @@ pub(super) enum AcquireCaller {
     /// The caller is gone. Its place under the limit stays taken, as the server still has the
     /// request.
     Gone {
-        _permit: Permit,
+        _permit: Arc<Permit>,
     },
 }
 
@@ -44,7 +49,21 @@ impl PendingAcquire {
             (AcquireCaller::Gone { .. }, _) => AcquireState::Cancelled,
             (AcquireCaller::Waiting(_), None) => AcquireState::Unsent,
             (AcquireCaller::Waiting(_), Some(_)) if self.is_late => AcquireState::Late,
+            (AcquireCaller::Waiting(_), Some(_)) if self.is_replaceable() => {
+                AcquireState::Replaceable
+            }
             (AcquireCaller::Waiting(_), Some(_)) => AcquireState::MaybeSent,
+        }
+    }
+
+    fn is_replaceable(&self) -> bool {
+        self.level == Some(Level::Two) && self.claim.terms.retries
+    }
+
+    /// Notes that the request was not granted and never will be.
+    pub(super) fn settle(&self) {
+        if self.level == Some(Level::Two) {
+            self.claim.settle();
         }
     }
 
@@ -61,6 +80,8 @@ pub(super) struct PendingAcquires {
     deadlines: BTreeSet<(Instant, Owner)>,
     /// The number of entries whose caller waits.
     callers: usize,
+    /// The number of entries that were sent at level 1.
+    unclaimed: usize,
     /// The newest round trip that was measured on this connection.
     pub(super) round_trip: Duration,
 }
@@ -71,6 +92,7 @@ impl PendingAcquires {
             entries: BTreeMap::new(),
             deadlines: BTreeSet::new(),
             callers: 0,
+            unclaimed: 0,
             round_trip,
         }
     }
@@ -87,6 +109,21 @@ impl PendingAcquires {
         self.callers > 0
     }
 
+    pub(super) fn has_unclaimed(&self) -> bool {
+        self.unclaimed > 0
+    }
+
+    /// Returns whether this acquire needs level 2, if it is there and unsent.
+    pub(super) fn needs_level2(&self, owner: Owner) -> Option<bool> {
+        let entry = self.entries.get(&owner)?;
+        entry.sent.is_none().then(|| entry.claim.terms.needs_level2)
+    }
+
+    /// Returns the level at which this acquire was sent.
+    pub(super) fn level(&self, owner: Owner) -> Option<Level> {
+        self.entries.get(&owner)?.level
+    }
+
     pub(super) fn next_deadline(&self) -> Option<Instant> {
         self.deadlines.first().map(|(deadline, _)| *deadline)
     }
@@ -95,7 +132,8 @@ impl PendingAcquires {
         self.callers += 1;
         let owner = call.owner;
         let entry = PendingAcquire {
-            key: call.key.clone(),
+            claim: Arc::clone(&call.claim),
+            level: None,
             lease: call.lease,
             deadline: call.deadline,
             wait_over: call.deadline,
@@ -111,13 +149,14 @@ impl PendingAcquires {
         let entry = self.entries.remove(&owner)?;
         self.deadlines.remove(&(entry.deadline, owner));
         self.callers -= usize::from(matches!(entry.caller, AcquireCaller::Waiting(_)));
+        self.unclaimed -= usize::from(entry.level == Some(Level::One));
         Some(entry)
     }
 
     /// Returns the state of the acquire that an answer names, if there is one.
     pub(super) fn state(&self, owner: Owner, key: &Key) -> Option<AcquireState> {
         let entry = self.entries.get(&owner)?;
-        (entry.key == *key).then(|| entry.state())
+        (entry.claim.key == *key).then(|| entry.state())
     }
 
     /// Appends the frame of an acquire to `out`, if its caller still waits and has time.
@@ -127,8 +166,11 @@ impl PendingAcquires {
         out: &mut Vec<u8>,
         now: Instant,
         sent: SentFrame,
+        level: Level,
     ) {
-        let Some(entry) = self.entries.get_mut(&owner) else {
+        // A call that left for another leader and came back has two places in the queue.
+        let entry = self.entries.get_mut(&owner);
+        let Some(entry) = entry.filter(|entry| entry.sent.is_none()) else {
             return;
         };
         let AcquireCaller::Waiting(call) = &entry.caller else {
@@ -143,36 +185,51 @@ impl PendingAcquires {
             let _ = self.happen(owner, event, now);
             return;
         }
-        let acquire = Acquire {
-            wait: call.wait(now),
-            lease: entry.lease,
-            owner,
-            key: entry.key.clone(),
+        if level == Level::Two && !entry.claim.open(call.attempt) {
+            let _ = self.happen(owner, AcquireEvent::Closing, now);
+            return;
+        }
+        let (wait, lease, key) = (call.wait(now), entry.lease, entry.claim.key.clone());
+        let request = match level {
+            Level::One => Request::Acquire(Acquire {
+                wait,
+                lease,
+                owner,
+                key,
+            }),
+            Level::Two => Request::Claim(level2::Acquire {
+                wait,
+                lease,
+                owner,
+                limit: entry.claim.terms.limit,
+                claim: entry.claim.secret,
+                attempt: call.attempt,
+                key,
+                label: entry.claim.terms.label.clone(),
+            }),
         };
-        let wait_over = now + Duration::from_secs(acquire.wait.0.into());
+        let wait_over = now + Duration::from_secs(wait.0.into());
         let deadline = call.await_answer.then(|| wait_over.max(call.deadline));
         entry.sent = Some(sent);
         entry.wait_over = wait_over;
-        encode_request(&Request::Acquire(acquire), out);
+        entry.level = Some(level);
+        self.unclaimed += usize::from(level == Level::One);
+        encode_request(&request, out);
         if let Some(deadline) = deadline {
             self.set_deadline(owner, deadline);
         }
     }
 
-    /// Ends or changes the acquires whose deadline has passed. `has_releases` is true if releases
-    /// are under way on the same connection.
-    pub(super) fn tick(
-        &mut self,
-        now: Instant,
-        has_releases: bool,
-    ) -> Result<(), DisconnectReason> {
+    /// Ends or changes the acquires whose deadline has passed. `has_others` is true if other
+    /// kinds of request are in flight on the same connection.
+    pub(super) fn tick(&mut self, now: Instant, has_others: bool) -> Result<(), DisconnectReason> {
         while let Some((deadline, owner)) = self.deadlines.first().copied() {
             if deadline > now {
                 break;
             }
             // The end of the session would cost other acquires their places in the queues, and
             // releases their answers. So it waits for them, or until the server owes an answer.
-            if (self.has_callers() || has_releases) && self.is_cancelled_early(owner, now) {
+            if (self.has_callers() || has_others) && self.is_cancelled_early(owner, now) {
                 self.set_deadline(owner, now + LATE_ANSWER_TIMEOUT);
             } else {
                 self.happen(owner, AcquireEvent::Deadline, now)?;
@@ -201,6 +258,28 @@ impl PendingAcquires {
             // Nor does this one.
             let _ = self.happen(owner, AcquireEvent::Closing, now);
         }
+        // No caller will retry, so the withdrawals can follow on this connection.
+        self.entries.values().for_each(|entry| entry.claim.end());
+    }
+
+    /// Handles the news that another node leads. Returns the calls that go there.
+    pub(super) fn leader_changed(&mut self, now: Instant) -> Vec<AcquireCall> {
+        let states = self
+            .entries
+            .iter()
+            .map(|(owner, entry)| (*owner, entry.state()));
+        let mut rerouted = Vec::new();
+        for (owner, state) in states.collect::<Vec<_>>() {
+            if react(state, AcquireEvent::LeaderChanged) != AcquireAction::Reroute {
+                // This event does not end the session.
+                let _ = self.happen(owner, AcquireEvent::LeaderChanged, now);
+            } else if let Some(AcquireCaller::Waiting(call)) =
+                self.remove(owner).map(|entry| entry.caller)
+            {
+                rerouted.push(call);
+            }
+        }
+        rerouted
     }
 
     /// Changes an acquire after an event that is neither an answer nor the session's end.
@@ -218,6 +297,7 @@ impl PendingAcquires {
                 entry.is_late = true;
                 self.set_deadline(owner, now + self.round_trip.min(ROUND_TRIP_MAX));
             }
+            AcquireAction::Keep => {}
             AcquireAction::Cancel => self.release_caller(owner, now),
             AcquireAction::Fail(failure) => {
                 if let Some(entry) = self.remove(owner) {
@@ -255,6 +335,7 @@ impl PendingAcquires {
             };
             entry.deadline = now + LATE_ANSWER_TIMEOUT;
         }
+        self.unclaimed += usize::from(entry.level == Some(Level::One));
         self.deadlines.insert((entry.deadline, owner));
         self.entries.insert(owner, entry);
     }
@@ -283,6 +364,9 @@ impl PendingAcquires {
         let mut rerouted = Vec::new();
         for mut entry in self.entries.into_values() {
             entry.sent = entry.sent.filter(|sent| sent.is_possible(bytes_taken));
+            if entry.sent.is_none() || event != AcquireEvent::SessionLost {
+                entry.settle();
+            }
             if let (AcquireCaller::Waiting(call), Some(sent)) = (&mut entry.caller, entry.sent) {
                 // The lock table answered a request that was sent later, so a leader had this one.
                 call.was_queued |= answered > Some(sent.at);

@@ -1,4 +1,5 @@
-//! Every order of events for two acquires and a release on one connection, shortest first.
+//! Every order of events on one connection, shortest first: for two acquires and a release at
+//! level 1, and for two acquires under claims and a renewal at level 2.
 //!
 //! The real table runs between callers and a server that knows only the frames. A table has
 //! channels and can't be copied, so each order is played from the start. `SIMULATION_DEPTH` sets
@@ -8,10 +9,14 @@ use std::sync::Mutex;
 
 use tokio::sync::oneshot::error::TryRecvError;
 use tokio::sync::{Semaphore, oneshot};
-use wire::{Decode, Lease, Request, decode_request};
+use wire::Lease;
+use wire::level2::{Claim, Decode, Label, Limit, Request, decode_request};
 
 use super::*;
-use crate::call::{AcquireCall, RELEASE_TIMEOUT, ReleaseCall, ReleaseCaller};
+use crate::call::{
+    AcquireCall, RELEASE_TIMEOUT, ReleaseCall, ReleaseCaller, Repeatable, RepeatableCall,
+};
+use crate::claim::{BackgroundWithdrawal, CallClaim, ClaimTerms};
 
 const DEPTH: usize = 7;
 
@@ -19,6 +24,7 @@ const DEPTH: usize = 7;
 const WAITS: [Duration; 2] = [Duration::from_millis(700), Duration::from_secs(3)];
 
 const RELEASED: Token = Token::new(9);
+const RENEWAL: Owner = Owner(9);
 
 /// The time after its deadline within which a caller is promised an answer.
 const LATE_MAX: Duration = Duration::from_millis(500);
@@ -28,11 +34,15 @@ const LATE_MAX: Duration = Duration::from_millis(500);
 enum Step {
     Acquire(usize),
     Release,
+    Renew,
     DropCaller(usize),
     Write,
     Grant(usize),
     TimeOut(usize),
+    /// The server has received the withdrawal of this acquire.
+    Overtake(usize),
     AnswerRelease,
+    AnswerRenewal,
     /// Time goes on to the table's next timer.
     Tick,
     Supersede,
@@ -49,6 +59,15 @@ struct BackgroundReleases(Mutex<Vec<Token>>);
 impl BackgroundRelease for BackgroundReleases {
     fn release_in_background(&self, _: Key, token: Token) {
         self.0.lock().unwrap().push(token);
+    }
+}
+
+#[derive(Default)]
+struct Withdrawals(Mutex<Vec<Claim>>);
+
+impl BackgroundWithdrawal for Withdrawals {
+    fn withdraw_in_background(&self, _: Key, claim: Claim) {
+        self.0.lock().unwrap().push(claim);
     }
 }
 
@@ -100,6 +119,7 @@ impl<T> Observed<T> {
 
 /// One connection with its callers and its server.
 struct Trial {
+    level: Level,
     steps: Vec<Step>,
     now: Instant,
     /// `None` once the connection has ended.
@@ -107,7 +127,14 @@ struct Trial {
     permits: Arc<Semaphore>,
     background: Arc<BackgroundReleases>,
     acquires: [Option<Observed<Grant>>; 2],
+    /// The second one is that of a call which retries.
+    claims: [Arc<CallClaim>; 2],
+    withdrawals: Arc<Withdrawals>,
+    /// For each acquire, whether its caller got a ticket, and whether it was granted without that.
+    kept: [bool; 2],
+    orphaned: [bool; 2],
     release: Option<Observed<ReleaseOutcome>>,
+    renewal: Option<Observed<LeaseValidity>>,
     /// The releases and probes that the server has not answered.
     at_server: VecDeque<(wire::Release, ClockReading)>,
     /// The sending of the last release that the server answered. Its next decision is no earlier.
@@ -126,17 +153,34 @@ fn owner(index: usize) -> Owner {
 }
 
 impl Trial {
-    fn new() -> Self {
+    fn new(level: Level) -> Self {
         let (now, background) = (Instant::now(), Arc::<BackgroundReleases>::default());
         let round_trip = Duration::from_secs(1);
-        let table = PendingRequests::new(
+        let mut table = PendingRequests::new(
             background.clone(),
             Clock::Paused(now),
             true,
             round_trip,
             now,
         );
+        table.negotiation = Negotiation::Settled(level);
+        let withdrawals = Arc::<Withdrawals>::default();
+        let claims = [false, true].map(|retries| {
+            let terms = ClaimTerms {
+                limit: Limit::EXCLUSIVE,
+                label: Label::default(),
+                needs_level2: false,
+                retries,
+            };
+            CallClaim::draw(withdrawals.clone(), key(), terms).unwrap()
+        });
         Self {
+            level,
+            claims,
+            withdrawals,
+            kept: [false; 2],
+            orphaned: [false; 2],
+            renewal: None,
             steps: Vec::new(),
             now,
             table: Some(table),
@@ -159,6 +203,11 @@ impl Trial {
         self.acquires[index].as_mut().unwrap()
     }
 
+    fn is_withdrawn(&self, index: usize) -> bool {
+        let withdrawn = self.withdrawals.0.lock().unwrap();
+        withdrawn.contains(&self.claims[index].secret)
+    }
+
     fn possible_steps(&self) -> Vec<Step> {
         let Some(table) = &self.table else {
             return Vec::new();
@@ -167,12 +216,26 @@ impl Trial {
             .release
             .as_ref()
             .is_some_and(|call| call.caller.is_some());
+        let is_level2 = self.level == Level::Two;
+        let has_superseded = self
+            .steps
+            .iter()
+            .any(|step| matches!(step, Step::Supersede));
+        let has_requests = table.acquires.has_callers() || table.repeatables.len() > 0;
         let mut steps = vec![
-            (Step::Release, self.release.is_none()),
+            (Step::Release, !is_level2 && self.release.is_none()),
+            (Step::Renew, is_level2 && self.renewal.is_none()),
+            (
+                Step::AnswerRenewal,
+                self.renewal.as_ref().is_some_and(Observed::is_at_server),
+            ),
             (Step::Write, table.has_output(self.now)),
             (Step::AnswerRelease, !self.at_server.is_empty()),
             (Step::Tick, table.next_tick(self.now).is_some()),
-            (Step::Supersede, release_waits && self.handed_on.is_empty()),
+            (
+                Step::Supersede,
+                (release_waits || is_level2 && has_requests) && !has_superseded,
+            ),
             (Step::Close, table.acquires.has_callers()),
             (Step::Refuse, true),
             (Step::Lose, true),
@@ -188,6 +251,10 @@ impl Trial {
                     (Step::DropCaller(index), call.caller.is_some()),
                     (Step::Grant(index), call.is_at_server()),
                     (Step::TimeOut(index), call.is_at_server()),
+                    (
+                        Step::Overtake(index),
+                        call.is_at_server() && self.is_withdrawn(index),
+                    ),
                 ]),
             }
         }
@@ -203,16 +270,20 @@ impl Trial {
         match step {
             Step::Acquire(index) => self.call_acquire(index),
             Step::Release => self.call_release(),
+            Step::Renew => self.call_renew(),
+            Step::AnswerRenewal => self.answer_renewal(),
+            Step::Overtake(index) => self.overtake(index),
             Step::DropCaller(index) => {
                 self.acquire(index).caller = None;
                 self.table().cancel(owner(index), now);
+                self.claims[index].end();
             }
             Step::Write => self.write(),
             Step::Grant(index) => self.grant(index),
             Step::TimeOut(index) => self.time_out(index),
             Step::AnswerRelease => self.answer_release(),
             Step::Tick => self.tick(),
-            Step::Supersede => self.handed_on = self.table().superseded().collect(),
+            Step::Supersede => self.handed_on = self.table().superseded(now),
             Step::Close => self.table().close(now),
             Step::Refuse => {
                 self.acquires
@@ -231,14 +302,15 @@ impl Trial {
         let ((reply, caller), now) = (oneshot::channel(), self.now);
         let call = AcquireCall {
             owner: owner(index),
-            key: key(),
+            claim: self.claims[index].clone(),
+            attempt: 1,
             lease: Lease::from_seconds(30).unwrap(),
             immediate: false,
             deadline: now + WAITS[index],
             await_answer: false,
             was_queued: false,
             reply,
-            permit: self.permits.clone().try_acquire_owned().unwrap(),
+            permit: Arc::new(self.permits.clone().try_acquire_owned().unwrap()),
         };
         self.acquires[index] = Some(Observed::new(caller, call.deadline));
         self.table().submit(Call::Acquire(call), now);
@@ -258,6 +330,61 @@ impl Trial {
         self.table().submit(Call::Release(call), now);
     }
 
+    fn call_renew(&mut self) {
+        let ((reply, caller), now) = (oneshot::channel(), self.now);
+        let call = RepeatableCall {
+            owner: RENEWAL,
+            key: key(),
+            request: Repeatable::Renew {
+                token: RELEASED,
+                claim: Claim::new([1; 16]).unwrap(),
+                lease: Lease::from_seconds(9).unwrap(),
+                reply,
+            },
+            deadline: now + Duration::from_secs(2),
+            sent: false,
+            _permit: Arc::new(self.permits.clone().try_acquire_owned().unwrap()),
+        };
+        self.renewal = Some(Observed::new(caller, call.deadline));
+        self.table().submit(Call::Repeatable(call), now);
+    }
+
+    /// The new lease counts from the sending of the renewal.
+    fn answer_renewal(&mut self) {
+        let now = self.now;
+        let reply = Reply::Renewed {
+            owner: RENEWAL,
+            lease_ms: 9000,
+            key: key(),
+        };
+        self.table().reply(reply, now).unwrap();
+        let is_here = !self
+            .handed_on
+            .iter()
+            .any(|call| matches!(call, Call::Repeatable(_)));
+        let call = self.renewal.as_mut().unwrap();
+        call.is_answered = true;
+        if call.caller.is_some() && is_here {
+            let renewed = call.take_answer(now).unwrap().unwrap();
+            assert_eq!(renewed.since, call.sent.unwrap().at);
+        }
+    }
+
+    fn overtake(&mut self, index: usize) {
+        let (now, owner, cause) = (self.now, owner(index), Cause::Superseded);
+        self.table()
+            .reply(
+                Reply::Refused {
+                    owner,
+                    cause,
+                    key: key(),
+                },
+                now,
+            )
+            .unwrap();
+        self.acquire(index).is_answered = true;
+    }
+
     fn write(&mut self) {
         let (now, offset, mut bytes) = (self.now, self.last_write.end, Vec::new());
         self.table().encode(&mut bytes, usize::MAX, offset, now);
@@ -266,13 +393,21 @@ impl Trial {
             at: self.table().clock.now(),
             offset,
         };
-        while let Decode::Complete(request, length) = decode_request(&bytes) {
+        while let Decode::Complete(request, length) = decode_request(&bytes, self.level) {
             bytes.drain(..length);
             match request {
                 Request::Acquire(acquire) => {
                     self.acquire(acquire.owner.0 as usize).note_frame(frame)
                 }
+                Request::Claim(acquire) => {
+                    let index = acquire.owner.0 as usize;
+                    assert!(!self.is_withdrawn(index), "it follows its withdrawal");
+                    self.acquire(index).note_frame(frame);
+                }
+                Request::Renew(_) => self.renewal.as_mut().unwrap().note_frame(frame),
+                Request::Hello | Request::Withdraw(_) | Request::Watch(_) => unreachable!(),
                 Request::Release(release) => {
+                    assert_eq!(self.level, Level::One, "level 2 needs no probes");
                     if release.token == RELEASED {
                         self.release.as_mut().unwrap().note_frame(frame);
                     }
@@ -285,13 +420,24 @@ impl Trial {
     /// The caller gets a grant that comes in time. Any other grant is released, once.
     fn grant(&mut self, index: usize) {
         let (now, decided_after, token) = (self.now, self.decided_after, Token::new(1));
-        self.table()
-            .reply(Reply::Granted {
+        let (owner, key, is_claimed) = (owner(index), key(), self.level == Level::Two);
+        let reply = match is_claimed {
+            true => Reply::Claimed {
                 token,
-                owner: owner(index),
-                key: key(),
-            })
-            .unwrap();
+                owner,
+                waited_ms: 0,
+                key,
+            },
+            false => Reply::Granted { token, owner, key },
+        };
+        // Any withdrawal so far may have overtaken this request.
+        let secret = self.claims[index].secret;
+        self.withdrawals
+            .0
+            .lock()
+            .unwrap()
+            .retain(|claim| *claim != secret);
+        self.table().reply(reply, now).unwrap();
         let released = std::mem::take(&mut *self.background.0.lock().unwrap());
         let call = self.acquire(index);
         call.is_answered = true;
@@ -307,19 +453,25 @@ impl Trial {
                 "the start of the lease"
             );
             assert_eq!(released, []);
+            assert!(self.claims[index].keep());
+            self.kept[index] = true;
         } else {
             assert!(matches!(answer, None | Some(Err(Error::Indeterminate))));
-            assert_eq!(released, [token]);
+            assert_eq!(released, Vec::from_iter((!is_claimed).then_some(token)));
+            self.orphaned[index] = true;
         }
     }
 
     fn time_out(&mut self, index: usize) {
         let now = self.now;
         self.table()
-            .reply(Reply::TimedOut {
-                owner: owner(index),
-                key: key(),
-            })
+            .reply(
+                Reply::TimedOut {
+                    owner: owner(index),
+                    key: key(),
+                },
+                now,
+            )
             .unwrap();
         let call = self.acquire(index);
         call.is_answered = true;
@@ -332,13 +484,16 @@ impl Trial {
     fn answer_release(&mut self) {
         let (wire::Release { token, key }, sent) = self.at_server.pop_front().unwrap();
         self.decided_after = Some(sent);
+        let now = self.now;
         if token != RELEASED {
             self.table()
-                .reply(Reply::NotCurrent { token, key })
+                .reply(Reply::NotCurrent { token, key }, now)
                 .unwrap();
             return;
         }
-        self.table().reply(Reply::Released { token, key }).unwrap();
+        self.table()
+            .reply(Reply::Released { token, key }, now)
+            .unwrap();
         if let Some(mut caller) = self.release.as_mut().unwrap().caller.take() {
             assert!(matches!(
                 caller.try_recv(),
@@ -366,6 +521,9 @@ impl Trial {
         if let Some(call) = &mut self.release {
             call.forget_frame_from(bytes_taken);
         }
+        if let Some(call) = &mut self.renewal {
+            call.forget_frame_from(bytes_taken);
+        }
         self.handed_on
             .extend(self.table.take().unwrap().end(&reason, bytes_taken));
     }
@@ -383,8 +541,14 @@ impl Trial {
             let error = call.take_answer(self.now).map(Result::unwrap_err);
             assert!(error.is_none_or(|error| error.is_definitive() == call.sent.is_none()));
         }
+        if let Some(call) = &mut self.renewal {
+            let error = call.take_answer(self.now).map(Result::unwrap_err);
+            assert!(error.is_none_or(|error| error.is_definitive() == call.sent.is_none()));
+        }
+        self.check_withdrawals();
         for call in &self.handed_on {
             match call {
+                Call::Repeatable(_) => {}
                 Call::Acquire(call) => {
                     let observed = self.acquires[call.owner.0 as usize].as_ref().unwrap();
                     assert!(!observed.is_at_server(), "it could be granted twice");
@@ -392,6 +556,24 @@ impl Trial {
                 Call::Release(call) => {
                     assert_eq!(call.sent, self.release.as_ref().unwrap().sent.is_some())
                 }
+            }
+        }
+    }
+
+    /// A call that ends without a ticket is withdrawn if the server may hold or queue its claim.
+    /// One that got a ticket, or that was never sent under a claim, is not.
+    fn check_withdrawals(&self) {
+        for (index, call) in self.acquires.iter().enumerate() {
+            let Some(call) = call.as_ref().filter(|call| call.caller.is_none()) else {
+                assert!(!self.is_withdrawn(index), "its caller still waits");
+                continue;
+            };
+            // The caller has no time for another attempt.
+            self.claims[index].end();
+            if self.kept[index] || self.level == Level::One {
+                assert!(!self.is_withdrawn(index), "it would end a ticket");
+            } else if call.is_at_server() || self.orphaned[index] {
+                assert!(self.is_withdrawn(index), "the key could stay blocked");
             }
         }
     }
@@ -421,17 +603,19 @@ impl Drop for Trial {
 #[tokio::test(start_paused = true)]
 async fn in_every_order_of_events_each_caller_is_told_the_truth_in_time() {
     let depth = std::env::var("SIMULATION_DEPTH").map_or(DEPTH, |depth| depth.parse().unwrap());
-    let mut orders = VecDeque::from([Vec::new()]);
-    let mut count = 0;
-    while let Some(order) = orders.pop_front() {
-        let mut trial = Trial::new();
-        order.iter().for_each(|step| trial.take(*step));
-        if order.len() < depth {
-            let steps = trial.possible_steps().into_iter();
-            orders.extend(steps.map(|step| [&order[..], &[step]].concat()));
+    for level in [Level::One, Level::Two] {
+        let mut orders = VecDeque::from([Vec::new()]);
+        let mut count = 0;
+        while let Some(order) = orders.pop_front() {
+            let mut trial = Trial::new(level);
+            order.iter().for_each(|step| trial.take(*step));
+            if order.len() < depth {
+                let steps = trial.possible_steps().into_iter();
+                orders.extend(steps.map(|step| [&order[..], &[step]].concat()));
+            }
+            trial.finish_in_silence();
+            count += 1;
         }
-        trial.finish_in_silence();
-        count += 1;
+        println!("{level:?}: {count} orders of up to {depth} steps");
     }
-    println!("{count} orders of up to {depth} steps");
 }

@@ -11,7 +11,7 @@ use crate::call::{
 use crate::error::DisconnectReason;
 
 /// The key in probes. Any would do: token 0 never holds a key.
-const PROBE_KEY: &str = "probe";
+pub(super) const PROBE_KEY: &str = "probe";
 
 struct PendingRelease {
     key: Key,
@@ -68,9 +68,9 @@ impl PendingReleases {
     }
 
     /// Adds a release of token 0, which changes nothing, and returns its number.
-    pub(super) fn insert_probe(&mut self, now: Instant) -> u64 {
+    pub(super) fn insert_probe(&mut self, key: &str, now: Instant) -> u64 {
         self.insert_entry(PendingRelease {
-            key: PROBE_KEY.parse().expect("the probe's key is valid"),
+            key: key.parse().expect("the probe's key is valid"),
             token: Token::new(0),
             deadline: now + RELEASE_TIMEOUT,
             sent: None,

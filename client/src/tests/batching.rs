@@ -25,7 +25,7 @@ async fn read_once(connection: &mut DuplexStream) -> Vec<Request> {
 async fn callers_that_were_answered_together_share_their_next_write() {
     let mut server = Server::alone();
     let client = server.client();
-    let (mut connection, _) = server.challenge(0).await;
+    let mut connection = server.negotiated().await;
     client.wait_ready(ms(1000)).await.unwrap();
     for (key, works) in [("at-once", false), ("after-a-turn", true)] {
         let acquire = client.lock(key, ms(1000));

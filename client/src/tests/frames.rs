@@ -13,7 +13,7 @@ async fn cut_after(taken: usize) -> (Result<Ticket, Error>, Server) {
     // Room for the digest, and from then on for exactly what is taken.
     let mut server = network.narrow_server("a:1", taken.max(1));
     let client = server.client();
-    let (connection, _) = server.challenge(0).await;
+    let connection = server.negotiated().await;
     if taken == 0 {
         drop(connection);
         // The session ends before the call is made, or with it on its way.

@@ -8,6 +8,7 @@
 mod acquire;
 mod batching;
 mod cancellation;
+mod claims;
 mod closing;
 mod connection;
 mod durations;
@@ -15,15 +16,20 @@ mod following;
 mod frames;
 mod leadership;
 mod lease;
+mod level2;
 mod limits;
+mod negotiation;
 mod network;
 #[path = "../../tests/support/peer.rs"]
 mod peer;
 mod release;
+mod renewal;
 mod runtimes;
 mod semaphore;
+mod several_keys;
 mod surface;
 mod waits;
+mod watches;
 
 use std::time::Duration;
 

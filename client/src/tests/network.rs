@@ -23,6 +23,8 @@ const BACKLOG: usize = 16;
 /// The number of bytes that a connection holds in each direction, unless a test sets it.
 const BYTES: usize = 64 * 1024;
 
+const HELLO: &[u8] = b"R\0\0\0\0\0\0\0\0\0level2\n";
+
 /// All servers of one test, and names with the addresses of several of them.
 #[derive(Clone, Default)]
 pub(crate) struct Network {
@@ -153,6 +155,14 @@ impl Server {
         let read = soon("the digest", stream.read_exact(&mut answer)).await;
         read.unwrap();
         (stream, answer.split_off(DIGEST_BYTES + 1))
+    }
+
+    /// Does the handshake of a node that offers level 1, and returns the bare connection.
+    pub(crate) async fn negotiated(&mut self) -> DuplexStream {
+        let (mut stream, hello) = self.challenge(HELLO.len()).await;
+        assert_eq!(hello, HELLO);
+        stream.write_all(b"H\x01\n").await.unwrap();
+        stream
     }
 
     /// Accepts a connection and does the handshake.

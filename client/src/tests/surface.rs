@@ -1,16 +1,19 @@
 //! The public API as a whole: its traits, its examples, and the blocking twin of each method.
 
 use super::*;
-use crate::{Key, Leadership};
+use crate::{Key, Leaders, Leadership, Tickets, Watch};
 
 const BLOCKING: &str = include_str!("../blocking.rs");
-const ASYNCHRONOUS: [&str; 6] = [
+const ASYNCHRONOUS: [&str; 9] = [
     include_str!("../acquire.rs"),
     include_str!("../client.rs"),
+    include_str!("../environment.rs"),
     include_str!("../error.rs"),
     include_str!("../leadership.rs"),
     include_str!("../ticket.rs"),
+    include_str!("../tickets.rs"),
     include_str!("../tls.rs"),
+    include_str!("../watch.rs"),
 ];
 
 /// A documented public method in a source file.
@@ -23,14 +26,17 @@ struct Method<'a> {
 
 fn methods(source: &str) -> Vec<Method<'_>> {
     let mut found = Vec::new();
-    for block in source.split("\nimpl ").skip(1) {
+    for block in source.split("\nimpl").skip(1) {
         for item in block.split("\n    }\n") {
             let mut keywords = ["    pub fn ", "    pub async fn "].into_iter();
             let Some((_, rest)) = keywords.find_map(|keyword| item.split_once(keyword)) else {
                 continue;
             };
             found.push(Method {
-                of: block.split(' ').next().unwrap(),
+                of: block
+                    .split([' ', '<'])
+                    .find(|word| !word.is_empty() && *word != "Held>")
+                    .unwrap(),
                 name: rest.split(['(', '<']).next().unwrap(),
                 head: &item[..item.len() - rest.len() + rest.find('{').unwrap()],
             });
@@ -75,6 +81,9 @@ async fn types_are_send_and_sync_and_futures_are_send() {
         Acquire,
         Ticket,
         Leadership,
+        Tickets,
+        Watch,
+        Leaders,
         Error,
         Key,
         Token,
@@ -94,6 +103,14 @@ async fn types_are_send_and_sync_and_futures_are_send() {
         let _ = client.campaign(&key, ms(1), ms(0)).await?.resign().await?;
         client.with_lock("k", ms(0), async |_| ()).await?;
         let _ = client.release(text, Token::new(1)).await?;
+        let tickets = client.lock_all(["a", "b"], ms(0)).await?;
+        let _ = (
+            tickets.renew().await,
+            tickets.lost().await,
+            tickets.release().await,
+        );
+        let _ = client.elect(&key, "me", ms(1), ms(0)).await?;
+        let _ = (client.leader("k").await, client.leaders("k").next().await);
         client.close().await;
         client.lock(key, ms(0)).await
     });

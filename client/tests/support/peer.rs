@@ -7,6 +7,7 @@ use std::future::Future;
 use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
+use wire::level2::{self, Level};
 use wire::{
     Acquire, AuthToken, DIGEST_BYTES, Decode, Nonce, Release, Reply, Request, Token,
     decode_request, encode_reply, verify,
@@ -27,7 +28,50 @@ pub(crate) struct Peer<S> {
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
-    pub(crate) async fn handshake(mut stream: S) -> Self {
+    /// Does the handshake of a node that offers level 1.
+    pub(crate) async fn handshake(stream: S) -> Self {
+        let mut peer = Self::authenticate(stream).await;
+        peer.offer(Level::One).await;
+        peer
+    }
+
+    /// Expects a hello and answers it.
+    pub(crate) async fn offer(&mut self, level: Level) {
+        assert_eq!(self.request2().await, level2::Request::Hello);
+        self.say2(level2::Reply::Level(level)).await;
+    }
+
+    /// Returns the next request of either level.
+    pub(crate) async fn request2(&mut self) -> level2::Request {
+        let request = soon("a request", self.next2()).await;
+        request.expect("the client closed the connection")
+    }
+
+    /// Does the same without a time limit. Returns `None` at the end of the stream.
+    pub(crate) async fn next2(&mut self) -> Option<level2::Request> {
+        loop {
+            match level2::decode_request(&self.buffer, Level::Two) {
+                level2::Decode::Complete(request, consumed) => {
+                    self.buffer.drain(..consumed);
+                    return Some(request);
+                }
+                level2::Decode::Incomplete(_) => {}
+                level2::Decode::Refused(reason) => panic!("the client sent {reason}"),
+            }
+            if self.stream.read_buf(&mut self.buffer).await.unwrap_or(0) == 0 {
+                return None;
+            }
+        }
+    }
+
+    pub(crate) async fn say2(&mut self, reply: level2::Reply) {
+        let mut bytes = Vec::new();
+        level2::encode_reply(&reply, &mut bytes);
+        self.raw(&bytes).await;
+    }
+
+    /// Challenges the client and checks its digest.
+    pub(crate) async fn authenticate(mut stream: S) -> Self {
         let nonce = Nonce::from_random([1, 2, 3, 4, 5, 6]);
         stream.write_all(&nonce.challenge()).await.unwrap();
         let mut line = [0; DIGEST_BYTES + 1];

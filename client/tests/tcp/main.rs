@@ -70,8 +70,17 @@ async fn tls_is_spoken_with_a_server_that_proves_itself_and_with_no_other() {
         .unwrap();
     let acceptor = TlsAcceptor::from(Arc::new(config));
     let stranger = generate_simple_self_signed(["127.0.0.1".into()]).unwrap();
+    let (ours, theirs) = (cert.pem(), stranger.cert.pem());
     for (tls, expected) in [
         (Tls::from_pem(cert.pem().as_bytes()).unwrap(), true),
+        (
+            Tls::from_pem(format!("\u{feff}{ours}{theirs}")).unwrap(),
+            true,
+        ),
+        (
+            Tls::from_pem(format!("{}{ours}", theirs.trim_end())).unwrap(),
+            true,
+        ),
         (
             Tls::from_pem(stranger.cert.pem().as_bytes()).unwrap(),
             false,

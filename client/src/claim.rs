@@ -1,0 +1,145 @@
+//! The claim of one call, shared by its caller and by the sessions that carry its attempts.
+//!
+//! Fault answered: a grant that no caller received, which blocks its key for a whole lease. An
+//! attempt is *open* from the moment it is written until the server refuses it. If the call ends
+//! without a ticket while an attempt is open, the claim is withdrawn in the background.
+//!
+//! A withdrawal ends whatever the claim holds, so it must never meet a ticket. One lock decides
+//! between [`CallClaim::keep`] and [`CallClaim::end`], and the first one wins.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use wire::Key;
+use wire::level2::{CLAIM_BYTES, Claim, Label, Limit};
+
+use crate::Error;
+
+/// Withdraws claims. The dispatcher does it; a claim knows it only as this.
+pub(crate) trait BackgroundWithdrawal: Send + Sync {
+    fn withdraw_in_background(&self, key: Key, claim: Claim);
+}
+
+/// What all attempts of a call have in common.
+#[derive(Clone, Debug)]
+pub(crate) struct ClaimTerms {
+    pub(crate) limit: Limit,
+    pub(crate) label: Label,
+    /// True if the call fails instead of falling back to level 1.
+    pub(crate) needs_level2: bool,
+    /// True if the caller sends another attempt when one gets no answer.
+    pub(crate) retries: bool,
+}
+
+pub(crate) struct CallClaim {
+    pub(crate) key: Key,
+    pub(crate) secret: Claim,
+    pub(crate) terms: ClaimTerms,
+    withdrawer: Arc<dyn BackgroundWithdrawal>,
+    state: Mutex<ClaimState>,
+}
+
+#[derive(Default)]
+struct ClaimState {
+    phase: ClaimPhase,
+    open_attempts: u32,
+    /// The newest attempt that was written under the claim, and not as a request of level 1.
+    newest_sent: Option<u32>,
+}
+
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+enum ClaimPhase {
+    #[default]
+    InProgress,
+    /// The call returned a ticket.
+    Kept,
+    /// The call ended without a ticket.
+    Ended,
+}
+
+impl CallClaim {
+    /// Draws a claim from the random source of the operating system.
+    pub(crate) fn draw(
+        withdrawer: Arc<dyn BackgroundWithdrawal>,
+        key: Key,
+        terms: ClaimTerms,
+    ) -> Result<Arc<Self>, Error> {
+        let mut bytes = [0; CLAIM_BYTES];
+        getrandom::fill(&mut bytes).map_err(std::io::Error::from)?;
+        let no_randomness = || std::io::Error::other("the random source returned only zeros");
+        Ok(Arc::new(Self {
+            key,
+            secret: Claim::new(bytes).ok_or_else(no_randomness)?,
+            terms,
+            withdrawer,
+            state: Mutex::default(),
+        }))
+    }
+
+    /// Opens an attempt that is about to be written. Returns false if the call has ended: the
+    /// attempt must not be written then, because nothing would withdraw it.
+    pub(crate) fn open(&self, attempt: u32) -> bool {
+        let mut state = self.state();
+        if state.phase != ClaimPhase::InProgress {
+            return false;
+        }
+        state.open_attempts += 1;
+        state.newest_sent = state.newest_sent.max(Some(attempt));
+        true
+    }
+
+    /// Notes that an open attempt was not granted and never will be.
+    pub(crate) fn settle(&self) {
+        self.state().open_attempts -= 1;
+    }
+
+    /// Returns whether the claim may hold the key or wait for it.
+    pub(crate) fn has_open_attempt(&self) -> bool {
+        self.state().open_attempts > 0
+    }
+
+    /// Returns whether this attempt, the newest one, was written under the claim.
+    pub(crate) fn was_sent(&self, attempt: u32) -> bool {
+        self.state().newest_sent == Some(attempt)
+    }
+
+    /// Ends the call with a ticket. Returns false if it has already ended without one.
+    pub(crate) fn keep(&self) -> bool {
+        let mut state = self.state();
+        if state.phase == ClaimPhase::InProgress {
+            state.phase = ClaimPhase::Kept;
+        }
+        state.phase == ClaimPhase::Kept
+    }
+
+    /// Ends the call without a ticket, unless it has already ended.
+    pub(crate) fn end(&self) {
+        let mut state = self.state();
+        if state.phase == ClaimPhase::InProgress {
+            state.phase = ClaimPhase::Ended;
+            let is_open = state.open_attempts > 0;
+            drop(state);
+            if is_open {
+                self.withdraw();
+            }
+        }
+    }
+
+    /// Handles the grant of an attempt that no caller waits for. While the call is in progress, a
+    /// newer attempt replaces that grant or the final withdrawal ends it. Afterwards the claim is
+    /// withdrawn again, because the first withdrawal may have overtaken the attempt.
+    pub(crate) fn discard_grant(&self) {
+        let has_ended = self.state().phase == ClaimPhase::Ended;
+        if has_ended {
+            self.withdraw();
+        }
+    }
+
+    fn withdraw(&self) {
+        self.withdrawer
+            .withdraw_in_background(self.key.clone(), self.secret);
+    }
+
+    fn state(&self) -> MutexGuard<'_, ClaimState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

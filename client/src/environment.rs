@@ -1,0 +1,147 @@
+//! A client's settings from the environment variables that the command line reads.
+
+use std::ffi::OsString;
+use std::path::Path;
+
+use crate::{Client, ClientBuilder, Error};
+
+/// Where `ticketing dev` listens.
+const DEV_ADDRESSES: &str = "127.0.0.1:5225,127.0.0.1:5226,127.0.0.1:5227";
+
+impl ClientBuilder {
+    /// Returns settings from the same variables as the command line. An empty one counts as unset.
+    ///
+    /// | variable | meaning |
+    /// |---|---|
+    /// | `TICKETING_ADDRS` | `host:port` of the nodes, with commas; else those of `ticketing dev` |
+    /// | `TICKETING_AUTH_TOKEN` | the auth token |
+    /// | `TICKETING_AUTH_TOKEN_FILE` | or a file with the auth token in its first line |
+    /// | `TICKETING_CA` | a PEM file of certificate authorities; turns TLS on |
+    /// | `TICKETING_FOLLOW` | `true` for [`follow_leader`](Self::follow_leader) |
+    ///
+    /// # Errors
+    ///
+    /// [`Error::InvalidInput`], which names the variable.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use ticketing_client::*;
+    /// # async fn example() -> Result<(), Error> {
+    /// let client = ClientBuilder::from_env()?.build()?;
+    /// # Ok(()) }
+    /// ```
+    pub fn from_env() -> Result<Self, Error> {
+        from_variables(|name| std::env::var_os(name))
+    }
+}
+
+fn from_variables(lookup: impl Fn(&str) -> Option<OsString>) -> Result<ClientBuilder, Error> {
+    let variable = |name: &str| match lookup(name).map(OsString::into_string) {
+        None => Ok(None),
+        Some(Ok(value)) => Ok(Some(trim(&value).to_owned()).filter(|value| !value.is_empty())),
+        Some(Err(_)) => Err(invalid(name, "it is not UTF-8")),
+    };
+    let list = variable("TICKETING_ADDRS")?;
+    let list = list.as_deref().unwrap_or(DEV_ADDRESSES);
+    let addresses = list.split(|c: char| c == ',' || c == ';' || c.is_whitespace());
+    let mut builder = Client::builder().addresses(addresses.filter(|entry| !entry.is_empty()));
+
+    let (direct, file) = ("TICKETING_AUTH_TOKEN", "TICKETING_AUTH_TOKEN_FILE");
+    match (variable(direct)?, variable(file)?) {
+        (Some(_), Some(_)) => return Err(invalid(file, format!("{direct} is set, too"))),
+        (Some(token), None) => builder = builder.token(token),
+        (None, Some(path)) => {
+            let token = first_line(path.as_ref());
+            builder = builder.token(token.map_err(|fault| invalid(file, fault))?);
+        }
+        (None, None) => {}
+    }
+    if let Some(path) = variable("TICKETING_CA")? {
+        builder = trust(builder, &path).map_err(|fault| invalid("TICKETING_CA", fault))?;
+    }
+    let follow = variable("TICKETING_FOLLOW")?.map(|value| value.to_ascii_lowercase());
+    match follow.as_deref() {
+        Some("true" | "1" | "yes" | "on") => Ok(builder.follow_leader(true)),
+        Some("false" | "0" | "no" | "off") | None => Ok(builder),
+        Some(_) => Err(invalid("TICKETING_FOLLOW", "it must be true or false")),
+    }
+}
+
+#[cfg(feature = "tls")]
+fn trust(builder: ClientBuilder, path: &str) -> Result<ClientBuilder, String> {
+    let tls = crate::Tls::from_pem_file(path).map_err(|error| format!("{path:?}: {error}"))?;
+    Ok(builder.tls(tls))
+}
+
+#[cfg(not(feature = "tls"))]
+fn trust(_: ClientBuilder, _: &str) -> Result<ClientBuilder, String> {
+    Err("this program was built without the client's feature `tls`".into())
+}
+
+fn first_line(path: &Path) -> Result<String, String> {
+    let text = std::fs::read_to_string(path).map_err(|error| format!("{path:?}: {error}"))?;
+    let line = text.lines().map(trim).find(|line| !line.is_empty());
+    line.map(str::to_owned)
+        .ok_or_else(|| format!("{path:?} is empty"))
+}
+
+/// Removes what editors and env files leave around a value: blanks, a BOM and a pair of quotes.
+fn trim(value: &str) -> &str {
+    let value = value.trim_matches(|c: char| c.is_whitespace() || c == '\u{feff}');
+    let unquote = |quote| value.strip_prefix(quote)?.strip_suffix(quote);
+    unquote('"').or_else(|| unquote('\'')).unwrap_or(value)
+}
+
+fn invalid(name: &str, fault: impl std::fmt::Display) -> Error {
+    Error::InvalidInput(format!("{name}: {fault}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn settings(variables: &[(&str, &str)]) -> Result<String, String> {
+        let lookup = |name: &str| {
+            let found = variables.iter().find(|(known, _)| *known == name);
+            found.map(|(_, value)| value.into())
+        };
+        let builder = from_variables(lookup).map_err(|error| error.to_string())?;
+        Ok(format!("{builder:?}"))
+    }
+
+    #[test]
+    fn variables_are_read_as_people_write_them() {
+        assert!(
+            settings(&[("TICKETING_ADDRS", " ")])
+                .unwrap()
+                .contains("127.0.0.1:5227")
+        );
+        let read = settings(&[
+            ("TICKETING_ADDRS", "\"a:1, b:2,\"\r"),
+            ("TICKETING_FOLLOW", "True"),
+        ]);
+        let read = read.unwrap();
+        assert!(read.contains(r#"["a:1", "b:2"]"#) && read.contains("follow_leader: true"));
+        assert_eq!(trim("\u{feff}secret \r\n"), "secret");
+    }
+
+    #[test]
+    fn an_error_names_its_variable_and_no_secret() {
+        for variables in [
+            &[("TICKETING_FOLLOW", "maybe")][..],
+            &[("TICKETING_CA", "/nonexistent")],
+            &[("TICKETING_AUTH_TOKEN_FILE", "/nonexistent")],
+            &[
+                ("TICKETING_AUTH_TOKEN_FILE", "file"),
+                ("TICKETING_AUTH_TOKEN", "hunter2"),
+            ],
+        ] {
+            let error = settings(variables).unwrap_err();
+            assert!(
+                error.starts_with(variables[0].0) && !error.contains("hunter2"),
+                "{error}"
+            );
+        }
+    }
+}

@@ -1,0 +1,162 @@
+//! A scripted server's side of protocol level 2.
+
+use std::sync::Arc;
+
+pub(super) use wire::level2::{
+    Acquire as Attempt, Cause, Holder, Holders, Level, Renew, Reply as Reply2, Request, Version,
+    Watch as Poll,
+};
+use wire::{Key, Owner};
+
+use super::*;
+
+/// Accepts a connection and offers level 2.
+pub(super) async fn accept(server: &mut Server) -> Peer {
+    let mut peer = Peer::authenticate(server.connection().await).await;
+    peer.offer(Level::Two).await;
+    peer
+}
+
+/// Makes a server at level 2, a client with its address, and the server's end of their connection.
+pub(super) async fn connected2() -> (Server, Client, Peer) {
+    let mut server = Server::alone();
+    let client = server.client();
+    let peer = accept(&mut server).await;
+    (server, client, peer)
+}
+
+/// Makes two nodes at level 2, of which the first leads.
+pub(super) async fn two_nodes() -> ([Server; 2], Client, [Peer; 2]) {
+    let (mut servers, client) = network::client::<2>();
+    let mut peers = [accept(&mut servers[0]).await, accept(&mut servers[1]).await];
+    peers[0].say(Reply::Leader("a:1".into())).await;
+    (servers, client, peers)
+}
+
+/// Acquires `k` under token 7 with a lease of 30 s, as `set` makes of the request.
+pub(super) async fn hold(
+    client: &Client,
+    peer: &mut Peer,
+    set: fn(Acquire) -> Acquire,
+) -> (Ticket, Attempt) {
+    let call = ask_with(client, "k", 1000, set);
+    let attempt = peer.attempt().await;
+    peer.grant_attempt(7, &attempt).await;
+    (outcome(call).await.unwrap(), attempt)
+}
+
+impl Peer {
+    /// Returns the next request, however long it takes.
+    pub(super) async fn any_request(&mut self) -> Request {
+        let request = tokio::time::timeout(Duration::from_secs(400), self.next2()).await;
+        request.expect("a request").expect("an open connection")
+    }
+
+    pub(super) async fn attempt(&mut self) -> Attempt {
+        match self.any_request().await {
+            Request::Claim(attempt) => attempt,
+            other => panic!("expected an acquire under a claim, got {other:?}"),
+        }
+    }
+
+    pub(super) async fn poll(&mut self) -> Poll {
+        match self.any_request().await {
+            Request::Watch(poll) => poll,
+            other => panic!("expected a watch, got {other:?}"),
+        }
+    }
+
+    /// Returns the next renewal, and refuses the watches before it.
+    pub(super) async fn renewal(&mut self) -> Renew {
+        loop {
+            match self.any_request().await {
+                Request::Renew(renew) => return renew,
+                Request::Watch(poll) => self.refuse(poll.owner, &poll.key, Cause::Forbidden).await,
+                other => panic!("expected a renewal, got {other:?}"),
+            }
+        }
+    }
+
+    /// Expects the withdrawal of the claim of `attempt`, and answers it.
+    pub(super) async fn expect_withdrawal(&mut self, attempt: &Attempt) {
+        let Request::Withdraw(withdraw) = self.request2().await else {
+            panic!("expected a withdrawal");
+        };
+        let (owner, key) = (withdraw.owner, withdraw.key);
+        assert_eq!(
+            (&key, withdraw.claim, withdraw.token),
+            (&attempt.key, attempt.claim, None)
+        );
+        self.say2(Reply2::Withdrawn {
+            owner,
+            released: false,
+            key,
+        })
+        .await;
+    }
+
+    /// Expects that the connection stays open and silent for this long.
+    pub(super) async fn expect_silence(&mut self, millis: u64) {
+        let request = tokio::time::timeout(ms(millis), self.next2()).await;
+        assert!(request.is_err(), "{request:?}");
+    }
+
+    pub(super) async fn grant_attempt(&mut self, token: u64, attempt: &Attempt) {
+        self.grant_after(token, attempt, 0).await;
+    }
+
+    pub(super) async fn grant_after(&mut self, token: u64, attempt: &Attempt, waited_ms: u32) {
+        let (token, owner, key) = (Token::new(token), attempt.owner, attempt.key.clone());
+        self.say2(Reply2::Claimed {
+            token,
+            owner,
+            waited_ms,
+            key,
+        })
+        .await;
+    }
+
+    pub(super) async fn time_out_attempt(&mut self, attempt: &Attempt) {
+        let (owner, key) = (attempt.owner, attempt.key.clone());
+        self.say(Reply::TimedOut { owner, key }).await;
+    }
+
+    pub(super) async fn refuse(&mut self, owner: Owner, key: &Key, cause: Cause) {
+        let key = key.clone();
+        self.say2(Reply2::Refused { owner, cause, key }).await;
+    }
+
+    pub(super) async fn renewed(&mut self, renew: &Renew) {
+        self.renewed_for(renew, u32::from(renew.lease.seconds()) * 1000)
+            .await;
+    }
+
+    pub(super) async fn renewed_for(&mut self, renew: &Renew, lease_ms: u32) {
+        let (owner, key) = (renew.owner, renew.key.clone());
+        self.say2(Reply2::Renewed {
+            owner,
+            lease_ms,
+            key,
+        })
+        .await;
+    }
+
+    /// Answers a poll with holders of these tokens, whose labels are as long as possible.
+    pub(super) async fn held_by(&mut self, poll: &Poll, version: u64, tokens: &[u64]) {
+        let holder = |token: &u64| Holder {
+            token: Token::new(*token),
+            label: format!("{token:128}").try_into().unwrap(),
+        };
+        let holders = Arc::new(Holders {
+            version: Version(version),
+            holders: tokens.iter().map(holder).collect(),
+        });
+        let (owner, key) = (poll.owner, poll.key.clone());
+        self.say2(Reply2::Holders {
+            owner,
+            holders,
+            key,
+        })
+        .await;
+    }
+}
