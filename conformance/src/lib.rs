@@ -20,9 +20,16 @@ mod tests {
             let (name, duty) = line.strip_prefix("| `")?.split_once("` | ")?;
             Some((name, duty.strip_suffix(" |")?))
         });
-        // The other tables are about lines of JSON.
-        let documented: Vec<_> = rows.filter(|(name, _)| !name.contains('"')).collect();
-        let clients = client::CASES.iter().map(|case| (case.name, case.duty));
+        // The other tables are about flags and lines of JSON.
+        let is_case = |name: &str| !name.starts_with('-') && !name.contains('"');
+        let documented: Vec<_> = rows.filter(|(name, _)| is_case(name)).collect();
+        // A case that is repeated at level 2 has one row.
+        let is_repeated = |name: &str| {
+            let mut all = client::CASES.iter();
+            all.any(|other| name.strip_prefix("2/") == Some(other.name))
+        };
+        let clients = client::CASES.iter().filter(|case| !is_repeated(case.name));
+        let clients = clients.map(|case| (case.name, case.duty));
         let servers = server::CASES.iter().map(|case| (case.name, case.duty));
         let cases: Vec<_> = clients.chain(servers).collect();
         assert_eq!(documented, cases);

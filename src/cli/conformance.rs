@@ -31,6 +31,9 @@ enum Tested {
 struct ClientArgs {
     #[command(flatten)]
     selection: Selection,
+    /// Leave out the cases that send the adapter this instruction; can be repeated
+    #[arg(long, value_name = "INSTRUCTION")]
+    without: Vec<String>,
     /// The command that starts the client, once for each case
     #[arg(last = true, required_unless_present = "list", value_name = "COMMAND")]
     command: Vec<OsString>,
@@ -53,6 +56,9 @@ struct Selection {
     /// Print one JSON object for each case
     #[arg(long)]
     json: bool,
+    /// Count a case that cannot be run as failed
+    #[arg(long)]
+    strict: bool,
     /// List the cases, and run none
     #[arg(long)]
     list: bool,
@@ -68,7 +74,15 @@ pub fn run(args: &ConformanceArgs) -> u8 {
 }
 
 fn check_client(args: &ClientArgs) -> Result<u8, u8> {
+    for instruction in &args.without {
+        if !client::CASES.iter().any(|case| case.uses(instruction)) {
+            return or_usage(Err(format!(
+                "--without is {instruction:?}: no case uses it"
+            )));
+        }
+    }
     let all = client::CASES.iter();
+    let all = all.filter(|case| !args.without.iter().any(|name| case.uses(name)));
     let Some(cases) = args
         .selection
         .pick(all.map(|case| (case, case.name, case.duty)))?
@@ -124,7 +138,7 @@ impl Selection {
             if self.json {
                 say!("{}", json!({ "case": name, "duty": duty }));
             } else {
-                say!("{name:30} {duty}");
+                say!("{name:34} {duty}");
             }
         }
         Ok(None)
@@ -134,6 +148,7 @@ impl Selection {
 /// Prints results and counts them.
 struct Results {
     as_json: bool,
+    is_strict: bool,
     count: usize,
     failed: usize,
 }
@@ -142,6 +157,7 @@ impl Results {
     fn new(selection: &Selection) -> Self {
         Self {
             as_json: selection.json,
+            is_strict: selection.strict,
             count: 0,
             failed: 0,
         }
@@ -149,11 +165,15 @@ impl Results {
 
     fn print(&mut self, result: &CaseResult) {
         self.count += 1;
-        self.failed += usize::from(matches!(result.verdict, Verdict::Failed(_)));
+        let verdict = match result.verdict {
+            Verdict::NotRun(why) if self.is_strict => Verdict::Failed(format!("not run: {why}")),
+            ref verdict => verdict.clone(),
+        };
+        self.failed += usize::from(matches!(verdict, Verdict::Failed(_)));
         if self.as_json {
-            print_json(result);
+            print_json(result, &verdict);
         } else {
-            print_text(result);
+            print_text(result, &verdict);
         }
     }
 
@@ -166,9 +186,9 @@ impl Results {
     }
 }
 
-fn print_text(result: &CaseResult) {
+fn print_text(result: &CaseResult, verdict: &Verdict) {
     let name = result.name;
-    match &result.verdict {
+    match verdict {
         Verdict::Passed => say!("passed   {name}"),
         Verdict::NotRun(why) => say!("not run  {name}: {why}"),
         Verdict::Failed(why) => {
@@ -181,8 +201,8 @@ fn print_text(result: &CaseResult) {
     }
 }
 
-fn print_json(result: &CaseResult) {
-    let (verdict, why) = match &result.verdict {
+fn print_json(result: &CaseResult, verdict: &Verdict) {
+    let (verdict, why) = match verdict {
         Verdict::Passed => ("passed", None),
         Verdict::NotRun(why) => ("not_run", Some(*why)),
         Verdict::Failed(why) => ("failed", Some(why.as_str())),

@@ -1,39 +1,47 @@
-//! The calls of a case: what the client was told, what it asked the nodes for, what they granted,
-//! and what it reported. The rules that hold in every case are checked here.
+//! The calls of a case: what the client was told, what it asked the nodes for, and what they
+//! answered. The rules for requests that hold in every case are checked here.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use serde::Deserialize;
-use wire::{Acquire, Owner, Release, Reply, Token};
+use wire::level2::{self, Cause, Claim, Renew, Reply, Withdraw};
+use wire::{Key, Owner, Release, Token};
 
-use super::case::Outcome;
-use super::event::SessionId;
-use crate::clock::at_least;
+use super::case::{Options, Outcome, PLAIN};
+use super::event::{Failure, SessionId};
+use super::grant::Grant;
+use super::report::Report;
 
-/// A line in which the client reports what became of a call.
-#[derive(Debug, Deserialize)]
-pub(super) struct Report {
-    pub(super) call: String,
-    pub(super) outcome: Outcome,
-    /// In decimal digits: the numbers of JSON are not exact in every language.
-    token: Option<String>,
-    remaining_ms: Option<u64>,
-    #[serde(default)]
-    pub(super) reason: String,
-}
+/// How long after its time a renewal or a lost signal may come before the case is tried again.
+pub(super) const LATENESS_MAX: Duration = Duration::from_millis(1500);
 
 /// One acquire and what followed it.
 pub(super) struct Call {
-    key: &'static str,
-    wait_s: u8,
-    lease_s: u8,
-    told_at: Duration,
-    /// The newest acquire that was sent.
-    pub(super) request: Option<Request>,
+    pub(super) key: &'static str,
+    /// `None` waits without end.
+    wait_s: Option<u16>,
+    pub(super) lease_s: u8,
+    pub(super) options: Options,
+    pub(super) told_at: Duration,
+    /// For one of several keys: the call that acquires them all, and reports for them.
+    pub(super) group: Option<&'static str>,
+    /// The acquires that were sent, oldest first.
+    pub(super) requests: Vec<Request>,
+    /// The grant of the newest acquire.
     pub(super) grant: Option<Grant>,
-    /// The node at which a release of the grant came.
+    /// The tokens of grants for older attempts.
+    older_tokens: Vec<Token>,
+    /// The node at which a release of the grant, or a withdrawal, came.
     pub(super) releasing_at: Option<usize>,
+    /// The node at which a withdrawal with token 0 came.
+    pub(super) withdrawn_at: Option<usize>,
+    /// The node of the newest renewal that no step has awaited yet.
+    pub(super) renewing_at: Option<usize>,
+    pub(super) was_told_to_renew: bool,
+    /// A time before the client measured the remaining time in its next report.
+    pub(super) measured_after: Duration,
+    /// All outcomes that were reported.
+    pub(super) outcomes: Vec<Outcome>,
     /// The reports that no step has awaited yet.
     pub(super) reports: VecDeque<Report>,
 }
@@ -44,12 +52,14 @@ pub(super) struct Request {
     pub(super) session: SessionId,
     pub(super) owner: Owner,
     pub(super) wait_s: u8,
+    /// The claim and the attempt of an `a`.
+    pub(super) claim: Option<(Claim, u32)>,
     pub(super) at: Duration,
-    state: RequestState,
+    pub(super) state: RequestState,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum RequestState {
+pub(super) enum RequestState {
     /// The node has it in its queue, or had it when it died.
     Queued,
     /// Its node refused it, and never served.
@@ -58,47 +68,25 @@ enum RequestState {
     QueuedAndRefused,
     /// `T` was sent.
     WaitOver,
-    /// `B` was sent.
+    /// `B` was sent, or `b` with one of the causes 1 to 3.
     Busy,
+    /// `b forbidden` was sent.
+    Forbidden,
+    /// A higher attempt or a withdrawal removed it.
+    Superseded,
     Granted,
     /// The node gave no definitive answer, and will give none.
     Dropped,
 }
 
-/// A grant that a node sent.
-pub(super) struct Grant {
-    token: Token,
-    sent_at: Duration,
-    /// The latest time from which the client may count the lease.
-    counted_from: Duration,
-    pub(super) ended: bool,
-}
-
 /// The calls of a case by their names.
 #[derive(Default)]
-pub(super) struct Calls(BTreeMap<&'static str, Call>);
+pub(super) struct Calls(pub(super) BTreeMap<&'static str, Call>);
 
 impl Calls {
-    /// The client is told to acquire a lock.
-    pub(super) fn told(
-        &mut self,
-        call: &'static str,
-        key: &'static str,
-        wait_s: u8,
-        lease_s: u8,
-        now: Duration,
-    ) {
-        let told = Call {
-            key,
-            wait_s,
-            lease_s,
-            told_at: now,
-            request: None,
-            grant: None,
-            releasing_at: None,
-            reports: VecDeque::new(),
-        };
-        self.0.insert(call, told);
+    /// The client is told to begin a call.
+    pub(super) fn told(&mut self, name: &'static str, call: Call) {
+        self.0.insert(name, call);
     }
 
     pub(super) fn get(&self, call: &str) -> &Call {
@@ -109,66 +97,71 @@ impl Calls {
         self.0.get_mut(call).expect("a case tells of a call first")
     }
 
-    /// An acquire came to a node that may serve it.
+    /// Returns the call that reports for this one.
+    pub(super) fn reporter<'a>(&'a self, call: &'a Call) -> &'a Call {
+        call.group.map_or(call, |group| self.get(group))
+    }
+
+    /// Returns all acquires that a node may still answer.
+    pub(super) fn queued(&self) -> impl Iterator<Item = &Request> {
+        let requests = self.0.values().flat_map(|call| &call.requests);
+        requests.filter(|request| request.is_queued())
+    }
+
+    /// Returns all claims that were sent.
+    pub(super) fn claims(&self) -> impl Iterator<Item = Claim> {
+        let requests = self.0.values().flat_map(|call| &call.requests);
+        requests.filter_map(|request| Some(request.claim?.0))
+    }
+
+    /// An acquire came to a node that may serve it. `claimed` is the frame if it is an `a`. Returns
+    /// the name of its call.
     ///
     /// # Errors
     ///
     /// The client's fault, if it should not have sent this.
     pub(super) fn asked(
         &mut self,
-        acquire: &Acquire,
-        node: usize,
-        session: SessionId,
-        now: Duration,
-    ) -> Result<(), String> {
-        let is_taken = self.0.values().any(|call| {
-            let request = call.request.as_ref();
-            request.is_some_and(|request| {
-                request.session == session && request.owner == acquire.owner && request.is_queued()
-            })
-        });
-        if is_taken {
-            return Err("two requests on one connection have the same owner".into());
-        }
-        let mut calls = self.0.values_mut();
-        let call = calls.find(|call| {
-            call.key == acquire.key.as_str() && call.lease_s == acquire.lease.seconds()
-        });
-        let Some(call) = call else {
-            return Err(format!("it was not told to ask for this: {acquire:?}"));
+        key: &Key,
+        lease_s: u8,
+        claimed: Option<&level2::Acquire>,
+        request: Request,
+    ) -> Result<&'static str, Failure> {
+        let mut calls = self.0.iter();
+        let found = calls.find(|(_, call)| call.key == key.as_str() && call.lease_s == lease_s);
+        let Some((&name, call)) = found else {
+            return Err(format!("it was not told to ask for {key:?} for {lease_s} s").into());
         };
-        if call.request.as_ref().is_some_and(|sent| !sent.is_refused()) {
-            return Err(format!(
-                "it sent a request again that was not refused: {acquire:?}"
-            ));
+        for (_, other) in self.0.iter().filter(|(other, _)| **other != name) {
+            if claimed.is_some_and(|acquire| other.has_claim(acquire.claim)) {
+                return Err("it used one claim for two calls".into());
+            }
+            let is_earlier =
+                call.group.is_some() && other.group == call.group && other.key < call.key;
+            if is_earlier && other.grant.is_none() {
+                return Err(format!("it asked for {key:?} before it held {:?}", other.key).into());
+            }
         }
-        call.check_wait(acquire.wait.0, now)?;
-        call.request = Some(Request {
-            node,
-            session,
-            owner: acquire.owner,
-            wait_s: acquire.wait.0,
-            at: now,
-            state: RequestState::Queued,
-        });
-        Ok(())
+        call.check_fields(claimed)?;
+        call.check_repeat(&request)?;
+        call.check_wait(request.wait_s, request.at)?;
+        let call = self.get_mut(name);
+        call.older_tokens
+            .extend(call.grant.take().map(|grant| grant.token));
+        call.requests.push(request);
+        Ok(name)
     }
 
-    /// Returns the connections to a node with an acquire in its queue, once for each.
-    pub(super) fn queued_at(&self, node: usize) -> Vec<SessionId> {
-        let requests = self.0.values().filter_map(|call| call.request.as_ref());
-        let queued = requests.filter(|request| request.node == node && request.is_queued());
-        queued.map(|request| request.session).collect()
-    }
-
-    /// The acquires in a node's queue were refused. `served` tells whether it was a queue at all.
-    pub(super) fn refused(&mut self, node: usize, served: bool) {
-        let requests = self.0.values_mut().filter_map(|call| call.request.as_mut());
-        for request in requests.filter(|request| request.node == node && request.is_queued()) {
-            request.state = match served {
-                true => RequestState::QueuedAndRefused,
-                false => RequestState::Refused,
-            };
+    /// The acquires on these connections were refused. `served` tells whether they were queued.
+    pub(super) fn refused(&mut self, sessions: &[SessionId], served: bool) {
+        let requests = self.0.values_mut().flat_map(|call| &mut call.requests);
+        for request in requests {
+            if request.is_queued() && sessions.contains(&request.session) {
+                request.state = match served {
+                    true => RequestState::QueuedAndRefused,
+                    false => RequestState::Refused,
+                };
+            }
         }
     }
 
@@ -176,44 +169,118 @@ impl Calls {
     ///
     /// # Errors
     ///
-    /// The client's fault, if it never had such a grant.
-    pub(super) fn release(&mut self, release: &Release, node: usize) -> Result<Reply, String> {
+    /// The client's fault, if it must not release this grant.
+    pub(super) fn release(&mut self, release: &Release, node: usize) -> Result<Reply, Failure> {
         let (token, key) = (release.token, release.key.clone());
-        if token == Token::new(0) {
-            return Ok(Reply::NotCurrent { token, key });
+        if token != Token::new(0) && self.end_grant(&key, token, node)? {
+            return Ok(Reply::Released { token, key });
         }
-        let call = self.0.values_mut().find(|call| {
-            let granted = call.grant.as_ref().map(|grant| grant.token);
-            call.key == key.as_str() && granted == Some(token)
-        });
-        let Some(call) = call else {
-            return Err(format!("it never had this grant: {release:?}"));
-        };
-        call.releasing_at = Some(node);
-        let grant = call.grant.as_mut().expect("it was just found");
-        if std::mem::replace(&mut grant.ended, true) {
-            return Ok(Reply::NotCurrent { token, key });
-        }
-        Ok(Reply::Released { token, key })
+        Ok(Reply::NotCurrent { token, key })
     }
 
-    /// The client reported what became of a call.
+    /// Releases a grant by its token. Returns true if it was current.
+    fn end_grant(&mut self, key: &Key, token: Token, node: usize) -> Result<bool, Failure> {
+        for call in self.0.values_mut().filter(|call| call.key == key.as_str()) {
+            if call.older_tokens.contains(&token) {
+                return Err("it released the grant of an older attempt".into());
+            }
+            if let Some(grant) = call.grant.as_mut().filter(|grant| grant.token == token) {
+                call.releasing_at = Some(node);
+                grant.released = true;
+                return Ok(!std::mem::replace(&mut grant.ended, true));
+            }
+        }
+        Err(format!("it never had this grant: token {token} of {key:?}").into())
+    }
+
+    /// Returns the name of the call that sent this claim for this key.
+    fn of_claim(&self, claim: Claim, key: &Key) -> Option<&'static str> {
+        let mut calls = self.0.iter();
+        let found = calls.find(|(_, call)| call.key == key.as_str() && call.has_claim(claim));
+        found.map(|(name, _)| *name)
+    }
+
+    /// A withdrawal came to a node that serves. Returns the call whose acquires it removes, and
+    /// whether it ended a grant.
     ///
     /// # Errors
     ///
-    /// The client's fault, if this can't be true.
-    pub(super) fn reported(&mut self, report: Report, now: Duration) -> Result<(), String> {
-        let Some(call) = self.0.get_mut(report.call.as_str()) else {
-            return Err("it reported a call that it was not told of".into());
+    /// The client's fault, if it should not have sent this.
+    pub(super) fn withdraw(
+        &mut self,
+        withdraw: &Withdraw,
+        node: usize,
+    ) -> Result<(Option<&'static str>, bool), Failure> {
+        // Its acquire may have gone to a session that was refused.
+        let Some(name) = self.of_claim(withdraw.claim, &withdraw.key) else {
+            return Ok((None, false));
         };
-        call.check_report(&report, now)?;
-        call.reports.push_back(report);
-        Ok(())
+        if let Some(token) = withdraw.token {
+            return Ok((None, self.end_grant(&withdraw.key, token, node)?));
+        }
+        if self
+            .reporter(self.get(name))
+            .outcomes
+            .contains(&Outcome::Granted)
+        {
+            return Err("it withdrew the claim of a call that returned a ticket".into());
+        }
+        let call = self.get_mut(name);
+        call.withdrawn_at = Some(node);
+        call.releasing_at = Some(node);
+        let grant = call.grant.as_mut();
+        let released = grant.is_some_and(|grant| !std::mem::replace(&mut grant.ended, true));
+        Ok((Some(name), released))
     }
 
-    /// Returns a report that no step awaited, if there is one.
-    pub(super) fn leftover(&self) -> Option<&Report> {
-        self.0.values().find_map(|call| call.reports.front())
+    /// A renewal came to a node that serves. Returns its call, and the `lease_ms` of the answer
+    /// unless the grant has ended.
+    ///
+    /// # Errors
+    ///
+    /// The client's fault, if it should not have sent this.
+    pub(super) fn renew(
+        &mut self,
+        renew: &Renew,
+        node: usize,
+        now: Duration,
+    ) -> Result<(&'static str, Option<u32>), Failure> {
+        let Some(name) = self.of_claim(renew.claim, &renew.key) else {
+            return Err("it renewed under a claim that it never sent for this key".into());
+        };
+        let is_lost = self
+            .reporter(self.get(name))
+            .outcomes
+            .contains(&Outcome::Lost);
+        let call = self.get_mut(name);
+        let grant = call.grant.as_ref();
+        let Some(grant) = grant.filter(|grant| grant.token == renew.token) else {
+            return Err("it renewed a token that is not that of its newest attempt".into());
+        };
+        let may_renew = call.options.renew || call.was_told_to_renew || call.group.is_some();
+        if !may_renew && !grant.ended {
+            return Err("it renewed a lease without being told to".into());
+        }
+        if renew.lease.seconds() > call.lease_s {
+            return Err("it renewed for longer than the lease of its call".into());
+        }
+        // A renewal that was already on its way explains these, but not five times in a row.
+        if grant.released || is_lost {
+            return Err(Failure::late(
+                "it renewed a lock that it had released or lost",
+            ));
+        }
+        let max_hold = call.options.max_hold_s.map(seconds);
+        if max_hold.is_some_and(|hold| now > grant.sent_at + hold + LATENESS_MAX) {
+            return Err(Failure::late("it renewed after its maximum hold"));
+        }
+        let held = grant
+            .hold_until
+            .map_or(Duration::MAX, |end| end.saturating_sub(now));
+        let lease = seconds(renew.lease.seconds()).min(held);
+        let lease_ms = (!grant.ended && !lease.is_zero()).then(|| milliseconds(lease));
+        call.renewing_at = Some(node);
+        Ok((name, lease_ms))
     }
 }
 
@@ -232,40 +299,117 @@ impl Request {
 }
 
 impl Call {
-    /// Returns the reply that grants the call's request. `answered` is the time at which the newest
-    /// release came that is answered on the same connection.
+    /// Makes a call that the client is told of at `now`.
+    pub(super) fn new(
+        key: &'static str,
+        wait_s: Option<u16>,
+        lease_s: u8,
+        options: Options,
+        now: Duration,
+    ) -> Self {
+        Self {
+            key,
+            wait_s,
+            lease_s,
+            options,
+            told_at: now,
+            group: None,
+            requests: Vec::new(),
+            grant: None,
+            older_tokens: Vec::new(),
+            releasing_at: None,
+            withdrawn_at: None,
+            renewing_at: None,
+            was_told_to_renew: false,
+            measured_after: now,
+            outcomes: Vec::new(),
+            reports: VecDeque::new(),
+        }
+    }
+
+    /// Makes a call that acquires nothing.
+    pub(super) fn without_acquire(key: &'static str, now: Duration) -> Self {
+        Self::new(key, None, 0, PLAIN, now)
+    }
+
+    /// Returns the newest acquire.
+    pub(super) fn request(&self) -> &Request {
+        self.requests.last().expect("a request was awaited")
+    }
+
+    fn has_claim(&self, claim: Claim) -> bool {
+        let mut claims = self.requests.iter().filter_map(|request| request.claim);
+        claims.any(|(sent, _)| sent == claim)
+    }
+
+    /// Returns the reply that grants the newest acquire. It spent `waited` in the queue. `answered`
+    /// is the time at which the newest release came that is answered on the same connection.
     pub(super) fn granted(
         &mut self,
         token: u64,
+        waited: Duration,
         answered: Option<Duration>,
         now: Duration,
     ) -> Reply {
-        let (owner, asked_at) = self.answered(RequestState::Granted);
-        self.grant = Some(Grant {
-            token: Token::new(token),
-            sent_at: now,
-            counted_from: answered.map_or(asked_at, |at| at.max(asked_at)),
-            ended: false,
-        });
-        Reply::Granted {
-            token: Token::new(token),
-            owner,
-            key: self.wire_key(),
-        }
+        let (token, key, lease) = (Token::new(token), self.wire_key(), seconds(self.lease_s));
+        let owner = self.answered(RequestState::Granted);
+        let request = self.request();
+        let mut grant = Grant::new(token, request.at, lease, now);
+        grant.extend(answered.unwrap_or_default(), lease);
+        // The withdrawal came while the acquire was being granted.
+        grant.ended = self.withdrawn_at.is_some();
+        let reply = if request.claim.is_some() {
+            let waited = waited - waited / 1000;
+            grant.extend(request.at, waited + lease);
+            Reply::Claimed {
+                token,
+                owner,
+                waited_ms: milliseconds(waited),
+                key,
+            }
+        } else {
+            Reply::Granted { token, owner, key }
+        };
+        self.grant = Some(grant);
+        self.measured_after = now;
+        reply
+    }
+
+    /// Returns the reply that grants the attempt before the newest one, and its connection.
+    pub(super) fn older_granted(&mut self, token: u64) -> (SessionId, Reply) {
+        let (token, key) = (Token::new(token), self.wire_key());
+        let mut older = self.requests.iter_mut().rev().skip(1);
+        let request = older.find(|request| request.is_queued());
+        let request = request.expect("two attempts were awaited");
+        request.state = RequestState::Granted;
+        self.older_tokens.push(token);
+        let reply = Reply::Claimed {
+            token,
+            owner: request.owner,
+            waited_ms: 0,
+            key,
+        };
+        (request.session, reply)
     }
 
     /// Returns the reply that the wait of the call's request is over.
     pub(super) fn wait_over(&mut self) -> Reply {
-        let (owner, _) = self.answered(RequestState::WaitOver);
+        let owner = self.answered(RequestState::WaitOver);
         let key = self.wire_key();
         Reply::TimedOut { owner, key }
     }
 
-    /// Returns the reply that a limit is reached.
-    pub(super) fn busy(&mut self) -> Reply {
-        let (owner, _) = self.answered(RequestState::Busy);
+    /// Returns the reply that refuses the newest acquire.
+    pub(super) fn refuse(&mut self, cause: Cause) -> Reply {
+        let owner = self.answered(match cause {
+            Cause::Forbidden => RequestState::Forbidden,
+            _ => RequestState::Busy,
+        });
         let key = self.wire_key();
-        Reply::Busy { owner, key }
+        match self.request().claim {
+            Some(_) => Reply::Refused { owner, cause, key },
+            None => Reply::Busy { owner, key },
+        }
     }
 
     /// The node ends the connection without an answer to the call's request.
@@ -273,94 +417,97 @@ impl Call {
         let _ = self.answered(RequestState::Dropped);
     }
 
-    fn answered(&mut self, state: RequestState) -> (Owner, Duration) {
-        let request = self.request.as_mut();
+    fn answered(&mut self, state: RequestState) -> Owner {
+        let request = self.requests.last_mut();
         let request = request.expect("a case awaits a request before it answers");
         request.state = state;
-        (request.owner, request.at)
+        request.owner
     }
 
-    fn wire_key(&self) -> wire::Key {
+    pub(super) fn wire_key(&self) -> Key {
         self.key.parse().expect("the keys of cases are valid")
+    }
+
+    /// Returns what is at least left of the wait. The call began after the client was told of it.
+    fn wait_left(&self, now: Duration) -> Duration {
+        let end = self.wait_s.map(|wait| self.told_at + seconds(wait));
+        end.map_or(Duration::MAX, |end| end.saturating_sub(now))
     }
 
     /// Returns whether a client on a machine that stood still might have come too late for the
     /// call: its wait, or half of its lease, is over.
     pub(super) fn is_late(&self, now: Duration) -> bool {
-        let counted_from = self.grant.as_ref().map(|grant| grant.counted_from);
-        let since = counted_from.unwrap_or(self.told_at);
-        now >= self.told_at + seconds(self.wait_s) || now >= since + seconds(self.lease_s) / 2
+        let is_short = self.lease_s > 0 && now >= self.told_at + seconds(self.lease_s) / 2;
+        is_short || self.wait_left(now).is_zero()
     }
 
-    /// Checks the wait in a frame: what is left of the call's, rounded up to seconds.
-    fn check_wait(&self, wait_s: u8, now: Duration) -> Result<(), String> {
-        // The call began after the client was told of it, and its frame was made before now.
-        let left = (self.told_at + seconds(self.wait_s)).saturating_sub(now);
-        if wait_s <= self.wait_s && seconds(wait_s) >= left {
-            return Ok(());
-        }
-        Err(format!(
-            "it asked for a wait of {wait_s} s, with {:.3} s left of {} s",
-            left.as_secs_f64(),
-            self.wait_s
-        ))
-    }
-
-    fn check_report(&self, report: &Report, now: Duration) -> Result<(), String> {
-        let state = self.request.as_ref().map(|request| request.state);
-        match report.outcome {
-            Outcome::Granted => self.check_granted(report),
-            Outcome::TimedOut => match state {
-                Some(RequestState::WaitOver | RequestState::QueuedAndRefused) => Ok(()),
-                _ => Err("it says that others held the lock, and no server said so".into()),
-            },
-            Outcome::Busy if state != Some(RequestState::Busy) => {
-                Err("it says that the server is at a limit, and no server said so".into())
+    /// Checks that an acquire carries the options of the call.
+    fn check_fields(&self, claimed: Option<&level2::Acquire>) -> Result<(), Failure> {
+        let Options { label, limit, .. } = self.options;
+        match claimed {
+            None if self.options.needs_level_2() => {
+                Err("it sent `A` for a call that needs level 2".into())
             }
-            Outcome::Refused
-                if matches!(state, Some(RequestState::Queued | RequestState::Dropped)) =>
-            {
-                Err("it takes a request for refused that may have been granted".into())
-            }
-            Outcome::Released | Outcome::NotCurrent
-                if !self.grant.as_ref().is_some_and(|grant| grant.ended) =>
-            {
-                Err("it says that the grant has ended, and it has not".into())
-            }
-            Outcome::Released | Outcome::NotCurrent if report.remaining_ms > Some(0) => {
-                Err("it reports time left on a lock that it released".into())
-            }
-            Outcome::Lost if now < self.told_at + at_least(seconds(self.lease_s)) => {
-                Err("it says that a lease is over that is not".into())
+            Some(sent) if sent.label.as_str() != label || sent.limit.get() != limit => {
+                Err(format!("its acquire should have the label {label:?} and limit {limit}").into())
             }
             _ => Ok(()),
         }
     }
 
-    fn check_granted(&self, report: &Report) -> Result<(), String> {
-        let Some(grant) = &self.grant else {
-            return Err("it says that it holds a lock that was not granted".into());
-        };
-        if report.token.as_deref() != Some(grant.token.to_string().as_str()) {
-            return Err(format!("the grant's token is \"{}\"", grant.token));
+    /// Checks that the call may send another acquire, and that this one is a higher attempt.
+    fn check_repeat(&self, request: &Request) -> Result<(), Failure> {
+        if self.withdrawn_at.is_some() {
+            return Err(Failure::late("it used a claim again that it had withdrawn"));
         }
-        let Some(remaining_ms) = report.remaining_ms else {
-            return Err("it does not say how much is left of the lease".into());
-        };
-        let passed = at_least(grant.sent_at - grant.counted_from);
-        let left = seconds(self.lease_s).saturating_sub(passed);
-        // Rounding may add a millisecond.
-        if Duration::from_millis(remaining_ms) > left + Duration::from_millis(1) {
-            return Err(format!(
-                "it says that {remaining_ms} ms are left of a lease of which at most {} ms are: \
-                 a lease counts from before the request was sent",
-                left.as_millis()
-            ));
+        for earlier in self.requests.iter().filter(|earlier| !earlier.is_refused()) {
+            if !self.options.retry {
+                return Err("it sent a request again that was not refused".into());
+            }
+            if earlier.state == RequestState::Forbidden {
+                return Err("it retried a request that is forbidden".into());
+            }
+            if self.outcomes.contains(&Outcome::Granted) {
+                return Err("it sent another attempt for a call that returned a ticket".into());
+            }
+            let Some((claim, attempt)) = earlier.claim else {
+                continue;
+            };
+            if !request
+                .claim
+                .is_some_and(|(new, higher)| new == claim && higher > attempt)
+            {
+                return Err("a retry needs the same claim and a higher attempt".into());
+            }
         }
         Ok(())
     }
+
+    /// Checks the wait in a frame: what is left of the call's, rounded up to seconds.
+    fn check_wait(&self, wait_s: u8, now: Duration) -> Result<(), Failure> {
+        // A wait that no frame can hold may be cut into pieces of any length.
+        let Some(told_s) = self.wait_s.filter(|told_s| *told_s <= u8::MAX.into()) else {
+            return match wait_s {
+                0 => Err("it asked for a wait of 0 s for a call with a long wait".into()),
+                _ => Ok(()),
+            };
+        };
+        let left = self.wait_left(now);
+        if u16::from(wait_s) <= told_s && seconds(wait_s) >= left {
+            return Ok(());
+        }
+        let left = left.as_secs_f64();
+        Err(
+            format!("it asked for a wait of {wait_s} s, with {left:.3} s left of {told_s} s")
+                .into(),
+        )
+    }
 }
 
-fn seconds(seconds: u8) -> Duration {
+pub(super) fn seconds(seconds: impl Into<u64>) -> Duration {
     Duration::from_secs(seconds.into())
+}
+
+fn milliseconds(duration: Duration) -> u32 {
+    u32::try_from(duration.as_millis()).expect("a case lasts for minutes at most")
 }

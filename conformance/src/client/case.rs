@@ -4,12 +4,20 @@
 //! 1 on. A call's lock has the name of the call unless the case says otherwise.
 
 use serde::Deserialize;
+use serde_json::{Value, json};
+use wire::level2::{Cause, Level};
 
 /// The address of a leader that no client is given. The name never resolves.
 pub(super) const UNLISTED_LEADER: &str = "leader.invalid:5225";
 
+/// The wait of every [`Step::AcquireAll`].
+pub(super) const ACQUIRE_ALL_WAIT_S: u16 = 60;
+
+/// The start of the name of each case that needs a client of level 2.
+pub(super) const LEVEL_2_PREFIX: &str = "2/";
+
 /// One situation, and the steps that bring it about.
-#[derive(Debug)]
+#[derive(Clone, Copy, Debug)]
 pub struct Case {
     /// The name by which a user picks the case.
     pub name: &'static str,
@@ -20,10 +28,80 @@ pub struct Case {
     pub(super) steps: &'static [Step],
 }
 
+impl Case {
+    /// Returns the level that the client needs, which is also what the nodes offer at the start.
+    pub(super) fn level(&self) -> Level {
+        match self.name.starts_with(LEVEL_2_PREFIX) {
+            true => Level::Two,
+            false => Level::One,
+        }
+    }
+
+    /// Returns true if the adapter gets an instruction with this `do`.
+    pub fn uses(&self, instruction: &str) -> bool {
+        let mut instructions = self.steps.iter().filter_map(Step::instruction);
+        instructions.any(|sent| sent["do"] == instruction)
+    }
+}
+
+/// How a node answers a hello.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Server {
+    /// Like any other release: it predates level 2.
+    Old,
+    /// With `H` and level 1: its cluster has not switched to the new formats.
+    Upgrading,
+    /// With `H` and level 2.
+    Current,
+    /// With `H` and level 3.
+    Future,
+}
+
+/// A kind of request, for steps that change how it is answered.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Op {
+    Hello,
+    Acquire,
+    Release,
+    Renew,
+    Withdraw,
+    Watch,
+}
+
+/// The options of an acquire.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Options {
+    /// True if the call is to last until the wait in its frame has expired.
+    pub(super) await_answer: bool,
+    pub(super) label: &'static str,
+    pub(super) limit: u16,
+    pub(super) retry: bool,
+    /// True for automatic renewal.
+    pub(super) renew: bool,
+    pub(super) max_hold_s: Option<u8>,
+}
+
+/// The options of an acquire that names none.
+pub(super) const PLAIN: Options = Options {
+    await_answer: false,
+    label: "",
+    limit: 1,
+    retry: false,
+    renew: false,
+    max_hold_s: None,
+};
+
+impl Options {
+    /// Returns true if an `A` cannot stand in for the acquire.
+    pub(super) fn needs_level_2(&self) -> bool {
+        self.renew || self.limit > 1
+    }
+}
+
 /// The behaviour of a node.
 ///
-/// Every node answers releases, and the probes among them, by itself. An acquire is answered by a
-/// step if the node serves; every other node refuses it.
+/// A node that serves leaves acquires to the steps, and answers all other requests by itself. Every
+/// other node refuses them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Role {
     /// It serves and never speaks of leaders.
@@ -62,11 +140,24 @@ pub(super) enum Step {
     Acquire {
         call: &'static str,
         key: &'static str,
-        wait_s: u8,
+        /// `None` waits without end.
+        wait_s: Option<u16>,
         lease_s: u8,
-        /// True if the call is to last until the wait in its frame has expired.
-        await_answer: bool,
+        options: Options,
     },
+    /// The client is told to acquire several locks. Each key also names a call of its own, for the
+    /// steps about frames.
+    AcquireAll {
+        call: &'static str,
+        keys: &'static [&'static str],
+        lease_s: u8,
+    },
+    /// The client is told to watch the key that has the name of the call.
+    Watch(&'static str),
+    /// The client is told to renew the call's grant once.
+    Renew(&'static str),
+    /// The client is asked how much is left of the call's lease.
+    AskRemaining(&'static str),
     /// The client is told to release a token under this key, without a ticket.
     ReleaseToken {
         call: &'static str,
@@ -80,6 +171,26 @@ pub(super) enum Step {
     Release(&'static str),
     /// Awaits the call's acquire at this node.
     Asked { call: &'static str, node: usize },
+    /// The same, but the client need not send it: then the case has passed after this time.
+    MayAsk {
+        call: &'static str,
+        node: usize,
+        ms: u64,
+    },
+    /// Awaits a hello at any node.
+    Greeted,
+    /// No node has refused more hellos than this.
+    HellosRefusedAtMost(usize),
+    /// Awaits a withdrawal of the call's claim at this node.
+    Withdrawing { call: &'static str, node: usize },
+    /// Awaits the next renewal of the call's grant at this node.
+    Renewing { call: &'static str, node: usize },
+    /// The call's grant is no older than this.
+    GrantedWithin { call: &'static str, ms: u64 },
+    /// Awaits a watch at this node that waits for the next change of the call's key.
+    Watching { call: &'static str, node: usize },
+    /// Awaits that the call reports the current holders of its key.
+    Shows(&'static str),
     /// The newest acquire of the call asked for no longer wait than this.
     WaitLeft { call: &'static str, seconds_max: u8 },
     /// Awaits a release of the call's grant at this node.
@@ -91,7 +202,10 @@ pub(super) enum Step {
     },
     /// The outcome before this step gave a reason with these words.
     Reason(&'static str),
-    /// Awaits that the call's grant is released, or that the client closes its connection.
+    /// The outcome before this step reported at least this much of the lease.
+    RemainingAtLeast { ms: u64 },
+    /// Awaits that the call's grant is released or withdrawn. At level 1 the client may close its
+    /// connection instead.
     GivenBack(&'static str),
     /// Awaits a release (a probe will do) on the connection of an acquire that is this old.
     Probed { call: &'static str, after_s: u64 },
@@ -99,10 +213,29 @@ pub(super) enum Step {
     Answer(&'static [Answer]),
     /// The same, with a pause after each byte.
     AnswerInPieces(&'static [Answer]),
-    /// Releases are executed, and their answers are kept back.
-    HoldReleases,
+    /// These requests are executed, and their answers are kept back. A withdrawal then finds its
+    /// acquire already being granted.
+    Hold(Op),
     /// Sends the answers that were kept back, and keeps none back any more.
-    AnswerReleases,
+    AnswerHeld,
+    /// From now on these requests get `b` with this cause.
+    Deny(Op, Cause),
+    /// The identity's maximum hold ends the call's grant this long after it was sent.
+    MaxHold { call: &'static str, ms: u64 },
+    /// From now on watches see these holders of a key, whatever was granted: `count` of them, with
+    /// tokens from `first_token` on.
+    Holders {
+        key: &'static str,
+        first_token: u64,
+        count: u16,
+    },
+    /// The waits of all watches expire.
+    ExpireWatches,
+    /// A node becomes another kind of server, and announces a higher level where it got a hello.
+    Runs(usize, Server),
+    /// The current connections to a node stay open, but it neither reads nor answers on them. Only
+    /// the answers of steps still get through.
+    Freeze(usize),
     /// The call's grant ends, as if its lease were over or another client had released it.
     EndGrant(&'static str),
     /// The node leads from now on, and all others that are alive follow it.
@@ -117,15 +250,77 @@ pub(super) enum Step {
     Pause { ms: u64 },
 }
 
+impl Step {
+    /// Returns the line for the adapter, if this step is an instruction.
+    pub(super) fn instruction(&self) -> Option<Value> {
+        let simple = |call: &str, what: &str| json!({ "call": call, "do": what });
+        let instruction = match *self {
+            Self::Acquire {
+                call,
+                key,
+                wait_s,
+                lease_s,
+                options,
+            } => {
+                let mut acquire = json!({
+                    "call": call, "do": "acquire", "key": key, "wait_s": wait_s, "lease_s": lease_s,
+                });
+                let fields = [
+                    ("await_answer", options.await_answer, json!(true)),
+                    ("label", !options.label.is_empty(), json!(options.label)),
+                    ("limit", options.limit != 1, json!(options.limit)),
+                    ("retry", options.retry, json!(true)),
+                    ("renew", options.renew, json!(true)),
+                    (
+                        "max_hold_s",
+                        options.max_hold_s.is_some(),
+                        json!(options.max_hold_s),
+                    ),
+                ];
+                for (name, _, value) in fields.into_iter().filter(|(_, is_set, _)| *is_set) {
+                    acquire[name] = value;
+                }
+                acquire
+            }
+            Self::AcquireAll {
+                call,
+                keys,
+                lease_s,
+            } => json!({
+                "call": call, "do": "acquire_all", "keys": keys,
+                "wait_s": ACQUIRE_ALL_WAIT_S, "lease_s": lease_s,
+            }),
+            Self::ReleaseToken { call, key } => {
+                json!({ "call": call, "do": "release_token", "key": key, "token": "7" })
+            }
+            Self::Watch(call) => json!({ "call": call, "do": "watch", "key": call }),
+            Self::Cancel(call) => simple(call, "cancel"),
+            Self::Release(call) => simple(call, "release"),
+            Self::Renew(call) => simple(call, "renew"),
+            Self::AskRemaining(call) => simple(call, "remaining"),
+            _ => return None,
+        };
+        Some(instruction)
+    }
+}
+
 /// Something that a node sends on the connection of a call.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Answer {
-    /// `A` with this token.
+    /// `A` or `g` with this token.
     Grant(&'static str, u64),
+    /// `g` with a `waited_ms` of 0: it was decided at once, and was in flight until now.
+    DelayedGrant(&'static str, u64),
+    /// `g` for the attempt before the newest one, on the connection of that attempt.
+    OlderGrant(&'static str, u64),
     /// `T`.
     WaitOver(&'static str),
-    /// `B`.
+    /// `B`, or `b` for a limit.
     Busy(&'static str),
+    /// `b` with this cause.
+    Refuse(&'static str, Cause),
+    /// `L` with the address of this node.
+    News(&'static str, usize),
     /// `E` with this reason; then the node closes the connection.
     Error(&'static str, &'static str),
     /// These bytes, whatever they are.
@@ -154,6 +349,18 @@ pub(super) enum Outcome {
     NotCurrent,
     /// The lease is over, and the lock was not released before.
     Lost,
+    /// The identity may not make this request.
+    Forbidden,
+    /// The call needs level 2, and the leader lacks it.
+    OldServer,
+    /// A manual renewal extended the lease.
+    Renewed,
+    /// A manual renewal failed.
+    NotRenewed,
+    /// This much is left of the lease.
+    Remaining,
+    /// A watch delivered a list of holders.
+    Holders,
     /// The client can't do what it was told.
     Unsupported,
 }

@@ -1,4 +1,4 @@
-//! The cases. A call named `a` asks for the lock `a` unless the case says otherwise.
+//! The cases of level 1. A call named `a` asks for the lock `a` unless the case says otherwise.
 //!
 //! Waits of 60 s never end in a case: they leave time to a busy machine. Where a wait or a lease
 //! has to end it is short, and the case is tried again if it was the machine that came too late.
@@ -12,45 +12,45 @@ use super::case::Role::{
     Stopping,
 };
 use super::case::Step::{
-    Answer, AnswerInPieces, AnswerReleases, Become, Cancel, Close, Elect, EndGrant, GivenBack,
-    HoldReleases, InFlight, Pause, Probed, Reason, Release, ReleaseToken, WaitLeft,
+    Answer, AnswerHeld, AnswerInPieces, Become, Cancel, Close, Elect, EndGrant, GivenBack, Hold,
+    InFlight, Pause, Probed, Reason, Release, ReleaseToken, WaitLeft,
 };
-use super::case::{Case, Outcome, Step, UNLISTED_LEADER};
+use super::case::{Case, Op, Options, Outcome, PLAIN, Step, UNLISTED_LEADER};
 
 /// As long as a key can be: 128 bytes.
-const LONGEST_KEY: &str = "ключ/🔑/012345678901234567890123456789012345678901234567890123456789012345678901234567890123456789012345678901234567890123";
+pub(super) const LONGEST_KEY: &str = "ключ/🔑/012345678901234567890123456789012345678901234567890123456789012345678901234567890123456789012345678901234567890123";
 
 /// Announces a leader by an address that no client was given, as long as an address can be.
 const LONGEST_NEWS: &[u8] = b"Ln01234567890123456789012345678901234567890123456789012345678901234567890123456789012345678901234567890123456789012345678901234567890123456789012345678901234567890123456789012345678901234:5225\n";
 
-const fn acquire(call: &'static str, wait_s: u8, lease_s: u8) -> Step {
+pub(super) const fn acquire(call: &'static str, wait_s: u16, lease_s: u8) -> Step {
     acquire_key(call, call, wait_s, lease_s)
 }
 
-const fn acquire_key(call: &'static str, key: &'static str, wait_s: u8, lease_s: u8) -> Step {
+const fn acquire_key(call: &'static str, key: &'static str, wait_s: u16, lease_s: u8) -> Step {
     Step::Acquire {
         call,
         key,
-        wait_s,
+        wait_s: Some(wait_s),
         lease_s,
-        await_answer: false,
+        options: PLAIN,
     }
 }
 
-const fn asked(call: &'static str, node: usize) -> Step {
+pub(super) const fn asked(call: &'static str, node: usize) -> Step {
     Step::Asked { call, node }
 }
 
-const fn releasing(call: &'static str, node: usize) -> Step {
+pub(super) const fn releasing(call: &'static str, node: usize) -> Step {
     Step::Releasing { call, node }
 }
 
-const fn says(call: &'static str, any_of: &'static [Outcome]) -> Step {
+pub(super) const fn says(call: &'static str, any_of: &'static [Outcome]) -> Step {
     Step::Says { call, any_of }
 }
 
-/// All cases, the simple ones first.
-pub const CASES: &[Case] = &[
+/// The cases of level 1, the simple ones first.
+pub(super) const CASES: &[Case] = &[
     Case {
         name: "grant",
         duty: "A grant is reported with its token, and its release is sent and reported.",
@@ -218,13 +218,13 @@ pub const CASES: &[Case] = &[
         duty: "A lease counts from before the request, or from an answered release.",
         nodes: &[Single],
         steps: &[
-            HoldReleases,
+            Hold(Op::Release),
             acquire("a", 60, 30),
             asked("a", 1),
             // The client may probe meanwhile. A probe without an answer counts for nothing.
             Pause { ms: 1500 },
             Answer(&[Grant("a", 7)]),
-            AnswerReleases,
+            AnswerHeld,
             says("a", &[Granted]),
         ],
     },
@@ -274,9 +274,12 @@ pub const CASES: &[Case] = &[
             Step::Acquire {
                 call: "a",
                 key: "a",
-                wait_s: 3,
+                wait_s: Some(3),
                 lease_s: 30,
-                await_answer: true,
+                options: Options {
+                    await_answer: true,
+                    ..PLAIN
+                },
             },
             Pause { ms: 700 },
             Become(1, Single),
@@ -594,11 +597,11 @@ pub const CASES: &[Case] = &[
             asked("a", 1),
             Answer(&[Grant("a", 7)]),
             says("a", &[Granted]),
-            HoldReleases,
+            Hold(Op::Release),
             Release("a"),
             releasing("a", 1),
             Become(1, Dead),
-            AnswerReleases,
+            AnswerHeld,
             Elect(2),
             says("a", &[NotCurrent, Indeterminate]),
         ],

@@ -3,36 +3,21 @@
 //! A step first does what it says, then the case waits until what it awaits has happened. Meanwhile
 //! nodes answer by themselves as their roles say.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
-use serde_json::json;
-use wire::{Reply, Request, encode_reply};
+use wire::level2::Level;
 
-use super::calls::{Calls, Report};
-use super::case::{Answer, Case, Outcome, Role, Step};
-use super::event::{Action, Event, Output, SessionId};
+use super::calls::Call;
+use super::case::{ACQUIRE_ALL_WAIT_S, Case, Outcome, PLAIN, Role, Server, Step};
+use super::event::{Action, Event, Failure, Output};
 use super::nodes::Nodes;
+use super::outcomes;
+use super::report::Report;
+use super::service::Service;
+use super::watches::as_reported;
 
 /// The time limit for everything that is awaited. A client may be slow to start.
 pub(super) const STEP_TIMEOUT: Duration = Duration::from_secs(30);
-
-/// The reason why a case did not pass.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Failure {
-    pub(super) why: String,
-    /// True if a machine that stood still for a while explains it as well.
-    pub(super) may_be_late: bool,
-}
-
-impl From<String> for Failure {
-    fn from(why: String) -> Self {
-        Self {
-            why,
-            may_be_late: false,
-        }
-    }
-}
 
 /// The state of a case that has not failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,10 +36,9 @@ pub(super) struct Engine {
     position: usize,
     /// The time at which the step at `position` began, if it has.
     began: Option<Duration>,
-    nodes: Nodes,
-    calls: Calls,
-    /// The reason in the report that was awaited last.
-    reason: String,
+    pub(super) service: Service,
+    /// The report that was awaited last.
+    awaited: Option<Report>,
     is_unsupported: bool,
     /// True once the client was told to end.
     is_ending: bool,
@@ -66,13 +50,16 @@ pub(super) struct Engine {
 impl Engine {
     /// Begins a case whose nodes have these addresses.
     pub(super) fn new(case: &'static Case, addresses: &[String]) -> Self {
+        let server = match case.level() {
+            Level::One => Server::Old,
+            Level::Two => Server::Current,
+        };
         Self {
             steps: case.steps,
             position: 0,
             began: None,
-            nodes: Nodes::new(case.nodes, addresses),
-            calls: Calls::default(),
-            reason: String::new(),
+            service: Service::new(Nodes::new(case.nodes, server, addresses)),
+            awaited: None,
             is_unsupported: false,
             is_ending: false,
             has_ended: false,
@@ -86,49 +73,23 @@ impl Engine {
     ///
     /// The client's fault.
     pub(super) fn event(&mut self, event: Event, now: Duration) -> Result<(), Failure> {
-        self.out.now = now;
+        let (service, out) = (&mut self.service, &mut self.out);
+        out.now = now;
         match event {
-            Event::Connected { session, node } => {
-                self.nodes.connected(session, node, &mut self.out);
-            }
+            Event::Connected { session, node } => service.nodes.connected(session, node, out),
             Event::Received { session, bytes } => {
-                for request in self.nodes.received(session, &bytes, &mut self.out)? {
-                    self.request(session, &request)?;
+                for request in service.nodes.received(session, &bytes, out)? {
+                    service.request(session, request, out)?;
                 }
             }
-            Event::Disconnected(session) => self.nodes.disconnected(session, &mut self.out),
+            Event::Disconnected(session) => service.nodes.disconnected(session, out),
             Event::Said(line) => self.said(&line)?,
             Event::Exited { success, status } => {
-                self.out.saw(format_args!("client: {status}"));
+                out.saw(format_args!("client: {status}"));
                 if !self.is_ending || !success {
                     return Err(format!("the client ended: {status}").into());
                 }
                 self.has_ended = true;
-            }
-        }
-        Ok(())
-    }
-
-    fn request(&mut self, session: SessionId, request: &Request) -> Result<(), Failure> {
-        let node = self.nodes.node_of(session);
-        self.out
-            .saw(format_args!("node {node} < {session}: {request:?}"));
-        match request {
-            // It can't be granted, and may be asked for elsewhere already.
-            Request::Acquire(_) if self.nodes.is_refused(session) => {
-                self.nodes.refuse(session, &mut self.out);
-            }
-            Request::Acquire(acquire) => {
-                self.calls.asked(acquire, node, session, self.out.now)?;
-                if self.nodes.refuse(session, &mut self.out) {
-                    self.calls.refused(node, false);
-                }
-            }
-            Request::Release(release) => {
-                if !self.nodes.refuse(session, &mut self.out) {
-                    let answer = self.calls.release(release, node)?;
-                    self.nodes.answer_release(session, answer, &mut self.out);
-                }
             }
         }
         Ok(())
@@ -141,7 +102,12 @@ impl Engine {
         if report.outcome == Outcome::Unsupported {
             self.is_unsupported = true;
         } else if !self.is_ending {
-            self.calls.reported(report, self.out.now)?;
+            let list = report.holders.as_ref();
+            let was_sent = list.is_some_and(|all| self.service.watches.was_sent(&report.call, all));
+            if report.outcome == Outcome::Holders && !was_sent {
+                return Err("it reports a list of holders that no server sent".into());
+            }
+            outcomes::accept(&mut self.service.calls, report, self.out.now)?;
         }
         Ok(())
     }
@@ -161,18 +127,23 @@ impl Engine {
                 self.begin(step);
                 self.began = Some(now);
             }
-            let began = self.began.unwrap_or(now);
-            if !self.is_done(step, began)? {
-                let until = match step {
-                    Step::Pause { ms } | Step::InFlight { ms, .. } => {
-                        began + Duration::from_millis(*ms)
+            let expiry = self.service.answer_watches(&mut self.out);
+            let until = self.began.unwrap_or(now)
+                + match step {
+                    Step::Pause { ms } | Step::InFlight { ms, .. } | Step::MayAsk { ms, .. } => {
+                        Duration::from_millis(*ms)
                     }
-                    _ => began + STEP_TIMEOUT,
+                    _ => STEP_TIMEOUT,
                 };
+            if !self.is_done(step)? {
                 if now < until {
-                    return Ok(Progress::Waiting(until));
+                    return Ok(Progress::Waiting(expiry.map_or(until, |at| at.min(until))));
                 }
-                return Err(self.timed_out(&format!("{step:?}")));
+                match step {
+                    Step::Pause { .. } | Step::InFlight { .. } => {}
+                    Step::MayAsk { .. } => self.position = self.steps.len(),
+                    _ => return Err(timed_out(&format!("{step:?}"))),
+                }
             }
             self.position += 1;
             self.began = None;
@@ -186,8 +157,8 @@ impl Engine {
             return Ok(Progress::Passed);
         }
         if !self.is_ending {
-            if let Some(report) = self.calls.leftover() {
-                return Err(format!("it reported more than it should have: {report:?}").into());
+            for call in self.service.calls.0.values() {
+                check_silent(call, "it reported more than it should have", now)?;
             }
             self.close_input();
         }
@@ -195,7 +166,7 @@ impl Engine {
         if now < until {
             return Ok(Progress::Waiting(until));
         }
-        Err(self.timed_out("the end of the client's process"))
+        Err(timed_out("the end of the client's process"))
     }
 
     fn close_input(&mut self) {
@@ -204,220 +175,233 @@ impl Engine {
         self.is_ending = true;
     }
 
-    fn timed_out(&self, what: &str) -> Failure {
-        let seconds = STEP_TIMEOUT.as_secs();
-        format!("this did not happen within {seconds} s: {what}").into()
-    }
-
     /// Does what a step says.
     fn begin(&mut self, step: &Step) {
-        let now = self.out.now;
+        let (service, out) = (&mut self.service, &mut self.out);
+        let (calls, now) = (&mut service.calls, out.now);
+        if let Some(instruction) = step.instruction() {
+            out.saw(format_args!("client < {instruction}"));
+            out.actions.push(Action::Tell(instruction.to_string()));
+        }
         match *step {
             Step::Acquire {
                 call,
                 key,
                 wait_s,
                 lease_s,
-                await_answer,
+                options,
+            } => calls.told(call, Call::new(key, wait_s, lease_s, options, now)),
+            Step::AcquireAll {
+                call,
+                keys,
+                lease_s,
             } => {
-                self.calls.told(call, key, wait_s, lease_s, now);
-                let mut instruction = json!({
-                    "call": call, "do": "acquire", "key": key, "wait_s": wait_s, "lease_s": lease_s,
-                });
-                if await_answer {
-                    instruction["await_answer"] = true.into();
+                let new = |key| Call::new(key, Some(ACQUIRE_ALL_WAIT_S), lease_s, PLAIN, now);
+                calls.told(call, new(""));
+                for key in keys {
+                    calls.told(key, new(key));
+                    calls.get_mut(key).group = Some(call);
                 }
-                self.tell(&instruction);
             }
-            Step::ReleaseToken { call, key } => {
-                self.calls.told(call, key, 0, 0, now);
-                self.tell(
-                    &json!({ "call": call, "do": "release_token", "key": key, "token": "7" }),
-                );
-            }
-            Step::Close => self.close_input(),
-            Step::Cancel(call) => self.tell(&json!({ "call": call, "do": "cancel" })),
-            Step::Release(call) => self.tell(&json!({ "call": call, "do": "release" })),
-            Step::Answer(answers) => self.answer(answers, false),
-            Step::AnswerInPieces(answers) => self.answer(answers, true),
-            Step::HoldReleases => self.nodes.holding = true,
-            Step::AnswerReleases => {
-                self.nodes.holding = false;
-                self.nodes.answer_held(&mut self.out);
-            }
+            Step::ReleaseToken { call, key } => calls.told(call, Call::without_acquire(key, now)),
+            Step::Watch(call) => calls.told(call, Call::without_acquire(call, now)),
+            Step::Renew(call) => calls.get_mut(call).was_told_to_renew = true,
+            Step::AskRemaining(call) => calls.get_mut(call).measured_after = now,
             Step::EndGrant(call) => {
-                if let Some(grant) = &mut self.calls.get_mut(call).grant {
+                if let Some(grant) = &mut calls.get_mut(call).grant {
                     grant.ended = true;
                 }
             }
+            Step::MaxHold { call, ms } => {
+                if let Some(grant) = &mut calls.get_mut(call).grant {
+                    grant.hold_until = Some(grant.sent_at + Duration::from_millis(ms));
+                }
+            }
+            Step::Close => self.close_input(),
+            Step::Answer(answers) => service.answer(answers, false, out),
+            Step::AnswerInPieces(answers) => service.answer(answers, true, out),
+            Step::Hold(op) => service.holding.extend([op]),
+            Step::AnswerHeld => service.answer_held(out),
+            Step::Deny(op, cause) => service.denied.extend([(op, cause)]),
+            Step::Holders {
+                key,
+                first_token,
+                count,
+            } => service.watches.set(key, first_token, count),
+            Step::ExpireWatches => {
+                for watch in &mut service.watches.pending {
+                    watch.expires_at = now;
+                }
+            }
             Step::Elect(leader) => {
-                self.set_role(leader, Role::Leads);
-                for node in self.nodes.alive() {
+                service.set_role(leader, Role::Leads, out);
+                for node in service.nodes.alive() {
                     if node != leader {
-                        self.set_role(node, Role::Follows(leader));
+                        service.set_role(node, Role::Follows(leader), out);
                     }
                 }
             }
-            Step::Become(node, role) => self.set_role(node, role),
-            Step::Asked { .. }
-            | Step::WaitLeft { .. }
-            | Step::Releasing { .. }
-            | Step::Says { .. }
-            | Step::Reason(_)
-            | Step::GivenBack(_)
-            | Step::Probed { .. }
-            | Step::InFlight { .. }
-            | Step::Pause { .. } => {}
-        }
-    }
-
-    fn tell(&mut self, instruction: &serde_json::Value) {
-        self.out.saw(format_args!("client < {instruction}"));
-        self.out.actions.push(Action::Tell(instruction.to_string()));
-    }
-
-    fn set_role(&mut self, node: usize, role: Role) {
-        let queued = self.calls.queued_at(node);
-        if self.nodes.set_role(node, role, &queued, &mut self.out) {
-            self.calls.refused(node, true);
-        }
-    }
-
-    /// Sends answers, those for one connection together.
-    fn answer(&mut self, answers: &[Answer], in_pieces: bool) {
-        let mut outputs: BTreeMap<SessionId, Vec<u8>> = BTreeMap::new();
-        let mut closed = Vec::new();
-        for answer in answers {
-            let (Answer::Grant(name, _)
-            | Answer::WaitOver(name)
-            | Answer::Busy(name)
-            | Answer::Error(name, _)
-            | Answer::Raw(name, _)) = *answer;
-            let call = self.calls.get_mut(name);
-            let request = call.request.as_ref();
-            let session = request.expect("a request was awaited").session;
-            let bytes = match *answer {
-                Answer::Grant(_, token) => {
-                    let answered = self.nodes.answered(session);
-                    bytes_of(&call.granted(token, answered, self.out.now))
-                }
-                Answer::WaitOver(_) => bytes_of(&call.wait_over()),
-                Answer::Busy(_) => bytes_of(&call.busy()),
-                Answer::Error(_, reason) => {
-                    call.dropped();
-                    closed.push(session);
-                    format!("E{reason}\n").into_bytes()
-                }
-                Answer::Raw(_, bytes) => bytes.to_vec(),
-            };
-            let node = self.nodes.node_of(session);
-            self.out.saw(format_args!(
-                "node {node} > {session}: {answer:?}, {}",
-                bytes.escape_ascii()
-            ));
-            outputs.entry(session).or_default().extend(bytes);
-        }
-        for (session, bytes) in outputs {
-            let pieces = match in_pieces {
-                true => bytes.iter().map(|byte| vec![*byte]).collect(),
-                false => vec![bytes],
-            };
-            self.out.actions.push(Action::Write { session, pieces });
-        }
-        for session in closed {
-            self.nodes.close(session, &mut self.out);
+            Step::Become(node, role) => service.set_role(node, role, out),
+            Step::Runs(node, server) => service.nodes.set_server(node, server, out),
+            Step::Freeze(node) => service.nodes.freeze(node, out),
+            _ => {}
         }
     }
 
     /// Returns whether that has happened which a step awaits.
-    fn is_done(&mut self, step: &Step, began: Duration) -> Result<bool, Failure> {
+    fn is_done(&mut self, step: &Step) -> Result<bool, Failure> {
         let now = self.out.now;
+        let Service {
+            nodes,
+            calls,
+            watches,
+            ..
+        } = &mut self.service;
         let is_done = match *step {
-            Step::Asked { call, node } => {
-                let call = self.calls.get(call);
-                let request = call.request.as_ref();
-                let is_asked =
-                    request.is_some_and(|request| request.node == node && request.is_queued());
-                if let Some(report) = call.reports.front().filter(|_| !is_asked) {
-                    return Err(Failure {
-                        why: format!("its call ended before it asked node {node}: {report:?}"),
-                        may_be_late: call.is_late(now),
-                    });
+            Step::Asked { call, node } | Step::MayAsk { call, node, .. } => {
+                let request = calls.get(call).requests.last();
+                let is_asked = request.is_some_and(|sent| sent.node == node && sent.is_queued());
+                is_asked || self.still_runs(call, &format!("asked node {node}"))?
+            }
+            Step::Greeted => self.service.is_greeted,
+            Step::HellosRefusedAtMost(count_max) => {
+                let mut refused = self.service.hellos_refused.iter();
+                if let Some((node, count)) = refused.find(|(_, count)| **count > count_max) {
+                    return Err(format!("node {node} refused {count} hellos: a loop").into());
                 }
-                is_asked
+                true
             }
             Step::WaitLeft { call, seconds_max } => {
-                let request = self.calls.get(call).request.as_ref();
-                let wait_s = request.expect("a request was awaited").wait_s;
+                let wait_s = calls.get(call).request().wait_s;
                 if wait_s > seconds_max {
-                    let fault = "the wait begins with the call, not with the connection";
+                    let fault = "the wait begins with the call, and never anew";
                     return Err(format!("it asked for {wait_s} s: {fault}").into());
                 }
                 true
             }
             Step::Releasing { call, node } => {
-                let is_releasing = self.calls.get(call).releasing_at == Some(node);
+                let is_releasing = calls.get(call).releasing_at == Some(node);
                 if self.has_ended && !is_releasing {
-                    return Err(Failure {
-                        why: "it exited without releasing the grant".into(),
-                        may_be_late: true,
-                    });
+                    return Err(Failure::late("it exited without releasing the grant"));
                 }
                 is_releasing
             }
+            Step::Withdrawing { call, node } => calls.get(call).withdrawn_at == Some(node),
+            Step::Renewing { call, node } => {
+                let is_renewing = calls.get_mut(call).renewing_at.take() == Some(node);
+                is_renewing || self.still_runs(call, &format!("renewed at node {node}"))?
+            }
+            Step::GrantedWithin { call, ms } => {
+                let grant = calls.get(call).grant.as_ref();
+                let age = now - grant.expect("a grant was awaited").sent_at;
+                if age > Duration::from_millis(ms) {
+                    return Err(Failure::late(format!("it took {age:.1?} after the grant")));
+                }
+                true
+            }
+            Step::Watching { call, node } => {
+                let mut pending = watches.pending.iter();
+                pending.any(|sent| {
+                    sent.watch.key.as_str() == call && nodes.node_of(sent.session) == node
+                }) || self.still_runs(call, &format!("watched at node {node}"))?
+            }
+            Step::Shows(call) => {
+                let current = as_reported(&watches.state(call, calls));
+                let reports = &mut calls.get_mut(call).reports;
+                let found = reports
+                    .iter()
+                    .position(|it| it.holders.as_ref() == Some(&current));
+                found.and_then(|index| reports.remove(index)).is_some()
+                    || self.still_runs(call, "reported the holders")?
+            }
             Step::Says { call, any_of } => return self.says(call, any_of),
             Step::Reason(words) => {
-                if !self.reason.contains(words) {
-                    return Err(format!("{:?} does not name {words:?}", self.reason).into());
+                let reason = &self
+                    .awaited
+                    .as_ref()
+                    .expect("an outcome was awaited")
+                    .reason;
+                if !reason.contains(words) {
+                    return Err(format!("{reason:?} does not name {words:?}").into());
+                }
+                true
+            }
+            Step::RemainingAtLeast { ms } => {
+                let report = self.awaited.as_ref().expect("an outcome was awaited");
+                if report.remaining_ms < Some(ms) {
+                    return Err(Failure::late(format!("at least {ms} ms should be left")));
                 }
                 true
             }
             Step::GivenBack(call) => {
-                let call = self.calls.get(call);
-                let request = call.request.as_ref();
-                let session = request.expect("a request was awaited").session;
-                call.releasing_at.is_some() || !self.nodes.is_open(session)
+                let call = calls.get(call);
+                let request = call.request();
+                call.releasing_at.is_some()
+                    || request.claim.is_none() && !nodes.is_open(request.session)
             }
             Step::Probed { call, after_s } => {
-                let request = self.calls.get(call).request.as_ref();
-                let request = request.expect("a request was awaited");
-                let probed = self.nodes.answered(request.session);
+                let request = calls.get(call).request();
+                let probed = nodes.answered(request.session);
                 probed.is_some_and(|at| at >= request.at + Duration::from_secs(after_s))
             }
-            Step::Become(node, Role::Dead) => !self.nodes.is_closing(node),
-            Step::InFlight { call, ms } => {
-                let request = self.calls.get(call).request.as_ref();
-                let session = request.expect("a request was awaited").session;
-                !self.nodes.is_open(session) || now >= began + Duration::from_millis(ms)
-            }
-            Step::Pause { ms } => now >= began + Duration::from_millis(ms),
+            Step::Become(node, Role::Dead) => !nodes.is_closing(node),
+            Step::InFlight { call, .. } => !nodes.is_open(calls.get(call).request().session),
+            Step::Pause { .. } => false,
             _ => true,
         };
         Ok(is_done)
     }
 
+    /// Returns false, for a step that keeps waiting, unless the call has ended before it `did` so.
+    fn still_runs(&self, call: &str, did: &str) -> Result<bool, Failure> {
+        let calls = &self.service.calls;
+        let fault = format!("its call ended before it {did}");
+        check_silent(calls.reporter(calls.get(call)), &fault, self.out.now).map(|()| false)
+    }
+
     fn says(&mut self, name: &str, any_of: &[Outcome]) -> Result<bool, Failure> {
-        let now = self.out.now;
-        let call = self.calls.get_mut(name);
-        let is_late = call.is_late(now);
-        let Some(report) = call.reports.pop_front() else {
+        let call = self.service.calls.get_mut(name);
+        let is_of_renewal = any_of.iter().any(|outcome| outcome.is_of_renewal());
+        let next = call.reports.iter().position(|report| {
+            report.outcome != Outcome::Holders && report.outcome.is_of_renewal() == is_of_renewal
+        });
+        let Some(report) = next.and_then(|index| call.reports.remove(index)) else {
             return Ok(false);
         };
         if any_of.contains(&report.outcome) {
-            self.reason = report.reason;
+            self.awaited = Some(report);
             return Ok(true);
         }
-        let needs_answer =
-            any_of.contains(&Outcome::Granted) || any_of.contains(&Outcome::TimedOut);
         Err(Failure {
-            why: format!("it should have said one of {any_of:?}, and said {report:?}"),
-            may_be_late: is_late && needs_answer,
+            why: format!(
+                "it should have said one of {any_of:?}, and said {}",
+                brief(&report)
+            ),
+            may_be_late: call.is_late(self.out.now),
         })
     }
 }
 
-fn bytes_of(reply: &Reply) -> Vec<u8> {
-    let mut bytes = Vec::new();
-    encode_reply(reply, &mut bytes);
-    bytes
+/// Checks that a call has no outcome that no step has awaited. Lists of holders may be repeated.
+fn check_silent(call: &Call, fault: &str, now: Duration) -> Result<(), Failure> {
+    let mut reports = call.reports.iter();
+    match reports.find(|report| report.outcome != Outcome::Holders) {
+        None => Ok(()),
+        Some(report) => Err(Failure {
+            why: format!("{fault}: {}", brief(report)),
+            may_be_late: call.is_late(now),
+        }),
+    }
+}
+
+fn brief(report: &Report) -> String {
+    format!(
+        "{:?} for {:?} {}",
+        report.outcome, report.call, report.reason
+    )
+}
+
+fn timed_out(what: &str) -> Failure {
+    let seconds = STEP_TIMEOUT.as_secs();
+    format!("this did not happen within {seconds} s: {what}").into()
 }

@@ -1,7 +1,10 @@
-//! The events that the engine is told, and the actions that it asks for.
+//! The events that the engine is told, the actions that it asks for, and the failure of a case.
 
 use std::fmt::Display;
 use std::time::Duration;
+
+/// The length at which a line of the record is cut. A list of holders can have 140 KB.
+const LINE_CHARS_MAX: usize = 1000;
 
 /// The number of a connection; no two of a case have the same.
 pub(super) type SessionId = u64;
@@ -37,6 +40,39 @@ pub(super) enum Action {
     CloseInput,
 }
 
+/// The reason why a case did not pass.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Failure {
+    pub(super) why: String,
+    /// True if a machine that stood still for a while explains it as well.
+    pub(super) may_be_late: bool,
+}
+
+impl Failure {
+    /// Makes a failure that an overloaded machine can also cause.
+    pub(super) fn late(why: impl Into<String>) -> Self {
+        Self {
+            why: why.into(),
+            may_be_late: true,
+        }
+    }
+}
+
+impl From<String> for Failure {
+    fn from(why: String) -> Self {
+        Self {
+            why,
+            may_be_late: false,
+        }
+    }
+}
+
+impl From<&str> for Failure {
+    fn from(why: &str) -> Self {
+        why.to_owned().into()
+    }
+}
+
 /// The time, the actions that are to be done, and the record of all that happened.
 #[derive(Debug, Default)]
 pub(super) struct Output {
@@ -49,7 +85,10 @@ pub(super) struct Output {
 impl Output {
     /// Adds a line to the record.
     pub(super) fn saw(&mut self, what: impl Display) {
-        let line = format!("{:8.3} s  {what}", self.now.as_secs_f64());
+        let mut line = format!("{:8.3} s  {what}", self.now.as_secs_f64());
+        if let Some((end, _)) = line.char_indices().nth(LINE_CHARS_MAX) {
+            line.replace_range(end.., "…");
+        }
         self.seen.push(line);
     }
 

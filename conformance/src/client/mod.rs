@@ -5,24 +5,34 @@
 //! depends on chance. So the client under test talks to scripted nodes, which bring about one such
 //! moment in each case.
 //!
-//! `cases` is the list of cases, as data. `engine` plays one of them: plain data as well, events in
-//! and actions out. It also checks what holds in every case, whatever the steps say: no request is
-//! sent twice, no client claims more of a lease than there is, no refusal is made up. `run` gives
-//! it real connections and the process of the client.
+//! `cases` and `level2` are the cases, as data. `engine` plays one of them: plain data as well,
+//! events in and actions out. `service` answers requests for the nodes. `calls` and `outcomes`
+//! check what holds in every case, whatever the steps say: no request is sent twice, no client
+//! claims more of a lease than there is, no refusal is made up. `run` adds real connections and the
+//! process of the client.
 
 mod calls;
 mod case;
 mod cases;
+mod catalog;
 mod engine;
 mod event;
+mod grant;
+mod level2;
 mod network;
 mod nodes;
+mod outcomes;
 mod process;
+mod report;
 mod run;
+mod service;
+mod watches;
 
 pub use case::Case;
-pub use cases::CASES;
+pub use catalog::CASES;
 pub use run::run_cases;
 
+#[cfg(test)]
+mod planted;
 #[cfg(test)]
 mod tests;

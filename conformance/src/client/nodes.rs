@@ -1,14 +1,12 @@
-//! The scripted nodes: their roles, their connections, and what they answer by themselves.
+//! The scripted nodes: their roles, their connections, and the requests that they refuse.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use wire::{
-    AuthToken, Decode, Nonce, Reason, Reply, Request, decode_line, decode_request, encode_reply,
-    verify,
-};
+use wire::level2::{self, Level, Reason, Reply, Request, decode_request, encode_reply};
+use wire::{AuthToken, Decode, Nonce, decode_line, verify};
 
-use super::case::{Role, UNLISTED_LEADER};
+use super::case::{Role, Server, UNLISTED_LEADER};
 use super::event::{Action, Output, SessionId};
 
 /// The auth token of every case. Not all of its characters are ASCII.
@@ -17,17 +15,20 @@ pub(super) const AUTH_TOKEN: &str = "tøken of the conformance kit";
 /// The number of bytes of the challenge that are sent before a pause.
 const CHALLENGE_PIECE: usize = 5;
 
+/// The number of bytes of a long reply that are sent before each pause. A prime, so that the cuts
+/// fall into every field.
+const REPLY_PIECE: usize = 1021;
+
 /// All nodes of a case, and the connections to them.
 pub(super) struct Nodes {
     nodes: Vec<Node>,
     sessions: BTreeMap<SessionId, Session>,
-    /// True while the answers to releases are kept back.
-    pub(super) holding: bool,
 }
 
 struct Node {
     address: String,
     role: Role,
+    server: Server,
 }
 
 /// One connection, from its begin until the client closes it.
@@ -37,8 +38,10 @@ struct Session {
     input: Vec<u8>,
     /// True once a request on it was refused: so are all later ones.
     refused: bool,
-    /// Answers to releases that are kept back, with the time at which each release came.
-    held: Vec<(Duration, Reply)>,
+    /// The level in the newest `H`, if one was sent.
+    offered: Option<Level>,
+    /// True if the node no longer reads or answers on it.
+    frozen: bool,
     /// The time at which the newest release came that is answered.
     answered: Option<Duration>,
 }
@@ -57,15 +60,15 @@ enum Stage {
 
 impl Nodes {
     /// Makes nodes with these roles. There are as many addresses as roles.
-    pub(super) fn new(roles: &[Role], addresses: &[String]) -> Self {
+    pub(super) fn new(roles: &[Role], server: Server, addresses: &[String]) -> Self {
         let nodes = roles.iter().zip(addresses).map(|(role, address)| Node {
             address: address.clone(),
             role: *role,
+            server,
         });
         Self {
             nodes: nodes.collect(),
             sessions: BTreeMap::new(),
-            holding: false,
         }
     }
 
@@ -77,6 +80,45 @@ impl Nodes {
     fn role_behind(&self, session: SessionId) -> Role {
         let session = self.sessions.get(&session);
         session.map_or(Role::Dead, |session| self.role(session.node))
+    }
+
+    pub(super) fn address(&self, node: usize) -> &str {
+        &self.nodes[node - 1].address
+    }
+
+    pub(super) fn server(&self, node: usize) -> Server {
+        self.nodes[node - 1].server
+    }
+
+    /// Changes the kind of a node's server, and pushes its level to the sessions that asked for it.
+    pub(super) fn set_server(&mut self, node: usize, server: Server, out: &mut Output) {
+        out.saw(format_args!("node {node}: {server:?}"));
+        self.nodes[node - 1].server = server;
+        let sessions = self.sessions.iter();
+        let greeted = sessions.filter(|(_, found)| found.node == node && found.offered.is_some());
+        for id in greeted.map(|(id, _)| *id).collect::<Vec<_>>() {
+            if self.is_open(id) {
+                self.send(id, out.now, &Reply::Level(self.level(node)), out);
+            }
+        }
+    }
+
+    /// Returns the level that a node offers.
+    pub(super) fn level(&self, node: usize) -> Level {
+        match self.server(node) {
+            Server::Old | Server::Upgrading => Level::One,
+            Server::Current | Server::Future => Level::Two,
+        }
+    }
+
+    /// Makes the node ignore its open connections from now on.
+    pub(super) fn freeze(&mut self, node: usize, out: &mut Output) {
+        for (id, session) in &mut self.sessions {
+            if session.node == node && session.stage == Stage::Open {
+                session.frozen = true;
+                out.saw(format_args!("node {node}: ignores connection {id}"));
+            }
+        }
     }
 
     /// Returns the numbers of the nodes that are alive.
@@ -94,7 +136,8 @@ impl Nodes {
             stage: Stage::New,
             input: Vec::new(),
             refused: false,
-            held: Vec::new(),
+            offered: None,
+            frozen: false,
             answered: None,
         };
         self.sessions.insert(session, new);
@@ -111,7 +154,7 @@ impl Nodes {
     /// Returns whether answers on this connection reach the client.
     pub(super) fn is_open(&self, session: SessionId) -> bool {
         let session = self.sessions.get(&session);
-        session.is_some_and(|session| session.stage == Stage::Open)
+        session.is_some_and(|session| session.stage == Stage::Open && !session.frozen)
     }
 
     /// Returns whether the client has a connection that this node closed.
@@ -206,16 +249,21 @@ impl Nodes {
         let Some(session) = self.sessions.get_mut(&id) else {
             return Ok(requests);
         };
+        let level = session.offered.unwrap_or_default();
         while session.stage == Stage::Open {
-            match decode_request(&session.input) {
-                Decode::Complete(request, consumed) => {
+            // What came together with a hello was sent before its answer, so the level stays.
+            match decode_request(&session.input, level) {
+                level2::Decode::Complete(request, consumed) => {
                     session.input.drain(..consumed);
                     requests.push(request);
                 }
-                Decode::Incomplete(_) => break,
-                Decode::Refused(reason) => {
+                level2::Decode::Incomplete(_) => break,
+                level2::Decode::Refused(reason) => {
                     let bytes = session.input.escape_ascii();
-                    return Err(format!("it sent a malformed frame ({reason}): {bytes}"));
+                    return Err(format!(
+                        "it sent a malformed frame ({reason} at level {}): {bytes}",
+                        level as u8
+                    ));
                 }
             }
         }
@@ -258,30 +306,36 @@ impl Nodes {
         send(id, node, &Reply::Leader(leader.to_owned()), out);
     }
 
-    /// Answers a release that came now, or keeps the answer back.
-    pub(super) fn answer_release(&mut self, id: SessionId, answer: Reply, out: &mut Output) {
-        if let Some(session) = self.sessions.get_mut(&id) {
-            session.held.push((out.now, answer));
-        }
-        if !self.holding {
-            self.answer_held(out);
-        }
-    }
-
-    /// Sends all answers that were kept back.
-    pub(super) fn answer_held(&mut self, out: &mut Output) {
-        for (id, session) in &mut self.sessions {
-            for (came_at, answer) in std::mem::take(&mut session.held) {
-                if session.stage == Stage::Open {
-                    session.answered = Some(came_at);
-                    send(*id, session.node, &answer, out);
+    /// Sends the reply to a request that came at `came_at`.
+    pub(super) fn send(
+        &mut self,
+        id: SessionId,
+        came_at: Duration,
+        reply: &Reply,
+        out: &mut Output,
+    ) {
+        let Some(session) = self.sessions.get_mut(&id) else {
+            return;
+        };
+        let node = session.node;
+        match reply {
+            Reply::Released { .. } | Reply::NotCurrent { .. } => {
+                session.answered = session.answered.max(Some(came_at));
+            }
+            Reply::Level(level) => {
+                session.offered = Some(*level);
+                if self.nodes[node - 1].server == Server::Future {
+                    out.saw(format_args!("node {node} > {id}: level 3"));
+                    return out.write(id, b"H\x03\n".to_vec());
                 }
             }
+            _ => {}
         }
+        send(id, node, reply, out);
     }
 
-    /// Changes the role of a node. `unanswered` are the connections to it with an acquire that has
-    /// no answer, once for each. Returns whether these acquires were refused.
+    /// Changes the role of a node. `unanswered` are the connections to it with a request that has
+    /// no answer, once for each. Returns whether these requests were refused.
     pub(super) fn set_role(
         &mut self,
         node: usize,
@@ -330,5 +384,6 @@ fn send(session: SessionId, node: usize, reply: &Reply, out: &mut Output) {
     out.saw(format_args!("node {node} > {session}: {reply:?}"));
     let mut bytes = Vec::new();
     encode_reply(reply, &mut bytes);
-    out.write(session, bytes);
+    let pieces = bytes.chunks(REPLY_PIECE).map(<[u8]>::to_vec).collect();
+    out.actions.push(Action::Write { session, pieces });
 }

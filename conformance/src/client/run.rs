@@ -1,27 +1,42 @@
 //! Runs cases: each with nodes of its own and a process of its own for the client.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
 use std::io;
+use std::num::NonZero;
 use std::sync::Arc;
 
-use tokio::sync::Semaphore;
 use tokio::sync::mpsc::unbounded_channel;
+use tokio::sync::{Mutex, OnceCell, Semaphore};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
+use wire::level2::{Claim, Level};
 
 use super::case::Case;
-use super::engine::{Engine, Failure, Progress};
-use super::event::{Action, Event, SessionId};
+use super::engine::{Engine, Progress};
+use super::event::{Action, Event, Failure, SessionId};
 use super::network::{self, Writer};
-use super::process;
+use super::{cases, process};
 use crate::result::{CaseResult, Verdict};
 
 /// The number of cases that are run at the same time: most of them wait more than they work.
-const CASES_AT_ONCE: usize = 4;
+const CASES_AT_ONCE: usize = 12;
 
 /// How often a case is tried whose failure a machine that stood still would explain as well.
 const TRIES: usize = 5;
+
+/// The state that the cases of one run share.
+struct Run {
+    command: Vec<OsString>,
+    places: Semaphore,
+    /// One permit for each core. Starting a process is most of the work of a case, and a dozen that
+    /// start together would delay the timers of those that run.
+    starts: Semaphore,
+    /// True if the client works and never sends a hello.
+    is_level_1: OnceCell<bool>,
+    /// The claims of all processes so far.
+    claims: Mutex<BTreeSet<Claim>>,
+}
 
 /// Runs `cases` against the client that `command` starts. `done` gets their results, in order.
 ///
@@ -33,15 +48,26 @@ pub async fn run_cases(
     command: Vec<OsString>,
     mut done: impl FnMut(&CaseResult),
 ) -> io::Result<()> {
-    let places = Arc::new(Semaphore::new(CASES_AT_ONCE));
-    let command = Arc::new(command);
+    let run = Arc::new(Run {
+        command,
+        places: Semaphore::new(CASES_AT_ONCE),
+        starts: Semaphore::new(std::thread::available_parallelism().map_or(1, NonZero::get)),
+        is_level_1: OnceCell::new(),
+        claims: Mutex::default(),
+    });
     let running: Vec<_> = cases
         .into_iter()
         .map(|case| {
-            let (places, command) = (Arc::clone(&places), Arc::clone(&command));
+            let run = Arc::clone(&run);
             tokio::spawn(async move {
-                let _place = places.acquire().await.map_err(io::Error::other)?;
-                run_case(case, &command).await
+                let _place = run.places.acquire().await.map_err(io::Error::other)?;
+                let (verdict, seen) = judge(case, &run).await?;
+                io::Result::Ok(CaseResult {
+                    name: case.name,
+                    duty: case.duty,
+                    verdict,
+                    seen,
+                })
             })
         })
         .collect();
@@ -51,11 +77,24 @@ pub async fn run_cases(
     Ok(())
 }
 
-async fn run_case(case: &'static Case, command: &[OsString]) -> io::Result<CaseResult> {
+/// Returns the verdict of a case, and all that happened in its last try.
+async fn judge(case: &'static Case, run: &Run) -> io::Result<(Verdict, Vec<String>)> {
+    // The first adapters did not know `release_token` either.
+    let is_new = case.level() == Level::Two || case.uses("release_token");
+    if is_new && is_level_1(run).await? {
+        return Ok((Verdict::NotRun("the client sends no hello"), Vec::new()));
+    }
     let mut tries = 1;
     loop {
-        let (ended, seen) = play(case, command).await?;
+        let (ended, engine) = play(case, run).await?;
+        let claims: BTreeSet<_> = engine.service.calls.claims().collect();
+        let mut known = run.claims.lock().await;
+        let is_repeated = !known.is_disjoint(&claims);
+        known.extend(claims);
         let verdict = match ended {
+            _ if is_repeated => {
+                Verdict::Failed("two of its processes drew the same claim: not random".into())
+            }
             Err(failure) if failure.may_be_late && tries < TRIES => {
                 tries += 1;
                 continue;
@@ -64,25 +103,28 @@ async fn run_case(case: &'static Case, command: &[OsString]) -> io::Result<CaseR
             Ok(Progress::Unsupported) => Verdict::NotRun("the client does not support it"),
             Ok(_) => Verdict::Passed,
         };
-        return Ok(CaseResult {
-            name: case.name,
-            duty: case.duty,
-            verdict,
-            seen,
-        });
+        return Ok((verdict, engine.out.seen));
     }
 }
 
-/// Plays a case once. Returns how it ended, and all that happened.
-async fn play(
-    case: &'static Case,
-    command: &[OsString],
-) -> io::Result<(Result<Progress, Failure>, Vec<String>)> {
+/// Returns true if the client passes the simplest case without a hello. Its adapter may then crash
+/// on a newer instruction, so it gets none. A client that fails here fails the cases themselves.
+async fn is_level_1(run: &Run) -> io::Result<bool> {
+    let found = run.is_level_1.get_or_try_init(|| async {
+        let (ended, engine) = play(&cases::CASES[0], run).await?;
+        Ok(ended.is_ok() && !engine.service.is_greeted)
+    });
+    found.await.copied()
+}
+
+/// Plays a case once. Returns how it ended, and the engine with all that happened.
+async fn play(case: &'static Case, run: &Run) -> io::Result<(Result<Progress, Failure>, Engine)> {
+    let mut starting = Some(run.starts.acquire().await.map_err(io::Error::other)?);
     let (sender, mut events) = unbounded_channel();
     // Their drop ends the client's process and all connections.
     let mut tasks = JoinSet::new();
     let addresses = network::listen(case.nodes.len(), &sender, &mut tasks).await?;
-    let mut client = process::start(command, &addresses, sender, &mut tasks)?;
+    let mut client = process::start(&run.command, &addresses, sender, &mut tasks)?;
     let mut writers: BTreeMap<SessionId, Writer> = BTreeMap::new();
     let mut engine = Engine::new(case, &addresses);
     // A connection whose input has ended still gets the answers that this event brings about.
@@ -113,6 +155,7 @@ async fn play(
         let Ok(Some((event, writer))) = timeout_at(until, events.recv()).await else {
             continue;
         };
+        drop(starting.take());
         writers.extend(writer);
         if let Event::Disconnected(session) = &event {
             disconnected = Some(*session);
@@ -121,5 +164,5 @@ async fn play(
             break Err(failure);
         }
     };
-    Ok((ended, engine.out.seen))
+    Ok((ended, engine))
 }

@@ -11,8 +11,8 @@ use wire::{
 
 use super::CASES;
 use super::case::{Role, Step};
-use super::engine::{Engine, Failure, Progress, STEP_TIMEOUT};
-use super::event::{Action, Event, SessionId};
+use super::engine::{Engine, Progress, STEP_TIMEOUT};
+use super::event::{Action, Event, Failure, SessionId};
 use super::nodes::AUTH_TOKEN;
 
 /// A client that does what a test says, and the case that it is in.
@@ -291,7 +291,7 @@ fn a_client_can_say_that_it_does_not_support_a_case() {
 fn the_cases_are_sound() {
     let names: BTreeSet<_> = CASES.iter().map(|case| case.name).collect();
     assert_eq!(names.len(), CASES.len(), "each has a name of its own");
-    for case in CASES {
+    for case in CASES.iter() {
         let mut numbers = Vec::new();
         let mut role = |role: &Role| {
             if let Role::Follows(leader) = role {

@@ -76,6 +76,61 @@ fn a_program_that_is_no_client_fails_and_the_frames_are_shown() {
     assert_eq!(code, Some(1));
 }
 
+/// Passes `grant` like a client of level 1, and fails if it is told anything else.
+const LEVEL_1_ADAPTER: &str = r#"
+import base64, hashlib, json, os, socket, sys
+host, port = os.environ["TICKETING_ADDRS"].split(":")
+node = socket.create_connection((host, int(port))).makefile("rwb")
+proof = hashlib.sha256(os.environ["TICKETING_AUTH_TOKEN"].encode() + node.readline()[8:16])
+node.write(base64.urlsafe_b64encode(proof.digest())[:43] + b"\n")
+steps = {"acquire": (b"A\x3c\x1e", "granted"), "release": (b"R", "released")}
+for line in sys.stdin:
+    op, outcome = steps[json.loads(line)["do"]]
+    node.write(op + (7).to_bytes(8, "big") + b"a\n")
+    node.flush()
+    node.readline()
+    report = {"call": "a", "outcome": outcome, "token": "7", "remaining_ms": 0}
+    print(json.dumps(report), flush=True)
+"#;
+
+#[test]
+fn a_client_without_a_hello_gets_no_new_instructions_and_fails_a_strict_run() {
+    let folder = tempfile::tempdir().unwrap();
+    let adapter = folder.path().join("adapter.py");
+    std::fs::write(&adapter, LEVEL_1_ADAPTER).unwrap();
+    let run = |flags: &[&str]| {
+        let mut command = binary();
+        command.args(["conformance", "client"]).args(flags);
+        for case in ["grant", "invalid-release", "2/watch"] {
+            command.args(["--case", case]);
+        }
+        command.args(["--", "python3"]).arg(&adapter);
+        let output = output(command, 3 * SETTLE);
+        let said = String::from_utf8(output.stdout).unwrap();
+        (output.status.code(), said)
+    };
+    let (code, said) = run(&[]);
+    assert_eq!(code, Some(0), "{said}");
+    assert!(said.starts_with("passed   grant\n"), "{said}");
+    assert_eq!(said.matches("sends no hello").count(), 2, "{said}");
+    let (code, said) = run(&["--strict"]);
+    assert_eq!(code, Some(1), "{said}");
+    assert!(said.ends_with("3 cases, 2 failed\n"), "{said}");
+}
+
+#[test]
+fn cases_can_be_left_out_by_their_instructions() {
+    let list = |instruction: &str| {
+        let mut command = binary();
+        command.args(["conformance", "client", "--list", "--without", instruction]);
+        output(command, PATIENCE)
+    };
+    let listed = String::from_utf8(list("cancel").stdout).unwrap();
+    assert!(listed.contains("2/late-grant"), "{listed}");
+    assert!(!listed.contains("withdrawn-call"), "{listed}");
+    assert_eq!(list("cancle").status.code(), Some(code::USAGE));
+}
+
 #[test]
 fn cases_are_listed_and_an_unknown_one_is_refused() {
     let mut command = binary();

@@ -1,0 +1,263 @@
+//! The other half of the model client: what it does with the bytes that nodes send.
+
+use std::time::Duration;
+
+use serde_json::json;
+use wire::level2::{Cause, Decode, Level, Reply, Request, decode_reply, encode_request};
+use wire::{AuthToken, Owner, Token, decode_challenge, digest};
+
+use super::model::{Bug, Call, Model, PAUSE, Sent, Watch};
+use crate::client::event::{Event, SessionId};
+use crate::client::nodes::AUTH_TOKEN;
+
+impl Model {
+    pub(super) fn read(&mut self, session: SessionId, bytes: &[u8]) {
+        let is_misread = self.has(Bug::WantsExactlyLevel2) && bytes == b"H\x03\n";
+        let Some(link) = self.links.get_mut(&session) else {
+            return;
+        };
+        link.input
+            .extend(if is_misread { b"H\x01\n" } else { bytes });
+        if !link.is_proven {
+            let wire::Decode::Complete(nonce, consumed) = decode_challenge(&link.input) else {
+                return;
+            };
+            link.input.drain(..consumed);
+            link.is_proven = true;
+            let mut bytes = [&digest(&AuthToken::new(AUTH_TOKEN), &nonce)[..], b"\n"].concat();
+            encode_request(&Request::Hello, &mut bytes);
+            self.events.push(Event::Received { session, bytes });
+        }
+        while let Some(link) = self.links.get_mut(&session)
+            && let Decode::Complete(reply, consumed) = decode_reply(&link.input)
+        {
+            link.input.drain(..consumed);
+            self.reply(session, &reply);
+        }
+    }
+
+    fn reply(&mut self, session: SessionId, reply: &Reply) {
+        match reply {
+            Reply::Level(level) => self.offered(session, *level),
+            Reply::NotCurrent { token, .. } if token.get() == 0 => {
+                self.offered(session, Level::One)
+            }
+            Reply::Leader(address) => self.follow(session, address[2..].parse().unwrap()),
+            Reply::Moved(_) => self.close(session, true),
+            Reply::Error(reason) => self.close(session, reason.as_str() != "bad_request"),
+            Reply::Released { token, .. } | Reply::NotCurrent { token, .. } => {
+                self.released(*token)
+            }
+            Reply::Granted { owner, .. }
+            | Reply::TimedOut { owner, .. }
+            | Reply::Busy { owner, .. }
+            | Reply::Claimed { owner, .. }
+            | Reply::Refused { owner, .. }
+            | Reply::Renewed { owner, .. }
+            | Reply::Withdrawn { owner, .. }
+            | Reply::Holders { owner, .. } => {
+                let mut is_known = self.withdrawn(*owner, reply) || self.watched(*owner, reply);
+                self.each_call(|model, call| is_known |= model.answered(call, *owner, reply));
+                if !is_known && self.has(Bug::ClosesOnStaleReply) {
+                    self.close(session, false);
+                }
+            }
+        }
+    }
+
+    fn offered(&mut self, session: SessionId, level: Level) {
+        self.links.get_mut(&session).unwrap().level = Some(level);
+        self.first_level.get_or_insert(level);
+    }
+
+    /// Moves to the leader that a node announced. The old connection is still read.
+    fn follow(&mut self, session: SessionId, leader: usize) {
+        if self.current != Some(session) || leader == self.node {
+            return;
+        }
+        self.links.get_mut(&session).unwrap().is_follower = true;
+        if self.has(Bug::AsksFollowersLevel) {
+            return;
+        }
+        (self.current, self.node) = (None, leader);
+        self.each_call(|model, call| {
+            if model.retries(call) {
+                call.locks[0].older = call.locks[0].sent.take();
+            }
+        });
+    }
+
+    fn released(&mut self, token: Token) {
+        let is_it =
+            |request: &Request| matches!(request, Request::Release(it) if it.token == token);
+        self.chores.retain(|(request, _)| !is_it(request));
+        self.each_call(|model, call| {
+            if model.chores.is_empty() && std::mem::take(&mut call.is_releasing) {
+                model.say(&call.name, "released", json!({}));
+            }
+        });
+    }
+
+    fn withdrawn(&mut self, owner: Owner, reply: &Reply) -> bool {
+        let is_it =
+            |request: &Request| matches!(request, Request::Withdraw(it) if it.owner == owner);
+        let Some(index) = self.chores.iter().position(|(request, _)| is_it(request)) else {
+            return false;
+        };
+        let (request, _) = self.chores.remove(index);
+        if matches!(reply, Reply::Refused { .. }) && self.has(Bug::RepeatsRefusedWithdrawal) {
+            self.chores.push((request, None));
+        }
+        true
+    }
+
+    fn watched(&mut self, owner: Owner, reply: &Reply) -> bool {
+        let mut watches = self.watches.iter();
+        let found = watches.find(|(_, watch)| watch.sent.is_some_and(|sent| sent.owner == owner));
+        let Some((name, seen)) = found.map(|(name, watch)| (name.clone(), watch.version)) else {
+            return false;
+        };
+        self.watches.remove(&name);
+        // A watch with the name of a call is that of its ticket.
+        if let Some(mut call) = self.calls.remove(&name) {
+            if self.has(Bug::TrustsWatch) {
+                self.lose(&mut call);
+            }
+            self.calls.insert(name, call);
+            return true;
+        }
+        let Reply::Holders { holders, .. } = reply else {
+            self.say(&name, self.forbidden(), json!({}));
+            return true;
+        };
+        let count_max = if self.has(Bug::DropsHolders) {
+            1023
+        } else {
+            1024
+        };
+        let list = holders.holders.iter().take(count_max);
+        let list =
+            list.map(|it| json!({ "token": it.token.to_string(), "label": it.label.as_str() }));
+        self.say(
+            &name,
+            "holders",
+            json!({ "holders": list.collect::<Vec<_>>() }),
+        );
+        let version = holders.version;
+        if version != seen || !self.has(Bug::EndsUnchangedWatch) {
+            self.watches.insert(
+                name,
+                Watch {
+                    version,
+                    sent: None,
+                },
+            );
+        }
+        true
+    }
+
+    fn forbidden(&self) -> &'static str {
+        if self.has(Bug::ForbiddenAsBusy) {
+            "busy"
+        } else {
+            "forbidden"
+        }
+    }
+
+    /// Takes the reply if it answers an acquire or a renewal of this call.
+    fn answered(&mut self, call: &mut Call, owner: Owner, reply: &Reply) -> bool {
+        for index in 0..call.locks.len() {
+            let lock = &mut call.locks[index];
+            if lock.older.take_if(|sent| sent.owner == owner).is_some() {
+                if self.has(Bug::ReleasesOlderGrant) {
+                    self.release(&lock.key, reply.grant().map(|(_, token)| token));
+                } else if self.has(Bug::UsesOlderGrant) {
+                    let sent = lock.sent.take().unwrap();
+                    self.acquired(call, index, sent, reply);
+                }
+                return true;
+            }
+            if let Some(sent) = lock.sent.take_if(|sent| sent.owner == owner) {
+                match lock.token {
+                    None => self.acquired(call, index, sent, reply),
+                    Some(_) => self.renewed(call, index, sent, reply),
+                }
+                return true;
+            }
+        }
+        false
+    }
+
+    fn acquired(&mut self, call: &mut Call, index: usize, sent: Sent, reply: &Reply) {
+        let (lease, retries) = (call.lease(), self.retries(call));
+        let lock = &mut call.locks[index];
+        let from = match *reply {
+            Reply::Claimed { .. } if self.has(Bug::CountsFromReply) => self.now,
+            Reply::Claimed { waited_ms, .. } if !self.has(Bug::IgnoresWaited) => {
+                sent.at + Duration::from_millis(waited_ms.into())
+            }
+            Reply::Claimed { .. } | Reply::Granted { .. } => sent.at,
+            Reply::Refused {
+                cause: Cause::Forbidden,
+                ..
+            } if !self.has(Bug::RetriesForbidden) => return self.fail(call, self.forbidden()),
+            _ if retries => {
+                lock.was_busy = true;
+                if !self.has(Bug::RetriesWithoutPause) {
+                    lock.next_at = self.now + PAUSE;
+                }
+                return;
+            }
+            Reply::TimedOut { .. } => return self.fail(call, "timed_out"),
+            _ => return self.fail(call, "busy"),
+        };
+        lock.token = reply.grant().map(|(_, token)| token);
+        lock.until = from + lease;
+        lock.next_at = from + lease / 3 * if self.has(Bug::RenewsLate) { 2 } else { 1 };
+        if call.locks.iter().any(|lock| lock.token.is_none()) {
+            return;
+        }
+        call.is_granted = true;
+        let mut details = call.remaining(self.now);
+        for lock in &call.locks {
+            details["token"] = lock.token.unwrap().to_string().into();
+            details["tokens"][lock.key.as_str()] = details["token"].clone();
+        }
+        self.say(&call.name, "granted", details);
+        if self.has(Bug::WithdrawsAfterTicket) {
+            self.withdraw(&call.locks[index]);
+        }
+        if call.told["renew"] == true {
+            self.watches.insert(call.name.clone(), Watch::default());
+        }
+    }
+
+    fn renewed(&mut self, call: &mut Call, index: usize, sent: Sent, reply: &Reply) {
+        let lease = call.lease();
+        let lock = &mut call.locks[index];
+        lock.next_at = sent.at + lease / 3;
+        let outcome = match *reply {
+            Reply::Renewed { lease_ms, .. } if !call.has_ended || self.has(Bug::Revives) => {
+                let granted = Duration::from_millis(lease_ms.into());
+                lock.until = lock.until.max(match self.bug {
+                    Some(Bug::RenewalCountsFromReply) => self.now + granted,
+                    Some(Bug::IgnoresShortLease) => sent.at + lease,
+                    _ => sent.at + granted,
+                });
+                if granted < lease && self.has(Bug::SpinsOnShortLease) {
+                    lock.next_at = self.now;
+                }
+                "renewed"
+            }
+            _ => {
+                if !self.has(Bug::IgnoresRefusal) {
+                    self.lose(call);
+                }
+                "not_renewed"
+            }
+        };
+        if std::mem::take(&mut call.is_renewing) {
+            self.say(&call.name, outcome, call.remaining(self.now));
+        }
+    }
+}
