@@ -20,32 +20,35 @@ import (
 	"unicode/utf8"
 )
 
-// Options have the durations of an acquire. Fractions of a second are rounded up.
-type Options struct {
-	// Wait is the time limit of the whole call, connecting included: up to 255 s. The server counts whole
-	// seconds, so the call can end up to a second later. 0 is one immediate try.
-	Wait time.Duration
-	// Lease is the longest duration of the grant: 1 s to 250 s.
-	Lease time.Duration
-	// WorkBudget is what must be left of the lease when the grant comes. Otherwise the lock is given back.
-	WorkBudget time.Duration
-}
-
-// A Locker takes and releases locks. *Client and *MemoryClient are Lockers.
+// A Locker takes and releases locks, and observes them. *Client and *MemoryClient are Lockers.
 type Locker interface {
 	Acquire(ctx context.Context, key string, options Options) (*Ticket, error)
 	TryAcquire(ctx context.Context, key string, options Options) (*Ticket, bool, error)
 	WithLock(ctx context.Context, key string, options Options, work func(context.Context, *Ticket) error) error
 	Release(ctx context.Context, key string, token uint64) (ReleaseOutcome, error)
+	LockAll(ctx context.Context, keys []string, options Options) (*TicketSet, error)
+	Holders(ctx context.Context, key string) ([]Holder, error)
+	Watch(ctx context.Context, key string) <-chan HoldersUpdate
+	Elect(ctx context.Context, key, label string, lease time.Duration) (*Leadership, error)
+	Leader(ctx context.Context, key string) (*Holder, error)
+	WatchLeader(ctx context.Context, key string) <-chan LeaderUpdate
 }
 
 // A backend is the source of a client's locks: real servers, or a table in memory. All arguments are checked.
 type backend interface {
-	// acquire takes whole seconds. If it fails, it releases a grant that arrives later.
-	acquire(ctx context.Context, key string, wait, lease time.Duration) (grant, error)
+	// acquire leaves nothing behind if it fails: it withdraws the request, or releases a grant that arrives later.
+	acquire(ctx context.Context, r request) (grant, error)
+	// discard ends, in the background, a grant that no caller got.
+	discard(g grant)
 	// release starts a release, which continues whether or not it is awaited.
 	release(key string, token uint64) *pendingRelease
+	// renew tries until the deadline. A refusal matches ErrRenewalRefused.
+	renew(ctx context.Context, g grant, deadline time.Time) (renewal, error)
+	// holders returns the holders once their version differs from the one in the poll, or after watchWait.
+	holders(ctx context.Context, p poll) (listing, error)
 	waitReady(ctx context.Context) error
+	// delayClose makes close wait, as for a call, until done is called.
+	delayClose() (done func())
 	close()
 }
 
@@ -66,21 +69,29 @@ func New(config Config) (*Client, error) {
 // Acquire acquires the lock key. A deadline of ctx shortens the wait, on the server too. The end of ctx withdraws the
 // request; a grant that comes all the same is given back. Nothing is sent if ctx has already ended.
 func (c *Client) Acquire(ctx context.Context, key string, options Options) (*Ticket, error) {
-	if err := check(key, options); err != nil {
+	if err := options.check(key); err != nil {
 		return nil, err
 	}
+	ticket, err := c.acquire(ctx, options.request(key), options.WorkBudget)
+	if err == nil && options.Renew {
+		ticket.startRenewing(options.MaxHold)
+	}
+	return ticket, err
+}
+
+func (c *Client) acquire(ctx context.Context, r request, workBudget time.Duration) (*Ticket, error) {
 	if err := contextError(ctx); err != nil {
 		return nil, err
 	}
-	grant, err := c.backend.acquire(ctx, key, wholeSeconds(options.Wait), wholeSeconds(options.Lease))
+	grant, err := c.backend.acquire(ctx, r)
 	if err != nil {
 		return nil, err
 	}
-	if left := grant.remaining(); left == 0 || left < options.WorkBudget {
-		c.backend.release(grant.key, grant.token)
+	if left := grant.remaining(); left == 0 || left < workBudget {
+		c.backend.discard(grant)
 		return nil, ErrInsufficientLease
 	}
-	return &Ticket{backend: c.backend, grant: grant, released: make(chan struct{})}, nil
+	return newTicket(c.backend, grant), nil
 }
 
 // TryAcquire acquires the lock key if it is free. If others hold it, it returns false and no error. options.Wait is
@@ -96,8 +107,8 @@ func (c *Client) TryAcquire(ctx context.Context, key string, options Options) (*
 
 // WithLock acquires a lock, does work under it, and releases it. The work may release the ticket early.
 //
-// The context of the work ends with the lease; from Go 1.20 on its context.Cause is then ErrLeaseOver. An error of the
-// work is returned, and also matches ErrLeaseOver if the lease had ended. ErrLockLost says that the work was done, but
+// The context of the work ends when the lock is lost, so it follows renewals; from Go 1.20 on its context.Cause is then
+// the ticket's Err. An error of the work is returned, and also matches that. ErrLockLost says that the work was done, but
 // another client may have held the lock before its end.
 func (c *Client) WithLock(
 	ctx context.Context, key string, options Options, work func(context.Context, *Ticket) error,
@@ -113,15 +124,15 @@ func (c *Client) WithLock(
 	go func() {
 		select {
 		case <-ticket.Done():
-			cancel(ErrLeaseOver)
+			cancel(ticket.Err())
 		case <-workCtx.Done():
 		}
 	}()
 	err = work(workCtx, ticket)
 	wasHeld := ticket.finish()
 	switch {
-	case err != nil && !ticket.isReleasedInTime:
-		return &causedError{ErrLeaseOver, err}
+	case err != nil && ticket.Err() != nil:
+		return &causedError{ticket.Err(), err}
 	case err == nil && !wasHeld:
 		return ErrLockLost
 	}
@@ -149,8 +160,8 @@ func (c *Client) WaitReady(ctx context.Context) error {
 	return c.backend.waitReady(ctx)
 }
 
-// Close ends the calls that wait, finishes the releases and closes all connections. This takes at most 5 s. Locks
-// that are still held end with their leases.
+// Close ends the calls that wait, finishes the releases and withdrawals, and closes all connections. This takes at most
+// 5 s. Locks that are still held are no longer renewed, and end with their leases.
 func (c *Client) Close() {
 	c.backend.close()
 }
@@ -168,19 +179,6 @@ func checkKey(key string) error {
 		return fmt.Errorf("%w: a key has 1 to %d bytes and no space or line end: %q", ErrInvalidInput, keyBytesMax, key)
 	}
 	return nil
-}
-
-func check(key string, options Options) error {
-	invalid := func(what string) error { return fmt.Errorf("%w: %s", ErrInvalidInput, what) }
-	switch wait, lease := options.Wait, options.Lease; {
-	case wait < 0 || wait > waitSecondsMax*time.Second:
-		return invalid(fmt.Sprintf("the wait must be 0 to %d seconds", waitSecondsMax))
-	case lease <= 0 || lease > leaseSecondsMax*time.Second:
-		return invalid(fmt.Sprintf("the lease must be 1 to %d seconds", leaseSecondsMax))
-	case options.WorkBudget > wholeSeconds(lease):
-		return invalid("the lease does not cover the work budget")
-	}
-	return checkKey(key)
 }
 
 // wholeSeconds rounds up.

@@ -64,6 +64,12 @@ func TestArgumentsAreCheckedBeforeAnythingIsSent(t *testing.T) {
 		{Lease: time.Second, Wait: 256 * time.Second},
 		{Lease: time.Second, Wait: -1},
 		{Lease: time.Second, WorkBudget: 2 * time.Second},
+		{Lease: time.Second, Wait: Forever},
+		{Lease: time.Second, Label: "a\nb"},
+		{Lease: time.Second, Label: strings.Repeat("x", 129)},
+		{Lease: time.Second, MaxHold: time.Minute},
+		{Lease: time.Second, Permits: 1025},
+		{Lease: time.Second, Permits: 2, Shared: true},
 	}
 	for _, options := range faulty {
 		if _, err := client.Acquire(context.Background(), "a", options); !errors.Is(err, ErrInvalidInput) {

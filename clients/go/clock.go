@@ -18,6 +18,10 @@ func (r reading) since(earlier reading) time.Duration {
 	return raw
 }
 
+func (r reading) add(duration time.Duration) reading {
+	return reading{r.boot + duration, r.raw + duration}
+}
+
 // after tells whether r is later. Later readings in one process are never less.
 func (r reading) after(other reading) bool {
 	return r.boot > other.boot || r.boot == other.boot && r.raw > other.raw

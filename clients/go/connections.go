@@ -38,7 +38,7 @@ type connections struct {
 	// changed is closed, and replaced, when something that waits may continue.
 	changed chan struct{}
 	owners  uint64
-	// calls counts the acquires and releases in progress.
+	// calls counts the acquires, releases and withdrawals in progress.
 	calls     int
 	isClosing bool
 }
@@ -58,56 +58,6 @@ func connect(config Config) *connections {
 		c.startConnector(index)
 	}
 	return c
-}
-
-func (c *connections) acquire(ctx context.Context, key string, wait, lease time.Duration) (grant, error) {
-	deadline := time.Now().Add(wait)
-	if wait == 0 {
-		deadline = time.Now().Add(tryTimeout)
-	}
-	ctxDeadline, isShortened := ctx.Deadline()
-	if isShortened = isShortened && ctxDeadline.Before(deadline); isShortened {
-		deadline = ctxDeadline
-	}
-	c.mu.Lock()
-	c.calls++
-	c.mu.Unlock()
-	granted, err := c.askLeader(ctx, key, wait == 0, lease, deadline)
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	defer c.callEnded()
-	switch {
-	case err == nil && ctx.Err() != nil:
-		c.releaseInBackground(granted.key, granted.token)
-		return grant{}, &causedError{ErrIndeterminate, ctx.Err()}
-	case err == nil && c.isClosing:
-		c.releaseInBackground(granted.key, granted.token)
-		return grant{}, &causedError{ErrIndeterminate, ErrClosed}
-	case isShortened && (err == ErrTimeout && wait > 0 || isUnserved(err)):
-		return grant{}, &causedError{err, context.DeadlineExceeded}
-	}
-	return granted, err
-}
-
-// askLeader sends an acquire until a node does not refuse it.
-func (c *connections) askLeader(
-	ctx context.Context, key string, isTry bool, lease time.Duration, deadline time.Time,
-) (grant, error) {
-	wasQueued := false
-	for {
-		session, err := c.route(ctx, deadline, true)
-		if wasQueued && isUnserved(err) {
-			return grant{}, ErrTimeout
-		}
-		if err != nil {
-			return grant{}, err
-		}
-		granted, err := session.acquire(ctx, key, isTry, lease, deadline)
-		if err != errRefused && err != errRefusedInQueue {
-			return granted, err
-		}
-		wasQueued = wasQueued || err == errRefusedInQueue
-	}
 }
 
 func isUnserved(err error) bool {
@@ -146,7 +96,7 @@ func (c *connections) releaseAtLeader(ctx context.Context, key string, token uin
 	// wasSent is true if an earlier try may have ended the grant.
 	wasSent := false
 	for {
-		session, err := c.route(ctx, deadline, false)
+		session, err := c.route(ctx, deadline, false, 1)
 		if err != nil && wasSent {
 			return 0, &causedError{ErrIndeterminate, err}
 		}
@@ -186,6 +136,17 @@ func (c *connections) waitReady(ctx context.Context) error {
 		return &causedError{ErrNoLeader, err}
 	}
 	return err
+}
+
+func (c *connections) delayClose() (done func()) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.calls++
+	return func() {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		c.callEnded()
+	}
 }
 
 func (c *connections) callEnded() {
@@ -242,16 +203,21 @@ func (c *connections) isAnswerOwed() bool {
 	return false
 }
 
-// route returns the connection for the next request. It returns none once ctx has ended.
-func (c *connections) route(ctx context.Context, deadline time.Time, isAcquire bool) (*session, error) {
+// route returns the connection for the next request, which needs this protocol level. It returns none once ctx has
+// ended, nor for a new call once the client is closing.
+func (c *connections) route(ctx context.Context, deadline time.Time, isNewCall bool, level uint32) (*session, error) {
 	for {
 		ctxErr := contextError(ctx)
 		c.mu.Lock()
 		now := time.Now()
 		session, until := c.routes.choose(now)
+		if session != nil && !session.isNegotiated() {
+			session.greet()
+			session = nil
+		}
 		var err error
 		switch {
-		case c.running.Err() != nil || isAcquire && c.isClosing:
+		case c.running.Err() != nil || isNewCall && c.isClosing:
 			err = ErrClosed
 		case session == nil && !now.Before(deadline):
 			// This names the cause, which the error of ctx would not.
@@ -260,6 +226,8 @@ func (c *connections) route(ctx context.Context, deadline time.Time, isAcquire b
 			err = ctxErr
 		case session == nil:
 			err = c.lastingFailure()
+		case level > 1 && session.level < level:
+			err = ErrUnsupported
 		}
 		changed := c.changed
 		c.mu.Unlock()

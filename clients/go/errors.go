@@ -9,8 +9,14 @@ import (
 var (
 	// ErrTimeout: the wait is over, and others held the lock. A server that leads said so.
 	ErrTimeout = errors.New("others held the lock until the wait was over")
-	// ErrBusy: the server is at one of its limits. The lock was not acquired.
+	// ErrBusy: the server is at one of its limits. The lock was not acquired. The message names the cause, if the
+	// server gave one.
 	ErrBusy = errors.New("the server is busy")
+	// ErrForbidden: the identity may not make this request. It also matches ErrBusy.
+	ErrForbidden error = &subError{
+		ErrBusy, "forbidden: the identity lacks the right for this key, or the lease exceeds its maximum hold"}
+	// ErrUnsupported: the call needs protocol level 2, which the leader does not offer. Nothing was sent.
+	ErrUnsupported = errors.New("the leader does not offer protocol level 2, which this call needs")
 	// ErrIndeterminate: the request may have reached a server, and its outcome is unknown.
 	ErrIndeterminate = errors.New("the outcome is unknown")
 	// ErrInsufficientLease: too little was left of the lease when the grant came. The grant is given back.
@@ -26,11 +32,18 @@ var (
 	// ErrProtocol: the other end does not speak the protocol.
 	ErrProtocol = errors.New("the server does not speak the protocol")
 	// ErrTLS: the certificate is not trusted, or the server does not use TLS. It also matches ErrProtocol.
-	ErrTLS error = tlsError{}
+	ErrTLS error = &subError{ErrProtocol, "the TLS handshake failed"}
 	// ErrClosed: the client is closed.
 	ErrClosed = errors.New("the client is closed")
-	// ErrLeaseOver: the lease ended before the work under WithLock did.
+	// ErrLeaseOver: the lock was lost before it was released. Ticket.Err returns this very error if the lease expired.
 	ErrLeaseOver = errors.New("the lease ended before the work did")
+	// ErrRenewalRefused: the server refused a renewal, as after a forced release. It also matches ErrLeaseOver.
+	ErrRenewalRefused error = &subError{ErrLeaseOver, "the lock was lost: the server refused to renew it"}
+	// ErrMaxHold: the lease expired after the maximum hold of the options, or that of the identity. It also matches
+	// ErrLeaseOver.
+	ErrMaxHold error = &subError{ErrLeaseOver, "the lock was lost: its maximum hold was reached"}
+	// ErrReleased: a ticket cannot be renewed after its release.
+	ErrReleased = errors.New("the ticket was released")
 	// ErrLockLost: the work was done, but another client may have held the lock before its end.
 	ErrLockLost = errors.New("the lock was lost before the work was done")
 )
@@ -67,7 +80,37 @@ func (e *causedError) Error() string        { return fmt.Sprintf("%v: %v", e.kin
 func (e *causedError) Is(target error) bool { return errors.Is(e.kind, target) }
 func (e *causedError) Unwrap() error        { return e.cause }
 
-type tlsError struct{}
+// A subError is a special case of another error, which it matches too.
+type subError struct {
+	general error
+	message string
+}
 
-func (tlsError) Error() string        { return "the TLS handshake failed" }
-func (tlsError) Is(target error) bool { return target == ErrProtocol }
+func (e *subError) Error() string        { return e.message }
+func (e *subError) Is(target error) bool { return target == e.general }
+
+// A busyError is a refusal for a cause that passes, so a retry may succeed.
+type busyError string
+
+func (e busyError) Error() string        { return fmt.Sprintf("%v: %s", ErrBusy, string(e)) }
+func (e busyError) Is(target error) bool { return target == ErrBusy }
+
+func isPassing(err error) bool {
+	_, is := err.(busyError)
+	return is
+}
+
+// refusal returns the error for a 'b' that answers an acquire or a watch.
+func refusal(cause refusalCause) error {
+	switch cause {
+	case causeLimit:
+		return busyError("a limit or the identity's quota is reached")
+	case causeQuarantine:
+		return busyError("the cluster is in quarantine after a recovery")
+	case causeDiskFull:
+		return busyError("the leader's disk is full")
+	case causeForbidden:
+		return ErrForbidden
+	}
+	return fmt.Errorf("%w: cause %d", ErrBusy, cause)
+}

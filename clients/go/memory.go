@@ -15,96 +15,198 @@ type MemoryClient struct {
 
 // NewMemoryClient returns a client in which no lock is held.
 func NewMemoryClient() *MemoryClient {
-	table := &memoryTable{held: map[string]grant{}, queues: map[string][]uint64{}, changed: make(chan struct{})}
+	table := &memoryTable{keys: map[string]*memoryKey{}, changed: make(chan struct{})}
 	return &MemoryClient{Client: &Client{backend: table}, table: table}
 }
 
-// Expire ends the lease on key now, as if its time had passed. It reports whether the lock was held.
+// Expire ends the leases on key now, as if their time had passed without a renewal. It reports whether the lock was held.
 func (c *MemoryClient) Expire(key string) bool {
 	t := c.table
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	holder := t.held[key]
-	if holder.remaining() == 0 {
-		return false
+	holders := t.key(key).holders
+	for _, holder := range holders {
+		close(holder.expired)
 	}
-	close(holder.expired)
 	t.notify()
-	return true
+	return len(holders) > 0
 }
 
 // A memoryTable is the backend of a MemoryClient. It serves the waiters of a key in the order of their arrival.
 type memoryTable struct {
-	mu     sync.Mutex
-	held   map[string]grant
-	queues map[string][]uint64
-	// changed is closed, and replaced, when a waiter may be able to continue.
+	mu   sync.Mutex
+	keys map[string]*memoryKey
+	// changed is closed, and replaced, when a waiter or a watch may be able to continue.
 	changed  chan struct{}
-	waiters  uint64
 	tokens   uint64
 	isClosed bool
 }
 
-func (t *memoryTable) acquire(ctx context.Context, key string, wait, lease time.Duration) (grant, error) {
-	deadline := time.Now().Add(wait)
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.waiters++
-	waiter := t.waiters
-	t.queues[key] = append(t.queues[key], waiter)
-	defer t.leave(key, waiter)
-	for {
-		heldFor, pause := t.held[key].remaining(), time.Until(deadline)
-		switch {
-		case t.isClosed:
-			return grant{}, ErrClosed
-		case ctx.Err() != nil:
-			return grant{}, ctx.Err()
-		case heldFor == 0 && t.queues[key][0] == waiter:
-			t.tokens++
-			t.held[key] = grant{key, t.tokens, lease, readClocks(), make(chan struct{})}
-			return t.held[key], nil
-		case pause <= 0:
-			return grant{}, ErrTimeout
-		case heldFor > 0 && heldFor < pause:
-			pause = heldFor
-		}
-		changed := t.changed
-		t.mu.Unlock()
-		sleep(pause, changed, ctx.Done())
-		t.mu.Lock()
-	}
+type memoryKey struct {
+	// holders are in order of token.
+	holders []*memoryHolder
+	queue   []*request
+	version uint64
 }
 
-func (t *memoryTable) leave(key string, waiter uint64) {
-	var others []uint64
-	for _, other := range t.queues[key] {
-		if other != waiter {
-			others = append(others, other)
+type memoryHolder struct {
+	grant
+	label string
+	limit uint16
+}
+
+// key returns the state of a key, without the holders whose leases have expired.
+func (t *memoryTable) key(name string) *memoryKey {
+	key := t.keys[name]
+	if key == nil {
+		key = &memoryKey{version: 1}
+		t.keys[name] = key
+	}
+	for _, holder := range key.holders {
+		if holder.remaining() == 0 {
+			t.remove(key, holder)
 		}
 	}
-	t.queues[key] = others
+	return key
+}
+
+func (t *memoryTable) remove(key *memoryKey, holder *memoryHolder) {
+	key.holders = without(key.holders, holder)
+	key.version++
 	t.notify()
 }
 
-func (t *memoryTable) release(key string, token uint64) *pendingRelease {
+// without returns a new slice, so the old one can still be iterated.
+func without[T comparable](all []T, removed T) (others []T) {
+	for _, other := range all {
+		if other != removed {
+			others = append(others, other)
+		}
+	}
+	return others
+}
+
+func (k *memoryKey) admits(limit uint16) bool {
+	for _, holder := range k.holders {
+		if holder.limit < limit {
+			limit = holder.limit
+		}
+	}
+	return len(k.holders) < int(limit)
+}
+
+func (k *memoryKey) find(token uint64) *memoryHolder {
+	for _, holder := range k.holders {
+		if holder.token == token {
+			return holder
+		}
+	}
+	return nil
+}
+
+// await gives up mu until something has changed, a lease of the key has expired, or ctx or the pause has ended.
+func (t *memoryTable) await(ctx context.Context, key *memoryKey, pause time.Duration) {
+	for _, holder := range key.holders {
+		pause = shorter(pause, holder.remaining())
+	}
+	changed := t.changed
+	t.mu.Unlock()
+	defer t.mu.Lock()
+	sleep(pause, changed, ctx.Done())
+}
+
+func (t *memoryTable) interruption(ctx context.Context) error {
+	if t.isClosed {
+		return ErrClosed
+	}
+	return ctx.Err()
+}
+
+func (t *memoryTable) acquire(ctx context.Context, r request) (grant, error) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	key := t.key(r.key)
+	key.queue = append(key.queue, &r)
+	defer func() {
+		key.queue = without(key.queue, &r)
+		t.notify()
+	}()
+	for {
+		if err := t.interruption(ctx); err != nil {
+			return grant{}, err
+		}
+		if t.key(r.key).admits(r.limit) && key.queue[0] == &r {
+			t.tokens++
+			granted := r.grant(t.tokens, readClocks())
+			granted.expired = make(chan struct{})
+			key.holders = append(key.holders, &memoryHolder{granted, r.label, r.limit})
+			key.version++
+			return granted, nil
+		}
+		if r.isTry || !time.Now().Before(r.deadline) {
+			return grant{}, ErrTimeout
+		}
+		t.await(ctx, key, time.Until(r.deadline))
+	}
+}
+
+func (t *memoryTable) discard(g grant) {
+	t.release(g.key, g.token)
+}
+
+func (t *memoryTable) release(name string, token uint64) *pendingRelease {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	release := &pendingRelease{done: make(chan struct{}), outcome: NotCurrent}
 	close(release.done)
-	if holder := t.held[key]; t.isClosed {
+	key := t.key(name)
+	if holder := key.find(token); t.isClosed {
 		release.outcome, release.err = 0, ErrClosed
-	} else if holder.token == token && holder.remaining() > 0 {
+	} else if holder != nil {
 		release.outcome = Released
-		delete(t.held, key)
-		t.notify()
+		t.remove(key, holder)
 	}
 	return release
+}
+
+func (t *memoryTable) renew(ctx context.Context, g grant, _ time.Time) (renewal, error) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if err := t.interruption(ctx); err != nil {
+		return renewal{}, err
+	}
+	holder := t.key(g.key).find(g.token)
+	if holder == nil {
+		return renewal{}, ErrRenewalRefused
+	}
+	holder.since = readClocks()
+	return renewal{holder.since, holder.lease}, nil
+}
+
+func (t *memoryTable) holders(ctx context.Context, p poll) (listing, error) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for {
+		if err := t.interruption(ctx); err != nil {
+			return listing{}, err
+		}
+		key := t.key(p.key)
+		if key.version != p.version {
+			listed := listing{version: key.version}
+			for _, holder := range key.holders {
+				listed.holders = append(listed.holders, Holder{holder.token, holder.label})
+			}
+			return listed, nil
+		}
+		t.await(ctx, key, watchWait)
+	}
 }
 
 func (t *memoryTable) waitReady(context.Context) error {
 	return t.release(probeKey, 0).err
 }
+
+func (t *memoryTable) delayClose() (done func()) { return func() {} }
 
 func (t *memoryTable) close() {
 	t.mu.Lock()

@@ -52,6 +52,8 @@ type node struct {
 	leader int
 	// refused is true if it refused a request and has neither announced itself nor served since.
 	refused bool
+	// isDue is true if it is tried without waiting for an announcement, because the leader fell silent.
+	isDue bool
 }
 
 func newRoutes(addresses []string) routes {
@@ -129,7 +131,7 @@ func (r *routes) leaderSession() *session {
 
 func (r *routes) connected(index int, session *session, now time.Time) {
 	n := &r.nodes[index]
-	n.session, n.connectedAt, n.announced, n.leader = session, now, 0, none
+	n.session, n.connectedAt, n.announced, n.leader, n.isDue = session, now, 0, none, false
 	r.updateLeaderless(now)
 }
 
@@ -148,6 +150,13 @@ func (r *routes) disconnected(index int, refused bool, now time.Time) {
 		r.leader = r.announcedLeader()
 	}
 	r.updateLeaderless(now)
+}
+
+// hurry makes the connected nodes due at once. A renewal cannot wait for leaderTimeout.
+func (r *routes) hurry() {
+	for i := range r.nodes {
+		r.nodes[i].isDue = true
+	}
 }
 
 // leaderAnnounced notes that the node at address leads, as another one says. It returns that node if it is
@@ -183,6 +192,9 @@ func (r *routes) moved(source int, address string, now time.Time) int {
 // hasServed notes that the lock table answered on the connection of this node.
 func (r *routes) hasServed(index int) {
 	r.nodes[index].refused = false
+	for i := range r.nodes {
+		r.nodes[i].isDue = false
+	}
 	if r.nodes[index].session != nil && r.leaderSession() == nil {
 		r.leader, r.served, r.leaderlessSince = none, index, time.Time{}
 	}
@@ -225,6 +237,9 @@ func (r *routes) choose(now time.Time) (*session, time.Time) {
 
 // triedFrom returns the time from which on a connected node is tried although none is known to lead.
 func (r *routes) triedFrom(n *node) time.Time {
+	if n.isDue {
+		return n.connectedAt
+	}
 	isLeaderUnknown := !r.isCluster
 	if n.announced > 0 {
 		isLeaderUnknown = n.leader == none && r.leader == none

@@ -36,7 +36,11 @@ func TestADeadlineShortensTheWaitOnTheServer(t *testing.T) {
 	t.Parallel()
 	waits := make(chan byte, 1)
 	address := listen(t, func(conn net.Conn) {
-		readRequests(conn, func(r request) {
+		readRequests(conn, func(r frame) {
+			if r.op == 'R' {
+				_, _ = conn.Write(append(append([]byte{'N'}, r.header...), r.key+"\n"...))
+				return
+			}
 			waits <- r.header[0]
 			_, _ = conn.Write(append(append([]byte{'T'}, r.header[2:]...), r.key+"\n"...))
 		})

@@ -46,14 +46,14 @@ func listen(t *testing.T, serve func(net.Conn)) string {
 	return listener.Addr().String()
 }
 
-type request struct {
+type frame struct {
 	op     byte
 	header []byte
 	key    string
 }
 
 // readRequests does the handshake, and calls take for each request.
-func readRequests(conn net.Conn, take func(request)) {
+func readRequests(conn net.Conn, take func(frame)) {
 	input := bufio.NewReader(conn)
 	_, _ = io.WriteString(conn, "SHA-256 aB3dEf_g\n")
 	_, _ = input.ReadString('\n')
@@ -62,17 +62,17 @@ func readRequests(conn net.Conn, take func(request)) {
 		if err != nil {
 			return
 		}
-		header := make([]byte, map[byte]int{'A': 10, 'R': 8}[op])
+		header := make([]byte, map[byte]int{'A': 10, 'R': 8, 'a': 32, 'r': 33, 'w': 32, 'o': 17}[op])
 		_, _ = io.ReadFull(input, header)
 		key, _ := input.ReadString('\n')
-		take(request{op, header, strings.TrimSuffix(key, "\n")})
+		take(frame{op, header, strings.TrimSuffix(key, "\n")})
 	}
 }
 
 // follow plays a node that refers every request to the leader.
 func follow(leader string) func(net.Conn) {
 	return func(conn net.Conn) {
-		readRequests(conn, func(request) { _, _ = io.WriteString(conn, "M"+leader+"\n") })
+		readRequests(conn, func(frame) { _, _ = io.WriteString(conn, "M"+leader+"\n") })
 	}
 }
 
@@ -80,7 +80,7 @@ func follow(leader string) func(net.Conn) {
 type server struct {
 	address string
 	// asked and released receive the acquires, and the keys of the releases that ended a grant.
-	asked    chan request
+	asked    chan frame
 	released chan string
 
 	mu     sync.Mutex
@@ -90,9 +90,9 @@ type server struct {
 
 // newServer starts a server. Unless granting is nil, it keeps grants back until that is closed.
 func newServer(t *testing.T, granting chan struct{}) *server {
-	s := &server{asked: make(chan request, 10_000), released: make(chan string, 10_000), held: map[uint64]bool{}}
+	s := &server{asked: make(chan frame, 10_000), released: make(chan string, 10_000), held: map[uint64]bool{}}
 	s.address = listen(t, func(conn net.Conn) {
-		readRequests(conn, func(r request) {
+		readRequests(conn, func(r frame) {
 			if r.op == 'R' {
 				_, _ = conn.Write(s.release(r))
 				return
@@ -109,7 +109,7 @@ func newServer(t *testing.T, granting chan struct{}) *server {
 	return s
 }
 
-func (s *server) grant(r request) []byte {
+func (s *server) grant(r frame) []byte {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.tokens++
@@ -117,7 +117,7 @@ func (s *server) grant(r request) []byte {
 	return append(append(binary.BigEndian.AppendUint64([]byte{'A'}, s.tokens), r.header[2:]...), r.key+"\n"...)
 }
 
-func (s *server) release(r request) []byte {
+func (s *server) release(r frame) []byte {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	op := byte('N')

@@ -2,7 +2,6 @@ package ticketing
 
 import (
 	"context"
-	"errors"
 	"net"
 	"time"
 )
@@ -43,25 +42,15 @@ const (
 	endUnknown
 )
 
-// errRefused is the outcome of an acquire that may be asked for again, on another connection.
-var errRefused = errors.New("refused")
-
-// errRefusedInQueue is the same, of one that a server which led had in its queue.
-var errRefusedInQueue = errors.New("refused in the queue")
-
 // A session is one authenticated connection, which carries the calls of many callers. All of it is guarded by
 // the client's lock.
 //
-// An acquire counts as sent once its frame is in the output. From then on only an answer is definitive:
+// It sends a hello when it is first chosen for a request, and nothing else until the node has shown its level. An older
+// follower refuses a hello together with the connection, so sending it earlier would make the client reconnect in a loop.
 //
-//   - At the end of its wait the call goes on for one round trip, in which it takes a refusal and no grant.
-//     After that its outcome is unknown.
-//   - A grant that no caller waits for is released in the background. If no answer comes to a call that is
-//     over, the connection is closed, which removes the request from the server's queue.
-//
-// A lease counts from the latest moment that is surely before the grant. Servers answer in the order in which
+// At level 1 a lease counts from the latest moment that is surely before the grant. Servers answer in the order in which
 // they decide. So if a release is answered before the grant, it was also sent before the grant. While an acquire
-// waits, a release of token 0 is sent each second, which changes nothing.
+// waits, a release of token 0 is sent each second, which changes nothing. At level 2 the grant says how long it waited.
 type session struct {
 	client    *connections
 	index     int
@@ -81,26 +70,17 @@ type session struct {
 	answered    reading
 	hasAnswered bool
 	probe       *time.Timer
-}
 
-type acquireCall struct {
-	key    string
-	lease  time.Duration
-	sentAt reading
-	// due is the time at which the server's wait is over.
-	due time.Time
-	// answer takes one value.
-	answer chan acquireAnswer
-	// isLate is true once the wait is over: a grant that comes now is given back.
-	isLate     bool
-	isAnswered bool
-	// abandoned closes the connection if no answer comes.
-	abandoned *time.Timer
-}
-
-type acquireAnswer struct {
-	grant grant
-	err   error
+	// level is 0 until the hello is answered.
+	level     uint32
+	isGreeted bool
+	queries   map[uint64]*query
+	// listing is the watch whose holders are arriving.
+	listing *query
+	// watches counts the unanswered watches, which the server counts too even if no one waits for them.
+	watches int
+	// renewedAt is the time at which a renewal was last answered.
+	renewedAt time.Time
 }
 
 type releaseID struct {
@@ -141,6 +121,7 @@ func (c *connections) start(index int, conn net.Conn, roundTrip time.Duration, i
 		ended:     make(chan struct{}),
 		acquires:  map[uint64]*acquireCall{},
 		releases:  map[releaseID][]*releaseCall{},
+		queries:   map[uint64]*query{},
 	}
 	go s.write()
 	go s.read(input)
@@ -209,13 +190,32 @@ func (s *session) takeReplies(input []byte) []byte {
 }
 
 func (s *session) take(r reply) {
+	if (r.op == 'e') != (s.listing != nil) {
+		s.end(endProtocol, "")
+		return
+	}
 	switch r.op {
+	case 'H':
+		s.offered(r.detail)
+		return
 	case 'A':
-		s.granted(r.number, r.owner, r.body)
+		s.granted(r.number, r.second, r.body, 0)
+	case 'g':
+		s.granted(r.number, r.second, r.body, time.Duration(r.detail)*time.Millisecond)
 	case 'T':
 		s.notAcquired(r.number, r.body, ErrTimeout)
 	case 'B':
 		s.notAcquired(r.number, r.body, ErrBusy)
+	case 'b':
+		if s.queries[r.number] != nil {
+			s.queryAnswered(r)
+		} else {
+			s.acquireRefused(r.number, r.body, refusalCause(r.detail))
+		}
+	case 'k', 'd', 'h':
+		s.queryAnswered(r)
+	case 'e':
+		s.holderListed(Holder{Token: r.number, Label: r.body})
 	case 'R':
 		s.released(r.number, r.body, releaseDone)
 	case 'N':
@@ -238,6 +238,33 @@ func (s *session) take(r reply) {
 		s.client.routes.hasServed(s.index)
 		s.client.notify()
 	}
+}
+
+// isNegotiated reports whether requests may be sent. Only a leader's level decides what is supported, so at level 1
+// the lock table must have answered: the hello if the node is an older one, otherwise a probe.
+func (s *session) isNegotiated() bool {
+	return s.level >= 2 || s.isGreeted && s.hasServed
+}
+
+func (s *session) greet() {
+	if !s.isGreeted {
+		s.isGreeted = true
+		s.sendRelease(helloKey, 0, nil)
+	}
+}
+
+// offered takes an 'H': the answer to a hello, or the news of a higher level.
+func (s *session) offered(level uint32) {
+	if hello := s.takeRelease(releaseID{0, helloKey}); hello != nil {
+		hello.end(releaseNotCurrent)
+	}
+	if s.level == 0 && level < 2 {
+		s.sendRelease(probeKey, 0, nil)
+	}
+	if level > s.level {
+		s.level = level
+	}
+	s.client.notify()
 }
 
 func (s *session) takeError(reason string) {
@@ -268,58 +295,23 @@ func (s *session) refused() {
 	}
 }
 
-func (s *session) granted(token, owner uint64, key string) {
-	call := s.acquires[owner]
-	if call == nil || call.key != key {
-		s.client.releaseInBackground(key, token)
-		return
-	}
-	s.forget(owner, call)
-	if call.isLate {
-		s.client.releaseInBackground(key, token)
-		call.end(ErrIndeterminate)
-		return
-	}
-	since := call.sentAt
-	if s.hasAnswered && s.answered.after(since) {
-		since = s.answered
-	}
-	call.answer <- acquireAnswer{grant: grant{key: key, token: token, lease: call.lease, since: since}}
-}
-
-func (s *session) notAcquired(owner uint64, key string, err error) {
-	call := s.acquires[owner]
-	if call == nil || call.key != key {
+func (s *session) released(token uint64, key string, answer releaseAnswer) {
+	call := s.takeRelease(releaseID{token, key})
+	if call == nil {
 		s.end(endProtocol, "")
 		return
 	}
-	s.forget(owner, call)
-	call.end(err)
-}
-
-func (s *session) forget(owner uint64, call *acquireCall) {
-	delete(s.acquires, owner)
-	s.client.notifyClose()
-	call.isAnswered = true
-	if call.abandoned != nil {
-		call.abandoned.Stop()
+	if !s.hasAnswered || call.sentAt.after(s.answered) {
+		s.answered, s.hasAnswered = call.sentAt, true
 	}
+	call.end(answer)
 }
 
-// end tells the caller, if it still waits.
-func (call *acquireCall) end(err error) {
-	select {
-	case call.answer <- acquireAnswer{err: err}:
-	default:
-	}
-}
-
-func (s *session) released(token uint64, key string, answer releaseAnswer) {
-	id := releaseID{token, key}
+// takeRelease removes the release that a reply answers. It returns nil if there is none.
+func (s *session) takeRelease(id releaseID) *releaseCall {
 	calls := s.releases[id]
 	if len(calls) == 0 {
-		s.end(endProtocol, "")
-		return
+		return nil
 	}
 	call := calls[0]
 	call.isAnswered = true
@@ -329,11 +321,8 @@ func (s *session) released(token uint64, key string, answer releaseAnswer) {
 	} else {
 		s.releases[id] = calls[1:]
 	}
-	if !s.hasAnswered || call.sentAt.after(s.answered) {
-		s.answered, s.hasAnswered = call.sentAt, true
-	}
 	s.roundTrip = readClocks().since(call.sentAt)
-	call.end(answer)
+	return call
 }
 
 // end tells the caller, if there is one that still waits.
@@ -342,94 +331,6 @@ func (call *releaseCall) end(answer releaseAnswer) {
 	case call.answer <- answer:
 	default:
 	}
-}
-
-// acquire asks for a lock. The wait is 0 for one immediate try. The server counts whole seconds, so its answer
-// can come up to a second after the deadline.
-func (s *session) acquire(
-	ctx context.Context, key string, isTry bool, lease time.Duration, deadline time.Time,
-) (grant, error) {
-	c := s.client
-	c.mu.Lock()
-	if s.isEnded || c.isClosing {
-		c.mu.Unlock()
-		return grant{}, errRefused
-	}
-	now := time.Now()
-	wait := uint8(0)
-	if !isTry {
-		wait = waitSeconds(deadline.Sub(now))
-	}
-	due := now.Add(time.Duration(wait) * time.Second)
-	if !isTry && due.After(deadline) {
-		deadline = due
-	}
-	c.owners++
-	owner := c.owners
-	call := &acquireCall{key: key, lease: lease, sentAt: readClocks(), due: due, answer: make(chan acquireAnswer, 1)}
-	s.acquires[owner] = call
-	s.output = appendAcquire(s.output, wait, uint8(lease/time.Second), owner, key)
-	s.wake()
-	if s.probe == nil {
-		s.probe = time.AfterFunc(probeInterval, s.sendProbe)
-	}
-	c.mu.Unlock()
-
-	timer := time.NewTimer(deadline.Sub(now))
-	defer timer.Stop()
-	select {
-	case answer := <-call.answer:
-		return answer.grant, answer.err
-	case <-ctx.Done():
-		return grant{}, s.giveUp(owner, call, &causedError{ErrIndeterminate, ctx.Err()})
-	case <-c.closing:
-		return grant{}, s.giveUp(owner, call, ErrIndeterminate)
-	case <-timer.C:
-	}
-	c.mu.Lock()
-	call.isLate = true
-	grace := s.roundTrip
-	c.mu.Unlock()
-	if grace > roundTripMax {
-		grace = roundTripMax
-	}
-	timer.Reset(grace)
-	select {
-	case answer := <-call.answer:
-		// One that came in the moment before.
-		return answer.grant, answer.err
-	case <-timer.C:
-		return grant{}, s.giveUp(owner, call, ErrIndeterminate)
-	}
-}
-
-// giveUp ends a call whose answer its caller does not wait for. The connection is closed if that is overdue.
-// Closing it earlier would end all other calls on it as unknown.
-func (s *session) giveUp(owner uint64, call *acquireCall, err error) error {
-	c := s.client
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	select {
-	case answer := <-call.answer:
-		if answer.err == nil {
-			c.releaseInBackground(answer.grant.key, answer.grant.token)
-			return err
-		}
-		if answer.err == errRefused || answer.err == errRefusedInQueue {
-			return err
-		}
-		return answer.err
-	default:
-	}
-	call.isLate = true
-	if s.acquires[owner] == call {
-		timeout := lateAnswerTimeout
-		if left := time.Until(call.due); left > 0 {
-			timeout += left
-		}
-		call.abandoned = s.loseAfter(timeout, &call.isAnswered)
-	}
-	return err
 }
 
 // lose ends a session whose connection is broken. The caller does not have the client's lock.
@@ -481,7 +382,7 @@ func (s *session) sendProbe() {
 	s.client.mu.Lock()
 	defer s.client.mu.Unlock()
 	s.probe = nil
-	if s.isEnded || len(s.acquires) == 0 {
+	if s.isEnded || !s.hasUnclaimedAcquire() {
 		return
 	}
 	if len(s.releases) == 0 {
@@ -491,8 +392,17 @@ func (s *session) sendProbe() {
 }
 
 // superseded notes that another node leads: the releases may be tried there as well. However often a token is
-// released, that ends at most one grant. The acquires stay, as this node may have granted them.
+// released, that ends at most one grant. Queries can be repeated too. The acquires stay, as this node may have granted
+// them; those that retry under a claim also send their next attempt.
 func (s *session) superseded() {
+	for _, call := range s.acquires {
+		if call.retries && call.claim != nil {
+			call.end(errRepeat)
+		}
+	}
+	for _, query := range s.queries {
+		query.end(errRepeat)
+	}
 	for _, calls := range s.releases {
 		for _, call := range calls {
 			call.end(releaseUnanswered)
@@ -517,7 +427,14 @@ func (s *session) end(reason endReason, text string) {
 		if call.abandoned != nil {
 			call.abandoned.Stop()
 		}
+		if reason == endRefused || reason == endNotLeading || reason == endAuth {
+			call.settle()
+		}
 		call.end(s.lastAnswer(call, reason, text))
+	}
+	for _, query := range s.queries {
+		query.overdue.Stop()
+		query.end(errRepeat)
 	}
 	answer := releaseUnanswered
 	if reason == endNotLeading || reason == endAuth {
@@ -529,40 +446,5 @@ func (s *session) end(reason endReason, text string) {
 			call.end(answer)
 		}
 	}
-	s.acquires, s.releases = nil, nil
-}
-
-// lastAnswer returns the outcome of an acquire that ends with its connection.
-func (s *session) lastAnswer(call *acquireCall, reason endReason, text string) error {
-	// The lock table answered a request that was sent later, so a leader had this one.
-	wasQueued := s.hasAnswered && s.answered.after(call.sentAt)
-	switch reason {
-	case endRefused, endNotLeading:
-		switch {
-		case call.isLate && wasQueued:
-			return ErrTimeout
-		case call.isLate:
-			return s.client.noLeader()
-		case wasQueued:
-			return errRefusedInQueue
-		}
-		return errRefused
-	case endAuth:
-		return ErrAuth
-	case endUnknown:
-		return &UnknownReasonError{Reason: text, Sent: true}
-	}
-	return ErrIndeterminate
-}
-
-// waitSeconds returns the wait for a frame: what is left, rounded up to seconds.
-func waitSeconds(left time.Duration) uint8 {
-	seconds := (left + time.Second - 1) / time.Second
-	switch {
-	case seconds < 1:
-		return 1
-	case seconds > waitSecondsMax:
-		return waitSecondsMax
-	}
-	return uint8(seconds)
+	s.acquires, s.releases, s.queries = nil, nil, nil
 }

@@ -2,6 +2,7 @@ package ticketing
 
 import (
 	"context"
+	"fmt"
 	"sync"
 	"time"
 )
@@ -32,6 +33,10 @@ type grant struct {
 	since reading
 	// expired is closed if the backend ends the lease early. It is nil if the backend never does.
 	expired chan struct{}
+	// claim is nil for a server's grant at level 1, and in memory.
+	claim *claim
+	// isExclusive is true if its limit is 1.
+	isExclusive bool
 }
 
 func (g grant) remaining() time.Duration {
@@ -57,20 +62,36 @@ func (r *pendingRelease) wait(ctx context.Context) (ReleaseOutcome, error) {
 	}
 }
 
-// A Ticket is a lock that is held until Remaining is 0.
+// A Ticket is a lock that is held until Remaining is 0. Its methods can be called from any goroutine.
 type Ticket struct {
 	backend backend
-	grant   grant
+	// grant does not change. Renewals move since.
+	grant grant
 
 	watching sync.Once
-	done     chan struct{}
+	// lost is closed with loss; ended also by a release.
+	lost  chan struct{}
+	ended chan struct{}
 
-	// The first release sets the fields below, and closes released.
-	releasing        sync.Once
-	released         chan struct{}
-	firstRelease     *pendingRelease
-	isReleasedInTime bool
+	mu    sync.Mutex
+	since reading
+	// loss is set once, and never after a release.
+	loss error
+	// isCapped is true once the server reported the identity's maximum hold.
+	isCapped bool
+	// maxHold is 0 without one. It counts from heldSince.
+	maxHold      time.Duration
+	heldSince    reading
+	stopRenewals context.CancelFunc
+	firstRelease *pendingRelease
 }
+
+func newTicket(backend backend, grant grant) *Ticket {
+	return &Ticket{backend: backend, grant: grant, since: grant.since, lost: make(chan struct{}), ended: make(chan struct{})}
+}
+
+// String returns the key and the token. It keeps the grant's secret claim out of logs.
+func (t *Ticket) String() string { return fmt.Sprintf("%s (token %d)", t.grant.key, t.grant.token) }
 
 // Key returns the lock's name.
 func (t *Ticket) Key() string { return t.grant.key }
@@ -79,65 +100,128 @@ func (t *Ticket) Key() string { return t.grant.key }
 // that is less than one it has seen.
 func (t *Ticket) Token() uint64 { return t.grant.token }
 
-// Remaining returns the time for which the lock is surely still held: 0 once a release has started.
+// Remaining returns the time for which the lock is surely still held, which renewals extend. It is 0 once the lock is
+// lost or a release has started.
 func (t *Ticket) Remaining() time.Duration {
-	if isClosed(t.released) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.remaining()
+}
+
+// remaining also records an expiry, so a renewal that is confirmed later cannot revive the lock. The caller has mu.
+func (t *Ticket) remaining() time.Duration {
+	if isClosed(t.ended) {
 		return 0
 	}
-	return t.grant.remaining()
+	renewed := t.grant
+	renewed.since = t.since
+	left := renewed.remaining()
+	switch {
+	case left > 0:
+	case t.isAtMaxHold():
+		t.end(ErrMaxHold)
+	default:
+		t.end(ErrLeaseOver)
+	}
+	return left
 }
 
-// Done returns a channel that is closed when the lease is over, on a clock that goes on while the machine sleeps. It
-// stays open if the lock is released before.
+// end ends the ticket, unless it has ended: by a loss, or by a release if that is nil. The caller has mu.
+func (t *Ticket) end(loss error) {
+	if isClosed(t.ended) {
+		return
+	}
+	if t.loss = loss; loss != nil {
+		close(t.lost)
+	}
+	close(t.ended)
+	if t.stopRenewals != nil {
+		t.stopRenewals()
+	}
+}
+
+// Done returns a channel that is closed when the lock is lost: when the lease expires, on a clock that continues while
+// the machine sleeps, or when a renewal is refused. It stays open if the lock is released before.
 func (t *Ticket) Done() <-chan struct{} {
 	t.watching.Do(func() {
-		t.done = make(chan struct{})
-		go t.watch()
+		go func() {
+			for left := t.Remaining(); left > 0; left = t.Remaining() {
+				sleep(shorter(left, leaseCheckInterval), t.ended, t.grant.expired)
+			}
+		}()
 	})
-	return t.done
+	return t.lost
 }
 
-func (t *Ticket) watch() {
-	for left := t.Remaining(); left > 0; left = t.Remaining() {
-		if left > leaseCheckInterval {
-			left = leaseCheckInterval
+// Err returns nil unless the lock was lost, and then the reason: ErrLeaseOver, ErrRenewalRefused or ErrMaxHold.
+func (t *Ticket) Err() error {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.remaining()
+	return t.loss
+}
+
+// Context returns a context that is cancelled when the lock is lost or released. It has no deadline of its own, because
+// renewals move the end of the lease. From Go 1.20 on its context.Cause after a loss is Err.
+func (t *Ticket) Context(parent context.Context) context.Context {
+	t.Done()
+	return contextUntil(parent, t.ended, t.Err)
+}
+
+func contextUntil(parent context.Context, ended <-chan struct{}, cause func() error) context.Context {
+	ctx, cancel := withCancelCause(parent)
+	if isClosed(ended) {
+		cancel(cause())
+		return ctx
+	}
+	go func() {
+		select {
+		case <-ended:
+			cancel(cause())
+		case <-ctx.Done():
 		}
-		sleep(left, t.released, t.grant.expired)
-	}
-	if !isClosed(t.released) || !t.isReleasedInTime {
-		close(t.done)
-	}
+	}()
+	return ctx
 }
 
 // Release releases the lock. It is tried for 5 s, in the background if ctx ends earlier or has ended, so
 // `defer ticket.Release(ctx)` works with a cancelled context. After an error the lock ends with its lease.
 func (t *Ticket) Release(ctx context.Context) (ReleaseOutcome, error) {
-	if t.releaseOnce() {
-		return t.firstRelease.wait(ctx)
+	if release, isFirst := t.releaseOnce(); isFirst {
+		return release.wait(ctx)
 	}
 	return t.backend.release(t.grant.key, t.grant.token).wait(ctx)
 }
 
-// releaseOnce starts the first release, and reports whether this call did.
-func (t *Ticket) releaseOnce() (isFirst bool) {
-	t.releasing.Do(func() {
-		isFirst, t.isReleasedInTime = true, t.grant.remaining() > 0
-		// Remaining must be 0 before another client can get the lock.
-		close(t.released)
+// releaseOnce returns the first release, and reports whether this call started it.
+func (t *Ticket) releaseOnce() (release *pendingRelease, isFirst bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if isFirst = t.firstRelease == nil; isFirst {
+		// Remaining must be 0 before another client can get the lock. An expiry before this moment is a loss.
+		t.remaining()
+		t.end(nil)
 		t.firstRelease = t.backend.release(t.grant.key, t.grant.token)
-	})
-	return isFirst
+	}
+	return t.firstRelease, isFirst
 }
 
 // finish releases the lock unless the work did. It reports whether the lock was held until its release.
 func (t *Ticket) finish() bool {
-	t.releaseOnce()
+	release, _ := t.releaseOnce()
 	// The server's answer decides. Without one, the client's clock does.
-	outcome, err := t.firstRelease.wait(context.Background())
+	outcome, err := release.wait(context.Background())
 	if err != nil || outcome == Over {
-		return t.isReleasedInTime
+		return t.Err() == nil
 	}
 	return outcome == Released
+}
+
+func shorter(one, other time.Duration) time.Duration {
+	if one < other {
+		return one
+	}
+	return other
 }
 
 func isClosed(channel <-chan struct{}) bool {

@@ -7,6 +7,7 @@ import (
 	"encoding/binary"
 	"fmt"
 	"strings"
+	"time"
 )
 
 // Sizes and limits of the protocol, see docs/reference/PROTOCOL.md.
@@ -18,17 +19,41 @@ const (
 	handshakeLineBytesMax = 256
 	challengePrefix       = "SHA-256 "
 	nonceBytes            = 8
+
+	level2FrameBytesMax = 512
+	labelBytesMax       = 128
+	holdersMax          = 1024
+	// helloKey is the key of the release that asks a node for its level.
+	helloKey = "\x00level2"
 )
+
+// A refusalCause is the reason in a 'b'.
+type refusalCause byte
+
+const (
+	causeLimit refusalCause = iota + 1
+	causeQuarantine
+	causeDiskFull
+	causeForbidden
+	causeRepeated
+	causeSuperseded
+	causeEnded
+)
+
+// A claimID identifies one call to every leader. It is a secret.
+type claimID [16]byte
 
 // A reply is a frame from a server.
 type reply struct {
 	op byte
 	// number is the first number of the header: a token, or an owner if there is no token.
 	number uint64
-	// owner is that of an 'A'.
-	owner uint64
-	// body is a key, an address or a reason.
+	// second is the owner of an 'A' or a 'g', or the version of an 'h'.
+	second uint64
+	// body is a key, an address, a reason or a label.
 	body string
+	// detail is the short field at the end of a level-2 header: a level, a cause, a count or milliseconds.
+	detail uint32
 }
 
 func appendAcquire(out []byte, wait, lease uint8, owner uint64, key string) []byte {
@@ -42,16 +67,59 @@ func appendRelease(out []byte, token uint64, key string) []byte {
 	return append(append(out, key...), '\n')
 }
 
-func headerBytes(op byte) (int, bool) {
+func appendClaimedAcquire(out []byte, wait uint8, owner uint64, r request, claim claimID, attempt uint32) []byte {
+	out = binary.BigEndian.AppendUint64(append(out, 'a', wait, uint8(r.lease/time.Second)), owner)
+	out = append(binary.BigEndian.AppendUint16(out, r.limit), claim[:]...)
+	out = append(binary.BigEndian.AppendUint32(out, attempt), r.key...)
+	if r.label != "" {
+		out = append(append(out, ' '), r.label...)
+	}
+	return append(out, '\n')
+}
+
+func appendRenew(out []byte, lease uint8, owner, token uint64, claim claimID, key string) []byte {
+	out = binary.BigEndian.AppendUint64(append(out, 'r', lease), owner)
+	out = append(binary.BigEndian.AppendUint64(out, token), claim[:]...)
+	return append(append(out, key...), '\n')
+}
+
+// appendWithdraw has token 0, which ends whatever the claim holds or waits for.
+func appendWithdraw(out []byte, owner uint64, claim claimID, key string) []byte {
+	out = binary.BigEndian.AppendUint64(append(out, 'w'), owner)
+	out = append(binary.BigEndian.AppendUint64(out, 0), claim[:]...)
+	return append(append(out, key...), '\n')
+}
+
+func appendWatch(out []byte, wait uint8, owner, version uint64, key string) []byte {
+	out = binary.BigEndian.AppendUint64(append(out, 'o', wait), owner)
+	out = binary.BigEndian.AppendUint64(out, version)
+	return append(append(out, key...), '\n')
+}
+
+// layout returns the size of a reply's header, which has up to two numbers of 8 bytes and then a shorter one, and the
+// maximum size of its frame. That is 0 for an unknown op.
+func layout(op byte) (header, frameMax int) {
 	switch op {
 	case 'A':
-		return 16, true
+		return 16, frameBytesMax
 	case 'T', 'B', 'R', 'N':
-		return 8, true
+		return 8, frameBytesMax
 	case 'M', 'L', 'E':
-		return 0, true
+		return 0, frameBytesMax
+	case 'H':
+		return 1, level2FrameBytesMax
+	case 'g':
+		return 20, level2FrameBytesMax
+	case 'b', 'd':
+		return 9, level2FrameBytesMax
+	case 'k':
+		return 12, level2FrameBytesMax
+	case 'h':
+		return 18, level2FrameBytesMax
+	case 'e':
+		return 8, level2FrameBytesMax
 	}
-	return 0, false
+	return 0, 0
 }
 
 // decode returns the first reply in buffer and the number of bytes that it took, with the keep-alives before
@@ -65,8 +133,8 @@ func decode(buffer []byte) (reply, int, error) {
 	if len(frame) == 0 {
 		return reply{}, start, nil
 	}
-	header, isKnown := headerBytes(frame[0])
-	if !isKnown {
+	header, frameMax := layout(frame[0])
+	if frameMax == 0 {
 		return reply{}, start, fmt.Errorf("unknown frame %#x", frame[0])
 	}
 	body := 1 + header
@@ -75,7 +143,7 @@ func decode(buffer []byte) (reply, int, error) {
 	}
 	// The header may contain newlines, so the search begins behind it.
 	end := bytes.IndexByte(frame[body:], '\n')
-	if end < 0 && len(frame) > frameBytesMax || body+end > frameBytesMax {
+	if end < 0 && len(frame) > frameMax || body+end > frameMax {
 		return reply{}, start, fmt.Errorf("a frame is too long")
 	}
 	if end < 0 {
@@ -85,8 +153,11 @@ func decode(buffer []byte) (reply, int, error) {
 	if header >= 8 {
 		found.number = binary.BigEndian.Uint64(frame[1:])
 	}
-	if header == 16 {
-		found.owner = binary.BigEndian.Uint64(frame[9:])
+	if header >= 16 {
+		found.second = binary.BigEndian.Uint64(frame[9:])
+	}
+	for _, digit := range frame[body-header%8 : body] {
+		found.detail = found.detail<<8 | uint32(digit)
 	}
 	return found, start + body + end + 1, nil
 }
@@ -106,7 +177,7 @@ func proof(authToken []byte, nonce string) []byte {
 // isFault tells whether a server gives this reason to a client that breaks the protocol.
 func isFault(reason string) bool {
 	switch reason {
-	case "bad_op", "bad_request", "bad_lease", "bad_key", "line_too_long":
+	case "bad_op", "bad_request", "bad_lease", "bad_key", "line_too_long", "bad_limit", "bad_claim", "bad_label":
 		return true
 	}
 	isPrintable := strings.IndexFunc(reason, func(c rune) bool { return c < ' ' || c > '~' }) < 0

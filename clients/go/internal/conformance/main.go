@@ -16,26 +16,69 @@ import (
 )
 
 type instruction struct {
-	Call  string `json:"call"`
-	Do    string `json:"do"`
-	Key   string `json:"key"`
-	Token uint64 `json:"token,string"`
-	Wait  int    `json:"wait_s"`
-	Lease int    `json:"lease_s"`
+	Call  string   `json:"call"`
+	Do    string   `json:"do"`
+	Key   string   `json:"key"`
+	Keys  []string `json:"keys"`
+	Token uint64   `json:"token,string"`
+	// Wait is nil for a wait without end.
+	Wait    *int   `json:"wait_s"`
+	Lease   int    `json:"lease_s"`
+	Label   string `json:"label"`
+	Limit   int    `json:"limit"`
+	Retry   bool   `json:"retry"`
+	Renew   bool   `json:"renew"`
+	MaxHold int    `json:"max_hold_s"`
+}
+
+func (told instruction) options() ticketing.Options {
+	options := ticketing.Options{
+		Wait:    ticketing.Forever,
+		Lease:   time.Duration(told.Lease) * time.Second,
+		Label:   told.Label,
+		Permits: told.Limit,
+		Retry:   told.Retry,
+		Renew:   told.Renew,
+		MaxHold: time.Duration(told.MaxHold) * time.Second,
+	}
+	if told.Wait != nil {
+		options.Wait = time.Duration(*told.Wait) * time.Second
+	}
+	if told.Limit == 1024 {
+		options.Shared, options.Permits = true, 0
+	}
+	return options
 }
 
 type outcome struct {
-	Call        string `json:"call"`
-	Outcome     string `json:"outcome"`
-	Token       string `json:"token,omitempty"`
-	RemainingMs int64  `json:"remaining_ms"`
-	Reason      string `json:"reason,omitempty"`
+	Call        string            `json:"call"`
+	Outcome     string            `json:"outcome"`
+	Token       string            `json:"token,omitempty"`
+	Tokens      map[string]string `json:"tokens,omitempty"`
+	Holders     *[]holder         `json:"holders,omitempty"`
+	RemainingMs int64             `json:"remaining_ms"`
+	Reason      string            `json:"reason,omitempty"`
+}
+
+type holder struct {
+	Token uint64 `json:"token,string"`
+	Label string `json:"label"`
+}
+
+// A handle is a ticket, or a set of them.
+type handle interface {
+	Remaining() time.Duration
+	Done() <-chan struct{}
+	Renew(context.Context) error
+	Release(context.Context) (ticketing.ReleaseOutcome, error)
 }
 
 // A call is one that was begun.
 type call struct {
-	cancel  context.CancelFunc
-	release chan struct{}
+	cancel context.CancelFunc
+	// held is set once granted is closed.
+	granted chan struct{}
+	held    handle
 }
 
 var output sync.Mutex
@@ -54,6 +97,10 @@ func reportError(name string, err error) {
 		said.Outcome = "cancelled"
 	case errors.Is(err, ticketing.ErrTimeout):
 		said.Outcome = "timed_out"
+	case errors.Is(err, ticketing.ErrUnsupported):
+		said.Outcome = "old_server"
+	case errors.Is(err, ticketing.ErrForbidden):
+		said.Outcome = "forbidden"
 	case errors.Is(err, ticketing.ErrBusy):
 		said.Outcome = "busy"
 	case ticketing.IsDefinitive(err):
@@ -62,30 +109,71 @@ func reportError(name string, err error) {
 	report(said)
 }
 
-// hold acquires a lock and holds it until it is told to release it, or until the lease is over.
-func hold(ctx context.Context, client *ticketing.Client, told instruction, release <-chan struct{}) {
-	ticket, err := client.Acquire(ctx, told.Key, ticketing.Options{
-		Wait:  time.Duration(told.Wait) * time.Second,
-		Lease: time.Duration(told.Lease) * time.Second,
-	})
+func acquire(ctx context.Context, client *ticketing.Client, told instruction) (handle, outcome, error) {
+	granted := outcome{Call: told.Call, Outcome: "granted", Tokens: map[string]string{}}
+	if told.Do == "acquire" {
+		ticket, err := client.Acquire(ctx, told.Key, told.options())
+		if err == nil {
+			granted.Token = strconv.FormatUint(ticket.Token(), 10)
+		}
+		return ticket, granted, err
+	}
+	set, err := client.LockAll(ctx, told.Keys, told.options())
+	if err == nil {
+		for key, token := range set.Tokens() {
+			granted.Tokens[key] = strconv.FormatUint(token, 10)
+		}
+	}
+	return set, granted, err
+}
+
+// hold acquires, and then reports a loss.
+func (c *call) hold(ctx context.Context, client *ticketing.Client, told instruction) {
+	held, granted, err := acquire(ctx, client, told)
 	if err != nil {
 		reportError(told.Call, err)
 		return
 	}
-	report(outcome{
-		Call:        told.Call,
-		Outcome:     "granted",
-		Token:       strconv.FormatUint(ticket.Token(), 10),
-		RemainingMs: ticket.Remaining().Milliseconds(),
-	})
-	select {
-	case <-ticket.Done():
-		report(outcome{Call: told.Call, Outcome: "lost"})
+	c.held = held
+	close(c.granted)
+	granted.RemainingMs = held.Remaining().Milliseconds()
+	report(granted)
+	<-held.Done()
+	report(outcome{Call: told.Call, Outcome: "lost"})
+}
+
+// use carries out an instruction for what the call holds.
+func (c *call) use(told instruction) {
+	<-c.granted
+	said := outcome{Call: told.Call, Outcome: "remaining"}
+	switch told.Do {
+	case "release":
+		released, err := c.held.Release(context.Background())
+		reportRelease(told.Call, released, c.held.Remaining(), err)
 		return
-	case <-release:
+	case "renew":
+		said.Outcome = "renewed"
+		if err := c.held.Renew(context.Background()); err != nil {
+			said.Outcome, said.Reason = "not_renewed", err.Error()
+		}
 	}
-	released, err := ticket.Release(ctx)
-	reportRelease(told.Call, released, ticket.Remaining(), err)
+	said.RemainingMs = c.held.Remaining().Milliseconds()
+	report(said)
+}
+
+func watch(ctx context.Context, client *ticketing.Client, told instruction) {
+	for update := range client.Watch(ctx, told.Key) {
+		if update.Err != nil {
+			reportError(told.Call, update.Err)
+			return
+		}
+		holders := []holder{}
+		for _, listed := range update.Holders {
+			holders = append(holders, holder(listed))
+		}
+		report(outcome{Call: told.Call, Outcome: "holders", Holders: &holders})
+	}
+	reportError(told.Call, ctx.Err())
 }
 
 func reportRelease(name string, released ticketing.ReleaseOutcome, remaining time.Duration, err error) {
@@ -113,7 +201,7 @@ func main() {
 		os.Exit(1)
 	}
 	defer client.Close()
-	calls := map[string]call{}
+	calls := map[string]*call{}
 	lines := bufio.NewScanner(os.Stdin)
 	for lines.Scan() {
 		var told instruction
@@ -121,13 +209,17 @@ func main() {
 			panic(err)
 		}
 		switch told.Do {
-		case "acquire":
+		case "acquire", "acquire_all", "watch":
 			ctx, cancel := context.WithCancel(context.Background())
-			begun := call{cancel: cancel, release: make(chan struct{})}
+			begun := &call{cancel: cancel, granted: make(chan struct{})}
 			calls[told.Call] = begun
-			go hold(ctx, client, told, begun.release)
-		case "release":
-			close(calls[told.Call].release)
+			if told.Do == "watch" {
+				go watch(ctx, client, told)
+			} else {
+				go begun.hold(ctx, client, told)
+			}
+		case "release", "renew", "remaining":
+			go calls[told.Call].use(told)
 		case "release_token":
 			go func() {
 				released, err := client.Release(context.Background(), told.Key, told.Token)

@@ -1,4 +1,4 @@
-// Command counters increments counters under locks until its input ends, see clients/README.md.
+// Command counters holds a renewed lock, and increments counters under locks, until its input ends, see clients/README.md.
 package main
 
 import (
@@ -53,7 +53,7 @@ func (c *counter) write(ticket *ticketing.Ticket, value int) {
 }
 
 func work(ctx context.Context, client *ticketing.Client, counters []counter, task int) {
-	options := ticketing.Options{Wait: 5 * time.Second, Lease: 3 * time.Second}
+	options := ticketing.Options{Wait: 5 * time.Second, Lease: 3 * time.Second, Retry: true}
 	for operation := task; ctx.Err() == nil; operation++ {
 		index := operation % keys
 		ticket, err := client.Acquire(context.Background(), fmt.Sprintf("counter-%d", index), options)
@@ -80,6 +80,13 @@ func run() error {
 		return err
 	}
 	defer client.Close()
+	renewed, err := client.Acquire(context.Background(), "renewed", ticketing.Options{
+		Wait: time.Minute, Lease: 10 * time.Second, Label: "counters", Renew: true, Retry: true,
+	})
+	if err != nil {
+		return err
+	}
+	fmt.Printf("{\"holding\": \"%d\"}\n", renewed.Token())
 	ctx, cancel := context.WithCancel(context.Background())
 	go func() {
 		_, _ = io.Copy(io.Discard, os.Stdin)
@@ -102,7 +109,13 @@ func run() error {
 		}
 		operations += counters[index].operations
 	}
-	fmt.Printf("{\"operations\": %d}\n", operations)
+	if err := renewed.Err(); err != nil {
+		return err
+	}
+	if outcome, err := renewed.Release(context.Background()); outcome != ticketing.Released {
+		return fmt.Errorf("the renewed lock was not held until its release: outcome %d, error %v", outcome, err)
+	}
+	fmt.Printf("{\"operations\": %d, \"token\": \"%d\"}\n", operations, renewed.Token())
 	return nil
 }
 

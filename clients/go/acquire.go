@@ -1,0 +1,151 @@
+package ticketing
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	mathrand "math/rand"
+	"time"
+)
+
+// A claim ties the attempts of one call together at level 2. The lock mu of the connections guards it.
+//
+// It handles a grant whose reply was lost. A higher attempt replaces such a grant, and a call that ends without a ticket
+// withdraws it. So the grant of an older attempt is never used, and never released by its token.
+type claim struct {
+	id       claimID
+	key      string
+	attempts uint32
+	// open counts the attempts that may hold the key or wait for it: all but those that a server refused.
+	open int
+	// isAbandoned is true once the call has ended without a ticket.
+	isAbandoned   bool
+	isWithdrawing bool
+}
+
+func (c *connections) acquire(ctx context.Context, r request) (grant, error) {
+	ctxDeadline, isShortened := ctx.Deadline()
+	if isShortened = isShortened && ctxDeadline.Before(r.deadline); isShortened {
+		r.deadline = ctxDeadline
+	}
+	claim := &claim{key: r.key}
+	if _, err := rand.Read(claim.id[:]); err != nil {
+		return grant{}, fmt.Errorf("no random bytes for a claim: %w", err)
+	}
+	defer c.delayClose()()
+	granted, err := c.askLeader(ctx, r, claim)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	switch {
+	case err == nil && ctx.Err() != nil:
+		c.giveBack(granted)
+		return grant{}, &causedError{ErrIndeterminate, ctx.Err()}
+	case err == nil && c.isClosing:
+		c.giveBack(granted)
+		return grant{}, &causedError{ErrIndeterminate, ErrClosed}
+	case err == nil:
+		return granted, nil
+	}
+	c.withdraw(claim)
+	if isShortened && (!r.isTry && (err == ErrTimeout || r.retries && isPassing(err)) || isUnserved(err)) {
+		return grant{}, &causedError{err, context.DeadlineExceeded}
+	}
+	return grant{}, err
+}
+
+// askLeader sends an acquire until a node does not refuse it and, if it retries, until it has an answer that is final.
+func (c *connections) askLeader(ctx context.Context, r request, claim *claim) (grant, error) {
+	// isLost is true if a request at level 1 may have been granted. No later answer tells what became of it.
+	wasQueued, isLost := false, false
+	failed := func(err error) (grant, error) {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		// A 'T' shows that the claim does not hold the key, and a forbidden call fails with each of its attempts.
+		isUnknown := isLost || claim.open > 0 && err != ErrTimeout && err != ErrForbidden
+		if isUnknown && IsDefinitive(err) {
+			return grant{}, unknownOutcome(err)
+		}
+		if wasQueued && isUnserved(err) {
+			return grant{}, ErrTimeout
+		}
+		return grant{}, err
+	}
+	for refusals := 0; ; {
+		session, err := c.route(ctx, r.deadline, true, r.level)
+		if err != nil {
+			return failed(err)
+		}
+		granted, isClaimed, err := session.acquire(ctx, r, claim)
+		switch {
+		case err == nil:
+			return granted, nil
+		case err == errRefused || err == errRepeat:
+			continue
+		case err == errRefusedInQueue:
+			wasQueued = true
+			continue
+		case r.retries && err == ErrIndeterminate:
+			isLost = isLost || !isClaimed
+		case r.retries && !r.isTry && isPassing(err):
+			refusals++
+			sleep(shorter(pause(refusals, mathrand.Float64()), time.Until(r.deadline)), ctx.Done(), c.closing)
+		default:
+			return failed(err)
+		}
+		if !time.Now().Before(r.deadline) {
+			return failed(err)
+		}
+	}
+}
+
+// unknownOutcome turns the error of a call's last attempt into that of the call. It must not match an error which
+// promises that nothing is held.
+func unknownOutcome(last error) error {
+	if last == context.Canceled || last == context.DeadlineExceeded || last == ErrClosed {
+		return &causedError{ErrIndeterminate, last}
+	}
+	return &causedError{ErrIndeterminate, errors.New("a request was lost, and then: " + last.Error())}
+}
+
+func (c *connections) discard(g grant) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.giveBack(g)
+}
+
+// giveBack is discard for a caller that has the lock mu.
+func (c *connections) giveBack(g grant) {
+	if g.claim != nil {
+		c.withdraw(g.claim)
+	} else {
+		c.releaseInBackground(g.key, g.token)
+	}
+}
+
+// withdraw abandons a claim, and ends in the background whatever it may hold or wait for. The caller has the lock mu.
+func (c *connections) withdraw(claim *claim) {
+	claim.isAbandoned = true
+	if claim.open == 0 || claim.isWithdrawing {
+		return
+	}
+	claim.isWithdrawing = true
+	c.calls++
+	go func() {
+		answer, err := c.ask(context.Background(), time.Now().Add(releaseTimeout), question{
+			key: claim.key, answerOp: 'd', patience: releaseAnswerTimeout,
+			frame: func(out []byte, owner uint64) []byte { return appendWithdraw(out, owner, claim.id, claim.key) },
+		})
+		if err == nil && answer.op == 'b' {
+			err = refusal(refusalCause(answer.detail))
+		}
+		if err != nil {
+			c.config.Logger.Warn(
+				"ticketing: a withdrawal failed; the lease will end a grant", "key", claim.key, "error", err)
+		}
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		claim.isWithdrawing = false
+		c.callEnded()
+	}()
+}

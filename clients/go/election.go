@@ -1,0 +1,68 @@
+package ticketing
+
+import (
+	"context"
+	"time"
+)
+
+// A Leadership is an election that was won: an exclusive lock that renews itself until Resign. Its Done is closed if it
+// is lost.
+type Leadership struct {
+	*Ticket
+}
+
+// A LeaderUpdate has the leader of an election, which is nil while there is none, or the error that ends a watch.
+type LeaderUpdate struct {
+	Leader *Holder
+	Err    error
+}
+
+// Elect waits until this candidate leads the election key, or until ctx ends. Candidates are served in order of
+// arrival. The label tells others who leads, for example by its address. If a leader dies, the next one takes over
+// within the lease; choose one that outlasts a failover of the cluster, such as 10 s.
+func (c *Client) Elect(ctx context.Context, key, label string, lease time.Duration) (*Leadership, error) {
+	for {
+		ticket, err := c.Acquire(ctx, key, Options{Wait: Forever, Lease: lease, Label: label, Renew: true, Retry: true})
+		if err == nil {
+			return &Leadership{ticket}, nil
+		}
+		// A candidate that was paused as its grant arrived stands again.
+		if err != ErrInsufficientLease {
+			return nil, err
+		}
+	}
+}
+
+// Resign ends the leadership, and lets the next candidate take over. It works like Release.
+func (l *Leadership) Resign(ctx context.Context) error {
+	_, err := l.Release(ctx)
+	return err
+}
+
+// Leader returns the leader of an election, or nil if there is none. Like Holders, it may be outdated.
+func (c *Client) Leader(ctx context.Context, key string) (*Holder, error) {
+	holders, err := c.Holders(ctx, key)
+	return first(holders), err
+}
+
+// WatchLeader sends the current leader of an election, and then each change. It works like Watch.
+func (c *Client) WatchLeader(ctx context.Context, key string) <-chan LeaderUpdate {
+	// Token 0 stands for no leader.
+	hasSent, sentToken := false, uint64(0)
+	return stream(ctx, c.backend, key, func(holders []Holder, err error) (LeaderUpdate, bool) {
+		leader, token := first(holders), uint64(0)
+		if leader != nil {
+			token = leader.Token
+		}
+		isNews := !hasSent || token != sentToken || err != nil
+		hasSent, sentToken = true, token
+		return LeaderUpdate{leader, err}, isNews
+	})
+}
+
+func first(holders []Holder) *Holder {
+	if len(holders) == 0 {
+		return nil
+	}
+	return &holders[0]
+}

@@ -1,0 +1,103 @@
+package ticketing
+
+import (
+	"fmt"
+	"math"
+	"strings"
+	"time"
+	"unicode/utf8"
+)
+
+// Forever is a Wait without end. It needs Retry.
+const Forever time.Duration = math.MaxInt64
+
+// longestWait stands in for longer waits, so that sums of times cannot overflow.
+const longestWait = 100 * 365 * 24 * time.Hour
+
+// Options say how a lock is acquired and held. Fractions of a second in Wait and Lease are rounded up.
+//
+// Renew, Shared and more than one permit need protocol level 2. An older leader makes the call fail with ErrUnsupported.
+type Options struct {
+	// Wait is the time limit of the whole call, connecting included: up to 255 s, or any time with Retry. The server
+	// counts whole seconds, so the call can end up to a second later. 0 is one immediate try.
+	Wait time.Duration
+	// Lease is the duration of the grant, and of each renewal: 1 s to 250 s.
+	Lease time.Duration
+	// WorkBudget is what must be left of the lease when the grant comes. Otherwise the lock is given back. With Renew,
+	// set it to the longest step between two checks of the ticket.
+	WorkBudget time.Duration
+	// Label describes the holder to those who watch the key: up to 128 bytes without a newline. A leader at level 1
+	// does not get it.
+	Label string
+	// Renew renews the lease at a third of its duration, until the ticket is released or the client is closed.
+	Renew bool
+	// MaxHold stops automatic renewal this long after the grant. The last lease then runs out. 0 is no maximum.
+	MaxHold time.Duration
+	// Shared makes this a reader, which holds the key together with other readers.
+	Shared bool
+	// Permits makes this one of so many holders of a semaphore: up to 1,024. 0 and 1 are an exclusive lock.
+	Permits int
+	// Retry repeats the request within Wait after a failover, and while the server is busy. That never makes two
+	// holders.
+	Retry bool
+}
+
+// A request is an acquire whose options were checked.
+type request struct {
+	key, label string
+	lease      time.Duration
+	// limit is the number of holders that it accepts, itself included.
+	limit uint16
+	// level is the protocol level that it needs.
+	level    uint32
+	isTry    bool
+	retries  bool
+	deadline time.Time
+}
+
+func (r request) grant(token uint64, since reading) grant {
+	return grant{key: r.key, token: token, lease: r.lease, since: since, isExclusive: r.limit == 1}
+}
+
+func (o Options) check(key string) error {
+	invalid := func(format string, args ...any) error {
+		return fmt.Errorf("%w: %s", ErrInvalidInput, fmt.Sprintf(format, args...))
+	}
+	switch {
+	case o.Wait < 0 || o.Wait > waitSecondsMax*time.Second && !o.Retry:
+		return invalid("the wait must be 0 to %d seconds, or longer with Retry", waitSecondsMax)
+	case o.Lease <= 0 || o.Lease > leaseSecondsMax*time.Second:
+		return invalid("the lease must be 1 to %d seconds", leaseSecondsMax)
+	case o.WorkBudget > wholeSeconds(o.Lease):
+		return invalid("the lease does not cover the work budget")
+	case len(o.Label) > labelBytesMax || strings.Contains(o.Label, "\n") || !utf8.ValidString(o.Label):
+		return invalid("a label has up to %d bytes of UTF-8 and no newline: %q", labelBytesMax, o.Label)
+	case o.MaxHold < 0 || o.MaxHold > 0 && !o.Renew:
+		return invalid("MaxHold must not be negative, and needs Renew")
+	case o.Permits < 0 || o.Permits > holdersMax:
+		return invalid("Permits must be 1 to %d, not %d", holdersMax, o.Permits)
+	case o.Shared && o.Permits != 0:
+		return invalid("Shared and Permits exclude each other")
+	}
+	return checkKey(key)
+}
+
+// request starts the wait.
+func (o Options) request(key string) request {
+	r := request{
+		key: key, label: o.Label, lease: wholeSeconds(o.Lease), limit: 1, level: 1, isTry: o.Wait == 0, retries: o.Retry,
+		deadline: time.Now().Add(wholeSeconds(shorter(o.Wait, longestWait))),
+	}
+	if r.isTry {
+		r.deadline = time.Now().Add(tryTimeout)
+	}
+	if o.Shared {
+		r.limit = holdersMax
+	} else if o.Permits > 1 {
+		r.limit = uint16(o.Permits)
+	}
+	if o.Renew || r.limit > 1 {
+		r.level = 2
+	}
+	return r
+}

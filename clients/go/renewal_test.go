@@ -1,0 +1,161 @@
+package ticketing
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"runtime"
+	"runtime/pprof"
+	"testing"
+	"time"
+)
+
+const longLease = 240 * time.Second
+
+var renewing = Options{Wait: 250 * time.Second, Lease: longLease, Renew: true}
+
+func awaitRenewed(t *testing.T, ticket *Ticket) {
+	t.Helper()
+	eventually(t, "the lease is extended", func() bool { return ticket.Remaining() > longLease*2/3 })
+}
+
+func TestTheContextOfTheWorkFollowsRenewalsUntilOneIsRefused(t *testing.T) {
+	node, client := scripted(t)
+	go func() { (<-node.requests).grant(7) }()
+	err := client.WithLock(context.Background(), "k", renewing, func(ctx context.Context, ticket *Ticket) error {
+		for round := 0; round < 2; round++ {
+			age(ticket, longLease*6/10)
+			node.next('r').renewed(longLease)
+			awaitRenewed(t, ticket)
+		}
+		if _, hasDeadline := ctx.Deadline(); hasDeadline || ctx.Err() != nil {
+			t.Error("the context ends with the first lease")
+		}
+		age(ticket, longLease/2)
+		renewal := node.next('r')
+		renewal.refuse(causeEnded)
+		await(t, ctx.Done())
+		go func() {
+			for r := range node.requests {
+				if r.op == 'R' {
+					r.say('N', "k", uint64(7))
+				}
+			}
+		}()
+		return ctx.Err()
+	})
+	if !errors.Is(err, ErrRenewalRefused) || !errors.Is(err, ErrLeaseOver) {
+		t.Errorf("got %v", err)
+	}
+}
+
+func TestARenewalIsRetriedOnANewConnection(t *testing.T) {
+	node, client := scripted(t)
+	ticket := node.hold(client, renewing)
+	age(ticket, longLease/2)
+	node.next('r').conn.Close()
+	node.next('r').renewed(longLease)
+	awaitRenewed(t, ticket)
+}
+
+func TestASilentConnectionIsReplacedAfterAThirdOfTheLease(t *testing.T) {
+	node, client := scripted(t)
+	brief := node.hold(client, options).grant
+	brief.lease = 3 * time.Second
+	go client.backend.renew(context.Background(), brief, time.Now().Add(patience))
+	if silent := node.next('r'); node.next('r').conn == silent.conn {
+		t.Error("the connection is still used")
+	}
+}
+
+func TestALateConfirmationDoesNotReviveALock(t *testing.T) {
+	node, client := scripted(t)
+	ticket := node.hold(client, options)
+	result := make(chan error)
+	go func() { result <- ticket.Renew(context.Background()) }()
+	renewal := node.next('r')
+	age(ticket, options.Lease)
+	renewal.renewed(options.Lease)
+	if err := await(t, result); err != ErrLeaseOver || ticket.Remaining() != 0 || !isClosed(ticket.Done()) {
+		t.Errorf("got %v", err)
+	}
+}
+
+func TestRenewalStopsAtEitherMaximumHold(t *testing.T) {
+	node, client := scripted(t)
+	capped := node.hold(client, renewing)
+	age(capped, longLease/2)
+	node.next('r').renewed(longLease * 9 / 10)
+	awaitRenewed(t, capped)
+	limited := renewing
+	limited.MaxHold = longLease / 4
+	tickets := []*Ticket{capped, node.hold(client, limited)}
+	for _, ticket := range tickets {
+		age(ticket, longLease/2)
+	}
+	// Both would be due within this time.
+	time.Sleep(leaseCheckInterval * 3 / 2)
+	for _, ticket := range tickets {
+		age(ticket, longLease/2)
+		if await(t, ticket.Done()); ticket.Err() != ErrMaxHold {
+			t.Errorf("got %v", ticket.Err())
+		}
+	}
+	for len(node.requests) > 0 {
+		if r := <-node.requests; r.op != 'o' {
+			t.Errorf("got %c", r.op)
+		}
+	}
+}
+
+func TestOnlyARefusedRenewalConfirmsWhatAWatchSays(t *testing.T) {
+	node, client := scripted(t)
+	ticket := node.hold(client, renewing)
+	node.next('o').list(1)
+	node.next('r').renewed(longLease)
+	watch := node.next('o')
+	if ticket.Err() != nil {
+		t.Error("an outdated state ended the lock")
+	}
+	watch.list(2, Holder{Token: 8})
+	node.next('r').refuse(causeEnded)
+	if await(t, ticket.Done()); ticket.Err() != ErrRenewalRefused {
+		t.Errorf("got %v", ticket.Err())
+	}
+}
+
+func TestManyRenewedTicketsNeedFewThreadsAndFewWatches(t *testing.T) {
+	const count = 10_000
+	node, client := scripted(t)
+	watches := make(chan received, count)
+	go func() {
+		for r := range node.requests {
+			switch r.op {
+			case 'a':
+				r.grant(r.owner())
+			case 'r':
+				r.renewed(longLease)
+			case 'o':
+				watches <- r
+			}
+		}
+	}()
+	tickets := make(chan *Ticket, count)
+	for number := 0; number < count; number++ {
+		go func(key string) {
+			ticket, err := client.Acquire(context.Background(), key, renewing)
+			if err != nil {
+				panic(err)
+			}
+			age(ticket, longLease/3)
+			tickets <- ticket
+		}(fmt.Sprint("k", number))
+	}
+	for number := 0; number < count; number++ {
+		awaitRenewed(t, await(t, tickets))
+	}
+	eventually(t, "tickets watch", func() bool { return len(watches) >= ticketWatchesMax })
+	if threads := pprof.Lookup("threadcreate").Count(); threads > 100+2*runtime.GOMAXPROCS(0) || len(watches) > ticketWatchesMax {
+		t.Errorf("%d threads and %d watches were started", threads, len(watches))
+	}
+}

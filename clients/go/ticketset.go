@@ -1,0 +1,205 @@
+package ticketing
+
+import (
+	"context"
+	"fmt"
+	"sort"
+	"sync"
+	"time"
+)
+
+// KeysMax is the maximum number of keys that LockAll takes.
+const KeysMax = 16
+
+// A TicketSet is several locks that are held together. It is lost when any of them is; the others are then no longer
+// renewed. Its methods can be called from any goroutine.
+type TicketSet struct {
+	// lost is closed when a ticket is lost; ended also by a release.
+	lost  chan struct{}
+	ended chan struct{}
+
+	mu sync.Mutex
+	// tickets does not change once LockAll has returned.
+	tickets []*Ticket
+	loss    error
+}
+
+// LockAll acquires all keys, or none. It takes them in order of their bytes under one deadline, so callers that name
+// them in different orders cannot deadlock. It renews the earlier ones while it waits, so more than one key needs
+// protocol level 2. If one of those is lost meanwhile, it fails with the reason of the loss.
+func (c *Client) LockAll(ctx context.Context, keys []string, options Options) (*TicketSet, error) {
+	keys, err := sortedKeys(keys, options)
+	if err != nil {
+		return nil, err
+	}
+	// Close ends this call, and must wait for the releases of the earlier keys.
+	defer c.backend.delayClose()()
+	set := &TicketSet{lost: make(chan struct{}), ended: make(chan struct{})}
+	if err := set.acquire(ctx, c, keys, options); err != nil {
+		// A release that fails is logged, and the lease ends the lock.
+		_, _ = set.Release(ctx)
+		return nil, err
+	}
+	return set, nil
+}
+
+func sortedKeys(keys []string, options Options) ([]string, error) {
+	var sorted []string
+	seen := map[string]bool{}
+	for _, key := range keys {
+		if err := options.check(key); err != nil {
+			return nil, err
+		}
+		if !seen[key] {
+			seen[key] = true
+			sorted = append(sorted, key)
+		}
+	}
+	if len(sorted) < 1 || len(sorted) > KeysMax {
+		return nil, fmt.Errorf("%w: 1 to %d different keys are needed, not %d", ErrInvalidInput, KeysMax, len(sorted))
+	}
+	sort.Strings(sorted)
+	return sorted, nil
+}
+
+func (s *TicketSet) acquire(ctx context.Context, client *Client, keys []string, options Options) error {
+	r := options.request("")
+	if len(keys) > 1 {
+		r.level = 2
+	}
+	untilLost := s.Context(ctx)
+	for index, key := range keys {
+		r.key = key
+		if !time.Now().Before(r.deadline) {
+			// The wait is used up, but the other keys may be free.
+			r.isTry, r.deadline = true, time.Now().Add(tryTimeout)
+		}
+		ticket, err := client.acquire(untilLost, r, options.WorkBudget)
+		if err == nil {
+			if index < len(keys)-1 {
+				ticket.startRenewing(0)
+			}
+			s.add(ticket)
+		}
+		if loss := s.Err(); loss != nil {
+			return loss
+		}
+		if err != nil {
+			return err
+		}
+	}
+	for _, ticket := range s.tickets {
+		if options.Renew {
+			ticket.startRenewing(options.MaxHold)
+		} else {
+			ticket.stopRenewing()
+		}
+	}
+	// An earlier lease may be a third used.
+	if s.Remaining() < options.WorkBudget && (s.Renew(ctx) != nil || s.Remaining() < options.WorkBudget) {
+		return ErrInsufficientLease
+	}
+	return nil
+}
+
+func (s *TicketSet) add(ticket *Ticket) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.tickets = append(s.tickets, ticket)
+	go func() {
+		select {
+		case <-ticket.Done():
+			_ = s.Err()
+		case <-s.ended:
+		}
+	}()
+}
+
+// Tokens returns the fencing token of each key.
+func (s *TicketSet) Tokens() map[string]uint64 {
+	tokens := map[string]uint64{}
+	for _, ticket := range s.tickets {
+		tokens[ticket.Key()] = ticket.Token()
+	}
+	return tokens
+}
+
+// Remaining returns the time for which all locks are surely still held.
+func (s *TicketSet) Remaining() time.Duration {
+	left := Forever
+	for _, ticket := range s.tickets {
+		left = shorter(left, ticket.Remaining())
+	}
+	return left
+}
+
+// Done returns a channel that is closed when any lock is lost. It stays open if the set is released before.
+func (s *TicketSet) Done() <-chan struct{} { return s.lost }
+
+// Err returns nil unless a lock was lost, and then its key and its ticket's Err.
+func (s *TicketSet) Err() error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, ticket := range s.tickets {
+		if loss := ticket.Err(); loss != nil && !isClosed(s.ended) {
+			s.loss = fmt.Errorf("%s: %w", ticket.Key(), loss)
+			close(s.lost)
+			s.end()
+		}
+	}
+	return s.loss
+}
+
+// end needs mu.
+func (s *TicketSet) end() {
+	if isClosed(s.ended) {
+		return
+	}
+	close(s.ended)
+	for _, ticket := range s.tickets {
+		ticket.stopRenewing()
+	}
+}
+
+// Context returns a context that is cancelled when any lock is lost, or the set is released. See Ticket.Context.
+func (s *TicketSet) Context(parent context.Context) context.Context {
+	return contextUntil(parent, s.ended, s.Err)
+}
+
+// Renew renews each lock, and stops at the first error. See Ticket.Renew.
+func (s *TicketSet) Renew(ctx context.Context) error {
+	if loss := s.Err(); loss != nil {
+		return loss
+	}
+	for _, ticket := range s.tickets {
+		if err := ticket.Renew(ctx); err != nil {
+			return fmt.Errorf("%s: %w", ticket.Key(), err)
+		}
+	}
+	return nil
+}
+
+// Release releases all locks, as Ticket.Release does. The outcome is Released only if each was held until then. Further
+// calls return the same outcome.
+func (s *TicketSet) Release(ctx context.Context) (ReleaseOutcome, error) {
+	// An expiry before this moment is a loss.
+	_ = s.Err()
+	s.mu.Lock()
+	s.end()
+	s.mu.Unlock()
+	releases := make([]*pendingRelease, len(s.tickets))
+	for index, ticket := range s.tickets {
+		releases[index], _ = ticket.releaseOnce()
+	}
+	worst := Released
+	for _, release := range releases {
+		outcome, err := release.wait(ctx)
+		if err != nil {
+			return 0, err
+		}
+		if outcome != Released && worst != NotCurrent {
+			worst = outcome
+		}
+	}
+	return worst, nil
+}
