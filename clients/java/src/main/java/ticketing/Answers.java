@@ -21,6 +21,10 @@ final class Answers {
         }
     }
 
+    static boolean hasReason(Throwable failure, TicketingException.Reason reason) {
+        return failure instanceof TicketingException exception && exception.reason() == reason;
+    }
+
     /**
      * Returns a future for users. What depends on it does not run in the thread that has the dispatcher's
      * lock, and completing it changes nothing.

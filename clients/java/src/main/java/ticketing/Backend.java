@@ -1,5 +1,6 @@
 package ticketing;
 
+import java.util.List;
 import java.util.concurrent.CompletableFuture;
 
 /**
@@ -10,12 +11,18 @@ interface Backend {
     /** The time in ns for which a release is tried, reconnects included. */
     long RELEASE_TIMEOUT = 5_000_000_000L;
 
+    /** The server's promise that a grant lasts at least so many ns after {@code sentAt}. */
+    record Renewal(ClockReading sentAt, long lasts) {}
+
+    /** The holders of a key in order of token. No state has version 0. */
+    record Listing(long version, List<Holder> holders) {}
+
     Time time();
 
     /** Asks for a lock. */
     Call.Acquire acquire(Call.AcquireRequest request);
 
-    /** Withdraws an acquire whose caller is gone. If it has a grant already, that is released. */
+    /** Withdraws an acquire whose caller is gone. If it has a grant already, that is ended. */
     void abandon(Call.Acquire call);
 
     /** Releases a grant. This is tried for {@code timeout} ns. */
@@ -24,6 +31,18 @@ interface Backend {
     default CompletableFuture<ReleaseOutcome> release(String key, long token) {
         return release(key, token, RELEASE_TIMEOUT);
     }
+
+    /**
+     * Renews a grant. This is tried for {@code timeout} ns, or until the future is cancelled under the lock. It fails
+     * with the reason {@code BUSY} if the server refuses.
+     */
+    CompletableFuture<Renewal> renew(Grant grant, long timeout);
+
+    /**
+     * Returns the holders of a key once their version is another one, or unchanged after a while. This is tried as
+     * {@link #renew} is. A watch for a ticket fails with {@code TOO_MANY_CALLS} if many others are in progress.
+     */
+    CompletableFuture<Listing> holders(String key, long version, long timeout, boolean isForTicket);
 
     /** Ends the acquires, finishes the releases, and frees all resources. Returns the end of that. */
     CompletableFuture<Void> close();

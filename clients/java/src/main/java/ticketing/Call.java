@@ -1,7 +1,9 @@
 package ticketing;
 
 import java.nio.ByteBuffer;
+import java.util.List;
 import java.util.concurrent.CompletableFuture;
+import java.util.function.ObjLongConsumer;
 
 /**
  * A call on its way from the caller to a connection, perhaps on to another one, and back. It is in the
@@ -17,16 +19,32 @@ abstract sealed class Call {
         this.keyBytes = Frames.keyBytes(key);
     }
 
-    /** What a caller asks for. */
-    record AcquireRequest(
-            String key,
-            int leaseSeconds,
-            /* True for one immediate try. */
-            boolean isImmediate,
-            /* The end of the call in ns, by the clock that ends calls. */
-            long deadline,
-            /* True if another request is made when a connection is lost before the answer came. */
-            boolean asksAgain) {}
+    /** Returns whether it must not be sent to a leader at level 1. */
+    abstract boolean needsLevel2();
+
+    /**
+     * What a caller asks for. {@code deadline} is the end of the call in ns, by the clock that ends calls. {@code
+     * options} has the whole wait, of which the deadline may leave less.
+     */
+    record AcquireRequest(String key, AcquireOptions options, long deadline) {
+        /** The time limit in ns of an immediate try, which the server answers at once. */
+        private static final long IMMEDIATE_TIMEOUT = 5_000_000_000L;
+
+        /** Returns the request of a call that starts now. */
+        static AcquireRequest starting(String key, AcquireOptions options, long now) {
+            long wait = AcquireOptions.wholeSeconds(options.maxWait()) * 1_000_000_000L;
+            return new AcquireRequest(key, options, now + (wait == 0 ? IMMEDIATE_TIMEOUT : wait));
+        }
+
+        int leaseSeconds() {
+            return (int) AcquireOptions.wholeSeconds(options.lease());
+        }
+
+        /** Returns true for one immediate try. */
+        boolean isImmediate() {
+            return options.maxWait().isZero();
+        }
+    }
 
     /** An acquire without an answer. */
     static final class Acquire extends Call {
@@ -51,8 +69,25 @@ abstract sealed class Call {
         /** True if a server that led had the request in its queue before it refused the connection. */
         boolean wasQueued;
 
-        /** True if the request was lost with its connection, and another one was made for the call. */
-        boolean isRepeated;
+        /** True if a request at level 1 was lost with its connection. No later answer tells what became of it. */
+        boolean isLost;
+
+        /** Null until an attempt is sent at level 2. */
+        Claim claim;
+
+        /** True if the newest attempt went under the claim. */
+        boolean isClaimed;
+
+        int attempts;
+
+        /** The attempts under the claim that may hold the key or wait for it: all but those that were refused. */
+        int openAttempts;
+
+        /** How often a busy server refused it. */
+        int refusals;
+
+        /** The newest withdrawal of the claim, or null. */
+        CompletableFuture<?> withdrawal;
 
         Acquire(long owner, AcquireRequest request) {
             super(request.key());
@@ -60,15 +95,86 @@ abstract sealed class Call {
             this.request = request;
         }
 
+        @Override
+        boolean needsLevel2() {
+            return request.options().renew() || request.options().limit() > 1;
+        }
+
+        /** Returns whether the call's wait is longer than the frame that was sent could say. */
+        boolean isPartial() {
+            return !request.isImmediate() && request.deadline() > waitEnd;
+        }
+
         /** Appends its frame. The wait in it is what is left, rounded up to seconds. */
         void put(ByteBuffer out, Session session, long now, ClockReading at) {
             long left = (request.deadline() - now + 999_999_999) / 1_000_000_000;
-            int wait = request.isImmediate() ? 0 : (int) Math.min(255, left);
+            int wait = request.isImmediate() ? 0 : (int) Math.min(Frames.WAIT_SECONDS_MAX, left);
             state = AcquireState.SENT;
             this.session = session;
             sentAt = at;
             waitEnd = now + wait * 1_000_000_000L;
-            Frames.putAcquire(out, wait, request.leaseSeconds(), owner, keyBytes);
+            isClaimed = session.level >= 2;
+            if (isClaimed) {
+                if (claim == null) claim = new Claim();
+                openAttempts++;
+                Frames.putAcquire(out, wait, owner, request, claim, ++attempts);
+            } else {
+                Frames.putAcquire(out, wait, request.leaseSeconds(), owner, keyBytes);
+            }
+        }
+    }
+
+    /** A level-2 request that is safe to repeat on any node. The first answer counts. */
+    static final class Query extends Call {
+        enum Kind {
+            RENEWAL(Reply.Renewed.class),
+            WITHDRAWAL(Reply.Withdrawn.class),
+            WATCH(Reply.Holders.class),
+            /** A watch that a ticket can do without. */
+            TICKET_WATCH(Reply.Holders.class);
+
+            /** The type of its answer, unless that is a refusal. */
+            final Class<? extends Reply.Answer> answerType;
+
+            Kind(Class<? extends Reply.Answer> answerType) {
+                this.answerType = answerType;
+            }
+
+            boolean isWatch() {
+                return answerType == Reply.Holders.class;
+            }
+        }
+
+        /** An answer to the frame that was sent at {@code sentAt}, with the holders that followed it. */
+        record Result(Reply.Answer answer, ClockReading sentAt, List<Holder> holders) {}
+
+        final Kind kind;
+
+        /** The ns after which a connection that has not answered it is closed. */
+        final long patience;
+
+        /** Appends its frame with an owner. */
+        final ObjLongConsumer<ByteBuffer> frame;
+
+        final CompletableFuture<Result> answer = new CompletableFuture<>();
+
+        /** The connection that has it. */
+        Session session;
+
+        Query(Kind kind, String key, long patience, ObjLongConsumer<ByteBuffer> frame) {
+            super(key);
+            this.kind = kind;
+            this.patience = patience;
+            this.frame = frame;
+        }
+
+        boolean isWithdrawal() {
+            return kind == Kind.WITHDRAWAL;
+        }
+
+        @Override
+        boolean needsLevel2() {
+            return true;
         }
     }
 
@@ -88,6 +194,11 @@ abstract sealed class Call {
         Release(String key, long token) {
             super(key);
             this.token = token;
+        }
+
+        @Override
+        boolean needsLevel2() {
+            return false;
         }
     }
 }

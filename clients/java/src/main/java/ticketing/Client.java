@@ -2,8 +2,10 @@ package ticketing;
 
 import java.nio.charset.StandardCharsets;
 import java.time.Duration;
+import java.util.Collection;
 import java.util.List;
 import java.util.Map;
+import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.TimeUnit;
@@ -13,16 +15,13 @@ import javax.net.ssl.SSLContext;
  * A client of one server or cluster, with one connection to each node. Any number of threads can use it.
  *
  * <p>A call gets one deadline here. The dispatcher passes it to the connection of the node that leads, or
- * queues it until there is one. An acquire is sent a second time only after a definitive refusal. If an
- * outcome is unknown, the client says so and does not guess. A grant that comes when no caller waits for it
- * is given back.
+ * queues it until there is one. An acquire is sent a second time only after a definitive refusal, or if its
+ * options ask for that. If an outcome is unknown, the client says so and does not guess. A call that ends without a
+ * ticket is withdrawn.
  *
  * <p>It logs to the {@link System.Logger} named {@code ticketing}.
  */
 public sealed class Client implements Locker, AutoCloseable permits MemoryClient {
-    /** The time limit of an immediate try, which the server answers at once. */
-    private static final Duration IMMEDIATE_TIMEOUT = Duration.ofSeconds(5);
-
     private final Backend backend;
 
     /** The settings of a client that is to be built. */
@@ -108,37 +107,49 @@ public sealed class Client implements Locker, AutoCloseable permits MemoryClient
 
     @Override
     public Ticket acquire(String key, AcquireOptions options) throws InterruptedException {
-        if (Thread.interrupted()) throw new InterruptedException();
-        Call.Acquire call = backend.acquire(request(key, options));
-        try {
-            return ticket(Answers.await(call.answer), options);
-        } catch (InterruptedException interrupted) {
-            backend.abandon(call);
-            throw interrupted;
-        }
+        return Pending.await(backend, () -> ticket(key, options));
     }
 
     @Override
     public CompletableFuture<Ticket> acquireAsync(String key, AcquireOptions options) {
-        Call.Acquire call = backend.acquire(request(key, options));
-        CompletableFuture<Ticket> result = new CompletableFuture<>();
-        result.whenComplete(
-                (ticket, failure) -> {
-                    // The user cancelled it, or gave it a time limit. Otherwise the call has ended, and at
-                    // worst its grant is released twice.
-                    if (failure != null) backend.abandon(call);
-                });
-        call.answer.whenCompleteAsync(
-                (grant, failure) -> {
-                    if (result.isDone()) return;
-                    try {
-                        result.complete(ticket(Answers.await(call.answer), options));
-                    } catch (TicketingException | InterruptedException exception) {
-                        result.completeExceptionally(exception);
-                    }
-                },
-                Threads.ANSWERS);
-        return result;
+        return Pending.async(backend, () -> ticket(key, options));
+    }
+
+    @Override
+    public TicketSet lockAll(Collection<String> keys, AcquireOptions options) throws InterruptedException {
+        List<String> sorted = SetAcquisition.sorted(keys);
+        return Pending.await(backend, () -> new SetAcquisition(backend, sorted, options));
+    }
+
+    @Override
+    public CompletableFuture<TicketSet> lockAllAsync(Collection<String> keys, AcquireOptions options) {
+        List<String> sorted = SetAcquisition.sorted(keys);
+        return Pending.async(backend, () -> new SetAcquisition(backend, sorted, options));
+    }
+
+    @Override
+    public Leadership elect(String key, String label, Duration lease) throws InterruptedException {
+        return Pending.await(backend, () -> new Candidacy(backend, key, label, lease));
+    }
+
+    @Override
+    public CompletableFuture<Leadership> electAsync(String key, String label, Duration lease) {
+        return Pending.async(backend, () -> new Candidacy(backend, key, label, lease));
+    }
+
+    @Override
+    public List<Holder> holders(String key) throws InterruptedException {
+        return Answers.await(backend.holders(key, 0, Backend.RELEASE_TIMEOUT, false)).holders();
+    }
+
+    @Override
+    public Watch<List<Holder>> watch(String key) {
+        return new Watch<>(backend, key, holders -> holders);
+    }
+
+    @Override
+    public Watch<Optional<Holder>> watchLeader(String key) {
+        return new Watch<>(backend, key, holders -> holders.stream().findFirst());
     }
 
     @Override
@@ -151,7 +162,7 @@ public sealed class Client implements Locker, AutoCloseable permits MemoryClient
                 done = work.run(ticket);
             } catch (Throwable failure) {
                 if (!watch.end()) throw failure;
-                TicketingException over = new TicketingException(TicketingException.Reason.LEASE_OVER);
+                TicketingException over = ticket.lossException();
                 over.addSuppressed(failure);
                 throw over;
             }
@@ -179,8 +190,8 @@ public sealed class Client implements Locker, AutoCloseable permits MemoryClient
     }
 
     /**
-     * Ends the acquires, finishes the releases and closes the connections. This takes at most 5 s. Locks that
-     * are still held end with their leases.
+     * Ends the acquires, finishes the releases and withdrawals, and closes the connections. This takes at most 5 s.
+     * Locks that are still held are no longer renewed, and end with their leases.
      */
     @Override
     public void close() {
@@ -194,20 +205,7 @@ public sealed class Client implements Locker, AutoCloseable permits MemoryClient
         }
     }
 
-    /** Makes a ticket of a grant, or gives it back if too little is left of it. */
-    private Ticket ticket(Grant grant, AcquireOptions options) {
-        Ticket ticket = new Ticket(grant, backend);
-        Duration remaining = ticket.remaining();
-        if (!remaining.isZero() && remaining.compareTo(options.workBudget()) >= 0) return ticket;
-        ticket.close();
-        throw new TicketingException(TicketingException.Reason.INSUFFICIENT_LEASE);
-    }
-
-    private Call.AcquireRequest request(String key, AcquireOptions options) {
-        long wait = AcquireOptions.wholeSeconds(options.maxWait());
-        Duration timeout = wait == 0 ? IMMEDIATE_TIMEOUT : Duration.ofSeconds(wait);
-        int lease = (int) AcquireOptions.wholeSeconds(options.lease());
-        long deadline = backend.time().now() + timeout.toNanos();
-        return new Call.AcquireRequest(key, lease, wait == 0, deadline, options.askAgain());
+    private Acquisition ticket(String key, AcquireOptions options) {
+        return new Acquisition(backend, Call.AcquireRequest.starting(key, options, backend.time().now()));
     }
 }

@@ -15,6 +15,10 @@ record ClockReading(long awake, long always) {
         return alwaysSince > awakeSince + PRECISION ? alwaysSince + PRECISION : awakeSince;
     }
 
+    ClockReading plus(long duration) {
+        return new ClockReading(awake + duration, always + duration);
+    }
+
     boolean isAfter(ClockReading other) {
         return awake > other.awake;
     }

@@ -1,5 +1,6 @@
 package ticketing;
 
+import java.nio.ByteBuffer;
 import java.util.ArrayList;
 import java.util.Collection;
 import java.util.HashSet;
@@ -9,6 +10,8 @@ import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 import java.util.function.Function;
 import java.util.function.IntConsumer;
+import java.util.function.ObjLongConsumer;
+import java.util.stream.Stream;
 
 /**
  * Gives each call to the connection of the node that leads, or queues it until there is one.
@@ -16,22 +19,16 @@ import java.util.function.IntConsumer;
  * <p>It is the one thing that callers and connections share. Its lock is held for a few steps on plain
  * data, and never while a thread waits for anything else.
  *
- * <p>A call is in one place: in the queue, or with one connection. A release is the exception: when another
- * node leads, it is tried there too, and the first answer counts. However often a token is released, that
- * ends at most one grant.
+ * <p>A call is in one place: in the queue, or with one connection. Releases and queries are the exception: when
+ * another node leads, they are tried there too, and the first answer counts. However often a token is released, that
+ * ends at most one grant. {@link Acquires} decides what becomes of an acquire.
  */
 final class Dispatcher implements Backend, Session.Events {
-    /** The most acquires that can be under way. Servers take fewer of all their clients together. */
-    private static final int ACQUIRES_MAX = 16_384;
-
     /** The most releases that can be under way: as many as the locks that a cluster can hold. */
     private static final int RELEASES_MAX = 65_536;
 
-    /** The longest round trip for which a caller waits after its deadline. */
-    private static final long ROUND_TRIP_MAX = 500_000_000L;
-
-    /** The time that a server has to answer a request without a caller, after the request's wait. */
-    private static final long LATE_ANSWER_TIMEOUT = 1_500_000_000L;
+    /** The seconds for which a server keeps a watch on a key that does not change. */
+    private static final int WATCH_WAIT_SECONDS = 30;
 
     /** The longest time that closing takes. */
     private static final long CLOSE_TIMEOUT = 5_000_000_000L;
@@ -43,12 +40,19 @@ final class Dispatcher implements Backend, Session.Events {
     /** The calls that no connection has, in the order of their arrival. */
     private Set<Call> queue = new LinkedHashSet<>();
 
-    private final Set<Call.Acquire> acquires = new HashSet<>();
+    /** The same for renewals, which no other call may delay. */
+    private final Set<Call> renewals = new LinkedHashSet<>();
+
+    private final Acquires acquires;
+    private final Set<Call.Query> queries = new HashSet<>();
     private final Set<Call.Release> releases = new HashSet<>();
     private final CompletableFuture<Void> closed = new CompletableFuture<>();
     private long nextOwner = 1;
     private Time.Timer routeTimer;
     private boolean isClosing;
+
+    /** True once closing has ended the calls, and so started the releases that they cause. */
+    private boolean isDraining;
 
     /**
      * {@code time} is made with this dispatcher's lock, which is the dispatcher itself. {@code dialNow} is
@@ -58,6 +62,7 @@ final class Dispatcher implements Backend, Session.Events {
         this.time = time.apply(this);
         this.routes = new Routes<>(addresses, followedMax, this::superseded);
         this.dialNow = dialNow;
+        this.acquires = new Acquires(this, this.time);
     }
 
     @Override
@@ -67,28 +72,69 @@ final class Dispatcher implements Backend, Session.Events {
 
     @Override
     public synchronized Call.Acquire acquire(Call.AcquireRequest request) {
-        Call.Acquire call = new Call.Acquire(nextOwner++, request);
-        if (isClosing) {
-            call.answer.completeExceptionally(new TicketingException(TicketingException.Reason.CLOSED));
-        } else if (acquires.size() >= ACQUIRES_MAX) {
-            call.answer.completeExceptionally(
-                    new TicketingException(TicketingException.Reason.TOO_MANY_CALLS));
-        } else {
-            acquires.add(call);
-            setDeadline(call, request.deadline() - time.now());
-            submit(call);
-        }
-        return call;
+        return acquires.start(request);
     }
 
     @Override
     public synchronized void abandon(Call.Acquire call) {
-        if (acquires.contains(call)) {
-            happen(call, AcquireState.Event.ABANDONED, null);
-        } else if (!call.answer.isCompletedExceptionally()) {
-            Grant grant = call.answer.join();
-            giveBack(grant.key(), grant.token());
+        acquires.abandon(call);
+    }
+
+    @Override
+    public synchronized CompletableFuture<Renewal> renew(Grant grant, long timeout) {
+        if (grant.claim() == null) return CompletableFuture.failedFuture(new UnsupportedException());
+        byte[] key = Frames.keyBytes(grant.key());
+        ObjLongConsumer<ByteBuffer> frame =
+                (out, owner) -> Frames.putRenew(out, grant.leaseSeconds(), owner, grant.token(), grant.claim(), key);
+        return ask(
+                new Call.Query(Call.Query.Kind.RENEWAL, grant.key(), grant.lease() / 3, frame),
+                timeout,
+                result -> new Renewal(result.sentAt(), ((Reply.Renewed) result.answer()).leaseMs() * 1_000_000));
+    }
+
+    @Override
+    public synchronized CompletableFuture<Listing> holders(
+            String key, long version, long timeout, boolean isForTicket) {
+        byte[] keyBytes = Frames.keyBytes(key);
+        int wait = version == 0 ? 0 : WATCH_WAIT_SECONDS;
+        Call.Query.Kind kind = isForTicket ? Call.Query.Kind.TICKET_WATCH : Call.Query.Kind.WATCH;
+        long patience = wait * 1_000_000_000L + Session.RELEASE_ANSWER_TIMEOUT;
+        ObjLongConsumer<ByteBuffer> frame = (out, owner) -> Frames.putWatch(out, wait, owner, version, keyBytes);
+        return ask(
+                new Call.Query(kind, key, patience, frame),
+                timeout,
+                result -> new Listing(((Reply.Holders) result.answer()).version(), List.copyOf(result.holders())));
+    }
+
+    /** Ends whatever the claim of a call holds or waits for. If that fails, a grant ends with its lease. */
+    CompletableFuture<?> withdraw(Call.Acquire call) {
+        ObjLongConsumer<ByteBuffer> frame = (out, owner) -> Frames.putWithdraw(out, owner, call.claim, call.keyBytes);
+        Call.Query query = new Call.Query(Call.Query.Kind.WITHDRAWAL, call.key, Session.RELEASE_ANSWER_TIMEOUT, frame);
+        return ask(query, RELEASE_TIMEOUT, result -> result)
+                .whenComplete(
+                        (result, failure) -> {
+                            if (failure != null) warn("withdrawing a request for " + call.key, failure);
+                        });
+    }
+
+    /** Starts a query. Cancelling the future that this returns ends it. */
+    private <T> CompletableFuture<T> ask(Call.Query query, long timeout, Function<Call.Query.Result, T> convert) {
+        if (closed.isDone() || isClosing && !query.isWithdrawal()) {
+            return CompletableFuture.failedFuture(new TicketingException(TicketingException.Reason.CLOSED));
         }
+        CompletableFuture<T> converted = new CompletableFuture<>();
+        queries.add(query);
+        query.timer = time.after(timeout, () -> fail(query, unserved()));
+        query.answer.whenComplete(
+                (result, failure) -> {
+                    queries.remove(query);
+                    end(query);
+                    if (failure == null) converted.complete(convert.apply(result));
+                    else converted.completeExceptionally(failure);
+                });
+        converted.whenComplete((value, failure) -> query.answer.cancel(false));
+        submit(query);
+        return converted;
     }
 
     @Override
@@ -112,12 +158,14 @@ final class Dispatcher implements Backend, Session.Events {
         release(key, token);
     }
 
-    /** Returns the end of the releases that are in progress. It has no failure. */
+    /** Returns the end of the releases and withdrawals that are in progress. It has no failure. */
     synchronized CompletableFuture<?> releasesEnded() {
         // A ready check is a release of token 0, with a timeout of any length.
-        CompletableFuture<?>[] answers =
-                releases.stream().filter(call -> call.token != 0).map(call -> call.answer).toArray(CompletableFuture[]::new);
-        return CompletableFuture.allOf(answers).exceptionally(failure -> null);
+        Stream<CompletableFuture<?>> answers =
+                Stream.concat(
+                        releases.stream().filter(call -> call.token != 0).map(call -> call.answer),
+                        queries.stream().filter(Call.Query::isWithdrawal).map(call -> call.answer));
+        return CompletableFuture.allOf(answers.toArray(CompletableFuture[]::new)).exceptionally(failure -> null);
     }
 
     /** Runs {@code step} under the lock when the last call has ended. */
@@ -138,13 +186,11 @@ final class Dispatcher implements Backend, Session.Events {
     public synchronized CompletableFuture<Void> close() {
         if (!isClosing) {
             isClosing = true;
-            for (Call.Acquire call : List.copyOf(acquires)) {
-                if (call.state == AcquireState.UNSENT) {
-                    fail(call, new TicketingException(TicketingException.Reason.CLOSED));
-                } else {
-                    happen(call, AcquireState.Event.ABANDONED, null);
-                }
+            acquires.close();
+            for (Call.Query query : List.copyOf(queries)) {
+                if (!query.isWithdrawal()) fail(query, new TicketingException(TicketingException.Reason.CLOSED));
             }
+            isDraining = true;
             time.after(CLOSE_TIMEOUT, this::endAll);
             endIfIdle();
         }
@@ -153,7 +199,7 @@ final class Dispatcher implements Backend, Session.Events {
 
     /** The node at {@code index} is connected. */
     synchronized Session connected(int index, Link link, long roundTrip) {
-        Session session = new Session(index, roundTrip, link, time, this);
+        Session session = new Session(index, roundTrip, link, time, this, acquires);
         routes.connected(index, session, time.now());
         sendQueued();
         if (closed.isDone()) session.end(new DisconnectReason(DisconnectReason.Kind.CLOSED));
@@ -167,20 +213,20 @@ final class Dispatcher implements Backend, Session.Events {
     }
 
     @Override
-    public void granted(Call.Acquire call, Grant grant) {
-        if (call.state.after(AcquireState.Event.GRANTED) == AcquireState.Action.DELIVER) {
-            end(call);
-            call.answer.complete(grant);
-        } else {
-            // First, so that a client that is being closed waits for it.
-            giveBack(grant.key(), grant.token());
-            fail(call, new TicketingException(TicketingException.Reason.INDETERMINATE));
-        }
+    public long nextOwner() {
+        return nextOwner++;
     }
 
     @Override
-    public void notGranted(Call.Acquire call, AcquireState.Event answer) {
-        happen(call, answer, null);
+    public void fail(Call call, TicketingException failure) {
+        if (call instanceof Call.Acquire acquire) acquires.fail(acquire, failure);
+        if (call instanceof Call.Release release) failRelease(release, failure);
+        if (call instanceof Call.Query query) query.answer.completeExceptionally(failure);
+    }
+
+    @Override
+    public void suspected() {
+        routes.hurry();
     }
 
     @Override
@@ -226,20 +272,8 @@ final class Dispatcher implements Backend, Session.Events {
     @Override
     public void ended(Session session, DisconnectReason reason) {
         routes.disconnected(session.index, reason, time.now());
-        AcquireState.Event event = reason.event();
-        List<Call> rerouted = new ArrayList<>();
-        for (Call.Acquire call : session.acquires()) {
-            call.wasQueued |= session.hasAnsweredSince(call.sentAt);
-            if (event == AcquireState.Event.SESSION_LOST && canAskAgain(call)) {
-                call.isRepeated = true;
-                call.owner = nextOwner++;
-            } else if (call.state.after(event) != AcquireState.Action.REROUTE) {
-                happen(call, event, reason.detail());
-                continue;
-            }
-            call.state = AcquireState.UNSENT;
-            rerouted.add(call);
-        }
+        List<Call> rerouted = new ArrayList<>(acquires.sessionEnded(session, reason));
+        rerouted.addAll(session.queries.takeBack());
         // A server that refuses the auth token has read nothing behind it, and one that does not lead has
         // done nothing.
         DisconnectReason.Kind kind = reason.kind();
@@ -250,16 +284,23 @@ final class Dispatcher implements Backend, Session.Events {
         sendQueued();
     }
 
-    /** Another node leads. The acquires stay, as the former leader may have granted them. */
+    /** Another node leads. */
     private void superseded(Session former) {
+        queueFirst(acquires.superseded(former));
+        queueFirst(former.queries.takeBack());
         queueFirst(takeReleases(former, true));
     }
 
     /** Puts calls that a connection had before those in the queue, which are newer. */
     private void queueFirst(Collection<? extends Call> calls) {
         Set<Call> former = queue;
-        queue = new LinkedHashSet<>(calls);
+        queue = new LinkedHashSet<>();
+        for (Call call : calls) queueOf(call).add(call);
         queue.addAll(former);
+    }
+
+    private Set<Call> queueOf(Call call) {
+        return call instanceof Call.Query query && query.kind == Call.Query.Kind.RENEWAL ? renewals : queue;
     }
 
     /** Returns the releases that a connection has, to be tried elsewhere. */
@@ -275,27 +316,31 @@ final class Dispatcher implements Backend, Session.Events {
         return calls;
     }
 
-    private boolean canAskAgain(Call.Acquire call) {
-        boolean hasTime = call.state == AcquireState.SENT && time.now() < call.request.deadline();
-        return call.request.asksAgain() && hasTime && !isClosing;
+    void submit(Call call) {
+        queueOf(call).add(call);
+        sendQueued();
     }
 
-    private void submit(Call call) {
-        queue.add(call);
-        sendQueued();
+    /** Returns the exception of a call whose time is over before a leader answered. */
+    TicketingException unserved() {
+        return routes.unserved();
     }
 
     /** Gives the queued calls to the node that leads, if there is one and it takes them. */
     private void sendQueued() {
-        if (queue.isEmpty()) return;
+        if (queue.isEmpty() && renewals.isEmpty()) return;
         Routes.Route<Session> route = routes.choose(time.now());
         if (route.session() != null) {
+            route.session().write(renewals);
             route.session().write(queue);
         } else if (route.failure() != null) {
-            for (Call call : List.copyOf(queue)) {
-                if (call instanceof Call.Acquire acquire) fail(acquire, route.failure().unsentException());
-                if (call instanceof Call.Release release) fail(release, route.failure().unsentException());
-            }
+            // A call that fails may queue another one, which must not fail these again.
+            List<Call> failed = new ArrayList<>(renewals);
+            failed.addAll(queue);
+            // The malformed frame that ended a call must not end its withdrawal too. The next connection may work.
+            failed.removeIf(call -> call instanceof Call.Query query && query.isWithdrawal());
+            for (Call call : failed) queueOf(call).remove(call);
+            for (Call call : failed) fail(call, route.failure().unsentException());
         } else {
             if (routeTimer != null) routeTimer.cancel();
             routeTimer = null;
@@ -312,66 +357,7 @@ final class Dispatcher implements Backend, Session.Events {
         if (index >= 0) dialNow.accept(index);
     }
 
-    /** Changes an acquire after an event that brings no grant. {@code detail} may be null. */
-    private void happen(Call.Acquire call, AcquireState.Event event, String detail) {
-        switch (call.state.after(event)) {
-            case FAIL_TIMEOUT -> fail(call, new TicketingException(TicketingException.Reason.TIMEOUT));
-            case FAIL_BUSY -> fail(call, new TicketingException(TicketingException.Reason.BUSY));
-            case FAIL_AUTH -> fail(call, new TicketingException(TicketingException.Reason.AUTH));
-            case FAIL_INDETERMINATE ->
-                    fail(call, new TicketingException(TicketingException.Reason.INDETERMINATE, detail));
-            case FAIL_UNSERVED -> fail(call, routes.unserved());
-            case FORGET -> {
-                end(call);
-                call.answer.cancel(false);
-            }
-            case AWAIT_REFUSAL -> {
-                call.state = AcquireState.LATE;
-                setDeadline(call, Math.min(call.session.roundTrip, ROUND_TRIP_MAX));
-            }
-            case CANCEL -> {
-                call.state = AcquireState.CANCELLED;
-                call.answer.completeExceptionally(
-                        new TicketingException(TicketingException.Reason.INDETERMINATE));
-                // A server's wait for the lock ends by itself. Closing does not take that long.
-                long wait = isClosing ? 0 : Math.max(0, call.waitEnd - time.now());
-                setDeadline(call, wait + LATE_ANSWER_TIMEOUT);
-            }
-            case CLOSE_SESSION ->
-                    call.session.end(new DisconnectReason(DisconnectReason.Kind.LOST, "no answer in time"));
-            case DELIVER, GIVE_BACK, REROUTE ->
-                    throw new IllegalStateException(event + " is handled where it comes from");
-        }
-    }
-
-    private void setDeadline(Call.Acquire call, long delay) {
-        if (call.timer != null) call.timer.cancel();
-        call.timer = time.after(Math.max(0, delay), () -> deadlinePassed(call));
-    }
-
-    private void deadlinePassed(Call.Acquire call) {
-        // The wait in the frame was rounded up, so the server may owe its answer only later.
-        long owedIn = call.state == AcquireState.SENT ? call.waitEnd - time.now() : 0;
-        if (owedIn > 0) setDeadline(call, owedIn);
-        else happen(call, AcquireState.Event.DEADLINE, null);
-    }
-
-    private void fail(Call.Acquire call, TicketingException exception) {
-        end(call);
-        TicketingException.Reason reason = exception.reason();
-        boolean isUnserved =
-                reason == TicketingException.Reason.NO_LEADER
-                        || reason == TicketingException.Reason.NOT_CONNECTED;
-        TicketingException told = exception;
-        // No answer to a repeated request tells what became of the lost one.
-        if (call.isRepeated) told = new TicketingException(TicketingException.Reason.INDETERMINATE);
-        else if (isUnserved && call.wasQueued) {
-            told = new TicketingException(TicketingException.Reason.TIMEOUT);
-        }
-        call.answer.completeExceptionally(told);
-    }
-
-    private void fail(Call.Release call, TicketingException exception) {
+    private void failRelease(Call.Release call, TicketingException exception) {
         // Token 0 changes nothing, so its outcome is never unknown.
         boolean isUnknown = call.token != 0 && (call.wasTried || call.session != null);
         TicketingException failure =
@@ -379,15 +365,13 @@ final class Dispatcher implements Backend, Session.Events {
         end(call);
         call.answer.completeExceptionally(failure);
         if (call.token == 0) return;
-        String release = "releasing " + call.key + " with token " + Long.toUnsignedString(call.token);
-        String message = release + " failed; its lease will end it: " + failure.getMessage();
-        // A log handler may wait, which nothing may do under the lock.
-        Threads.ANSWERS.execute(() -> Connections.LOG.log(System.Logger.Level.WARNING, message));
+        warn("releasing " + call.key + " with token " + Long.toUnsignedString(call.token), failure);
     }
 
-    private void end(Call.Acquire call) {
-        acquires.remove(call);
-        end((Call) call);
+    private static void warn(String action, Throwable failure) {
+        String message = action + " failed; its lease will end it: " + failure.getMessage();
+        // A log handler may wait, which nothing may do under the lock.
+        Threads.ANSWERS.execute(() -> Connections.LOG.log(System.Logger.Level.WARNING, message));
     }
 
     private void end(Call.Release call) {
@@ -395,21 +379,22 @@ final class Dispatcher implements Backend, Session.Events {
         end((Call) call);
     }
 
-    private void end(Call call) {
+    /** Forgets a call that has ended. */
+    void end(Call call) {
         call.timer.cancel();
-        queue.remove(call);
+        queueOf(call).remove(call);
         endIfIdle();
     }
 
     private void endIfIdle() {
-        if (isClosing && acquires.isEmpty() && releases.isEmpty()) endAll();
+        if (isDraining && acquires.isEmpty() && releases.isEmpty() && queries.isEmpty()) endAll();
     }
 
     /** Ends all calls and connections. */
     private void endAll() {
         if (!closed.complete(null)) return;
         if (routeTimer != null) routeTimer.cancel();
-        for (Call.Release call : List.copyOf(releases)) {
+        for (Call call : Stream.concat(releases.stream(), queries.stream()).toList()) {
             fail(call, new TicketingException(TicketingException.Reason.CLOSED));
         }
         for (Session session : routes.sessions()) {

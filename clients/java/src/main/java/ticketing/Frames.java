@@ -15,6 +15,16 @@ final class Frames {
     /** The longest frame in bytes, without its newline. */
     static final int FRAME_BYTES_MAX = 192;
 
+    /** The same for an op of level 2. */
+    static final int LEVEL_2_FRAME_BYTES_MAX = 512;
+
+    static final int LABEL_BYTES_MAX = 128;
+    static final int WAIT_SECONDS_MAX = 255;
+    static final int HOLDERS_MAX = 1024;
+
+    /** The key of the release that asks a node for its level. */
+    static final String HELLO_KEY = "\0level2";
+
     private static final byte NEWLINE = '\n';
 
     private Frames() {}
@@ -38,15 +48,29 @@ final class Frames {
         if (key.chars().anyMatch(c -> c == ' ' || c == '\n' || c == '\r')) {
             throw new IllegalArgumentException("a key must not contain a space or a line end");
         }
+        return encode("key", key, 1, KEY_BYTES_MAX);
+    }
+
+    /**
+     * Returns the bytes of a label.
+     *
+     * @throws IllegalArgumentException if it is none
+     */
+    static byte[] labelBytes(String label) {
+        if (label.indexOf('\n') >= 0) throw new IllegalArgumentException("a label must not contain a newline");
+        return encode("label", label, 0, LABEL_BYTES_MAX);
+    }
+
+    private static byte[] encode(String what, String text, int min, int max) {
         ByteBuffer encoded;
         try {
-            encoded = StandardCharsets.UTF_8.newEncoder().encode(CharBuffer.wrap(key));
+            encoded = StandardCharsets.UTF_8.newEncoder().encode(CharBuffer.wrap(text));
         } catch (CharacterCodingException halfCharacter) {
-            throw new IllegalArgumentException("a key must be well-formed text", halfCharacter);
+            throw new IllegalArgumentException("a " + what + " must be well-formed text", halfCharacter);
         }
-        if (encoded.remaining() < 1 || encoded.remaining() > KEY_BYTES_MAX) {
+        if (encoded.remaining() < min || encoded.remaining() > max) {
             throw new IllegalArgumentException(
-                    "a key has 1 to " + KEY_BYTES_MAX + " bytes, not " + encoded.remaining());
+                    "a " + what + " has " + min + " to " + max + " bytes, not " + encoded.remaining());
         }
         byte[] bytes = new byte[encoded.remaining()];
         encoded.get(bytes);
@@ -63,6 +87,29 @@ final class Frames {
         out.put((byte) 'R').putLong(token).put(key).put(NEWLINE);
     }
 
+    /** Appends the frame that asks for a lock under a claim. */
+    static void putAcquire(
+            ByteBuffer out, int wait, long owner, Call.AcquireRequest request, Claim claim, int attempt) {
+        out.put((byte) 'a').put((byte) wait).put((byte) request.leaseSeconds()).putLong(owner);
+        claim.put(out.putShort((short) request.options().limit())).putInt(attempt).put(keyBytes(request.key()));
+        String label = request.options().label();
+        if (!label.isEmpty()) out.put((byte) ' ').put(labelBytes(label));
+        out.put(NEWLINE);
+    }
+
+    static void putRenew(ByteBuffer out, int lease, long owner, long token, Claim claim, byte[] key) {
+        claim.put(out.put((byte) 'r').put((byte) lease).putLong(owner).putLong(token)).put(key).put(NEWLINE);
+    }
+
+    /** Appends a withdrawal with token 0, which ends whatever the claim holds or waits for. */
+    static void putWithdraw(ByteBuffer out, long owner, Claim claim, byte[] key) {
+        claim.put(out.put((byte) 'w').putLong(owner).putLong(0)).put(key).put(NEWLINE);
+    }
+
+    static void putWatch(ByteBuffer out, int wait, long owner, long version, byte[] key) {
+        out.put((byte) 'o').put((byte) wait).putLong(owner).putLong(version).put(key).put(NEWLINE);
+    }
+
     /** Takes the next frame out of {@code in}. Returns null if it is not complete; then it stays there. */
     static Reply take(ByteBuffer in) throws MalformedFrameException {
         while (in.hasRemaining() && in.get(in.position()) == NEWLINE) in.get(); // A keep-alive.
@@ -71,8 +118,9 @@ final class Frames {
         char op = (char) (in.get(start) & 0xff);
         int body = start + 1 + headerBytes(op);
         int end = body;
-        while (end < in.limit() && in.get(end) != NEWLINE && end - start <= FRAME_BYTES_MAX) end++;
-        if (end - start > FRAME_BYTES_MAX) throw new MalformedFrameException("a frame is too long");
+        int max = op == 'H' || Character.isLowerCase(op) ? LEVEL_2_FRAME_BYTES_MAX : FRAME_BYTES_MAX;
+        while (end < in.limit() && in.get(end) != NEWLINE && end - start <= max) end++;
+        if (end - start > max) throw new MalformedFrameException("a frame is too long");
         if (end >= in.limit()) return null;
         in.position(end + 1);
         return parse(op, in, start + 1, text(in, body, end));
@@ -81,7 +129,12 @@ final class Frames {
     private static int headerBytes(char op) throws MalformedFrameException {
         return switch (op) {
             case 'A' -> 16;
-            case 'T', 'B', 'R', 'N' -> 8;
+            case 'T', 'B', 'R', 'N', 'e' -> 8;
+            case 'H' -> 1;
+            case 'g' -> 20;
+            case 'b', 'd' -> 9;
+            case 'k' -> 12;
+            case 'h' -> 18;
             case 'M', 'L', 'E' -> 0;
             default -> throw new MalformedFrameException("unknown op " + (int) op);
         };
@@ -93,17 +146,32 @@ final class Frames {
                 switch (op) {
                     case 'M', 'L' -> !body.isEmpty();
                     case 'E' -> !body.isEmpty() && body.chars().allMatch(c -> c >= ' ' && c <= '~');
-                    default -> isKey(body) && (op != 'A' || in.getLong(header) != 0);
+                    case 'H' -> body.isEmpty();
+                    case 'e' -> body.getBytes(StandardCharsets.UTF_8).length <= LABEL_BYTES_MAX;
+                    case 'h' -> isKey(body) && in.getChar(header + 16) <= HOLDERS_MAX;
+                    case 'A', 'g' -> isKey(body) && in.getLong(header) != 0;
+                    default -> isKey(body);
                 };
         if (!isValid) throw new MalformedFrameException("an invalid frame " + op);
         return switch (op) {
-            case 'A' -> new Reply.Granted(in.getLong(header), in.getLong(header + 8), body);
+            case 'A' -> new Reply.Granted(in.getLong(header), in.getLong(header + 8), body, 0);
+            case 'g' -> new Reply.Granted(in.getLong(header), in.getLong(header + 8), body, unsigned(in, header + 16));
+            case 'H' -> new Reply.Level(in.get(header) & 0xff);
+            case 'b' -> new Reply.Denied(in.getLong(header), Cause.of(in.get(header + 8)), body);
+            case 'k' -> new Reply.Renewed(in.getLong(header), unsigned(in, header + 8), body);
+            case 'd' -> new Reply.Withdrawn(in.getLong(header), body);
+            case 'h' -> new Reply.Holders(in.getLong(header), in.getLong(header + 8), in.getChar(header + 16), body);
+            case 'e' -> new Reply.Listed(new Holder(in.getLong(header), body));
             case 'T', 'B' -> new Reply.NotGranted(op == 'B', in.getLong(header), body);
             case 'R', 'N' -> new Reply.Released(op == 'R', in.getLong(header), body);
             case 'M' -> new Reply.Moved(body);
             case 'L' -> new Reply.Leader(body);
             default -> new Reply.Refused(body);
         };
+    }
+
+    private static long unsigned(ByteBuffer in, int at) {
+        return Integer.toUnsignedLong(in.getInt(at));
     }
 
     private static boolean isKey(String body) {

@@ -1,10 +1,12 @@
 package ticketing;
 
 import java.time.Duration;
+import java.util.Collection;
+import java.util.List;
 import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
 
-/** Takes and releases locks. {@link Client} is one, and {@link MemoryClient} is one for tests. */
+/** Takes, releases and observes locks. {@link Client} is one, and {@link MemoryClient} is one for tests. */
 public interface Locker {
     /** The work that is done under a lock. */
     @FunctionalInterface
@@ -51,7 +53,7 @@ public interface Locker {
     /**
      * Does {@code work} under the lock {@code key}, and releases it. The work may release the ticket early.
      *
-     * <p>When the lease is over, the thread is interrupted, and the call ends with {@link
+     * <p>When the lock is lost, the thread is interrupted, and the call ends with {@link
      * TicketingException.Reason#LEASE_OVER}. If another client may have held the lock before the end of work
      * that was done, it ends with {@link TicketingException.Reason#LOCK_LOST}. A release that fails after work
      * within the lease is no error: the lease ends the grant.
@@ -61,4 +63,47 @@ public interface Locker {
 
     /** Releases a grant by its token, from anywhere. This is tried for 5 s. */
     ReleaseOutcome release(String key, long token) throws InterruptedException;
+
+    /**
+     * Acquires all keys, up to 16, or none. It takes them in order of their bytes under one deadline, so callers that
+     * name them in different orders cannot deadlock. It renews the earlier ones while it waits, so more than one key
+     * needs protocol level 2. If one of those is lost meanwhile, it fails with {@link
+     * TicketingException.Reason#LEASE_OVER}.
+     */
+    TicketSet lockAll(Collection<String> keys, AcquireOptions options) throws InterruptedException;
+
+    /** Does what {@link #lockAll} does, without waiting. The future is like that of {@link #acquireAsync}. */
+    CompletableFuture<TicketSet> lockAllAsync(Collection<String> keys, AcquireOptions options);
+
+    /**
+     * Returns the holders of a key in order of token. This is tried for 5 s. The result may be outdated, so never
+     * conclude from it that you hold a lock.
+     */
+    List<Holder> holders(String key) throws InterruptedException;
+
+    /** Follows the holders of a key, until the watch is closed. */
+    Watch<List<Holder>> watch(String key);
+
+    /**
+     * Waits without end until this candidate leads the election {@code key}. Candidates are served in order of arrival.
+     * The label tells others who leads, for example by its address. If a leader dies, the next one takes over within
+     * the lease; choose one that outlasts a failover of the cluster.
+     */
+    Leadership elect(String key, String label, Duration lease) throws InterruptedException;
+
+    /** Stands for election with {@link Leadership#DEFAULT_LEASE}. */
+    default Leadership elect(String key, String label) throws InterruptedException {
+        return elect(key, label, Leadership.DEFAULT_LEASE);
+    }
+
+    /** Stands for election without waiting. The future is like that of {@link #acquireAsync}. */
+    CompletableFuture<Leadership> electAsync(String key, String label, Duration lease);
+
+    /** Returns the leader of an election, if there is one. Like {@link #holders}, it may be outdated. */
+    default Optional<Holder> leader(String key) throws InterruptedException {
+        return holders(key).stream().findFirst();
+    }
+
+    /** Follows the leader of an election, until the watch is closed. */
+    Watch<Optional<Holder>> watchLeader(String key);
 }

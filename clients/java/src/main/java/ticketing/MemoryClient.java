@@ -17,7 +17,7 @@ public final class MemoryClient extends Client {
         this.table = table;
     }
 
-    /** Ends the lease on {@code key} now, as if its time had passed. Returns whether the lock was held. */
+    /** Ends the leases on {@code key} now, as if they had run out. Returns whether the lock was held. */
     public boolean expire(String key) {
         return table.expire(key);
     }

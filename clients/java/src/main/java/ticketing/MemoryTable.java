@@ -1,22 +1,45 @@
 package ticketing;
 
 import java.util.HashMap;
+import java.util.LinkedHashMap;
 import java.util.LinkedHashSet;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
 import java.util.concurrent.CompletableFuture;
+import java.util.stream.Stream;
 
-/** The backend of a {@link MemoryClient}. */
+/**
+ * The backend of a {@link MemoryClient}. Completing a future can start another call, so each step leaves the table in
+ * order before it does that.
+ */
 final class MemoryTable implements Backend {
-    private record Holder(Grant grant, Time.Timer expiry) {}
+    private record Held(Grant grant, AcquireOptions options, Time.Timer expiry) {}
+
+    private static final class Key {
+        /** By token, in their order. */
+        final Map<Long, Held> holders = new LinkedHashMap<>();
+
+        /** In the order of their arrival. */
+        final Set<Call.Acquire> waiters = new LinkedHashSet<>();
+
+        final Set<CompletableFuture<Listing>> watches = new LinkedHashSet<>();
+        long version = 1;
+
+        boolean admits(Call.Acquire call) {
+            return holders.size() < call.request.options().limit()
+                    && holders.values().stream().allMatch(held -> holders.size() < held.options().limit());
+        }
+
+        Listing listing() {
+            Stream<Holder> listed =
+                    holders.values().stream().map(held -> new Holder(held.grant().token(), held.options().label()));
+            return new Listing(version, listed.toList());
+        }
+    }
 
     private final Time time = new SystemTime(this);
-    private final Map<String, Holder> held = new HashMap<>();
-
-    /** The waiters of all keys, in the order of their arrival. */
-    private final Set<Call.Acquire> waiters = new LinkedHashSet<>();
-
+    private final Map<String, Key> keys = new HashMap<>();
     private long token;
     private boolean isClosed;
 
@@ -29,70 +52,120 @@ final class MemoryTable implements Backend {
     public synchronized Call.Acquire acquire(Call.AcquireRequest request) {
         Call.Acquire call = new Call.Acquire(0, request);
         call.timer = time.after(request.deadline() - time.now(), () -> fail(call, TicketingException.Reason.TIMEOUT));
-        waiters.add(call);
+        key(call.key).waiters.add(call);
+        serve(key(call.key));
         if (isClosed) fail(call, TicketingException.Reason.CLOSED);
-        else if (!held.containsKey(call.key)) grant(call);
         else if (request.isImmediate()) fail(call, TicketingException.Reason.TIMEOUT);
         return call;
     }
 
     @Override
     public synchronized void abandon(Call.Acquire call) {
-        if (waiters.contains(call)) fail(call, TicketingException.Reason.INDETERMINATE);
+        if (!call.answer.isDone()) fail(call, TicketingException.Reason.INDETERMINATE);
         else if (!call.answer.isCompletedExceptionally()) release(call.key, call.answer.join().token());
     }
 
     @Override
     public synchronized CompletableFuture<ReleaseOutcome> release(String key, long token, long timeout) {
-        // It checks the key.
-        Call.Release call = new Call.Release(key, token);
-        Holder holder = held.get(key);
-        if (isClosed) {
-            call.answer.completeExceptionally(new TicketingException(TicketingException.Reason.CLOSED));
-        } else if (holder != null && holder.grant().token() == token) {
-            free(key);
-            call.answer.complete(ReleaseOutcome.RELEASED);
-        } else {
-            call.answer.complete(ReleaseOutcome.NOT_CURRENT);
-        }
-        return call.answer;
+        Frames.keyBytes(key);
+        if (isClosed) return closed();
+        boolean wasHeld = free(key(key), token);
+        return CompletableFuture.completedFuture(wasHeld ? ReleaseOutcome.RELEASED : ReleaseOutcome.NOT_CURRENT);
+    }
+
+    @Override
+    public synchronized CompletableFuture<Renewal> renew(Grant grant, long timeout) {
+        if (isClosed) return closed();
+        Held held = key(grant.key()).holders.get(grant.token());
+        if (held == null) return CompletableFuture.failedFuture(Cause.ENDED.exception());
+        Renewal renewal = new Renewal(time.read(), grant.lease());
+        held.expiry().cancel();
+        hold(grant, held.options());
+        return CompletableFuture.completedFuture(renewal);
+    }
+
+    @Override
+    public synchronized CompletableFuture<Listing> holders(
+            String name, long version, long timeout, boolean isForTicket) {
+        Frames.keyBytes(name);
+        if (isClosed) return closed();
+        Key key = key(name);
+        if (key.version != version) return CompletableFuture.completedFuture(key.listing());
+        CompletableFuture<Listing> watch = new CompletableFuture<>();
+        key.watches.add(watch);
+        watch.whenComplete((listing, failure) -> key.watches.remove(watch));
+        return watch;
     }
 
     @Override
     public synchronized CompletableFuture<Void> close() {
         isClosed = true;
-        for (Call.Acquire call : List.copyOf(waiters)) fail(call, TicketingException.Reason.CLOSED);
+        for (Key key : List.copyOf(keys.values())) {
+            for (Call.Acquire call : List.copyOf(key.waiters)) fail(call, TicketingException.Reason.CLOSED);
+            for (CompletableFuture<Listing> watch : List.copyOf(key.watches)) {
+                watch.completeExceptionally(new TicketingException(TicketingException.Reason.CLOSED));
+            }
+        }
         return CompletableFuture.completedFuture(null);
     }
 
     synchronized boolean expire(String key) {
-        Holder holder = held.get(key);
-        if (holder == null) return false;
-        holder.grant().expired().complete(null);
-        free(key);
+        List<Held> holders = List.copyOf(key(key).holders.values());
+        for (Held held : holders) expire(held.grant());
+        return !holders.isEmpty();
+    }
+
+    private void expire(Grant grant) {
+        grant.expired().complete(null);
+        free(key(grant.key()), grant.token());
+    }
+
+    private Key key(String name) {
+        return keys.computeIfAbsent(name, absent -> new Key());
+    }
+
+    private void hold(Grant grant, AcquireOptions options) {
+        Time.Timer expiry = time.after(grant.lease(), () -> expire(grant));
+        key(grant.key()).holders.put(grant.token(), new Held(grant, options, expiry));
+    }
+
+    private boolean free(Key key, long token) {
+        Held held = key.holders.remove(token);
+        if (held == null) return false;
+        held.expiry().cancel();
+        key.version++;
+        serve(key);
+        notifyWatches(key);
         return true;
     }
 
-    private void free(String key) {
-        held.remove(key).expiry().cancel();
-        waiters.stream().filter(call -> call.key.equals(key)).findFirst().ifPresent(this::grant);
+    /** Grants the key to the waiters at the head of its queue, as far as the limits allow. */
+    private void serve(Key key) {
+        while (!isClosed && !key.waiters.isEmpty() && key.admits(key.waiters.iterator().next())) {
+            Call.Acquire call = key.waiters.iterator().next();
+            key.waiters.remove(call);
+            call.timer.cancel();
+            Grant grant = new Grant(call.key, ++token, call.request.leaseSeconds(), time.read(), null);
+            hold(grant, call.request.options());
+            key.version++;
+            call.answer.complete(grant);
+            notifyWatches(key);
+        }
     }
 
-    private void grant(Call.Acquire call) {
-        remove(call);
-        int lease = call.request.leaseSeconds();
-        Grant grant = new Grant(call.key, ++token, lease, time.read());
-        held.put(call.key, new Holder(grant, time.after(lease * 1_000_000_000L, () -> expire(call.key))));
-        call.answer.complete(grant);
+    private static void notifyWatches(Key key) {
+        for (CompletableFuture<Listing> watch : List.copyOf(key.watches)) watch.complete(key.listing());
     }
 
+    /** Ends a call, unless it has ended. */
     private void fail(Call.Acquire call, TicketingException.Reason reason) {
-        remove(call);
+        if (!key(call.key).waiters.remove(call)) return;
+        call.timer.cancel();
         call.answer.completeExceptionally(new TicketingException(reason));
+        serve(key(call.key));
     }
 
-    private void remove(Call.Acquire call) {
-        call.timer.cancel();
-        waiters.remove(call);
+    private static <T> CompletableFuture<T> closed() {
+        return CompletableFuture.failedFuture(new TicketingException(TicketingException.Reason.CLOSED));
     }
 }

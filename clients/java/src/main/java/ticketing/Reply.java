@@ -2,11 +2,36 @@ package ticketing;
 
 /** A server's frame. Numbers are unsigned. */
 sealed interface Reply {
-    /** {@code A}. */
-    record Granted(long token, long owner, String key) implements Reply {}
+    /** {@code A}, or a {@code g} whose request waited so long. */
+    record Granted(long token, long owner, String key, long waitedMs) implements Reply {}
 
     /** {@code T} if the wait is over, {@code B} if a limit is reached. */
     record NotGranted(boolean isBusy, long owner, String key) implements Reply {}
+
+    /** {@code H}. */
+    record Level(int level) implements Reply {}
+
+    /** An answer at level 2 that is found by its owner. */
+    sealed interface Answer extends Reply {
+        long owner();
+
+        String key();
+    }
+
+    /** {@code b}. */
+    record Denied(long owner, Cause cause, String key) implements Answer {}
+
+    /** {@code k}. */
+    record Renewed(long owner, long leaseMs, String key) implements Answer {}
+
+    /** {@code d}. */
+    record Withdrawn(long owner, String key) implements Answer {}
+
+    /** {@code h}. So many {@link Listed} follow. */
+    record Holders(long owner, long version, int count, String key) implements Answer {}
+
+    /** {@code e}. */
+    record Listed(Holder holder) implements Reply {}
 
     /** {@code R} if the release ended the grant, {@code N} if it had ended before. */
     record Released(boolean wasCurrent, long token, String key) implements Reply {}

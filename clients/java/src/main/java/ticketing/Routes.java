@@ -53,6 +53,9 @@ final class Routes<S> {
         /** True if it refused a request and has neither announced itself nor served since. */
         boolean hasRefused;
 
+        /** True if it is tried without waiting for an announcement, because the leader fell silent. */
+        boolean isDue;
+
         /** The node that it announced last on this connection, if that is configured. */
         int announcedLeader = NONE;
 
@@ -171,6 +174,12 @@ final class Routes<S> {
         node.down = null;
         node.announcedLeader = NONE;
         node.announcement = 0;
+        node.isDue = false;
+    }
+
+    /** Makes the connected nodes due at once. A renewal cannot wait for {@link #LEADER_TIMEOUT}. */
+    void hurry() {
+        nodes.forEach(node -> node.isDue = true);
     }
 
     /** The connection to the node at {@code index} has ended or could not be made. */
@@ -236,6 +245,7 @@ final class Routes<S> {
     void answered(int index) {
         referredTo = null;
         nodes.get(index).hasRefused = false;
+        nodes.forEach(node -> node.isDue = false);
         if (nodes.get(index).isConnected() && connectedLeader() == NONE) {
             leader = NONE;
             served = index;
@@ -271,6 +281,7 @@ final class Routes<S> {
 
     /** Returns the time from which on a connected node is tried although none is known to lead. */
     private long triedFrom(Node node) {
+        if (node.isDue) return node.connectedSince;
         boolean isLeaderUnknown =
                 node.announcement == 0 ? !isCluster : node.announcedLeader == NONE && leader == NONE;
         if (isLeaderUnknown) return node.connectedSince + ANNOUNCEMENT_TIMEOUT;

@@ -1,25 +1,45 @@
 package ticketing;
 
 import java.time.Duration;
+import java.util.HashSet;
+import java.util.List;
+import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 
 /** A lock that this client holds until {@link #remaining} is zero. */
 public final class Ticket implements AutoCloseable {
     /** The interval in ns at which the clock is read. Timers stop while the machine sleeps, it doesn't. */
-    private static final long LEASE_CHECK_INTERVAL = 1_000_000_000L;
+    static final long LEASE_CHECK_INTERVAL = 1_000_000_000L;
 
-    private final Grant grant;
     private final Backend backend;
+
+    /** Is replaced by each renewal. The backend's lock guards it, and all below. */
+    private volatile Grant grant;
+
+    /** Is completed once, and never after a release. */
+    private final CompletableFuture<Loss> loss = new CompletableFuture<>();
 
     /** Is set once the end of the lease is awaited. */
     private Time.Timer leaseCheck;
 
+    /** Null unless it is renewed automatically. */
+    private Renewer renewer;
+
+    /** True once the server reported the identity's maximum hold. */
+    private boolean isCapped;
+
+    /** The renewals that have no answer. */
+    private final Set<CompletableFuture<?>> renewals = new HashSet<>();
+
+    /** True once it is lost or given up. */
+    private boolean isEnded;
+
     private CompletableFuture<ReleaseOutcome> released;
-    private volatile boolean isReleasedInTime;
 
     Ticket(Grant grant, Backend backend) {
         this.grant = grant;
         this.backend = backend;
+        grant.expired().thenRun(this::expire);
     }
 
     /** Returns the lock's name. */
@@ -37,19 +57,44 @@ public final class Ticket implements AutoCloseable {
 
     /**
      * Returns the time for which the lock is surely still held. It is counted from before the server granted
-     * the lock, on a clock that goes on while the machine sleeps. It is zero once a release has started.
+     * or last renewed the lock, on a clock that continues while the machine sleeps. It is zero once the lock is lost
+     * or a release has started.
      */
     public Duration remaining() {
-        return isReleasedInTime ? Duration.ZERO : Duration.ofNanos(grant.remaining(backend.time().read()));
+        synchronized (backend) {
+            return Duration.ofNanos(left());
+        }
     }
 
     /**
-     * Returns a future that is completed when the lease is over by the client's own clock, so that work can
-     * be stopped in time. After a sleep of the machine that is noticed within a second. After a release it is
-     * not completed any more.
+     * Returns a future that is completed, with the reason, when the lock is lost, so that work can be stopped in time:
+     * when the lease expires by the client's own clock, or a renewal is refused. After a sleep of the machine that is
+     * noticed within a second. After a release it is not completed any more.
      */
-    public CompletableFuture<Void> leaseOver() {
+    public CompletableFuture<Loss> lost() {
         return Answers.apart(expired(), Threads.LEASES);
+    }
+
+    /** Returns {@link #lost} without the reason. */
+    public CompletableFuture<Void> leaseOver() {
+        return lost().thenApply(reason -> null);
+    }
+
+    /**
+     * Extends the lease to its full duration, under the same token. This is tried, on the next leader if necessary,
+     * until the lease ends. At the identity's maximum hold it succeeds without adding the full lease.
+     *
+     * @return what {@link #remaining} is then
+     * @throws TicketingException with the reason {@code LEASE_OVER} if the lock is lost or was released. After any
+     *     other reason the lease is as it was
+     */
+    public Duration renew() throws InterruptedException {
+        return Answers.await(startRenewal());
+    }
+
+    /** Renews the lease as {@link #renew} does, without waiting. */
+    public CompletableFuture<Duration> renewAsync() {
+        return Answers.apart(startRenewal(), Threads.ANSWERS);
     }
 
     /**
@@ -79,12 +124,18 @@ public final class Ticket implements AutoCloseable {
         return "Ticket[" + key() + ", token " + Long.toUnsignedString(token()) + "]";
     }
 
-    /** Returns the end of the lease. What depends on it runs under the backend's lock, and must not wait. */
-    CompletableFuture<Void> expired() {
+    /** Returns the loss of the lock. What depends on it runs under the backend's lock, and must not wait. */
+    CompletableFuture<Loss> expired() {
         synchronized (backend) {
-            if (leaseCheck == null && released == null) checkLease();
+            if (leaseCheck == null) checkLease();
         }
-        return grant.expired();
+        return loss;
+    }
+
+    /** Returns the exception for the use of a ticket that has ended. */
+    TicketingException lossException() {
+        String why = loss.isDone() ? loss.join().description : "it was released";
+        return new TicketingException(TicketingException.Reason.LEASE_OVER, "the lock " + key() + " is not held", why);
     }
 
     /** Releases the lock unless the work did. Returns whether it was held until its release. */
@@ -92,26 +143,98 @@ public final class Ticket implements AutoCloseable {
         // The server's answer decides. Without one the client's own clock does.
         try {
             ReleaseOutcome outcome = release();
-            return outcome == ReleaseOutcome.OVER ? isReleasedInTime : outcome == ReleaseOutcome.RELEASED;
+            return outcome == ReleaseOutcome.OVER ? !loss.isDone() : outcome == ReleaseOutcome.RELEASED;
         } catch (TicketingException unanswered) {
-            return isReleasedInTime;
+            return !loss.isDone();
         }
     }
 
-    private CompletableFuture<ReleaseOutcome> startRelease() {
+    CompletableFuture<ReleaseOutcome> startRelease() {
         synchronized (backend) {
             if (released == null) {
-                isReleasedInTime = !remaining().isZero();
+                // An expiry before this moment is a loss.
+                left();
+                end();
                 released = backend.release(grant.key(), grant.token());
-                if (leaseCheck != null) leaseCheck.cancel();
             }
             return released;
         }
     }
 
+    CompletableFuture<Duration> startRenewal() {
+        synchronized (backend) {
+            long left = left();
+            if (left == 0) return CompletableFuture.failedFuture(lossException());
+            CompletableFuture<Duration> result = new CompletableFuture<>();
+            CompletableFuture<Backend.Renewal> renewal = backend.renew(grant, left);
+            renewals.add(renewal);
+            renewal.whenComplete(
+                    (renewed, failure) -> {
+                        renewals.remove(renewal);
+                        // A ticket that has ended stays so, whatever the answer.
+                        if (left() > 0) take(renewed, failure);
+                        if (isEnded) result.completeExceptionally(lossException());
+                        else if (failure != null) result.completeExceptionally(failure);
+                        else result.complete(remaining());
+                    });
+            return result;
+        }
+    }
+
+    private void take(Backend.Renewal renewed, Throwable failure) {
+        if (failure == null) {
+            grant = grant.renewed(renewed);
+            isCapped = renewed.lasts() < grant.lease();
+        } else if (Answers.hasReason(failure, TicketingException.Reason.BUSY)) {
+            lose(Loss.REFUSED);
+        }
+    }
+
+    // All below needs the backend's lock.
+
+    /** Returns the ns that remain. It also records an expiry, so a later confirmation cannot revive the lock. */
+    long left() {
+        long left = isEnded ? 0 : grant.remaining(backend.time().read());
+        if (left == 0) expire();
+        return left;
+    }
+
+    /** Starts automatic renewal, or gives it another maximum hold, which counts from now. */
+    void startRenewing(AcquireOptions options) {
+        if (isEnded) return;
+        if (renewer == null) renewer = new Renewer(this, backend, grant.lease());
+        renewer.start(options);
+    }
+
+    void stopRenewing() {
+        if (renewer != null) renewer.stop();
+    }
+
+    /** Returns whether automatic renewal is over. */
+    boolean isAtMaxHold() {
+        return isCapped || renewer != null && renewer.isAtMaxHold();
+    }
+
+    /** Stops all that keeps or observes the lock, without releasing it. */
+    void end() {
+        isEnded = true;
+        stopRenewing();
+        if (leaseCheck != null) leaseCheck.cancel();
+        for (CompletableFuture<?> renewal : List.copyOf(renewals)) renewal.cancel(false);
+    }
+
+    private void expire() {
+        if (!isEnded) lose(isAtMaxHold() ? Loss.MAX_HOLD : Loss.EXPIRED);
+    }
+
+    private void lose(Loss reason) {
+        isEnded = true;
+        loss.complete(reason);
+        end();
+    }
+
     private void checkLease() {
-        long remaining = grant.remaining(backend.time().read());
-        if (remaining == 0) grant.expired().complete(null);
-        else leaseCheck = backend.time().after(Math.min(remaining, LEASE_CHECK_INTERVAL), this::checkLease);
+        long left = left();
+        if (left > 0) leaseCheck = backend.time().after(Math.min(left, LEASE_CHECK_INTERVAL), this::checkLease);
     }
 }

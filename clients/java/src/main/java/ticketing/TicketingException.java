@@ -1,7 +1,7 @@
 package ticketing;
 
-/** A call did not do what was asked. */
-public final class TicketingException extends RuntimeException {
+/** A call did not do what was asked. Its subclasses single out special cases of a reason. */
+public sealed class TicketingException extends RuntimeException permits ForbiddenException, UnsupportedException {
     private static final long serialVersionUID = 1L;
 
     /** The reasons, told apart by what a caller does about them. */
@@ -11,7 +11,7 @@ public final class TicketingException extends RuntimeException {
          * said so, or had the request in its queue.
          */
         TIMEOUT(true, "the wait is over"),
-        /** The server is at one of its limits. The lock was not acquired. */
+        /** The server is at a limit, or the request is {@linkplain ForbiddenException forbidden}. Nothing is held. */
         BUSY(true, "the server is busy"),
         /**
          * The request may have reached a server, and its outcome is unknown. An acquire may have been
@@ -20,7 +20,7 @@ public final class TicketingException extends RuntimeException {
         INDETERMINATE(false, "the outcome is unknown"),
         /** Less than the work budget was left of the lease when the grant came. It is given back. */
         INSUFFICIENT_LEASE(false, "too little was left of the lease"),
-        /** The lease ended before the work under it was done, so the work was interrupted. */
+        /** The lock was lost while it was needed. Work under it was interrupted. The message names the {@link Loss}. */
         LEASE_OVER(false, "the lease ended before the work did"),
         /** The work was done, but another client may have held the lock before its end. */
         LOCK_LOST(false, "the lock was lost before the work was done"),
@@ -33,7 +33,10 @@ public final class TicketingException extends RuntimeException {
         NO_LEADER(true, "no server that leads took the request"),
         /** No server accepts the auth token. */
         AUTH(true, "the auth token was refused"),
-        /** The other end does not speak the protocol, or its certificate is not accepted. */
+        /**
+         * The other end does not speak the protocol, or {@linkplain UnsupportedException not its level 2}, or its
+         * certificate is not accepted.
+         */
         PROTOCOL(true, "the server does not speak the protocol"),
         /** This client has too many calls under way. Nothing was sent. */
         TOO_MANY_CALLS(true, "too many calls at once"),

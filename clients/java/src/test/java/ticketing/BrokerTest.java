@@ -94,7 +94,8 @@ public class BrokerTest {
         CompletableFuture<Void> isWithdrawn = new CompletableFuture<>();
         BiPredicate<Request, Socket> interrupting =
                 (request, socket) -> {
-                    if (request.op() == 'A') caller.interrupt();
+                    if (request.op() != 'A') return false;
+                    caller.interrupt();
                     isWithdrawn.join();
                     return false;
                 };
@@ -181,6 +182,11 @@ public class BrokerTest {
                         () -> options.withMaxWait(Duration.ofMillis(-1)),
                         () -> options.withMaxWait(Duration.ofMillis(255_001)),
                         () -> options.withLease(Duration.ZERO),
+                        () -> options.withLabel("a\nb"),
+                        () -> options.withLabel("x".repeat(129)),
+                        () -> options.withPermits(0),
+                        () -> options.withPermits(1025),
+                        () -> options.withRenew(Duration.ZERO),
                         () -> options.withLease(Duration.ofMillis(250_001)),
                         () -> options.withWorkBudget(Duration.ofMillis(30_001)))) {
             Check.thrown(IllegalArgumentException.class, step);

@@ -100,6 +100,51 @@ public class ClientTest {
         }
     }
 
+    public void testReadersShareAKeyAndDoNotOvertakeAWriter() throws Exception {
+        try (MemoryClient client = new MemoryClient()) {
+            client.acquire("p", LONG.withPermits(2));
+            client.acquire("p", LONG.withShared());
+            Check.equal(client.tryAcquire("p", LONG.withShared()), Optional.empty(), "a holder accepts only two");
+            client.acquire("k", LONG.withShared());
+            CompletableFuture<Ticket> writer = client.acquireAsync("k", LONG);
+            CompletableFuture<Ticket> reader = client.acquireAsync("k", LONG.withShared());
+            Check.equal(client.holders("k").size(), 1);
+            writer.cancel(true);
+            reader.get();
+            Check.equal(client.holders("k").size(), 2);
+        }
+    }
+
+    public void testAnElectionIsObservedAndHandedOver() throws Exception {
+        try (MemoryClient client = new MemoryClient(); Watch<Optional<Holder>> leaders = client.watchLeader("k")) {
+            Check.equal(leaders.next(), Optional.empty());
+            Leadership first = client.elect("k", "first");
+            CompletableFuture<Leadership> second = client.electAsync("k", "second", Duration.ofMinutes(1));
+            Check.equal(leaders.next(), Optional.of(new Holder(first.token(), "first")));
+            first.resign();
+            Check.equal(leaders.next(), Optional.of(new Holder(second.get().token(), "second")));
+            client.release("k", second.get().token());
+            Check.equal(second.get().lost().get(), Loss.REFUSED);
+            Check.equal(client.leader("k"), Optional.empty());
+        }
+    }
+
+    public void testSeveralKeysAreLostAndReleasedTogether() throws Exception {
+        try (MemoryClient client = new MemoryClient()) {
+            TicketSet set = client.lockAll(List.of("y", "x", "y"), LONG);
+            Check.equal(set.tokens(), Map.of("x", 1L, "y", 2L));
+            AcquireOptions once = LONG.withMaxWait(Duration.ZERO);
+            Check.fails(TicketingException.Reason.TIMEOUT, () -> client.lockAll(List.of("x", "a"), once));
+            Check.equal(client.holders("a"), List.of());
+            CompletableFuture<TicketSet> waiting = client.lockAllAsync(List.of("x", "a"), LONG);
+            client.expire("a");
+            Check.fails(TicketingException.Reason.LEASE_OVER, () -> Answers.await(waiting));
+            client.expire("y");
+            Check.equal(List.of(set.lost().get(), set.release()), List.of(Loss.EXPIRED, ReleaseOutcome.NOT_CURRENT));
+            Check.equal(client.holders("x"), List.of());
+        }
+    }
+
     public void testATestCanEndALease() {
         try (MemoryClient client = new MemoryClient()) {
             Locker.Work<Void, Exception> work =

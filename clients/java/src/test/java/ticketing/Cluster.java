@@ -1,5 +1,6 @@
 package ticketing;
 
+import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.concurrent.CompletableFuture;
@@ -11,7 +12,15 @@ final class Cluster {
     final List<Integer> dialled = new ArrayList<>();
     final Dispatcher dispatcher;
 
+    private final int level;
+
     Cluster(int nodes) {
+        this(nodes, 1);
+    }
+
+    /** {@code level} is that of the peers. */
+    Cluster(int nodes, int level) {
+        this.level = level;
         List<String> addresses = List.of("a:1", "b:1", "c:1").subList(0, nodes);
         dispatcher = new Dispatcher(addresses, 0, lock -> time, dialled::add);
     }
@@ -21,7 +30,7 @@ final class Cluster {
     }
 
     Peer connect(int index, long roundTripMs) {
-        Peer peer = new Peer(time);
+        Peer peer = new Peer(time, level, roundTripMs);
         // What is queued may be sent before this returns; it is marked as sent later.
         peer.session = dispatcher.connected(index, peer, roundTripMs * 1_000_000);
         return peer;
@@ -33,9 +42,12 @@ final class Cluster {
     }
 
     Call.Acquire ask(String key, int waitSeconds, boolean asksAgain) {
-        long deadline = time.now() + (waitSeconds == 0 ? 5 : waitSeconds) * 1_000_000_000L;
-        return dispatcher.acquire(
-                new Call.AcquireRequest(key, 30, waitSeconds == 0, deadline, asksAgain));
+        AcquireOptions options = asksAgain ? AcquireOptions.DEFAULT.withAskAgain() : AcquireOptions.DEFAULT;
+        return ask(key, options.withMaxWait(Duration.ofSeconds(waitSeconds)));
+    }
+
+    Call.Acquire ask(String key, AcquireOptions options) {
+        return dispatcher.acquire(Call.AcquireRequest.starting(key, options, time.now()));
     }
 
     /** Returns the answer: a grant's token, an outcome, the reason of a failure, or null. */

@@ -9,71 +9,173 @@ import java.io.PrintStream;
 import java.nio.charset.StandardCharsets;
 import java.time.Duration;
 import java.util.HashMap;
+import java.util.List;
 import java.util.Map;
 import java.util.concurrent.CancellationException;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.ConcurrentHashMap;
+import java.util.function.Function;
+import java.util.function.Supplier;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
+import java.util.stream.Collectors;
 
 /** The adapter for {@code ticketing conformance client}, see docs/reference/CONFORMANCE.md. */
 public final class Conformance {
-    /** A field of an instruction. Their texts have no escapes. */
-    private static final Pattern FIELD = Pattern.compile("\"(\\w+)\"\\s*:\\s*\"?([^\",}]*)");
+    /** A field of an instruction: a text whose only escape is that of a newline, a list of such, or a bare word. */
+    private static final Pattern FIELD =
+            Pattern.compile("\"(\\w+)\"\\s*:\\s*(?:\"([^\"]*)\"|(\\[[^\\]]*\\]|\\w+))");
+
+    private static final Pattern TEXT = Pattern.compile("\"([^\"]*)\"");
 
     private static final PrintStream OUT =
             new PrintStream(new FileOutputStream(FileDescriptor.out), true, StandardCharsets.UTF_8);
 
     private Conformance() {}
 
+    /** What a call holds: a ticket, or a set of them. {@code tokens} is a field of the outcome. */
+    private record Held(
+            String tokens,
+            Supplier<Duration> remaining,
+            CompletableFuture<Loss> lost,
+            Supplier<CompletableFuture<Duration>> renew,
+            Supplier<CompletableFuture<ReleaseOutcome>> release) {
+        Held(Ticket ticket) {
+            this(",\"token\":" + quoted(ticket.token()),
+                    ticket::remaining, ticket.lost(), ticket::renewAsync, ticket::releaseAsync);
+        }
+
+        Held(TicketSet set) {
+            this(
+                    set.tokens().entrySet().stream()
+                            .map(held -> quoted(held.getKey()) + ":" + quoted(held.getValue()))
+                            .collect(Collectors.joining(",", ",\"tokens\":{", "}")),
+                    set::remaining, set.lost(), set::renewAsync, set::releaseAsync);
+        }
+
+        String remainingMs() {
+            return ",\"remaining_ms\":" + remaining.get().toMillis();
+        }
+    }
+
+    private static final Map<String, Runnable> CANCELLATIONS = new HashMap<>();
+    private static final Map<String, Held> HELD = new ConcurrentHashMap<>();
+
     public static void main(String[] arguments) throws IOException, InterruptedException {
-        Map<String, CompletableFuture<Ticket>> calls = new HashMap<>();
         BufferedReader in = new BufferedReader(new InputStreamReader(System.in, StandardCharsets.UTF_8));
-        try (Client broker = Client.fromEnv()) {
+        try (Client client = Client.fromEnv()) {
             for (String line = in.readLine(); line != null; line = in.readLine()) {
                 Map<String, String> instruction = new HashMap<>();
                 Matcher fields = FIELD.matcher(line);
-                while (fields.find()) instruction.put(fields.group(1), fields.group(2));
-                String call = instruction.get("call");
-                switch (instruction.get("do")) {
-                    case "acquire" -> calls.put(call, acquire(broker, call, instruction));
-                    case "release" -> release(call, calls.get(call).join());
-                    case "release_token" -> releaseToken(broker, call, instruction);
-                    case "cancel" -> calls.get(call).cancel(true);
-                    default -> report(call, "unsupported", "");
+                while (fields.find()) instruction.put(fields.group(1), fields.group(fields.group(2) == null ? 3 : 2));
+                try {
+                    carryOut(client, instruction.get("call"), instruction);
+                } catch (IllegalArgumentException invalid) {
+                    report(instruction.get("call"), "refused", ",\"reason\":" + quoted(invalid.getMessage()));
                 }
             }
         }
     }
 
-    private static CompletableFuture<Ticket> acquire(
-            Client broker, String call, Map<String, String> instruction) {
-        AcquireOptions options =
-                AcquireOptions.DEFAULT
-                        .withMaxWait(Duration.ofSeconds(Long.parseLong(instruction.get("wait_s"))))
-                        .withLease(Duration.ofSeconds(Long.parseLong(instruction.get("lease_s"))));
-        CompletableFuture<Ticket> asked = broker.acquireAsync(instruction.get("key"), options);
+    private static void carryOut(Client client, String call, Map<String, String> told) throws InterruptedException {
+        switch (told.get("do")) {
+            case "acquire" -> hold(call, client.acquireAsync(told.get("key"), options(told)), Held::new);
+            case "acquire_all" -> {
+                List<String> keys = TEXT.matcher(told.get("keys")).results().map(key -> key.group(1)).toList();
+                hold(call, client.lockAllAsync(keys, options(told)), Held::new);
+            }
+            case "watch" -> {
+                Watch<List<Holder>> watch = client.watch(told.get("key"));
+                CANCELLATIONS.put(call, watch::close);
+                reportHolders(call, watch);
+            }
+            case "renew" -> renew(call, HELD.get(call));
+            case "remaining" -> report(call, "remaining", HELD.get(call).remainingMs());
+            case "release" -> release(call, HELD.get(call));
+            case "release_token" -> releaseToken(client, call, told);
+            case "cancel" -> CANCELLATIONS.get(call).run();
+            default -> report(call, "unsupported", "");
+        }
+    }
+
+    private static AcquireOptions options(Map<String, String> told) {
+        Function<String, Duration> seconds =
+                name -> {
+                    String value = told.getOrDefault(name, "null");
+                    return value.equals("null") ? AcquireOptions.FOREVER : Duration.ofSeconds(Long.parseLong(value));
+                };
+        return new AcquireOptions(
+                seconds.apply("wait_s"),
+                seconds.apply("lease_s"),
+                Duration.ZERO,
+                Boolean.parseBoolean(told.get("retry")),
+                told.getOrDefault("label", "").replace("\\n", "\n"),
+                Integer.parseInt(told.getOrDefault("limit", "1")),
+                Boolean.parseBoolean(told.get("renew")),
+                seconds.apply("max_hold_s"));
+    }
+
+    private static <T> void hold(String call, CompletableFuture<T> asked, Function<T, Held> wrap) {
+        CANCELLATIONS.put(call, () -> asked.cancel(true));
         asked.whenComplete(
-                (ticket, failure) -> {
+                (granted, failure) -> {
                     if (failure instanceof CancellationException) {
                         report(call, "cancelled", "");
                     } else if (failure != null) {
                         reportFailure(call, failure);
                     } else {
-                        String token = Long.toUnsignedString(ticket.token());
-                        long remaining = ticket.remaining().toMillis();
-                        report(call, "granted", ",\"token\":\"" + token + "\",\"remaining_ms\":" + remaining);
-                        ticket.leaseOver().thenRun(() -> report(call, "lost", ""));
+                        Held held = wrap.apply(granted);
+                        HELD.put(call, held);
+                        report(call, "granted", held.tokens() + held.remainingMs());
+                        held.lost().thenRun(() -> report(call, "lost", ""));
                     }
                 });
-        return asked;
     }
 
-    private static void release(String call, Ticket ticket) {
-        ticket.releaseAsync()
+    private static void reportHolders(String call, Watch<List<Holder>> watch) {
+        watch.nextAsync()
+                .whenComplete(
+                        (holders, failure) -> {
+                            if (Answers.hasReason(failure, TicketingException.Reason.CLOSED)) {
+                                report(call, "cancelled", "");
+                            } else if (failure != null) {
+                                reportFailure(call, failure);
+                            } else {
+                                String list = holders.stream().map(Conformance::json).collect(Collectors.joining(","));
+                                report(call, "holders", ",\"holders\":[" + list + "]");
+                                reportHolders(call, watch);
+                            }
+                        });
+    }
+
+    private static String json(Holder holder) {
+        return "{\"token\":" + quoted(holder.token()) + ",\"label\":" + quoted(holder.label()) + "}";
+    }
+
+    private static String quoted(long token) {
+        return quoted(Long.toUnsignedString(token));
+    }
+
+    private static String quoted(String text) {
+        StringBuilder json = new StringBuilder("\"");
+        for (char next : text.toCharArray()) {
+            json.append(next < ' ' || next == '"' || next == '\\' ? String.format("\\u%04x", (int) next) : next);
+        }
+        return json.append('"').toString();
+    }
+
+    private static void renew(String call, Held held) {
+        held.renew().get()
+                .handle((left, failure) -> failure == null ? "renewed" : "not_renewed")
+                .thenAccept(outcome -> report(call, outcome, held.remainingMs()));
+    }
+
+    private static void release(String call, Held held) {
+        held.release().get()
                 .whenComplete(
                         (outcome, failure) -> {
                             if (failure != null) reportFailure(call, failure);
-                            else reportRelease(call, outcome, ",\"remaining_ms\":" + ticket.remaining().toMillis());
+                            else reportRelease(call, outcome, held.remainingMs());
                         });
     }
 
@@ -82,8 +184,6 @@ public final class Conformance {
         long token = Long.parseUnsignedLong(instruction.get("token"));
         try {
             reportRelease(call, broker.release(instruction.get("key"), token), "");
-        } catch (IllegalArgumentException invalid) {
-            report(call, "refused", "");
         } catch (TicketingException failure) {
             reportFailure(call, failure);
         }
@@ -103,11 +203,11 @@ public final class Conformance {
         String outcome =
                 switch (exception.reason()) {
                     case TIMEOUT -> "timed_out";
-                    case BUSY -> "busy";
+                    case BUSY -> exception instanceof ForbiddenException ? "forbidden" : "busy";
+                    case PROTOCOL -> exception instanceof UnsupportedException ? "old_server" : "refused";
                     default -> exception.isDefinitive() ? "refused" : "indeterminate";
                 };
-        String reason = exception.getMessage().replace("\\", "\\\\").replace("\"", "\\\"");
-        report(call, outcome, ",\"reason\":\"" + reason + "\"");
+        report(call, outcome, ",\"reason\":" + quoted(exception.getMessage()));
     }
 
     private static void report(String call, String outcome, String details) {

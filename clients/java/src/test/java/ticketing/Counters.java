@@ -8,13 +8,17 @@ import java.util.concurrent.Executors;
 import java.util.concurrent.Future;
 import java.util.stream.Stream;
 
-/** Increments counters under locks until its input ends, see clients/README.md. */
+/** Holds a renewed lock, and increments counters under locks, until its input ends, see clients/README.md. */
 public final class Counters {
     private static final int KEYS = 8;
     private static final int TASKS = 24;
 
     private static final AcquireOptions OPTIONS =
-            AcquireOptions.DEFAULT.withMaxWait(Duration.ofSeconds(5)).withLease(Duration.ofSeconds(3));
+            AcquireOptions.DEFAULT.withMaxWait(Duration.ofSeconds(5)).withLease(Duration.ofSeconds(3)).withAskAgain();
+
+    private static final AcquireOptions RENEWED =
+            OPTIONS.withMaxWait(Duration.ofSeconds(60)).withLease(Duration.ofSeconds(10))
+                    .withLabel("counters").withRenew();
 
     private static volatile boolean isOver;
 
@@ -44,7 +48,11 @@ public final class Counters {
     public static void main(String[] arguments) throws Exception {
         List<Counter> counters = Stream.generate(Counter::new).limit(KEYS).toList();
         ExecutorService threads = Executors.newFixedThreadPool(TASKS);
+        String token;
         try (Client broker = Client.fromEnv()) {
+            Ticket renewed = broker.acquire("renewed", RENEWED);
+            token = Long.toUnsignedString(renewed.token());
+            System.out.println("{\"holding\": \"" + token + "\"}");
             List<Future<?>> working = new ArrayList<>();
             for (int task = 0; task < TASKS; task++) {
                 int first = task;
@@ -53,6 +61,8 @@ public final class Counters {
             while (System.in.read() >= 0) {}
             isOver = true;
             for (Future<?> task : working) task.get();
+            Check.that(!renewed.remaining().isZero(), "the renewed lock was lost");
+            Check.equal(renewed.release(), ReleaseOutcome.RELEASED);
         } finally {
             threads.shutdownNow();
         }
@@ -61,7 +71,7 @@ public final class Counters {
             Check.equal(counter.value, counter.operations, "every counter is exact");
             operations += counter.operations;
         }
-        System.out.println("{\"operations\": " + operations + "}");
+        System.out.println("{\"operations\": " + operations + ", \"token\": \"" + token + "\"}");
     }
 
     private static Void work(Client broker, List<Counter> counters, int task) throws InterruptedException {

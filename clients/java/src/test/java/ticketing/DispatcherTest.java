@@ -154,6 +154,10 @@ public class DispatcherTest {
             int more = times[1];
             Cluster cluster = new Cluster(1);
             Peer peer = cluster.connect(0, times[0]);
+            // The hello measures the round trip.
+            cluster.ask("first", 0);
+            cluster.time.passMs(times[0]);
+            peer.refuse('T', peer.next('A'));
             Call.Acquire silent = cluster.ask("silent", 1);
             Call.Acquire late = cluster.ask("late", 1);
             Request request = peer.take().get(1);
@@ -341,6 +345,7 @@ public class DispatcherTest {
         Cluster cluster = new Cluster(1);
         Peer peer = cluster.connect(0);
         Call.Acquire asked = cluster.ask("k", 5);
+        peer.next('A');
         peer.say('E', "new reason");
         Check.equal(answerOf(asked.answer), INDETERMINATE);
     }

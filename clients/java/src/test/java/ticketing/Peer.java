@@ -4,20 +4,28 @@ import java.nio.ByteBuffer;
 import java.util.ArrayList;
 import java.util.List;
 
-/** The server's end of a connection in memory. */
+/** The server's end of a connection in memory. It answers a hello itself, unless its level is 0. */
 final class Peer implements Link {
     Session session;
     boolean isClosed;
     private final ManualTime time;
+    private final int level;
+    private final long roundTripMs;
     private final List<Request> requests = new ArrayList<>();
 
-    Peer(ManualTime time) {
+    Peer(ManualTime time, int level, long roundTripMs) {
         this.time = time;
+        this.level = level;
+        this.roundTripMs = roundTripMs;
     }
 
     @Override
     public void send(ByteBuffer bytes) {
-        while (bytes.hasRemaining()) requests.add(Request.take(bytes));
+        while (bytes.hasRemaining()) {
+            Request request = Request.take(bytes);
+            if (!request.isHello() || level == 0) requests.add(request);
+            else time.after(roundTripMs * 1_000_000, level == 1 ? () -> answer('N', request) : () -> offer(level));
+        }
         time.after(0, () -> session.written());
     }
 
@@ -47,7 +55,37 @@ final class Peer implements Link {
     }
 
     void grant(long token, Request acquire) {
-        say('A', acquire.key(), token, acquire.owner());
+        if (acquire.op() == 'A') say('A', acquire.key(), token, acquire.owner());
+        else grant(token, acquire, 0);
+    }
+
+    void grant(long token, Request acquire, int waitedMs) {
+        send(Request.reply2('g', acquire.key(), 4, waitedMs, token, acquire.owner()));
+    }
+
+    void offer(int level) {
+        send(Request.reply2('H', "", 1, level));
+    }
+
+    void deny(Request request, Cause cause) {
+        send(Request.reply2('b', request.key(), 1, cause.ordinal(), request.owner()));
+    }
+
+    void renewed(Request renewal, int leaseMs) {
+        send(Request.reply2('k', renewal.key(), 4, leaseMs, renewal.owner()));
+    }
+
+    void withdrawn(Request withdrawal) {
+        send(Request.reply2('d', withdrawal.key(), 1, 0, withdrawal.owner()));
+    }
+
+    void list(Request watch, long version, Holder... holders) {
+        send(Request.reply2('h', watch.key(), 2, holders.length, watch.owner(), version));
+        for (Holder holder : holders) say('e', holder.label(), holder.token());
+    }
+
+    private void send(byte[] frame) {
+        session.received(ByteBuffer.wrap(frame));
     }
 
     /** Refuses an acquire with {@code T} or {@code B}. */

@@ -7,6 +7,7 @@ import java.nio.charset.StandardCharsets;
 import java.util.ArrayList;
 import java.util.HexFormat;
 import java.util.List;
+import java.util.Map;
 
 /** The bytes of the protocol, against the examples in its description. */
 public class ProtocolTest {
@@ -21,6 +22,38 @@ public class ProtocolTest {
         ByteBuffer release = ByteBuffer.allocate(200);
         Frames.putRelease(release, 10, Frames.keyBytes("ä"));
         Check.equal(hex(release), "52000000000000000ac3a40a");
+    }
+
+    public void testTheFramesOfLevel2HaveTheBytesThatTheProtocolSays() throws Exception {
+        String claimHex = "0102030405060708090a0b0c0d0e0f10";
+        Claim claim = new Claim(HexFormat.of().parseHex(claimHex));
+        byte[] key = Frames.keyBytes("job");
+        AcquireOptions reader = AcquireOptions.DEFAULT.withShared().withLabel("a b");
+        ByteBuffer out = ByteBuffer.allocate(512);
+        Frames.putRelease(out, 0, Frames.keyBytes(Frames.HELLO_KEY));
+        Frames.putAcquire(out, 5, 10, new Call.AcquireRequest("job", reader, 0), claim, 2);
+        Frames.putRenew(out, 30, 10, 7, claim, key);
+        Frames.putWithdraw(out, 10, claim, key);
+        Frames.putWatch(out, 30, 10, 0, key);
+        Check.equal(
+                hex(out),
+                "520000000000000000006c6576656c320a"
+                        + ("61051e000000000000000a0400" + claimHex + "000000026a6f62206120620a")
+                        + ("721e000000000000000a0000000000000007" + claimHex + "6a6f620a")
+                        + ("77000000000000000a0000000000000000" + claimHex + "6a6f620a")
+                        + "6f1e000000000000000a00000000000000006a6f620a");
+        Map<String, Reply> replies =
+                Map.of(
+                        "48020a", new Reply.Level(2),
+                        "670000000000000007000000000000000a000003e86a6f620a", new Reply.Granted(7, 10, "job", 1000),
+                        "62000000000000000a046a6f620a", new Reply.Denied(10, Cause.FORBIDDEN, "job"),
+                        "6b000000000000000a000075306a6f620a", new Reply.Renewed(10, 30_000, "job"),
+                        "64000000000000000a016a6f620a", new Reply.Withdrawn(10, "job"),
+                        "68000000000000000a000000000000003300026a6f620a", new Reply.Holders(10, 0x33, 2, "job"),
+                        "6500000000000000076120620a", new Reply.Listed(new Holder(7, "a b")));
+        for (String frame : replies.keySet()) {
+            Check.equal(Frames.take(ByteBuffer.wrap(HexFormat.of().parseHex(frame))), replies.get(frame));
+        }
     }
 
     public void testHeadersMayHoldNewlinesAndFramesComeInPieces() throws Exception {
@@ -41,7 +74,7 @@ public class ProtocolTest {
         Check.equal(
                 replies,
                 List.of(
-                        new Reply.Granted(0x0a0a0a0a0a0a0a0aL, 10, "k"),
+                        new Reply.Granted(0x0a0a0a0a0a0a0a0aL, 10, "k", 0),
                         new Reply.Released(false, 10, "k"),
                         new Reply.Leader("host:5225")));
     }

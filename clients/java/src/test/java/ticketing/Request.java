@@ -2,23 +2,56 @@ package ticketing;
 
 import java.nio.ByteBuffer;
 import java.nio.charset.StandardCharsets;
+import java.util.Map;
 
-/**
- * A client's frame. An acquire ({@code A}) has a wait and a lease in seconds and an owner, a release ({@code
- * R}) has a token.
- */
-record Request(char op, int waitSeconds, int lease, long owner, long token, String key) {
+/** A client's frame. A field that its op lacks is 0 or empty. The {@code token} of a watch is its version. */
+record Request(
+        char op,
+        int waitSeconds,
+        int lease,
+        long owner,
+        long token,
+        String key,
+        int limit,
+        String claim,
+        int attempt,
+        String label) {
+    static int headerBytes(int op) {
+        return Map.of('A', 10, 'R', 8, 'a', 32, 'r', 33, 'w', 32, 'o', 17).get((char) op);
+    }
+
     /** Takes the next frame, which must be whole, out of {@code in}. */
     static Request take(ByteBuffer in) {
         char op = (char) in.get();
-        boolean isAcquire = op == 'A';
-        int waitSeconds = isAcquire ? in.get() & 0xff : 0;
-        int lease = isAcquire ? in.get() & 0xff : 0;
-        long number = in.getLong();
+        int waitSeconds = isAmong(op, "Aao") ? in.get() & 0xff : 0;
+        int lease = isAmong(op, "Aar") ? in.get() & 0xff : 0;
+        long owner = op == 'R' ? 0 : in.getLong();
+        long token = isAmong(op, "Rrwo") ? in.getLong() : 0;
+        int limit = op == 'a' ? in.getShort() : 0;
+        String claim = isAmong(op, "arw") ? in.getLong() + "/" + in.getLong() : "";
+        int attempt = op == 'a' ? in.getInt() : 0;
         int start = in.position();
         while (in.get() != '\n') {}
-        String key = new String(in.array(), start, in.position() - 1 - start, StandardCharsets.UTF_8);
-        return new Request(op, waitSeconds, lease, isAcquire ? number : 0, isAcquire ? 0 : number, key);
+        String[] body = new String(in.array(), start, in.position() - 1 - start, StandardCharsets.UTF_8).split(" ", 2);
+        String label = body.length > 1 ? body[1] : "";
+        return new Request(op, waitSeconds, lease, owner, token, body[0], limit, claim, attempt, label);
+    }
+
+    private static boolean isAmong(char op, String ops) {
+        return ops.indexOf(op) >= 0;
+    }
+
+    boolean isHello() {
+        return key.equals(Frames.HELLO_KEY);
+    }
+
+    /** Returns a server's frame at level 2, whose header ends with {@code detail} in so many bytes. */
+    static byte[] reply2(char op, String text, int detailBytes, int detail, long... numbers) {
+        byte[] plain = reply(op, text, numbers);
+        int at = 1 + 8 * numbers.length;
+        ByteBuffer frame = ByteBuffer.allocate(plain.length + detailBytes).put(plain, 0, at);
+        frame.put(ByteBuffer.allocate(4).putInt(detail).array(), 4 - detailBytes, detailBytes);
+        return frame.put(plain, at, plain.length - at).array();
     }
 
     /** Returns a server's frame: its op, its numbers and its text. */

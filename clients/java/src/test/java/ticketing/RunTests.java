@@ -14,6 +14,8 @@ public final class RunTests {
                     ProtocolTest.class,
                     AcquireStateTest.class,
                     DispatcherTest.class,
+                    ClaimTest.class,
+                    RenewalTest.class,
                     BrokerTest.class,
                     RandomTest.class,
                     ClientTest.class,

@@ -1,6 +1,7 @@
 package ticketing;
 
 import java.io.IOException;
+import java.io.UncheckedIOException;
 import java.lang.management.ManagementFactory;
 import java.lang.management.ThreadMXBean;
 import java.net.InetAddress;
@@ -8,10 +9,14 @@ import java.net.ServerSocket;
 import java.net.Socket;
 import java.nio.file.Path;
 import java.time.Duration;
+import java.util.ArrayList;
+import java.util.HashSet;
 import java.util.List;
+import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.ForkJoinPool;
+import java.util.concurrent.Semaphore;
 import java.util.concurrent.TimeUnit;
 import java.util.function.BiPredicate;
 import java.util.stream.IntStream;
@@ -25,6 +30,16 @@ import javax.net.ssl.SSLSocket;
 public class RuntimeTest {
     private static final AcquireOptions LONG =
             AcquireOptions.DEFAULT.withMaxWait(Duration.ofSeconds(250)).withLease(Duration.ofSeconds(250));
+
+    private static final int MANY = 10_000;
+
+    private static void write(Socket socket, byte[] frame) {
+        try {
+            socket.getOutputStream().write(frame);
+        } catch (IOException lost) {
+            throw new UncheckedIOException(lost);
+        }
+    }
 
     private static Broker broker(String address) {
         return Broker.builder(address).authToken("secret").build();
@@ -52,6 +67,7 @@ public class RuntimeTest {
         switch (arguments[0]) {
             case "busy-pool" -> workWhileTheCommonPoolIsBusy(broker);
             case "many-calls" -> makeManyCalls(broker);
+            case "many-renewals" -> renewWhileCallbacksBlock(arguments[1]);
             default -> broker.acquire("k", LONG).close();
         }
     }
@@ -82,6 +98,48 @@ public class RuntimeTest {
                 IntStream.range(0, 10_000).mapToObj(number -> broker.acquireAsync("k" + number, LONG)).toList();
         Check.equal(calls.stream().map(call -> call.join().token()).distinct().count(), 10_000L);
         Check.that(threads.getTotalStartedThreadCount() < 100, threads.getTotalStartedThreadCount() + " threads");
+    }
+
+    private static void renewWhileCallbacksBlock(String address) throws Exception {
+        Client client = Client.builder(address).authToken("secret").build();
+        // More callbacks that never return than the pools have threads.
+        for (int number = 0; number < 100; number++) {
+            Threads.ANSWERS.execute(() -> new Semaphore(0).acquireUninterruptibly());
+            Threads.LEASES.execute(() -> new Semaphore(0).acquireUninterruptibly());
+        }
+        AcquireOptions renewing = LONG.withLease(Duration.ofSeconds(15)).withRenew();
+        for (int number = 0; number < MANY; number++) client.acquireAsync("k" + number, renewing);
+        // The service grants this once it has seen a renewal for each key.
+        client.acquire("renewed", LONG);
+        long threads = ManagementFactory.getThreadMXBean().getTotalStartedThreadCount();
+        Check.that(threads < 100, threads + " threads");
+    }
+
+    public void testManyRenewalsNeedFewThreadsAndNoCallbackDelaysThem() throws Exception {
+        Set<String> renewed = new HashSet<>();
+        List<Request> last = new ArrayList<>();
+        BiPredicate<Request, Socket> level2 =
+                (request, socket) -> {
+                    String key = request.key();
+                    if (request.isHello()) {
+                        write(socket, Request.reply2('H', "", 1, 2));
+                    } else if (key.equals("renewed")) {
+                        last.add(request);
+                    } else if (request.op() == 'a') {
+                        // The lease counts from now, however long the request took to arrive.
+                        write(socket, Request.reply2('g', key, 4, 250_000, 1, request.owner()));
+                    } else if (request.op() == 'r') {
+                        renewed.add(key);
+                        write(socket, Request.reply2('k', key, 4, 250_000, request.owner()));
+                    }
+                    if (renewed.size() == MANY && !last.isEmpty()) {
+                        write(socket, Request.reply2('g', "renewed", 4, 0, 1, last.remove(0).owner()));
+                    }
+                    return true;
+                };
+        try (Service service = new Service(ServerSocketFactory.getDefault(), level2, "secret")) {
+            run("many-renewals", 2, service);
+        }
     }
 
     public void testNothingDependsOnTheCommonPool() throws Exception {

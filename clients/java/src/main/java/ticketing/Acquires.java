@@ -1,0 +1,274 @@
+package ticketing;
+
+import java.util.ArrayList;
+import java.util.HashSet;
+import java.util.List;
+import java.util.Set;
+import java.util.concurrent.ThreadLocalRandom;
+
+/**
+ * The acquires of a dispatcher, from their start to their end: {@link AcquireState} for one attempt, and the retries
+ * and withdrawals around it. All methods need the dispatcher's lock.
+ *
+ * <p>At level 2 it handles a grant whose reply was lost. The attempts of a call share a claim. A higher attempt
+ * replaces such a grant, and a call that ends without a ticket withdraws it. So the grant of an older attempt is never
+ * used, and never released by its token.
+ */
+final class Acquires implements Session.AcquireEvents {
+    /** The maximum number of acquires in progress. Servers take fewer of all their clients together. */
+    private static final int ACQUIRES_MAX = 16_384;
+
+    /** The longest round trip for which a caller waits after its deadline. */
+    private static final long ROUND_TRIP_MAX = 500_000_000L;
+
+    /** The time that a server has to answer a request without a caller, after the request's wait. */
+    private static final long LATE_ANSWER_TIMEOUT = 1_500_000_000L;
+
+    /** The time before the end of a frame's wait at which a longer wait sends its next attempt, to keep its place. */
+    private static final long REPEAT_MARGIN = 5_000_000_000L;
+
+    private final Dispatcher dispatcher;
+    private final Time time;
+    private final Set<Call.Acquire> calls = new HashSet<>();
+    private boolean isClosing;
+
+    Acquires(Dispatcher dispatcher, Time time) {
+        this.dispatcher = dispatcher;
+        this.time = time;
+    }
+
+    boolean isEmpty() {
+        return calls.isEmpty();
+    }
+
+    Call.Acquire start(Call.AcquireRequest request) {
+        Call.Acquire call = new Call.Acquire(dispatcher.nextOwner(), request);
+        if (isClosing) {
+            call.answer.completeExceptionally(new TicketingException(TicketingException.Reason.CLOSED));
+        } else if (calls.size() >= ACQUIRES_MAX) {
+            call.answer.completeExceptionally(new TicketingException(TicketingException.Reason.TOO_MANY_CALLS));
+        } else {
+            calls.add(call);
+            setDeadline(call, request.deadline() - time.now());
+            dispatcher.submit(call);
+        }
+        return call;
+    }
+
+    void abandon(Call.Acquire call) {
+        if (calls.contains(call)) happen(call, AcquireState.Event.ABANDONED, null);
+        else if (!call.answer.isCompletedExceptionally()) giveBack(call, call.answer.join());
+    }
+
+    void close() {
+        isClosing = true;
+        for (Call.Acquire call : List.copyOf(calls)) {
+            if (!calls.contains(call)) continue;
+            if (call.state == AcquireState.UNSENT) fail(call, new TicketingException(TicketingException.Reason.CLOSED));
+            else happen(call, AcquireState.Event.ABANDONED, null);
+        }
+    }
+
+    @Override
+    public void sent(Call.Acquire call) {
+        if (!call.isPartial()) return;
+        long waitLeft = call.waitEnd - time.now();
+        if (call.isClaimed) {
+            setTimer(call, waitLeft - REPEAT_MARGIN, () -> dispatcher.submit(setAside(call)));
+        } else {
+            // The next request follows the answer. A connection that owes that for too long is lost.
+            DisconnectReason silent = new DisconnectReason(DisconnectReason.Kind.LOST, "no answer in time");
+            setTimer(call, waitLeft + LATE_ANSWER_TIMEOUT, () -> call.session.end(silent));
+        }
+    }
+
+    @Override
+    public void granted(Call.Acquire call, Grant grant) {
+        if (call.state.after(AcquireState.Event.GRANTED) == AcquireState.Action.DELIVER) {
+            end(call);
+            call.answer.complete(grant);
+        } else {
+            // First, so that a client that is being closed waits for it.
+            giveBack(call, grant);
+            fail(call, new TicketingException(TicketingException.Reason.INDETERMINATE));
+        }
+    }
+
+    @Override
+    public void grantIgnored(Call.Acquire call) {
+        // Otherwise the next attempt replaces the grant, or the call's end withdraws it.
+        if (call.withdrawal != null) withdraw(call);
+    }
+
+    @Override
+    public void notGranted(Call.Acquire call, AcquireState.Event answer) {
+        if (answer == AcquireState.Event.TIMED_OUT && call.isPartial() && canRetry(call)) {
+            dispatcher.submit(nextAttempt(call));
+        } else {
+            happen(call, answer, null);
+        }
+    }
+
+    @Override
+    public void denied(Call.Acquire call, Cause cause) {
+        if (!cause.isPassing() || call.request.isImmediate() || !canRetry(call)) {
+            fail(call, cause.exception());
+            return;
+        }
+        nextAttempt(call);
+        long pause = Connector.pauseMs(++call.refusals, ThreadLocalRandom.current().nextDouble()) * 1_000_000;
+        long left = call.request.deadline() - time.now();
+        if (pause >= left) {
+            setTimer(call, left, () -> fail(call, cause.exception()));
+            return;
+        }
+        setTimer(
+                call,
+                pause,
+                () -> {
+                    setDeadline(call, call.request.deadline() - time.now());
+                    dispatcher.submit(call);
+                });
+    }
+
+    /** Ends the acquires of a connection that has ended, or returns them to be sent elsewhere. */
+    List<Call.Acquire> sessionEnded(Session session, DisconnectReason reason) {
+        AcquireState.Event event = reason.event();
+        List<Call.Acquire> rerouted = new ArrayList<>();
+        for (Call.Acquire call : session.acquires()) {
+            call.wasQueued |= session.hasAnsweredSince(call.sentAt);
+            if (event == AcquireState.Event.SESSION_LOST && canRetry(call)) {
+                call.isLost |= !call.isClaimed;
+                rerouted.add(nextAttempt(call));
+            } else if (call.state.after(event) == AcquireState.Action.REROUTE) {
+                rerouted.add(unsent(call));
+            } else {
+                happen(call, event, reason.detail());
+            }
+        }
+        // The end of one call can end another: that of a set of keys, or all as the client closes.
+        rerouted.removeIf(call -> !calls.contains(call));
+        return rerouted;
+    }
+
+    /**
+     * Returns the acquires that send their next attempt because another node leads. The others stay, as the former
+     * leader may have granted them.
+     */
+    List<Call.Acquire> superseded(Session former) {
+        List<Call.Acquire> retried =
+                former.acquires().stream().filter(call -> call.isClaimed && canRetry(call)).toList();
+        retried.forEach(this::setAside);
+        return retried;
+    }
+
+    void fail(Call.Acquire call, TicketingException exception) {
+        TicketingException.Reason reason = exception.reason();
+        // A timeout shows that the claim does not hold the key, and a forbidden call fails with each of its attempts.
+        boolean isFinal = reason == TicketingException.Reason.TIMEOUT || exception instanceof ForbiddenException;
+        boolean isUnserved =
+                reason == TicketingException.Reason.NO_LEADER || reason == TicketingException.Reason.NOT_CONNECTED;
+        TicketingException told = exception;
+        if (exception.isDefinitive() && (call.isLost || call.openAttempts > 0 && !isFinal)) {
+            String detail = "a request was lost, and then: " + exception.getMessage();
+            told = new TicketingException(TicketingException.Reason.INDETERMINATE, detail);
+        } else if (isUnserved && call.wasQueued) {
+            told = new TicketingException(TicketingException.Reason.TIMEOUT);
+        }
+        withdrawOnce(call);
+        end(call);
+        call.answer.completeExceptionally(told);
+    }
+
+    private boolean canRetry(Call.Acquire call) {
+        boolean hasTime = call.state == AcquireState.SENT && time.now() < call.request.deadline();
+        return call.request.options().askAgain() && hasTime && !isClosing;
+    }
+
+    /** Leaves the newest attempt with its connection, and prepares the next one. */
+    private Call.Acquire setAside(Call.Acquire call) {
+        call.session.setAside(call);
+        return nextAttempt(call);
+    }
+
+    private Call.Acquire nextAttempt(Call.Acquire call) {
+        call.owner = dispatcher.nextOwner();
+        return unsent(call);
+    }
+
+    private Call.Acquire unsent(Call.Acquire call) {
+        call.state = AcquireState.UNSENT;
+        setDeadline(call, call.request.deadline() - time.now());
+        return call;
+    }
+
+    /** Changes an acquire after an event that brings no grant. {@code detail} may be null. */
+    private void happen(Call.Acquire call, AcquireState.Event event, String detail) {
+        switch (call.state.after(event)) {
+            case FAIL_TIMEOUT -> fail(call, new TicketingException(TicketingException.Reason.TIMEOUT));
+            case FAIL_BUSY -> fail(call, new TicketingException(TicketingException.Reason.BUSY));
+            case FAIL_AUTH -> fail(call, new TicketingException(TicketingException.Reason.AUTH));
+            case FAIL_INDETERMINATE ->
+                    fail(call, new TicketingException(TicketingException.Reason.INDETERMINATE, detail));
+            case FAIL_UNSERVED -> fail(call, dispatcher.unserved());
+            case FORGET -> {
+                withdrawOnce(call);
+                end(call);
+                call.answer.cancel(false);
+            }
+            case AWAIT_REFUSAL -> {
+                call.state = AcquireState.LATE;
+                setDeadline(call, Math.min(call.session.roundTrip, ROUND_TRIP_MAX));
+            }
+            case CANCEL -> {
+                call.state = AcquireState.CANCELLED;
+                // A server's wait for the lock ends by itself. Closing does not take that long.
+                long wait = isClosing ? 0 : Math.max(0, call.waitEnd - time.now());
+                setDeadline(call, wait + LATE_ANSWER_TIMEOUT);
+                withdrawOnce(call);
+                call.answer.completeExceptionally(new TicketingException(TicketingException.Reason.INDETERMINATE));
+            }
+            case CLOSE_SESSION ->
+                    call.session.end(new DisconnectReason(DisconnectReason.Kind.LOST, "no answer in time"));
+            case DELIVER, GIVE_BACK, REROUTE ->
+                    throw new IllegalStateException(event + " is handled where it comes from");
+        }
+    }
+
+    /** Ends a grant that no caller has. */
+    private void giveBack(Call.Acquire call, Grant grant) {
+        if (grant.claim() != null) withdraw(call);
+        else dispatcher.giveBack(grant.key(), grant.token());
+    }
+
+    /** Withdraws the claim of a call that ends without a ticket, if it may hold the key or wait for it. */
+    private void withdrawOnce(Call.Acquire call) {
+        if (call.openAttempts > 0 && call.withdrawal == null) withdraw(call);
+    }
+
+    /** Withdraws a claim, unless that is in progress. An earlier withdrawal may have overtaken the request. */
+    private void withdraw(Call.Acquire call) {
+        if (call.withdrawal == null || call.withdrawal.isDone()) call.withdrawal = dispatcher.withdraw(call);
+    }
+
+    private void setDeadline(Call.Acquire call, long delay) {
+        setTimer(call, delay, () -> deadlinePassed(call));
+    }
+
+    private void setTimer(Call.Acquire call, long delay, Runnable step) {
+        if (call.timer != null) call.timer.cancel();
+        call.timer = time.after(Math.max(0, delay), step);
+    }
+
+    private void deadlinePassed(Call.Acquire call) {
+        // The wait in the frame was rounded up, so the server may owe its answer only later.
+        long owedIn = call.state == AcquireState.SENT ? call.waitEnd - time.now() : 0;
+        if (owedIn > 0) setDeadline(call, owedIn);
+        else happen(call, AcquireState.Event.DEADLINE, null);
+    }
+
+    private void end(Call.Acquire call) {
+        calls.remove(call);
+        dispatcher.end(call);
+    }
+}

@@ -1,0 +1,69 @@
+package ticketing;
+
+import java.util.List;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.ThreadLocalRandom;
+import java.util.function.Consumer;
+
+/**
+ * Follows the holders of a key by long polls, until it is stopped or an error lasts. All methods need the backend's
+ * lock, and its listeners run under that.
+ */
+final class KeyWatch {
+    private final Backend backend;
+    private final String key;
+    private final boolean isForTicket;
+    private final Consumer<List<Holder>> changed;
+    private final Consumer<Throwable> failed;
+    private long version;
+    private int refusals;
+    private CompletableFuture<Backend.Listing> poll;
+    private Time.Timer pause;
+    private boolean isStopped;
+
+    /** A ticket's watch is optional, so any refusal ends it. */
+    KeyWatch(
+            Backend backend,
+            String key,
+            boolean isForTicket,
+            Consumer<List<Holder>> changed,
+            Consumer<Throwable> failed) {
+        this.backend = backend;
+        this.key = key;
+        this.isForTicket = isForTicket;
+        this.changed = changed;
+        this.failed = failed;
+    }
+
+    /** Sends the next poll. */
+    void start() {
+        poll = backend.holders(key, version, AcquireOptions.FOREVER.toNanos(), isForTicket);
+        poll.whenComplete(this::answered);
+    }
+
+    void stop() {
+        isStopped = true;
+        poll.cancel(false);
+        if (pause != null) pause.cancel();
+    }
+
+    private void answered(Backend.Listing listing, Throwable failure) {
+        if (isStopped) return;
+        if (failure == null) {
+            boolean isChanged = listing.version() != version;
+            version = listing.version();
+            refusals = 0;
+            if (isChanged) changed.accept(listing.holders());
+            if (!isStopped) start();
+        } else if (!isForTicket && isPassing(failure)) {
+            long pauseMs = Connector.pauseMs(++refusals, ThreadLocalRandom.current().nextDouble());
+            pause = backend.time().after(pauseMs * 1_000_000, this::start);
+        } else {
+            failed.accept(failure);
+        }
+    }
+
+    private static boolean isPassing(Throwable failure) {
+        return Answers.hasReason(failure, TicketingException.Reason.BUSY) && !(failure instanceof ForbiddenException);
+    }
+}

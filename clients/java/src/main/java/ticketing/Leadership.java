@@ -1,0 +1,42 @@
+package ticketing;
+
+import java.time.Duration;
+import java.util.concurrent.CompletableFuture;
+
+/** An election that was won: an exclusive lock that renews itself until its holder resigns. */
+public final class Leadership implements AutoCloseable {
+    /** A lease that outlasts a failover of the cluster. */
+    public static final Duration DEFAULT_LEASE = Duration.ofSeconds(10);
+
+    private final Ticket ticket;
+
+    Leadership(Ticket ticket) {
+        this.ticket = ticket;
+    }
+
+    /** Returns the fencing token of this leadership, see {@link Ticket#token}. */
+    public long token() {
+        return ticket.token();
+    }
+
+    /** Returns the time for which this candidate surely still leads, see {@link Ticket#remaining}. */
+    public Duration remaining() {
+        return ticket.remaining();
+    }
+
+    /** Returns a future that is completed when the leadership is lost, see {@link Ticket#lost}. */
+    public CompletableFuture<Loss> lost() {
+        return ticket.lost();
+    }
+
+    /** Ends the leadership, and lets the next candidate take over. It works like {@link Ticket#release}. */
+    public ReleaseOutcome resign() throws InterruptedException {
+        return ticket.release();
+    }
+
+    /** Resigns in the background, unless that was done already. */
+    @Override
+    public void close() {
+        ticket.close();
+    }
+}

@@ -1,0 +1,17 @@
+package ticketing;
+
+/** The reason why a lock was lost. */
+public enum Loss {
+    /** The lease ran out before a renewal was confirmed. */
+    EXPIRED("its lease expired"),
+    /** The server refused a renewal, as after a forced release. */
+    REFUSED("the server refused to renew it"),
+    /** The lease ran out after the maximum hold of the options, or that of the identity. */
+    MAX_HOLD("its maximum hold was reached");
+
+    final String description;
+
+    Loss(String description) {
+        this.description = description;
+    }
+}

@@ -1,0 +1,94 @@
+package ticketing;
+
+import java.util.List;
+
+/**
+ * Renews one ticket at a third of its lease. It runs on the backend's timers and takes no thread, so users' callbacks
+ * cannot delay it. All methods need the backend's lock.
+ *
+ * <p>For an exclusive lock it also watches the key, to learn of a forced release before the next renewal would. A
+ * watch may be outdated, so a missing token only triggers a renewal, whose answer decides. If each of many holders
+ * watched, each change would send all of them to all of them.
+ */
+final class Renewer {
+    /** The ns before a renewal that failed without a refusal is tried again. */
+    private static final long RETRY_PAUSE = 100_000_000L;
+
+    /** The ns before the watch starts. Most tickets are released earlier, and a server cannot cancel a watch. */
+    private static final long WATCH_DELAY = 1_000_000_000L;
+
+    private final Ticket ticket;
+    private final Backend backend;
+    private final long lease;
+    private long maxHold;
+    private ClockReading heldSince;
+    private Time.Timer renewalTimer;
+    private Time.Timer watchTimer;
+    private KeyWatch watch;
+    private boolean isStopped;
+
+    Renewer(Ticket ticket, Backend backend, long lease) {
+        this.ticket = ticket;
+        this.backend = backend;
+        this.lease = lease;
+    }
+
+    /** Starts, or takes another maximum hold, which counts from now. */
+    void start(AcquireOptions options) {
+        boolean isStarted = heldSince != null;
+        maxHold = options.maxHold().toNanos();
+        heldSince = backend.time().read();
+        if (isStarted) return;
+        if (options.limit() == 1) watchTimer = backend.time().after(WATCH_DELAY, this::watch);
+        renewIfDue();
+    }
+
+    boolean isAtMaxHold() {
+        return backend.time().read().since(heldSince) >= maxHold;
+    }
+
+    void stop() {
+        isStopped = true;
+        if (watchTimer != null) watchTimer.cancel();
+        if (renewalTimer != null) renewalTimer.cancel();
+        if (watch != null) watch.stop();
+    }
+
+    private void renewIfDue() {
+        long dueIn = ticket.left() - lease * 2 / 3;
+        if (isStopped) return;
+        if (dueIn > 0) {
+            checkAfter(Math.min(dueIn, Ticket.LEASE_CHECK_INTERVAL));
+        } else if (ticket.isAtMaxHold()) {
+            // The ticket records the end of its last lease, which ends the watch.
+            ticket.expired();
+        } else {
+            ticket.startRenewal()
+                    .whenComplete(
+                            (remaining, failure) -> {
+                                if (Answers.hasReason(failure, TicketingException.Reason.CLOSED)) stop();
+                                checkAfter(failure == null ? 0 : RETRY_PAUSE);
+                            });
+        }
+    }
+
+    private void checkAfter(long delay) {
+        if (!isStopped) renewalTimer = backend.time().after(delay, this::renewIfDue);
+    }
+
+    private void watch() {
+        watch = new KeyWatch(backend, ticket.key(), true, this::changed, this::watchEnded);
+        watch.start();
+    }
+
+    private void changed(List<Holder> holders) {
+        if (holders.stream().noneMatch(holder -> holder.token() == ticket.token())) ticket.startRenewal();
+    }
+
+    private void watchEnded(Throwable failure) {
+        // There may be room later. After a refusal the ticket does without.
+        if (Answers.hasReason(failure, TicketingException.Reason.TOO_MANY_CALLS)) {
+            watchTimer = backend.time().after(lease, this::watch);
+        }
+    }
+}

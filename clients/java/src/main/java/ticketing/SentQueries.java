@@ -1,0 +1,129 @@
+package ticketing;
+
+import java.nio.ByteBuffer;
+import java.util.ArrayList;
+import java.util.LinkedHashMap;
+import java.util.List;
+import java.util.Map;
+
+/**
+ * The renewals, withdrawals and watches that one session has sent and that have no answer. All methods need the
+ * dispatcher's lock.
+ *
+ * <p>It handles a connection that falls silent, because its host is gone or its process stopped: that is closed when
+ * a query is overdue, so the query can be repeated elsewhere.
+ */
+final class SentQueries {
+    /** The number of unanswered watches at which tickets start no more. It leaves most of the server's 1,024 free. */
+    static final int TICKET_WATCHES_MAX = 256;
+
+    private static final class Sent {
+        final Call.Query call;
+        final ClockReading at;
+        final List<Holder> holders = new ArrayList<>();
+        Time.Timer overdue;
+
+        Sent(Call.Query call, ClockReading at) {
+            this.call = call;
+            this.at = at;
+        }
+    }
+
+    private final Session session;
+    private final Time time;
+    private final Session.Events events;
+
+    /** By owner. */
+    private final Map<Long, Sent> sent = new LinkedHashMap<>();
+
+    /** The answer whose holders are arriving, or null. */
+    private Reply.Holders listing;
+
+    /** The unanswered watches, which the server counts even if no one waits for them. */
+    private int watches;
+
+    /** The time at which a renewal was last answered. */
+    private long renewedAt;
+
+    SentQueries(Session session, Time time, Session.Events events) {
+        this.session = session;
+        this.time = time;
+        this.events = events;
+    }
+
+    boolean hasRoomFor(Call.Query call) {
+        return call.kind != Call.Query.Kind.TICKET_WATCH || watches < TICKET_WATCHES_MAX;
+    }
+
+    /** Appends the frame of a query. */
+    void put(ByteBuffer out, Call.Query call, ClockReading at) {
+        long owner = events.nextOwner();
+        Sent query = new Sent(call, at);
+        query.overdue = time.after(call.patience, () -> suspect(query));
+        sent.put(owner, query);
+        if (call.kind.isWatch()) watches++;
+        call.session = session;
+        call.frame.accept(out, owner);
+    }
+
+    /** Returns whether the next frame must be a holder. */
+    boolean isListing() {
+        return listing != null;
+    }
+
+    /** Takes an answer. Returns false if it fits no query. */
+    boolean take(Reply.Answer answer) {
+        Sent query = sent.get(answer.owner());
+        if (query == null || !query.call.key.equals(answer.key())) return false;
+        if (!(answer instanceof Reply.Denied) && !query.call.kind.answerType.isInstance(answer)) return false;
+        if (answer instanceof Reply.Holders holders && holders.count() > 0) listing = holders;
+        else complete(answer);
+        return true;
+    }
+
+    void take(Holder holder) {
+        Reply.Holders answer = listing;
+        List<Holder> holders = sent.get(answer.owner()).holders;
+        holders.add(holder);
+        if (holders.size() < answer.count()) return;
+        listing = null;
+        complete(answer);
+    }
+
+    /** Returns the queries that still need an answer, to be tried elsewhere. */
+    List<Call.Query> takeBack() {
+        List<Call.Query> calls = new ArrayList<>();
+        for (Sent query : sent.values()) {
+            if (query.call.session != session || query.call.answer.isDone()) continue;
+            query.call.session = null;
+            calls.add(query.call);
+        }
+        return calls;
+    }
+
+    void stopTimers() {
+        sent.values().forEach(query -> query.overdue.cancel());
+    }
+
+    private void complete(Reply.Answer answer) {
+        Sent query = sent.remove(answer.owner());
+        query.overdue.cancel();
+        if (query.call.kind.isWatch()) watches--;
+        if (query.call.kind == Call.Query.Kind.RENEWAL) renewedAt = time.now();
+        if (answer instanceof Reply.Denied denied) query.call.answer.completeExceptionally(denied.cause().exception());
+        else query.call.answer.complete(new Call.Query.Result(answer, query.at, query.holders));
+    }
+
+    private void suspect(Sent query) {
+        if (query.call.kind == Call.Query.Kind.RENEWAL) {
+            // A node that answers other renewals is only slow. A new connection would put this one behind them all.
+            long left = renewedAt + query.call.patience - time.now();
+            if (left > 0) {
+                query.overdue = time.after(left, () -> suspect(query));
+                return;
+            }
+            events.suspected();
+        }
+        session.end(new DisconnectReason(DisconnectReason.Kind.LOST, "no answer in time"));
+    }
+}

@@ -1,0 +1,99 @@
+package ticketing;
+
+import java.time.Duration;
+import java.util.ArrayList;
+import java.util.Arrays;
+import java.util.Collection;
+import java.util.Comparator;
+import java.util.List;
+
+/**
+ * Acquires several keys, one after the other. All callers use the same order, so they cannot deadlock. It is created
+ * under the backend's lock.
+ */
+final class SetAcquisition extends Pending<TicketSet> {
+    private final Backend backend;
+    private final List<String> keys;
+    private final AcquireOptions options;
+    private final long deadline;
+    private final List<Ticket> held = new ArrayList<>();
+
+    /** The acquire of the next key; null while there is none. */
+    private Acquisition next;
+
+    /** Checks the keys, and returns them in the order in which they are acquired. */
+    static List<String> sorted(Collection<String> keys) {
+        List<String> different = keys.stream().distinct().toList();
+        if (different.isEmpty() || different.size() > TicketSet.KEYS_MAX) {
+            throw new IllegalArgumentException(
+                    "1 to " + TicketSet.KEYS_MAX + " different keys are needed, not " + different.size());
+        }
+        different.forEach(Frames::keyBytes);
+        // The order of strings differs from that of their bytes, which other languages use.
+        return different.stream().sorted(Comparator.comparing(Frames::keyBytes, Arrays::compareUnsigned)).toList();
+    }
+
+    SetAcquisition(Backend backend, List<String> keys, AcquireOptions options) {
+        this.backend = backend;
+        this.keys = keys;
+        this.options = options;
+        deadline = Call.AcquireRequest.starting(keys.get(0), options, backend.time().now()).deadline();
+        acquireNext();
+    }
+
+    private void acquireNext() {
+        String key = keys.get(held.size());
+        AcquireOptions step = held.size() < keys.size() - 1 ? options.withRenew() : options;
+        long now = backend.time().now();
+        // If the wait is used up, the other keys may still be free.
+        Call.AcquireRequest request =
+                now < deadline
+                        ? new Call.AcquireRequest(key, step, deadline)
+                        : Call.AcquireRequest.starting(key, step.withMaxWait(Duration.ZERO), now);
+        next = new Acquisition(backend, request);
+        next.answer.whenComplete(this::acquired);
+    }
+
+    private void acquired(Ticket ticket, Throwable failure) {
+        if (failure != null) {
+            next = null;
+            fail(failure);
+        } else if (!next.isUsable(ticket)) {
+            fail(new TicketingException(TicketingException.Reason.INSUFFICIENT_LEASE));
+        } else {
+            next = null;
+            held.add(ticket);
+            ticket.expired().thenRun(() -> fail(ticket.lossException()));
+            if (answer.isDone()) return;
+            if (held.size() < keys.size()) acquireNext();
+            else finish();
+        }
+    }
+
+    private void finish() {
+        for (Ticket ticket : held) {
+            if (options.renew()) ticket.startRenewing(options);
+            else ticket.stopRenewing();
+        }
+        TicketSet set = new TicketSet(backend, held);
+        // An earlier lease may be a third used. If its renewal fails, the lease is insufficient.
+        if (isUsable(set)) answer.complete(set);
+        else set.startRenewal().whenComplete((remaining, failure) -> answer.complete(set));
+    }
+
+    private void fail(Throwable failure) {
+        if (answer.completeExceptionally(failure)) abandon();
+    }
+
+    @Override
+    boolean isUsable(TicketSet set) {
+        return Acquisition.covers(set.remaining(), options);
+    }
+
+    @Override
+    void abandon() {
+        answer.cancel(false);
+        if (next != null) next.abandon();
+        held.forEach(Ticket::close);
+    }
+}

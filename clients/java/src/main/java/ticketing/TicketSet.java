@@ -1,0 +1,92 @@
+package ticketing;
+
+import java.time.Duration;
+import java.util.Collections;
+import java.util.Comparator;
+import java.util.LinkedHashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.concurrent.CompletableFuture;
+
+/** Several locks that are held together. It is lost when any of them is; the others are then no longer renewed. */
+public final class TicketSet implements AutoCloseable {
+    /** The maximum number of keys. */
+    public static final int KEYS_MAX = 16;
+
+    private final Backend backend;
+    private final List<Ticket> tickets;
+    private final CompletableFuture<Loss> loss = new CompletableFuture<>();
+
+    /** This needs the backend's lock. */
+    TicketSet(Backend backend, List<Ticket> tickets) {
+        this.backend = backend;
+        this.tickets = List.copyOf(tickets);
+        loss.thenRun(() -> this.tickets.forEach(Ticket::stopRenewing));
+        for (Ticket ticket : tickets) ticket.expired().thenAccept(loss::complete);
+    }
+
+    /** Returns the fencing token of each key, see {@link Ticket#token}. */
+    public Map<String, Long> tokens() {
+        Map<String, Long> tokens = new LinkedHashMap<>();
+        for (Ticket ticket : tickets) tokens.put(ticket.key(), ticket.token());
+        return Collections.unmodifiableMap(tokens);
+    }
+
+    /** Returns the time for which all locks are surely still held. */
+    public Duration remaining() {
+        return tickets.stream().map(Ticket::remaining).min(Comparator.naturalOrder()).orElseThrow();
+    }
+
+    /** Returns a future that is completed when any lock is lost, see {@link Ticket#lost}. */
+    public CompletableFuture<Loss> lost() {
+        return Answers.apart(loss, Threads.LEASES);
+    }
+
+    /** Renews each lock, see {@link Ticket#renew}. */
+    public Duration renew() throws InterruptedException {
+        return Answers.await(startRenewal());
+    }
+
+    /** Renews the locks as {@link #renew} does, without waiting. */
+    public CompletableFuture<Duration> renewAsync() {
+        return Answers.apart(startRenewal(), Threads.ANSWERS);
+    }
+
+    /** Releases all locks, see {@link Ticket#release}. {@code RELEASED} means that each was held until then. */
+    public ReleaseOutcome release() throws InterruptedException {
+        return Answers.await(startRelease());
+    }
+
+    /** Releases the locks as {@link #release} does, without waiting. */
+    public CompletableFuture<ReleaseOutcome> releaseAsync() {
+        return Answers.apart(startRelease(), Threads.ANSWERS);
+    }
+
+    /** Releases the locks in the background, unless that was done already. The exit of the JVM waits for it. */
+    @Override
+    public void close() {
+        startRelease();
+    }
+
+    @Override
+    public String toString() {
+        return "TicketSet" + tickets;
+    }
+
+    CompletableFuture<Duration> startRenewal() {
+        CompletableFuture<?>[] renewals = tickets.stream().map(Ticket::startRenewal).toArray(CompletableFuture[]::new);
+        return CompletableFuture.allOf(renewals).thenApply(renewed -> remaining());
+    }
+
+    private CompletableFuture<ReleaseOutcome> startRelease() {
+        CompletableFuture<ReleaseOutcome> worst = CompletableFuture.completedFuture(ReleaseOutcome.RELEASED);
+        synchronized (backend) {
+            for (Ticket ticket : tickets) worst = worst.thenCombine(ticket.startRelease(), TicketSet::worse);
+        }
+        return worst;
+    }
+
+    private static ReleaseOutcome worse(ReleaseOutcome one, ReleaseOutcome other) {
+        return one == ReleaseOutcome.NOT_CURRENT || other == ReleaseOutcome.RELEASED ? one : other;
+    }
+}

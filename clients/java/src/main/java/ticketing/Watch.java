@@ -1,0 +1,93 @@
+package ticketing;
+
+import java.util.ArrayList;
+import java.util.List;
+import java.util.concurrent.CompletableFuture;
+import java.util.function.Function;
+
+/**
+ * The states of a key, one after the other: the current one, and then each change. Changes may be coalesced, but the
+ * newest state always arrives. It waits through failovers, outages and a busy server, and takes no thread.
+ *
+ * <p>A state may be outdated, so never conclude from it that you hold a lock.
+ *
+ * @param <T> a state: the holders, or the leader
+ */
+public final class Watch<T> implements AutoCloseable {
+    private final Backend backend;
+    private final KeyWatch polls;
+
+    /** The backend's lock guards all below. */
+    private final List<Next> waiting = new ArrayList<>();
+
+    private T newest;
+    private T delivered;
+    private Throwable failure;
+
+    private final class Next extends Pending<T> {
+        Next() {
+            waiting.add(this);
+            deliver();
+        }
+
+        @Override
+        void abandon() {
+            // A state that its caller did not get is delivered again.
+            if (!waiting.remove(this)) delivered = null;
+        }
+    }
+
+    Watch(Backend backend, String key, Function<List<Holder>, T> convert) {
+        this.backend = backend;
+        polls = new KeyWatch(backend, key, false, holders -> changed(convert.apply(holders)), this::end);
+        synchronized (backend) {
+            polls.start();
+        }
+    }
+
+    /**
+     * Waits for a state that differs from the one returned before, and returns it.
+     *
+     * @throws TicketingException if waiting does not fix the cause, as with a {@link ForbiddenException}; with the
+     *     reason {@code CLOSED} if the watch or its client is closed
+     */
+    public T next() throws InterruptedException {
+        return Pending.await(backend, Next::new);
+    }
+
+    /** Does what {@link #next} does, without waiting. If the future is cancelled or times out, no state is lost. */
+    public CompletableFuture<T> nextAsync() {
+        return Pending.async(backend, Next::new);
+    }
+
+    /** Ends the watch, and the calls that wait for its next state. */
+    @Override
+    public void close() {
+        synchronized (backend) {
+            polls.stop();
+            newest = null;
+            end(new TicketingException(TicketingException.Reason.CLOSED, "the watch is closed", null));
+        }
+    }
+
+    private void changed(T state) {
+        newest = state;
+        deliver();
+    }
+
+    private void end(Throwable cause) {
+        failure = cause;
+        deliver();
+    }
+
+    private void deliver() {
+        boolean isNews = newest != null && !newest.equals(delivered);
+        if (waiting.isEmpty() || !isNews && failure == null) return;
+        delivered = newest;
+        for (Next next : waiting) {
+            if (isNews) next.answer.complete(newest);
+            else next.answer.completeExceptionally(failure);
+        }
+        waiting.clear();
+    }
+}

@@ -1,0 +1,127 @@
+package ticketing;
+
+import java.time.Duration;
+import java.util.List;
+import java.util.concurrent.CompletableFuture;
+import java.util.stream.IntStream;
+
+/** Renewal and the lost signal, against scripted servers in memory. The lease is 30 s. */
+public class RenewalTest {
+    /** A reader does not watch its key. */
+    private static final AcquireOptions READER = AcquireOptions.DEFAULT.withShared().withRenew();
+
+    private final Cluster cluster = new Cluster(2, 2);
+    private final Peer leader = cluster.connect(0);
+    private final Peer other = cluster.connect(1);
+
+    public RenewalTest() {
+        leader.say('L', "a:1");
+    }
+
+    private Ticket hold(AcquireOptions options) {
+        Call.AcquireRequest request = Call.AcquireRequest.starting("k", options, cluster.time.now());
+        Acquisition acquisition = new Acquisition(cluster.dispatcher, request);
+        leader.grant(7, leader.next('a'));
+        return acquisition.answer.join();
+    }
+
+    private Request renewalAfter(long ms) {
+        cluster.time.passMs(ms - 1);
+        Check.equal(leader.take(), List.of());
+        cluster.time.passMs(1);
+        return leader.next('r');
+    }
+
+    public void testALeaseIsRenewedAtAThirdAndCountsFromBeforeTheRenewal() {
+        Ticket ticket = hold(READER);
+        LeaseWatch work = new LeaseWatch(ticket);
+        for (int round = 0; round < 5; round++) {
+            Request renewal = renewalAfter(round == 0 ? 10_000 : 9000);
+            cluster.time.passMs(1000);
+            leader.renewed(renewal, 30_000);
+            Check.equal(ticket.remaining(), Duration.ofSeconds(29));
+        }
+        Check.that(!work.end(), "the work was interrupted");
+        ticket.close();
+        leader.answer('R', leader.next('R'));
+        cluster.time.passMs(60_000);
+        Check.that(leader.take().isEmpty() && !ticket.lost().isDone(), "a release ends all");
+    }
+
+    public void testARefusalIsALossAtOnce() {
+        Ticket ticket = hold(READER);
+        leader.deny(renewalAfter(10_000), Cause.ENDED);
+        Check.equal(ticket.lost().getNow(null), Loss.REFUSED);
+        Check.fails(TicketingException.Reason.LEASE_OVER, ticket::renew);
+    }
+
+    public void testARenewalGoesToTheNextLeader() {
+        Ticket ticket = hold(READER);
+        renewalAfter(10_000);
+        other.say('L', "b:1");
+        other.renewed(other.next('r'), 30_000);
+        Check.equal(ticket.remaining(), Duration.ofSeconds(30));
+    }
+
+    public void testASilentLeaderIsSuspectedAndAnUnansweredRenewalExtendsNothing() {
+        Ticket ticket = hold(READER);
+        CompletableFuture<Loss> lost = ticket.expired();
+        renewalAfter(10_000);
+        cluster.time.passMs(10_000);
+        other.next('r');
+        Check.that(leader.isClosed, "the silent connection is closed");
+        cluster.time.passMs(9999);
+        Check.that(!lost.isDone(), "the lease has not expired");
+        cluster.time.passMs(1);
+        Check.equal(lost.getNow(null), Loss.EXPIRED);
+    }
+
+    public void testALateConfirmationDoesNotReviveALock() {
+        Ticket ticket = hold(AcquireOptions.DEFAULT);
+        cluster.time.passMs(25_000);
+        ticket.renewAsync();
+        Request renewal = leader.next('r');
+        cluster.time.passMs(5000);
+        leader.renewed(renewal, 30_000);
+        Check.equal(List.of(ticket.remaining(), ticket.lost().join()), List.of(Duration.ZERO, Loss.EXPIRED));
+    }
+
+    public void testRenewalStopsAtEitherMaximumHold() {
+        for (int leaseMs : new int[] {30_000, 25_000}) {
+            Ticket ticket = hold(leaseMs == 30_000 ? READER.withRenew(Duration.ofSeconds(15)) : READER);
+            leader.renewed(renewalAfter(10_000), leaseMs);
+            cluster.time.passMs(leaseMs - 1);
+            Check.that(leader.take().isEmpty() && !ticket.remaining().isZero(), "the last lease runs out");
+            cluster.time.passMs(1);
+            Check.equal(ticket.lost().getNow(null), Loss.MAX_HOLD);
+        }
+    }
+
+    public void testOnlyARefusedRenewalConfirmsWhatAWatchSays() {
+        Ticket ticket = hold(AcquireOptions.DEFAULT.withRenew());
+        Check.equal(leader.take(), List.of(), "the watch starts late");
+        cluster.time.passMs(1000);
+        leader.list(leader.next('o'), 1);
+        List<Request> requests = leader.take();
+        leader.renewed(requests.get(0), 30_000);
+        Check.equal(ticket.remaining(), Duration.ofSeconds(30));
+        leader.list(requests.get(1), 2, new Holder(8, ""));
+        leader.deny(leader.take().get(0), Cause.ENDED);
+        Check.equal(ticket.lost().getNow(null), Loss.REFUSED);
+    }
+
+    public void testATicketDoesWithoutAWatchThatIsRefused() {
+        hold(AcquireOptions.DEFAULT.withRenew());
+        cluster.time.passMs(1000);
+        leader.deny(leader.next('o'), Cause.FORBIDDEN);
+        renewalAfter(9000);
+    }
+
+    public void testTicketsLeaveRoomForTheUsersWatches() {
+        IntStream.range(0, 300).forEach(number -> hold(AcquireOptions.DEFAULT.withRenew()));
+        cluster.time.passMs(1000);
+        Check.equal(leader.take().size(), SentQueries.TICKET_WATCHES_MAX);
+        new Client(cluster.dispatcher).watch("mine");
+        leader.next('o');
+    }
+}
