@@ -4,6 +4,7 @@ It checks the asyncio client, or with the argument ``blocking`` the one for prog
 """
 
 import asyncio
+import contextlib
 import json
 import sys
 import threading
@@ -13,6 +14,9 @@ sys.path.insert(0, str(Path(__file__).resolve().parent.parent / "src"))
 
 import ticketing
 import ticketing.blocking
+
+#: The limit that stands for a shared lock.
+SHARED = 1024
 
 RELEASED = {
     ticketing.ReleaseOutcome.RELEASED: "released",
@@ -32,6 +36,10 @@ def report(call, outcome, **details):
 def report_error(call, error):
     if isinstance(error, ticketing.LockTimeout):
         outcome = "timed_out"
+    elif isinstance(error, ticketing.Forbidden):
+        outcome = "forbidden"
+    elif isinstance(error, ticketing.Unsupported):
+        outcome = "old_server"
     elif isinstance(error, ticketing.Busy):
         outcome = "busy"
     elif isinstance(error, ValueError):
@@ -41,91 +49,112 @@ def report_error(call, error):
     report(call, outcome, reason=str(error))
 
 
+def report_ticket(call, outcome, ticket, **details):
+    report(call, outcome, remaining_ms=int(ticket.remaining() * 1000), **details)
+
+
 def report_granted(call, ticket):
-    report(call, "granted", token=str(ticket.token), remaining_ms=int(ticket.remaining() * 1000))
+    if hasattr(ticket, "tokens"):
+        report_ticket(call, "granted", ticket, tokens={key: str(token) for key, token in ticket.tokens.items()})
+    else:
+        report_ticket(call, "granted", ticket, token=str(ticket.token))
 
 
-def arguments(instruction):
-    return {"wait": instruction["wait_s"], "lease": instruction["lease_s"]}
+def report_holders(call, holders):
+    report(call, "holders", holders=[{"token": str(token), "label": label} for token, label in holders])
 
 
-async def hold(broker, instruction, end):
-    """Acquires a lock and holds it until ``end`` is set or the lease is over."""
-    call = instruction["call"]
+def acquire(client, instruction):
+    """Calls either kind of client."""
+    names = {"wait_s": "wait", "lease_s": "lease", "max_hold_s": "max_hold"}
+    names.update({name: name for name in ("label", "retry", "renew")})
+    options = {name: instruction[field] for field, name in names.items() if field in instruction}
+    limit = instruction.get("limit", 1)
+    if limit > 1:
+        options.update({"shared": True} if limit == SHARED else {"permits": limit})
+    if instruction["do"] == "acquire_all":
+        return client.acquire_all(instruction["keys"], **options)
+    return client.acquire(instruction["key"], **options)
+
+
+async def follow(client, instruction, tickets):
+    """Follows one instruction with the asyncio client."""
+    call, verb = instruction["call"], instruction["do"]
     try:
-        ticket = await broker.acquire(instruction["key"], **arguments(instruction))
-        report_granted(call, ticket)
-        waiting = [asyncio.ensure_future(end.wait()), asyncio.ensure_future(ticket.lease_over())]
-        await asyncio.wait(waiting, return_when=asyncio.FIRST_COMPLETED)
-        for task in waiting:
-            task.cancel()
-        if end.is_set():
-            report(call, RELEASED[await ticket.release()], remaining_ms=int(ticket.remaining() * 1000))
+        if verb in ("acquire", "acquire_all"):
+            ticket = tickets[call] = await acquire(client, instruction)
+            report_granted(call, ticket)
+            if await ticket.lost():
+                report(call, "lost")
+        elif verb == "release":
+            report_ticket(call, RELEASED[await tickets[call].release()], tickets[call])
+        elif verb == "release_token":
+            report(call, RELEASED[await client.release(instruction["key"], int(instruction["token"]))])
+        elif verb == "renew":
+            await tickets[call].renew()
+            report_ticket(call, "renewed", tickets[call])
+        elif verb == "remaining":
+            report_ticket(call, "remaining", tickets[call])
+        elif verb == "watch":
+            async for holders in client.watch(instruction["key"]):
+                report_holders(call, holders)
         else:
-            report(call, "lost")
-    except asyncio.CancelledError:
-        report(call, "cancelled")
-    except ticketing.Error as error:
-        report_error(call, error)
+            report(call, "unsupported")
+    except (ticketing.Error, ValueError) as error:
+        report(call, "not_renewed") if verb == "renew" else report_error(call, error)
 
 
 async def check_asyncio():
     loop = asyncio.get_running_loop()
-    calls = {}
-    async with ticketing.Client.from_env() as broker:
-        while True:
-            line = await loop.run_in_executor(None, sys.stdin.readline)
-            if not line:
-                return
+    tasks, tickets = {}, {}
+    async with ticketing.Client.from_env() as client:
+        while line := await loop.run_in_executor(None, sys.stdin.readline):
             instruction = json.loads(line)
             call = instruction["call"]
-            if instruction["do"] == "acquire":
-                end = asyncio.Event()
-                calls[call] = loop.create_task(hold(broker, instruction, end)), end
-            elif instruction["do"] == "release":
-                calls[call][1].set()
-            elif instruction["do"] == "release_token":
-                try:
-                    report(call, RELEASED[await broker.release(instruction["key"], int(instruction["token"]))])
-                except (ticketing.Error, ValueError) as error:
-                    report_error(call, error)
+            if instruction["do"] == "cancel":
+                tasks[call][0].cancel()
+                report(call, "cancelled")
             else:
-                calls[call][0].cancel()
+                tasks.setdefault(call, []).append(loop.create_task(follow(client, instruction, tickets)))
 
 
-def hold_blocking(broker, instruction, end):
-    call = instruction["call"]
+def follow_blocking(client, instruction, tickets):
+    """Follows one instruction with the blocking client."""
+    call, verb = instruction["call"], instruction["do"]
     try:
-        ticket = broker.acquire(instruction["key"], **arguments(instruction))
-        report_granted(call, ticket)
-        while not end.wait(0.01):
-            if ticket.remaining() == 0:
-                return report(call, "lost")
-        report(call, RELEASED[ticket.release()], remaining_ms=int(ticket.remaining() * 1000))
-    except ticketing.Error as error:
-        report_error(call, error)
+        if verb in ("acquire", "acquire_all"):
+            ticket = tickets[call] = acquire(client, instruction)
+            report_granted(call, ticket)
+            with contextlib.suppress(ticketing.Closed):
+                if ticket.wait_lost():
+                    report(call, "lost")
+        elif verb == "release":
+            report_ticket(call, RELEASED[tickets[call].release()], tickets[call])
+        elif verb == "release_token":
+            report(call, RELEASED[client.release(instruction["key"], int(instruction["token"]))])
+        elif verb == "renew":
+            tickets[call].renew()
+            report_ticket(call, "renewed", tickets[call])
+        elif verb == "remaining":
+            report_ticket(call, "remaining", tickets[call])
+        elif verb == "watch":
+            for holders in client.watch(instruction["key"]):
+                report_holders(call, holders)
+        else:
+            # Only an exception in its own thread cancels a blocking call.
+            report(call, "unsupported")
+    except (ticketing.Error, ValueError) as error:
+        report(call, "not_renewed") if verb == "renew" else report_error(call, error)
 
 
 def check_blocking():
-    calls = {}
-    with ticketing.blocking.Client.from_env() as broker:
+    tickets, threads = {}, []
+    with ticketing.blocking.Client.from_env() as client:
         for line in sys.stdin:
-            instruction = json.loads(line)
-            call = instruction["call"]
-            if instruction["do"] == "acquire":
-                calls[call] = threading.Event()
-                arguments = (broker, instruction, calls[call])
-                threading.Thread(target=hold_blocking, args=arguments, daemon=True).start()
-            elif instruction["do"] == "release":
-                calls[call].set()
-            elif instruction["do"] == "release_token":
-                try:
-                    report(call, RELEASED[broker.release(instruction["key"], int(instruction["token"]))])
-                except (ticketing.Error, ValueError) as error:
-                    report_error(call, error)
-            else:
-                # Only an exception in its own thread withdraws a blocking call.
-                report(call, "unsupported")
+            threads.append(threading.Thread(target=follow_blocking, args=(client, json.loads(line), tickets)))
+            threads[-1].start()
+    for thread in threads:
+        thread.join()
 
 
 if __name__ == "__main__":

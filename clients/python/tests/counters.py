@@ -1,4 +1,4 @@
-"""Increments counters under locks until its input ends, see clients/README.md."""
+"""Holds one renewed lock and increments counters under others until its input ends, see clients/README.md."""
 
 import asyncio
 import json
@@ -43,7 +43,7 @@ async def work(broker, counters, task, is_over):
         operation += 1
         index = operation % KEYS
         try:
-            ticket = await broker.acquire(f"counter-{index}", wait=5, lease=3)
+            ticket = await broker.acquire(f"counter-{index}", wait=5, lease=3, retry=True)
             value = counters[index].read(ticket)
             await asyncio.sleep(0.001)
             counters[index].write(ticket, value + 1)
@@ -58,9 +58,13 @@ async def main():
     threading.Thread(target=lambda: (sys.stdin.read(), is_over.set()), daemon=True).start()
     counters = [Counter() for _ in range(KEYS)]
     async with ticketing.Client.from_env() as broker:
+        renewed = await broker.acquire("renewed", wait=60, lease=10, label="counters", renew=True, retry=True)
+        print(json.dumps({"holding": str(renewed.token)}), flush=True)
         await asyncio.gather(*(work(broker, counters, task, is_over) for task in range(TASKS)))
+        assert renewed.loss is None, renewed.loss
+        assert await renewed.release() is ticketing.ReleaseOutcome.RELEASED
     assert all(counter.value == counter.operations for counter in counters), "every counter is exact"
-    print(json.dumps({"operations": sum(counter.operations for counter in counters)}))
+    print(json.dumps({"operations": sum(counter.operations for counter in counters), "token": str(renewed.token)}))
 
 
 asyncio.run(main())

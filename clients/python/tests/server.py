@@ -2,9 +2,10 @@
 
 import asyncio
 import ssl
+import struct
 from pathlib import Path
 
-HEADER_BYTES = {ord("A"): 10, ord("R"): 8}
+HEADER_BYTES = {ord("A"): 10, ord("R"): 8, ord("a"): 32, ord("r"): 33, ord("w"): 32, ord("o"): 17}
 
 #: The certificate of the server with TLS. It is its own authority.
 CERTIFICATE = Path(__file__).with_name("cert.pem")
@@ -12,9 +13,16 @@ CERTIFICATE = Path(__file__).with_name("cert.pem")
 
 class Server:
     """Use it with ``async with``. ``lost`` are the keys whose grants are over before they are released. With
-    ``leader`` it is a follower of the node at that address."""
+    ``leader`` it is a follower of the node at that address. At ``level`` 2 it also renews, withdraws and watches."""
 
-    def __init__(self, lost=(), tls=False, leader=None):
+    def __init__(self, lost=(), tls=False, leader=None, level=1):
+        self.level = level
+        #: The key and the claim of each request of level 2, by its op.
+        self.claimed = {op: [] for op in "arw"}
+        #: The grants of level 2: the token of each key.
+        self.held = {}
+        #: The polls that wait: their writers, owners and keys.
+        self.polls = []
         self.lost = lost
         self.leader = leader
         self.asked = []
@@ -50,6 +58,10 @@ class Server:
                 key = await reader.readline()
                 if self.leader is not None:
                     writer.write(f"M{self.leader}\n".encode())
+                elif self.level == 2 and (op, key) == (ord("R"), b"\0level2\n"):
+                    writer.write(b"H\2\n")
+                elif chr(op).islower():
+                    self._level_2(writer, chr(op), header, key.split()[0])
                 elif op == ord("A"):
                     self.asked.append(key.strip().decode())
                     self._grants.add(asyncio.ensure_future(self._grant(writer, header[2:], key)))
@@ -64,11 +76,46 @@ class Server:
         self._token += 1
         writer.write(b"A" + self._token.to_bytes(8, "big") + owner + key)
 
+    def _level_2(self, writer, op, header, key):
+        name, line = key.decode(), key + b"\n"
+        if op == "a":
+            self.asked.append(name)
+            self.claimed[op].append((name, header[12:28]))
+            if self.granting.is_set():
+                self._token += 1
+                self.held[name] = self._token
+                writer.write(b"g" + struct.pack(">Q8sI", self._token, header[2:10], 0) + line)
+        elif op == "r":
+            self.claimed[op].append((name, header[17:]))
+            lease, owner = header[0], header[1:9]
+            renewed = b"k" + owner + struct.pack(">I", lease * 1000)
+            writer.write((renewed if name in self.held else b"b" + owner + b"\7") + line)
+        elif op == "w":
+            self.claimed[op].append((name, header[16:]))
+            writer.write(b"d" + header[:8] + bytes([self.held.pop(name, None) is not None]) + line)
+        elif header[9:] == struct.pack(">Q", self.held.get(name, 0) + 1):
+            self.polls.append((writer, header[1:9], name))
+        else:
+            self._answer_poll(writer, header[1:9], name)
+
+    def _answer_poll(self, writer, owner, name):
+        token = self.held.get(name, 0)
+        writer.write(b"h" + struct.pack(">8sQH", owner, token + 1, token > 0) + name.encode() + b"\n")
+        if token:
+            writer.write(b"e" + struct.pack(">Q", token) + b"\n")
+
+    def force_release(self, name):
+        self.held.pop(name, None)
+        for poll in [poll for poll in self.polls if poll[2] == name]:
+            self.polls.remove(poll)
+            self._answer_poll(*poll)
+
     def _release(self, token, key):
         name = key.strip().decode()
         if token == bytes(8) or name in self.lost or self.released.count(name) == self.asked.count(name):
             return b"N" + token + key
         self.released.append(name)
+        self.force_release(name)
         return b"R" + token + key
 
 

@@ -7,6 +7,8 @@ import ticketing
 import ticketing.blocking
 from ticketing.testing import BlockingMemoryClient, MemoryClient
 
+RELEASED = ticketing.ReleaseOutcome.RELEASED
+
 
 class Asyncio(unittest.IsolatedAsyncioTestCase):
     async def test_a_held_lock_is_no_error_for_a_try(self):
@@ -46,6 +48,89 @@ class Asyncio(unittest.IsolatedAsyncioTestCase):
             self.assertRaises(LookupError, ticketing.current_ticket)
             self.assertRaises(TypeError, client.locked("a"), print)
 
+    async def test_readers_share_permits_are_counted_and_a_waiting_writer_is_not_overtaken(self):
+        async with MemoryClient() as client:
+            readers = [await client.acquire("a", shared=True, label=name) for name in ("one", "two")]
+            self.assertEqual(await client.holders("a"), [(1, "one"), (2, "two")])
+            writer = asyncio.ensure_future(client.acquire("a", wait=None, retry=True))
+            await asyncio.sleep(0)
+            self.assertIsNone(await client.try_acquire("a", shared=True))
+            for reader in readers:
+                await reader.release()
+            self.assertEqual((await writer).token, 3)
+            permits = [await client.try_acquire("b", permits=2) for _ in range(3)]
+            self.assertEqual([permit is not None for permit in permits], [True, True, False])
+
+    async def test_the_lost_signal_says_why_and_a_loss_is_final(self):
+        async with MemoryClient() as client:
+            for end, loss in ((client.expire, ticketing.Loss.EXPIRED), (client.force_release, ticketing.Loss.REFUSED)):
+                ticket = await client.acquire("a", renew=True)
+                await ticket.renew()
+                self.assertIsNone(ticket.loss)
+                asyncio.get_running_loop().call_soon(end, "a")
+                self.assertIs(await ticket.lost(), loss)
+                with self.assertRaisesRegex(ticketing.LockLost, loss.value):
+                    await ticket.renew()
+            ticket = await client.acquire("a")
+            self.assertEqual(await asyncio.gather(ticket.lost(), ticket.release()), [None, RELEASED])
+
+    async def test_the_next_candidate_leads_when_the_leader_resigns_or_is_deposed(self):
+        async with MemoryClient() as client:
+            leaders = client.watch_leader("e")
+            self.assertIsNone(await leaders.__anext__())
+            first = await client.elect("e", "first")
+            second = asyncio.ensure_future(client.elect("e", "second"))
+            self.assertEqual(await leaders.__anext__(), (1, "first"))
+            await first.resign()
+            with self.assertRaisesRegex(ticketing.LeaseOver, "refused"):
+                async with await second:
+                    self.assertEqual(await leaders.__anext__(), (2, "second"))
+                    client.force_release("e")
+                    await asyncio.Event().wait()
+            self.assertIsNone(await client.leader("e"))
+
+    async def test_several_keys_are_acquired_in_order_and_lost_together(self):
+        async with MemoryClient() as client:
+            with self.assertRaises(ticketing.LeaseOver):
+                async with client.lock_all(["é", "z", "é"]) as tickets:
+                    self.assertEqual(tickets.tokens, {"z": 1, "é": 2})
+                    client.expire("é")
+                    await asyncio.Event().wait()
+            self.assertEqual(await client.holders("z"), [])
+
+    async def test_a_call_for_several_keys_that_fails_holds_none(self):
+        async with MemoryClient() as client:
+            await client.acquire("b")
+            with self.assertRaises(ticketing.LockTimeout):
+                await client.acquire_all(["a", "b"], wait=0)
+            for is_cancelled, error in ((True, asyncio.CancelledError), (False, ticketing.LockLost)):
+                self.assertEqual(await client.holders("a"), [])
+                call = asyncio.ensure_future(client.acquire_all(["a", "b"], wait=60))
+                await asyncio.sleep(0)
+                self.assertTrue(call.cancel() if is_cancelled else client.expire("a"))
+                with self.assertRaises(error):
+                    await call
+
+    async def test_bad_options_are_named(self):
+        async with MemoryClient() as client:
+            for options, words in (
+                ({"wait": None}, "retry=True"),
+                ({"max_hold": 5}, "needs renew"),
+                ({"renew": True, "max_hold": 0}, "max_hold must"),
+                ({"label": "a\nb"}, "a label"),
+                ({"label": "é" * 65}, "a label"),
+                ({"permits": 0}, "permits must"),
+                ({"permits": 1025}, "permits must"),
+                ({"permits": 2.5}, "permits is an int"),
+                ({"permits": 2, "shared": True}, "exclude"),
+                ({"renewal": True}, "'renewal'"),
+            ):
+                with self.assertRaisesRegex((ValueError, TypeError), words):
+                    await client.acquire("a", **options)
+            for keys in ([], "ab", [f"k{number}" for number in range(17)]):
+                with self.assertRaisesRegex((ValueError, TypeError), "keys"):
+                    await client.acquire_all(keys)
+
 
 class Blocking(unittest.TestCase):
     def test_a_held_lock_is_no_error_for_a_try(self):
@@ -65,3 +150,20 @@ class Blocking(unittest.TestCase):
 
             self.assertRaises(ticketing.LockLost, work)
             self.assertRaises(TypeError, client.locked("a"), asyncio.sleep)
+
+    def test_an_election_is_observed_and_its_loss_is_reported(self):
+        with BlockingMemoryClient() as client:
+            leaders = client.watch_leader("e")
+            with self.assertRaisesRegex(ticketing.LockLost, "refused"), client.elect("e", "me") as leadership:
+                self.assertEqual((next(leaders), leadership.wait_lost(0)), ((1, "me"), None))
+                client.force_release("e")
+                self.assertIs(leadership.wait_lost(), ticketing.Loss.REFUSED)
+            self.assertIsNone(next(leaders))
+        self.assertRaises(ticketing.Closed, next, leaders)
+
+    def test_several_keys_are_released_together(self):
+        with BlockingMemoryClient() as client:
+            with client.lock_all(iter("ba"), label="both") as tickets:
+                tickets.renew()
+                self.assertEqual((tickets.tokens, client.holders("b")), ({"a": 1, "b": 2}, [(2, "both")]))
+            self.assertIs(client.acquire_all(["a", "b"], wait=0).release(), RELEASED)

@@ -3,6 +3,7 @@
 import asyncio
 import unittest
 
+from ticketing import _request
 from ticketing._session import Session
 
 
@@ -25,9 +26,10 @@ class Cancellation(unittest.IsolatedAsyncioTestCase):
             owner = Owner()
             session = Session(owner, 0, b"")
             session.data_received(b"SHA-256 aB3dEf_g\n")
-            call = asyncio.ensure_future(session.acquire(1, b"a", 5, 30, session._loop.time() + 60))
+            request = _request.check(session._loop.time(), 60, 30, 0, {})
+            call = asyncio.ensure_future(session.acquire(b"a", request, None))
             await asyncio.sleep(0)
-            grant = b"A" + (7).to_bytes(8, "big") + (1).to_bytes(8, "big") + b"a\n"
+            grant = b"A" + (7).to_bytes(8, "big") + next(iter(session._acquires)).to_bytes(8, "big") + b"a\n"
             if is_granted_first:
                 session.data_received(grant)
                 call.cancel()

@@ -20,9 +20,9 @@ class Frames(unittest.TestCase):
         for end in range(len(frame)):
             self.assertIsNone(_wire.decode(bytearray(frame[:end]), 0)[0], end)
         reply, rest = _wire.decode(bytearray(frame + b"Lhost:1\n"), 0)
-        self.assertEqual(reply, ("A", token, owner, b"k"))
+        self.assertEqual(reply, ("A", (token, owner), b"k", ()))
         reply, rest = _wire.decode(bytearray(frame + b"Lhost:1\n"), rest)
-        self.assertEqual(reply, ("L", 0, 0, b"host:1"))
+        self.assertEqual(reply, ("L", (), b"host:1", ()))
 
     def test_what_is_no_frame_is_refused(self):
         for faulty in (b"Zebra\n", b"L" + b"x" * 192):
@@ -31,3 +31,30 @@ class Frames(unittest.TestCase):
         longest = b"L" + b"x" * 191
         self.assertIsNone(_wire.decode(bytearray(longest), 0)[0])
         self.assertEqual(_wire.decode(bytearray(longest + b"\n"), 0)[1], 193)
+
+    def test_the_requests_of_level_2_are_encoded_as_documented(self):
+        claim = bytes(range(1, 17))
+        for frame, documented in (
+            (_wire.encode_release(0, _wire.HELLO_KEY), "52 0000000000000000 006c6576656c32 0a"),
+            (
+                _wire.encode_claimed(5, 30, 10, 1024, claim, 2, b"job", b"a b"),
+                f"61 05 1e 000000000000000a 0400 {claim.hex()} 00000002 6a6f6220612062 0a",
+            ),
+            (
+                _wire.encode_renew(30, 10, 7, claim, b"job"),
+                f"72 1e 000000000000000a 0000000000000007 {claim.hex()} 6a6f62 0a",
+            ),
+            (_wire.encode_withdraw(10, claim, b"job"), f"77 000000000000000a 0000000000000000 {claim.hex()} 6a6f62 0a"),
+            (_wire.encode_watch(30, 10, 0, b"job"), "6f 1e 000000000000000a 0000000000000000 6a6f62 0a"),
+        ):
+            self.assertEqual(frame, bytes.fromhex(documented))
+
+    def test_a_list_of_holders_is_decoded_when_all_of_it_is_there(self):
+        head = bytearray.fromhex("68 000000000000000a 0000000000000033 0002 6a6f62 0a")
+        frames = head + bytes.fromhex("65 0000000000000007 612062 0a  65 0000000000000008 0a")
+        for end in range(len(frames)):
+            self.assertEqual(_wire.decode(frames[:end], 0), (None, 0))
+        self.assertEqual(_wire.decode(frames, 0), (("h", (10, 0x33, 2), b"job", ((7, "a b"), (8, ""))), len(frames)))
+        for faulty in (head + b"Lhost:1\n", frames[len(head) :], b"b" + bytes(8) + b"\x08job\n", b"H\0\n"):
+            with self.assertRaises(_wire.MalformedFrame):
+                _wire.decode(bytearray(faulty), 0)

@@ -11,13 +11,14 @@ For programs that use asyncio::
 An outcome is never guessed: :attr:`Error.is_definitive` says whether it is certain that nothing is held.
 """
 
-from ._backend import ReleaseOutcome
+from ._backend import Holder, ReleaseOutcome
 from ._client import Client, current_ticket
 from ._errors import (
     AuthRefused,
     Busy,
     Closed,
     Error,
+    Forbidden,
     Indeterminate,
     InsufficientLease,
     LeaseOver,
@@ -28,8 +29,11 @@ from ._errors import (
     ProtocolError,
     TlsError,
     UnknownReason,
+    Unsupported,
 )
-from ._ticket import Ticket
+from ._grant import Loss
+from ._request import Options
+from ._ticket import Leadership, MultiTicket, Ticket
 
 #: The former name of :class:`Client`.
 Broker = Client
@@ -41,17 +45,24 @@ __all__ = [
     "Client",
     "Closed",
     "Error",
+    "Forbidden",
+    "Holder",
     "Indeterminate",
     "InsufficientLease",
+    "Leadership",
     "LeaseOver",
     "LockLost",
     "LockTimeout",
+    "Loss",
+    "MultiTicket",
     "NoLeader",
     "NotConnected",
+    "Options",
     "ProtocolError",
     "ReleaseOutcome",
     "Ticket",
     "TlsError",
     "UnknownReason",
+    "Unsupported",
     "current_ticket",
 ]

@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import enum
-from typing import Protocol
+from typing import NamedTuple, Protocol
 
-from . import _clock
+from ._grant import Grant
+from ._request import Request
 
-#: Seconds between two checks of the clock that leases are counted on: timers stop while a machine sleeps.
-LEASE_CHECK_INTERVAL = 1.0
+#: Seconds for which the server holds one poll of a watch.
+WATCH_WAIT = 30
 
 
 class ReleaseOutcome(enum.Enum):
@@ -24,42 +26,38 @@ class ReleaseOutcome(enum.Enum):
     OVER = "over"
 
 
-class Grant:
-    """A lock that was granted. ``since`` is a moment that is surely not after the grant."""
+class Holder(NamedTuple):
+    """One holder of a lock."""
 
-    def __init__(self, key: bytes, token: int, lease_s: int, since: _clock.Reading) -> None:
-        self.key = key
-        self.token = token
-        self._lease_s = lease_s
-        self._since = since
-        self._watchers: set[asyncio.Future[None]] = set()
+    token: int
+    #: The label of its acquire; empty if it had none.
+    label: str
 
-    def remaining(self) -> float:
-        """Returns the seconds that are surely left of the lease."""
-        return max(0.0, self._lease_s - _clock.passed(self._since))
 
-    def expire(self) -> None:
-        """Ends the lease now."""
-        self._lease_s = 0
-        while self._watchers:
-            self._watchers.pop().set_result(None)
-
-    async def expired(self) -> None:
-        """Returns when the lease has ended."""
-        watcher = asyncio.get_running_loop().create_future()
-        self._watchers.add(watcher)
-        try:
-            while self.remaining() > 0:
-                await asyncio.wait([watcher], timeout=min(self.remaining(), LEASE_CHECK_INTERVAL))
-        finally:
-            self._watchers.discard(watcher)
+#: The version of a key's holders, which is never 0, and the holders in the order of their tokens.
+State = tuple[int, list[Holder]]
 
 
 class Backend(Protocol):
     """A source of locks. It belongs to the event loop in which it was created. All arguments are already checked."""
 
-    async def acquire(self, key: bytes, wait_s: int, lease_s: int) -> Grant:
+    #: The number of tickets that may still start to watch their key.
+    spare_watches: int
+
+    def acquiring(self) -> contextlib.AbstractContextManager[None]:
+        """Returns a context whose end :meth:`close` waits for, because grants may be given back until then."""
+
+    async def acquire(self, key: bytes, request: Request) -> Grant:
         """Acquires a lock. If the call is cancelled, a grant that arrives later is released."""
+
+    def give_back(self, grant: Grant) -> None:
+        """Ends, in the background, a grant that no caller has received."""
+
+    async def renew(self, grant: Grant, deadline: float) -> None:
+        """Extends or ends the grant, according to the answer. Without an answer it raises."""
+
+    async def poll(self, key: bytes, version: int, wait_s: int, deadline: float) -> State:
+        """Returns the holders once their version differs from ``version``, or after ``wait_s``."""
 
     def release(self, key: bytes, token: int) -> asyncio.Future[ReleaseOutcome]:
         """Starts a release, which continues whether or not it is awaited. Do not cancel the future."""

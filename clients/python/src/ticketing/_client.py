@@ -8,21 +8,24 @@ import contextvars
 import functools
 import inspect
 import math
-import operator
 import os
 import ssl
 import weakref
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterable, Mapping
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 
-from . import _settings, _wire
-from ._backend import Backend, ReleaseOutcome
-from ._connections import Connections
-from ._errors import Closed, InsufficientLease, LockTimeout
-from ._ticket import Ticket, holding
+from . import _acquiring, _request, _settings
+from ._backend import WATCH_WAIT, Backend, Holder, ReleaseOutcome
+from ._errors import Busy, Closed, Forbidden, InsufficientLease, LockTimeout
+from ._remote import Remote
+from ._request import Options
+from ._ticket import Leadership, MultiTicket, Ticket, holding
 
 if TYPE_CHECKING:
-    from typing_extensions import Self
+    from typing_extensions import Self, Unpack
+
+#: Seconds before a watch is retried at a server that has too many.
+WATCH_RETRY_PAUSE = 1.0
 
 AsyncFunction = TypeVar("AsyncFunction", bound=Callable[..., Awaitable[Any]])
 
@@ -55,7 +58,7 @@ class Client:
         follow_leader: bool = False,
     ) -> None:
         settings = _settings.check(addresses, auth_token, tls, follow_leader)
-        self._set_up(lambda: Connections(settings))
+        self._set_up(lambda: Remote(settings))
 
     def _set_up(self, create_backend: Callable[[], Backend]) -> None:
         self._create_backend = create_backend
@@ -77,7 +80,15 @@ class Client:
     async def __aexit__(self, *_: object) -> None:
         await self.close()
 
-    async def acquire(self, key: str, *, wait: float = 10.0, lease: float = 30.0, work_budget: float = 0.0) -> Ticket:
+    async def acquire(
+        self,
+        key: str,
+        *,
+        wait: float | None = 10.0,
+        lease: float = 30.0,
+        work_budget: float = 0.0,
+        **options: Unpack[Options],
+    ) -> Ticket:
         """Acquires the lock ``key``.
 
         All durations are in seconds, fractions rounded up. ``wait`` (0 to 255) is the time limit of the
@@ -85,47 +96,50 @@ class Client:
         later. 0 is one immediate try. ``lease`` (1 to 250) is the longest duration of the grant. If less than
         ``work_budget`` is left of it when the grant comes, the lock is given back.
 
+        :class:`Options` lists the further arguments. With ``retry`` the wait may be longer, or None for no limit. With
+        ``renew`` the work budget is the longest step between two checks of the ticket.
+
         Cancelling the call withdraws the request. A grant that comes all the same is given back.
         """
-        name = _check_key(key)
-        wait_s = _whole_seconds("wait", wait, 0, _wire.WAIT_SECONDS_MAX)
-        lease_s = _whole_seconds("lease", lease, 1, _wire.LEASE_SECONDS_MAX)
-        if work_budget > lease_s:
-            raise ValueError("the lease does not cover the work budget")
-        ticket = Ticket(self._backend, await self._backend().acquire(name, wait_s, lease_s))
-        remaining = ticket.remaining()
-        if remaining <= 0 or remaining < work_budget:
-            ticket._release_in_background()
-            raise InsufficientLease("too little was left of the lease when the grant came")
-        return ticket
+        name = _request.check_key(key)
+        request = _request.check(asyncio.get_running_loop().time(), wait, lease, work_budget, options)
+        return await _acquiring.acquire(Ticket, self._backend, [name], request)
 
-    async def try_acquire(self, key: str, *, lease: float = 30.0, work_budget: float = 0.0) -> Ticket | None:
+    async def try_acquire(
+        self, key: str, *, lease: float = 30.0, work_budget: float = 0.0, **options: Unpack[Options]
+    ) -> Ticket | None:
         """Acquires the lock if it is free. Returns None if others hold it."""
         try:
-            return await self.acquire(key, wait=0, lease=lease, work_budget=work_budget)
+            return await self.acquire(key, wait=0, lease=lease, work_budget=work_budget, **options)
         except LockTimeout:
             return None
 
     @contextlib.asynccontextmanager
     async def lock(
-        self, key: str, *, wait: float = 10.0, lease: float = 30.0, work_budget: float = 0.0
+        self,
+        key: str,
+        *,
+        wait: float | None = 10.0,
+        lease: float = 30.0,
+        work_budget: float = 0.0,
+        **options: Unpack[Options],
     ) -> AsyncIterator[Ticket]:
         """Holds a lock while a block runs: ``async with client.lock("key") as ticket``.
 
-        The block is cancelled when the lease is over, and :class:`LeaseOver` is raised. :class:`LockLost` is
+        The block is cancelled when the lock is lost, and :class:`LeaseOver` is raised. :class:`LockLost` is
         raised if the block was done, but another client may have held the lock before its end. The block may
         release the ticket early.
         """
-        ticket = await self.acquire(key, wait=wait, lease=lease, work_budget=work_budget)
+        ticket = await self.acquire(key, wait=wait, lease=lease, work_budget=work_budget, **options)
         async with holding(ticket):
             yield ticket
 
     @contextlib.asynccontextmanager
     async def try_lock(
-        self, key: str, *, lease: float = 30.0, work_budget: float = 0.0
+        self, key: str, *, lease: float = 30.0, work_budget: float = 0.0, **options: Unpack[Options]
     ) -> AsyncIterator[Ticket | None]:
         """Like :meth:`lock`, but the block gets None at once if others hold the lock."""
-        ticket = await self.try_acquire(key, lease=lease, work_budget=work_budget)
+        ticket = await self.try_acquire(key, lease=lease, work_budget=work_budget, **options)
         if ticket is None:
             yield None
         else:
@@ -133,7 +147,13 @@ class Client:
                 yield ticket
 
     def locked(
-        self, key: str | Callable[..., str], *, wait: float = 10.0, lease: float = 30.0, work_budget: float = 0.0
+        self,
+        key: str | Callable[..., str],
+        *,
+        wait: float | None = 10.0,
+        lease: float = 30.0,
+        work_budget: float = 0.0,
+        **options: Unpack[Options],
     ) -> Callable[[AsyncFunction], AsyncFunction]:
         """Returns a decorator that runs a coroutine function under :meth:`lock`. ``key`` may be a function of the
         same arguments. :func:`current_ticket` returns the ticket."""
@@ -145,7 +165,7 @@ class Client:
             @functools.wraps(function)
             async def run_locked(*args: Any, **kwargs: Any) -> Any:
                 name = key if isinstance(key, str) else key(*args, **kwargs)
-                async with self.lock(name, wait=wait, lease=lease, work_budget=work_budget) as ticket:
+                async with self.lock(name, wait=wait, lease=lease, work_budget=work_budget, **options) as ticket:
                     outer = _CURRENT_TICKET.set(ticket)
                     try:
                         return await function(*args, **kwargs)
@@ -156,21 +176,93 @@ class Client:
 
         return decorate
 
+    async def acquire_all(
+        self,
+        keys: Iterable[str],
+        *,
+        wait: float | None = 10.0,
+        lease: float = 30.0,
+        work_budget: float = 0.0,
+        **options: Unpack[Options],
+    ) -> MultiTicket:
+        """Acquires up to 16 locks within one wait, or none. Callers cannot deadlock, in whatever order they name the
+        keys. The options are those of :meth:`acquire`, and apply to each key."""
+        names = _request.check_keys(keys)
+        request = _request.check(asyncio.get_running_loop().time(), wait, lease, work_budget, options)
+        return await _acquiring.acquire(MultiTicket, self._backend, names, request)
+
+    @contextlib.asynccontextmanager
+    async def lock_all(
+        self,
+        keys: Iterable[str],
+        *,
+        wait: float | None = 10.0,
+        lease: float = 30.0,
+        work_budget: float = 0.0,
+        **options: Unpack[Options],
+    ) -> AsyncIterator[MultiTicket]:
+        """Like :meth:`lock`, for the locks of :meth:`acquire_all`."""
+        tickets = await self.acquire_all(keys, wait=wait, lease=lease, work_budget=work_budget, **options)
+        async with holding(tickets):
+            yield tickets
+
+    async def elect(self, key: str, label: str, *, lease: float = 10.0) -> Leadership:
+        """Waits, without a limit and across failovers, until this caller leads. ``label`` tells the others who that
+        is, for example by an address. If the leader dies, the next candidate takes over within ``lease``."""
+        name = _request.check_key(key)
+        options = Options(label=label, renew=True, retry=True)
+        request = _request.check(asyncio.get_running_loop().time(), None, lease, 0, options)
+        while True:
+            # The process may have been paused as the grant arrived.
+            with contextlib.suppress(InsufficientLease):
+                return await _acquiring.acquire(Leadership, self._backend, [name], request)
+
+    async def holders(self, key: str, *, timeout: float = 5.0) -> list[Holder]:
+        """Returns the holders of a lock, the oldest first. The list may be outdated: only a ticket proves a lock."""
+        name = _request.check_key(key)
+        deadline = asyncio.get_running_loop().time() + _request.check_timeout(timeout)
+        _, holders = await self._backend().poll(name, 0, 0, deadline)
+        return holders
+
+    async def leader(self, key: str, *, timeout: float = 5.0) -> Holder | None:
+        """Returns the winner of the election ``key``, or None while there is none."""
+        return next(iter(await self.holders(key, timeout=timeout)), None)
+
+    async def watch(self, key: str) -> AsyncGenerator[list[Holder], None]:
+        """Yields the holders of a lock now and after each change, also across failovers. Quick changes may be merged,
+        but the newest state always arrives."""
+        name, known = _request.check_key(key), 0
+        while True:
+            try:
+                version, holders = await self._backend().poll(name, known, WATCH_WAIT, math.inf)
+            except Forbidden:
+                raise
+            except Busy:
+                await asyncio.sleep(WATCH_RETRY_PAUSE)
+                continue
+            if version != known:
+                known = version
+                yield holders
+
+    async def watch_leader(self, key: str) -> AsyncGenerator[Holder | None, None]:
+        """Yields the winner of the election ``key`` now and after each change; None while there is none."""
+        async for holders in self.watch(key):
+            yield next(iter(holders), None)
+
     async def release(self, key: str, token: int) -> ReleaseOutcome:
         """Releases a grant by its token. It is tried for 5 s."""
-        name, number = _check_key(key), _check_token(token)
+        name, number = _request.check_key(key), _request.check_token(token)
         return await asyncio.shield(self._backend().release(name, number))
 
     async def wait_ready(self, timeout: float = 5.0) -> None:
         """Returns once a leader has answered a request that changes nothing. Otherwise it raises the error that
         names the cause, after ``timeout`` seconds at the latest. Calls work without this."""
-        if not 0 < timeout < math.inf:
-            raise ValueError(f"timeout must be a positive number of seconds, not {timeout}")
+        _request.check_timeout(timeout)
         await self._backend().wait_ready(timeout)
 
     async def close(self) -> None:
-        """Ends the calls that wait, finishes the releases and closes all connections. This takes at most 5 s.
-        Locks that are still held end with their leases."""
+        """Ends the calls that wait, finishes the releases and withdrawals, and closes all connections. This takes at
+        most 5 s. Locks that are still held are no longer renewed, and end with their leases."""
         try:
             if self._bound is not None and not self._is_closed:
                 await self._backend().close()
@@ -199,31 +291,6 @@ def current_ticket() -> Ticket:
     if ticket is None:
         raise LookupError("no function with the decorator Client.locked is running")
     return ticket
-
-
-def _check_key(key: str) -> bytes:
-    if not isinstance(key, str):
-        raise TypeError(f"a key is a str, not {type(key).__name__}")
-    name = key.encode()
-    if not 1 <= len(name) <= _wire.KEY_BYTES_MAX or any(byte in b" \r\n" for byte in name):
-        raise ValueError(f"a key has 1 to {_wire.KEY_BYTES_MAX} bytes and no space or line end: {key!r}")
-    return name
-
-
-def _check_token(token: int) -> int:
-    try:
-        number = operator.index(token)
-    except TypeError:
-        raise TypeError(f"a token is an int, not {type(token).__name__}") from None
-    if not 0 <= number < 2**64:
-        raise ValueError(f"a token is an unsigned 64-bit number, not {number}")
-    return number
-
-
-def _whole_seconds(what: str, seconds: float, minimum: int, maximum: int) -> int:
-    if not 0 <= seconds <= maximum or math.ceil(seconds) < minimum:
-        raise ValueError(f"{what} must be {minimum} to {maximum} seconds, not {seconds}")
-    return math.ceil(seconds)
 
 
 def _unbind_in_child() -> None:

@@ -1,41 +1,25 @@
-"""The connections to the nodes of one server or cluster, and the way of a request through them."""
+"""The connections to the nodes of one server or cluster, and the choice among them."""
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
 import copy
-import functools
 import logging
+import math
 import random
 import socket
 import ssl
+from collections.abc import Callable
+from typing import Any
 
 from . import _settings, _sockets
-from ._backend import Grant, ReleaseOutcome
-from ._errors import (
-    AuthRefused,
-    Closed,
-    Error,
-    Indeterminate,
-    LockTimeout,
-    NoLeader,
-    NotConnected,
-    ProtocolError,
-    TlsError,
-    UnknownReason,
-)
+from ._errors import AuthRefused, Closed, Error, NoLeader, NotConnected, ProtocolError, TlsError, UnknownReason
 from ._routes import Routes
-from ._session import LATE_ANSWER_TIMEOUT, PROBE_KEY, EndReason, ReleaseAnswer, Session
+from ._session import EndReason, Session
 
 #: The maximum number of leaders' addresses that a client keeps beside the configured ones.
 FOLLOWED_MAX = 8
-
-#: Seconds that the answer to an immediate try may take.
-TRY_TIMEOUT = 5.0
-
-#: Seconds for which a release is tried, over new connections if necessary.
-RELEASE_TIMEOUT = 5.0
 
 #: Seconds that connecting may take, TLS and the handshake included.
 CONNECT_TIMEOUT = 5.0
@@ -67,115 +51,45 @@ class _Connector:
 
 
 class Connections:
-    """The backend for real servers. It starts to connect when it is created."""
+    """Keeps all addresses connected. ``release`` gets the grants that arrive for no call."""
 
-    def __init__(self, settings: _settings.Settings) -> None:
+    def __init__(self, settings: _settings.Settings, release: Callable[[bytes, int], object]) -> None:
         self._settings = settings
+        self._release = release
         self._loop = asyncio.get_running_loop()
         self._routes: Routes[Session] = Routes(settings["addresses"], FOLLOWED_MAX if settings["follow_leader"] else 0)
         self._connectors: dict[int, _Connector] = {}
         self._sessions: set[Session] = set()
-        self._releases: set[asyncio.Task[ReleaseOutcome]] = set()
         #: The address to which a node last referred a request, until a leader serves.
         self._referred_to: str | None = None
-        self._next_owner = 1
         self._changed: asyncio.Future[None] | None = None
-        self._closing: asyncio.Task[None] | None = None
+        #: Done once only releases and withdrawals are sent.
+        self._closing: asyncio.Future[None] = self._loop.create_future()
         self._is_closed = False
         for index in range(len(settings["addresses"])):
             self._start_connector(index)
 
-    # The calls.
+    # Closing.
 
-    async def acquire(self, key: bytes, wait_s: int, lease_s: int) -> Grant:
-        deadline = self._loop.time() + (wait_s or TRY_TIMEOUT)
-        was_queued = False
-        while True:
-            try:
-                session = await self._route(deadline, is_acquire=True)
-            except (NoLeader, NotConnected, UnknownReason) as error:
-                if was_queued:
-                    raise LockTimeout("others held the lock until the wait was over") from error
-                raise
-            owner = self._next_owner
-            self._next_owner += 1
-            try:
-                answer = await session.acquire(owner, key, wait_s, lease_s, deadline)
-            except NoLeader:
-                raise self._no_leader() from None
-            if isinstance(answer, Grant):
-                return answer
-            was_queued |= answer.was_queued
+    def end_calls(self) -> None:
+        """Ends all calls but releases and withdrawals."""
+        self._closing.set_result(None)
+        for session in self._sessions:
+            session.end_calls()
+        self.notify()
 
-    def release(self, key: bytes, token: int) -> asyncio.Future[ReleaseOutcome]:
-        task = self._loop.create_task(self._release(key, token, self._loop.time() + RELEASE_TIMEOUT))
-        self._releases.add(task)
-        task.add_done_callback(functools.partial(self._release_ended, key, token))
-        return task
-
-    def _release_ended(self, key: bytes, token: int, task: asyncio.Task[ReleaseOutcome]) -> None:
-        self._releases.remove(task)
-        if not task.cancelled() and task.exception() is not None:
-            name = key.decode(errors="replace")
-            _log.warning("releasing %r with token %d failed; its lease will end it: %s", name, token, task.exception())
-        if not self._releases:
-            self._notify()
-
-    async def _release(self, key: bytes, token: int, deadline: float) -> ReleaseOutcome:
-        # True if an earlier try may have ended the grant.
-        was_sent = False
-        while True:
-            try:
-                session = await self._route(deadline, is_acquire=False)
-                answer = await asyncio.wait_for(session.release(key, token), deadline - self._loop.time())
-            except asyncio.TimeoutError:
-                raise Indeterminate("there was no answer to the release") from None
-            except Error as error:
-                if was_sent:
-                    raise Indeterminate("there was no answer to the release") from error
-                raise
-            if answer is ReleaseAnswer.RELEASED:
-                return ReleaseOutcome.RELEASED
-            if answer is ReleaseAnswer.NOT_CURRENT:
-                return ReleaseOutcome.OVER if was_sent else ReleaseOutcome.NOT_CURRENT
-            was_sent |= answer is ReleaseAnswer.UNANSWERED
-
-    async def wait_ready(self, timeout: float) -> None:
-        try:
-            # Only a leader answers a release, and token 0 changes nothing.
-            await self._release(PROBE_KEY, 0, self._loop.time() + timeout)
-        except Indeterminate as error:
-            raise (error.__cause__ or self._no_leader()) from None
-
-    async def drain(self) -> None:
-        # A grant may be in flight to a withdrawn call. Closing before it arrives would leave the lock held.
-        started = self._loop.time()
-        while self._releases or any(session.has_withdrawn() for session in self._sessions):
-            until = started + (RELEASE_TIMEOUT if self._releases else LATE_ANSWER_TIMEOUT)
-            if self._loop.time() >= until:
-                return
-            await self._wait_for_change(until)
+    def has_withdrawn(self) -> bool:
+        return any(session.has_withdrawn() for session in self._sessions)
 
     async def close(self) -> None:
-        if self._closing is None:
-            self._closing = self._loop.create_task(self._close())
-        await asyncio.shield(self._closing)
-
-    async def _close(self) -> None:
-        try:
-            for session in self._sessions:
-                session.withdraw_all()
-            self._notify()
-            await self.drain()
-        finally:
-            self._is_closed = True
-            connectors = [connector.task for connector in self._connectors.values()]
-            for task in connectors:
-                task.cancel()
-            for session in list(self._sessions):
-                session.end(EndReason.CLOSED)
-            self._notify()
-            await asyncio.gather(*connectors, *self._releases, return_exceptions=True)
+        self._is_closed = True
+        connectors = [connector.task for connector in self._connectors.values()]
+        for task in connectors:
+            task.cancel()
+        for session in list(self._sessions):
+            session.end(EndReason.CLOSED)
+        self.notify()
+        await asyncio.gather(*connectors, return_exceptions=True)
 
     def abandon(self) -> None:
         for connector in self._connectors.values():
@@ -185,28 +99,40 @@ class Connections:
 
     # Choosing a connection.
 
-    async def _route(self, deadline: float, *, is_acquire: bool) -> Session:
-        """Returns the connection for the next request."""
+    async def route(self, deadline: float, *, is_cleanup: bool, negotiate: bool = True) -> Session:
+        """Returns the connection for the next request, by default with a known level. ``is_cleanup``: the request is
+        also sent while the client closes."""
         while True:
-            if self._is_closed or (is_acquire and self._closing is not None):
+            if self._is_closed or (self._closing.done() and not is_cleanup):
                 raise Closed("the client is closed")
             now = self._loop.time()
             session, until = self._routes.choose(now)
             if session is not None:
-                return session
+                if session.level or not negotiate:
+                    return session
+                # Only now: an older node that does not lead would refuse the hello on every new connection.
+                session.negotiate()
             lasting = self._lasting_failure()
             if lasting is not None:
                 raise lasting
             if now >= deadline:
                 raise self._unserved()
-            await self._wait_for_change(deadline if until is None else min(deadline, until))
+            await self.wait_for_change(deadline if until is None else min(deadline, until))
 
-    async def _wait_for_change(self, until: float) -> None:
+    async def wait_for_change(self, until: float) -> None:
         if self._changed is None or self._changed.done():
             self._changed = self._loop.create_future()
-        await asyncio.wait([self._changed], timeout=until - self._loop.time())
+        await self.wait(self._changed, until)
 
-    def _notify(self) -> None:
+    async def wait(self, future: asyncio.Future[Any], until: float) -> None:
+        """Returns when the future is done, or at the time ``until``, which may be infinite."""
+        await asyncio.wait([future], timeout=None if until == math.inf else until - self._loop.time())
+
+    async def pause(self, seconds: float) -> None:
+        """Sleeps, unless the client closes."""
+        await self.wait(self._closing, self._loop.time() + seconds)
+
+    def notify(self) -> None:
         """Wakes everything that waits for a change."""
         if self._changed is not None and not self._changed.done():
             self._changed.set_result(None)
@@ -226,14 +152,14 @@ class Connections:
         """Returns the error of a call that timed out before it could be sent."""
         # A refusal ends the connection, but that node was reached.
         if self._routes.is_connected() or self._failures(NoLeader):
-            return self._no_leader()
+            return self.no_leader()
         unknown = self._failures(UnknownReason)
         if unknown:
             return copy.copy(unknown[0])
         causes = "; ".join(map(str, self._failures(Error))) or "no answer"
         return NotConnected(f"no server could be reached: {causes}")
 
-    def _no_leader(self) -> NoLeader:
+    def no_leader(self) -> NoLeader:
         leader = self._referred_to
         if leader is None or leader in self._settings["addresses"]:
             return NoLeader(_NO_LEADER)
@@ -316,14 +242,14 @@ class Connections:
         self._sessions.add(session)
         self._connectors[session.index].failure = None
         self._routes.connected(session.index, session, self._loop.time())
-        self._notify()
+        self.notify()
 
     def session_ended(self, session: Session) -> None:
         self._sessions.discard(session)
         failure = _failure_of(session, self._routes.address(session.index))
         self._connectors[session.index].failure = failure
         self._routes.disconnected(session.index, isinstance(failure, NoLeader), self._loop.time())
-        self._notify()
+        self.notify()
 
     def leader_announced(self, session: Session, address: str) -> bool:
         former = self._routes.leader()
@@ -331,14 +257,28 @@ class Connections:
         self._dial_leader(self._routes.leader_announced(session.index, address, self._loop.time()))
         if address != self._referred_to:
             self._referred_to = None
-        if former is not None and former is not self._routes.leader():
-            former.superseded()
+        self._supersede(former)
         return self._routes.is_other_node(session.index, address)
 
     def moved(self, session: Session, address: str) -> None:
+        former = self._routes.leader()
         self._referred_to = address
         self._follow(address)
         self._dial_leader(self._routes.moved(session.index, address, self._loop.time()))
+        # The refusal ends its own session, with an answer that is more exact.
+        if former is not session:
+            self._supersede(former)
+
+    def _supersede(self, former: Session | None) -> None:
+        if former is not None and former is not self._routes.leader():
+            former.superseded()
+
+    def suspect(self, session: Session) -> None:
+        for other in self._sessions - {session}:
+            other.ask_if_leading()
+
+    def found_leading(self, session: Session) -> None:
+        self.leader_announced(session, self._routes.address(session.index))
 
     def _follow(self, address: str) -> None:
         index = self._routes.follow(address) if _settings.is_address(address) else None
@@ -348,7 +288,7 @@ class Connections:
     def _dial_leader(self, leader: int | None) -> None:
         if leader is not None:
             self._connectors[leader].dial_now.set()
-        self._notify()
+        self.notify()
 
     def no_leader_known(self) -> None:
         self._referred_to = None
@@ -357,13 +297,10 @@ class Connections:
     def served(self, session: Session) -> None:
         self._referred_to = None
         self._routes.served(session.index)
-        self._notify()
-
-    def withdrawn_call_answered(self) -> None:
-        self._notify()
+        self.notify()
 
     def release_in_background(self, key: bytes, token: int) -> None:
-        self.release(key, token)
+        self._release(key, token)
 
 
 def _failure_of(session: Session, address: str) -> Error:

@@ -19,6 +19,14 @@ class Busy(Error):
     """The server is at one of its limits. The lock was not acquired."""
 
 
+class Forbidden(Busy):
+    """The client's identity may not do this, or the lease exceeds its maximum hold. A retry does not help."""
+
+
+class Unsupported(Error):
+    """The call needs protocol level 2, which the leader does not offer. Nothing was sent."""
+
+
 class Indeterminate(Error):
     """The request may have reached a server, and its outcome is unknown."""
 
@@ -77,6 +85,6 @@ class LeaseOver(Error):
 
 
 class LockLost(Error):
-    """The work was done, but another client may have held the lock before its end."""
+    """Another client may have held the lock before the work was done, or before it was renewed."""
 
     is_definitive = False

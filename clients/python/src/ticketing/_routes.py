@@ -93,7 +93,8 @@ class Routes(Generic[Session]):
 
     def leader(self) -> Session | None:
         """Returns the connection to the node that counts as the leader, if there is one."""
-        return None if self._leader is None else self._nodes[self._leader].session
+        index = self._served if self._leader is None else self._leader
+        return None if index is None else self._nodes[index].session
 
     def connected(self, index: int, session: Session, now: float) -> None:
         node = self._nodes[index]

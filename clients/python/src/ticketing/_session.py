@@ -5,25 +5,40 @@ definitive:
 
 - At the end of its wait the call goes on for one round trip, in which it takes a refusal and no grant. After
   that its outcome is unknown.
-- A grant that no caller waits for is released in the background. If no answer comes to a call that is
-  over, the connection is closed, which removes the request from the server's queue.
+- A grant that no caller waits for is released in the background, or left to its claim.
+- If no answer comes to a call that is over, the connection is closed, which removes the request from the
+  server's queue.
 
 A lease counts from the latest moment that is surely before the grant. Servers answer in the order in which
 they decide. So if a release is answered before the grant, it was also sent before the grant. While an
-acquire waits, a release of token 0 is sent each second, which changes nothing.
+acquire of level 1 waits, a release of token 0 is sent each second, which changes nothing. At level 2 the grant
+says how long its request waited.
 """
 
 from __future__ import annotations
 
 import asyncio
 import enum
+import itertools
 import math
 from collections import deque
+from collections.abc import Callable
 from typing import NamedTuple, Protocol, cast
 
 from . import _clock, _wire
-from ._backend import Grant
-from ._errors import AuthRefused, Busy, Error, Indeterminate, LockTimeout, NoLeader, UnknownReason
+from ._errors import (
+    AuthRefused,
+    Busy,
+    Error,
+    Forbidden,
+    Indeterminate,
+    LockTimeout,
+    NoLeader,
+    UnknownReason,
+    Unsupported,
+)
+from ._grant import Claim, Grant, Loss
+from ._request import Request
 
 #: The longest round trip, in seconds, for which a caller waits after its deadline.
 ROUND_TRIP_MAX = 0.5
@@ -32,7 +47,7 @@ ROUND_TRIP_MAX = 0.5
 #: They begin no earlier than the end of the server's wait.
 LATE_ANSWER_TIMEOUT = 1.5
 
-#: Seconds after which a connection is closed on which a release, or a probe, has no answer.
+#: Seconds after which a connection is closed on which a request that does not wait has no answer.
 RELEASE_ANSWER_TIMEOUT = 6.5
 
 #: Seconds between two releases on a connection on which acquires wait.
@@ -40,6 +55,18 @@ PROBE_INTERVAL = 1.0
 
 #: The key in probes. Any would do: token 0 never holds a key.
 PROBE_KEY = b"probe"
+
+#: Seconds before the end of a frame's wait at which a longer call sends its next attempt, to keep its place.
+REPEAT_AHEAD = 5.0
+
+_CAUSES: dict[int, str] = {
+    _wire.Cause.LIMIT: "a limit or the identity's quota is reached",
+    _wire.Cause.QUARANTINE: "the cluster was recovered and is in quarantine until earlier leases have expired",
+    _wire.Cause.DISK_FULL: "the leader's disk is full",
+}
+
+#: Numbers the requests of all sessions.
+_OWNERS = itertools.count(1)
 
 
 class EndReason(enum.Enum):
@@ -95,15 +122,24 @@ class SessionOwner(Protocol):
 
     def served(self, session: Session) -> None: ...
 
-    def withdrawn_call_answered(self) -> None: ...
+    def suspect(self, session: Session) -> None:
+        """Looks for another leader, because this one does not answer a renewal."""
+
+    def found_leading(self, session: Session) -> None: ...
+
+    def notify(self) -> None:
+        """The level is known, or a call without a caller was answered."""
 
     def release_in_background(self, key: bytes, token: int) -> None: ...
 
 
 class _Acquire:
-    def __init__(self, key: bytes, lease_s: int, due: float, answer: asyncio.Future[Grant | Refused]) -> None:
+    def __init__(
+        self, key: bytes, request: Request, claim: Claim | None, due: float, answer: asyncio.Future[Grant | Refused]
+    ) -> None:
         self.key = key
-        self.lease_s = lease_s
+        self.request = request
+        self.claim = claim
         #: The time at which the server's wait is over, by the loop's clock.
         self.due = due
         self.answer = answer
@@ -115,6 +151,24 @@ class _Acquire:
     def stop_timer(self) -> None:
         if self.timer is not None:
             self.timer.cancel()
+
+    def refused(self) -> None:
+        """Notes that this attempt holds nothing, and never will."""
+        if self.claim is not None:
+            self.claim.open_attempts -= 1
+
+
+class _Query(NamedTuple):
+    """A renewal, a withdrawal or a poll."""
+
+    key: bytes
+    #: The op of its answer, unless that is a refusal.
+    op: str
+    #: None tells the caller to try the next leader.
+    answer: asyncio.Future[_wire.Reply | None]
+    #: Gets the answer at once, also if no caller waits any more.
+    apply: Callable[[_wire.Reply], None]
+    timers: list[asyncio.TimerHandle]
 
 
 class _Release:
@@ -134,6 +188,8 @@ class Session(asyncio.Protocol):
         self.detail = ""
         #: True once the lock table answered.
         self.has_served = False
+        #: The protocol level; 0 while it is unknown.
+        self.level = 0
         self._owner = owner
         self._auth_token = auth_token
         self._loop = asyncio.get_running_loop()
@@ -148,6 +204,10 @@ class Session(asyncio.Protocol):
         self._output = bytearray()
         self._acquires: dict[int, _Acquire] = {}
         self._releases: dict[tuple[int, bytes], deque[_Release]] = {}
+        self._queries: dict[int, _Query] = {}
+        self._has_sent_hello = False
+        self._was_offered_level_1 = False
+        self._replies = 0
         #: The time at which the newest answered release was sent.
         self._answered: _clock.Reading | None = None
         self._may_have_led = False
@@ -213,17 +273,28 @@ class Session(asyncio.Protocol):
         del self._input[:start]
 
     def _take_reply(self, reply: _wire.Reply) -> None:
-        op, number, owner, body = reply
+        op, numbers, body, _ = reply
+        self._replies += 1
+        if op.islower() and self.level < 2:
+            raise _wire.MalformedFrame("a frame of a level that was not offered")
         if op == "A":
-            self._granted(number, owner, body)
+            self._granted(numbers[0], numbers[1], body, None)
+        elif op == "g":
+            self._granted(numbers[0], numbers[1], body, numbers[2] / 1000)
         elif op == "T":
-            self._not_acquired(number, body, LockTimeout("others held the lock until the wait was over"))
+            self._not_acquired(numbers[0], body, LockTimeout("others held the lock until the wait was over"))
         elif op == "B":
-            self._not_acquired(number, body, Busy("the server is busy"))
+            self._not_acquired(numbers[0], body, Busy("the server is busy"))
+        elif op == "b" and numbers[0] in self._acquires:
+            self._not_acquired(numbers[0], body, refusal(reply))
+        elif op in "bkdh":
+            self._query_answered(reply)
         elif op == "R":
-            self._released(number, body, ReleaseAnswer.RELEASED)
+            self._released(numbers[0], body, ReleaseAnswer.RELEASED)
         elif op == "N":
-            self._released(number, body, ReleaseAnswer.NOT_CURRENT)
+            self._released(numbers[0], body, ReleaseAnswer.NOT_CURRENT)
+        elif op == "H":
+            return self._level_offered(numbers[0])
         elif op == "L":
             if not self._owner.leader_announced(self, body.decode("utf-8", "replace")):
                 self._may_have_led = True
@@ -257,25 +328,71 @@ class Session(asyncio.Protocol):
         # Only the nodes of a cluster say this, and such a node announces itself before it serves.
         self.end(EndReason.REFUSED if self._may_have_led else EndReason.NOT_LEADING)
 
-    def _granted(self, token: int, owner: int, key: bytes) -> None:
+    def _level_offered(self, level: int) -> None:
+        if not self._has_sent_hello:
+            raise _wire.MalformedFrame("an answer to no hello")
+        if (0, _wire.HELLO_KEY) in self._releases:
+            self._take_release(0, _wire.HELLO_KEY, ReleaseAnswer.NOT_CURRENT)
+        if level >= 2 or self.has_served:
+            self._set_level(min(level, 2))
+        else:
+            # A follower may lag behind the leader, whose level alone counts. Only a leader answers a probe.
+            self._was_offered_level_1 = True
+            self._send_release(PROBE_KEY, 0, None)
+
+    def _set_level(self, level: int) -> None:
+        if level > self.level:
+            self.level = level
+            self._owner.notify()
+
+    def _granted(self, token: int, owner: int, key: bytes, waited: float | None) -> None:
         call = self._acquires.get(owner)
         if call is None or call.key != key:
             return self._owner.release_in_background(key, token)
         self._forget(owner, call)
         if call.is_late or call.answer.done():
-            self._owner.release_in_background(key, token)
+            self._give_back(call, token)
             return _fail(call.answer, Indeterminate("the grant came after the end of the wait"))
-        since = call.sent_at if self._answered is None else max(call.sent_at, self._answered)
-        call.answer.set_result(Grant(key, token, call.lease_s, since))
+        if waited is None:
+            since, waited = call.sent_at if self._answered is None else max(call.sent_at, self._answered), 0.0
+        else:
+            since, waited = call.sent_at, min(waited, _clock.passed(call.sent_at))
+        call.answer.set_result(Grant(key, token, call.request.lease_s, since, call.claim, waited))
+
+    def _give_back(self, call: _Acquire, token: int) -> None:
+        if call.claim is None:
+            self._owner.release_in_background(call.key, token)
+        else:
+            call.claim.grant_unused()
 
     def _not_acquired(self, owner: int, key: bytes, error: Error) -> None:
         call = self._acquires.get(owner)
         if call is None or call.key != key:
             raise _wire.MalformedFrame("an answer to no request")
         self._forget(owner, call)
+        if error.is_definitive:
+            call.refused()
         _fail(call.answer, error)
 
+    def _query_answered(self, reply: _wire.Reply) -> None:
+        query = self._queries.get(reply.numbers[0])
+        if query is None or query.key != reply.body or reply.op not in (query.op, "b"):
+            raise _wire.MalformedFrame("an answer to no request")
+        del self._queries[reply.numbers[0]]
+        for timer in query.timers:
+            timer.cancel()
+        query.apply(reply)
+        if not query.answer.done():
+            query.answer.set_result(reply)
+
     def _released(self, token: int, key: bytes, answer: ReleaseAnswer) -> None:
+        sent_at = self._take_release(token, key, answer)
+        self._answered = sent_at if self._answered is None else max(self._answered, sent_at)
+        if self._was_offered_level_1 or (token, key) == (0, _wire.HELLO_KEY):
+            self._set_level(1)
+
+    def _take_release(self, token: int, key: bytes, answer: ReleaseAnswer) -> _clock.Reading:
+        """Answers the oldest such release. Returns when it was sent."""
         releases = self._releases.get((token, key))
         if not releases:
             raise _wire.MalformedFrame("an answer to no release")
@@ -283,26 +400,38 @@ class Session(asyncio.Protocol):
         release.timer.cancel()
         if not releases:
             del self._releases[token, key]
-        self._answered = release.sent_at if self._answered is None else max(self._answered, release.sent_at)
         self._round_trip = _clock.passed(release.sent_at)
         if release.answer is not None and not release.answer.done():
             release.answer.set_result(answer)
+        return release.sent_at
 
     # What callers ask for.
 
-    async def acquire(self, owner: int, key: bytes, wait_s: int, lease_s: int, deadline: float) -> Grant | Refused:
-        """Asks for a lock. ``wait_s`` is 0 for one immediate try. ``deadline`` is that of the call, by the
-        loop's clock. The server counts whole seconds, so its answer can come up to a second later."""
-        now = self._loop.time()
-        if wait_s:
-            wait_s = min(wait_s, max(1, math.ceil(deadline - now)))
-            deadline = max(deadline, now + wait_s)
-        call = _Acquire(key, lease_s, now + wait_s, self._loop.create_future())
-        call.timer = self._loop.call_at(deadline, self._wait_over, owner, call)
-        self._acquires[owner] = call
-        self._write(_wire.encode_acquire(wait_s, lease_s, owner, key))
-        if self._probe is None:
-            self._probe = self._loop.call_later(PROBE_INTERVAL, self._send_probe)
+    def negotiate(self) -> None:
+        """Asks for the level, unless that was done."""
+        if not self._has_sent_hello:
+            self._send_release(_wire.HELLO_KEY, 0, None)
+
+    async def acquire(self, key: bytes, request: Request, claim: Claim | None) -> Grant | Refused:
+        """Sends one attempt, at level 2 if it has a claim. The server counts whole seconds, so its answer can come up
+        to a second after the deadline."""
+        now, owner = self._loop.time(), next(_OWNERS)
+        left = request.deadline - now
+        wait_s = 0 if request.is_immediate else max(1, math.ceil(min(left, _wire.WAIT_SECONDS_MAX)))
+        call = self._acquires[owner] = _Acquire(key, request, claim, now + wait_s, self._loop.create_future())
+        if claim is not None and left > _wire.WAIT_SECONDS_MAX:
+            call.timer = self._loop.call_at(call.due - REPEAT_AHEAD, self._give_up, owner, call)
+        else:
+            call.timer = self._loop.call_at(call.due if wait_s else request.deadline, self._wait_over, owner, call)
+        if claim is None:
+            self._write(_wire.encode_acquire(wait_s, request.lease_s, owner, key))
+            if self._probe is None:
+                self._probe = self._loop.call_later(PROBE_INTERVAL, self._send_probe)
+        else:
+            claim.attempt += 1
+            claim.open_attempts += 1
+            fields = request.lease_s, owner, request.limit, claim.secret, claim.attempt, key, request.label
+            self._write(_wire.encode_claimed(wait_s, *fields))
         try:
             return await call.answer
         except asyncio.CancelledError:
@@ -328,22 +457,79 @@ class Session(asyncio.Protocol):
         elif not call.answer.cancelled() and call.answer.exception() is None:
             answer = call.answer.result()
             if isinstance(answer, Grant):
-                self._owner.release_in_background(answer.key, answer.token)
+                self._give_back(call, answer.token)
 
     def _forget(self, owner: int, call: _Acquire) -> None:
         del self._acquires[owner]
         call.stop_timer()
         if call.answer.done():
-            self._owner.withdrawn_call_answered()
+            self._owner.notify()
 
-    def withdraw_all(self) -> None:
-        """Ends all acquires for their callers. Their answers are still read."""
+    def end_calls(self) -> None:
+        """Ends all acquires, renewals and polls for their callers. Their answers are still read."""
         for owner, call in self._acquires.items():
             self._give_up(owner, call)
+        for query in self._queries.values():
+            if query.op != "d" and not query.answer.done():
+                query.answer.set_result(None)
 
     def has_withdrawn(self) -> bool:
-        """Returns whether the server owes an answer to an acquire that has no caller."""
-        return any(call.answer.done() for call in self._acquires.values())
+        """Returns whether the server owes an answer to an acquire whose call has ended without a ticket."""
+        calls = self._acquires.values()
+        return any(call.answer.done() and (call.claim is None or call.claim.is_abandoned) for call in calls)
+
+    def renew(self, grant: Grant, claim: Claim) -> asyncio.Future[_wire.Reply | None]:
+        sent_at, owner = _clock.now(), next(_OWNERS)
+
+        def apply(reply: _wire.Reply) -> None:
+            if reply.op == "k":
+                grant.extend(sent_at, min(reply.numbers[1] / 1000, grant.lease_s))
+            else:
+                grant.end(Loss.REFUSED)
+
+        frame = _wire.encode_renew(grant.lease_s, owner, grant.token, claim.secret, grant.key)
+        query = self._send_query(owner, grant.key, frame, "k", apply)
+        patience = grant.lease_s / 3
+        query.timers.append(self._loop.call_later(patience, self._suspect, self._replies, patience))
+        return query.answer
+
+    def _suspect(self, replies: int, patience: float) -> None:
+        self._owner.suspect(self)
+        # A new connection helps if only this one is dead. It would end the acquires here as unknown, so a short lease
+        # does not close it under them.
+        if self._replies == replies and (not self._acquires or patience >= LATE_ANSWER_TIMEOUT):
+            self.end(EndReason.LOST, "no answer in time")
+
+    def ask_if_leading(self) -> None:
+        """Sends a probe. A leader answers it, and a follower names the leader."""
+
+        def answered(answer: asyncio.Future[ReleaseAnswer]) -> None:
+            if answer.result() is ReleaseAnswer.NOT_CURRENT and self.end_reason is None:
+                self._owner.found_leading(self)
+
+        if not self._releases:
+            self.release(PROBE_KEY, 0).add_done_callback(answered)
+
+    def withdraw(self, claim: Claim) -> asyncio.Future[_wire.Reply | None]:
+        def apply(_: _wire.Reply) -> None:
+            claim.is_withdrawing = False
+
+        owner = next(_OWNERS)
+        frame = _wire.encode_withdraw(owner, claim.secret, claim.key)
+        return self._send_query(owner, claim.key, frame, "d", apply).answer
+
+    def poll(self, key: bytes, version: int, wait_s: int) -> asyncio.Future[_wire.Reply | None]:
+        owner = next(_OWNERS)
+        frame = _wire.encode_watch(wait_s, owner, version, key)
+        return self._send_query(owner, key, frame, "h", lambda _: None, wait_s).answer
+
+    def _send_query(
+        self, owner: int, key: bytes, frame: bytes, op: str, apply: Callable[[_wire.Reply], None], wait_s: int = 0
+    ) -> _Query:
+        timer = self._loop.call_later(wait_s + RELEASE_ANSWER_TIMEOUT, self.end, EndReason.LOST, "no answer in time")
+        query = self._queries[owner] = _Query(key, op, self._loop.create_future(), apply, [timer])
+        self._write(frame)
+        return query
 
     def release(self, key: bytes, token: int) -> asyncio.Future[ReleaseAnswer]:
         """Releases a grant."""
@@ -355,22 +541,33 @@ class Session(asyncio.Protocol):
         # The host may be gone, or the process may have been stopped.
         timer = self._loop.call_later(RELEASE_ANSWER_TIMEOUT, self.end, EndReason.LOST, "no answer in time")
         self._releases.setdefault((token, key), deque()).append(_Release(answer, timer))
+        self._has_sent_hello |= (token, key) == (0, _wire.HELLO_KEY)
         self._write(_wire.encode_release(token, key))
 
     def _send_probe(self) -> None:
         self._probe = None
-        if self.end_reason is None and self._acquires:
+        if self.end_reason is None and any(call.claim is None for call in self._acquires.values()):
             if not self._releases:
                 self._send_release(PROBE_KEY, 0, None)
             self._probe = self._loop.call_later(PROBE_INTERVAL, self._send_probe)
 
     def superseded(self) -> None:
         """Another node leads: the releases may be tried there as well. However often a token is released,
-        that ends at most one grant. The acquires stay, as this node may have granted them."""
+        that ends at most one grant. An acquire stays, as this node may have granted it, unless it may be retried
+        under its claim."""
+        for owner, call in self._acquires.items():
+            if call.claim is not None and call.request.retry and not call.is_late and not call.answer.done():
+                self._give_up(owner, call)
+        self._return_queries()
         for releases in self._releases.values():
             for release in releases:
                 if release.answer is not None and not release.answer.done():
                     release.answer.set_result(ReleaseAnswer.UNANSWERED)
+
+    def _return_queries(self) -> None:
+        for query in self._queries.values():
+            if not query.answer.done():
+                query.answer.set_result(None)
 
     # Writing, and the end.
 
@@ -404,6 +601,11 @@ class Session(asyncio.Protocol):
             call.stop_timer()
             self._end_acquire(call, reason)
         self._acquires.clear()
+        self._return_queries()
+        for query in self._queries.values():
+            for timer in query.timers:
+                timer.cancel()
+        self._queries.clear()
         is_undone = reason in (EndReason.NOT_LEADING, EndReason.AUTH)
         answer = ReleaseAnswer.REFUSED if is_undone else ReleaseAnswer.UNANSWERED
         for releases in self._releases.values():
@@ -417,6 +619,8 @@ class Session(asyncio.Protocol):
                 waiter.set_result(None)
 
     def _end_acquire(self, call: _Acquire, reason: EndReason) -> None:
+        if reason in (EndReason.REFUSED, EndReason.NOT_LEADING, EndReason.AUTH):
+            call.refused()
         if call.answer.done():
             return
         # The lock table answered a request that was sent later, so a leader had this one.
@@ -437,7 +641,23 @@ class Session(asyncio.Protocol):
 
 
 #: The reasons for which servers refuse what this client never sends.
-_KNOWN_FAULTS = (b"bad_op", b"bad_lease", b"bad_key", b"line_too_long")
+_KNOWN_FAULTS = (b"bad_op", b"bad_lease", b"bad_key", b"line_too_long", b"bad_limit", b"bad_claim", b"bad_label")
+
+
+def refusal(reply: _wire.Reply) -> Error:
+    """Returns the error for a ``b``."""
+    cause = reply.numbers[1]
+    if cause == _wire.Cause.FORBIDDEN:
+        return Forbidden("forbidden: the identity lacks the right or the prefix, or the lease exceeds its maximum hold")
+    if cause in _CAUSES:
+        return Busy(f"the server is busy: {_CAUSES[cause]}")
+    if cause == _wire.Cause.SUPERSEDED:
+        return Busy("the request was replaced or withdrawn")
+    return Indeterminate(f"the server refused the request as {_wire.Cause(cause).name.lower()}")
+
+
+def unsupported() -> Unsupported:
+    return Unsupported("the leader does not offer protocol level 2: finish upgrading the servers")
 
 
 def _fail(answer: asyncio.Future[Grant | Refused], error: Error) -> None:

@@ -3,29 +3,48 @@
 from __future__ import annotations
 
 import base64
+import enum
 import hashlib
+import struct
 from typing import NamedTuple
 
 KEY_BYTES_MAX = 128
 LEASE_SECONDS_MAX = 250
 WAIT_SECONDS_MAX = 255
 FRAME_BYTES_MAX = 192
+LEVEL_2_FRAME_BYTES_MAX = 512
 HANDSHAKE_LINE_BYTES_MAX = 256
+LABEL_BYTES_MAX = 128
+HOLDERS_MAX = 1024
+CLAIM_BYTES = 16
+
+#: A release of token 0 with this key asks for the server's level.
+HELLO_KEY = b"\0level2"
 
 _CHALLENGE = b"SHA-256 "
 _NONCE_BYTES = 8
 
-# The length of each reply's header, without the op.
-_HEADER_BYTES = {
-    ord("A"): 16,
-    ord("T"): 8,
-    ord("B"): 8,
-    ord("R"): 8,
-    ord("N"): 8,
-    ord("M"): 0,
-    ord("L"): 0,
-    ord("E"): 0,
+_LEVEL_1_HEADERS = {"A": "QQ", "T": "Q", "B": "Q", "R": "Q", "N": "Q", "M": "", "L": "", "E": ""}
+_LEVEL_2_HEADERS = {"H": "B", "g": "QQI", "b": "QB", "k": "QI", "d": "QB", "h": "QQH", "e": "Q"}
+
+# The header of each reply, and the maximum length of its frame.
+_LAYOUTS = {
+    ord(op): (struct.Struct(f">{fields}"), bytes_max)
+    for headers, bytes_max in ((_LEVEL_1_HEADERS, FRAME_BYTES_MAX), (_LEVEL_2_HEADERS, LEVEL_2_FRAME_BYTES_MAX))
+    for op, fields in headers.items()
 }
+
+
+class Cause(enum.IntEnum):
+    """The cause in a ``b``."""
+
+    LIMIT = 1
+    QUARANTINE = 2
+    DISK_FULL = 3
+    FORBIDDEN = 4
+    REPEATED = 5
+    SUPERSEDED = 6
+    ENDED = 7
 
 
 class MalformedFrame(Exception):
@@ -36,12 +55,12 @@ class Reply(NamedTuple):
     """A frame from a server."""
 
     op: str
-    #: The first number of the header: a token, or an owner if there is no token.
-    number: int
-    #: The owner in an ``A``.
-    owner: int
+    #: The fields of the header.
+    numbers: tuple[int, ...]
     #: A key, an address or a reason.
     body: bytes
+    #: The tokens and labels that follow an ``h``.
+    holders: tuple[tuple[int, str], ...] = ()
 
 
 def encode_acquire(wait_s: int, lease_s: int, owner: int, key: bytes) -> bytes:
@@ -52,28 +71,73 @@ def encode_release(token: int, key: bytes) -> bytes:
     return b"R" + token.to_bytes(8, "big") + key + b"\n"
 
 
+def encode_claimed(
+    wait_s: int, lease_s: int, owner: int, limit: int, claim: bytes, attempt: int, key: bytes, label: bytes
+) -> bytes:
+    header = struct.pack(">BBQH16sI", wait_s, lease_s, owner, limit, claim, attempt)
+    return b"a" + header + (key + b" " + label if label else key) + b"\n"
+
+
+def encode_renew(lease_s: int, owner: int, token: int, claim: bytes, key: bytes) -> bytes:
+    return b"r" + struct.pack(">BQQ16s", lease_s, owner, token, claim) + key + b"\n"
+
+
+def encode_withdraw(owner: int, claim: bytes, key: bytes) -> bytes:
+    return b"w" + struct.pack(">QQ16s", owner, 0, claim) + key + b"\n"
+
+
+def encode_watch(wait_s: int, owner: int, version: int, key: bytes) -> bytes:
+    return b"o" + struct.pack(">BQQ", wait_s, owner, version) + key + b"\n"
+
+
 def decode(buffer: bytearray, start: int) -> tuple[Reply | None, int]:
     """Decodes one reply from ``start`` on. Returns it, or None if bytes are missing, and where the
     rest begins."""
-    size = len(buffer)
-    while start < size and buffer[start] == 0x0A:
+    while start < len(buffer) and buffer[start] == 0x0A:
         start += 1
-    if start == size:
+    reply, end = _decode_frame(buffer, start)
+    if reply is None:
+        return None, start
+    if not _is_valid(reply):
+        raise MalformedFrame(f"an invalid frame {reply.op}")
+    if reply.op != "h":
+        return reply, end
+    holders = []
+    for _ in range(reply.numbers[2]):
+        entry, end = _decode_frame(buffer, end)
+        if entry is None:
+            return None, start
+        if entry.op != "e":
+            raise MalformedFrame("a list of holders is incomplete")
+        holders.append((entry.numbers[0], entry.body.decode(errors="replace")))
+    return reply._replace(holders=tuple(holders)), end
+
+
+def _decode_frame(buffer: bytearray, start: int) -> tuple[Reply | None, int]:
+    if start == len(buffer):
         return None, start
     op = buffer[start]
-    header_bytes = _HEADER_BYTES.get(op)
-    if header_bytes is None:
+    if op not in _LAYOUTS:
         raise MalformedFrame(f"unknown frame {op:#04x}")
-    body = start + 1 + header_bytes
+    header, bytes_max = _LAYOUTS[op]
+    body = start + 1 + header.size
     # The header may contain newlines, so the search begins behind it.
-    end = buffer.find(b"\n", body, start + FRAME_BYTES_MAX + 1)
+    end = buffer.find(b"\n", body, start + bytes_max + 1)
     if end < 0:
-        if size > start + FRAME_BYTES_MAX:
+        if len(buffer) > start + bytes_max:
             raise MalformedFrame("a frame is too long")
         return None, start
-    number = int.from_bytes(buffer[start + 1 : start + 9], "big") if header_bytes else 0
-    owner = int.from_bytes(buffer[start + 9 : body], "big") if header_bytes == 16 else 0
-    return Reply(chr(op), number, owner, bytes(buffer[body:end])), end + 1
+    return Reply(chr(op), header.unpack_from(buffer, start + 1), bytes(buffer[body:end])), end + 1
+
+
+def _is_valid(reply: Reply) -> bool:
+    if reply.op in "Hg":
+        return reply.numbers[0] > 0
+    if reply.op == "b":
+        return min(Cause) <= reply.numbers[1] <= max(Cause)
+    if reply.op == "h":
+        return reply.numbers[2] <= HOLDERS_MAX
+    return reply.op != "e"
 
 
 def nonce(line: bytes) -> bytes | None:

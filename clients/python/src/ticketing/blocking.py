@@ -6,8 +6,9 @@
         with client.lock("order-1", wait=5, lease=30) as ticket:
             ...  # the work, with ticket.token as the fencing token of every write
 
-A client has one thread, in which an event loop runs the asyncio client. All methods can be called from any thread,
-and in a forked child, which makes its own connections.
+A client has one thread, in which an event loop runs the asyncio client. That thread renews leases while the caller
+works. All methods can be called from any thread, and in a forked child, which makes its own connections and renews
+none of its parent's locks.
 """
 
 from __future__ import annotations
@@ -19,20 +20,25 @@ import functools
 import inspect
 import os
 import ssl
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Iterator, Mapping
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 from . import _client, _settings, _ticket
-from ._backend import ReleaseOutcome
+from ._backend import Holder, ReleaseOutcome
 from ._errors import Closed, LockLost, LockTimeout
+from ._grant import Loss
+from ._request import Options
 from ._runner import Call, Runner
 
 if TYPE_CHECKING:
-    from typing_extensions import Self
+    from typing_extensions import Self, Unpack
 
-__all__ = ["Broker", "Client", "Ticket", "current_ticket"]
+__all__ = ["Broker", "Client", "Leadership", "MultiTicket", "Ticket", "current_ticket"]
 
 Function = TypeVar("Function", bound=Callable[..., Any])
+Item = TypeVar("Item")
+AsyncHold = TypeVar("AsyncHold", bound=_ticket.Hold)
+BlockingHold = TypeVar("BlockingHold", bound="_Hold")
 
 _CURRENT_TICKET: contextvars.ContextVar[Ticket] = contextvars.ContextVar("ticketing.blocking.current_ticket")
 
@@ -61,59 +67,64 @@ class Client:
     def __exit__(self, *_: object) -> None:
         self.close()
 
-    def acquire(self, key: str, *, wait: float = 10.0, lease: float = 30.0, work_budget: float = 0.0) -> Ticket:
+    def acquire(
+        self,
+        key: str,
+        *,
+        wait: float | None = 10.0,
+        lease: float = 30.0,
+        work_budget: float = 0.0,
+        **options: Unpack[Options],
+    ) -> Ticket:
         """Acquires a lock, see :meth:`ticketing.Client.acquire`. An exception that comes meanwhile, like
         ``KeyboardInterrupt``, withdraws the request."""
-        client = self._runner.client
-        call = Call(self._runner, lambda: client.acquire(key, wait=wait, lease=lease, work_budget=work_budget))
-        try:
-            return Ticket(self._runner, call.run())
-        except BaseException:
-            call.undo(_give_back)
-            raise
+        start = self._runner.client.acquire
+        return self._take(Ticket, lambda: start(key, wait=wait, lease=lease, work_budget=work_budget, **options))
 
-    def try_acquire(self, key: str, *, lease: float = 30.0, work_budget: float = 0.0) -> Ticket | None:
+    def try_acquire(
+        self, key: str, *, lease: float = 30.0, work_budget: float = 0.0, **options: Unpack[Options]
+    ) -> Ticket | None:
         """Acquires the lock if it is free. Returns None if others hold it."""
         try:
-            return self.acquire(key, wait=0, lease=lease, work_budget=work_budget)
+            return self.acquire(key, wait=0, lease=lease, work_budget=work_budget, **options)
         except LockTimeout:
             return None
 
-    @contextlib.contextmanager
-    def lock(self, key: str, *, wait: float = 10.0, lease: float = 30.0, work_budget: float = 0.0) -> Iterator[Ticket]:
+    def lock(
+        self,
+        key: str,
+        *,
+        wait: float | None = 10.0,
+        lease: float = 30.0,
+        work_budget: float = 0.0,
+        **options: Unpack[Options],
+    ) -> contextlib._GeneratorContextManager[Ticket]:
         """Holds a lock while a block runs. :class:`ticketing.LockLost` is raised at its end if another client
-        may have held the lock before. Nothing ends the block earlier: see :meth:`Ticket.remaining`. The block may
+        may have held the lock before. Nothing ends the block earlier: see :attr:`Ticket.loss`. The block may
         release the ticket early. A child that is forked in the block leaves the release to its parent."""
-        client = self._runner.client
-        call = Call(self._runner, lambda: client.acquire(key, wait=wait, lease=lease, work_budget=work_budget))
-        process = os.getpid()
-        ticket = None
-        try:
-            ticket = Ticket(self._runner, call.run())
-            yield ticket
-            was_held = os.getpid() != process or ticket._finish()
-        except BaseException as error:
-            if os.getpid() == process:
-                call.undo(_give_back)
-                # The garbage collector raises GeneratorExit in any thread, also in the one that must answer.
-                if ticket is not None and not isinstance(error, GeneratorExit):
-                    ticket._finish()
-            raise
-        if not was_held:
-            raise LockLost("the lock was lost before the work was done")
+        start = self._runner.client.acquire
+        return self._hold(Ticket, lambda: start(key, wait=wait, lease=lease, work_budget=work_budget, **options))
 
     @contextlib.contextmanager
-    def try_lock(self, key: str, *, lease: float = 30.0, work_budget: float = 0.0) -> Iterator[Ticket | None]:
+    def try_lock(
+        self, key: str, *, lease: float = 30.0, work_budget: float = 0.0, **options: Unpack[Options]
+    ) -> Iterator[Ticket | None]:
         """Like :meth:`lock`, but the block gets None at once if others hold the lock."""
         with contextlib.ExitStack() as stack:
             try:
-                ticket = stack.enter_context(self.lock(key, wait=0, lease=lease, work_budget=work_budget))
+                ticket = stack.enter_context(self.lock(key, wait=0, lease=lease, work_budget=work_budget, **options))
             except LockTimeout:
                 ticket = None
             yield ticket
 
     def locked(
-        self, key: str | Callable[..., str], *, wait: float = 10.0, lease: float = 30.0, work_budget: float = 0.0
+        self,
+        key: str | Callable[..., str],
+        *,
+        wait: float | None = 10.0,
+        lease: float = 30.0,
+        work_budget: float = 0.0,
+        **options: Unpack[Options],
     ) -> Callable[[Function], Function]:
         """Returns a decorator that runs a function under :meth:`lock`. ``key`` may be a function of the same
         arguments. :func:`current_ticket` returns the ticket."""
@@ -126,7 +137,7 @@ class Client:
             @functools.wraps(function)
             def run_locked(*args: Any, **kwargs: Any) -> Any:
                 name = key if isinstance(key, str) else key(*args, **kwargs)
-                with self.lock(name, wait=wait, lease=lease, work_budget=work_budget) as ticket:
+                with self.lock(name, wait=wait, lease=lease, work_budget=work_budget, **options) as ticket:
                     outer = _CURRENT_TICKET.set(ticket)
                     try:
                         return function(*args, **kwargs)
@@ -136,6 +147,53 @@ class Client:
             return cast(Function, run_locked)
 
         return decorate
+
+    def acquire_all(
+        self,
+        keys: Iterable[str],
+        *,
+        wait: float | None = 10.0,
+        lease: float = 30.0,
+        work_budget: float = 0.0,
+        **options: Unpack[Options],
+    ) -> MultiTicket:
+        """Acquires up to 16 locks, or none, see :meth:`ticketing.Client.acquire_all`."""
+        start, names = self._runner.client.acquire_all, _listed(keys)
+        return self._take(MultiTicket, lambda: start(names, wait=wait, lease=lease, work_budget=work_budget, **options))
+
+    def lock_all(
+        self,
+        keys: Iterable[str],
+        *,
+        wait: float | None = 10.0,
+        lease: float = 30.0,
+        work_budget: float = 0.0,
+        **options: Unpack[Options],
+    ) -> contextlib.AbstractContextManager[MultiTicket]:
+        """Like :meth:`lock`, for the locks of :meth:`acquire_all`."""
+        start, names = self._runner.client.acquire_all, _listed(keys)
+        return self._hold(MultiTicket, lambda: start(names, wait=wait, lease=lease, work_budget=work_budget, **options))
+
+    def elect(self, key: str, label: str, *, lease: float = 10.0) -> Leadership:
+        """Waits until this caller leads, see :meth:`ticketing.Client.elect`."""
+        return self._take(Leadership, lambda: self._runner.client.elect(key, label, lease=lease))
+
+    def holders(self, key: str, *, timeout: float = 5.0) -> list[Holder]:
+        """Returns the holders of a lock, see :meth:`ticketing.Client.holders`."""
+        return self._runner.run(lambda: self._runner.client.holders(key, timeout=timeout))
+
+    def leader(self, key: str, *, timeout: float = 5.0) -> Holder | None:
+        """Returns the winner of the election ``key``, or None while there is none."""
+        return self._runner.run(lambda: self._runner.client.leader(key, timeout=timeout))
+
+    def watch(self, key: str) -> Iterator[list[Holder]]:
+        """Yields the holders of a lock now and after each change, see :meth:`ticketing.Client.watch`. Closing the client
+        ends a thread's wait with :class:`ticketing.Closed`."""
+        return self._iterate(self._runner.client.watch(key))
+
+    def watch_leader(self, key: str) -> Iterator[Holder | None]:
+        """Yields the winner of the election ``key`` now and after each change; None while there is none."""
+        return self._iterate(self._runner.client.watch_leader(key))
 
     def release(self, key: str, token: int) -> ReleaseOutcome:
         """Releases a grant by its token. It is tried for 5 s."""
@@ -149,21 +207,74 @@ class Client:
         """Ends the calls that wait, finishes the releases and closes all connections. This takes at most 5 s."""
         self._runner.close()
 
+    def _take(
+        self, wrap: Callable[[Runner, AsyncHold], BlockingHold], start: Callable[[], Coroutine[Any, Any, AsyncHold]]
+    ) -> BlockingHold:
+        call = Call(self._runner, start)
+        try:
+            return wrap(self._runner, call.run())
+        except BaseException:
+            call.undo(_give_back)
+            raise
+
+    @contextlib.contextmanager
+    def _hold(
+        self, wrap: Callable[[Runner, AsyncHold], BlockingHold], start: Callable[[], Coroutine[Any, Any, AsyncHold]]
+    ) -> Iterator[BlockingHold]:
+        call = Call(self._runner, start)
+        process = os.getpid()
+        ticket = None
+        try:
+            ticket = wrap(self._runner, call.run())
+            yield ticket
+            was_held = os.getpid() != process or ticket._finish()
+        except BaseException as error:
+            if os.getpid() == process:
+                call.undo(_give_back)
+                # The garbage collector raises GeneratorExit in any thread, also in the one that must answer.
+                if ticket is not None and not isinstance(error, GeneratorExit):
+                    ticket._finish()
+            raise
+        if not was_held:
+            raise ticket._lock_lost()
+
+    def _iterate(self, items: AsyncIterator[Item]) -> Iterator[Item]:
+        async def take() -> Item:
+            return await items.__anext__()
+
+        while True:
+            yield self._runner.run(take)
+
 
 #: The former name of :class:`Client`.
 Broker = Client
 
 
-class Ticket:
-    """A lock that is held until :meth:`remaining` is 0."""
+class _Hold:
+    """One or more locks that are held until :meth:`remaining` is 0."""
 
-    def __init__(self, runner: Runner, ticket: _ticket.Ticket) -> None:
+    def __init__(self, runner: Runner, ticket: _ticket.Hold) -> None:
         self._runner = runner
         self._ticket = ticket
-        #: The lock's name.
-        self.key = ticket.key
-        #: The fencing token, see :attr:`ticketing.Ticket.token`.
-        self.token = ticket.token
+
+    @property
+    def loss(self) -> Loss | None:
+        """The reason why the lock was lost; None while it is held, and after a release in time. A loss is final."""
+        return self._ticket.loss
+
+    def wait_lost(self, timeout: float | None = None) -> Loss | None:
+        """Waits until the lock is lost or released, for at most ``timeout`` seconds. Returns :attr:`loss`."""
+
+        async def wait() -> None:
+            with contextlib.suppress(asyncio.TimeoutError):
+                await asyncio.wait_for(self._ticket.lost(), timeout)
+
+        self._runner.run(wait)
+        return self.loss
+
+    def renew(self) -> None:
+        """Starts a new lease under the same token, see :meth:`ticketing.Ticket.renew`."""
+        self._runner.run(self._ticket.renew)
 
     def remaining(self) -> float:
         """Returns the seconds for which the lock is surely still held: 0 once a release has started."""
@@ -177,7 +288,7 @@ class Ticket:
                 await asyncio.wait_for(self._ticket.lease_over(), timeout)
 
         self._runner.run(wait)
-        return self._ticket._grant.remaining() == 0
+        return self._ticket._lease_left() == 0
 
     def release(self) -> ReleaseOutcome:
         """Releases the lock. It is tried for 5 s. After an error the lock ends with its lease."""
@@ -192,6 +303,50 @@ class Ticket:
         except Closed:
             return self.remaining() > 0 or self._ticket._is_released_in_time
 
+    def _lock_lost(self) -> LockLost:
+        return LockLost(self._ticket._explain("the lock was lost before the work was done"))
+
+
+class Ticket(_Hold):
+    """A lock that is held until :meth:`remaining` is 0."""
+
+    def __init__(self, runner: Runner, ticket: _ticket.Ticket) -> None:
+        super().__init__(runner, ticket)
+        #: The lock's name.
+        self.key = ticket.key
+        #: The fencing token, see :attr:`ticketing.Ticket.token`.
+        self.token = ticket.token
+
+
+class MultiTicket(_Hold):
+    """Several locks. They are lost when one of them is, and released together."""
+
+    def __init__(self, runner: Runner, ticket: _ticket.MultiTicket) -> None:
+        super().__init__(runner, ticket)
+        #: The fencing token of each key.
+        self.tokens = ticket.tokens
+
+
+class Leadership(Ticket):
+    """A won election, which renews itself. ``with`` runs a block like :meth:`Client.lock`, and then resigns."""
+
+    def resign(self) -> ReleaseOutcome:
+        """Lets the next candidate lead."""
+        return self.release()
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
+        if os.getpid() != self._ticket._process:
+            return
+        if kind is GeneratorExit:
+            # The garbage collector raises this in any thread, also in the one that must answer.
+            with contextlib.suppress(Closed):
+                self._runner.submit(self._ticket._release_in_background)
+        elif not self._finish() and kind is None:
+            raise self._lock_lost()
+
 
 def current_ticket() -> Ticket:
     """Returns the ticket of the innermost running function that has the decorator :meth:`Client.locked`."""
@@ -201,5 +356,10 @@ def current_ticket() -> Ticket:
     return ticket
 
 
-def _give_back(ticket: _ticket.Ticket) -> None:
+def _listed(keys: Iterable[str]) -> Iterable[str]:
+    """Reads a lazy iterable in the caller's thread. In the client's thread it could delay renewals."""
+    return keys if isinstance(keys, str) else list(keys)
+
+
+def _give_back(ticket: _ticket.Hold) -> None:
     ticket._release_in_background()

@@ -1,18 +1,23 @@
 """Clients whose locks live in memory, for testing programs that use locks.
 
-They are real clients in everything but the network: the same checks, blocks, errors and growing tokens. Leases expire
-in real time, or when the test calls ``expire``.
+They are real clients in everything but the network: the same checks, blocks, errors, renewals, shared locks,
+watches and growing tokens. Leases expire in real time, or when the test calls ``expire`` or ``force_release``.
 """
 
 from __future__ import annotations
 
 import asyncio
+import contextlib
+import math
 from collections import deque
+from typing import NamedTuple
 
 from . import _clock, blocking
-from ._backend import Grant, ReleaseOutcome
+from ._backend import Holder, ReleaseOutcome, State
 from ._client import Client
 from ._errors import Closed, LockTimeout
+from ._grant import Grant, Loss
+from ._request import Request
 from ._runner import Runner
 
 __all__ = ["BlockingMemoryClient", "MemoryClient"]
@@ -26,8 +31,12 @@ class MemoryClient(Client):
         self._set_up(lambda: self._table)
 
     def expire(self, key: str) -> bool:
-        """Ends the lease on ``key`` now, as if its time had passed. Returns whether the lock was held."""
-        return self._table.expire(key.encode())
+        """Ends the leases on ``key`` now, as if their time had passed. Returns whether the lock was held."""
+        return self._table.end(key.encode(), Loss.EXPIRED)
+
+    def force_release(self, key: str) -> bool:
+        """Takes ``key`` from its holders, as an operator can. Returns whether the lock was held."""
+        return self._table.end(key.encode(), Loss.REFUSED)
 
 
 class BlockingMemoryClient(blocking.Client):
@@ -38,62 +47,97 @@ class BlockingMemoryClient(blocking.Client):
         self._runner = Runner(self._memory)
 
     def expire(self, key: str) -> bool:
-        """Ends the lease on ``key`` now, as if its time had passed. Returns whether the lock was held."""
+        """Ends the leases on ``key`` now, as if their time had passed. Returns whether the lock was held."""
 
         async def expire() -> bool:
             return self._memory.expire(key)
 
         return self._runner.run(expire)
 
+    def force_release(self, key: str) -> bool:
+        """Takes ``key`` from its holders, as an operator can. Returns whether the lock was held."""
+
+        async def force_release() -> bool:
+            return self._memory.force_release(key)
+
+        return self._runner.run(force_release)
+
+
+class _Entry(NamedTuple):
+    grant: Grant
+    request: Request
+
 
 class _Table:
-    """The backend. The first waiter of a key waits for its holder, the others for their turn."""
+    """The backend. The first waiter of a key waits for its holders, the others for their turn."""
 
     def __init__(self) -> None:
-        self._held: dict[bytes, Grant] = {}
+        # The table tells a ticket directly that its lock has ended.
+        self.spare_watches = 0
+        self._held: dict[bytes, list[_Entry]] = {}
         self._queues: dict[bytes, deque[object]] = {}
         self._changed: asyncio.Future[None] | None = None
         self._token = 0
         self._is_closed = False
 
-    async def acquire(self, key: bytes, wait_s: int, lease_s: int) -> Grant:
+    def acquiring(self) -> contextlib.AbstractContextManager[None]:
+        return contextlib.nullcontext()
+
+    async def acquire(self, key: bytes, request: Request) -> Grant:
         loop = asyncio.get_running_loop()
-        deadline = loop.time() + wait_s
         queue, place = self._queues.setdefault(key, deque()), object()
         queue.append(place)
         try:
-            while not self._is_closed:
-                holder = self._holder(key)
-                if holder is None and queue[0] is place:
+            while True:
+                self._check_open()
+                holders = self._holders(key)
+                limit = min(each.limit for each in (request, *(holder.request for holder in holders)))
+                if len(holders) < limit and queue[0] is place:
                     self._token += 1
-                    self._held[key] = Grant(key, self._token, lease_s, _clock.now())
-                    return self._held[key]
-                left = deadline - loop.time()
-                if left <= 0:
+                    grant = Grant(key, self._token, request.lease_s, _clock.now())
+                    self._held[key] = [*holders, _Entry(grant, request)]
+                    return grant
+                if request.is_immediate or loop.time() >= request.deadline:
                     raise LockTimeout("others held the lock until the wait was over")
-                self._changed = self._changed or loop.create_future()
-                await asyncio.wait([self._changed], timeout=left if holder is None else min(left, holder.remaining()))
-            raise Closed("the client is closed")
+                await self._wait_for_change(key, request.deadline)
         finally:
             queue.remove(place)
             self._notify()
 
+    def give_back(self, grant: Grant) -> None:
+        self.release(grant.key, grant.token)
+
+    async def renew(self, grant: Grant, deadline: float) -> None:
+        self._check_open()
+        if any(holder.grant is grant for holder in self._holders(grant.key)):
+            grant.extend(_clock.now(), grant.lease_s)
+        else:
+            grant.end(Loss.REFUSED)
+
+    async def poll(self, key: bytes, version: int, wait_s: int, deadline: float) -> State:
+        while True:
+            self._check_open()
+            holders = [Holder(grant.token, request.label.decode()) for grant, request in self._holders(key)]
+            current = hash(tuple(holders)) or 1
+            if current != version:
+                return current, holders
+            await self._wait_for_change(key, deadline)
+
     def release(self, key: bytes, token: int) -> asyncio.Future[ReleaseOutcome]:
-        holder = self._holder(key)
-        is_current = holder is not None and holder.token == token
-        if is_current:
-            del self._held[key]
-            self._notify()
+        holders = self._holders(key)
+        self._held[key] = [holder for holder in holders if holder.grant.token != token]
+        is_current = len(self._held[key]) < len(holders)
+        self._notify()
         outcome: asyncio.Future[ReleaseOutcome] = asyncio.get_running_loop().create_future()
         outcome.set_result(ReleaseOutcome.RELEASED if is_current else ReleaseOutcome.NOT_CURRENT)
         return outcome
 
-    def expire(self, key: bytes) -> bool:
-        holder = self._holder(key)
-        if holder is not None:
-            holder.expire()
-            self._notify()
-        return holder is not None
+    def end(self, key: bytes, loss: Loss) -> bool:
+        holders = self._holders(key)
+        for holder in holders:
+            holder.grant.end(loss)
+        self._notify()
+        return bool(holders)
 
     async def wait_ready(self, timeout: float) -> None:
         """A table is always ready."""
@@ -108,9 +152,20 @@ class _Table:
     def abandon(self) -> None:
         self._changed = None
 
-    def _holder(self, key: bytes) -> Grant | None:
-        grant = self._held.get(key)
-        return grant if grant is not None and grant.remaining() > 0 else None
+    def _check_open(self) -> None:
+        if self._is_closed:
+            raise Closed("the client is closed")
+
+    def _holders(self, key: bytes) -> list[_Entry]:
+        return [holder for holder in self._held.get(key, []) if holder.grant.remaining() > 0]
+
+    async def _wait_for_change(self, key: bytes, deadline: float) -> None:
+        """Returns at a change of the table, when a lease on ``key`` may have expired, or at the deadline."""
+        loop = asyncio.get_running_loop()
+        if self._changed is None or self._changed.get_loop() is not loop:
+            self._changed = loop.create_future()
+        timeout = min([deadline - loop.time(), *(holder.grant.remaining() for holder in self._holders(key))])
+        await asyncio.wait([self._changed], timeout=None if timeout == math.inf else timeout)
 
     def _notify(self) -> None:
         if self._changed is not None:

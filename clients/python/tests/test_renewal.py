@@ -1,0 +1,187 @@
+"""Renewal and withdrawal where they meet the runtime: threads, forks, exits and the garbage collector."""
+
+import asyncio
+import threading
+import unittest
+from unittest import mock
+
+import ticketing
+import ticketing.blocking
+from ticketing import _clock, _remote
+from ticketing._grant import Grant
+
+from .server import Server, until
+from .test_runtime import finish, in_thread, start
+
+
+class Leases(unittest.TestCase):
+    def test_a_lease_follows_its_renewals_and_an_answer_after_its_end_revives_nothing(self):
+        with mock.patch.object(_clock, "now", return_value=(0.0,)) as now:
+            grant = Grant(b"a", 1, 30, (0.0,))
+            now.return_value = (20.0,)
+            grant.extend((15.0,), 30)
+            grant.extend((10.0,), 30)
+            self.assertEqual(grant.remaining(), 25)
+            now.return_value = (45.0,)
+            grant.extend((40.0,), 30)
+            self.assertEqual((grant.remaining(), grant.loss()), (0, ticketing.Loss.EXPIRED))
+
+    def test_a_short_renewal_is_the_last(self):
+        with mock.patch.object(_clock, "now", return_value=(10.0,)) as now:
+            grant = Grant(b"a", 1, 30, (0.0,))
+            grant.extend((10.0,), 25)
+            self.assertEqual(grant.remaining(), 25)
+            now.return_value = (35.0,)
+            self.assertIs(grant.loss(), ticketing.Loss.MAX_HOLD)
+
+
+class Renewal(unittest.IsolatedAsyncioTestCase):
+    async def test_it_continues_while_a_blocking_caller_computes(self):
+        def work():
+            with ticketing.blocking.Client([server.address]) as client:
+                with client.lock("a", wait=60, lease=4, renew=True) as ticket:
+                    while len(server.claimed["r"]) < 4 and ticket.loss is None:
+                        pass
+                    return ticket.loss
+
+        async with Server(level=2) as server:
+            self.assertIsNone(await in_thread(work))
+            self.assertEqual((set(server.claimed["r"]), server.released), (set(server.claimed["a"]), ["a"]))
+
+    async def test_it_stops_for_a_ticket_that_is_dropped_or_at_its_maximum_hold(self):
+        async with Server(level=2) as server, ticketing.Client([server.address]) as client:
+            await client.acquire("dropped", wait=60, lease=3, renew=True)
+            limited = await client.acquire("limited", wait=60, lease=3, renew=True, max_hold=0.1)
+            kept = await client.acquire("kept", wait=60, lease=4, renew=True)
+            self.assertIs(await limited.lost(), ticketing.Loss.MAX_HOLD)
+            await until(lambda: server.claimed["r"])
+            self.assertEqual({key for key, _ in server.claimed["r"]}, {kept.key})
+
+    async def test_a_forced_release_is_noticed_before_the_next_renewal(self):
+        async with Server(level=2) as server, ticketing.Client([server.address]) as client:
+            ticket = await client.acquire("a", wait=60, lease=250, renew=True)
+            await until(lambda: server.polls)
+            with self.assertLogs("ticketing", "WARNING") as log:
+                server.force_release("a")
+                self.assertIs(await asyncio.wait_for(ticket.lost(), 60), ticketing.Loss.REFUSED)
+                await until(lambda: log.output)
+
+    async def test_10000_renewed_tickets_need_one_thread_and_few_watches(self):
+        asyncio.get_running_loop().set_debug(False)
+
+        async def hold():
+            keys = (f"k{number}" for number in range(10_000))
+            acquire = client._runner.client.acquire
+            return await asyncio.gather(*(acquire(key, wait=250, lease=30, renew=True) for key in keys))
+
+        async with Server(level=2) as server:
+            threads = set(threading.enumerate())
+            client = ticketing.blocking.Client([server.address])
+            self.addCleanup(client.close)
+            tickets = await in_thread(lambda: client._runner.run(hold))
+            await until(lambda: len(server.claimed["r"]) >= 10_000)
+            self.assertEqual([thread.name for thread in set(threading.enumerate()) - threads], ["ticketing"])
+            self.assertEqual({ticket.loss for ticket in tickets}, {None})
+            self.assertEqual(len(server.polls), _remote.TICKET_WATCHES_MAX)
+
+    async def test_a_program_ends_with_renewed_tickets_whether_it_closes_or_not(self):
+        program = """
+            async def main():
+                async with ticketing.Client(ADDRESSES) as client:
+                    ticket = await client.acquire("a", wait=30, lease=250, renew=True)
+                    await asyncio.sleep(1.2)
+                await asyncio.sleep(0.2)
+                assert asyncio.all_tasks() == {asyncio.current_task()}
+            ticket = ticketing.blocking.Client(ADDRESSES).elect("b", "me", lease=250)
+            asyncio.run(main())
+        """
+        async with Server(level=2) as server:
+            self.assertEqual(await finish(await start(program, server)), (0, ""))
+
+    async def test_an_older_leader_gets_no_call_that_needs_level_2(self):
+        async with Server() as server, ticketing.Client([server.address]) as client:
+            for call in (
+                client.acquire("a", wait=60, renew=True),
+                client.acquire("a", wait=60, shared=True),
+                client.acquire_all(["a", "b"], wait=60),
+                client.elect("a", "me"),
+                client.holders("a", timeout=60),
+            ):
+                with self.assertRaises(ticketing.Unsupported):
+                    await call
+            self.assertEqual(server.asked, [])
+            ticket = await client.acquire("a", wait=None, retry=True, label="dropped")
+            with self.assertRaises(ticketing.Unsupported):
+                await ticket.renew()
+
+
+class Forks(unittest.IsolatedAsyncioTestCase):
+    async def test_a_child_neither_renews_nor_withdraws_nor_repeats_what_its_parent_claimed(self):
+        program = """
+            import signal, threading, time
+            client = ticketing.blocking.Client(ADDRESSES)
+            ticket = client.acquire("held", wait=30, lease=6, renew=True)
+            sys.stdin.readline()
+            options = {"wait": None, "retry": True}
+            threading.Thread(target=client.acquire, args=["waiting"], kwargs=options, daemon=True).start()
+            sys.stdin.readline()
+            if os.fork() != 0:
+                os._exit(0)
+            signal.alarm(50)
+            own = client.acquire("own", wait=30)
+            try:
+                ticket.renew()
+                sys.exit("the child renewed")
+            except ticketing.Closed:
+                pass
+            assert ticket.wait_lost() is ticketing.Loss.EXPIRED
+            client.close()
+        """
+        async with Server(level=2) as server:
+            process = await start(program, server)
+            await until(lambda: server.held)
+            server.granting.clear()
+            process.stdin.write(b"\n")
+            await until(lambda: "waiting" in server.asked)
+            server.granting.set()
+            process.stdin.write(b"\n")
+            await until(lambda: "own" in server.asked and server.connections == 1)
+            renewals = len(server.claimed["r"])
+            # The child holds the pipe until it ends.
+            _, errors = await finish(process)
+            self.assertNotRegex(errors, "Traceback|renewed")
+            self.assertEqual((len(server.claimed["r"]), server.claimed["w"], server.released), (renewals, [], []))
+            self.assertEqual(server.asked, ["held", "waiting", "own"])
+            self.assertEqual(len({claim for _, claim in server.claimed["a"]}), 3)
+
+
+class Withdrawal(unittest.IsolatedAsyncioTestCase):
+    async def test_an_interrupt_that_ends_the_program_withdraws_the_call(self):
+        program = """
+            import signal, threading
+            signal.signal(signal.SIGINT, signal.default_int_handler)
+            def interrupt():
+                os.read(0, 1)
+                signal.pthread_kill(threading.main_thread().ident, signal.SIGINT)
+            threading.Thread(target=interrupt, daemon=True).start()
+            ticketing.blocking.Client(ADDRESSES).elect("a", "me")
+        """
+        async with Server(level=2) as server:
+            server.granting.clear()
+            process = await start(program, server)
+            await until(lambda: server.asked)
+            process.stdin.write(b"\n")
+            _, errors = await finish(process)
+            self.assertIn("KeyboardInterrupt", errors)
+            self.assertEqual(server.claimed["w"], server.claimed["a"])
+
+    async def test_closing_withdraws_every_key_of_a_call_that_waits(self):
+        async with Server(level=2) as server:
+            client = ticketing.Client([server.address])
+            with mock.patch.object(server.granting, "is_set", side_effect=[True, False]):
+                call = asyncio.ensure_future(client.acquire_all(["a", "b"], wait=60))
+                await until(lambda: len(server.asked) == 2)
+            await client.close()
+            self.assertEqual(sorted(server.claimed["w"]), server.claimed["a"])
+            with self.assertRaises(ticketing.Indeterminate):
+                await call
