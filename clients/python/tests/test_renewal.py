@@ -38,11 +38,11 @@ class Leases(unittest.TestCase):
 class Renewal(unittest.IsolatedAsyncioTestCase):
     async def test_it_continues_while_a_blocking_caller_computes(self):
         def work():
-            with ticketing.blocking.Client([server.address]) as client:
-                with client.lock("a", wait=60, lease=4, renew=True) as ticket:
-                    while len(server.claimed["r"]) < 4 and ticket.loss is None:
-                        pass
-                    return ticket.loss
+            client = ticketing.blocking.Client([server.address])
+            with client, client.lock("a", wait=60, lease=4, renew=True) as ticket:
+                while len(server.claimed["r"]) < 4 and ticket.loss is None:
+                    pass
+                return ticket.loss
 
         async with Server(level=2) as server:
             self.assertIsNone(await in_thread(work))

@@ -1,5 +1,5 @@
 /**
- * The states of one acquire, as a table: its state and an event give what is done next.
+ * The states of one attempt of an acquire, as a table: its state and an event give what is done next.
  *
  * Faults answered: a request that is sent twice; a caller that is told "not acquired" of a lock that
  * was or will be granted to it; a grant that no caller knows of.
@@ -34,7 +34,7 @@ export type AcquireEvent =
   | "granted"
   /** The server says that the wait is over. */
   | "timed_out"
-  /** The server is at a limit. */
+  /** The server refused it for another cause. */
   | "busy"
   /** The server refused the connection with all that is unanswered on it. */
   | "session_refused"

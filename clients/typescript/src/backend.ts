@@ -1,17 +1,20 @@
 /** The interface between a client and the source of its locks: real servers, or a table in memory. */
 
-import type { TicketingError } from "./errors.js";
-import type { ClockReading } from "./time.js";
+import { TicketingError } from "./errors.js";
+import type { Grant } from "./grant.js";
+import type { Logger } from "./settings.js";
 
-/** A lock that the server gave to this client. */
-export interface Grant {
-  readonly key: string;
+/** One holder of a lock. */
+export interface Holder {
   readonly token: bigint;
-  readonly leaseMs: number;
-  /** A moment that is surely not after the grant. */
-  readonly since: ClockReading;
-  /** Is aborted if the backend ends the lease early. */
-  readonly expired?: AbortSignal;
+  /** The label of its acquire; empty if it had none. */
+  readonly label: string;
+}
+
+/** The holders of a key in the order of their tokens, and their version, which is never 0. */
+export interface Holders {
+  readonly version: bigint;
+  readonly holders: Holder[];
 }
 
 /**
@@ -30,36 +33,59 @@ export interface AcquireRequest {
   readonly leaseSeconds: number;
   /** True for one immediate try. */
   readonly isImmediate: boolean;
-  /** The end of the call in ms, by the clock that ends calls. */
+  /** The end of the call in ms, by the clock that ends calls. It may be infinite. */
   readonly deadline: number;
   /** True if another request is made when a connection is lost before the answer came. */
   readonly asksAgain: boolean;
+  readonly label: string;
+  /** The number of holders that it accepts, itself included. */
+  readonly limit: number;
+  /** True if the grant is to be renewed, which needs level 2. */
+  readonly renews: boolean;
 }
 
 /** Takes the result of a call. */
 export type Answer<T> = (answer: T | TicketingError) => void;
+
+/** Ends a call whose caller is gone. It does nothing after the answer. */
+export type Cancel = () => void;
+
+/** The time for which the server holds one poll of a watch. */
+export const WATCH_WAIT_SECONDS = 30;
 
 /** The key in probes. Any would do: token 0 never holds a key. */
 export const PROBE_KEY = "probe";
 
 /** A source of locks. All arguments are already checked. */
 export interface Backend {
-  /** Returns a function that withdraws the request. A grant that arrives after that is released. */
-  acquire(request: AcquireRequest, answer: Answer<Grant>): () => void;
+  /** The number of tickets that may still start to watch their key. */
+  spareWatches: number;
+  readonly logger?: Logger | undefined;
+  /** A grant that arrives after the call was cancelled is released. */
+  acquire(request: AcquireRequest, answer: Answer<Grant>): Cancel;
+  /** Ends, in the background, a grant that no caller has received. */
+  giveBack(grant: Grant): void;
+  /** Extends or ends the grant, according to the server's answer. Without one `answer` gets an error. */
+  renew(grant: Grant, timeoutMs: number, answer: Answer<undefined>): Cancel;
+  /** Answers with the holders once their version differs from `version`, or after `waitSeconds`. */
+  poll(key: string, version: bigint, waitSeconds: number, timeoutMs: number, answer: Answer<Holders>): Cancel;
   release(key: string, token: bigint, answer: Answer<ReleaseOutcome>, timeoutMs?: number): void;
   close(): Promise<void>;
 }
 
-/** Releases a grant, and returns a promise of the outcome. */
-export function release(
-  backend: Pick<Backend, "release">,
-  key: string,
-  token: bigint,
-  timeoutMs?: number,
-): Promise<ReleaseOutcome> {
+/** Starts a call, and returns a promise of its answer. `signal` cancels it. */
+export function promised<T>(start: (answer: Answer<T>) => Cancel | void, signal?: AbortSignal): Promise<T> {
   return new Promise((resolve, reject) => {
-    const answer: Answer<ReleaseOutcome> = (outcome) =>
-      typeof outcome === "string" ? resolve(outcome) : reject(outcome);
-    backend.release(key, token, answer, timeoutMs);
+    signal?.throwIfAborted();
+    const abort = () => {
+      reject(signal?.reason);
+      cancel?.();
+    };
+    signal?.addEventListener("abort", abort);
+    const cancel = start((answer) => {
+      signal?.removeEventListener("abort", abort);
+      if (answer instanceof TicketingError) reject(answer);
+      else resolve(answer);
+    });
   });
 }

@@ -5,12 +5,14 @@
  */
 
 import type { AcquireState } from "./acquire-state.js";
-import type { AcquireRequest, Grant, ReleaseOutcome } from "./backend.js";
+import type { AcquireRequest, ReleaseOutcome } from "./backend.js";
 import type { TicketingError } from "./errors.js";
+import { type QueryReply, WAIT_SECONDS_MAX } from "./frames.js";
+import type { Claim, Grant } from "./grant.js";
 import type { Session } from "./session.js";
 import type { ClockReading, Timer } from "./time.js";
 
-/** An acquire without an answer. */
+/** One attempt of an acquire, without an answer. */
 export class AcquireCall {
   state: AcquireState = "unsent";
   /** The connection that has it, and the time at which its frame was made. */
@@ -19,14 +21,17 @@ export class AcquireCall {
   waitEnd = 0;
   /** True if a server that led had the request in its queue before it refused the connection. */
   wasQueued = false;
-  /** True if the request was lost with its connection, and another one was made for the call. */
-  isRepeated = false;
+  /** True if it was last sent at level 2, under its claim. */
+  isClaimed = false;
+  /** True if the call's wait is longer than that of the frame. */
+  outlastsFrame = false;
+  /** The number of the request, by which its answer is found. */
+  owner = 0n;
   timer: Timer | undefined;
 
   constructor(
-    /** The number of the request, by which its answer is found. */
-    public owner: bigint,
     readonly request: AcquireRequest,
+    readonly claim: Claim,
     /** Answers the caller. Further answers are ignored. */
     readonly answer: (answer: Grant | TicketingError) => void,
   ) {}
@@ -34,7 +39,7 @@ export class AcquireCall {
   /** Returns the wait for a frame that is sent at `now`: what is left, rounded up to seconds. */
   waitSeconds(now: number): number {
     if (this.request.isImmediate) return 0;
-    return Math.min(255, Math.ceil((this.request.deadline - now) / 1000));
+    return Math.min(WAIT_SECONDS_MAX, Math.ceil((this.request.deadline - now) / 1000));
   }
 }
 
@@ -54,4 +59,29 @@ export class ReleaseCall {
   ) {}
 }
 
-export type Call = AcquireCall | ReleaseCall;
+/** A renewal, a withdrawal or a poll: a request of level 2 that is safe to repeat at the next leader. */
+export interface Query {
+  readonly key: string;
+  /** The op of its answer, unless that is a refusal. */
+  readonly op: "k" | "d" | "h";
+  /** The time for which the server may hold it. */
+  readonly waitMs?: number;
+  /** The time without an answer after which the connection is suspect. */
+  readonly patienceMs?: number;
+  frame(owner: bigint): Buffer;
+  /** Gets each answer, also a late one, with the time before its request was sent. */
+  replied?(reply: QueryReply, sentAt: ClockReading): void;
+  /** Gets the first answer, or the reason why there is none. */
+  answer(answer: QueryReply | TicketingError): void;
+}
+
+/** A query without an answer. */
+export class QueryCall {
+  /** The connection that has it. */
+  session: Session | undefined;
+  timer: Timer | undefined;
+
+  constructor(readonly query: Query) {}
+}
+
+export type Call = AcquireCall | ReleaseCall | QueryCall;

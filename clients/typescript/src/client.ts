@@ -1,60 +1,49 @@
 /** The client of one server or cluster: its settings are checked here, and its calls begin here. */
 
-import { type AcquireRequest, type Backend, PROBE_KEY, type ReleaseOutcome, release } from "./backend.js";
-import { Connections } from "./connections.js";
-import { TicketingError } from "./errors.js";
-import { keyFault } from "./frames.js";
+import { acquire } from "./acquiring.js";
+import {
+  type Backend,
+  type Holder,
+  type Holders,
+  PROBE_KEY,
+  type ReleaseOutcome,
+  WATCH_WAIT_SECONDS,
+  promised,
+} from "./backend.js";
+import { connect } from "./connections.js";
+import { ForbiddenError, TicketingError } from "./errors.js";
+import { type AcquireOptions, checkKey, checkKeys, checkTimeout, plan } from "./options.js";
 import { type ClientOptions, type Environment, optionsFromEnv } from "./settings.js";
-import { Ticket } from "./ticket.js";
+import { type Hold, Leadership, MultiTicket, Ticket } from "./ticket.js";
 import { type Time, systemTime } from "./time.js";
 
-/** The longest wait and the longest lease in seconds. */
-const WAIT_SECONDS_MAX = 255;
-const LEASE_SECONDS_MAX = 250;
+/** The time limit of a call that changes nothing. */
+const TIMEOUT_MS_DEFAULT = 5000;
 
-const WAIT_MS_DEFAULT = 10_000;
-const LEASE_MS_DEFAULT = 30_000;
+const ELECTION_LEASE_MS_DEFAULT = 10_000;
 
-/** The time limit of an immediate try, which the server answers at once. */
-const IMMEDIATE_TIMEOUT_MS = 5000;
+/** The time before a watch is retried at a server that has too many. */
+const WATCH_RETRY_PAUSE_MS = 1000;
 
-const READY_TIMEOUT_MS_DEFAULT = 5000;
+export type ElectOptions = Pick<AcquireOptions, "leaseMs" | "signal">;
 
-/** The longest delay of a timer in Node.js. */
-const TIMER_MS_MAX = 2 ** 31 - 1;
-
-export interface AcquireOptions {
-  /**
-   * The time limit of the whole call: 0 to 255 s, fractions of a second rounded up; 10 s unless set. 0
-   * is one immediate try, whose answer may take 5 s. The server counts whole seconds, so after a slow
-   * connect the call can end up to a second later.
-   */
-  readonly waitMs?: number;
-  /** The longest duration of the grant: 1 to 250 s, rounded up likewise; 30 s unless set. */
-  readonly leaseMs?: number;
-  /**
-   * The time that the work needs: its longest pauses and its commit or rollback included. A grant with
-   * less left of its lease is given back. It is 0 unless set.
-   */
-  readonly workBudgetMs?: number;
-  /** Withdraws the request. If it was sent already, a grant that comes is given back. */
+export interface WatchOptions {
+  /** Ends the stream with the signal's reason. */
   readonly signal?: AbortSignal;
-  /**
-   * Asks again, within the same wait, if the connection is lost before the answer came, as when the
-   * leader crashes. That never makes two holders. The lost request may have been granted: then the lock
-   * stays taken until that lease ends, and a call that gets no grant ends as `indeterminate`.
-   */
-  readonly askAgain?: boolean;
 }
 
-/** Takes and releases locks. `Client` and `MemoryClient` are lockers. */
-export type Locker = Pick<BaseClient, "acquire" | "tryAcquire" | "withLock" | "release">;
+/** Takes, releases and observes locks. `Client` and `MemoryClient` are lockers. */
+export type Locker = Omit<Pick<BaseClient, keyof BaseClient & string>, "waitReady" | "close">;
 
 /** The calls of a client, on any backend. */
 export class BaseClient {
-  private readonly time: Time = systemTime;
+  /** Ends the pauses of watches. */
+  private readonly pauses = new Set<() => void>();
 
-  protected constructor(private readonly backend: Backend) {}
+  protected constructor(
+    private readonly backend: Backend,
+    private readonly time: Time = systemTime,
+  ) {}
 
   /**
    * Asks for the lock `key`: 1 to 128 bytes of UTF-8 without space and newline.
@@ -63,25 +52,7 @@ export class BaseClient {
    * an argument is invalid.
    */
   async acquire(key: string, options: AcquireOptions = {}): Promise<Ticket> {
-    const { signal } = options;
-    const { request, budgetMs } = this.check(key, options);
-    signal?.throwIfAborted();
-    return new Promise((resolve, reject) => {
-      const abort = () => {
-        reject(signal?.reason);
-        withdraw();
-      };
-      signal?.addEventListener("abort", abort);
-      const withdraw = this.backend.acquire(request, (answer) => {
-        signal?.removeEventListener("abort", abort);
-        if (answer instanceof TicketingError) return reject(answer);
-        const ticket = new Ticket(answer, this.backend, this.time);
-        const remainingMs = ticket.remainingMs();
-        if (remainingMs > 0 && remainingMs >= budgetMs) return resolve(ticket);
-        this.backend.release(answer.key, answer.token, () => {});
-        reject(new TicketingError("insufficient_lease"));
-      });
-    });
+    return acquire(Ticket, [checkKey(key)], plan(options, this.time.now()), this.backend, this.time);
   }
 
   /** Acquires the lock if it is free. Returns `undefined` if others hold it. */
@@ -100,7 +71,7 @@ export class BaseClient {
   /**
    * Does `work` under the lock `key`, and releases it.
    *
-   * If the lease ends first, `ticket.signal` is aborted, and the work should stop. If another client may
+   * If the lock is lost first, `ticket.signal` is aborted, and the work should stop. If another client may
    * have held the lock before its end, the call is rejected with `lock_lost` though the work was done.
    * A release that fails after work within the lease is no error: the lease ends the grant. The work
    * may release the ticket early.
@@ -110,17 +81,79 @@ export class BaseClient {
     options: AcquireOptions,
     work: (ticket: Ticket) => T | Promise<T>,
   ): Promise<T> {
-    const ticket = await this.acquire(key, options);
-    let done: T;
-    try {
-      done = await work(ticket);
-    } catch (error) {
-      // The error may end the process, and with it a release in the background.
-      await ticket.release().catch(() => {});
-      throw error;
+    return holding(await this.acquire(key, options), work);
+  }
+
+  /**
+   * Acquires up to 16 locks within one wait, or none. Callers cannot deadlock, in whatever order they name
+   * the keys. The options apply to each key.
+   */
+  async lockAll(keys: Iterable<string>, options: AcquireOptions = {}): Promise<MultiTicket> {
+    return acquire(MultiTicket, checkKeys(keys), plan(options, this.time.now()), this.backend, this.time);
+  }
+
+  /** Like {@link withLock}, for the locks of {@link lockAll}. */
+  async withLocks<T>(
+    keys: Iterable<string>,
+    options: AcquireOptions,
+    work: (tickets: MultiTicket) => T | Promise<T>,
+  ): Promise<T> {
+    return holding(await this.lockAll(keys, options), work);
+  }
+
+  /**
+   * Waits, without a limit and across failovers, until this caller leads. `label` tells the others who that
+   * is, for example by an address. If the leader dies, the next candidate takes over within the lease,
+   * which is 10 s unless set.
+   */
+  async elect(key: string, label: string, options: ElectOptions = {}): Promise<Leadership> {
+    const { leaseMs = ELECTION_LEASE_MS_DEFAULT } = options;
+    const all = { ...options, leaseMs, label, waitMs: Infinity, askAgain: true, renew: true };
+    for (;;) {
+      try {
+        return await acquire(Leadership, [checkKey(key)], plan(all, this.time.now()), this.backend, this.time);
+      } catch (error) {
+        // The process may have been paused as the grant arrived.
+        if (!(error instanceof TicketingError && error.code === "insufficient_lease")) throw error;
+      }
     }
-    await ticket.finish();
-    return done;
+  }
+
+  /** Returns the holders of a lock, the oldest first. They may be outdated: only a ticket proves a lock. */
+  async holders(key: string, timeoutMs = TIMEOUT_MS_DEFAULT): Promise<Holder[]> {
+    return (await this.poll(checkKey(key), 0n, 0, checkTimeout(timeoutMs))).holders;
+  }
+
+  /** Returns the winner of the election `key`, or `undefined` while there is none. */
+  async leader(key: string, timeoutMs?: number): Promise<Holder | undefined> {
+    return (await this.holders(key, timeoutMs))[0];
+  }
+
+  /**
+   * Yields the holders of a lock now and after each change, also across failovers. Quick changes may be
+   * merged, but the newest state always arrives.
+   */
+  async *watch(key: string, { signal }: WatchOptions = {}): AsyncGenerator<Holder[], void> {
+    checkKey(key);
+    for (let known = 0n; ; ) {
+      let state: Holders;
+      try {
+        state = await this.poll(key, known, WATCH_WAIT_SECONDS, Infinity, signal);
+      } catch (error) {
+        const isBusy = error instanceof TicketingError && error.code === "busy";
+        if (!isBusy || error instanceof ForbiddenError) throw error;
+        await this.pause(WATCH_RETRY_PAUSE_MS, signal);
+        continue;
+      }
+      if (state.version === known) continue;
+      known = state.version;
+      yield state.holders;
+    }
+  }
+
+  /** Yields the winner of the election `key` now and after each change; `undefined` while there is none. */
+  async *watchLeader(key: string, options?: WatchOptions): AsyncGenerator<Holder | undefined, void> {
+    for await (const holders of this.watch(key, options)) yield holders[0];
   }
 
   /** Releases a grant by its token, from anywhere. This is tried for 5 s. */
@@ -129,25 +162,24 @@ export class BaseClient {
     if (typeof token !== "bigint" || BigInt.asUintN(64, token) !== token) {
       throw new RangeError(`a token is an unsigned 64-bit bigint, not the ${typeof token} ${String(token)}`);
     }
-    return release(this.backend, key, token);
+    return promised((answer) => this.backend.release(key, token, answer));
   }
 
   /**
    * Resolves once a leader has answered a request that changes nothing. Otherwise it is rejected with
    * the error that names the cause, after `timeoutMs` at the latest. Calls work without this.
    */
-  async waitReady(timeoutMs = READY_TIMEOUT_MS_DEFAULT): Promise<void> {
-    if (!(timeoutMs > 0 && timeoutMs <= TIMER_MS_MAX)) {
-      throw new RangeError(`timeoutMs must be 1 to ${TIMER_MS_MAX}, not ${timeoutMs}`);
-    }
-    await release(this.backend, PROBE_KEY, 0n, timeoutMs);
+  async waitReady(timeoutMs = TIMEOUT_MS_DEFAULT): Promise<void> {
+    checkTimeout(timeoutMs);
+    await promised((answer) => this.backend.release(PROBE_KEY, 0n, answer, timeoutMs));
   }
 
   /**
-   * Ends the acquires, finishes the releases and closes the connections. This takes at most 5 s. Locks
-   * that are still held end with their leases.
+   * Ends the acquires and watches, finishes the releases and withdrawals, and closes the connections. This
+   * takes at most 5 s. Locks that are still held are no longer renewed, and end with their leases.
    */
   close(): Promise<void> {
+    for (const end of this.pauses) end();
     return this.backend.close();
   }
 
@@ -156,23 +188,21 @@ export class BaseClient {
     return this.close();
   }
 
-  private check(key: string, options: AcquireOptions) {
-    checkKey(key);
-    const { waitMs = WAIT_MS_DEFAULT, leaseMs = LEASE_MS_DEFAULT } = options;
-    const waitSeconds = wholeSeconds("waitMs", waitMs, 0, WAIT_SECONDS_MAX);
-    const leaseSeconds = wholeSeconds("leaseMs", leaseMs, 1, LEASE_SECONDS_MAX);
-    const { workBudgetMs: budgetMs = 0, askAgain = false } = options;
-    if (!(budgetMs >= 0 && budgetMs <= leaseSeconds * 1000)) {
-      throw new RangeError(`workBudgetMs must be 0 to the lease, not ${budgetMs}`);
-    }
-    const request: AcquireRequest = {
-      key,
-      leaseSeconds,
-      isImmediate: waitSeconds === 0,
-      deadline: this.time.now() + (waitSeconds * 1000 || IMMEDIATE_TIMEOUT_MS),
-      asksAgain: askAgain,
-    };
-    return { request, budgetMs };
+  private poll(key: string, version: bigint, waitSeconds: number, timeoutMs: number, signal?: AbortSignal) {
+    return promised<Holders>((answer) => this.backend.poll(key, version, waitSeconds, timeoutMs, answer), signal);
+  }
+
+  private pause(ms: number, signal: AbortSignal | undefined): Promise<void> {
+    return promised<void>((answer) => {
+      const end = () => {
+        timer.cancel();
+        this.pauses.delete(end);
+        answer();
+      };
+      const timer = this.time.after(ms, end);
+      this.pauses.add(end);
+      return end;
+    }, signal);
   }
 }
 
@@ -183,7 +213,7 @@ export class Client extends BaseClient {
    * `RangeError` if an option is invalid.
    */
   constructor(options: ClientOptions) {
-    super(new Connections(options));
+    super(connect(options));
   }
 
   /** Returns a client that is configured like the command line, see {@link optionsFromEnv}. */
@@ -192,14 +222,16 @@ export class Client extends BaseClient {
   }
 }
 
-function checkKey(key: string): void {
-  const fault = keyFault(key);
-  if (fault !== undefined) throw new RangeError(fault);
-}
-
-/** Returns the duration in whole seconds, rounded up. */
-function wholeSeconds(what: string, ms: number, min: number, max: number): number {
-  const seconds = Math.ceil(ms / 1000);
-  if (ms >= 0 && seconds >= min && seconds <= max) return seconds;
-  throw new RangeError(`${what} must be ${min * 1000} to ${max * 1000}, not ${ms}`);
+/** Does `work`, and releases the locks. */
+async function holding<H extends Hold, T>(hold: H, work: (hold: H) => T | Promise<T>): Promise<T> {
+  let done: T;
+  try {
+    done = await work(hold);
+  } catch (error) {
+    // The error may end the process, and with it a release in the background.
+    await hold.release().catch(() => {});
+    throw error;
+  }
+  await hold.finish();
+  return done;
 }

@@ -3,13 +3,18 @@
  *
  * A call is in one place: in the queue, or with one connection. A release is the exception: when
  * another node leads, it is tried there too, and the first answer counts. However often a token is
- * released, that ends at most one grant.
+ * released, that ends at most one grant. The same holds for renewals, withdrawals and polls, which have a
+ * queue of their own, so that no number of acquires delays them.
  */
 
 import { type AcquireEvent, react } from "./acquire-state.js";
-import type { AcquireRequest, Answer, Grant, ReleaseOutcome } from "./backend.js";
-import { AcquireCall, type Call, ReleaseCall } from "./calls.js";
+import { Acquisition, type Attempts } from "./acquisition.js";
+import type { AcquireRequest, Answer, Cancel, ReleaseOutcome } from "./backend.js";
+import { AcquireCall, type Call, type Query, QueryCall, ReleaseCall } from "./calls.js";
 import { type DisconnectReason, TicketingError, unsentError } from "./errors.js";
+import type { QueryReply } from "./frames.js";
+import { type Claim, Grant } from "./grant.js";
+import { withdrawal } from "./queries.js";
 import { Routes } from "./routes.js";
 import { type Link, Session, type SessionEvents } from "./session.js";
 import { type Logger, isAddress } from "./settings.js";
@@ -21,7 +26,7 @@ const ACQUIRES_MAX = 16_384;
 /** The most releases that can be under way: as many as the locks that a cluster can hold. */
 const RELEASES_MAX = 65_536;
 
-/** The time for which a release is tried, reconnects included. */
+/** The time for which a release or a withdrawal is tried, reconnects included. */
 const RELEASE_TIMEOUT_MS = 5000;
 
 /** The longest round trip for which a caller waits after its deadline. */
@@ -30,13 +35,19 @@ const ROUND_TRIP_MS_MAX = 500;
 /** The time that a server has to answer a request without a caller, after the request's wait. */
 const LATE_ANSWER_TIMEOUT_MS = 1500;
 
+/** The time before the end of a frame's wait at which a longer call is repeated, to keep its place. */
+const REPEAT_AHEAD_MS = 5000;
+
 /** The longest time that closing takes. */
 const CLOSE_TIMEOUT_MS = 5000;
 
-export class Dispatcher implements SessionEvents {
+export class Dispatcher implements SessionEvents, Attempts {
   private readonly routes: Routes<Session>;
   /** The calls that no connection has, in the order of their arrival. */
   private queue = new Set<Call>();
+  private readonly queryQueue = new Set<Call>();
+  private readonly acquisitions = new Set<Acquisition>();
+  private readonly queries = new Set<QueryCall>();
   private readonly acquires = new Set<AcquireCall>();
   private readonly releases = new Set<ReleaseCall>();
   private nextOwner = 1n;
@@ -58,24 +69,57 @@ export class Dispatcher implements SessionEvents {
     this.closed = new Promise((resolve) => (this.resolveClosed = resolve));
   }
 
-  /** Asks for a lock. Returns the call, by which it can be abandoned. */
-  acquire(request: AcquireRequest, answer: (answer: Grant | TicketingError) => void): AcquireCall {
-    const call = new AcquireCall(this.newOwner(), request, answer);
-    if (this.isClosing) {
-      answer(new TicketingError("closed"));
-    } else if (this.acquires.size >= ACQUIRES_MAX) {
-      answer(new TicketingError("too_many_calls"));
-    } else {
-      this.acquires.add(call);
-      this.setDeadline(call, request.deadline - this.time.now());
-      this.submit(call);
+  /** Asks for a lock. */
+  acquire(request: AcquireRequest, answer: Answer<Grant>): Cancel {
+    if (this.isClosing || Math.max(this.acquires.size, this.acquisitions.size) >= ACQUIRES_MAX) {
+      answer(new TicketingError(this.isClosing ? "closed" : "too_many_calls"));
+      return () => {};
     }
-    return call;
+    const acquisition = new Acquisition(request, answer, this, this.time);
+    this.acquisitions.add(acquisition);
+    acquisition.attempt();
+    return () => acquisition.abandon();
   }
 
-  /** Ends an acquire whose caller is gone. */
-  abandon(call: AcquireCall): void {
+  startAttempt(call: AcquireCall): void {
+    if (this.isClosing) return call.answer(new TicketingError("closed"));
+    call.owner = this.newOwner();
+    this.acquires.add(call);
+    this.setDeadline(call, call.request.deadline - this.time.now());
+    this.submit(call);
+  }
+
+  abandonAttempt(call: AcquireCall): void {
     if (this.acquires.has(call)) this.happen(call, "abandoned");
+  }
+
+  acquisitionEnded(acquisition: Acquisition): void {
+    this.acquisitions.delete(acquisition);
+    this.endIfIdle();
+  }
+
+  withdraw(claim: Claim): void {
+    this.ask(withdrawal(claim, this.options.logger), RELEASE_TIMEOUT_MS);
+  }
+
+  /** Sends a query to one leader after another, until it is answered. `timeoutMs` may be infinite. */
+  ask(query: Query, timeoutMs: number): Cancel {
+    if (this.isClosed || (this.isClosing && query.op !== "d")) {
+      query.answer(new TicketingError("closed"));
+      return () => {};
+    }
+    const call = new QueryCall(query);
+    this.queries.add(call);
+    if (timeoutMs !== Infinity) {
+      call.timer = this.time.after(timeoutMs, () => {
+        // A poll changes nothing, so its outcome is never unknown.
+        const isUnknown = call.session !== undefined && query.op !== "h";
+        this.queryAnswered(call, isUnknown ? new TicketingError("indeterminate") : this.routes.unserved());
+      });
+    }
+    this.queryQueue.add(call);
+    this.sendQueued();
+    return () => void this.endQuery(call);
   }
 
   /** Releases a grant. */
@@ -93,20 +137,23 @@ export class Dispatcher implements SessionEvents {
   }
 
   /** Releases a grant that no caller has. If that fails, its lease ends it. */
-  giveBack(key: string, token: bigint): void {
-    this.release(key, token, () => {});
+  giveBack({ key, token, claim }: Grant): void {
+    if (claim) claim.abandon();
+    else this.release(key, token, () => {});
   }
 
   /**
-   * Ends the acquires, finishes the releases, and closes the connections. Returns a promise of the
-   * end of that.
+   * Ends the acquires, finishes the releases and withdrawals, and closes the connections. Returns a
+   * promise of the end of that.
    */
   close(): Promise<void> {
     if (!this.isClosing) {
       this.isClosing = true;
-      for (const call of [...this.acquires]) {
-        if (call.state === "unsent") this.failAcquire(call, new TicketingError("closed"));
-        else this.happen(call, "abandoned");
+      for (const acquisition of [...this.acquisitions]) acquisition.abandon();
+      // Calls that were abandoned earlier get less time now.
+      for (const call of [...this.acquires]) this.abandonAttempt(call);
+      for (const call of [...this.queries]) {
+        if (call.query.op !== "d") this.queryAnswered(call, new TicketingError("closed"));
       }
       const timer = this.time.after(CLOSE_TIMEOUT_MS, () => this.endAll());
       void this.closed.then(() => timer.cancel());
@@ -138,15 +185,43 @@ export class Dispatcher implements SessionEvents {
     this.sendQueued();
   }
 
-  acquireAnswered(call: AcquireCall, answer: Grant | "timed_out" | "busy"): void {
-    if (typeof answer === "string") return this.happen(call, answer);
+  acquireSent(call: AcquireCall): void {
+    if (!call.outlastsFrame) return;
+    const ms = call.waitEnd - this.time.now();
+    if (!call.isClaimed) return this.setDeadline(call, ms);
+    call.timer?.cancel();
+    call.timer = this.time.after(ms - REPEAT_AHEAD_MS, () => this.abandonAttempt(call));
+  }
+
+  acquireAnswered(call: AcquireCall, answer: Grant | TicketingError): void {
+    if (!(answer instanceof Grant)) {
+      if (call.isClaimed && answer.definitive) call.claim.openAttempts -= 1;
+      return this.happen(call, answer.code === "timeout" ? "timed_out" : "busy", answer);
+    }
     if (react(call.state, "granted") === "deliver") {
       this.endAcquire(call);
       return call.answer(answer);
     }
     // First, so that a client that is being closed waits for it.
-    this.giveBack(answer.key, answer.token);
+    if (answer.claim) answer.claim.grantUnused();
+    else this.giveBack(answer);
     this.failAcquire(call, new TicketingError("indeterminate"));
+  }
+
+  queryAnswered(call: QueryCall, answer: QueryReply | TicketingError): void {
+    if (this.endQuery(call)) call.query.answer(answer);
+  }
+
+  unsupported(call: AcquireCall | QueryCall): void {
+    this.fail(call, new TicketingError("unsupported"));
+  }
+
+  suspect(session: Session): void {
+    for (const other of this.routes.sessions()) if (other !== session) other.askIfLeading();
+  }
+
+  foundLeading(session: Session): void {
+    this.leaderAnnounced(session, this.address(session.index));
   }
 
   releaseAnswered(call: ReleaseCall, outcome: ReleaseOutcome): void {
@@ -155,7 +230,7 @@ export class Dispatcher implements SessionEvents {
   }
 
   strayGrant(key: string, token: bigint): void {
-    this.giveBack(key, token);
+    this.release(key, token, () => {});
   }
 
   served(session: Session): void {
@@ -186,16 +261,16 @@ export class Dispatcher implements SessionEvents {
     this.routes.disconnected(session.index, reason, this.time.now());
     const event = endEvent(reason);
     const rerouted = new Set<Call>();
+    const failed: AcquireCall[] = [];
     for (const call of session.acquires.values()) {
       if (call.sent && session.hasAnsweredSince(call.sent.at)) call.wasQueued = true;
-      if (event === "session_lost" && this.canAskAgain(call)) {
-        call.isRepeated = true;
-        call.owner = this.newOwner();
-      } else if (react(call.state, event) !== "reroute") {
-        this.happen(call, event, reason.detail);
+      if (call.isClaimed && event !== "session_lost") call.claim.openAttempts -= 1;
+      if (react(call.state, event) !== "reroute") {
+        failed.push(call);
         continue;
       }
       call.state = "unsent";
+      this.setDeadline(call, call.request.deadline - this.time.now());
       rerouted.add(call);
     }
     // A server that refuses the auth token has read nothing behind it, and one that does not lead has
@@ -204,6 +279,9 @@ export class Dispatcher implements SessionEvents {
     for (const call of this.takeReleases(session, mayBeDone)) rerouted.add(call);
     // They are older than those in the queue.
     this.queue = new Set([...rerouted, ...this.queue]);
+    this.requeueQueries(session);
+    const error = new TicketingError(event === "auth_refused" ? "auth" : "indeterminate", reason.detail);
+    for (const call of failed) if (this.acquires.has(call)) this.happen(call, event, error);
     this.sendQueued();
   }
 
@@ -212,9 +290,24 @@ export class Dispatcher implements SessionEvents {
     if (index !== undefined) this.dialNow(index);
   }
 
-  /** Another node leads. The acquires stay, as the former leader may have granted them. */
+  /**
+   * Another node leads. An acquire stays, as the former leader may have granted it, unless it may be
+   * repeated under its claim.
+   */
   private superseded(former: Session): void {
     this.queue = new Set([...this.takeReleases(former, true), ...this.queue]);
+    this.requeueQueries(former);
+    for (const call of [...former.acquires.values()]) {
+      if (call.isClaimed && call.request.asksAgain && call.state === "sent") this.abandonAttempt(call);
+    }
+  }
+
+  private requeueQueries(session: Session): void {
+    for (const { call } of session.queries.values()) {
+      if (call.session !== session || !this.queries.has(call)) continue;
+      call.session = undefined;
+      this.queryQueue.add(call);
+    }
   }
 
   /** Returns the releases that a connection has, to be tried elsewhere. */
@@ -229,11 +322,6 @@ export class Dispatcher implements SessionEvents {
     return calls;
   }
 
-  private canAskAgain(call: AcquireCall): boolean {
-    const hasTime = call.state === "sent" && this.time.now() < call.request.deadline;
-    return call.request.asksAgain && hasTime && !this.isClosing;
-  }
-
   private submit(call: Call): void {
     this.queue.add(call);
     this.sendQueued();
@@ -241,15 +329,15 @@ export class Dispatcher implements SessionEvents {
 
   /** Gives the queued calls to the node that leads, if there is one and it takes them. */
   private sendQueued(): void {
-    if (this.queue.size === 0) return;
+    if (this.queue.size === 0 && this.queryQueue.size === 0) return;
     const route = this.routes.choose(this.time.now());
-    if ("session" in route) return route.session.write(this.queue);
+    if ("session" in route) return route.session.write(this.queryQueue, this.queue);
     if ("failure" in route) {
-      for (const call of [...this.queue]) {
-        const error = unsentError(route.failure);
-        if (call instanceof AcquireCall) this.failAcquire(call, error);
-        else this.failRelease(call, error);
-      }
+      const calls = [...this.queryQueue, ...this.queue];
+      // An answer may start another call, which must not find these here again.
+      this.queryQueue.clear();
+      this.queue.clear();
+      for (const call of calls) this.fail(call, unsentError(route.failure));
       return;
     }
     this.routeTimer?.cancel();
@@ -259,7 +347,7 @@ export class Dispatcher implements SessionEvents {
   }
 
   /** Changes an acquire after an event that brings no grant. */
-  private happen(call: AcquireCall, event: AcquireEvent, detail?: string): void {
+  private happen(call: AcquireCall, event: AcquireEvent, error?: TicketingError): void {
     const action = react(call.state, event);
     switch (action) {
       case "fail_unserved":
@@ -273,10 +361,10 @@ export class Dispatcher implements SessionEvents {
       }
       case "cancel": {
         call.state = "cancelled";
-        call.answer(new TicketingError("indeterminate"));
         // A server's wait for the lock ends by itself. Closing does not take that long.
         const waitMs = this.isClosing ? 0 : Math.max(0, call.waitEnd - this.time.now());
-        return this.setDeadline(call, waitMs + LATE_ANSWER_TIMEOUT_MS);
+        this.setDeadline(call, waitMs + LATE_ANSWER_TIMEOUT_MS);
+        return call.answer(new TicketingError("indeterminate"));
       }
       case "close_session":
         return call.sent?.session.end({ kind: "lost", detail: "no answer in time" });
@@ -285,12 +373,13 @@ export class Dispatcher implements SessionEvents {
       case "reroute":
         throw new Error(`${event} is handled where it comes from`);
       default:
-        return this.failAcquire(call, new TicketingError(action.fail, detail));
+        return this.failAcquire(call, error ?? new TicketingError(action.fail));
     }
   }
 
   private setDeadline(call: AcquireCall, ms: number): void {
     call.timer?.cancel();
+    if (ms === Infinity) return;
     call.timer = this.time.after(Math.max(0, ms), () => {
       // The wait in the frame was rounded up, so the server may owe its answer only later.
       const owedInMs = call.state === "sent" ? call.waitEnd - this.time.now() : 0;
@@ -299,17 +388,15 @@ export class Dispatcher implements SessionEvents {
     });
   }
 
+  private fail(call: Call, error: TicketingError): void {
+    if (call instanceof AcquireCall) this.failAcquire(call, error);
+    else if (call instanceof ReleaseCall) this.failRelease(call, error);
+    else this.queryAnswered(call, error);
+  }
+
   private failAcquire(call: AcquireCall, error: TicketingError): void {
     this.endAcquire(call);
-    const isUnserved = error.code === "no_leader" || error.code === "not_connected";
-    if (call.isRepeated) {
-      // No answer to this request tells what became of the lost one.
-      call.answer(new TicketingError("indeterminate"));
-    } else if (isUnserved && call.wasQueued) {
-      call.answer(new TicketingError("timeout"));
-    } else {
-      call.answer(error);
-    }
+    call.answer(error);
   }
 
   private failRelease(call: ReleaseCall, error: TicketingError): void {
@@ -336,8 +423,19 @@ export class Dispatcher implements SessionEvents {
     this.endIfIdle();
   }
 
+  /** Returns whether the query was still in progress. */
+  private endQuery(call: QueryCall): boolean {
+    call.timer?.cancel();
+    this.queryQueue.delete(call);
+    const wasInProgress = this.queries.delete(call);
+    this.endIfIdle();
+    return wasInProgress;
+  }
+
   private endIfIdle(): void {
-    if (this.isClosing && this.acquires.size === 0 && this.releases.size === 0) this.endAll();
+    if (!this.isClosing) return;
+    const calls = [this.acquisitions, this.acquires, this.releases, this.queries];
+    if (calls.every(({ size }) => size === 0)) this.endAll();
   }
 
   /** Ends all calls and connections. */
@@ -349,11 +447,12 @@ export class Dispatcher implements SessionEvents {
       if (call.session) call.wasTried = true;
       this.failRelease(call, new TicketingError("closed"));
     }
+    for (const call of [...this.queries]) this.queryAnswered(call, new TicketingError("closed"));
     for (const session of this.routes.sessions()) session.end({ kind: "closed" });
     this.resolveClosed();
   }
 
-  private newOwner(): bigint {
+  newOwner(): bigint {
     const owner = this.nextOwner;
     this.nextOwner += 1n;
     return owner;

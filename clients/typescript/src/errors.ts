@@ -6,7 +6,7 @@ const MEANINGS = {
    * so, or had the request in its queue.
    */
   timeout: { definitive: true, message: "the wait is over" },
-  /** The server is at one of its limits. The lock was not acquired. */
+  /** The server is at one of its limits, or it is a {@link ForbiddenError}. The lock was not acquired. */
   busy: { definitive: true, message: "the server is busy" },
   /**
    * The request may have reached a server, and its outcome is unknown. An acquire may have been
@@ -30,6 +30,11 @@ const MEANINGS = {
   auth: { definitive: true, message: "the auth token was refused" },
   /** The other end does not speak the protocol, or its certificate is not accepted. */
   protocol: { definitive: true, message: "the server does not speak the protocol" },
+  /** The call needs protocol level 2, which the leader does not offer. Nothing was sent. */
+  unsupported: {
+    definitive: true,
+    message: "the leader does not offer protocol level 2: finish upgrading the servers",
+  },
   /** This client has too many calls under way. Nothing was sent. */
   too_many_calls: { definitive: true, message: "too many calls at once" },
   /** The client is closed. Nothing was sent. */
@@ -56,6 +61,48 @@ export class TicketingError extends Error {
     super(detail === undefined ? message : `${message}: ${detail}`);
     this.code = code;
     this.definitive = definitive;
+  }
+}
+
+/**
+ * The client's identity may not do this, and a retry does not help. Its code is `busy`, which is all that
+ * a server without protocol level 2 reports.
+ */
+export class ForbiddenError extends TicketingError {
+  constructor() {
+    const detail = "the identity lacks the right or the prefix, or the lease exceeds its maximum hold";
+    super("busy", detail, "forbidden");
+  }
+}
+
+/** The causes in a `b`, from number 1 on. */
+export const CAUSES = [
+  "limit",
+  "quarantine",
+  "disk_full",
+  "forbidden",
+  "repeated",
+  "superseded",
+  "ended",
+] as const;
+
+export type Cause = typeof CAUSES[number];
+
+/** Returns the error for a refusal. */
+export function refusalError(cause: Cause): TicketingError {
+  switch (cause) {
+    case "limit":
+      return new TicketingError("busy", "a limit or the identity's quota is reached");
+    case "quarantine":
+      return new TicketingError("busy", "the cluster is in quarantine until earlier leases have expired");
+    case "disk_full":
+      return new TicketingError("busy", "the leader's disk is full");
+    case "forbidden":
+      return new ForbiddenError();
+    case "superseded":
+      return new TicketingError("busy", undefined, "the request was replaced or withdrawn");
+    default:
+      return new TicketingError("indeterminate", `the server refused the request as ${cause}`);
   }
 }
 

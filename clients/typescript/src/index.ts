@@ -4,18 +4,20 @@
  * A `Client` checks a call and gives it one deadline. The `Dispatcher` passes it to the connection of
  * the node that leads (`Routes`), or queues it until there is one. That connection's `Session` writes
  * it together with others and finds the answer to it. What becomes of an acquire is decided by one
- * table (`acquire-state`).
+ * table (`acquire-state`) for each attempt, and by an `Acquisition` between attempts.
  *
- * An acquire is sent a second time only after a definitive refusal. If an outcome is unknown, the
- * client says so and does not guess. A grant that comes when no caller waits for it is given back.
+ * An acquire is sent a second time only after a definitive refusal, or if its caller asked for that. If an
+ * outcome is unknown, the client says so and does not guess. A grant that no caller waits for is given back.
  */
 
-export type { ReleaseOutcome } from "./backend.js";
-export { type AcquireOptions, Client, type Locker } from "./client.js";
-export { type ErrorCode, TicketingError } from "./errors.js";
+export type { Holder, ReleaseOutcome } from "./backend.js";
+export { Client, type ElectOptions, type Locker, type WatchOptions } from "./client.js";
+export { type ErrorCode, ForbiddenError, TicketingError } from "./errors.js";
+export type { Loss } from "./grant.js";
 export { MemoryClient } from "./memory.js";
+export type { AcquireOptions } from "./options.js";
 export { type ClientOptions, type Logger, type TlsOptions, optionsFromEnv } from "./settings.js";
-export type { Ticket } from "./ticket.js";
+export type { Leadership, MultiTicket, Ticket } from "./ticket.js";
 
 // The former names.
 export { Client as Broker } from "./client.js";

@@ -179,12 +179,13 @@ export class Routes<S> {
     if (index === from) leader.refused = false;
     // A node that refused announces itself as soon as it can serve.
     if (leader.refused) return leader.connected ? undefined : index;
+    const formerIndex = this.leader ?? this.served;
     this.served = undefined;
     if (this.leader === index) return undefined;
-    const former = this.leader === undefined ? undefined : this.node(this.leader).connected;
+    const former = formerIndex === undefined ? undefined : this.node(formerIndex).connected;
     this.leader = index;
     this.updateLeaderless(now);
-    if (former) this.superseded(former.session);
+    if (former && formerIndex !== index) this.superseded(former.session);
     return index;
   }
 

@@ -5,10 +5,13 @@
 
 import assert from "node:assert/strict";
 
-import type { Grant, ReleaseOutcome } from "../src/backend.js";
-import type { AcquireCall } from "../src/calls.js";
+import type { AcquireRequest, Cancel, ReleaseOutcome } from "../src/backend.js";
+import { BaseClient } from "../src/client.js";
 import { Dispatcher } from "../src/dispatcher.js";
 import { TicketingError } from "../src/errors.js";
+import { HELLO_KEY } from "../src/frames.js";
+import type { Grant } from "../src/grant.js";
+import { Remote } from "../src/remote.js";
 import type { Link, Session } from "../src/session.js";
 import type { Time, Timer } from "../src/time.js";
 
@@ -48,39 +51,66 @@ class ManualTime implements Time {
 
 /** A client's frame. */
 export interface Request {
-  readonly op: "A" | "R";
+  readonly op: keyof typeof LAYOUTS;
   readonly key: string;
   /** In seconds; of an acquire. */
   readonly wait: number;
   readonly lease: number;
   readonly owner: bigint;
-  /** Of a release. */
+  /** Of a release or a renewal. */
   readonly token: bigint;
+  /** In hex digits. */
+  readonly claim: string;
+  readonly attempt: number;
+  readonly version: bigint;
+}
+
+/** The fields in the header of each request, with their bytes. */
+const LAYOUTS = {
+  A: { wait: 1, lease: 1, owner: 8 },
+  R: { token: 8 },
+  a: { wait: 1, lease: 1, owner: 8, limit: 2, claim: 16, attempt: 4 },
+  r: { lease: 1, owner: 8, token: 8, claim: 16 },
+  w: { owner: 8, token: 8, claim: 16 },
+  o: { wait: 1, owner: 8, version: 8 },
+};
+
+/** Returns the number of bytes before the body of the request at `start`. */
+export function headBytes(bytes: Buffer, start: number): number {
+  const layout: object = LAYOUTS[bytes.toString("latin1", start, start + 1) as Request["op"]] ?? {};
+  return Object.values(layout).reduce((sum, size) => sum + size, 1);
 }
 
 /** Returns the requests in these bytes. */
 export function requestsIn(bytes: Buffer): Request[] {
   const requests: Request[] = [];
   for (let start = 0; start < bytes.length; ) {
-    const op = bytes[start] === 0x41 ? "A" : "R";
-    const body = start + (op === "A" ? 11 : 9);
+    const op = bytes.toString("latin1", start, start + 1) as Request["op"];
+    const hex: Record<string, string> = {};
+    let body = start + 1;
+    for (const [name, size] of Object.entries(LAYOUTS[op])) hex[name] = bytes.toString("hex", body, (body += size));
     const end = bytes.indexOf("\n", body);
+    const field = (name: string) => BigInt(`0x${hex[name] ?? 0}`);
     requests.push({
       op,
-      key: bytes.toString("utf8", body, end),
-      wait: bytes[start + 1] ?? 0,
-      lease: bytes[start + 2] ?? 0,
-      owner: op === "A" ? bytes.readBigUInt64BE(start + 3) : 0n,
-      token: op === "R" ? bytes.readBigUInt64BE(start + 1) : 0n,
+      key: bytes.toString("utf8", body, end).split(" ")[0]!,
+      wait: Number(field("wait")),
+      lease: Number(field("lease")),
+      owner: field("owner"),
+      token: field("token"),
+      claim: hex["claim"] ?? "",
+      attempt: Number(field("attempt")),
+      version: field("version"),
     });
     start = end + 1;
   }
   return requests;
 }
 
-/** Returns a server's frame: its op, its numbers and its text. */
-export function frame(op: string, numbers: readonly bigint[], text: string): Buffer {
+/** Returns a server's frame: its op, its header in numbers of 8 bytes or in hex digits, and its text. */
+export function frame(op: string, numbers: readonly (bigint | string)[], text: string): Buffer {
   const header = numbers.map((number) => {
+    if (typeof number === "string") return Buffer.from(number, "hex");
     const bytes = Buffer.alloc(8);
     bytes.writeBigUInt64BE(number, 0);
     return bytes;
@@ -88,16 +118,27 @@ export function frame(op: string, numbers: readonly bigint[], text: string): Buf
   return Buffer.concat([Buffer.from(op), ...header, Buffer.from(`${text}\n`)]);
 }
 
-/** The server's end of a connection. */
+/** Returns a number of 4 bytes in hex digits. */
+export function fourBytes(number: number): string {
+  return number.toString(16).padStart(8, "0");
+}
+
+/** The server's end of a connection. It answers a hello by itself. */
 export class Peer implements Link {
   isClosed = false;
   session!: Session;
   private readonly requests: Request[] = [];
 
-  constructor(private readonly time: ManualTime) {}
+  constructor(
+    private readonly time: ManualTime,
+    private readonly level: number,
+  ) {}
 
   send(bytes: Uint8Array): void {
-    this.requests.push(...requestsIn(Buffer.from(bytes)));
+    for (const request of requestsIn(Buffer.from(bytes))) {
+      if (request.key !== HELLO_KEY) this.requests.push(request);
+      else this.time.after(0, () => (this.level ? this.say("H", [`0${this.level}`], "") : this.answer("N", request)));
+    }
     this.time.after(0, () => this.session.written());
   }
 
@@ -112,19 +153,33 @@ export class Peer implements Link {
   }
 
   /** Returns the only request that came. */
-  next(op: "A" | "R"): Request {
+  next(op: Request["op"]): Request {
     const [request, ...others] = this.take();
     assert(request?.op === op, `${op} was expected, not ${JSON.stringify(request?.key)}`);
     assert.equal(others.length, 0);
     return request;
   }
 
-  say(op: string, numbers: readonly bigint[], text: string): void {
+  say(op: string, numbers: readonly (bigint | string)[], text: string): void {
     this.session.received(frame(op, numbers, text));
   }
 
-  grant(token: bigint, { owner, key }: Request): void {
-    this.say("A", [token, owner], key);
+  grant(token: bigint, { op, owner, key }: Request, waitedMs = 0): void {
+    if (op === "A") this.say("A", [token, owner], key);
+    else this.say("g", [token, owner, fourBytes(waitedMs)], key);
+  }
+
+  /** Refuses a request of level 2. */
+  refuseFor(cause: number, { owner, key }: Request): void {
+    this.say("b", [owner, `0${cause}`], key);
+  }
+
+  renew({ owner, key, lease }: Request, leaseMs = lease * 1000): void {
+    this.say("k", [owner, fourBytes(leaseMs)], key);
+  }
+
+  withdraw({ owner, key }: Request): void {
+    this.say("d", [owner, "00"], key);
   }
 
   /** Refuses an acquire with `T` or `B`. */
@@ -146,7 +201,19 @@ export class Peer implements Link {
 /** The answer to a call: an error's code, a grant, or nothing yet. */
 export interface Asked<T> {
   answer?: T | string;
-  call?: AcquireCall;
+  abandon?: Cancel;
+}
+
+/** Returns the request for an exclusive lock of 30 s. */
+export function requestOf(key: string, deadline: number): AcquireRequest {
+  const fixed = { leaseSeconds: 30, isImmediate: false, asksAgain: false, label: "", limit: 1, renews: false };
+  return { key, deadline, ...fixed };
+}
+
+class ScriptedClient extends BaseClient {
+  constructor(dispatcher: Dispatcher, time: Time) {
+    super(new Remote(dispatcher, undefined, () => {}), time);
+  }
 }
 
 /** A client of nodes at `a:1`, `b:1` and so on. */
@@ -154,29 +221,30 @@ export class Cluster {
   readonly time = new ManualTime();
   readonly dialled: number[] = [];
   readonly dispatcher: Dispatcher;
+  readonly client: BaseClient;
 
-  constructor(nodes: number) {
+  /** `level` is what the nodes offer; 0 stands for servers that know no hello. */
+  constructor(
+    nodes: number,
+    private readonly level = 0,
+  ) {
     const addresses = ["a:1", "b:1", "c:1"].slice(0, nodes);
     this.dispatcher = new Dispatcher(addresses, this.time, (index) => this.dialled.push(index));
+    this.client = new ScriptedClient(this.dispatcher, this.time);
   }
 
-  connect(index: number, roundTripMs = 0): Peer {
-    const peer = new Peer(this.time);
-    peer.session = this.dispatcher.connected(index, peer, roundTripMs);
+  connect(index: number): Peer {
+    const peer = new Peer(this.time, this.level);
+    peer.session = this.dispatcher.connected(index, peer, 0);
     return peer;
   }
 
   /** Asks for `key`, for 30 s. */
   ask(key: string, waitSeconds: number, asksAgain = false): Asked<Grant> {
     const asked: Asked<Grant> = {};
-    const request = {
-      key,
-      leaseSeconds: 30,
-      isImmediate: waitSeconds === 0,
-      deadline: this.time.now() + (waitSeconds || 5) * 1000,
-      asksAgain,
-    };
-    asked.call = this.dispatcher.acquire(request, (answer) => {
+    const deadline = this.time.now() + (waitSeconds || 5) * 1000;
+    const request = { ...requestOf(key, deadline), isImmediate: waitSeconds === 0, asksAgain };
+    asked.abandon = this.dispatcher.acquire(request, (answer) => {
       asked.answer ??= answer instanceof TicketingError ? answer.code : answer;
     });
     return asked;

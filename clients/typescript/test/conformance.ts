@@ -2,24 +2,37 @@
 
 import { createInterface } from "node:readline";
 
-import { Client, type ReleaseOutcome, TicketingError } from "../src/index.js";
+import {
+  type AcquireOptions,
+  Client,
+  ForbiddenError,
+  type MultiTicket,
+  type ReleaseOutcome,
+  type Ticket,
+  TicketingError,
+} from "../src/index.js";
+
+/** The limit that stands for a shared lock. */
+const SHARED = 1024;
 
 /** A line from the standard input. */
 interface Instruction {
   readonly call: string;
-  readonly do: "acquire" | "release" | "release_token" | "cancel";
+  readonly do: string;
   readonly key: string;
+  readonly keys: string[];
   readonly token: string;
-  readonly wait_s: number;
+  readonly wait_s: number | null;
   readonly lease_s: number;
+  readonly label?: string;
+  readonly limit?: number;
+  readonly retry?: boolean;
+  readonly renew?: boolean;
+  readonly max_hold_s?: number;
 }
 
-/** The means to end a call. */
-interface Call {
-  readonly cancelling: AbortController;
-  readonly release: () => void;
-}
-
+const tickets = new Map<string, Ticket | MultiTicket>();
+const cancelling = new Map<string, AbortController>();
 const broker = Client.fromEnv();
 
 function report(call: string, outcome: string, details: object = {}): void {
@@ -30,53 +43,82 @@ function reportRelease(call: string, outcome: ReleaseOutcome, details: object = 
   report(call, outcome === "over" ? "indeterminate" : outcome, details);
 }
 
-function outcomeOf({ code, definitive }: TicketingError): string {
-  if (code === "timeout") return "timed_out";
-  if (code === "busy") return "busy";
-  return definitive ? "refused" : "indeterminate";
+function outcomeOf(error: unknown): string {
+  if (error instanceof RangeError) return "refused";
+  if (!(error instanceof TicketingError)) throw error;
+  if (error instanceof ForbiddenError) return "forbidden";
+  if (error.code === "timeout") return "timed_out";
+  if (error.code === "busy") return "busy";
+  if (error.code === "unsupported") return "old_server";
+  return error.definitive ? "refused" : "indeterminate";
 }
 
-/** Acquires a lock, and holds it until it is released or its lease is over. */
-async function hold(
-  { call, key, wait_s, lease_s }: Instruction,
-  cancelling: AbortSignal,
-  releasing: Promise<void>,
-): Promise<void> {
-  try {
-    const options = { waitMs: wait_s * 1000, leaseMs: lease_s * 1000, signal: cancelling };
-    const ticket = await broker.acquire(key, options);
-    const remaining_ms = Math.floor(ticket.remainingMs());
-    report(call, "granted", { token: String(ticket.token), remaining_ms });
-    ticket.signal.addEventListener("abort", () => report(call, "lost"));
-    await releasing;
-    reportRelease(call, await ticket.release(), { remaining_ms: Math.ceil(ticket.remainingMs()) });
-  } catch (error) {
-    if (cancelling.aborted) return report(call, "cancelled");
-    if (!(error instanceof TicketingError)) throw error;
-    report(call, outcomeOf(error), { reason: error.message });
+function optionsOf(instruction: Instruction, signal: AbortSignal): AcquireOptions {
+  const { wait_s, lease_s, label = "", limit = 1, retry = false, renew = false, max_hold_s } = instruction;
+  return {
+    waitMs: (wait_s ?? Infinity) * 1000,
+    leaseMs: lease_s * 1000,
+    askAgain: retry,
+    label,
+    renew,
+    signal,
+    ...(limit === SHARED ? { shared: true } : { permits: limit }),
+    ...(max_hold_s && { maxHoldMs: max_hold_s * 1000 }),
+  };
+}
+
+function remaining(call: string): object {
+  return { remaining_ms: Math.floor(tickets.get(call)!.remainingMs()) };
+}
+
+function granted(call: string, ticket: Ticket | MultiTicket, tokens: object): void {
+  tickets.set(call, ticket);
+  report(call, "granted", { ...tokens, ...remaining(call) });
+  ticket.signal.addEventListener("abort", () => report(call, "lost"));
+}
+
+async function follow(instruction: Instruction, signal: AbortSignal): Promise<void> {
+  const { call, key } = instruction;
+  switch (instruction.do) {
+    case "acquire": {
+      const ticket = await broker.acquire(key, optionsOf(instruction, signal));
+      return granted(call, ticket, { token: String(ticket.token) });
+    }
+    case "acquire_all": {
+      const all = await broker.lockAll(instruction.keys, optionsOf(instruction, signal));
+      const tokens = [...all.tokens].map(([name, token]) => [name, String(token)]);
+      return granted(call, all, { tokens: Object.fromEntries(tokens) });
+    }
+    case "release":
+      return reportRelease(call, await tickets.get(call)!.release(), remaining(call));
+    case "release_token":
+      return reportRelease(call, await broker.release(key, BigInt(instruction.token)));
+    case "renew":
+      return tickets.get(call)!.renew().then(
+        () => report(call, "renewed", remaining(call)),
+        () => report(call, "not_renewed"),
+      );
+    case "remaining":
+      return report(call, "remaining", remaining(call));
+    case "watch":
+      for await (const list of broker.watch(key, { signal })) {
+        report(call, "holders", { holders: list.map(({ token, label }) => ({ token: String(token), label })) });
+      }
+      return;
+    case "cancel":
+      return cancelling.get(call)?.abort();
+    default:
+      return report(call, "unsupported");
   }
 }
 
-const calls = new Map<string, Call>();
 for await (const line of createInterface({ input: process.stdin })) {
   const instruction = JSON.parse(line) as Instruction;
-  const call = calls.get(instruction.call);
-  if (instruction.do === "cancel") {
-    call?.cancelling.abort();
-  } else if (instruction.do === "release") {
-    call?.release();
-  } else if (instruction.do === "release_token") {
-    broker.release(instruction.key, BigInt(instruction.token)).then(
-      (outcome) => reportRelease(instruction.call, outcome),
-      (error) => report(instruction.call, error instanceof RangeError ? "refused" : outcomeOf(error)),
-    );
-  } else {
-    const cancelling = new AbortController();
-    const releasing = new Promise<void>((release) => {
-      calls.set(instruction.call, { cancelling, release });
-    });
-    void hold(instruction, cancelling.signal, releasing);
-  }
+  const { call } = instruction;
+  if (!cancelling.has(call)) cancelling.set(call, new AbortController());
+  const { signal } = cancelling.get(call)!;
+  follow(instruction, signal).catch((error: Error) => {
+    report(call, signal.aborted ? "cancelled" : outcomeOf(error), { reason: error.message });
+  });
 }
 await broker.close();
-process.exit(0);

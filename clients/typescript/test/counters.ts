@@ -1,4 +1,4 @@
-/** Increments counters under locks until its input ends, see clients/README.md. */
+/** Holds one renewed lock and increments counters under others until its input ends, see clients/README.md. */
 
 import assert from "node:assert/strict";
 import { createInterface } from "node:readline";
@@ -8,7 +8,7 @@ import { Client, type Ticket, TicketingError } from "../src/index.js";
 
 const KEYS = 8;
 const TASKS = 24;
-const OPTIONS = { waitMs: 5000, leaseMs: 3000 };
+const OPTIONS = { waitMs: 5000, leaseMs: 3000, askAgain: true };
 
 /** What one lock protects. It does nothing for a holder that was too slow and lost the lock. */
 class Counter {
@@ -55,11 +55,16 @@ async function work(task: number): Promise<void> {
   }
 }
 
+const renewing = { waitMs: 60_000, leaseMs: 10_000, label: "counters", renew: true, askAgain: true };
+const renewed = await broker.acquire("renewed", renewing);
+const token = String(renewed.token);
+process.stdout.write(`${JSON.stringify({ holding: token })}\n`);
 const working = Promise.all(Array.from({ length: TASKS }, (_, task) => work(task)));
 for await (const _ of createInterface({ input: process.stdin }));
 isOver = true;
 await working;
+assert.deepEqual([renewed.loss, await renewed.release()], [undefined, "released"]);
 await broker.close();
 assert(counters.every(({ value, operations }) => value === operations), "every counter is exact");
 const operations = counters.reduce((sum, counter) => sum + counter.operations, 0);
-process.stdout.write(`${JSON.stringify({ operations })}\n`);
+process.stdout.write(`${JSON.stringify({ operations, token })}\n`);

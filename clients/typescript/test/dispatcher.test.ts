@@ -3,17 +3,16 @@
 import assert from "node:assert/strict";
 import test from "node:test";
 
-import type { Grant } from "../src/backend.js";
 import type { TicketingError } from "../src/errors.js";
+import type { Grant } from "../src/grant.js";
 import { Routes } from "../src/routes.js";
-import { Ticket } from "../src/ticket.js";
 import { elapsed } from "../src/time.js";
-import { type Asked, Cluster, tokenOf } from "./cluster.js";
+import { type Asked, Cluster, requestOf, tokenOf } from "./cluster.js";
 
 /** Returns the ms that are left of the lease of a call that must have its grant. */
-function remainingMs(cluster: Cluster, { answer }: Asked<Grant>): number {
+function remainingMs({ answer }: Asked<Grant>): number {
   assert(typeof answer === "object", `there is no grant but ${answer}`);
-  return answer.leaseMs - elapsed(answer.since, cluster.time.read());
+  return answer.remainingMs();
 }
 
 test("a lock is granted, refused and released as the server says", () => {
@@ -60,8 +59,7 @@ test("a follower that refused was reached, and the error names its leader", () =
   const cluster = new Cluster(1);
   const peer = cluster.connect(0);
   let message = "";
-  const request = { key: "k", leaseSeconds: 30, isImmediate: false, deadline: 1000, asksAgain: false };
-  cluster.dispatcher.acquire(request, (answer) => (message = (answer as TicketingError).message));
+  cluster.dispatcher.acquire(requestOf("k", 1000), (answer) => (message = (answer as TicketingError).message));
   peer.say("M", [], "x:1");
   cluster.time.pass(1000);
   assert(/^no server that leads.*x:1, which is not among the addresses/.test(message), message);
@@ -152,11 +150,13 @@ test("a wait in a leader's queue was one for others though the leader stopped", 
 test("after its deadline a call takes a refusal for one round trip, and no grant", () => {
   for (const [roundTripMs, more] of [[0, 0], [200, 200], [900, 500]] as const) {
     const cluster = new Cluster(1);
-    const peer = cluster.connect(0, roundTripMs);
+    const peer = cluster.connect(0);
     const silent = cluster.ask("silent", 1);
     const late = cluster.ask("late", 1);
     const request = peer.take().find(({ key }) => key === "late");
     assert(request);
+    // The hello took no time.
+    peer.session.roundTripMs = roundTripMs;
     cluster.time.pass(1000 + more - 1);
     assert.equal(silent.answer, undefined);
     if (more > 0) {
@@ -174,7 +174,7 @@ test("a grant that comes when no caller waits is given back", () => {
   const peer = cluster.connect(0);
   const asked = cluster.ask("k", 60);
   const request = peer.next("A");
-  cluster.dispatcher.abandon(asked.call!);
+  asked.abandon?.();
   assert.equal(asked.answer, "indeterminate");
   const other = cluster.ask("other", 200);
   const waiting = peer.take().find(({ key }) => key === "other");
@@ -223,7 +223,7 @@ test("a lease counts from the newest probe that was answered before the grant", 
   }
   cluster.time.pass(300);
   peer.grant(1n, request);
-  assert.equal(remainingMs(cluster, asked), 30_000 - 1300, "the last probe has no answer");
+  assert.equal(remainingMs(asked), 30_000 - 1300, "the last probe has no answer");
 });
 
 test("a lease goes on while the machine sleeps", () => {
@@ -233,13 +233,12 @@ test("a lease goes on while the machine sleeps", () => {
   assert.equal(elapsed(start, { awake: 3000, always: 0 }), 2000, "the wall clock was set back");
 });
 
-test("the signal of a ticket is aborted when the lease is over", () => {
+test("the signal of a ticket is aborted when the lease is over", async () => {
   const cluster = new Cluster(1);
   const peer = cluster.connect(0);
-  const asked = cluster.ask("k", 60);
+  const asked = cluster.client.acquire("k");
   peer.grant(1n, peer.next("A"));
-  assert(typeof asked.answer === "object");
-  const ticket = new Ticket(asked.answer, cluster.dispatcher, cluster.time);
+  const ticket = await asked;
   const { signal } = ticket;
   cluster.time.pass(29_999);
   assert(!signal.aborted);
@@ -318,6 +317,7 @@ test("a reason that is not known refuses nothing", () => {
   const cluster = new Cluster(1);
   const peer = cluster.connect(0);
   const asked = cluster.ask("k", 5);
+  peer.next("A");
   peer.say("E", [], "new reason");
   assert.equal(asked.answer, "indeterminate");
 });

@@ -5,7 +5,7 @@ import { readFileSync } from "node:fs";
 import * as net from "node:net";
 import * as tls from "node:tls";
 
-import { type Request, frame, requestsIn } from "./cluster.js";
+import { type Request, frame, headBytes, requestsIn } from "./cluster.js";
 
 const NONCE = "aB3dEf_g";
 
@@ -97,7 +97,7 @@ export class Service {
 /** Returns the number of bytes at the start that are whole requests. */
 function wholeFrames(bytes: Buffer): number {
   for (let start = 0; ; ) {
-    const end = bytes.indexOf("\n", start + (bytes[start] === 0x41 ? 11 : 9));
+    const end = bytes.indexOf("\n", start + headBytes(bytes, start));
     if (end < 0) return start;
     start = end + 1;
   }

@@ -8,11 +8,15 @@ import {
   type Reply,
   ReplyDecoder,
   acquireFrame,
+  claimedFrame,
   keyFault,
   releaseFrame,
+  renewFrame,
+  watchFrame,
+  withdrawFrame,
 } from "../src/frames.js";
 import { proof, readChallenge } from "../src/handshake.js";
-import { frame } from "./cluster.js";
+import { frame, requestOf } from "./cluster.js";
 
 function decode(...pieces: Buffer[]): Reply[] {
   const decoder = new ReplyDecoder();
@@ -23,6 +27,32 @@ test("requests have the bytes that the protocol says", () => {
   const acquire = acquireFrame(5, 30, 0x1122334455667788n, "order-1");
   assert.equal(acquire.toString("hex"), "41051e11223344556677886f726465722d310a");
   assert.equal(releaseFrame(10n, "ä").toString("hex"), "52000000000000000ac3a40a");
+});
+
+test("level 2 has the bytes that the protocol says", () => {
+  const claim = "0102030405060708090a0b0c0d0e0f10";
+  const hex = (text: string) => Buffer.from(text.replaceAll(" ", ""), "hex");
+  assert.deepEqual(
+    [
+      claimedFrame(5, 10n, hex(claim), 2, { ...requestOf("job", 0), limit: 1024, label: "a b" }),
+      renewFrame(30, 10n, 7n, hex(claim), "job"),
+      withdrawFrame(10n, hex(claim), "job"),
+      watchFrame(30, 10n, 0n, "job"),
+    ],
+    [
+      `61 05 1e 000000000000000a 0400 ${claim} 00000002 6a6f6220612062 0a`,
+      `72 1e 000000000000000a 0000000000000007 ${claim} 6a6f62 0a`,
+      `77 000000000000000a 0000000000000000 ${claim} 6a6f62 0a`,
+      "6f 1e 000000000000000a 0000000000000000 6a6f62 0a",
+    ].map(hex),
+  );
+  const list = hex(
+    "68 000000000000000a 0000000000000033 0002 6a6f62 0a  65 0000000000000007 612062 0a  65 0000000000000008 0a",
+  );
+  const holders = [{ token: 7n, label: "a b" }, { token: 8n, label: "" }];
+  assert.deepEqual(decode(...[...list].map((byte) => Buffer.from([byte]))), [
+    { op: "h", owner: 10n, version: 0x33n, key: "job", holders },
+  ]);
 });
 
 test("a header may hold newlines, frames come in pieces, and keep-alives are skipped", () => {
@@ -54,6 +84,11 @@ test("malformed frames are refused", () => {
     frame("L", [], "h".repeat(192)),
     Buffer.from(`L${"h".repeat(192)}`),
     frame("E", [], ""),
+    frame("H", ["00"], ""),
+    frame("b", [1n, "08"], "k"),
+    frame("e", [1n], ""),
+    frame("h", [1n, 1n, "0401"], "k"),
+    Buffer.concat([frame("h", [1n, 1n, "0001"], "k"), frame("L", [], "h:1")]),
     frame("E", [], "ä"),
   ]) {
     assert.throws(() => decode(bytes), MalformedFrame);

@@ -6,7 +6,7 @@
 import assert from "node:assert/strict";
 import test from "node:test";
 
-import type { Grant } from "../src/backend.js";
+import type { Grant } from "../src/grant.js";
 import { type Asked, Cluster, type Peer, type Request } from "./cluster.js";
 
 const SEEDS = 300;
@@ -28,14 +28,18 @@ function randomOf(seed: number): (bound: number) => number {
 
 /** The nodes, and the lock table that they share. */
 class Model {
-  readonly client = new Cluster(NODES.length);
-  readonly held = new Map<string, { readonly token: bigint; readonly end: number }>();
+  readonly client: Cluster;
+  readonly held = new Map<string, { readonly token: bigint; readonly end: number; readonly claim: string }>();
   leader = 0;
   private readonly peers: (Peer | undefined)[] = NODES.map(() => undefined);
   private waiting: { readonly peer: Peer; readonly request: Request; readonly end: number }[] = [];
   /** The owners of the requests that came and were not refused. */
   private readonly asked = new Set<bigint>();
   private token = 0n;
+
+  constructor(private readonly level: number) {
+    this.client = new Cluster(NODES.length, level);
+  }
 
   connect(index: number): void {
     if (this.peers[index]?.isClosed === false) return;
@@ -44,10 +48,13 @@ class Model {
     peer.say("L", [], NODES[this.leader]!);
   }
 
-  /** A connection ends. What its node had of it is gone. */
+  /** A connection ends. What its node had of it is gone. At level 2 its last grants are never delivered. */
   lose(index: number): void {
     const peer = this.peers[index];
     if (!peer || peer.isClosed) return;
+    for (const { request } of this.waiting.filter((waiter) => waiter.peer === peer)) {
+      if (this.level === 2 && !this.held.has(request.key)) this.hold(request);
+    }
     this.waiting = this.waiting.filter((waiter) => waiter.peer !== peer);
     peer.lose();
   }
@@ -84,10 +91,22 @@ class Model {
         peer.refuse("T", request);
         continue;
       }
-      this.token += 1n;
-      this.held.set(request.key, { token: this.token, end: now + LEASE_MS });
-      peer.grant(this.token, request);
+      peer.grant(this.hold(request), request);
     }
+  }
+
+  private hold({ key, claim }: Request): bigint {
+    this.token += 1n;
+    this.held.set(key, { token: this.token, end: this.client.time.now() + LEASE_MS, claim });
+    return this.token;
+  }
+
+  /** Ends the grant and the waiting request that a claim has. */
+  private drop({ key, claim }: Request): void {
+    if (this.held.get(key)?.claim === claim) this.held.delete(key);
+    const queued = this.waiting.find(({ request }) => request.claim === claim);
+    this.waiting = this.waiting.filter((waiter) => waiter !== queued);
+    queued?.peer.refuseFor(6, queued.request);
   }
 
   /** Refuses a connection with all that is unanswered on it. */
@@ -100,7 +119,10 @@ class Model {
   }
 
   private take(peer: Peer, request: Request): void {
-    if (request.op === "A") {
+    if (request.claim) this.drop(request);
+    if (request.op === "w") {
+      peer.withdraw(request);
+    } else if (request.op !== "R") {
       assert(!this.asked.has(request.owner), "a request was sent twice");
       this.asked.add(request.owner);
       const end = this.client.time.now() + request.wait * 1000 - 100;
@@ -113,9 +135,9 @@ class Model {
   }
 }
 
-function run(seed: number): void {
+function run(seed: number, level: number): void {
   const random = randomOf(seed);
-  const model = new Model();
+  const model = new Model(level);
   const { client } = model;
   const calls: (Asked<Grant> & { isReleased?: boolean; isAbandoned?: boolean })[] = [];
   const release = (call: (typeof calls)[number]) => {
@@ -138,9 +160,9 @@ function run(seed: number): void {
         calls.push(client.ask(KEYS[random(KEYS.length)]!, random(4), random(2) === 0));
         break;
       case 5:
-        if (!call?.call) break;
+        if (!call?.abandon) break;
         call.isAbandoned = true;
-        client.dispatcher.abandon(call.call);
+        call.abandon();
         break;
       case 6:
       case 7:
@@ -149,6 +171,10 @@ function run(seed: number): void {
       default:
         client.time.pass(random(200));
         model.serve();
+    }
+    for (const { answer, isReleased } of calls) {
+      if (typeof answer !== "object" || isReleased) continue;
+      assert.equal(model.held.get(answer.key)?.token, answer.token, "a grant in use was ended");
     }
     // A node is away for a moment only, so releases need not be left to the leases.
     if (step % 5 === 0) NODES.forEach((_, index) => model.connect(index));
@@ -170,7 +196,7 @@ function run(seed: number): void {
 test("whatever happens, every grant has a holder or is given back, and every call is answered", () => {
   for (let seed = 1; seed <= SEEDS; seed += 1) {
     try {
-      run(seed);
+      for (const level of [0, 2]) run(seed, level);
     } catch (error) {
       throw new Error(`seed ${seed}: ${error instanceof Error ? error.stack : error}`);
     }

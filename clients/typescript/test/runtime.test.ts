@@ -1,11 +1,15 @@
 /** The client where it meets Node.js: untyped callers, TLS, and many calls at once. */
 
 import assert from "node:assert/strict";
+import { execFile } from "node:child_process";
 import { readFileSync } from "node:fs";
 import * as net from "node:net";
 import test from "node:test";
+import { fileURLToPath } from "node:url";
 
 import { Broker, type BrokerOptions } from "../src/index.js";
+import { HELLO_KEY } from "../src/frames.js";
+import { type Request, fourBytes, frame } from "./cluster.js";
 import { CERT, LONG, Service } from "./loopback.js";
 
 async function withClient(
@@ -24,6 +28,18 @@ async function withClient(
 }
 
 const plain = () => ({});
+
+/** Returns a service at level 2 that grants and renews everything, and leaves every poll waiting. */
+function renewing(seen: (request: Request) => void = () => {}): Service {
+  return new Service(false, (request, socket) => {
+    const { op, key, owner, lease } = request;
+    seen(request);
+    if (key === HELLO_KEY) socket.write(frame("H", ["02"], ""));
+    if (op === "a") socket.write(frame("g", [owner, owner, fourBytes(0)], key));
+    if (op === "r") socket.write(frame("k", [owner, fourBytes(lease * 1000)], key));
+    return key === HELLO_KEY || op !== "R";
+  });
+}
 
 test("a bad argument to release harms no other call", async () => {
   await withClient(new Service(false), plain, async (client) => {
@@ -95,15 +111,38 @@ test("the work may release its ticket, of which nothing remains then", async () 
   });
 });
 
-test("10,000 calls at once need no threads", async () => {
-  await withClient(new Service(false), plain, async (client) => {
-    const options = { waitMs: 250_000, leaseMs: 250_000 };
+test("10,000 calls at once, and the renewals of their tickets, need no threads", async () => {
+  let renewals = 0;
+  await withClient(renewing(({ op }) => (renewals += Number(op === "r"))), plain, async (client) => {
+    const options = { waitMs: 250_000, leaseMs: 250_000, renew: true };
     const calls = Array.from({ length: 10_000 }, (_, number) => client.acquire(`k${number}`, options));
-    await calls[0];
+    const tickets = await Promise.all(calls);
+    const renewed = Promise.all(tickets.map((ticket) => ticket.renew()));
     if (process.platform === "linux") {
       const threads = Number(/^Threads:\s*(\d+)/m.exec(readFileSync("/proc/self/status", "utf8"))?.[1]);
       assert(threads < 100, `${threads} threads`);
     }
-    assert.equal(new Set((await Promise.all(calls)).map(({ token }) => token)).size, 10_000);
+    await renewed;
+    assert.deepEqual([new Set(tickets.map(({ token }) => token)).size, renewals], [10_000, 10_000]);
   });
+});
+
+test("renewed tickets, watches and elections do not keep a process running after the close", async () => {
+  const service = renewing();
+  const library = fileURLToPath(new URL("../src/index.js", import.meta.url));
+  const program = `
+    const { Client, MemoryClient } = require(process.argv[1]);
+    async function use(client) {
+      const leadership = await client.elect("e", "me", { leaseMs: 250_000 });
+      leadership.signal;
+      (async () => { for await (const _ of client.watch("e")); })().catch(() => {});
+      await new Promise((resolve) => setTimeout(resolve, 1200));
+      await client.close();
+    }
+    use(new Client({ addresses: [process.argv[2]], authToken: "secret" }));
+    use(new MemoryClient());`;
+  const words = ["-e", program, library, await service.listen()];
+  const error = await new Promise((resolve) => execFile(process.execPath, words, { timeout: 30_000 }, resolve));
+  service.close();
+  assert.equal(error, null);
 });

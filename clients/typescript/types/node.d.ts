@@ -6,6 +6,10 @@
 interface Buffer extends Uint8Array {
   readBigUInt64BE(offset: number): bigint;
   writeBigUInt64BE(value: bigint, offset: number): number;
+  readUInt16BE(offset: number): number;
+  readUInt32BE(offset: number): number;
+  writeUInt16BE(value: number, offset: number): number;
+  writeUInt32BE(value: number, offset: number): number;
   write(text: string, offset: number): number;
   indexOf(value: string | number, start?: number): number;
   subarray(start?: number, end?: number): Buffer;
@@ -16,12 +20,14 @@ declare const Buffer: {
   alloc(size: number): Buffer;
   allocUnsafe(size: number): Buffer;
   byteLength(text: string): number;
+  compare(one: Uint8Array, other: Uint8Array): number;
   concat(list: readonly Uint8Array[]): Buffer;
   from(data: string | Uint8Array | readonly number[], encoding?: string): Buffer;
 };
 
 declare const process: {
   readonly platform: string;
+  readonly execPath: string;
   readonly argv: readonly string[];
   readonly env: Readonly<Record<string, string | undefined>>;
   readonly stdin: unknown;
@@ -35,6 +41,7 @@ declare module "node:os" {
 
 declare module "node:util" {
   export function debuglog(section: string): (format: string, ...values: unknown[]) => void;
+  export function inspect(value: unknown, options: { readonly depth: number }): string;
 }
 
 declare module "node:timers" {
@@ -53,6 +60,7 @@ declare module "node:crypto" {
   export class X509Certificate {
     constructor(pem: string);
   }
+  export function randomBytes(size: number): Buffer;
   export function createHash(algorithm: "sha256"): Hash;
 }
 
@@ -107,6 +115,15 @@ declare module "node:tls" {
 declare module "node:fs" {
   export function readFileSync(path: string | URL, encoding: "utf8" | "latin1"): string;
   export function writeFileSync(path: string, text: string): void;
+}
+
+declare module "node:child_process" {
+  export function execFile(
+    file: string,
+    words: readonly string[],
+    options: { readonly timeout: number },
+    ended: (error: Error | null) => void,
+  ): void;
 }
 
 declare module "node:url" {

@@ -34,7 +34,7 @@ async def acquire(kind: type[AnyHold], backend: Callable[[], Backend], keys: lis
             if hold.remaining() <= 0 or hold.remaining() < request.work_budget:
                 raise InsufficientLease("too little was left of the lease when the grant came")
             if request.renew:
-                hold._start_renewing(request.max_hold)
+                hold._start_renewing(request)
             return hold
         except (Exception, asyncio.CancelledError):
             for grant in grants:
@@ -49,7 +49,7 @@ async def _acquire_next(source: Backend, grants: list[Grant], key: bytes, reques
         # The last grant came in the second by which its wait was rounded up.
         request = request._replace(is_immediate=True, deadline=now + TRY_TIMEOUT)
     earlier = Hold(lambda: source, grants.copy())
-    earlier._start_renewing(math.inf)
+    earlier._start_renewing(request._replace(max_hold=math.inf))
     acquiring, lost = asyncio.ensure_future(source.acquire(key, request)), asyncio.ensure_future(earlier.lost())
 
     def give_back(task: asyncio.Future[Grant]) -> None:

@@ -5,7 +5,8 @@ Faults handled:
 - The leader fails. A renewal starts after a third of the lease, which leaves two thirds to find the next leader.
 - The program forgets its ticket. The ticket is referenced weakly, so its lock ends with the lease.
 - An operator releases the lock by force. A watch shows that the token is gone, and a renewal confirms it at once. The
-  watch alone proves nothing, as a deposed leader may have answered it.
+  watch alone proves nothing, as a deposed leader may have answered it. Only exclusive locks are watched: n holders of a
+  shared one would each receive n entries at every change.
 
 Between two renewals there is only a timer of the event loop. A forked child never runs that loop.
 """
@@ -21,11 +22,12 @@ from collections.abc import Callable
 from ._backend import WATCH_WAIT, Backend
 from ._errors import Closed, Error
 from ._grant import Grant
+from ._request import Request
 
 #: Seconds for which a lock is held before it is watched. Most locks are released earlier.
 WATCH_AFTER = 1.0
 
-#: Seconds between two polls of a ticket's watch. The other holders of a shared lock may change all the time.
+#: Seconds between two polls of a ticket's watch.
 WATCH_PAUSE = 0.1
 
 #: Seconds before a renewal that failed is retried.
@@ -37,12 +39,13 @@ _log = logging.getLogger("ticketing")
 class Renewal:
     """Renews one grant until it is lost, ``is_wanted`` returns False, or :meth:`stop` is called."""
 
-    def __init__(self, backend: Backend, grant: Grant, is_wanted: Callable[[], bool], max_hold: float) -> None:
+    def __init__(self, backend: Backend, grant: Grant, is_wanted: Callable[[], bool], request: Request) -> None:
         self._backend = backend
         self._grant = grant
         self._is_wanted = is_wanted
         self._loop = asyncio.get_running_loop()
-        self._until = self._loop.time() + max_hold
+        self._until = self._loop.time() + request.max_hold
+        self._is_exclusive = request.limit == 1
         self._renewing: asyncio.Task[None] | None = None
         self._watching: asyncio.Task[None] | None = None
         self._timer = self._schedule()
@@ -80,7 +83,7 @@ class Renewal:
         self._timer = self._schedule(pause)
 
     def _start_watch(self) -> None:
-        if self._backend.spare_watches > 0:
+        if self._is_exclusive and self._backend.spare_watches > 0:
             self._backend.spare_watches -= 1
             self._watching = self._loop.create_task(self._watch())
             self._watching.add_done_callback(self._watch_ended)

@@ -14,6 +14,7 @@ from ._backend import Backend, ReleaseOutcome
 from ._errors import Closed, Error, LeaseOver, LockLost
 from ._grant import Grant, Loss
 from ._renewal import Renewal
+from ._request import Request
 
 if TYPE_CHECKING:
     from typing_extensions import Self
@@ -93,14 +94,14 @@ class Hold:
                 for grant in self._grants:
                     grant.waiters.discard(waiter)
 
-    def _start_renewing(self, max_hold: float) -> None:
+    def _start_renewing(self, request: Request) -> None:
         reference = weakref.ref(self)
 
         def is_wanted() -> bool:
             hold = reference()
             return hold is not None and hold.remaining() > 0
 
-        self._renewals = [Renewal(self._backend(), grant, is_wanted, max_hold) for grant in self._grants]
+        self._renewals = [Renewal(self._backend(), grant, is_wanted, request) for grant in self._grants]
 
     def _stop_renewing(self) -> None:
         while self._renewals:
