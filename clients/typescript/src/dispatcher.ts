@@ -45,7 +45,7 @@ export class Dispatcher implements SessionEvents, Attempts {
   private readonly routes: Routes<Session>;
   /** The calls that no connection has, in the order of their arrival. */
   private queue = new Set<Call>();
-  private readonly queryQueue = new Set<Call>();
+  private readonly queryQueue = new Set<QueryCall>();
   private readonly acquisitions = new Set<Acquisition>();
   private readonly queries = new Set<QueryCall>();
   private readonly acquires = new Set<AcquireCall>();
@@ -333,9 +333,11 @@ export class Dispatcher implements SessionEvents, Attempts {
     const route = this.routes.choose(this.time.now());
     if ("session" in route) return route.session.write(this.queryQueue, this.queue);
     if ("failure" in route) {
-      const calls = [...this.queryQueue, ...this.queue];
+      // No caller could retry a withdrawal, and the failure may be what made it necessary. So it waits.
+      const queries = [...this.queryQueue].filter(({ query }) => query.op !== "d");
+      const calls = [...queries, ...this.queue];
       // An answer may start another call, which must not find these here again.
-      this.queryQueue.clear();
+      for (const call of queries) this.queryQueue.delete(call);
       this.queue.clear();
       for (const call of calls) this.fail(call, unsentError(route.failure));
       return;

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import copy
+import enum
 import logging
 import math
 import random
@@ -37,6 +38,18 @@ _NO_LEADER = "no server that leads took the request"
 
 _log = logging.getLogger("ticketing")
 _log.addHandler(logging.NullHandler())
+
+
+class Purpose(enum.Enum):
+    """The kind of request that a connection is needed for."""
+
+    #: It needs a known level, and ends when the client starts to close.
+    CALL = enum.auto()
+    #: It works at any level, and is still sent while the client closes.
+    RELEASE = enum.auto()
+    #: It needs a known level, and is still sent while the client closes. No caller could retry it, so it waits for a
+    #: new connection even after a protocol error, which may be what made it necessary.
+    WITHDRAWAL = enum.auto()
 
 
 class _Connector:
@@ -99,21 +112,20 @@ class Connections:
 
     # Choosing a connection.
 
-    async def route(self, deadline: float, *, is_cleanup: bool, negotiate: bool = True) -> Session:
-        """Returns the connection for the next request, by default with a known level. ``is_cleanup``: the request is
-        also sent while the client closes."""
+    async def route(self, deadline: float, purpose: Purpose) -> Session:
+        """Returns the connection for the next request."""
         while True:
-            if self._is_closed or (self._closing.done() and not is_cleanup):
+            if self._is_closed or (self._closing.done() and purpose is Purpose.CALL):
                 raise Closed("the client is closed")
             now = self._loop.time()
             session, until = self._routes.choose(now)
             if session is not None:
-                if session.level or not negotiate:
+                if session.level or purpose is Purpose.RELEASE:
                     return session
                 # Only now: an older node that does not lead would refuse the hello on every new connection.
                 session.negotiate()
             lasting = self._lasting_failure()
-            if lasting is not None:
+            if lasting is not None and (purpose is not Purpose.WITHDRAWAL or now >= deadline):
                 raise lasting
             if now >= deadline:
                 raise self._unserved()

@@ -17,7 +17,7 @@ from typing import Any
 
 from . import _settings, _wire
 from ._backend import Holder, ReleaseOutcome, State
-from ._connections import Connections
+from ._connections import Connections, Purpose
 from ._errors import Busy, Error, Forbidden, Indeterminate, LockTimeout, NoLeader, NotConnected, UnknownReason
 from ._grant import Claim, Grant
 from ._request import Request
@@ -96,7 +96,7 @@ class Remote:
     async def _acquire(self, call: _Call, request: Request) -> Grant:
         pause = BUSY_PAUSE_FIRST
         while True:
-            session = await self._connections.route(request.deadline, is_cleanup=False)
+            session = await self._connections.route(request.deadline, Purpose.CALL)
             if session.level < 2 and (request.renew or request.limit > 1):
                 raise unsupported()
             is_claimed = session.level >= 2
@@ -147,7 +147,7 @@ class Remote:
         was_sent = False
         while True:
             try:
-                session = await self._connections.route(deadline, is_cleanup=True, negotiate=False)
+                session = await self._connections.route(deadline, Purpose.RELEASE)
                 answer = await asyncio.wait_for(session.release(key, token), self._left(deadline))
             except asyncio.TimeoutError:
                 raise Indeterminate("there was no answer to the release") from None
@@ -169,7 +169,7 @@ class Remote:
     async def _withdraw(self, claim: Claim) -> None:
         deadline = self._loop.time() + RELEASE_TIMEOUT
         try:
-            reply = await self._ask(lambda session: session.withdraw(claim), deadline, is_cleanup=True)
+            reply = await self._ask(lambda session: session.withdraw(claim), deadline, Purpose.WITHDRAWAL)
         except Error:
             claim.is_withdrawing = False
             raise
@@ -193,11 +193,11 @@ class Remote:
         claim = grant.claim
         if claim is None:
             raise unsupported()
-        await self._ask(lambda session: session.renew(grant, claim), deadline, is_cleanup=False)
+        await self._ask(lambda session: session.renew(grant, claim), deadline, Purpose.CALL)
 
     async def poll(self, key: bytes, version: int, wait_s: int, deadline: float) -> State:
         try:
-            reply = await self._ask(lambda session: session.poll(key, version, wait_s), deadline, is_cleanup=False)
+            reply = await self._ask(lambda session: session.poll(key, version, wait_s), deadline, Purpose.CALL)
         except Indeterminate:
             raise self._connections.no_leader() from None
         if reply.op == "b":
@@ -205,11 +205,11 @@ class Remote:
         return reply.numbers[1], [Holder(token, label) for token, label in reply.holders]
 
     async def _ask(
-        self, send: Callable[[Session], asyncio.Future[_wire.Reply | None]], deadline: float, *, is_cleanup: bool
+        self, send: Callable[[Session], asyncio.Future[_wire.Reply | None]], deadline: float, purpose: Purpose
     ) -> _wire.Reply:
         """Sends a request of level 2 to one leader after another, until it is answered."""
         while True:
-            session = await self._connections.route(deadline, is_cleanup=is_cleanup)
+            session = await self._connections.route(deadline, purpose)
             if session.level < 2:
                 raise unsupported()
             answer = send(session)
