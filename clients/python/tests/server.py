@@ -33,6 +33,7 @@ class Server:
         self.granting = asyncio.Event()
         self.granting.set()
         self._grants = set()
+        self._queued = {}
         self._token = 0
         self._tls = None
         if tls:
@@ -85,6 +86,8 @@ class Server:
                 self._token += 1
                 self.held[name] = self._token
                 writer.write(b"g" + struct.pack(">Q8sI", self._token, header[2:10], 0) + line)
+            else:
+                self._queued[header[12:28]] = header[2:10]
         elif op == "r":
             self.claimed[op].append((name, header[17:]))
             lease, owner = header[0], header[1:9]
@@ -92,6 +95,8 @@ class Server:
             writer.write((renewed if name in self.held else b"b" + owner + b"\7") + line)
         elif op == "w":
             self.claimed[op].append((name, header[16:]))
+            if header[16:] in self._queued:
+                writer.write(b"b" + self._queued.pop(header[16:]) + b"\6" + line)
             writer.write(b"d" + header[:8] + bytes([self.held.pop(name, None) is not None]) + line)
         elif header[9:] == struct.pack(">Q", self.held.get(name, 0) + 1):
             self.polls.append((writer, header[1:9], name))

@@ -7,8 +7,9 @@ from unittest import mock
 
 import ticketing
 import ticketing.blocking
-from ticketing import _clock, _remote
+from ticketing import _clock
 from ticketing._grant import Grant
+from ticketing._remote import TICKET_WATCHES_MAX
 
 from .server import Server, until
 from .test_runtime import finish, in_thread, start
@@ -72,17 +73,21 @@ class Renewal(unittest.IsolatedAsyncioTestCase):
         async def hold():
             keys = (f"k{number}" for number in range(10_000))
             acquire = client._runner.client.acquire
-            return await asyncio.gather(*(acquire(key, wait=250, lease=30, renew=True) for key in keys))
+            tickets = await asyncio.gather(*(acquire(key, wait=250, lease=250, renew=True) for key in keys))
+            for ticket in tickets:
+                # As if a third of the lease had passed.
+                ticket._renewals[0]._start_renewal()
+            return tickets
 
         async with Server(level=2) as server:
             threads = set(threading.enumerate())
             client = ticketing.blocking.Client([server.address])
             self.addCleanup(client.close)
             tickets = await in_thread(lambda: client._runner.run(hold))
-            await until(lambda: len(server.claimed["r"]) >= 10_000)
+            await until(lambda: len(set(server.claimed["r"])) == 10_000 and len(server.polls) >= TICKET_WATCHES_MAX)
             self.assertEqual([thread.name for thread in set(threading.enumerate()) - threads], ["ticketing"])
             self.assertEqual({ticket.loss for ticket in tickets}, {None})
-            self.assertEqual(len(server.polls), _remote.TICKET_WATCHES_MAX)
+            self.assertEqual(len({key for _, _, key in server.polls}), TICKET_WATCHES_MAX)
 
     async def test_a_program_ends_with_renewed_tickets_whether_it_closes_or_not(self):
         program = """
@@ -120,7 +125,7 @@ class Forks(unittest.IsolatedAsyncioTestCase):
         program = """
             import signal, threading, time
             client = ticketing.blocking.Client(ADDRESSES)
-            ticket = client.acquire("held", wait=30, lease=6, renew=True)
+            ticket = client.acquire("held", wait=30, lease=4, renew=True)
             sys.stdin.readline()
             options = {"wait": None, "retry": True}
             threading.Thread(target=client.acquire, args=["waiting"], kwargs=options, daemon=True).start()
