@@ -187,7 +187,7 @@ final class Acquires implements Session.AcquireEvents {
 
     /** Leaves the newest attempt with its connection, and prepares the next one. */
     private Call.Acquire setAside(Call.Acquire call) {
-        call.session.setAside(call);
+        call.session.setAside(call, Math.max(0, call.waitEnd - time.now()) + LATE_ANSWER_TIMEOUT);
         return nextAttempt(call);
     }
 

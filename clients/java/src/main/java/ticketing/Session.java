@@ -188,9 +188,19 @@ final class Session {
         failures.forEach(Runnable::run);
     }
 
-    /** Keeps reading the answer to the call's newest attempt, which the next one is about to replace. */
-    void setAside(Call.Acquire call) {
-        setAside.put(call.owner, acquires.remove(call.owner));
+    /**
+     * Keeps reading the answer to the call's newest attempt, which the next one is about to replace. The connection is
+     * closed if that has not come after {@code patience} ns.
+     */
+    void setAside(Call.Acquire call, long patience) {
+        long owner = call.owner;
+        setAside.put(owner, acquires.remove(owner));
+        time.after(
+                patience,
+                () -> {
+                    if (!setAside.containsKey(owner)) return;
+                    end(new DisconnectReason(DisconnectReason.Kind.LOST, "no answer in time"));
+                });
     }
 
     private boolean isNegotiated() {

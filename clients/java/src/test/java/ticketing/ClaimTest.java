@@ -122,6 +122,15 @@ public class ClaimTest {
         Check.equal(peer.take(), List.of(), "nothing is released or withdrawn");
     }
 
+    public void testALongWaitLeavesAConnectionThatHasFallenSilent() {
+        cluster.ask("k", ENDLESS);
+        cluster.time.passMs(256_499);
+        Check.that(!peer.isClosed, "the answer to the first attempt may be on its way");
+        cluster.time.passMs(1);
+        Check.that(peer.isClosed, "it is overdue");
+        Check.equal(cluster.connect(0).next('a').attempt(), 3);
+    }
+
     public void testALongWaitAtLevel1SendsANewRequestAfterEachTimeout() {
         Cluster older = new Cluster(1);
         Peer node = older.connect(0);

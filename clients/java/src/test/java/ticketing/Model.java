@@ -13,11 +13,11 @@ final class Model {
 
     private static final long SECOND = 1_000_000_000L;
 
-    private record Held(long token, long end) {}
+    private record Held(long token, long end, Request request) {}
 
     private record Waiter(Peer peer, Request request, long end) {}
 
-    final Cluster client = new Cluster(NODES.size());
+    final Cluster client;
     final Map<String, Held> held = new HashMap<>();
     private final Peer[] peers = new Peer[NODES.size()];
     private final List<Waiter> waiting = new ArrayList<>();
@@ -27,6 +27,17 @@ final class Model {
 
     private int leader;
     private long token;
+
+    /** True if the next grant at level 2 is made, and its reply is lost with the connection. */
+    boolean losesNextGrant;
+
+    Model(int level) {
+        client = new Cluster(NODES.size(), level);
+    }
+
+    boolean isCurrent(Grant grant) {
+        return held.containsKey(grant.key()) && held.get(grant.key()).token == grant.token();
+    }
 
     void connectAll() {
         for (int index = 0; index < peers.length; index++) {
@@ -68,13 +79,14 @@ final class Model {
         }
         for (Waiter waiter : List.copyOf(waiting)) {
             boolean isFree = !held.containsKey(waiter.request.key());
-            if (!isFree && now < waiter.end) continue;
-            waiting.remove(waiter);
+            if (!isFree && now < waiter.end || !waiting.remove(waiter)) continue;
             // A server takes back what it can't deliver.
             if (waiter.peer.isClosed) continue;
             if (isFree) {
-                held.put(waiter.request.key(), new Held(++token, now + 30 * SECOND));
-                waiter.peer.grant(token, waiter.request);
+                held.put(waiter.request.key(), new Held(++token, now + 30 * SECOND, waiter.request));
+                if (losesNextGrant && waiter.request.op() == 'a') lose(List.of(peers).indexOf(waiter.peer));
+                else waiter.peer.grant(token, waiter.request);
+                losesNextGrant = false;
             } else {
                 waiter.peer.refuse('T', waiter.request);
             }
@@ -91,7 +103,10 @@ final class Model {
     }
 
     private void take(Peer peer, Request request) {
-        if (request.op() == 'A') {
+        if (request.op() == 'a' || request.op() == 'w') endClaim(request);
+        if (request.op() == 'w') {
+            peer.withdrawn(request);
+        } else if (request.op() != 'R') {
             Check.that(asked.add(request.owner()), "a request was sent twice");
             long end = client.time.now() + request.waitSeconds() * SECOND - SECOND / 10;
             waiting.add(new Waiter(peer, request, end));
@@ -100,6 +115,17 @@ final class Model {
             boolean isCurrent = grant != null && grant.token == request.token();
             if (isCurrent) held.remove(request.key());
             peer.answer(isCurrent ? 'R' : 'N', request);
+        }
+    }
+
+    /** Ends what a claim holds or waits for, because it is withdrawn or has a higher attempt. */
+    private void endClaim(Request request) {
+        held.values().removeIf(grant -> grant.request.claim().equals(request.claim()));
+        for (Waiter waiter : List.copyOf(waiting)) {
+            if (!waiter.request.claim().equals(request.claim())) continue;
+            Check.that(request.op() == 'w' || request.attempt() > waiter.request.attempt(), "an attempt was repeated");
+            waiting.remove(waiter);
+            waiter.peer.deny(waiter.request, Cause.SUPERSEDED);
         }
     }
 

@@ -7,11 +7,11 @@ import java.util.Random;
 import java.util.Set;
 
 /**
- * The client against a small model of a cluster, with random calls, cancellations, lost connections and
+ * The client against a small model of a cluster at either level, with random calls, cancellations, lost connections and
  * changes of leader. A seed decides a run, so one that fails does so again.
  */
 public class RandomTest {
-    private static final int SEEDS = 300;
+    private static final int SEEDS = 600;
     private static final int STEPS = 150;
     private static final List<String> KEYS = List.of("x", "y", "z");
 
@@ -20,22 +20,22 @@ public class RandomTest {
     public void testWhateverHappensEveryGrantHasAHolderOrIsGivenBackAndEveryCallIsAnswered() {
         for (int seed = 1; seed <= SEEDS; seed++) {
             try {
-                run(new Random(seed));
+                run(new Random(seed), 1 + seed % 2);
             } catch (AssertionError | RuntimeException failure) {
                 throw new AssertionError("seed " + seed, failure);
             }
         }
     }
 
-    private void run(Random random) {
-        Model model = new Model();
+    private void run(Random random, int level) {
+        Model model = new Model(level);
         Cluster client = model.client;
         List<Call.Acquire> calls = new ArrayList<>();
         for (int step = 0; step < STEPS; step++) {
             // A node is away for a moment only, so releases need not be left to the leases.
             if (step % 5 == 0) model.connectAll();
             int chosen = random.nextInt(Math.max(1, calls.size()));
-            switch (random.nextInt(12)) {
+            switch (random.nextInt(13)) {
                 case 0 -> model.lose(random.nextInt(Model.NODES.size()));
                 case 1 -> model.elect(random.nextInt(Model.NODES.size()));
                 case 2, 3, 4 -> {
@@ -48,10 +48,16 @@ public class RandomTest {
                 case 6, 7 -> {
                     if (!calls.isEmpty()) release(client, calls.get(chosen));
                 }
+                case 8 -> model.losesNextGrant = true;
                 default -> {
                     client.time.passMs(random.nextInt(200));
                     model.serve();
                 }
+            }
+            for (Call.Acquire call : calls) {
+                boolean isHeld = call.answer.isDone() && !call.answer.isCompletedExceptionally();
+                if (!isHeld || released.contains(call)) continue;
+                Check.that(model.isCurrent(call.answer.join()), "a caller has a grant that has ended");
             }
         }
         for (int step = 0; step < 60; step++) {

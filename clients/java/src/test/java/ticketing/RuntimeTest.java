@@ -110,7 +110,7 @@ public class RuntimeTest {
         AcquireOptions renewing = LONG.withLease(Duration.ofSeconds(15)).withRenew();
         for (int number = 0; number < MANY; number++) client.acquireAsync("k" + number, renewing);
         // The service grants this once it has seen a renewal for each key.
-        client.acquire("renewed", LONG);
+        client.acquire("renewed", LONG.withAskAgain());
         long threads = ManagementFactory.getThreadMXBean().getTotalStartedThreadCount();
         Check.that(threads < 100, threads + " threads");
     }
@@ -124,6 +124,7 @@ public class RuntimeTest {
                     if (request.isHello()) {
                         write(socket, Request.reply2('H', "", 1, 2));
                     } else if (key.equals("renewed")) {
+                        last.clear();
                         last.add(request);
                     } else if (request.op() == 'a') {
                         // The lease counts from now, however long the request took to arrive.
