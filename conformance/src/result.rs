@@ -1,4 +1,17 @@
-//! The result of a case.
+//! The name and the result of a case.
+
+use wire::level2::Level;
+
+/// The start of the name of each case that needs level 2.
+pub(crate) const LEVEL_2_PREFIX: &str = "2/";
+
+/// Returns the level that the case with this name needs.
+pub(crate) fn level_of(name: &str) -> Level {
+    match name.starts_with(LEVEL_2_PREFIX) {
+        true => Level::Two,
+        false => Level::One,
+    }
+}
 
 /// The result of one case.
 #[derive(Debug)]

@@ -13,9 +13,6 @@ pub(super) const UNLISTED_LEADER: &str = "leader.invalid:5225";
 /// The wait of every [`Step::AcquireAll`].
 pub(super) const ACQUIRE_ALL_WAIT_S: u16 = 60;
 
-/// The start of the name of each case that needs a client of level 2.
-pub(super) const LEVEL_2_PREFIX: &str = "2/";
-
 /// One situation, and the steps that bring it about.
 #[derive(Clone, Copy, Debug)]
 pub struct Case {
@@ -31,10 +28,7 @@ pub struct Case {
 impl Case {
     /// Returns the level that the client needs, which is also what the nodes offer at the start.
     pub(super) fn level(&self) -> Level {
-        match self.name.starts_with(LEVEL_2_PREFIX) {
-            true => Level::Two,
-            false => Level::One,
-        }
+        crate::result::level_of(self.name)
     }
 
     /// Returns true if the adapter gets an instruction with this `do`.

@@ -2,8 +2,9 @@
 
 use std::sync::LazyLock;
 
-use super::case::{Case, LEVEL_2_PREFIX};
+use super::case::Case;
 use super::{cases, level2};
+use crate::result::LEVEL_2_PREFIX;
 
 /// All cases: those of level 1, the same against nodes of level 2, and those of level 2 alone.
 pub static CASES: LazyLock<Vec<Case>> = LazyLock::new(|| {

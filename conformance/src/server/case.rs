@@ -3,8 +3,10 @@
 //! A call is one acquire and what follows it. Cases name calls by letters and connections by
 //! numbers. A connection is opened by the first step that uses it.
 
+use wire::level2::{Cause, Level};
+
 /// One situation, and the steps that bring it about.
-#[derive(Debug)]
+#[derive(Clone, Copy, Debug)]
 pub struct Case {
     /// The name by which a user picks the case.
     pub name: &'static str,
@@ -13,7 +15,28 @@ pub struct Case {
     pub(super) steps: &'static [Step],
 }
 
-/// One step of a case. Each that names an answer awaits it as the next one on its connection.
+impl Case {
+    /// Returns the level that the server must offer. At level 2 connections start with a hello.
+    pub(super) fn level(&self) -> Level {
+        crate::result::level_of(self.name)
+    }
+}
+
+/// The fields of an `a`.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Ask {
+    pub(super) on: usize,
+    pub(super) key: &'static str,
+    pub(super) wait_s: u8,
+    pub(super) lease_s: u8,
+    pub(super) limit: u16,
+    pub(super) label: &'static str,
+    /// The earlier call whose claim it repeats, and its attempt. A new claim starts at attempt 1.
+    pub(super) repeats: Option<(&'static str, u32)>,
+}
+
+/// One step of a case. Each that names an answer awaits it on its connection: as the next one at
+/// level 1, and by its owner at level 2.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Step {
     /// Asks for a lock.
@@ -54,4 +77,40 @@ pub(super) enum Step {
     Follower,
     /// The server names the leader instead of an answer.
     Moved { on: usize },
+    /// Opens a connection without a hello.
+    Ungreeted { on: usize },
+    /// Sends a hello, and awaits level 2.
+    Hello { on: usize },
+    /// Asks for a lock under a claim. Each attempt is a call of its own.
+    Claim(&'static str, Ask),
+    /// Repeats the call's request and awaits `b repeated`, which shows that it has been queued.
+    Queued(&'static str),
+    /// The call's acquire gets `b` with this cause.
+    Denied(&'static str, Cause),
+    /// The call's grant reported at least this `waited_ms`.
+    Waited { call: &'static str, ms_min: u32 },
+    /// Renews the grant of one call under the claim of another or the same, and awaits `k` if it
+    /// `is_current`, else `b ended`.
+    Renew {
+        call: &'static str,
+        claim_of: &'static str,
+        lease_s: u8,
+        is_current: bool,
+    },
+    /// Withdraws the call's claim, with the token of a call or with 0, and awaits `d`.
+    Withdraw {
+        call: &'static str,
+        token_of: Option<&'static str>,
+        released: bool,
+    },
+    /// Sends an acquire and its withdrawal in one write, and awaits both answers in any order.
+    ClaimAndWithdraw(&'static str, Ask),
+    /// Watches the key `k`, with the version of the last `h` or else 0.
+    Watch { on: usize, wait_s: u8 },
+    /// The watch is answered with the grants of these calls.
+    Holders(&'static [&'static str]),
+    /// Sends a frame with these parts on a new connection. It is refused with this reason.
+    Malformed(&'static [&'static [u8]], &'static str),
+    /// Lets time pass.
+    Pause { ms: u64 },
 }

@@ -8,9 +8,9 @@ use super::case::Step::{
 };
 
 /// With the prefix of its case a key of 128 bytes.
-const LONGEST_KEY: &str = "🔑-01234567890123456789012345678901234567890123456789012345678901234567890123456789012345678901234567890123456789";
+pub(super) const LONGEST_KEY: &str = "🔑-01234567890123456789012345678901234567890123456789012345678901234567890123456789012345678901234567890123456789";
 
-const fn acquire(
+pub(super) const fn acquire(
     call: &'static str,
     on: usize,
     key: &'static str,
@@ -26,8 +26,8 @@ const fn acquire(
     }
 }
 
-/// All cases, the simple ones first.
-pub const CASES: &[Case] = &[
+/// The cases of level 1, the simple ones first.
+pub(super) const CASES: &[Case] = &[
     Case {
         name: "grant",
         duty: "A free lock is granted, and released once.",

@@ -5,10 +5,8 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
-use wire::{
-    AuthToken, Decode, Nonce, Reply, Request, Token, decode_challenge, decode_reply, digest,
-    encode_request,
-};
+use wire::level2::{self, Reply, Request, decode_reply, encode_request};
+use wire::{AuthToken, Decode, Nonce, Token, decode_challenge, digest};
 
 /// The time limit for everything that the server has to do at once. The machine may be busy.
 pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
@@ -77,15 +75,15 @@ impl Connection {
         let answer = async {
             loop {
                 match decode_reply(&self.input) {
-                    Decode::Complete(reply, consumed) => {
+                    level2::Decode::Complete(reply, consumed) => {
                         self.input.drain(..consumed);
                         if !matches!(reply, Reply::Leader(_)) {
                             return Ok(Some(reply));
                         }
                         continue;
                     }
-                    Decode::Incomplete(_) => {}
-                    Decode::Refused(reason) => {
+                    level2::Decode::Incomplete(_) => {}
+                    level2::Decode::Refused(reason) => {
                         let bytes = self.input.escape_ascii();
                         return Err(format!("a malformed frame ({reason}): {bytes}"));
                     }
@@ -107,8 +105,13 @@ impl Connection {
             token: Token::new(0),
             key: "probe".parse().expect("it is a key"),
         });
+        self.ask(&probe).await
+    }
+
+    /// Sends a request, and returns the next answer.
+    pub(super) async fn ask(&mut self, request: &Request) -> Result<Option<Reply>, String> {
         let mut bytes = Vec::new();
-        encode_request(&probe, &mut bytes);
+        encode_request(request, &mut bytes);
         self.write(&bytes, false).await?;
         self.answer(ANSWER_TIMEOUT).await
     }

@@ -1,20 +1,28 @@
 //! Checks a server: another implementation, a test double, or one behind a proxy.
 //!
-//! Every case speaks to the server in frames, on connections of its own. `cases` is the list, as
-//! data; `player` plays one. Each answer is also checked against what holds in every case: tokens
-//! grow, no lock has two holders, no lease and no wait ends early.
+//! Every case speaks to the server in frames, on connections of its own. `cases` and `level2` are
+//! the list, as data; `player` plays one. `calls` checks each grant against what holds in every
+//! case: tokens grow, no lock has more holders than its limits allow, no lease ends early.
 
+use std::sync::LazyLock;
+
+mod calls;
 mod case;
 mod cases;
 mod connection;
+mod level2;
 mod nodes;
 mod player;
 mod run;
 
 pub use case::Case;
-pub use cases::CASES;
 pub use nodes::Server;
 pub use run::run_cases;
 
+/// All cases, those of level 1 first.
+pub static CASES: LazyLock<Vec<Case>> = LazyLock::new(|| [cases::CASES, level2::CASES].concat());
+
+#[cfg(test)]
+mod planted;
 #[cfg(test)]
 mod tests;

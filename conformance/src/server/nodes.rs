@@ -3,7 +3,8 @@
 use std::io;
 
 use tokio::time::Instant;
-use wire::{AuthToken, Reply};
+use wire::AuthToken;
+use wire::level2::{Level, Reply, Request};
 
 use super::connection::{ANSWER_TIMEOUT, Connection};
 
@@ -20,6 +21,8 @@ pub struct Server {
 pub(super) struct Nodes {
     pub(super) leader: String,
     pub(super) follower: Option<String>,
+    /// The level that the leader offers.
+    pub(super) level: Level,
 }
 
 impl Nodes {
@@ -43,12 +46,31 @@ impl Nodes {
                 }
             }
             if let Some(leader) = leader {
-                return Ok(Self { leader, follower });
+                match level(&leader, auth_token).await {
+                    Ok(level) => {
+                        return Ok(Self {
+                            leader,
+                            follower,
+                            level,
+                        });
+                    }
+                    Err(why) => failure = why,
+                }
             }
             if started.elapsed() >= ANSWER_TIMEOUT {
                 return Err(io::Error::other(failure));
             }
             tokio::time::sleep(ANSWER_TIMEOUT / 100).await;
         }
+    }
+}
+
+/// Returns the level that a leader offers.
+async fn level(address: &str, auth_token: &AuthToken) -> Result<Level, String> {
+    let mut connection = Connection::open(address, auth_token).await?;
+    match connection.ask(&Request::Hello).await? {
+        Some(Reply::Level(level)) => Ok(level),
+        Some(Reply::NotCurrent { .. }) => Ok(Level::One),
+        answer => Err(format!("{address} answers a hello with {answer:?}")),
     }
 }

@@ -9,7 +9,7 @@ use super::nodes::{Nodes, Server};
 use super::player::Player;
 use crate::result::{CaseResult, Verdict};
 
-/// How often a case is tried that fails after a refusal: the leader may have changed.
+/// How often a case is tried that fails after a change of leader or a stall of the machine.
 const TRIES: u32 = 5;
 
 /// Runs `cases`. `done` gets their results, in order.
@@ -32,9 +32,9 @@ pub async fn run_cases(
             tries += 1;
             let prefix = format!("{run:08x}-{tries:03}-");
             let mut player = Player::new(&nodes, &auth_token, &prefix);
-            let verdict = player.play(case.steps).await;
+            let verdict = player.play(case).await;
             let is_failed = matches!(verdict, Verdict::Failed(_));
-            if !is_failed || !player.was_refused || tries == last_try {
+            if !is_failed || !player.was_disturbed || tries == last_try {
                 break (verdict, player.seen);
             }
             nodes = Nodes::find(server, &auth_token).await?;

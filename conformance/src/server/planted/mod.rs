@@ -1,0 +1,205 @@
+//! Proves the cases of level 2: a model server passes each, and fails it with a planted bug.
+
+mod model;
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::mpsc::unbounded_channel;
+use tokio::task::JoinSet;
+use wire::Nonce;
+use wire::level2::{Decode, Level, Reason, Reply, Request, decode_request, encode_reply};
+
+use self::model::{Bug, Table};
+use super::level2::CASES;
+use super::{Case, Server, run_cases};
+use crate::result::Verdict;
+
+/// A case, a bug that it must find, and words of the failure.
+#[rustfmt::skip]
+const PLANTED: &[(&str, Bug, &str)] = &[
+    ("hello", Bug::AnswersEveryAcquireAtLevel2, "not the grant"),
+    ("op-before-hello", Bug::NeedsNoHello, "BadOp"),
+    ("higher-attempt", Bug::KeepsToken, "not greater"),
+    ("stale-attempt", Bug::IgnoresAttempts, "Repeated"),
+    ("attempt-keeps-its-place", Bug::RequeuesAtTheEnd, "released: false"),
+    ("waited", Bug::OverstatesWait, "more than has passed"),
+    ("waited", Bug::ReportsNoWait, "is only 0"),
+    ("waited", Bug::LeaseFromArrival, "is not over"),
+    ("withdrawal", Bug::WithdrawsAnyClaim, "released: false"),
+    ("withdrawal-of-a-waiter", Bug::WithdrawsAnyClaim, "released: false"),
+    ("withdrawal-by-token", Bug::WithdrawsAnyToken, "released: false"),
+    ("withdrawal-behind-its-acquire", Bug::ReordersRequests, "released: true"),
+    ("renewal", Bug::ForgetsRenewal, "is not over"),
+    ("renewal-never-shortens", Bug::ShortensLease, "TimedOut"),
+    ("renewal-refused", Bug::RenewsAnyClaim, "Ended"),
+    ("permits", Bug::IgnoresLimitsOfHolders, "TimedOut"),
+    ("readers-and-writers", Bug::LetsReadersPass, "TimedOut"),
+    ("writer-withdrawn", Bug::GrantsOnlyAtRelease, "Granted(\"r2\")"),
+    ("watch", Bug::DropsLabels, "the holders are"),
+    ("watch", Bug::VersionZeroWhenFree, "version 0"),
+    ("watch-without-a-change", Bug::AnswersWatchesAtOnce, "was not over"),
+    ("longest-frame", Bug::LimitOfLevel1, "LineTooLong"),
+    ("bad-limit", Bug::OneReasonForAll, "BadLimit"),
+    ("bad-claim", Bug::OneReasonForAll, "BadClaim"),
+    ("bad-label", Bug::OneReasonForAll, "BadLabel"),
+    ("bad-fields", Bug::OneReasonForAll, "BadLease"),
+    ("follower", Bug::FollowerRefusesHello, "answer to a hello"),
+];
+
+/// Serves a connection: of a follower if there is a `leader`.
+async fn serve(stream: TcpStream, number: u8, table: Arc<Mutex<Table>>, leader: Option<String>) {
+    let (mut reader, mut writer) = stream.into_split();
+    let (session, mut replies) = unbounded_channel();
+    let write = async move {
+        writer
+            .write_all(&Nonce::from_random([number; 6]).challenge())
+            .await?;
+        while let Some(reply) = replies.recv().await {
+            let mut bytes = Vec::new();
+            encode_reply(&reply, &mut bytes);
+            writer.write_all(&bytes).await?;
+            if let Reply::Error(_) = reply {
+                break;
+            }
+        }
+        writer.shutdown().await
+    };
+    let read = async move {
+        let bug = table.lock().unwrap().bug;
+        let mut level = if bug == Some(Bug::NeedsNoHello) {
+            Level::Two
+        } else {
+            Level::One
+        };
+        // Large enough for requests that were sent together to be read together.
+        let mut input = Vec::with_capacity(4096);
+        reader.read_exact(&mut [0; wire::DIGEST_BYTES + 1]).await?;
+        while reader.read_buf(&mut input).await? > 0 {
+            let mut requests = Vec::new();
+            let refusal = loop {
+                match decode_request(&input, level) {
+                    Decode::Complete(_, 194..) if bug == Some(Bug::LimitOfLevel1) => {
+                        break Some(Reason::LineTooLong);
+                    }
+                    Decode::Complete(request, consumed) => {
+                        input.drain(..consumed);
+                        requests.push(request);
+                    }
+                    Decode::Incomplete(_) => break None,
+                    Decode::Refused(_) if bug == Some(Bug::OneReasonForAll) => {
+                        break Some(Reason::BadRequest);
+                    }
+                    Decode::Refused(reason) => break Some(reason),
+                }
+            };
+            if bug == Some(Bug::ReordersRequests) {
+                requests.reverse();
+            }
+            for request in requests {
+                let is_hello = request == Request::Hello;
+                match &leader {
+                    Some(leader) if !is_hello || bug == Some(Bug::FollowerRefusesHello) => {
+                        let _ = session.send(Reply::Moved(leader.clone()));
+                    }
+                    _ => table.lock().unwrap().request(request, &session),
+                }
+                level = if is_hello { Level::Two } else { level };
+            }
+            if let Some(reason) = refusal {
+                let _ = session.send(Reply::Error(reason));
+            }
+        }
+        std::io::Result::Ok(())
+    };
+    let (_, _) = tokio::join!(write, read);
+}
+
+/// Plays a case to a leader and a follower.
+async fn play(case: &'static Case, bug: Option<Bug>) -> Verdict {
+    let table = Arc::new(Mutex::new(Table::new(bug)));
+    let mut addresses = Vec::new();
+    let mut nodes = JoinSet::new();
+    for _ in 0..2 {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let (table, leader) = (Arc::clone(&table), addresses.first().cloned());
+        addresses.push(listener.local_addr().unwrap().to_string());
+        nodes.spawn(async move {
+            let mut connections = JoinSet::new();
+            for number in 0..=u8::MAX {
+                let (stream, _) = listener.accept().await.unwrap();
+                connections.spawn(serve(stream, number, Arc::clone(&table), leader.clone()));
+            }
+        });
+    }
+    nodes.spawn(async move {
+        loop {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+            table.lock().unwrap().settle();
+        }
+    });
+    let auth_token = Vec::new();
+    let server = Server {
+        addresses,
+        auth_token,
+    };
+    let mut verdict = None;
+    let ended = run_cases(vec![case], &server, |result| {
+        verdict = Some(result.verdict.clone())
+    });
+    ended.await.unwrap();
+    verdict.unwrap()
+}
+
+/// Plays a case with a bug. A stall of the machine can hide a lease that ends early, so a case that
+/// passes is played again.
+async fn find(case: &'static Case, bug: Bug) -> Verdict {
+    for _ in 0..4 {
+        match play(case, Some(bug)).await {
+            Verdict::Passed => {}
+            verdict => return verdict,
+        }
+    }
+    Verdict::Passed
+}
+
+#[tokio::test]
+async fn the_model_passes_every_case() {
+    let plays = CASES
+        .iter()
+        .map(|case| async move { (case.name, play(case, None).await) });
+    for (name, verdict) in JoinSet::from_iter(plays).join_all().await {
+        assert_eq!(verdict, Verdict::Passed, "{name}");
+    }
+}
+
+#[tokio::test]
+async fn every_case_finds_its_planted_bugs() {
+    let mut plays = JoinSet::new();
+    for case in CASES {
+        let mut planted = PLANTED
+            .iter()
+            .filter(|row| row.0 == &case.name[2..])
+            .peekable();
+        assert!(planted.peek().is_some(), "{} has no bug", case.name);
+        for row in planted {
+            plays.spawn(async move { (row, find(case, row.1).await) });
+        }
+    }
+    let mut missed = plays.join_all().await;
+    assert_eq!(missed.len(), PLANTED.len());
+    missed.retain(|(row, verdict)| !matches!(verdict, Verdict::Failed(why) if why.contains(row.2)));
+    assert!(missed.is_empty(), "{missed:#?}");
+}
+
+#[tokio::test]
+async fn the_cases_are_not_run_below_level_2() {
+    for bug in [Bug::PredatesLevel2, Bug::OffersLevel1] {
+        assert!(matches!(
+            play(&CASES[0], Some(bug)).await,
+            Verdict::NotRun(_)
+        ));
+    }
+}

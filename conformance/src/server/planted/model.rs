@@ -1,0 +1,309 @@
+//! The lock table of the model server, for one key, with switches for bugs.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use tokio::sync::mpsc::UnboundedSender;
+use wire::Token;
+use wire::level2::{
+    Acquire, Cause, Claim, Holder, Holders, Label, Level, Limit, Renew, Reply, Request, Version,
+    Watch, Withdraw,
+};
+
+/// A mistake that the model can make, or a way in which it is older.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Bug {
+    AnswersEveryAcquireAtLevel2,
+    NeedsNoHello,
+    KeepsToken,
+    IgnoresAttempts,
+    RequeuesAtTheEnd,
+    OverstatesWait,
+    ReportsNoWait,
+    LeaseFromArrival,
+    WithdrawsAnyClaim,
+    WithdrawsAnyToken,
+    ReordersRequests,
+    ForgetsRenewal,
+    ShortensLease,
+    RenewsAnyClaim,
+    IgnoresLimitsOfHolders,
+    LetsReadersPass,
+    GrantsOnlyAtRelease,
+    DropsLabels,
+    VersionZeroWhenFree,
+    AnswersWatchesAtOnce,
+    LimitOfLevel1,
+    OneReasonForAll,
+    FollowerRefusesHello,
+    PredatesLevel2,
+    OffersLevel1,
+}
+
+/// The claim that stands for an acquire of level 1.
+const UNCLAIMED: [u8; 16] = [0xff; 16];
+
+type Session = UnboundedSender<Reply>;
+
+/// A request that waits, its session, and the time of its arrival.
+struct Waiting<T>(T, Session, Instant);
+
+struct Grant {
+    request: Acquire,
+    token: Token,
+    until: Instant,
+}
+
+#[derive(Default)]
+pub(super) struct Table {
+    pub(super) bug: Option<Bug>,
+    tokens: u64,
+    grants: Vec<Grant>,
+    queue: Vec<Waiting<Acquire>>,
+    watches: Vec<Waiting<Watch>>,
+    /// True if the queue is not served until the next release. Its waits then expire at once, so
+    /// that the test does not take a minute.
+    is_stuck: bool,
+}
+
+impl Table {
+    pub(super) fn new(bug: Option<Bug>) -> Self {
+        Self {
+            bug,
+            ..Self::default()
+        }
+    }
+
+    fn has(&self, bug: Bug) -> bool {
+        self.bug == Some(bug)
+    }
+
+    pub(super) fn request(&mut self, request: Request, session: &Session) {
+        let reply = match request {
+            Request::Hello if self.has(Bug::PredatesLevel2) => Some(Reply::NotCurrent {
+                token: Token::new(0),
+                key: wire::level2::HELLO_KEY.parse().unwrap(),
+            }),
+            Request::Hello if self.has(Bug::OffersLevel1) => Some(Reply::Level(Level::One)),
+            Request::Hello => Some(Reply::Level(Level::Two)),
+            Request::Acquire(wire::Acquire {
+                wait,
+                lease,
+                owner,
+                key,
+            }) => {
+                let claim = Claim::new(UNCLAIMED).unwrap();
+                let (limit, label) = (Limit::EXCLUSIVE, Label::default());
+                let request = Acquire {
+                    wait,
+                    lease,
+                    owner,
+                    limit,
+                    claim,
+                    attempt: 0,
+                    key,
+                    label,
+                };
+                self.queue
+                    .push(Waiting(request, session.clone(), Instant::now()));
+                None
+            }
+            Request::Claim(request) => self.acquire(request, session),
+            Request::Release(wire::Release { token, key }) => {
+                self.is_stuck = false;
+                Some(match self.end(|grant| grant.token == token) {
+                    true => Reply::Released { token, key },
+                    false => Reply::NotCurrent { token, key },
+                })
+            }
+            Request::Renew(request) => Some(self.renew(request)),
+            Request::Withdraw(request) => Some(self.withdraw(request)),
+            Request::Watch(request) => {
+                self.watches
+                    .push(Waiting(request, session.clone(), Instant::now()));
+                None
+            }
+        };
+        if let Some(reply) = reply {
+            let _ = session.send(reply);
+        }
+        self.settle();
+    }
+
+    /// Removes grants. Returns true if there was one.
+    fn end(&mut self, is_it: impl Fn(&Grant) -> bool) -> bool {
+        self.grants.extract_if(.., |grant| is_it(grant)).count() > 0
+    }
+
+    /// Removes the request of a claim from the queue. Returns its place.
+    fn supersede(&mut self, claim: Claim) -> Option<usize> {
+        let place = self.queue.iter().position(|it| it.0.claim == claim)?;
+        let Waiting(request, session, _) = self.queue.remove(place);
+        let _ = session.send(refusal(request, Cause::Superseded));
+        Some(place)
+    }
+
+    fn acquire(&mut self, request: Acquire, session: &Session) -> Option<Reply> {
+        let held = self.grants.iter().map(|grant| &grant.request);
+        let mut known = held.chain(self.queue.iter().map(|it| &it.0));
+        if known.any(|it| it.claim == request.claim && it.attempt >= request.attempt)
+            && !self.has(Bug::IgnoresAttempts)
+        {
+            return Some(refusal(request, Cause::Repeated));
+        }
+        let claim = request.claim;
+        let waiting = Waiting(request, session.clone(), Instant::now());
+        if self.end(|grant| grant.request.claim == claim) {
+            self.tokens -= u64::from(self.has(Bug::KeepsToken));
+            self.grant(waiting);
+        } else {
+            let place = self
+                .supersede(claim)
+                .filter(|_| !self.has(Bug::RequeuesAtTheEnd));
+            self.queue
+                .insert(place.unwrap_or(self.queue.len()), waiting);
+        }
+        None
+    }
+
+    fn renew(&mut self, request: Renew) -> Reply {
+        let Renew {
+            lease,
+            owner,
+            token,
+            claim,
+            key,
+        } = request;
+        let is_it = |grant: &&mut Grant| {
+            grant.token == token
+                && (grant.request.claim == claim || self.bug == Some(Bug::RenewsAnyClaim))
+        };
+        let Some(grant) = self.grants.iter_mut().find(is_it) else {
+            let cause = Cause::Ended;
+            return Reply::Refused { owner, cause, key };
+        };
+        let until = Instant::now() + Duration::from_nanos(lease.nanos());
+        grant.until = match self.bug {
+            Some(Bug::ForgetsRenewal) => grant.until,
+            Some(Bug::ShortensLease) => until,
+            _ => grant.until.max(until),
+        };
+        let lease_ms = u32::from(lease.seconds()) * 1000;
+        Reply::Renewed {
+            owner,
+            lease_ms,
+            key,
+        }
+    }
+
+    fn withdraw(&mut self, request: Withdraw) -> Reply {
+        let Withdraw {
+            owner,
+            token,
+            claim,
+            key,
+        } = request;
+        let any_claim = self.has(Bug::WithdrawsAnyClaim);
+        let token = token.filter(|_| !self.has(Bug::WithdrawsAnyToken));
+        let released = self.end(|grant| {
+            (grant.request.claim == claim || any_claim) && token.is_none_or(|it| it == grant.token)
+        });
+        if token.is_none() {
+            self.supersede(claim);
+        }
+        self.is_stuck = self.has(Bug::GrantsOnlyAtRelease);
+        Reply::Withdrawn {
+            owner,
+            released,
+            key,
+        }
+    }
+
+    fn grant(&mut self, Waiting(request, session, came_at): Waiting<Acquire>) {
+        self.tokens += 1;
+        let (token, owner, key) = (Token::new(self.tokens), request.owner, request.key.clone());
+        let waited_ms = match self.bug {
+            Some(Bug::OverstatesWait) => 3_600_000,
+            Some(Bug::ReportsNoWait) => 0,
+            _ => came_at.elapsed().as_millis() as u32,
+        };
+        let is_level_1 = request.claim.to_bytes() == UNCLAIMED;
+        let _ = session.send(
+            match is_level_1 && !self.has(Bug::AnswersEveryAcquireAtLevel2) {
+                true => Reply::Granted { token, owner, key },
+                false => Reply::Claimed {
+                    token,
+                    owner,
+                    waited_ms,
+                    key,
+                },
+            },
+        );
+        let from = if self.has(Bug::LeaseFromArrival) {
+            came_at
+        } else {
+            Instant::now()
+        };
+        let until = from + Duration::from_nanos(request.lease.nanos());
+        self.grants.push(Grant {
+            request,
+            token,
+            until,
+        });
+    }
+
+    /// Ends the leases and waits that have expired, and answers all that can be answered.
+    pub(super) fn settle(&mut self) {
+        self.end(|grant| grant.until <= Instant::now());
+        for waiting in std::mem::take(&mut self.queue) {
+            let Waiting(request, session, came_at) = &waiting;
+            let limits = self.grants.iter().map(|grant| grant.request.limit);
+            let limits = limits.filter(|_| !self.has(Bug::IgnoresLimitsOfHolders));
+            let fits = self.grants.len() < limits.fold(request.limit, Limit::min).get().into();
+            if fits && !self.is_stuck && (self.queue.is_empty() || self.has(Bug::LetsReadersPass)) {
+                self.grant(waiting);
+            } else if self.is_stuck
+                || came_at.elapsed() >= Duration::from_nanos(request.wait.nanos())
+            {
+                let (owner, key) = (request.owner, request.key.clone());
+                let _ = session.send(Reply::TimedOut { owner, key });
+            } else {
+                self.queue.push(waiting);
+            }
+        }
+        let holders = Arc::new(self.holders());
+        let at_once = self.has(Bug::AnswersWatchesAtOnce);
+        let is_due = |Waiting(watch, _, came_at): &mut Waiting<Watch>| {
+            let has_expired = came_at.elapsed() >= Duration::from_nanos(watch.wait.nanos());
+            at_once || has_expired || watch.after != holders.version || watch.after == Version::NONE
+        };
+        for Waiting(Watch { owner, key, .. }, session, _) in self.watches.extract_if(.., is_due) {
+            let holders = Arc::clone(&holders);
+            let _ = session.send(Reply::Holders {
+                owner,
+                holders,
+                key,
+            });
+        }
+    }
+
+    fn holders(&self) -> Holders {
+        let holders = self.grants.iter().map(|grant| Holder {
+            token: grant.token,
+            label: match self.has(Bug::DropsLabels) {
+                true => Label::default(),
+                false => grant.request.label.clone(),
+            },
+        });
+        // No case has 64 grants.
+        let set: u64 = self.grants.iter().map(|grant| 1 << grant.token.get()).sum();
+        Holders {
+            version: Version(set + u64::from(!self.has(Bug::VersionZeroWhenFree))),
+            holders: holders.collect(),
+        }
+    }
+}
+
+fn refusal(Acquire { owner, key, .. }: Acquire, cause: Cause) -> Reply {
+    Reply::Refused { owner, cause, key }
+}
