@@ -7,6 +7,8 @@
 
 use serde::{Deserialize, Serialize};
 
+use wire::level2::Level;
+
 use crate::lock_table::{Applied, Lock, Stamp};
 
 /// One process leading in one term, from its own first entry on. Each new epoch of a process has a
@@ -22,7 +24,7 @@ pub struct LeaderEpoch(pub u64);
 #[derive(Clone, Debug)]
 pub enum Feed {
     /// This process may serve from here on: an entry that it proposed itself in its term has been
-    /// applied, so every earlier stamp, lock and token is known. Nothing is fed before it.
+    /// applied, so every earlier stamp, lock and token is known. No batch is fed before it.
     Activated(Activation),
     /// A batch was applied while `epoch` was the newest one.
     Applied {
@@ -31,6 +33,16 @@ pub enum Feed {
         /// The batch's outcomes.
         applied: Applied,
     },
+    /// The log takes the commands of this level from here on. Every node is fed this, whether it
+    /// leads or not.
+    Level(Level),
+}
+
+impl Feed {
+    /// Returns the message that a node writes this format version.
+    pub fn of_format_version(version: u8) -> Self {
+        Self::Level(if version < 2 { Level::One } else { Level::Two })
+    }
 }
 
 /// The state from which a coordinator begins to serve.

@@ -7,19 +7,23 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use serde::Deserialize;
+use wire::Lease;
 
 /// The name of all clients of a server that has no named identities.
 pub const DEFAULT_NAME: &str = "default";
+
+/// The longest name of an identity, in bytes.
+pub const NAME_BYTES_MAX: usize = 64;
 
 /// A kind of request that an identity may make.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Right {
-    /// To acquire locks.
+    /// To acquire and renew locks.
     Acquire,
-    /// To release locks by their tokens.
+    /// To release locks by their tokens or claims.
     Release,
-    /// To read status and locks at the admin endpoint.
+    /// To watch keys, and to read status and locks at the admin endpoint.
     Read,
     /// To release locks at the admin endpoint, without their holders.
     ForceRelease,
@@ -30,7 +34,7 @@ pub enum Right {
 /// The limits of one identity, over all its sessions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Quota {
-    /// Most keys that it holds or asks for at a time.
+    /// Most keys that it holds or asks for at a time. Each shared grant counts as one.
     pub keys_max: usize,
     /// Most acquires that it has queued behind others.
     pub waiters_max: usize,
@@ -54,6 +58,8 @@ pub struct Identity {
     pub rights: Vec<Right>,
     /// Its limits. Without them its keys and waiters are not even counted.
     pub quota: Option<Quota>,
+    /// The longest time for which it may keep a lock by renewing it.
+    pub hold_seconds_max: Option<u32>,
 }
 
 impl Identity {
@@ -65,7 +71,13 @@ impl Identity {
             prefixes: vec![String::new()],
             rights: vec![Acquire, Release, Read, ForceRelease, Members],
             quota: None,
+            hold_seconds_max: None,
         }
+    }
+
+    /// Returns the name under which its keys and waiters are counted, if they are.
+    pub(crate) fn charged_name(&self) -> Option<&str> {
+        self.quota.map(|_| &*self.name)
     }
 
     /// Checks a request that needs `right` and names no key.
@@ -80,6 +92,15 @@ impl Identity {
         let is_covered = self.prefixes.iter().any(|prefix| key.starts_with(prefix));
         is_covered.then_some(()).ok_or(Denial::Prefix)
     }
+
+    /// Checks an acquire. A lease above the maximum hold is refused, not shortened, because the
+    /// client counts on the lease that it asked for.
+    pub fn check_acquire(&self, key: &str, lease: Lease) -> Result<(), Denial> {
+        self.check(Right::Acquire, key)?;
+        let is_within = |max| u32::from(lease.seconds()) <= max;
+        let is_allowed = self.hold_seconds_max.is_none_or(is_within);
+        is_allowed.then_some(()).ok_or(Denial::Hold)
+    }
 }
 
 /// The reason why an identity may not do what it asked for.
@@ -93,11 +114,19 @@ pub enum Denial {
     Keys,
     /// It has all the waiters, or all the acquires without a wait, that its quota allows.
     Waiters,
+    /// The lease is longer than its maximum hold.
+    Hold,
 }
 
 impl Denial {
     /// All reasons, in the order of their declaration.
-    pub const ALL: [Self; 4] = [Self::Right, Self::Prefix, Self::Keys, Self::Waiters];
+    pub const ALL: [Self; 5] = [
+        Self::Right,
+        Self::Prefix,
+        Self::Keys,
+        Self::Waiters,
+        Self::Hold,
+    ];
 
     /// Returns the field of the identities file that forbids the request.
     pub fn as_str(self) -> &'static str {
@@ -106,6 +135,7 @@ impl Denial {
             Self::Prefix => "prefixes",
             Self::Keys => "max_keys",
             Self::Waiters => "max_waiters",
+            Self::Hold => "max_hold_seconds",
         }
     }
 }

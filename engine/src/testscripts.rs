@@ -2,8 +2,13 @@
 
 use std::error::Error;
 use std::path::Path;
+use std::sync::Arc;
 
 use goldenscript::Runner;
+use wire::level2::{Acquire, CLAIM_BYTES, Claim, Limit};
+use wire::{Lease, Owner, Wait};
+
+use crate::lock_table::Applicant;
 
 const SECOND: u64 = 1_000_000_000;
 
@@ -21,6 +26,33 @@ pub(crate) fn play<R: Runner>(folder: &str, runner: impl Fn() -> R) {
         println!("{}", path.display());
         goldenscript::run(&mut runner(), &path).expect("the script can be run");
     }
+}
+
+/// Returns the claim with this number, which must not be 0.
+pub(crate) fn claim(number: u64) -> Claim {
+    let mut bytes = [0; CLAIM_BYTES];
+    bytes[..8].copy_from_slice(&number.to_le_bytes());
+    Claim::new(bytes).expect("claims count from 1")
+}
+
+/// Returns the number of a [`claim`].
+pub(crate) fn claim_number(claim: Claim) -> u64 {
+    u64::from_le_bytes(*claim.to_bytes().first_chunk().expect("it is longer"))
+}
+
+/// Returns an applicant of the identity `all`.
+pub(crate) fn applicant(number: u64, attempt: u32, limit: u16, label: &str) -> Arc<Applicant> {
+    let acquire = Acquire {
+        wait: Wait(0),
+        lease: Lease::from_seconds(1).expect("a lease"),
+        owner: Owner(0),
+        limit: Limit::new(limit).expect("a limit"),
+        claim: claim(number),
+        attempt,
+        key: "unused".parse().expect("a key"),
+        label: label.parse().expect("a label"),
+    };
+    Arc::new(Applicant::claiming("all", &acquire))
 }
 
 /// Writes nanoseconds as seconds.

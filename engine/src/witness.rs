@@ -1,19 +1,24 @@
-//! The promises of the lock table, checked from nothing but its answers: one holder at a time,
-//! tokens without a gap, no lease that ends early, a release that counts once.
+//! The promises of the lock table, checked from nothing but its answers: no more holders than each
+//! accepts, tokens without a gap, no lease that ends early, a release that counts once, a renewal
+//! that revives nothing, a replacement only by a higher attempt.
 //!
 //! It takes the batches of the log in order, each with the moment at which its stamp was read. A
 //! lease counts from that moment in *real* time, so it also sees a stamp that runs ahead.
 
 use std::collections::BTreeMap;
 
+use wire::level2::Claim;
 use wire::{Key, Lease, Token};
 
-use crate::lock_table::{Applied, Attempt, Batch, Command, Outcome};
+use crate::lock_table::{Applicant, Applied, Attempt, Batch, Command, Outcome, STAMP_MAX};
 
 /// A key that a client believes to hold.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct HeldKey {
     token: Token,
+    limit: usize,
+    /// With its attempt.
+    claim: Option<(Claim, u32)>,
     /// The earliest moment at which the lease may end. Wider than a moment, as leases may be added
     /// to the last one.
     end_min: u128,
@@ -24,7 +29,7 @@ struct HeldKey {
 pub(crate) struct Witness {
     active_keys_max: usize,
     newest: Token,
-    held: BTreeMap<Key, HeldKey>,
+    held: BTreeMap<Key, Vec<HeldKey>>,
     /// The number of batches so far, which names a place in the log.
     batches: u64,
     /// The batch that freed a key last.
@@ -57,8 +62,8 @@ impl Witness {
     pub(crate) fn observe(&mut self, taken_at: u64, batch: &Batch, applied: &Applied) {
         self.batches += 1;
         for lock in &applied.ended {
-            let held = self.free(&lock.key).expect("only held locks end");
-            assert_eq!(held.token, lock.grant.token);
+            let held = self.free(&lock.key, |held| held.token == lock.grant.token);
+            let held = held.expect("only held locks end");
             let is_over = u128::from(taken_at) >= held.end_min;
             assert!(is_over, "{lock:?} ended early, at {taken_at}: {held:?}");
         }
@@ -66,7 +71,18 @@ impl Witness {
         for (command, outcome) in batch.commands.iter().zip(&applied.outcomes) {
             match (command, outcome) {
                 (Command::Acquire { key, lease }, Outcome::Acquired(attempt)) => {
-                    self.attempted(taken_at, key, *lease, attempt);
+                    self.attempted(taken_at, key, *lease, None, attempt);
+                }
+                (
+                    Command::AcquireAs {
+                        key,
+                        lease,
+                        applicant,
+                        ..
+                    },
+                    Outcome::AcquiredAs(attempt, _),
+                ) => {
+                    self.attempted(taken_at, key, *lease, Some(applicant), attempt);
                 }
                 (
                     Command::Release {
@@ -76,32 +92,77 @@ impl Witness {
                     },
                     Outcome::Released { next } | Outcome::NotCurrent { next },
                 ) => {
-                    let believed = self.held.get(key).map(|held| held.token);
-                    assert_eq!(
-                        outcome.is_released(),
-                        believed == Some(*token),
-                        "{command:?}"
-                    );
-                    if outcome.is_released() {
-                        self.free(key);
-                    }
+                    let believed = self.free(key, |held| held.token == *token);
+                    assert_eq!(outcome.is_released(), believed.is_some(), "{command:?}");
                     assert_eq!(next.is_some(), lease.is_some());
                     if let (Some(attempt), Some(lease)) = (next, lease) {
-                        self.attempted(taken_at, key, *lease, attempt);
+                        self.attempted(taken_at, key, *lease, None, attempt);
                     }
+                }
+                (
+                    Command::Renew {
+                        key, token, claim, ..
+                    },
+                    Outcome::Renewed(deadline),
+                ) => {
+                    let mut grants = self.held.get_mut(key).into_iter().flatten();
+                    let held = grants.find(|held| held.token == *token && held.is_of(*claim));
+                    let Some(deadline) = deadline else {
+                        let is_right = held.is_none() || batch.stamp > STAMP_MAX;
+                        assert!(is_right, "{command:?} is refused");
+                        continue;
+                    };
+                    let held = held.unwrap_or_else(|| panic!("{command:?} revives a grant"));
+                    let promised = u128::from(taken_at) + u128::from(deadline.0 - applied.now.0);
+                    held.end_min = held.end_min.max(promised);
+                }
+                (Command::Withdraw { key, token, claim }, Outcome::Withdrawn(ended)) => {
+                    let is_named = |held: &HeldKey| {
+                        held.is_of(*claim) && token.is_none_or(|token| token == held.token)
+                    };
+                    let believed = self.free(key, is_named).map(|held| held.token);
+                    assert_eq!(*ended, believed, "{command:?}");
                 }
                 (command, outcome) => panic!("{outcome:?} is no answer to {command:?}"),
             }
         }
     }
 
-    fn free(&mut self, key: &Key) -> Option<HeldKey> {
-        self.freed.insert(key.clone(), self.batches);
-        self.held.remove(key)
+    /// Returns the earliest moment at which the grant `token` may end, if it is held.
+    pub(crate) fn end_min(&self, key: &Key, token: Token) -> Option<u128> {
+        let held = self.held.get(key)?.iter().find(|held| held.token == token);
+        held.map(|held| held.end_min)
     }
 
-    fn attempted(&mut self, taken_at: u64, key: &Key, lease: Lease, attempt: &Attempt) {
-        let held = self.held.get(key).map(|held| held.token);
+    fn free(&mut self, key: &Key, is_named: impl Fn(&HeldKey) -> bool) -> Option<HeldKey> {
+        let grants = self.held.get_mut(key)?;
+        let held = grants.remove(grants.iter().position(is_named)?);
+        if grants.is_empty() {
+            self.held.remove(key);
+        }
+        self.freed.insert(key.clone(), self.batches);
+        Some(held)
+    }
+
+    fn attempted(
+        &mut self,
+        taken_at: u64,
+        key: &Key,
+        lease: Lease,
+        applicant: Option<&Applicant>,
+        attempt: &Attempt,
+    ) {
+        let limit = applicant.map_or(1, |applicant| applicant.limit.get().into());
+        let claim = applicant.and_then(|applicant| Some((applicant.claim?, applicant.attempt)));
+        let is_own = |held: &HeldKey| claim.is_some_and(|(claim, _)| held.is_of(claim));
+        let grants = self.held.get(key).cloned().unwrap_or_default();
+        let (own, others): (Vec<HeldKey>, Vec<HeldKey>) = grants.into_iter().partition(is_own);
+        let is_stale = own.iter().any(|held| held.claim >= claim);
+        let has_room = others
+            .iter()
+            .map(|held| held.limit)
+            .chain([limit])
+            .all(|limit| others.len() < limit);
         match attempt {
             Attempt::Granted(grant) => {
                 assert_eq!(
@@ -110,19 +171,31 @@ impl Witness {
                     "tokens have no gaps"
                 );
                 self.newest = grant.token;
-                assert_eq!(held, None, "{key} is held twice");
+                assert!(has_room, "{key} is held twice: {others:?}");
+                assert!(!is_stale, "a stale attempt replaced {own:?}");
+                self.free(key, is_own);
                 let held = HeldKey {
                     token: grant.token,
+                    limit,
+                    claim,
                     end_min: u128::from(taken_at) + u128::from(lease.nanos()),
                 };
-                self.held.insert(key.clone(), held);
+                self.held.entry(key.clone()).or_default().push(held);
             }
-            Attempt::Held(grant) => assert_eq!(held, Some(grant.token)),
+            Attempt::Repeated => assert!(is_stale),
+            Attempt::HeldTooLong => assert!(!own.is_empty()),
+            Attempt::Held(_) => assert!(!has_room),
             Attempt::KeysFull | Attempt::Quarantined | Attempt::TokensExhausted => {
-                assert_eq!(held, None)
+                assert!(has_room)
             }
         }
-        assert!(self.held.len() <= self.active_keys_max);
+        assert!(self.held.values().map(Vec::len).sum::<usize>() <= self.active_keys_max);
+    }
+}
+
+impl HeldKey {
+    fn is_of(&self, claim: Claim) -> bool {
+        self.claim.is_some_and(|(own, _)| own == claim)
     }
 }
 
@@ -150,6 +223,7 @@ mod tests {
             let lock = |token: u64| Lock {
                 key: key(),
                 grant: grant(token),
+                applicant: None,
             };
             let batch = Batch {
                 origin: 1,
@@ -162,7 +236,7 @@ mod tests {
                 sequence: 1,
                 now: batch.stamp,
                 ended: ended.map(lock).into_iter().collect(),
-                outcomes: vec![*outcome],
+                outcomes: vec![outcome.clone()],
             };
             witness.observe(*taken_at, &batch, &applied);
         }

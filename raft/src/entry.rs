@@ -41,16 +41,32 @@ pub enum EntryContent {
 
 impl EntryContent {
     /// Returns the bytes for the log, in this format version.
+    ///
+    /// # Panics
+    ///
+    /// If that version does not have all its commands. Older builds would stop at such an entry.
     pub fn encode(&self, version: u8) -> Payload {
+        assert!(self.is_in(version), "a command before its format switch");
         Payload(Bytes::from(FORMAT.encode(version, self)))
     }
 
     /// Reads what [`encode`](Self::encode) wrote. Any other bytes are an error, never a panic.
     pub fn decode(payload: &Payload) -> Result<Self, codec::Error> {
         let (version, body) = FORMAT.split(&payload.0)?;
-        match version {
-            1 => FORMAT.decode_body(body),
-            _ => Err(FORMAT.unknown(version)),
+        let entry: Self = match version {
+            1 | 2 => FORMAT.decode_body(body)?,
+            _ => return Err(FORMAT.unknown(version)),
+        };
+        let is_valid = entry.is_in(version);
+        let newer = || FORMAT.damaged("it has a command of a newer version");
+        is_valid.then_some(entry).ok_or_else(newer)
+    }
+
+    /// Returns true if format version `version` can express it.
+    fn is_in(&self, version: u8) -> bool {
+        match self {
+            Self::Batch(batch) => batch.version_needed() <= version,
+            Self::Activate { .. } | Self::FormatVersion(_) => true,
         }
     }
 }
@@ -59,10 +75,11 @@ impl EntryContent {
 mod tests {
     use proptest::prelude::*;
     use support::format_version::VERSION_MAX;
+    use wire::level2::Claim;
     use wire::{Key, Lease, Token};
 
     use super::*;
-    use engine::lock_table::{Command, Stamp};
+    use engine::lock_table::{Applicant, Command, Stamp};
 
     fn activate() -> EntryContent {
         EntryContent::Activate {
@@ -107,6 +124,67 @@ mod tests {
         }
     }
 
+    fn batch_of_version_2() -> EntryContent {
+        let (key, token): (Key, _) = ("job".parse().unwrap(), Token::new(9));
+        let (lease, claim) = (
+            Lease::from_seconds(30).unwrap(),
+            Claim::new([7; 16]).unwrap(),
+        );
+        let commands = vec![
+            Command::AcquireAs {
+                key: key.clone(),
+                lease,
+                applicant: Applicant::exclusive("web").into(),
+                hold_seconds_max: None,
+            },
+            Command::Renew {
+                key: key.clone(),
+                token,
+                claim,
+                lease,
+                hold_seconds_max: Some(60),
+            },
+            Command::Withdraw {
+                key,
+                token: Some(token),
+                claim,
+            },
+        ];
+        EntryContent::Batch(Batch {
+            origin: 1,
+            sequence: 2,
+            stamp: Stamp(3),
+            commands,
+        })
+    }
+
+    #[test]
+    fn the_commands_of_version_2_keep_their_bytes() {
+        let payload = batch_of_version_2().encode(2);
+        let hex: String = payload.0.iter().map(|byte| format!("{byte:02x}")).collect();
+        let expected = "02 00000000 0100000000000000 0200000000000000 0300000000000000 \
+            0300000000000000 \
+            02000000 0300000000000000 6a6f62 1e 0100 00 00000000 00 0300000000000000 776562 00 \
+            03000000 0300000000000000 6a6f62 0900000000000000 07070707070707070707070707070707 \
+            1e 01 3c000000 \
+            04000000 0300000000000000 6a6f62 01 0900000000000000 07070707070707070707070707070707";
+        assert_eq!(hex, expected.replace(' ', ""));
+        assert_eq!(EntryContent::decode(&payload), Ok(batch_of_version_2()));
+    }
+
+    #[test]
+    fn a_command_of_version_2_does_not_come_out_of_an_older_entry() {
+        let mut bytes = batch_of_version_2().encode(2).0.to_vec();
+        bytes[0] = 1;
+        assert!(EntryContent::decode(&Payload(bytes.into())).is_err());
+    }
+
+    #[test]
+    #[should_panic(expected = "before its format switch")]
+    fn a_command_of_version_2_does_not_get_into_an_older_entry() {
+        batch_of_version_2().encode(1);
+    }
+
     #[test]
     fn an_unknown_version_is_named() {
         let mut bytes = activate().encode(VERSION_MAX).0.to_vec();
@@ -114,7 +192,7 @@ mod tests {
         let error = EntryContent::decode(&Payload(bytes.into())).unwrap_err();
         assert_eq!(
             error.to_string(),
-            "a log entry has format version 9, and this build reads up to 1: \
+            "a log entry has format version 9, and this build reads up to 2: \
              start the newer build again"
         );
     }

@@ -21,6 +21,9 @@
 //!    version. Each node that applies it first notes the new version durably in its data directory.
 //!    From then on it writes everything in that version: entries, snapshots and its own records.
 //!
+//! A new cluster has no earlier build to roll back to. Its first leader proposes the switch before
+//! its activation, so the first client already gets the newest protocol level.
+//!
 //! # Why no build misreads anything
 //!
 //! The switch is an entry that every build can read, and it comes first everywhere. Nothing below

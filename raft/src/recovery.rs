@@ -43,6 +43,8 @@ pub struct StoredState {
     pub voters: Vec<String>,
     /// The lock table after the newest entry.
     pub table: LockTable,
+    /// The format version after the newest entry. It may be newer than the one that the node wrote.
+    pub format_version: u8,
 }
 
 impl StoredState {
@@ -50,6 +52,8 @@ impl StoredState {
     pub async fn read(storage: &Storage) -> io::Result<Self> {
         // Not on the node's own snapshots: an entry that is not committed must change no file.
         let snapshots = storage::memory::snapshots();
+        let version = snapshots.written_version().clone();
+        version.raise(storage.written_version().get());
         let (mut machine, _, progress) = StateMachine::new(0, Arc::new(MonotonicClock), snapshots);
         if let Some(stored) = storage.snapshots().load()? {
             let meta = META_FORMAT.decode(&stored.meta).map_err(io::Error::other)?;
@@ -78,6 +82,7 @@ impl StoredState {
             tokens_committed,
             voters: voters.map(|peer| peer.client.clone()).collect(),
             table: machine.image().1.into(),
+            format_version: version.get(),
         })
     }
 
@@ -97,8 +102,14 @@ impl StoredState {
         let mut random = [0; 16];
         getrandom::fill(&mut random)?;
         let cluster_id = u128::from_le_bytes(random);
+        storage
+            .snapshots()
+            .raise_written_version(self.format_version)?;
         let version = storage.written_version().get();
-        let data = self.table.image().encode(version);
+        let mut image = self.table.image();
+        // The old cluster may have granted these keys again, so their grants must not be renewed.
+        image.forget_claims();
+        let data = image.encode(version);
         let (now, end) = (self.table.summary().now, self.table.quarantine_end());
         let check = PendingCheck::new(Duration::from_nanos(end.0.saturating_sub(now.0)));
         storage.begin_cluster(&ClusterStart {

@@ -15,7 +15,7 @@
 //! # What may take long
 //!
 //! Taking the image of a full table (65,536 keys) happens between two entries and takes about 10 ms
-//! of CPU; encoding (20 to 40 ms, 3 to 10 MB) and writing it do not hold up applying: they run on
+//! of CPU; encoding (20 to 40 ms, 3 to 26 MB) and writing it do not hold up applying: they run on
 //! the blocking pool, and so does decoding a received one. The list of what is held, once for each
 //! activation, takes about 15 ms, and 65,536 leases that end at once take 40 ms: less than a
 //! heartbeat's interval each.
@@ -55,7 +55,7 @@ use engine::feed::Feed;
 use engine::lock_table::{Image, Listing, LockTable, Summary};
 use support::clock::Clock;
 use support::codec::Advice;
-use support::format_version::VERSION_MAX;
+use support::format_version::{VERSION_MAX, VERSION_MIN};
 
 /// Most messages that wait for the coordinator. Batches in flight are few, so only a coordinator
 /// that does not run at all fills this.
@@ -74,6 +74,8 @@ pub struct StateMachine {
     current_snapshot: CurrentSnapshot,
     progress: watch::Sender<Progress>,
     hashes: Arc<StateHashes>,
+    /// The format version that the coordinator was told of.
+    version_fed: u8,
 }
 
 /// How far this node has applied the log, and to what effect.
@@ -84,6 +86,8 @@ pub struct Progress {
     /// The lock table then. Equal on two nodes with the same `last_applied`, or one of them has
     /// diverged.
     pub table: Summary,
+    /// True once an activation was applied: some leader has served this cluster.
+    pub was_activated: bool,
     /// The reason why this replica cannot go on: an entry that it could not apply. The error that
     /// openraft reports may be only a consequence of it.
     pub fault: Option<String>,
@@ -101,7 +105,7 @@ impl StateMachine {
     ) -> (Self, mpsc::Receiver<Feed>, watch::Receiver<Progress>) {
         let (feed, feed_receiver) = mpsc::channel(FEED_MESSAGES_MAX);
         let (progress, progress_receiver) = watch::channel(Progress::default());
-        let machine = Self {
+        let mut machine = Self {
             applier: Applier::new(clock.now(), origin, LockTable::default()),
             last_applied: None,
             membership: StoredMembershipOf::<TypeConfig>::default(),
@@ -110,7 +114,11 @@ impl StateMachine {
             current_snapshot: CurrentSnapshot::new(snapshots),
             progress,
             hashes: Arc::default(),
+            version_fed: VERSION_MIN,
         };
+        if let Some(level) = machine.new_level() {
+            machine.feed.try_send(level).expect("the feed is empty");
+        }
         (machine, feed_receiver, progress_receiver)
     }
 
@@ -187,9 +195,16 @@ impl StateMachine {
             }
             EntryContent::FormatVersion(version) => {
                 self.current_snapshot.raise_version(version).await?;
-                Ok(None)
+                Ok(self.new_level())
             }
         }
+    }
+
+    /// Returns the message that the node writes a newer format version, once for each version.
+    fn new_level(&mut self) -> Option<Feed> {
+        let version = self.current_snapshot.written_version();
+        let is_new = std::mem::replace(&mut self.version_fed, version) < version;
+        is_new.then(|| Feed::of_format_version(version))
     }
 
     fn record_hash(&self) {
@@ -204,6 +219,7 @@ impl StateMachine {
         self.progress.send_replace(Progress {
             last_applied: self.last_applied,
             table: self.applier.table().summary(),
+            was_activated: self.applier.table().active_keys_max().is_some(),
             fault: None,
         });
     }
@@ -217,7 +233,7 @@ impl StateMachine {
 }
 
 impl RaftStateMachine<TypeConfig> for StateMachine {
-    /// All of a snapshot: at most 65,536 keys, so less than 20 MB.
+    /// All of a snapshot: at most 65,536 grants, so less than 26 MB.
     type SnapshotData = Bytes;
     type SnapshotBuilder = SnapshotBuilder;
 
@@ -268,6 +284,9 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         self.applier.install(self.clock.now(), table);
         self.last_applied = meta.last_log_id;
         self.membership = meta.last_membership.clone();
+        if let Some(level) = self.new_level() {
+            let _ = self.feed.send(level).await;
+        }
         self.record_hash();
         self.publish();
         Ok(())

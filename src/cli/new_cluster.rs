@@ -54,8 +54,9 @@ impl NewClusterArgs {
         &self,
         cluster: &Cluster,
         node: Option<StoppedNode>,
-        table: Option<LockTable>,
+        known: Option<(LockTable, u8)>,
     ) -> Result<u8, Failure> {
+        let (table, format_version) = known.unzip();
         let known = table.as_ref().map(LockTable::tokens_granted);
         let ahead = known.map(|known| known.saturating_add(self.tokens_ahead));
         let Some(token) = ahead.max(self.tokens_from) else {
@@ -80,6 +81,7 @@ impl NewClusterArgs {
                 None => StoppedNode::open(&cluster.data_dir).await?,
             };
             state.table = table.unwrap_or_default();
+            state.format_version = state.format_version.max(format_version.unwrap_or_default());
             state.table.raise(floor);
             let id = state.begin_cluster(&storage, peer(&cluster.own)).await;
             let id = id.map_err(|error| Failure::refused(error.to_string()))?;

@@ -28,6 +28,6 @@ async fn recover(new: &NewClusterArgs) -> Result<u8, Failure> {
     let node = StoppedNode::find(&cluster.data_dir).await?;
     // A node that never had an entry knows nothing about the tokens.
     let survivor = node.as_ref().filter(|node| node.state.last.is_some());
-    let table = survivor.map(|node| node.state.table.clone());
+    let table = survivor.map(|node| (node.state.table.clone(), node.state.format_version));
     new.begin(&cluster, node, table).await
 }

@@ -173,7 +173,7 @@ async fn restore(args: &RestoreArgs) -> Result<u8, Failure> {
         return Err(failure(cluster.data_dir.display(), why));
     }
     args.new
-        .begin(&cluster, node, Some(backup.image.into()))
+        .begin(&cluster, node, Some((backup.image.into(), backup.version)))
         .await
 }
 

@@ -10,9 +10,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 
 /// The greatest version that this build reads.
-pub const VERSION_MAX: u8 = 1;
+pub const VERSION_MAX: u8 = 2;
 
-/// The smallest version that this build reads. New data directories and new clusters begin with it.
+/// The smallest version that this build reads. New data directories begin with it, so that an empty
+/// node can join any cluster.
 pub const VERSION_MIN: u8 = 1;
 
 /// The version in which a node writes. It never goes back. Handles share it.

@@ -7,7 +7,7 @@ use engine::coordinator::{Coordinator, Effect, Event, Limits, SessionId};
 use engine::identity::{Identity, Requester};
 use engine::lock_table::{ACTIVE_KEYS_MAX, Batch, Command, LockTable, Stamp};
 use engine::{Consensus, Feed, SingleNode};
-use wire::{Acquire, Decode, Key, Lease, Owner, Release, Reply, Request, Token, Wait};
+use wire::{Acquire, Decode, Key, Lease, Owner, Release, Reply, Request, Token, Wait, level2};
 
 /// The operations of one round.
 pub const OPERATIONS: u64 = 64;
@@ -114,15 +114,15 @@ fn coordinator() -> impl FnMut() {
         identity: Arc::new(Identity::unrestricted("bench")),
         address: ([127, 0, 0, 1], 1).into(),
     };
-    let mut events = Vec::from_iter(node.feed().map(event));
+    let mut events = Vec::from_iter(std::iter::from_fn(|| node.feed()).map(event));
     events.extend(node.status().map(Event::Status));
     events.push(Event::Opened(session, Arc::new(requester)));
     move || {
         now += 1;
-        let arrive = |acquire| Event::Acquire {
+        let arrive = |acquire| Event::Request {
             session,
             arrived: now,
-            acquire,
+            request: level2::Request::Acquire(acquire),
         };
         events.extend(acquires.iter().cloned().map(arrive));
         while !events.is_empty() {
@@ -130,10 +130,11 @@ fn coordinator() -> impl FnMut() {
                 coordinator.handle(now, event, &mut effects);
             }
             for effect in effects.drain(..) {
-                if let Effect::Reply(_, Reply::Granted { key, token, .. }) = effect {
-                    events.push(Event::Release {
+                if let Effect::Reply(_, level2::Reply::Granted { key, token, .. }) = effect {
+                    events.push(Event::Request {
                         session,
-                        release: Release { key, token },
+                        arrived: now,
+                        request: level2::Request::Release(Release { key, token }),
                     });
                 }
             }
@@ -150,5 +151,6 @@ fn event(feed: Feed) -> Event {
     match feed {
         Feed::Activated(activation) => Event::Activated(activation),
         Feed::Applied { epoch, applied } => Event::Applied { epoch, applied },
+        Feed::Level(level) => Event::Level(level),
     }
 }

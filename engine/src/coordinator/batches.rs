@@ -2,14 +2,15 @@
 //!
 //! Who is asked for is chosen here, at the last moment: the first in the queue now, not the first
 //! when the reason to ask came up. From here on that waiter is proposed, and only the outcome
-//! answers it.
+//! answers it. The waiters that a release makes room for follow it directly, so a hand-over takes
+//! one commit, and so does a run of readers.
 
-use wire::{Key, Lease};
+use wire::Key;
 
-use super::keys::{KeyState, ReleaseProgress};
-use super::serving::{BatchInFlight, Serving, TableRequest};
+use super::keys::ReleaseProgress;
+use super::serving::{BatchInFlight, RequestKind, Serving, TableRequest};
 use super::sessions::Sessions;
-use super::waiters::WaiterId;
+use super::waiters::{Place, WaiterId};
 use crate::feed::LeaderEpoch;
 use crate::lock_table::{Batch, Command};
 
@@ -27,7 +28,11 @@ impl Serving {
         while commands.len() < commands_max
             && let Some(mut request) = self.pop_pending()
         {
-            if let Some(command) = self.command(&mut request, sessions) {
+            let command = self.command(&mut request, sessions);
+            if self.mark_due(&request.key) {
+                self.pending.push_front(TableRequest::turn(&request.key));
+            }
+            if let Some(command) = command {
                 commands.push(command);
                 requests.push(request);
             }
@@ -38,6 +43,7 @@ impl Serving {
         self.stamp_due = false;
         self.in_flight.push_back(BatchInFlight {
             sequence,
+            taken_at: now,
             requests,
             next_waiter: self.waiters.batch_taken(),
         });
@@ -50,43 +56,60 @@ impl Serving {
         Some((self.epoch, batch))
     }
 
-    /// Chooses the waiter of `request` and makes its command; `None` if the reason for it is gone.
+    /// Makes the command of `request`; `None` if the reason for it is gone.
     fn command(&mut self, request: &mut TableRequest, sessions: &mut Sessions) -> Option<Command> {
         let key = request.key.clone();
-        let Some(release) = &request.release else {
-            let state = self.keys.get_mut(&key)?;
-            state.acquire_pending = false;
-            request.waiter = state.next();
-            let Some(waiter) = request.waiter else {
-                // All have gone, or the first goes with a release.
-                self.keys.tidy(&key);
-                return None;
-            };
-            let lease = self.propose(&key, waiter, sessions);
-            return Some(Command::Acquire { key, lease });
-        };
-        let token = release.token;
-        self.mark_release(&key, token, ReleaseProgress::Proposed);
-        let state = self.keys.get(&key);
-        let state = state.filter(|state| state.is_current(token));
-        if release.session.is_none() && state.is_none() {
+        let is_marked = self.mark_release(request, ReleaseProgress::Proposed);
+        match &mut request.kind {
+            RequestKind::Acquire(chosen) => {
+                self.keys.get_mut(&key)?.acquire_pending = false;
+                *chosen = self.next_waiter(&key);
+                Some(self.propose(key, (*chosen)?, sessions))
+            }
             // The grant that was to be given back has ended by itself.
-            return None;
+            RequestKind::Release { session: None, .. } if !is_marked => None,
+            RequestKind::Release { token, .. } => Some(Command::Release {
+                key,
+                token: *token,
+                next: None,
+            }),
+            RequestKind::Renew {
+                renew,
+                hold_seconds_max,
+                ..
+            } => Some(Command::Renew {
+                key,
+                token: renew.token,
+                claim: renew.claim,
+                lease: renew.lease,
+                hold_seconds_max: *hold_seconds_max,
+            }),
+            RequestKind::Withdraw { withdraw, .. } => Some(Command::Withdraw {
+                key,
+                token: withdraw.token,
+                claim: withdraw.claim,
+            }),
         }
-        request.waiter = state.and_then(KeyState::next);
-        let next = request
-            .waiter
-            .map(|waiter| self.propose(&key, waiter, sessions));
-        Some(Command::Release { key, token, next })
     }
 
-    /// Marks a waiter as proposed; its lease.
-    fn propose(&mut self, key: &Key, id: WaiterId, sessions: &mut Sessions) -> Lease {
-        self.keys.entry(key).proposed = Some(id);
+    /// Marks a waiter as proposed, and returns its command.
+    fn propose(&mut self, key: Key, id: WaiterId, sessions: &mut Sessions) -> Command {
         let waiter = self.waiters.propose(id);
+        let queue = &mut self.keys.get_mut(&key).expect("it is queued").queue;
+        queue.insert((Place::Proposed, id), waiter.limit());
+        queue.remove(&(waiter.place, id));
         if let Some(session) = sessions.get_mut(waiter.session) {
             session.waiters_proposed += 1;
         }
-        waiter.lease
+        let lease = waiter.lease;
+        match waiter.applicant.clone() {
+            None => Command::Acquire { key, lease },
+            Some(applicant) => Command::AcquireAs {
+                key,
+                lease,
+                applicant,
+                hold_seconds_max: waiter.requester.identity.hold_seconds_max,
+            },
+        }
     }
 }

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use crate::feed::{Activation, LeaderEpoch, Status};
 use crate::identity::{Denial, Requester, Right};
 use crate::lock_table::Applied;
-use wire::{Acquire, Key, Reason, Release, Reply, Token};
+use wire::level2::{Level, Reason, Reply, Request};
+use wire::{Key, Token};
 
 /// One authenticated client connection of this process; never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -18,22 +19,14 @@ pub enum Event {
     Opened(SessionId, Arc<Requester>),
     /// The identity of a session was changed: its later requests are judged by the new one.
     IdentityChanged(SessionId, Arc<Requester>),
-    /// A session asks for a lock.
-    Acquire {
+    /// A session has sent a request.
+    Request {
         /// The requester.
         session: SessionId,
-        /// Monotonic time, in nanoseconds, at which the frame was complete: the wait counts from
-        /// it.
+        /// Monotonic time, in nanoseconds, at which the frame was complete: a wait counts from it.
         arrived: u64,
         /// The request.
-        acquire: Acquire,
-    },
-    /// A session ends a grant.
-    Release {
-        /// The requester.
-        session: SessionId,
-        /// The request.
-        release: Release,
+        request: Request,
     },
     /// The session's input is over: no more requests will come. With `last` the input was
     /// malformed, or its auth token was withdrawn: what was asked before and needs no waiting is
@@ -63,6 +56,8 @@ pub enum Event {
     },
     /// The apply stream: this process may serve.
     Activated(Activation),
+    /// The apply stream: the log takes the commands of this level.
+    Level(Level),
     /// The apply stream: a batch was applied.
     Applied {
         /// The epoch it belongs to; one that is not the coordinator's current one is ignored.
@@ -79,6 +74,15 @@ pub enum Event {
     Tick,
 }
 
+/// Returns true if `request` needs a place in the release lane. A new kind of request must be
+/// named here, so this has no catch-all arm.
+pub fn uses_release_lane(request: &Request) -> bool {
+    match request {
+        Request::Release(_) | Request::Renew(_) | Request::Withdraw(_) => true,
+        Request::Acquire(_) | Request::Claim(_) | Request::Watch(_) | Request::Hello => false,
+    }
+}
+
 /// Something to do, in this order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
@@ -91,8 +95,8 @@ pub enum Effect {
     /// answer may say so. What is in its outbox already was decided, so it still goes out as far as
     /// the socket takes it; nothing is put behind it. The coordinator has forgotten the session.
     Close(SessionId),
-    /// A release is settled: its place in the release lane is free again. Exactly one for each
-    /// [`Event::Release`].
+    /// A place in the release lane is free again. Exactly one for each request that
+    /// [`uses_release_lane`].
     ReleaseSettled,
     /// Count and log a request that its identity may not make. Its reply is an effect of its own.
     Denied {

@@ -5,8 +5,10 @@ use std::sync::Arc;
 use wire::{Key, Token};
 
 use super::admission::CountedAs;
+use super::keys::MirroredGrant;
 use super::serving::Serving;
 use crate::identity::Requester;
+use crate::lock_table::Applicant;
 
 /// The facts about a held lock that only the leader has.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -24,6 +26,8 @@ pub struct Inspection {
 pub struct InspectedWaiter {
     /// The client that waits.
     pub requester: Arc<Requester>,
+    /// Its label and limit; `None` before the switch to format version 2.
+    pub applicant: Option<Arc<Applicant>>,
     /// Time since the acquire arrived, in nanoseconds.
     pub waited: u64,
     /// Time until its wait is over, in nanoseconds.
@@ -42,15 +46,16 @@ impl Serving {
         let Some(state) = self.keys.get(key) else {
             return Inspection::default();
         };
-        let queue = state.queue.iter().map(|id| self.waiters.get(*id));
+        let queue = state.queue.keys().map(|(_, id)| self.waiters.get(*id));
         let queue = queue.filter(|waiter| waiter.counted_as == CountedAs::Waiter);
         let queue = queue.take(queue_max).map(|waiter| InspectedWaiter {
             requester: Arc::clone(&waiter.requester),
+            applicant: waiter.applicant.clone(),
             waited: now.saturating_sub(waiter.arrived),
             remaining: waiter.deadline.saturating_sub(now),
         });
         Inspection {
-            holder: state.holder.clone().filter(|_| state.is_current(token)),
+            holder: state.grant(token).and_then(MirroredGrant::requester),
             waiters: state.queued,
             queue: queue.collect(),
         }

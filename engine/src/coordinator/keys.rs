@@ -1,4 +1,4 @@
-//! One record per key: the grant that the lock table is known to have, and the queue.
+//! One record per key: the grants that the lock table is known to have, and the queue.
 //!
 //! The mirror of the table is exact as of the newest applied batch: it starts from the activation
 //! and follows every outcome in log order. That a lock ended by its lease is read off cluster time
@@ -6,31 +6,59 @@
 //! a lock in the mirror no longer than its lease.
 //!
 //! A key has a record while it is held or asked for, and a record is what takes a place among the
-//! active keys: so a key that may come to be held is counted before it is.
+//! active keys: so a key that may come to be held is counted before it is. Shared grants and the
+//! acquires for them take one place each, the first of which is the record's.
 
 use std::collections::hash_map::Entry;
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-use crate::identity::Requester;
-use crate::lock_table::{Grant, Stamp};
+use smallvec::SmallVec;
+use wire::level2::{Claim, Limit};
 use wire::{Key, Token};
 
 use super::admission::Gate;
-use super::waiters::WaiterId;
+use super::waiters::{Place, Waiter, WaiterId, Waiters};
+use crate::identity::{DEFAULT_NAME, Requester};
+use crate::lock_table::{Applicant, Grant, Stamp, claim_of, fits, limit_of};
 
 /// A map with fewer places than this is never shrunk, in keys.
 const KEYS_KEPT: usize = 1024;
 
-/// A key's grant, as of the newest applied batch.
-#[derive(Clone, Copy, Debug)]
+/// A grant, as of the newest applied batch.
+#[derive(Clone, Debug)]
 pub(super) struct MirroredGrant {
     pub(super) grant: Grant,
-    /// Monotonic time, in nanoseconds, when this coordinator learned of it; `None` if it was there
-    /// before.
-    pub(super) since: Option<u64>,
-    /// How far a release with this very token has come.
+    pub(super) applicant: Option<Arc<Applicant>>,
+    /// The client that got it, and the monotonic time of that in nanoseconds, if it was granted in
+    /// this epoch.
+    pub(super) granted: Option<(Arc<Requester>, u64)>,
+    /// How far a release or withdrawal of this very grant has come.
     pub(super) release: ReleaseProgress,
+}
+
+impl MirroredGrant {
+    pub(super) fn limit(&self) -> Limit {
+        limit_of(self.applicant.as_deref())
+    }
+
+    /// Returns true if it was made under `claim`. A grant without a claim matches nothing.
+    pub(super) fn has_claim(&self, claim: Option<Claim>) -> bool {
+        claim.is_some() && claim_of(self.applicant.as_deref()) == claim
+    }
+
+    pub(super) fn requester(&self) -> Option<Arc<Requester>> {
+        let granted = self.granted.as_ref();
+        granted.map(|(requester, _)| Arc::clone(requester))
+    }
+
+    /// Returns the name of the identity whose quota it counts against, if there is one.
+    pub(super) fn charged_to(&self) -> Option<&str> {
+        match &self.granted {
+            Some((requester, _)) => requester.identity.charged_name(),
+            None => Some(self.applicant.as_ref()?.identity()).filter(|name| *name != DEFAULT_NAME),
+        }
+    }
 }
 
 /// How far the release of a grant has come.
@@ -38,62 +66,96 @@ pub(super) struct MirroredGrant {
 pub(super) enum ReleaseProgress {
     /// No session has asked for it, nor has the coordinator.
     NotAsked,
-    /// It goes into one of the next batches, and takes the first waiter along.
+    /// It goes into one of the next batches, and takes the first waiters along.
     Pending,
-    /// It is in a batch that was taken: whatever is asked from now on finds the key free.
+    /// It is in a batch that was taken: whatever is asked from now on finds the grant gone.
     Proposed,
-}
-
-/// A grant that has ended.
-#[derive(Debug)]
-pub(super) struct EndedGrant {
-    pub(super) held: MirroredGrant,
-    /// See [`KeyState::holder`].
-    pub(super) holder: Option<Arc<Requester>>,
 }
 
 /// Everything about one key.
 #[derive(Clone, Debug, Default)]
 pub(super) struct KeyState {
-    pub(super) held: Option<MirroredGrant>,
-    /// The client that got `held`, if that was granted in this epoch.
-    pub(super) holder: Option<Arc<Requester>>,
-    /// Unanswered acquires, in order of arrival; the first may be under way.
-    pub(super) queue: BTreeSet<WaiterId>,
+    /// In order of token.
+    pub(super) grants: SmallVec<[MirroredGrant; 1]>,
+    /// Unanswered acquires with their limits: first the proposed ones, then the others in the order
+    /// in which they are served.
+    pub(super) queue: BTreeMap<(Place, WaiterId), Limit>,
     /// The number of those in `queue` that are counted as waiters.
     pub(super) queued: usize,
-    /// The one of `queue` that a taken batch asks for, alone or as the next of a release.
-    pub(super) proposed: Option<WaiterId>,
-    /// One of the next batches will ask for whichever waiter is first then.
+    /// The number of grants and unanswered acquires with a limit above 1.
+    shared: u32,
+    /// One of the next batches will ask for whichever waiters are first then.
     pub(super) acquire_pending: bool,
 }
 
 impl KeyState {
-    /// True if an acquire that comes now is the first in line, and its turn is due.
-    pub(super) fn is_open(&self) -> bool {
-        let is_ending = self
-            .held
-            .is_none_or(|held| held.release > ReleaseProgress::NotAsked);
-        self.queue.is_empty() && is_ending
+    pub(super) fn grant(&self, token: Token) -> Option<&MirroredGrant> {
+        self.grants.iter().find(|held| held.grant.token == token)
     }
 
-    /// Returns true if the key is held under `token`.
-    pub(super) fn is_current(&self, token: Token) -> bool {
-        self.held.is_some_and(|held| held.grant.token == token)
+    /// Returns the acquires that are in no batch, in the order in which they are served.
+    pub(super) fn unproposed(&self) -> impl Iterator<Item = WaiterId> {
+        let first = (Place::Holder, WaiterId::default());
+        self.queue.range(first..).map(|((_, id), _)| *id)
     }
 
-    /// The waiter to ask for in a batch that is taken now. None is asked for in vain, so each is
-    /// asked for once.
-    pub(super) fn next(&self) -> Option<WaiterId> {
-        let is_free = self
-            .held
-            .is_none_or(|held| held.release == ReleaseProgress::Proposed);
-        let first = self.queue.first().copied();
-        first.filter(|_| is_free && self.proposed.is_none())
+    /// Returns the first acquire in line if it fits in a batch that is taken now.
+    pub(super) fn next(&self, waiters: &Waiters) -> Option<WaiterId> {
+        let first = self.unproposed().next();
+        first.filter(|id| self.has_room(waiters.get(*id), ReleaseProgress::Proposed))
+    }
+
+    /// Returns true if `waiter` fits once the proposed acquires are granted and the grants are gone
+    /// whose release has come as far as `gone`.
+    pub(super) fn has_room(&self, waiter: &Waiter, gone: ReleaseProgress) -> bool {
+        let staying = self.others(waiter).filter(|held| held.release < gone);
+        let proposed = self.queue.range(..(Place::Holder, WaiterId::default()));
+        let limits = staying.map(MirroredGrant::limit);
+        fits(
+            waiter.limit(),
+            limits.chain(proposed.map(|(_, limit)| *limit)),
+        )
+    }
+
+    /// Returns true if the grants that are current leave no room for `waiter`.
+    pub(super) fn blocks(&self, waiter: &Waiter) -> bool {
+        !fits(
+            waiter.limit(),
+            self.others(waiter).map(MirroredGrant::limit),
+        )
+    }
+
+    /// Returns true if one more acquire with this limit needs a place among the active keys.
+    pub(super) fn needs_place(&self, limit: Limit) -> bool {
+        limit != Limit::EXCLUSIVE && self.shared > 0
+    }
+
+    /// Returns the grants without the one that `waiter` would replace.
+    fn others(&self, waiter: &Waiter) -> impl Iterator<Item = &MirroredGrant> {
+        let claim = waiter.claim();
+        self.grants
+            .iter()
+            .filter(move |held| !held.has_claim(claim))
     }
 
     fn is_idle(&self) -> bool {
-        self.held.is_none() && self.queue.is_empty() && !self.acquire_pending
+        self.grants.is_empty() && self.queue.is_empty() && !self.acquire_pending
+    }
+
+    /// Counts a grant or an acquire that has come.
+    fn enter(&mut self, limit: Limit, gate: &mut Gate) {
+        if self.needs_place(limit) {
+            gate.enter();
+        }
+        self.shared += u32::from(limit != Limit::EXCLUSIVE);
+    }
+
+    /// Counts a grant or an acquire that has gone.
+    fn leave(&mut self, limit: Limit, gate: &mut Gate) {
+        self.shared -= u32::from(limit != Limit::EXCLUSIVE);
+        if self.needs_place(limit) {
+            gate.leave();
+        }
     }
 }
 
@@ -102,9 +164,9 @@ impl KeyState {
 pub(super) struct Keys {
     /// Looked up, never walked.
     states: HashMap<Key, KeyState>,
-    /// Every held key by the end of its lease.
+    /// Every grant by the end of its lease.
     ends: BTreeMap<(Stamp, Token), Key>,
-    /// The gate for new keys: every record holds a place.
+    /// The gate for new keys and shared grants.
     gate: Gate,
 }
 
@@ -118,7 +180,7 @@ impl Keys {
         }
     }
 
-    /// True if a key may be asked for that has no record.
+    /// True if an acquire is admitted that needs a place among the active keys.
     pub(super) fn are_admitted(&self) -> bool {
         self.gate.is_open()
     }
@@ -133,51 +195,80 @@ impl Keys {
         self.states.get_mut(key)
     }
 
-    /// Returns the record of `key`, made if there is none. [`tidy`](Self::tidy) it when something
-    /// was taken out.
-    pub(super) fn entry(&mut self, key: &Key) -> &mut KeyState {
-        match self.states.entry(key.clone()) {
+    /// Returns the record of `key`, made if there is none, and counts a grant or acquire for it.
+    fn enter(&mut self, key: &Key, limit: Limit) -> &mut KeyState {
+        let state = match self.states.entry(key.clone()) {
             Entry::Occupied(entry) => entry.into_mut(),
             Entry::Vacant(entry) => {
                 self.gate.enter();
                 entry.insert(KeyState::default())
             }
+        };
+        state.enter(limit, &mut self.gate);
+        state
+    }
+
+    /// Puts an acquire into the queue of its key, and returns the key's record.
+    pub(super) fn enqueue(&mut self, id: WaiterId, waiter: &Waiter) -> &mut KeyState {
+        let state = self.enter(&waiter.key, waiter.limit());
+        state.queue.insert((waiter.position(), id), waiter.limit());
+        state
+    }
+
+    /// Takes an acquire out of its queue, and returns the key's record. [`tidy`](Self::tidy) it
+    /// afterwards.
+    pub(super) fn dequeue(&mut self, id: WaiterId, waiter: &Waiter) -> &mut KeyState {
+        let state = self.states.get_mut(&waiter.key).expect("it is queued");
+        state.queue.remove(&(waiter.position(), id));
+        if state.queue.is_empty() {
+            // Frees the tree's last node, which a held key would keep.
+            state.queue.clear();
+        }
+        state.leave(waiter.limit(), &mut self.gate);
+        state
+    }
+
+    /// Notes a grant whose token is the newest of `key`.
+    pub(super) fn hold(&mut self, key: &Key, held: MirroredGrant) {
+        let end = (held.grant.deadline, held.grant.token);
+        self.ends.insert(end, key.clone());
+        self.enter(key, held.limit()).grants.push(held);
+    }
+
+    /// Notes the deadline of a grant that was renewed.
+    pub(super) fn renew(&mut self, key: &Key, token: Token, deadline: Stamp) {
+        let mut grants = self
+            .states
+            .get_mut(key)
+            .into_iter()
+            .flat_map(|state| &mut state.grants);
+        if let Some(held) = grants.find(|held| held.grant.token == token) {
+            let before = std::mem::replace(&mut held.grant.deadline, deadline);
+            self.ends.remove(&(before, token));
+            self.ends.insert((deadline, token), key.clone());
         }
     }
 
-    /// Notes that `key` is held under `grant`, and under no other; `since` when that is known.
-    pub(super) fn hold(&mut self, key: &Key, grant: Grant, since: Option<u64>) {
-        let before = self.entry(key).held.replace(MirroredGrant {
-            grant,
-            since,
-            release: ReleaseProgress::NotAsked,
-        });
-        if let Some(old) = before {
-            self.ends.remove(&(old.grant.deadline, old.grant.token));
-        }
-        self.ends.insert((grant.deadline, grant.token), key.clone());
-    }
-
-    /// Notes that `key` is not held under `token` any more; returns the grant, if it was.
-    pub(super) fn free(&mut self, key: &Key, token: Token) -> Option<EndedGrant> {
+    /// Notes that the grant of `key` that `is_named` picks has ended, and returns it.
+    pub(super) fn free(
+        &mut self,
+        key: &Key,
+        is_named: impl Fn(&MirroredGrant) -> bool,
+    ) -> Option<MirroredGrant> {
         let state = self.states.get_mut(key)?;
-        let held = state.held.take_if(|held| held.grant.token == token)?;
-        self.ends.remove(&(held.grant.deadline, token));
-        let holder = state.holder.take();
-        Some(EndedGrant { held, holder })
+        let held = state.grants.remove(state.grants.iter().position(is_named)?);
+        if state.grants.len() < state.grants.capacity() / 4 {
+            state.grants.shrink_to_fit();
+        }
+        state.leave(held.limit(), &mut self.gate);
+        self.ends.remove(&(held.grant.deadline, held.grant.token));
+        Some(held)
     }
 
-    /// Frees one key whose lease is over at cluster time `now`, the earliest first; how it was
-    /// held.
-    pub(super) fn end_one(&mut self, now: Stamp) -> Option<(Key, EndedGrant)> {
-        let first = self.ends.first_entry()?;
-        if first.key().0 > now {
-            return None;
-        }
-        let key = first.remove();
-        let state = self.entry(&key);
-        let (held, holder) = (state.held.take()?, state.holder.take());
-        Some((key, EndedGrant { held, holder }))
+    /// Returns the first grant whose lease has expired at cluster time `now`.
+    pub(super) fn first_expired(&self, now: Stamp) -> Option<(Key, Token)> {
+        let ((end, token), key) = self.ends.first_key_value()?;
+        (*end <= now).then(|| (key.clone(), *token))
     }
 
     /// Forgets `key` if there is nothing to know about it, and gives memory back after a crowd.
@@ -199,15 +290,15 @@ impl Keys {
         later.find(|end| *end > stamp)
     }
 
-    /// The number of keys that are held.
+    /// The number of grants.
     pub(super) fn held_count(&self) -> usize {
         self.ends.len()
     }
 
-    /// The number of keys that have a record.
+    /// The number of keys that have a record, and of the places that they take.
     #[cfg(test)]
-    pub(super) fn len(&self) -> usize {
-        self.states.len()
+    pub(super) fn len(&self) -> (usize, usize) {
+        (self.states.len(), self.gate.used())
     }
 
     /// For how many keys there is room without growing.

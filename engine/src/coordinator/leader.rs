@@ -1,6 +1,6 @@
 //! The leader's address, as sessions are told it: by an `L`, and in the refusal of a request.
 
-use wire::{Reason, Reply};
+use wire::level2::{Reason, Reply};
 
 use super::event::{Effect, SessionId};
 use super::sessions::Sessions;

@@ -32,6 +32,16 @@ pub struct CoordinatorMetrics {
     pub given_back: u64,
     /// Grants that an operator released by force.
     pub forced: u64,
+    /// Renewals of a grant that was current.
+    pub renewed: u64,
+    /// Renewals of a grant that had ended, or that the identity may not make.
+    pub renewals_refused: u64,
+    /// Grants that a withdrawal ended.
+    pub withdrawn: u64,
+    /// Grants that a higher attempt of their claim replaced.
+    pub replaced: u64,
+    /// Acquires of level 2 that were refused for a cause that is a `B` at level 1.
+    pub claims_busy: u64,
     /// Acquires that met a limit while a gate was closed, by gate.
     pub busy: BusyByGate,
     /// From an acquire's arrival to its grant, in nanoseconds; only of those that were granted.
@@ -57,6 +67,11 @@ impl Default for CoordinatorMetrics {
             expired: 0,
             given_back: 0,
             forced: 0,
+            renewed: 0,
+            renewals_refused: 0,
+            withdrawn: 0,
+            replaced: 0,
+            claims_busy: 0,
             busy: BusyByGate::default(),
             waits: Histogram::new(SPAN_NANOS),
             holds: Histogram::new(SPAN_NANOS),
@@ -92,11 +107,13 @@ pub struct CoordinatorGauges {
     pub sessions: usize,
     /// Acquires that are counted as waiters.
     pub waiters: usize,
+    /// Watches that wait for a change.
+    pub watches: usize,
     /// Acquires that one of the next batches answers.
     pub acquires_in_flight: usize,
-    /// Releases of sessions that are not settled.
+    /// Releases, renewals and withdrawals of sessions that are not settled.
     pub releases_in_flight: usize,
-    /// Keys that are held, as of the newest applied batch.
+    /// Grants, as of the newest applied batch.
     pub active_keys: usize,
     /// Commands that wait for the next batch.
     pub pending: usize,

@@ -8,8 +8,9 @@
 //!
 //! # Why the answers are safe
 //!
-//! - **The mirror alone answers nothing about a lock.** A leader may have been deposed without
-//!   knowing. `A`, `R` and `N` come from an applied batch and nowhere else, and a `T` follows a
+//! - **The mirror alone answers nothing but a watch.** A leader may have been deposed without
+//!   knowing. Grants, renewals and releases come from an applied batch and nowhere else,
+//!   and a `T` follows a
 //!   batch that was taken after the acquire had arrived (see `waiters`), so such a leader can't say
 //!   them.
 //! - **What is said at once is about this process.** `B` names a limit of its own (of the active
@@ -20,19 +21,22 @@
 //! - **Every request is answered once.** An acquire is in its key's queue from its arrival until it
 //!   is answered. A session that ended is not answered, and a grant that comes out for it is
 //!   released by the coordinator itself.
-//! - **No waiter overtakes another.** Only the first in a key's queue is asked for, by one command
-//!   at a time.
+//! - **No waiter overtakes another.** Only the first in a key's queue is asked for, and only if it
+//!   fits beside the holders and those asked for before it.
 //! - **No waiter is stranded.** While a key has a queue, the first is proposed, or an acquire for
 //!   it is pending, or the key is held by the mirror; and whenever one of these ends, the next
 //!   begins. A held key ends by a stamp at the latest, and [`Coordinator::wakeup`] sees to stamps.
 //! - **A refusal is definitive.** When the epoch ends, a session of which an acquire was proposed
-//!   (a waiter as the next of a release included) is closed without a word, because the acquire may
+//!   is closed without a word, because the acquire may
 //!   commit later. Of any other session nothing was proposed, and nothing ever will be: all that
 //!   belonged to the epoch is dropped as a whole, and the session is marked. Every later
 //!   request of a marked session is refused, too, even when this node serves again.
-//! - **Everything is bounded.** Acquires by their gates, releases by the lane whose places
-//!   [`Effect::ReleaseSettled`] gives back, own releases by the number of held keys, sessions by
-//!   the listener. What ends is taken out at once, in O(log n).
+//! - **No command reaches the log before every node can read it.** Requests of level 2 are refused,
+//!   and those of level 1 make the old commands, until [`Event::Level`] reports the format switch.
+//! - **Everything is bounded.** Acquires by their gates, releases and renewals by the lane whose
+//!   places [`Effect::ReleaseSettled`] gives back, own releases by the number of grants, watches by
+//!   their limits, sessions by the listener.
+//!   What ends is taken out at once, in O(log n).
 //!
 //! # The modules
 //!
@@ -45,45 +49,51 @@
 //! | `inspection` | holders and queues, for people |
 //! | `cluster_clock` | the stamps of one epoch |
 //! | `serving` | all of these for one epoch, and the requests that wait for a batch or an outcome |
-//! | `requests`, `batches`, `outcomes` | the three steps of a request through `serving` |
+//! | `acquires` or `lane`, then `batches`, `outcomes` | the three steps of a request through `serving` |
+//! | `watches`, `watch_table` | requests that wait for a change of holders |
 //! | `leader` | the address that sessions are told |
 //!
 //! What is deliberately missing: the outboxes, the release lane and the bound on how long a
 //! session may take to finish. They belong to the owner of the sockets.
 
+mod acquires;
 mod admission;
 mod batches;
 mod cluster_clock;
 mod event;
 mod inspection;
 mod keys;
+mod lane;
 mod leader;
 mod metrics;
 mod outcomes;
 mod queue_lengths;
 mod quotas;
-mod requests;
 mod serving;
 mod sessions;
 mod step;
 #[cfg(test)]
 mod tests;
 mod waiters;
+mod watch_table;
+mod watches;
 
 use std::iter::repeat_n;
 use std::sync::Arc;
 
-use wire::{Acquire, Key, Reason, Release, Reply, Token};
+use wire::level2::{Level, Reason, Reply, Request};
+use wire::{Key, Token};
 
 use crate::feed::{Activation, LeaderEpoch, Status};
-use crate::lock_table::Batch;
+use crate::lock_table::{Applicant, Batch};
 
 pub use admission::Limits;
-pub use event::{Effect, Event, SessionId};
+pub use event::{Effect, Event, SessionId, uses_release_lane};
 pub use inspection::{InspectedWaiter, Inspection};
 pub use metrics::{BusyByGate, ClosedGates, CoordinatorGauges, CoordinatorMetrics};
 pub use quotas::QuotaUsage;
 
+use acquires::Arrival;
 use leader::LeaderAddress;
 use serving::Serving;
 use sessions::{Input, Sessions};
@@ -99,6 +109,8 @@ pub struct Coordinator {
     revoked: LeaderEpoch,
     stopping: bool,
     disk_low: bool,
+    /// The level whose commands the log takes. It never falls.
+    level: Level,
     /// The number of the newest batch; goes on from epoch to epoch.
     sequence: u64,
     /// There only while the coordinator is active.
@@ -118,6 +130,7 @@ impl Coordinator {
             revoked: LeaderEpoch::default(),
             stopping: false,
             disk_low: false,
+            level: Level::One,
             sequence: 0,
             serving: None,
             metrics: CoordinatorMetrics::default(),
@@ -128,11 +141,13 @@ impl Coordinator {
     /// be done, in order, to `effects`.
     pub fn handle(&mut self, now: u64, event: Event, effects: &mut Vec<Effect>) {
         if let Some(serving) = &mut self.serving {
-            serving.end_waits(&mut Step {
+            let mut step = Step {
                 now,
                 sessions: &mut self.sessions,
                 effects,
-            });
+            };
+            serving.end_waits(&mut step);
+            serving.end_watches(&mut step);
         }
         match event {
             Event::Opened(session, requester) => {
@@ -144,12 +159,12 @@ impl Coordinator {
                     session.requester = requester;
                 }
             }
-            Event::Acquire {
+            Event::Request {
                 session,
                 arrived,
-                acquire,
-            } => self.acquire(now, session, arrived, acquire, effects),
-            Event::Release { session, release } => self.release(now, session, release, effects),
+                request,
+            } => self.request(now, session, arrived, request, effects),
+            Event::Level(level) => self.raise_level(level, effects),
             Event::InputEnded { session, last } => self.input_ended(now, session, last, effects),
             Event::Closed(session) => self.closed(now, session, effects),
             Event::Undelivered { key, token } => {
@@ -213,7 +228,11 @@ impl Coordinator {
     /// a batch just then does not spin.
     pub fn wakeup(&self) -> Option<u64> {
         let serving = self.serving.as_ref()?;
-        let wakeups = [serving.waiters.next_deadline(), serving.stamp_due_at()];
+        let wakeups = [
+            serving.waiters.next_deadline(),
+            serving.watches.next_deadline(),
+            serving.stamp_due_at(),
+        ];
         wakeups.into_iter().flatten().min()
     }
 
@@ -222,6 +241,11 @@ impl Coordinator {
         self.serving
             .as_ref()
             .map_or(&self.metrics, |serving| &serving.metrics)
+    }
+
+    /// Returns the level of the protocol that this node offers.
+    pub fn level(&self) -> Level {
+        self.level
     }
 
     /// Returns true while requests are served.
@@ -330,61 +354,97 @@ impl Coordinator {
         self.leader.refusal(self.is_active(), self.stopping)
     }
 
-    fn acquire(
+    /// Offers a higher level from now on, and tells the sessions that have asked for one.
+    fn raise_level(&mut self, level: Level, effects: &mut Vec<Effect>) {
+        if level <= self.level {
+            return;
+        }
+        self.level = level;
+        let is_greeted = |id: &SessionId| self.sessions.get(*id).is_some_and(|open| open.greeted);
+        let greeted = self.sessions.open_ids().filter(is_greeted);
+        effects.extend(greeted.map(|id| Effect::Reply(id, Reply::Level(level))));
+    }
+
+    fn request(
         &mut self,
         now: u64,
         id: SessionId,
         arrived: u64,
-        acquire: Acquire,
+        request: Request,
         effects: &mut Vec<Effect>,
     ) {
-        let refusal = self.refusal();
+        let is_active = self.is_active();
         let Some(session) = self.sessions.asking(id) else {
-            return;
+            return effects.extend(uses_release_lane(&request).then_some(Effect::ReleaseSettled));
+        };
+        let offered = if session.greeted {
+            self.level
+        } else {
+            Level::One
         };
         match &mut self.serving {
-            // Releases go on: they make room in the table, and the log can still take them.
-            Some(_) if !session.refused && self.disk_low => {
-                let Acquire { owner, key, .. } = acquire;
-                effects.push(Effect::Reply(id, Reply::Busy { owner, key }));
+            // On any node, and without an effect on later requests.
+            _ if matches!(request, Request::Hello) => {
+                session.greeted = true;
+                effects.push(Effect::Reply(id, Reply::Level(self.level)));
+                return;
             }
-            Some(serving) if !session.refused => {
-                let requester = Arc::clone(&session.requester);
-                let mut step = Step {
-                    now,
-                    sessions: &mut self.sessions,
-                    effects,
-                };
-                serving.acquire(id, requester, arrived, acquire, &mut step);
+            _ if request.level() > offered => {
+                self.input_ended(now, id, Some(Reason::BadOp), effects);
             }
+            Some(_) if !session.refused => return self.serve(now, id, arrived, request, effects),
             _ => {
                 session.refused = true;
+                let refusal = self.leader.refusal(is_active, self.stopping);
                 effects.push(Effect::Reply(id, refusal));
             }
         }
+        effects.extend(uses_release_lane(&request).then_some(Effect::ReleaseSettled));
     }
 
-    fn release(&mut self, now: u64, id: SessionId, release: Release, effects: &mut Vec<Effect>) {
-        let refusal = self.refusal();
-        let Some(session) = self.sessions.asking(id) else {
-            effects.push(Effect::ReleaseSettled);
-            return;
+    /// Passes a request that may be made to the epoch.
+    fn serve(
+        &mut self,
+        now: u64,
+        id: SessionId,
+        arrived: u64,
+        request: Request,
+        effects: &mut Vec<Effect>,
+    ) {
+        let serving = self.serving.as_mut().expect("the coordinator serves");
+        let step = &mut Step {
+            now,
+            sessions: &mut self.sessions,
+            effects,
         };
-        match &mut self.serving {
-            Some(serving) if !session.refused => {
-                let mut step = Step {
-                    now,
-                    sessions: &mut self.sessions,
-                    effects,
-                };
-                serving.release(id, release, &mut step);
+        let requester = &step.sessions.get(id).expect("it may ask").requester;
+        let name = &requester.identity.name;
+        let (applicant, wait, lease, owner, key) = match request {
+            Request::Acquire(asked) => {
+                let applicant = (self.level > Level::One).then(|| Applicant::exclusive(name));
+                (applicant, asked.wait, asked.lease, asked.owner, asked.key)
             }
-            _ => {
-                session.refused = true;
-                effects.push(Effect::Reply(id, refusal));
-                effects.push(Effect::ReleaseSettled);
+            Request::Claim(asked) => {
+                let applicant = Some(Applicant::claiming(name, &asked));
+                (applicant, asked.wait, asked.lease, asked.owner, asked.key)
             }
-        }
+            Request::Release(release) => return serving.release(id, release, step),
+            Request::Renew(renew) => return serving.renew(id, renew, step),
+            Request::Withdraw(withdraw) => return serving.withdraw(id, withdraw, step),
+            Request::Watch(watch) => return serving.watch(id, arrived, watch, step),
+            Request::Hello => unreachable!("a hello is answered without the epoch"),
+        };
+        let arrival = Arrival {
+            session: id,
+            requester: Arc::clone(requester),
+            arrived,
+            wait,
+            lease,
+            owner,
+            key,
+            applicant: applicant.map(Arc::new),
+        };
+        serving.acquire(arrival, self.disk_low, step);
     }
 
     fn input_ended(
@@ -419,7 +479,7 @@ impl Coordinator {
                 sessions: &mut self.sessions,
                 effects,
             };
-            serving.closed(&session, &mut step);
+            serving.closed(session, &mut step);
         }
     }
 }

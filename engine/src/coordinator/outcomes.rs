@@ -5,34 +5,45 @@
 
 use std::sync::Arc;
 
-use wire::{Key, Reason, Reply, Token};
+use wire::level2::{Cause, Reason, Reply};
+use wire::{Key, Token};
 
 use super::event::{Effect, SessionId};
-use super::keys::EndedGrant;
-use super::quotas::Claim;
-use super::serving::{BatchInFlight, PendingRelease, Serving};
+use super::keys::{MirroredGrant, ReleaseProgress};
+use super::quotas::Charge;
+use super::serving::{BatchInFlight, RequestKind, Serving, TableRequest};
 use super::sessions::Input;
 use super::step::Step;
 use super::waiters::{Waiter, WaiterId};
-use crate::lock_table::{Applied, Attempt};
+use crate::lock_table::{Applicant, Applied, Attempt, Outcome, Stamp};
+
+const NANOS_PER_MILLISECOND: u64 = 1_000_000;
+
+/// A client adds the time that it waited to its lease, by its own clock. That clock may run slower
+/// than the leader's, so one part in this many is left out: twice the most that NTP slews a clock.
+const CLOCK_TOLERANCE: u64 = 1_000;
 
 /// The end of an acquire.
 #[derive(Clone, Copy, Debug)]
-enum Answer {
-    Granted(Token),
+pub(super) enum Answer {
+    /// With the monotonic time at which its batch was stamped, which is before the lease began.
+    Granted(Token, u64),
     TimedOut,
-    Busy,
+    Refused(Cause),
     /// No token is left, for any client, ever.
     Exhausted,
 }
 
-impl From<Attempt> for Answer {
-    fn from(attempt: Attempt) -> Self {
+impl Answer {
+    fn of(attempt: Attempt, taken_at: u64) -> Self {
         match attempt {
-            Attempt::Granted(grant) => Self::Granted(grant.token),
-            // Not seen: the coordinator asks only for keys that are free by then.
+            Attempt::Granted(grant) => Self::Granted(grant.token, taken_at),
+            // Not seen: the coordinator asks only for keys that have room by then.
             Attempt::Held(_) => Self::TimedOut,
-            Attempt::KeysFull | Attempt::Quarantined => Self::Busy,
+            Attempt::Repeated => Self::Refused(Cause::Repeated),
+            Attempt::HeldTooLong => Self::Refused(Cause::Forbidden),
+            Attempt::KeysFull => Self::Refused(Cause::Limit),
+            Attempt::Quarantined => Self::Refused(Cause::Quarantine),
             Attempt::TokensExhausted => Self::Exhausted,
         }
     }
@@ -43,42 +54,25 @@ impl Serving {
     /// (there is none such in this epoch) is not this coordinator's: it only moves the mirror's
     /// clock.
     pub(super) fn applied(&mut self, applied: Applied, step: &mut Step) {
-        while let Some((key, ended)) = self.keys.end_one(applied.now) {
+        while let Some((key, token)) = self.keys.first_expired(applied.now) {
+            let ended = self.free(&key, |held| held.grant.token == token, step.now);
+            let holder = ended.expect("it was just found").requester();
             self.metrics.expired += 1;
-            self.count_end(&key, &ended, step.now);
             self.promote(&key);
-            let (token, holder) = (ended.held.grant.token, ended.holder);
             step.effects.push(Effect::Expired { key, token, holder });
         }
-        let Some(batch) = self.land(&applied) else {
-            return;
-        };
-        assert_eq!(
-            batch.requests.len(),
-            applied.outcomes.len(),
-            "the table answers every command"
-        );
-        for (request, outcome) in batch.requests.into_iter().zip(applied.outcomes) {
-            let key = request.key;
-            if let Some(release) = request.release {
-                self.released(&key, release, outcome.is_released(), step);
+        if let Some(batch) = self.land(&applied) {
+            assert_eq!(
+                batch.requests.len(),
+                applied.outcomes.len(),
+                "the table answers every command"
+            );
+            for (request, outcome) in batch.requests.into_iter().zip(applied.outcomes) {
+                self.decided(request, outcome, (applied.now, batch.taken_at), step);
             }
-            if let Some(waiter) = request.waiter {
-                let attempt = outcome.attempt();
-                let attempt = attempt.expect("the table says what came of every acquire");
-                self.attempted(&key, waiter, attempt, step);
-            }
-            self.promote(&key);
+            self.confirm(batch.next_waiter, step);
         }
-        self.confirm(batch.next_waiter, step);
-    }
-
-    /// Counts the end of a grant, in the metrics and for the quota of its holder.
-    fn count_end(&mut self, key: &Key, ended: &EndedGrant, now: u64) {
-        self.metrics.held(ended.held.since, now);
-        if let Some(holder) = &ended.holder {
-            self.quotas.remove(&holder.identity, key, Claim::Grant);
-        }
+        self.report_changes(step);
     }
 
     /// Takes out the batch in flight that was applied, which is always the oldest.
@@ -90,105 +84,183 @@ impl Serving {
         self.in_flight.pop_front()
     }
 
-    /// Answers an acquire that was proposed.
-    fn attempted(&mut self, key: &Key, id: WaiterId, attempt: Attempt, step: &mut Step) {
-        if let Attempt::Granted(grant) = attempt {
-            self.keys.hold(key, grant, Some(step.now));
-        }
-        let (state, waiter) = (self.keys.entry(key), self.waiters.get(id));
-        state.proposed = None;
-        if let Attempt::Granted(_) = attempt {
-            let holder = Arc::clone(&waiter.requester);
-            self.quotas.add(&holder.identity, key, Claim::Grant);
-            // The mirror has missed the end of a grant only if a foreign batch released it.
-            if let Some(before) = state.holder.replace(holder) {
-                self.quotas.remove(&before.identity, key, Claim::Grant);
+    /// Updates the mirror from one outcome, and answers its request. `stamp` is cluster time after
+    /// the batch, and `taken_at` the monotonic time at which the batch was stamped.
+    fn decided(
+        &mut self,
+        TableRequest { key, kind }: TableRequest,
+        outcome: Outcome,
+        (stamp, taken_at): (Stamp, u64),
+        step: &mut Step,
+    ) {
+        let (session, reply) = match (kind, outcome) {
+            (RequestKind::Acquire(Some(id)), Outcome::Acquired(attempt)) => {
+                return self.attempted(id, attempt, None, taken_at, step);
             }
-        }
+            (RequestKind::Acquire(Some(id)), Outcome::AcquiredAs(attempt, applicant)) => {
+                return self.attempted(id, attempt, Some(applicant), taken_at, step);
+            }
+            (
+                RequestKind::Release {
+                    token,
+                    echo,
+                    session,
+                },
+                outcome,
+            ) => {
+                // Whatever the outcome, the grant is not current any more.
+                self.free(&key, |held| held.grant.token == token, step.now);
+                self.promote(&key);
+                let Some(session) = session else { return };
+                match outcome.is_released() {
+                    true => (session, Reply::Released { token: echo, key }),
+                    false => (session, Reply::NotCurrent { token: echo, key }),
+                }
+            }
+            (RequestKind::Renew { session, renew, .. }, Outcome::Renewed(Some(deadline))) => {
+                self.keys.renew(&key, renew.token, deadline);
+                self.metrics.renewed += 1;
+                let (owner, lease_ms) = (renew.owner, milliseconds(deadline.0 - stamp.0));
+                (
+                    session,
+                    Reply::Renewed {
+                        owner,
+                        lease_ms,
+                        key,
+                    },
+                )
+            }
+            (RequestKind::Renew { session, renew, .. }, Outcome::Renewed(None)) => {
+                self.metrics.renewals_refused += 1;
+                let (owner, cause) = (renew.owner, Cause::Ended);
+                (session, Reply::Refused { owner, cause, key })
+            }
+            (RequestKind::Withdraw { session, withdraw }, Outcome::Withdrawn(token)) => {
+                self.free(&key, |held| Some(held.grant.token) == token, step.now);
+                self.promote(&key);
+                let (owner, released) = (withdraw.owner, token.is_some());
+                self.metrics.withdrawn += u64::from(released);
+                (
+                    session,
+                    Reply::Withdrawn {
+                        owner,
+                        released,
+                        key,
+                    },
+                )
+            }
+            (kind, outcome) => unreachable!("{outcome:?} is no outcome of {kind:?}"),
+        };
+        self.leave_lane(session, reply, step);
+    }
+
+    /// Adds a grant to the mirror, and counts it for the quota of its holder.
+    pub(super) fn hold(&mut self, key: &Key, held: MirroredGrant) {
+        self.quotas
+            .add(held.charged_to(), key, Charge::grant(held.limit()));
+        self.keys.hold(key, held);
+        self.watches.changed(key);
+    }
+
+    /// Removes the grant that `is_named` picks from the mirror, and counts its end.
+    fn free(
+        &mut self,
+        key: &Key,
+        is_named: impl Fn(&MirroredGrant) -> bool,
+        now: u64,
+    ) -> Option<MirroredGrant> {
+        let held = self.keys.free(key, is_named)?;
+        self.metrics
+            .held(held.granted.as_ref().map(|(_, since)| *since), now);
+        self.quotas
+            .remove(held.charged_to(), key, Charge::grant(held.limit()));
+        self.watches.changed(key);
+        Some(held)
+    }
+
+    /// Answers an acquire that was proposed.
+    fn attempted(
+        &mut self,
+        id: WaiterId,
+        attempt: Attempt,
+        applicant: Option<Arc<Applicant>>,
+        taken_at: u64,
+        step: &mut Step,
+    ) {
+        // The waiter goes before the grant comes, so that the two never take two places at a gate.
+        let waiter = self.unqueue(id, step.sessions);
         if let Some(session) = step.sessions.get_mut(waiter.session) {
             session.waiters_proposed -= 1;
         }
-        self.conclude(id, attempt.into(), step);
+        if let Attempt::Granted(grant) = attempt {
+            let claim = waiter.claim();
+            if claim.is_some() {
+                let replaced = self.free(&waiter.key, |held| held.has_claim(claim), step.now);
+                self.metrics.replaced += u64::from(replaced.is_some());
+            }
+            let held = MirroredGrant {
+                grant,
+                applicant,
+                granted: Some((Arc::clone(&waiter.requester), step.now)),
+                release: ReleaseProgress::NotAsked,
+            };
+            self.hold(&waiter.key, held);
+        }
+        self.promote(&waiter.key);
+        self.answer(waiter, Answer::of(attempt, taken_at), step);
     }
 
     /// Says `T` to those whose wait is over and that had arrived, before `next`, when the batch was
-    /// taken that is applied now. An acquire without a wait gets it only if its key is held; else
-    /// it stays, because those before it may go, and it is asked for when it is the first.
+    /// taken that is applied now. An acquire without a wait gets it only if the holders leave no
+    /// room for it or for the first in line; else it stays, because those before it may go, and it
+    /// is asked for when it is the first.
     fn confirm(&mut self, next: WaiterId, step: &mut Step) {
         for id in self.waiters.confirm(next) {
             let waiter = self.waiters.get(id);
-            let state = self.keys.get(&waiter.key);
-            if !waiter.is_try() || state.is_some_and(|state| state.held.is_some()) {
-                self.time_out(id, step);
+            let state = self.keys.get(&waiter.key).expect("it is queued");
+            let first = state.unproposed().next().map(|id| self.waiters.get(id));
+            let is_blocked = state.blocks(waiter) || first.is_some_and(|first| state.blocks(first));
+            if !waiter.is_try() || is_blocked {
+                self.conclude(id, Answer::TimedOut, step);
             }
         }
     }
 
-    /// Says `T` to an acquire that is not proposed.
-    pub(super) fn time_out(&mut self, id: WaiterId, step: &mut Step) {
-        self.conclude(id, Answer::TimedOut, step);
-    }
-
-    fn conclude(&mut self, id: WaiterId, answer: Answer, step: &mut Step) {
+    /// Answers an acquire that is not proposed.
+    pub(super) fn conclude(&mut self, id: WaiterId, answer: Answer, step: &mut Step) {
         let waiter = self.remove_waiter(id, step.sessions);
-        let session = waiter.session;
         self.answer(waiter, answer, step);
-        step.finish_if_done(session);
-    }
-
-    /// Answers a release; `is_released` says if its token was the key's current one.
-    fn released(&mut self, key: &Key, release: PendingRelease, is_released: bool, step: &mut Step) {
-        if is_released && let Some(ended) = self.keys.free(key, release.token) {
-            self.count_end(key, &ended, step.now);
-        }
-        let Some(id) = release.session else { return };
-        self.releases -= 1;
-        if let Some(session) = step.sessions.get_mut(id) {
-            session.releases -= 1;
-            let (key, token) = (key.clone(), release.echo);
-            let reply = if is_released {
-                Reply::Released { token, key }
-            } else {
-                Reply::NotCurrent { token, key }
-            };
-            step.reply(id, reply);
-        }
-        step.effects.push(Effect::ReleaseSettled);
-        step.finish_if_done(id);
     }
 
     /// Tells an acquire's session its answer. A grant that can't be told is given back.
     fn answer(&mut self, waiter: Waiter, answer: Answer, step: &mut Step) {
-        let Waiter {
-            session: id,
-            owner,
-            arrived,
-            key,
-            ..
-        } = waiter;
+        let id = waiter.session;
         let session = step.sessions.get(id);
-        if let Answer::Granted(token) = answer
+        if let Answer::Granted(token, _) = answer
             && !session.is_some_and(|session| session.takes_grants())
         {
-            self.give_back(&key, token);
+            self.give_back(&waiter.key, token);
         }
-        let Some(session) = session.filter(|session| session.input != Input::Closed) else {
-            return;
-        };
-        let reply = match answer {
-            _ if session.refused => Reply::Error(Reason::NotActive),
-            Answer::Granted(token) => {
-                self.metrics.waited(arrived, step.now);
-                Reply::Granted { token, owner, key }
-            }
-            Answer::TimedOut => Reply::TimedOut { owner, key },
-            Answer::Busy => Reply::Busy { owner, key },
-            Answer::Exhausted => {
-                self.refuse(id, step);
-                Reply::Error(Reason::NotActive)
-            }
-        };
-        step.reply(id, reply);
+        if let Some(session) = session.filter(|session| session.input != Input::Closed) {
+            let reply = match answer {
+                _ if session.refused => Reply::Error(Reason::NotActive),
+                Answer::Granted(token, taken_at) => {
+                    self.metrics.waited(waiter.arrived, step.now);
+                    grant_reply(waiter, token, taken_at)
+                }
+                Answer::TimedOut => {
+                    let Waiter { owner, key, .. } = waiter;
+                    Reply::TimedOut { owner, key }
+                }
+                Answer::Refused(cause) => self.refusal(waiter, cause),
+                Answer::Exhausted => {
+                    self.refuse(id, step);
+                    Reply::Error(Reason::NotActive)
+                }
+            };
+            step.reply(id, reply);
+        }
+        step.finish_if_done(id);
     }
 
     /// Tokens are exhausted: refuses what else the session has asked for and not proposed. The
@@ -204,4 +276,25 @@ impl Serving {
             self.remove_waiter(waiter, step.sessions);
         }
     }
+}
+
+/// Returns the reply that grants an acquire, in the words of its level.
+fn grant_reply(waiter: Waiter, token: Token, taken_at: u64) -> Reply {
+    let is_claimed = waiter.claim().is_some();
+    let Waiter { owner, key, .. } = waiter;
+    if !is_claimed {
+        return Reply::Granted { token, owner, key };
+    }
+    let waited = taken_at.saturating_sub(waiter.arrived);
+    Reply::Claimed {
+        token,
+        owner,
+        waited_ms: milliseconds(waited - waited.div_ceil(CLOCK_TOLERANCE)),
+        key,
+    }
+}
+
+/// Rounds down, so that a client never counts on more than there is.
+fn milliseconds(nanos: u64) -> u32 {
+    u32::try_from(nanos / NANOS_PER_MILLISECOND).unwrap_or(u32::MAX)
 }

@@ -9,15 +9,18 @@
 //! holds a place among the acquires in flight until its `T` is confirmed. A flood of those would
 //! close that gate for all identities, so they have a bound too: [`Quotas::check_try`].
 //!
-//! Identities are told apart by name, so the counts stay when a quota is changed. Grants from
-//! before this epoch have no known holder and count for no identity.
+//! Identities are told apart by name, so the counts stay when a quota is changed. A grant from
+//! before this epoch counts for the identity that the log names, since it may be renewed for ever.
+//! Shared grants of one key count as one key each, as they do among the active keys.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use wire::Key;
+use wire::level2::Limit;
 
 use super::admission::CountedAs;
+use super::waiters::Waiter;
 use crate::identity::{Denial, Identity};
 
 /// Acquires in flight up to which even the smallest quota admits a try. Hosts that share an
@@ -37,46 +40,81 @@ pub struct QuotaUsage {
     pub waiters: usize,
 }
 
-/// A reason for which a key counts for an identity.
+/// A grant or an acquire, as a quota counts it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Claim {
-    Acquire(CountedAs),
-    Grant,
+pub(super) struct Charge {
+    /// `None` for a grant.
+    counted_as: Option<CountedAs>,
+    is_shared: bool,
 }
 
-impl Claim {
+impl Charge {
+    pub(super) fn of(waiter: &Waiter) -> Self {
+        Self {
+            counted_as: Some(waiter.counted_as),
+            ..Self::grant(waiter.limit())
+        }
+    }
+
+    pub(super) fn grant(limit: Limit) -> Self {
+        Self {
+            counted_as: None,
+            is_shared: limit != Limit::EXCLUSIVE,
+        }
+    }
+
     fn is_waiter(self) -> bool {
-        self == Self::Acquire(CountedAs::Waiter)
+        self.counted_as == Some(CountedAs::Waiter)
     }
 
     fn is_in_flight(self) -> bool {
-        self == Self::Acquire(CountedAs::InFlight)
+        self.counted_as == Some(CountedAs::InFlight)
+    }
+}
+
+/// The charges of one identity for one key.
+#[derive(Clone, Copy, Debug, Default)]
+struct KeyCharges {
+    all: u32,
+    shared: u32,
+}
+
+impl KeyCharges {
+    /// Returns true if one more charge counts as one more key.
+    fn grows_with(self, charge: Charge) -> bool {
+        self.all == 0 || charge.is_shared && self.shared > 0
     }
 }
 
 #[derive(Clone, Debug, Default)]
-struct Claims {
-    /// The number of claims for each key; never 0.
-    keys: BTreeMap<Key, usize>,
-    waiters: usize,
+struct Charges {
+    /// Only keys that have a charge.
+    keys: BTreeMap<Key, KeyCharges>,
+    usage: QuotaUsage,
     in_flight: usize,
 }
 
-/// The claims of all identities, by name. Bounded by the grants and the unanswered acquires.
+/// The charges of all identities, by name. Bounded by the grants and the unanswered acquires.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Quotas(BTreeMap<Arc<str>, Claims>);
+pub(super) struct Quotas(BTreeMap<Arc<str>, Charges>);
 
 impl Quotas {
-    /// Checks that the quota of `identity` has room for one more claim.
-    pub(super) fn check(&self, identity: &Identity, key: &Key, claim: Claim) -> Result<(), Denial> {
+    /// Checks that the quota of `identity` has room for one more charge.
+    pub(super) fn check(
+        &self,
+        identity: &Identity,
+        key: &Key,
+        charge: Charge,
+    ) -> Result<(), Denial> {
         let Some(quota) = identity.quota else {
             return Ok(());
         };
-        let none = Claims::default();
-        let claims = self.0.get(&identity.name).unwrap_or(&none);
-        if claims.keys.len() >= quota.keys_max && !claims.keys.contains_key(key) {
+        let none = Charges::default();
+        let charges = self.0.get(&identity.name).unwrap_or(&none);
+        let of_key = charges.keys.get(key).copied().unwrap_or_default();
+        if charges.usage.keys >= quota.keys_max && of_key.grows_with(charge) {
             Err(Denial::Keys)
-        } else if claim.is_waiter() && claims.waiters >= quota.waiters_max {
+        } else if charge.is_waiter() && charges.usage.waiters >= quota.waiters_max {
             Err(Denial::Waiters)
         } else {
             Ok(())
@@ -91,47 +129,48 @@ impl Quotas {
             return Ok(());
         };
         let allowed = quota.keys_max.saturating_add(quota.waiters_max);
-        let claims = self.0.get(&identity.name);
-        let in_flight = claims.map_or(0, |claims| claims.in_flight);
+        let charges = self.0.get(&identity.name);
+        let in_flight = charges.map_or(0, |charges| charges.in_flight);
         let has_room = in_flight < allowed.clamp(TRIES_MIN, TRIES_MAX);
         has_room.then_some(()).ok_or(Denial::Waiters)
     }
 
-    /// Counts a claim.
-    pub(super) fn add(&mut self, identity: &Identity, key: &Key, claim: Claim) {
-        if identity.quota.is_none() {
-            return;
-        }
-        let claims = self.0.entry(Arc::clone(&identity.name)).or_default();
-        *claims.keys.entry(key.clone()).or_default() += 1;
-        claims.waiters += usize::from(claim.is_waiter());
-        claims.in_flight += usize::from(claim.is_in_flight());
+    /// Counts a charge for the identity with this name, if there is one.
+    pub(super) fn add(&mut self, name: Option<&str>, key: &Key, charge: Charge) {
+        let Some(name) = name else { return };
+        let charges = match self.0.get_mut(name) {
+            Some(charges) => charges,
+            None => self.0.entry(name.into()).or_default(),
+        };
+        let of_key = charges.keys.entry(key.clone()).or_default();
+        charges.usage.keys += usize::from(of_key.grows_with(charge));
+        of_key.all += 1;
+        of_key.shared += u32::from(charge.is_shared);
+        charges.usage.waiters += usize::from(charge.is_waiter());
+        charges.in_flight += usize::from(charge.is_in_flight());
     }
 
-    /// Takes back a claim that was added with the same arguments.
-    pub(super) fn remove(&mut self, identity: &Identity, key: &Key, claim: Claim) {
-        if identity.quota.is_none() {
-            return;
+    /// Removes a charge that was added with the same arguments.
+    pub(super) fn remove(&mut self, name: Option<&str>, key: &Key, charge: Charge) {
+        let Some(name) = name else { return };
+        let charges = self.0.get_mut(name).expect("it was added");
+        charges.usage.waiters -= usize::from(charge.is_waiter());
+        charges.in_flight -= usize::from(charge.is_in_flight());
+        let of_key = charges.keys.get_mut(key).expect("it was added");
+        of_key.all -= 1;
+        of_key.shared -= u32::from(charge.is_shared);
+        charges.usage.keys -= usize::from(of_key.grows_with(charge));
+        if of_key.all == 0 {
+            charges.keys.remove(key);
         }
-        let claims = self.0.get_mut(&identity.name).expect("it was added");
-        claims.waiters -= usize::from(claim.is_waiter());
-        claims.in_flight -= usize::from(claim.is_in_flight());
-        let count = claims.keys.get_mut(key).expect("it was added");
-        *count -= 1;
-        if *count == 0 {
-            claims.keys.remove(key);
-        }
-        if claims.keys.is_empty() {
-            self.0.remove(&identity.name);
+        if charges.keys.is_empty() {
+            self.0.remove(name);
         }
     }
 
     /// Returns the usage of the identity with this name.
     pub(super) fn usage(&self, name: &str) -> QuotaUsage {
-        let usage = self.0.get(name).map(|claims| QuotaUsage {
-            keys: claims.keys.len(),
-            waiters: claims.waiters,
-        });
-        usage.unwrap_or_default()
+        let charges = self.0.get(name);
+        charges.map(|charges| charges.usage).unwrap_or_default()
     }
 }

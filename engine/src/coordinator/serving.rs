@@ -6,49 +6,74 @@
 
 use std::collections::VecDeque;
 
+use wire::level2::{Renew, Withdraw};
 use wire::{Key, Token};
 
 use super::admission::{Admission, CountedAs, Limits};
 use super::cluster_clock::ClusterClock;
 use super::event::SessionId;
-use super::keys::{Keys, ReleaseProgress};
+use super::keys::{Keys, MirroredGrant, ReleaseProgress};
 use super::metrics::{ClosedGates, CoordinatorGauges, CoordinatorMetrics};
 use super::queue_lengths::QueueLengths;
-use super::quotas::{Claim, Quotas};
+use super::quotas::{Charge, Quotas};
 use super::sessions::Sessions;
 use super::waiters::{Waiter, WaiterId, Waiters};
+use super::watch_table::Watches;
 use crate::feed::{Activation, LeaderEpoch};
 use crate::lock_table::Lock;
 
 /// A queue of pending requests with fewer places than this is never shrunk.
 const PENDING_KEPT: usize = 1024;
 
-/// A request to the lock table about one key: to end a grant, to make one, or both in this order.
-/// It stays whole from the moment at which it is due until its outcome is there.
+/// A request to the lock table about one key, from the moment at which it is due until its outcome
+/// is there.
 #[derive(Clone, Debug)]
 pub(super) struct TableRequest {
     pub(super) key: Key,
-    pub(super) release: Option<PendingRelease>,
-    /// The acquire that is to get the key. Chosen when the batch is taken, because until then a
-    /// waiter may still go or get its `T`.
-    pub(super) waiter: Option<WaiterId>,
+    pub(super) kind: RequestKind,
 }
 
-/// A release that has no outcome yet.
+impl TableRequest {
+    /// Returns the request that asks for the first waiter of `key`.
+    pub(super) fn turn(key: &Key) -> Self {
+        Self {
+            key: key.clone(),
+            kind: RequestKind::Acquire(None),
+        }
+    }
+}
+
+/// The kind of a [`TableRequest`], with its requester.
 #[derive(Clone, Debug)]
-pub(super) struct PendingRelease {
-    /// The token that the lock table is asked to release.
-    pub(super) token: Token,
-    /// The token in the request and its reply; it differs if the requester may not release it.
-    pub(super) echo: Token,
-    /// The requester. `None` for a compensating or a forced release.
-    pub(super) session: Option<SessionId>,
+pub(super) enum RequestKind {
+    /// The waiter is chosen when the batch is taken, because until then it may still go or get its
+    /// `T`.
+    Acquire(Option<WaiterId>),
+    Release {
+        /// The token that the lock table is asked to release.
+        token: Token,
+        /// The token in the request and its reply; it differs if the requester may not release it.
+        echo: Token,
+        /// The requester. `None` for a compensating or a forced release.
+        session: Option<SessionId>,
+    },
+    Renew {
+        session: SessionId,
+        renew: Renew,
+        hold_seconds_max: Option<u32>,
+    },
+    Withdraw {
+        session: SessionId,
+        withdraw: Withdraw,
+    },
 }
 
 /// A batch that was taken and is not applied.
 #[derive(Clone, Debug)]
 pub(super) struct BatchInFlight {
     pub(super) sequence: u64,
+    /// The monotonic time from which its stamp was made, in nanoseconds.
+    pub(super) taken_at: u64,
     /// In the order of its commands.
     pub(super) requests: Vec<TableRequest>,
     /// All acquires before this one had arrived when the batch was taken.
@@ -63,16 +88,17 @@ pub(super) struct Serving {
     pub(super) origin: u64,
     pub(super) keys: Keys,
     pub(super) waiters: Waiters,
+    pub(super) watches: Watches,
     pub(super) queue_lengths: QueueLengths,
     pub(super) admission: Admission,
     pub(super) quotas: Quotas,
     pub(super) clock: ClusterClock,
-    /// In order of arrival. Bounded by the keys that have a record (acquires and own releases: one
-    /// a key) and the release lane.
+    /// In order of arrival. Bounded by the keys that have a record (one turn each), the grants (one
+    /// own release each) and the release lane.
     pub(super) pending: VecDeque<TableRequest>,
     /// In order of sequence, which is the order of the log.
     pub(super) in_flight: VecDeque<BatchInFlight>,
-    /// Releases of sessions that are not settled.
+    /// Requests of the release lane that are not settled.
     pub(super) releases: usize,
     /// A stamp is due, whether there are commands or not.
     pub(super) stamp_due: bool,
@@ -82,17 +108,14 @@ pub(super) struct Serving {
 
 impl Serving {
     pub(super) fn new(activation: Activation, limits: Limits, metrics: CoordinatorMetrics) -> Self {
-        let mut keys = Keys::new(activation.active_keys_max as usize);
-        for Lock { key, grant } in &activation.held {
-            keys.hold(key, *grant, None);
-        }
-        Self {
+        let mut serving = Self {
             epoch: activation.epoch,
             origin: activation.origin,
             admission: Admission::new(limits),
             quotas: Quotas::default(),
-            keys,
+            keys: Keys::new(activation.active_keys_max as usize),
             waiters: Waiters::default(),
+            watches: Watches::default(),
             queue_lengths: QueueLengths::default(),
             clock: ClusterClock::new(activation.now, activation.moved_at),
             pending: VecDeque::new(),
@@ -100,23 +123,37 @@ impl Serving {
             releases: 0,
             stamp_due: false,
             metrics,
+        };
+        for Lock {
+            key,
+            grant,
+            applicant,
+        } in activation.held
+        {
+            let held = MirroredGrant {
+                grant,
+                applicant,
+                granted: None,
+                release: ReleaseProgress::NotAsked,
+            };
+            serving.hold(&key, held);
         }
+        serving
     }
 
-    /// Takes in an acquire that has arrived by `now`, as the last of its key's queue.
+    /// Takes in an acquire that has arrived by `now`.
     pub(super) fn insert_waiter(&mut self, now: u64, waiter: Waiter, sessions: &mut Sessions) {
-        let (session, counted_as) = (waiter.session, waiter.counted_as);
-        let key = waiter.key.clone();
-        let identity = &waiter.requester.identity;
-        self.quotas.add(identity, &key, Claim::Acquire(counted_as));
         let id = self.waiters.insert(now, waiter);
-        if let Some(session) = sessions.get_mut(session) {
+        let waiter = self.waiters.get(id);
+        let key = waiter.key.clone();
+        let name = waiter.requester.identity.charged_name();
+        self.quotas.add(name, &key, Charge::of(waiter));
+        if let Some(session) = sessions.get_mut(waiter.session) {
             session.waiters.insert(id);
         }
-        self.admission.gate(counted_as).enter();
-        let state = self.keys.entry(&key);
-        state.queue.insert(id);
-        if counted_as == CountedAs::Waiter {
+        self.admission.gate(waiter.counted_as).enter();
+        let state = self.keys.enqueue(id, waiter);
+        if waiter.counted_as == CountedAs::Waiter {
             self.queue_lengths
                 .change(&key, state.queued, state.queued + 1);
             state.queued += 1;
@@ -124,84 +161,58 @@ impl Serving {
         self.promote(&key);
     }
 
-    /// Takes out an acquire whose answer is decided.
+    /// Takes out an acquire that gets no grant. Those behind it may fit now.
     pub(super) fn remove_waiter(&mut self, id: WaiterId, sessions: &mut Sessions) -> Waiter {
+        let waiter = self.unqueue(id, sessions);
+        self.promote(&waiter.key);
+        waiter
+    }
+
+    /// Takes out an acquire whose answer is decided. [`promote`](Self::promote) its key afterwards.
+    pub(super) fn unqueue(&mut self, id: WaiterId, sessions: &mut Sessions) -> Waiter {
         let waiter = self.waiters.remove(id);
         if let Some(session) = sessions.get_mut(waiter.session) {
             session.waiters.remove(&id);
         }
         self.admission.gate(waiter.counted_as).leave();
-        let identity = &waiter.requester.identity;
-        let claim = Claim::Acquire(waiter.counted_as);
-        self.quotas.remove(identity, &waiter.key, claim);
-        let state = self.keys.entry(&waiter.key);
-        state.queue.remove(&id);
-        if state.queue.is_empty() {
-            // Frees the tree's last node, which a held key would keep.
-            state.queue.clear();
-        }
+        let name = waiter.requester.identity.charged_name();
+        self.quotas.remove(name, &waiter.key, Charge::of(&waiter));
+        let state = self.keys.dequeue(id, &waiter);
         if waiter.counted_as == CountedAs::Waiter {
             self.queue_lengths
                 .change(&waiter.key, state.queued, state.queued - 1);
             state.queued -= 1;
         }
-        self.keys.tidy(&waiter.key);
         waiter
+    }
+
+    /// Returns the waiter to ask for in a batch that is taken now. None is asked for in vain, so
+    /// each is asked for once.
+    pub(super) fn next_waiter(&self, key: &Key) -> Option<WaiterId> {
+        self.keys.get(key)?.next(&self.waiters)
     }
 
     /// Asks for the first in the key's queue with one of the next batches, if it can be asked for.
     /// Called after everything that may have made that so, so that no waiter is stranded.
     pub(super) fn promote(&mut self, key: &Key) {
-        let Some(state) = self.keys.get_mut(key) else {
-            return;
-        };
-        if state.next().is_some() && !state.acquire_pending {
-            state.acquire_pending = true;
-            self.pending.push_back(TableRequest {
-                key: key.clone(),
-                release: None,
-                waiter: None,
-            });
+        if self.mark_due(key) {
+            self.pending.push_back(TableRequest::turn(key));
         }
-        self.keys.tidy(key);
     }
 
-    /// Releases a grant that no client was told of.
-    pub(super) fn give_back(&mut self, key: &Key, token: Token) {
-        self.metrics.given_back += u64::from(self.release_without_session(key, token));
-    }
-
-    /// Releases a grant for an operator.
-    pub(super) fn force_release(&mut self, key: &Key, token: Token) {
-        self.metrics.forced += u64::from(self.release_without_session(key, token));
-    }
-
-    /// Releases a grant and returns true, unless it has ended or is being released anyway. So there
-    /// is at most one such release per held key, and it needs no admission.
-    fn release_without_session(&mut self, key: &Key, token: Token) -> bool {
-        let held = self.keys.get_mut(key).and_then(|state| state.held.as_mut());
-        let Some(held) = held
-            .filter(|held| held.grant.token == token && held.release == ReleaseProgress::NotAsked)
-        else {
+    /// Returns true if the caller must add a turn for `key` to the pending requests. Forgets a key
+    /// that is idle.
+    pub(super) fn mark_due(&mut self, key: &Key) -> bool {
+        let Some(state) = self.keys.get_mut(key) else {
             return false;
         };
-        held.release = ReleaseProgress::Pending;
-        let release = PendingRelease {
-            token,
-            echo: token,
-            session: None,
-        };
-        self.push_release(key.clone(), release);
-        true
-    }
-
-    /// Has one of the next batches release `key`.
-    pub(super) fn push_release(&mut self, key: Key, release: PendingRelease) {
-        self.pending.push_back(TableRequest {
-            key,
-            release: Some(release),
-            waiter: None,
-        });
+        if state.queue.is_empty() && state.grants.is_empty() {
+            self.keys.tidy(key);
+            return false;
+        }
+        let is_due = !state.acquire_pending && state.next(&self.waiters).is_some();
+        state.acquire_pending |= is_due;
+        is_due
     }
 
     /// Returns when the next stamp is due, unless it is due already or nothing is held.
@@ -228,6 +239,7 @@ impl Serving {
         CoordinatorGauges {
             sessions: 0,
             waiters: self.admission.waiters.used(),
+            watches: self.watches.len(),
             acquires_in_flight: self.admission.acquires.used(),
             releases_in_flight: self.releases,
             active_keys: self.keys.held_count(),

@@ -3,11 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use wire::{Reason, Reply};
+use wire::level2::{Reason, Reply};
 
 use super::event::{Effect, SessionId};
 use super::waiters::WaiterId;
 use crate::identity::Requester;
+
+/// One watch of a session.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct WatchId(pub(super) u64);
 
 /// The state of a session's input.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,8 +35,12 @@ pub(super) struct Session {
     pub(super) waiters: BTreeSet<WaiterId>,
     /// How many of `waiters` are proposed.
     pub(super) waiters_proposed: usize,
-    /// Releases that are not answered.
+    /// Its requests in the release lane that are not answered.
     pub(super) releases: usize,
+    /// Its watches that are not answered.
+    pub(super) watches: BTreeSet<WatchId>,
+    /// It has sent a hello, so it is told of each level.
+    pub(super) greeted: bool,
 }
 
 impl Session {
@@ -44,6 +52,8 @@ impl Session {
             waiters: BTreeSet::new(),
             waiters_proposed: 0,
             releases: 0,
+            watches: BTreeSet::new(),
+            greeted: false,
         }
     }
 
@@ -54,7 +64,7 @@ impl Session {
 
     /// Returns the number of requests that are not answered.
     pub(super) fn unanswered(&self) -> usize {
-        self.waiters.len() + self.releases
+        self.waiters.len() + self.releases + self.watches.len()
     }
 
     /// Returns true if it can be told of a grant. No client waits for one at a closed input, and
@@ -68,6 +78,7 @@ impl Session {
         self.waiters.clear();
         self.waiters_proposed = 0;
         self.releases = 0;
+        self.watches.clear();
     }
 
     /// Returns its last effect, if its input is over and all is decided.

@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use wire::{Key, Reply};
+use wire::Key;
+use wire::level2::Reply;
 
 use super::event::{Effect, SessionId};
 use super::sessions::Sessions;

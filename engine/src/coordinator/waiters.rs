@@ -19,15 +19,28 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use wire::level2::{Claim, Limit};
 use wire::{Key, Lease, Owner};
 
 use super::admission::CountedAs;
 use super::event::SessionId;
 use crate::identity::Requester;
+use crate::lock_table::{Applicant, claim_of, limit_of};
 
 /// One waiter; a later arrival has a greater number, so order of id is order of arrival.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct WaiterId(u64);
+
+/// The position of an acquire in the queue of its key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Place {
+    /// A batch that was taken asks for it.
+    Proposed,
+    /// Its claim held the key when it arrived.
+    Holder,
+    /// Behind all that arrived before this one, which was the first attempt of its call.
+    Arrival(WaiterId),
+}
 
 /// An acquire that is not answered yet.
 #[derive(Clone, Debug)]
@@ -40,14 +53,36 @@ pub(super) struct Waiter {
     pub(super) arrived: u64,
     pub(super) key: Key,
     pub(super) lease: Lease,
+    /// `None` if it arrived before the switch to format version 2.
+    pub(super) applicant: Option<Arc<Applicant>>,
     /// Monotonic time at which its wait ends in `T`.
     pub(super) deadline: u64,
     pub(super) counted_as: CountedAs,
+    /// Where it stands until it is proposed.
+    pub(super) place: Place,
     /// It is under way: a batch that was taken asks for its grant. It can't end in `T` any more.
     pub(super) proposed: bool,
 }
 
 impl Waiter {
+    pub(super) fn limit(&self) -> Limit {
+        limit_of(self.applicant.as_deref())
+    }
+
+    /// Returns its claim, if it is a request of level 2.
+    pub(super) fn claim(&self) -> Option<Claim> {
+        claim_of(self.applicant.as_deref())
+    }
+
+    /// Returns where it stands now.
+    pub(super) fn position(&self) -> Place {
+        if self.proposed {
+            Place::Proposed
+        } else {
+            self.place
+        }
+    }
+
     /// True for an acquire without a wait.
     pub(super) fn is_try(&self) -> bool {
         self.deadline <= self.arrived
@@ -58,6 +93,8 @@ impl Waiter {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Waiters {
     records: BTreeMap<WaiterId, Waiter>,
+    /// Those that have a claim.
+    claims: BTreeSet<(Claim, Key, WaiterId)>,
     /// Those that are not proposed and whose wait goes on, by its end.
     deadlines: BTreeSet<(u64, WaiterId)>,
     /// Those that are not proposed and whose wait is over: each gets its `T` after a batch.
@@ -80,8 +117,27 @@ impl Waiters {
         } else {
             self.deadlines.insert((waiter.deadline, id));
         }
+        if let Some(claim) = waiter.claim() {
+            self.claims.insert((claim, waiter.key.clone(), id));
+        }
         self.records.insert(id, waiter);
         id
+    }
+
+    /// Returns the place behind all acquires that have arrived.
+    pub(super) fn last_place(&self) -> Place {
+        Place::Arrival(self.next)
+    }
+
+    /// Returns the acquires of `key` under `claim`, in order of arrival and so of attempt.
+    pub(super) fn of_claim(
+        &self,
+        claim: Claim,
+        key: &Key,
+    ) -> impl DoubleEndedIterator<Item = WaiterId> + use<'_> {
+        let bound = |id| (claim, key.clone(), WaiterId(id));
+        let found = self.claims.range(bound(0)..bound(u64::MAX));
+        found.map(|(_, _, id)| *id)
     }
 
     /// Returns a waiter that is not answered: an id of an answered one is kept nowhere.
@@ -95,6 +151,9 @@ impl Waiters {
             .records
             .remove(&id)
             .expect("a waiter is answered only once");
+        if let Some(claim) = waiter.claim() {
+            self.claims.remove(&(claim, waiter.key.clone(), id));
+        }
         self.deadlines.remove(&(waiter.deadline, id));
         self.over.remove(&id);
         waiter

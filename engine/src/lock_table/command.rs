@@ -1,7 +1,12 @@
 //! The replicated vocabulary: what the log says, and what the lock table answers.
 
+use std::sync::Arc;
+
 use serde::{Deserialize, Serialize};
+use wire::level2::{Claim, Limit};
 use wire::{Key, Lease, Token};
+
+use super::applicant::{Applicant, claim_of, limit_of};
 
 /// Cluster time: nanoseconds from 0, carried by log entries. Never a wall clock.
 #[derive(
@@ -23,7 +28,18 @@ pub struct Batch {
     pub commands: Vec<Command>,
 }
 
-/// One request to the lock table.
+impl Batch {
+    /// Returns the oldest format version that has all its commands.
+    pub fn version_needed(&self) -> u8 {
+        let version = |command: &Command| match command {
+            Command::Acquire { .. } | Command::Release { .. } => 1,
+            Command::AcquireAs { .. } | Command::Renew { .. } | Command::Withdraw { .. } => 2,
+        };
+        self.commands.iter().map(version).max().unwrap_or(1)
+    }
+}
+
+/// One request to the lock table. The position of a variant is its number in the log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
     /// Grant `key` for `lease` if it is free.
@@ -40,9 +56,57 @@ pub enum Command {
         key: Key,
         /// Which grant to end.
         token: Token,
-        /// The first waiter's lease: makes a hand-over one commit instead of two.
+        /// The first waiter's lease. Only released versions write it: a hand-over is now a release
+        /// and the acquires behind it in one batch.
         next: Option<Lease>,
     },
+    /// Grant `key` to `applicant` if it fits beside the holders. A grant under the same claim and
+    /// a lower attempt is replaced.
+    AcquireAs {
+        /// The lock's name.
+        key: Key,
+        /// How long the grant would last.
+        lease: Lease,
+        /// The client.
+        applicant: Arc<Applicant>,
+        /// The maximum hold of its identity.
+        hold_seconds_max: Option<u32>,
+    },
+    /// Extend a grant, if it is current.
+    Renew {
+        /// The lock's name.
+        key: Key,
+        /// The grant.
+        token: Token,
+        /// The claim that it must have.
+        claim: Claim,
+        /// How long it is to last from now on.
+        lease: Lease,
+        /// The maximum hold of the requester's identity.
+        hold_seconds_max: Option<u32>,
+    },
+    /// End the grant that has `claim`.
+    Withdraw {
+        /// The lock's name.
+        key: Key,
+        /// The token that it must have, if any.
+        token: Option<Token>,
+        /// The claim.
+        claim: Claim,
+    },
+}
+
+impl Command {
+    /// Returns the key that it is about.
+    pub fn key(&self) -> &Key {
+        match self {
+            Self::Acquire { key, .. }
+            | Self::Release { key, .. }
+            | Self::AcquireAs { key, .. }
+            | Self::Renew { key, .. }
+            | Self::Withdraw { key, .. } => key,
+        }
+    }
 }
 
 /// The protection of a cluster against the grants of an earlier one, which it does not know.
@@ -63,23 +127,49 @@ pub struct Grant {
     pub deadline: Stamp,
 }
 
-/// A held key, as the table keeps it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// A grant, as the table keeps it.
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Held {
     /// Token and deadline.
     pub(super) grant: Grant,
-    /// How long the grant lasts from when it was made.
+    /// The lease of the acquire or renewal that set the deadline.
     pub(super) lease: Lease,
+    /// When the holder got the key. Neither a renewal nor a replacement changes it.
+    pub(super) since: Stamp,
+    /// `None` if a command of format version 1 made the grant.
+    pub(super) applicant: Option<Arc<Applicant>>,
+}
+
+impl Held {
+    pub(super) fn limit(&self) -> Limit {
+        limit_of(self.applicant.as_deref())
+    }
+
+    pub(super) fn claim(&self) -> Option<Claim> {
+        claim_of(self.applicant.as_deref())
+    }
+
+    pub(super) fn lock(&self, key: &Key) -> Lock {
+        Lock {
+            key: key.clone(),
+            grant: self.grant,
+            applicant: self.applicant.clone(),
+        }
+    }
 }
 
 /// The outcome of an attempt to take a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Attempt {
-    /// The key was free and is now held under this grant.
+    /// The key is now held under this grant.
     Granted(Grant),
-    /// The key is held, under this grant.
+    /// There is no room beside the holders, of which this is the oldest.
     Held(Grant),
-    /// The cap on active keys is reached and this would be a new one.
+    /// The claim holds the key under the same or a higher attempt.
+    Repeated,
+    /// The claim has held the key for its identity's maximum hold, so its grant is not replaced.
+    HeldTooLong,
+    /// The cap on grants is reached.
     KeysFull,
     /// Holders of an earlier cluster may still be at work; see [`TokenFloor`].
     Quarantined,
@@ -89,7 +179,7 @@ pub enum Attempt {
 }
 
 /// The answer to one command. Expected refusals are data, the same on every node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
     /// To an acquire.
     Acquired(Attempt),
@@ -103,19 +193,26 @@ pub enum Outcome {
         /// The outcome of the first waiter's attempt.
         next: Option<Attempt>,
     },
+    /// To an acquire with an applicant, which comes back so that the leader keeps no second copy.
+    AcquiredAs(Attempt, Arc<Applicant>),
+    /// To a renewal: the grant's deadline afterwards, if the grant is current.
+    Renewed(Option<Stamp>),
+    /// To a withdrawal: the grant that it ended, if any.
+    Withdrawn(Option<Token>),
 }
 
 impl Outcome {
     /// The end of the acquire in the command, if there was one.
-    pub fn attempt(self) -> Option<Attempt> {
+    pub fn attempt(&self) -> Option<Attempt> {
         match self {
-            Self::Acquired(attempt) => Some(attempt),
-            Self::Released { next } | Self::NotCurrent { next } => next,
+            Self::Acquired(attempt) | Self::AcquiredAs(attempt, _) => Some(*attempt),
+            Self::Released { next } | Self::NotCurrent { next } => *next,
+            Self::Renewed(_) | Self::Withdrawn(_) => None,
         }
     }
 
     /// True if the command was a release and freed its key.
-    pub fn is_released(self) -> bool {
+    pub fn is_released(&self) -> bool {
         matches!(self, Self::Released { .. })
     }
 }
@@ -127,6 +224,8 @@ pub struct Lock {
     pub key: Key,
     /// The grant that it is (was) held under.
     pub grant: Grant,
+    /// Its holder; `None` if the grant was made before the switch to format version 2.
+    pub applicant: Option<Arc<Applicant>>,
 }
 
 /// A held lock as people look at it.
@@ -134,11 +233,13 @@ pub struct Lock {
 pub struct Listed {
     /// Key, token and deadline.
     pub lock: Lock,
-    /// How long the grant lasts from when it was made.
+    /// The lease of the acquire or renewal that set the deadline.
     pub lease: Lease,
+    /// When the holder got the key.
+    pub since: Stamp,
 }
 
-/// Some of the held locks, in order of key, at one moment.
+/// Some of the grants, in order of key and token, at one moment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Listing {
     /// Cluster time of that moment.
@@ -154,7 +255,7 @@ pub struct Listing {
 pub struct Summary {
     /// Cluster time.
     pub now: Stamp,
-    /// How many keys are held.
+    /// The number of grants: a shared key counts once for each holder.
     pub active_keys: usize,
     /// How many grants were ever made, which is also the newest token.
     pub tokens_granted: u64,

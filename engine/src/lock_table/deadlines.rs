@@ -1,4 +1,4 @@
-//! When locks end: a min-heap of (deadline, token, key), validated by token.
+//! When locks end: a min-heap of (deadline, token, key), validated against the table.
 //!
 //! A release does not look for its entry in the heap; it leaves it behind as a *stale* one, told
 //! from a live one by its token, which is no longer the key's. Two things keep that harmless:
@@ -6,9 +6,13 @@
 //! and when stale entries outnumber live ones the heap is built anew from the live ones, so its
 //! size is bounded by the number of held locks, however often they change hands. A rebuild costs
 //! as much as the releases since the last one: constant time for each.
+//!
+//! A renewal does not touch the heap, so the heap does not grow with renewals. The grant's entry
+//! is then too early. It ends nothing: when it reaches the top it is moved to the real deadline.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
+use std::collections::binary_heap::PeekMut;
 
 use wire::{Key, Token};
 
@@ -38,13 +42,16 @@ impl Deadlines {
         self.heap.push(Reverse((grant.deadline, grant.token, key)));
     }
 
-    /// Takes out the first entry whose deadline is not after `now`, live or stale.
-    pub(super) fn pop_due(&mut self, now: Stamp) -> Option<(Key, Token)> {
-        let Reverse((deadline, ..)) = self.heap.peek()?;
-        if *deadline > now {
-            return None;
-        }
-        let Reverse((_, token, key)) = self.heap.pop()?;
+    /// Takes out the first grant whose deadline is not after `now`. `deadline_of` returns the
+    /// deadline of a grant that is current.
+    pub(super) fn pop_due(
+        &mut self,
+        now: Stamp,
+        deadline_of: impl Fn(&Key, Token) -> Option<Stamp>,
+    ) -> Option<(Key, Token)> {
+        self.settle_top(deadline_of);
+        let top = self.heap.peek_mut().filter(|top| top.0.0 <= now)?;
+        let Reverse((_, token, key)) = PeekMut::pop(top);
         Some((key, token))
     }
 
@@ -55,19 +62,30 @@ impl Deadlines {
 
     /// Drops stale entries from the top, and all of them when they outnumber the `live_count`
     /// live ones.
-    pub(super) fn tidy(&mut self, is_live: impl Fn(&Key, Token) -> bool, live_count: usize) {
+    pub(super) fn tidy(
+        &mut self,
+        deadline_of: impl Fn(&Key, Token) -> Option<Stamp>,
+        live_count: usize,
+    ) {
         let stale_count = self.heap.len().saturating_sub(live_count);
         if stale_count > live_count.max(STALE_MIN) {
             self.heap
-                .retain(|Reverse((_, token, key))| is_live(key, *token));
+                .retain(|Reverse((_, token, key))| deadline_of(key, *token).is_some());
             // What a burst needed is given back, with some room to go on.
             self.heap.shrink_to(2 * live_count);
         }
-        while let Some(Reverse((_, token, key))) = self.heap.peek() {
-            if is_live(key, *token) {
-                break;
+        self.settle_top(deadline_of);
+    }
+
+    /// Drops or moves entries until the top is a current grant with its real deadline.
+    fn settle_top(&mut self, deadline_of: impl Fn(&Key, Token) -> Option<Stamp>) {
+        while let Some(mut top) = self.heap.peek_mut() {
+            let Reverse((noted, token, key)) = &*top;
+            match deadline_of(key, *token) {
+                None => drop(PeekMut::pop(top)),
+                Some(renewed) if renewed != *noted => top.0.0 = renewed,
+                Some(_) => break,
             }
-            self.heap.pop();
         }
     }
 

@@ -42,20 +42,38 @@ impl Fingerprint {
 }
 
 fn lock_hash(key: &Key, held: &Held) -> u64 {
-    const FNV_OFFSET: u64 = 0xcbf2_9ce4_8422_2325;
-    const FNV_PRIME: u64 = 0x0000_0100_0000_01b3;
-    let step = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(FNV_PRIME);
-    let name = key.as_bytes().iter().fold(FNV_OFFSET, step);
     let rest = [
         held.grant.token.get(),
         held.grant.deadline.0,
         u64::from(held.lease.seconds()),
     ];
-    rest.into_iter().fold(name, chain)
+    let hash = rest.into_iter().fold(text_hash(key.as_str()), chain);
+    // A grant of format version 1 hashes as it does in the released builds.
+    let Some(applicant) = &held.applicant else {
+        return hash;
+    };
+    // Not the claim itself: it is a secret, and the hash is on the admin pages.
+    let rest = [
+        held.since.0,
+        u64::from(applicant.limit.get()),
+        u64::from(applicant.claim.is_some()),
+        u64::from(applicant.attempt),
+        text_hash(applicant.label()),
+        text_hash(applicant.identity()),
+    ];
+    rest.into_iter().fold(hash, chain)
+}
+
+/// Hashes a key, a label or a name.
+pub(crate) fn text_hash(text: &str) -> u64 {
+    const FNV_OFFSET: u64 = 0xcbf2_9ce4_8422_2325;
+    const FNV_PRIME: u64 = 0x0000_0100_0000_01b3;
+    let step = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(FNV_PRIME);
+    text.bytes().fold(FNV_OFFSET, step)
 }
 
 /// Mixes `value` into `hash`; the order of the values matters.
-fn chain(hash: u64, value: u64) -> u64 {
+pub(crate) fn chain(hash: u64, value: u64) -> u64 {
     let mut mixed = hash.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ value;
     mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);

@@ -3,9 +3,16 @@
 //!
 //! # Why the answers are safe
 //!
-//! - **A key is never held twice.** A grant is only made when the key is not in the map, and a key
-//!   leaves the map only by a release that names its current token or when cluster time reaches
-//!   its deadline. An old holder's late release names an old token and changes nothing.
+//! - **A key never has more holders than any of them accepts.** A grant is only made when it fits
+//!   beside the others, and a grant ends only by a command that names its token or its claim, or
+//!   when cluster time reaches its deadline. An old holder's late release names an old token and
+//!   changes nothing.
+//! - **A repeated acquire gets a new token.** A release of the old one may still be in flight; it
+//!   then frees nothing. Only a higher attempt replaces a grant, so a delayed request cannot end
+//!   the grant that its successor got.
+//! - **A renewal revives nothing and shortens nothing.** Expiry comes before the commands of a
+//!   batch, and a deadline only moves forward. It needs the claim, because tokens can be guessed
+//!   and single mode reuses them.
 //! - **Tokens only grow.** There is one counter for all keys; it is part of the state, goes into
 //!   snapshots, and is raised before a grant is handed out. At its end the table grants nothing
 //!   any more instead of starting over.
@@ -19,35 +26,41 @@
 //!   end in time.
 //! - **A cluster that follows a lost one repeats none of its grants,** if it is given a
 //!   [`TokenFloor`]: the counter jumps to the floor, and nothing is granted until cluster time has
-//!   passed the quarantine. Both are state, so no restart or change of leader shortens it.
+//!   passed the quarantine. Both are state, so no restart or change of leader shortens it. The
+//!   grants that it inherits lose their claims: the lost cluster may have granted their keys again,
+//!   so they must not outlast the quarantine by a renewal.
 //! - **The cap on active keys is state,** set once by the log, never a constant that two versions
 //!   could disagree about.
 //!
 //! What is deliberately missing: waiters, sessions and wall clocks. They belong to the leader
 //! alone.
 
+mod applicant;
 mod command;
 mod deadlines;
 mod fingerprint;
+mod grants;
 mod snapshot;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
-use std::collections::btree_map::Entry;
-use std::ops::Bound;
+use std::sync::Arc;
 
+use wire::level2::Claim;
 use wire::{Key, LEASE_SECONDS_MAX, Lease, Token};
 
+pub use applicant::Applicant;
+pub(crate) use applicant::{claim_of, fits, limit_of};
 pub use command::{
     Applied, Attempt, Batch, Command, Grant, Listed, Listing, Lock, Outcome, Stamp, Summary,
     TokenFloor,
 };
+pub(crate) use fingerprint::{chain, text_hash};
 pub use snapshot::{Image, format_version};
 
 use command::Held;
 use deadlines::Deadlines;
-use fingerprint::Fingerprint;
+use grants::Grants;
 
 /// The last stamp to which cluster time moves: the longest lease still fits behind it.
 pub const STAMP_MAX: Stamp = Stamp(u64::MAX - LEASE_SECONDS_MAX as u64 * 1_000_000_000);
@@ -68,14 +81,11 @@ pub struct LockTable {
     tokens_granted: u64,
     /// Nothing is granted before this stamp.
     quarantine_end: Stamp,
-    /// At most this many keys are held at once. Nothing is granted before it is set.
+    /// There are at most this many grants at once. Nothing is granted before it is set.
     active_keys_max: Option<u32>,
-    /// Every key that is held. Ordered, so that walking it is the same on every node.
-    locks: BTreeMap<Key, Held>,
-    /// The same locks by the time at which they end.
+    grants: Grants,
+    /// The same grants by the time at which they end.
     deadlines: Deadlines,
-    /// Changes with every change of `locks`, the same on every node.
-    fingerprint: Fingerprint,
 }
 
 impl LockTable {
@@ -103,7 +113,13 @@ impl LockTable {
         let nanos = u64::from(floor.quarantine_seconds) * 1_000_000_000;
         let end = Stamp(self.now.0.saturating_add(nanos));
         self.quarantine_end = self.quarantine_end.max(end);
+        self.forget_claims();
         true
+    }
+
+    /// Removes the claim of every grant, so that it can no longer be renewed or replaced.
+    pub fn forget_claims(&mut self) {
+        self.grants.forget_claims();
     }
 
     /// The stamp before which nothing is granted.
@@ -125,8 +141,8 @@ impl LockTable {
             .map(|command| self.carry_out(command, dated))
             .collect();
         self.deadlines.tidy(
-            |key, token| is_live(&self.locks, key, token),
-            self.locks.len(),
+            |key, token| self.grants.deadline(key, token),
+            self.grants.len(),
         );
         Applied {
             origin: batch.origin,
@@ -147,9 +163,9 @@ impl LockTable {
         self.tokens_granted
     }
 
-    /// How many keys are held.
+    /// The number of grants: a shared key counts once for each holder.
     pub fn active_keys(&self) -> usize {
-        self.locks.len()
+        self.grants.len()
     }
 
     /// The cap on active keys; `None` before it is set, when nothing is granted.
@@ -164,11 +180,8 @@ impl LockTable {
 
     /// Every lock that is held, in order of token.
     pub fn held(&self) -> Vec<Lock> {
-        let lock = |(key, held): (&Key, &Held)| Lock {
-            key: key.clone(),
-            grant: held.grant,
-        };
-        let mut locks: Vec<Lock> = self.locks.iter().map(lock).collect();
+        let all = self.grants.with_prefix("");
+        let mut locks: Vec<Lock> = all.map(|(key, held)| held.lock(key)).collect();
         locks.sort_unstable_by_key(|lock| lock.grant.token);
         locks
     }
@@ -176,17 +189,11 @@ impl LockTable {
     /// The first `count_max` held locks whose keys begin with `prefix`, in order of key. Costs what
     /// it gives, however many locks there are. `now` is what to say for cluster time.
     pub fn list(&self, prefix: &str, count_max: usize, now: Stamp) -> Listing {
-        let from = (Bound::Included(prefix), Bound::Unbounded);
-        let mut matching = self
-            .locks
-            .range::<str, _>(from)
-            .take_while(|(key, _)| key.as_str().starts_with(prefix));
+        let mut matching = self.grants.with_prefix(prefix);
         let listed = |(key, held): (&Key, &Held)| Listed {
-            lock: Lock {
-                key: key.clone(),
-                grant: held.grant,
-            },
+            lock: held.lock(key),
             lease: held.lease,
+            since: held.since,
         };
         let locks = matching.by_ref().take(count_max).map(listed).collect();
         let more = matching.next().is_some();
@@ -197,7 +204,7 @@ impl LockTable {
     /// when their states differ. It finds a replica that went astray by a defect; it is no
     /// protection against a client that chooses keys. Costs the same however many locks there are.
     pub fn state_hash(&self) -> u64 {
-        self.fingerprint.of_state(
+        self.grants.fingerprint().of_state(
             self.now,
             self.tokens_granted,
             self.quarantine_end,
@@ -218,12 +225,12 @@ impl LockTable {
     /// Ends every lock whose deadline cluster time has reached, in order of (deadline, token).
     fn end_due(&mut self) -> Vec<Lock> {
         let mut ended = Vec::new();
-        while let Some((key, token)) = self.deadlines.pop_due(self.now) {
-            // The entry is stale if the lock was released since, or granted again.
-            if is_live(&self.locks, &key, token) {
-                let grant = self.end(&key).expect("the key was just found to be held");
-                ended.push(Lock { key, grant });
-            }
+        while let Some((key, token)) = self
+            .deadlines
+            .pop_due(self.now, |key, token| self.grants.deadline(key, token))
+        {
+            let held = self.grants.remove(&key, |held| held.grant.token == token);
+            ended.push(held.expect("only a current grant is due").lock(&key));
         }
         ended
     }
@@ -231,72 +238,132 @@ impl LockTable {
     /// One command. `dated`: the batch's stamp is one that leases can be counted from.
     fn carry_out(&mut self, command: &Command, dated: bool) -> Outcome {
         match command {
-            Command::Acquire { key, lease } => Outcome::Acquired(self.attempt(key, *lease, dated)),
+            Command::Acquire { key, lease } => {
+                Outcome::Acquired(self.attempt(key, *lease, None, None, dated))
+            }
             Command::Release { key, token, next } => {
-                let current = is_current(&self.locks, key, *token);
-                if current {
-                    self.end(key);
+                let ended = self.grants.remove(key, |held| held.grant.token == *token);
+                let next = next.map(|lease| self.attempt(key, lease, None, None, dated));
+                match ended {
+                    Some(_) => Outcome::Released { next },
+                    None => Outcome::NotCurrent { next },
                 }
-                let next = next.map(|lease| self.attempt(key, lease, dated));
-                if current {
-                    Outcome::Released { next }
-                } else {
-                    Outcome::NotCurrent { next }
-                }
+            }
+            Command::AcquireAs {
+                key,
+                lease,
+                applicant,
+                hold_seconds_max,
+            } => {
+                let attempt = self.attempt(key, *lease, Some(applicant), *hold_seconds_max, dated);
+                Outcome::AcquiredAs(attempt, Arc::clone(applicant))
+            }
+            Command::Renew {
+                key,
+                token,
+                claim,
+                lease,
+                hold_seconds_max,
+            } => {
+                let renewed =
+                    dated.then(|| self.renew(key, *token, *claim, *lease, *hold_seconds_max));
+                Outcome::Renewed(renewed.flatten())
+            }
+            Command::Withdraw { key, token, claim } => {
+                let ended = self.grants.remove(key, |held| {
+                    held.claim() == Some(*claim)
+                        && token.is_none_or(|token| held.grant.token == token)
+                });
+                Outcome::Withdrawn(ended.map(|held| held.grant.token))
             }
         }
     }
 
-    /// Grants `key` if it is free, there is room for it, and there is a token and a time to give.
-    fn attempt(&mut self, key: &Key, lease: Lease, dated: bool) -> Attempt {
-        let active_keys = self.locks.len();
-        let vacant = match self.locks.entry(key.clone()) {
-            Entry::Occupied(held) => return Attempt::Held(held.get().grant),
-            Entry::Vacant(vacant) => vacant,
-        };
+    /// Grants `key` if it fits beside the holders, there is room for it, and there is a token and a
+    /// time to give. A refusal changes nothing, so a grant that was to be replaced stays.
+    fn attempt(
+        &mut self,
+        key: &Key,
+        lease: Lease,
+        applicant: Option<&Arc<Applicant>>,
+        hold_seconds_max: Option<u32>,
+        dated: bool,
+    ) -> Attempt {
+        let asking = applicant.map(Arc::as_ref);
+        let claim = claim_of(asking);
+        let is_own = |held: &Held| claim.is_some() && held.claim() == claim;
+        let holders = self.grants.of(key);
+        let replaced = holders.iter().find(|held| is_own(held));
+        if let Some(replaced) = replaced {
+            let attempt = |applicant: &Applicant| applicant.attempt;
+            if asking.map(attempt) <= replaced.applicant.as_deref().map(attempt) {
+                return Attempt::Repeated;
+            }
+            if self.now >= hold_end(replaced.since, hold_seconds_max) {
+                return Attempt::HeldTooLong;
+            }
+        }
+        let others = holders.iter().filter(|held| !is_own(held));
+        if !fits(limit_of(asking), others.map(Held::limit)) {
+            return Attempt::Held(holders[0].grant);
+        }
         if self.now < self.quarantine_end {
             return Attempt::Quarantined;
         }
-        if self
-            .active_keys_max
-            .is_none_or(|max| active_keys >= max as usize)
-        {
+        let kept = self.grants.len() - usize::from(replaced.is_some());
+        if self.active_keys_max.is_none_or(|max| kept >= max as usize) {
             return Attempt::KeysFull;
         }
         let Some(token) = self.tokens_granted.checked_add(1).filter(|_| dated) else {
             return Attempt::TokensExhausted;
         };
         self.tokens_granted = token;
-        let deadline = self
-            .now
-            .0
-            .checked_add(lease.nanos())
-            .expect("now is at most STAMP_MAX, made for this");
+        let replaced = replaced.is_some().then(|| self.grants.remove(key, is_own));
         let grant = Grant {
             token: Token::new(token),
-            deadline: Stamp(deadline),
+            deadline: self.end_of(lease),
         };
-        let held = Held { grant, lease };
-        self.fingerprint.add(key, &held);
+        let held = Held {
+            grant,
+            lease,
+            since: replaced.flatten().map_or(self.now, |held| held.since),
+            applicant: applicant.cloned(),
+        };
         self.deadlines.push(grant, key.clone());
-        vacant.insert(held);
+        self.grants.insert(key, held);
         Attempt::Granted(grant)
     }
 
-    /// Frees `key`; what it was held under, if it was. Its heap entry stays behind as a stale one.
-    fn end(&mut self, key: &Key) -> Option<Grant> {
-        let held = self.locks.remove(key)?;
-        self.fingerprint.remove(key, &held);
-        Some(held.grant)
+    /// Extends a grant, at most to the end of its maximum hold. Returns its deadline, or `None` if
+    /// it is not current.
+    fn renew(
+        &mut self,
+        key: &Key,
+        token: Token,
+        claim: Claim,
+        lease: Lease,
+        hold_seconds_max: Option<u32>,
+    ) -> Option<Stamp> {
+        let wanted = self.end_of(lease);
+        let is_named = |held: &Held| held.grant.token == token && held.claim() == Some(claim);
+        self.grants.change(key, is_named, |held| {
+            let deadline = wanted.min(hold_end(held.since, hold_seconds_max));
+            if deadline > held.grant.deadline {
+                (held.grant.deadline, held.lease) = (deadline, lease);
+            }
+            held.grant.deadline
+        })
+    }
+
+    /// Returns the end of a lease that begins now.
+    fn end_of(&self, lease: Lease) -> Stamp {
+        let end = self.now.0.checked_add(lease.nanos());
+        Stamp(end.expect("now is at most STAMP_MAX, made for this"))
     }
 }
 
-/// Returns true if a deadline of `token` belongs to the grant that `key` is held under.
-fn is_live(locks: &BTreeMap<Key, Held>, key: &Key, token: Token) -> bool {
-    is_current(locks, key, token)
-}
-
-/// Returns true if `key` is held under just this token.
-fn is_current(locks: &BTreeMap<Key, Held>, key: &Key, token: Token) -> bool {
-    locks.get(key).is_some_and(|held| held.grant.token == token)
+/// Returns the stamp at which a holder has had its key for the maximum hold.
+fn hold_end(since: Stamp, hold_seconds_max: Option<u32>) -> Stamp {
+    let nanos = hold_seconds_max.map_or(u64::MAX, |seconds| u64::from(seconds) * 1_000_000_000);
+    Stamp(since.0.saturating_add(nanos))
 }

@@ -5,19 +5,21 @@
 //! checksums of their own as well; what it lets through by chance or by malice is caught by
 //! checking everything that is true of each table (`check`), so that a decoded table is one that
 //! `apply` could have made. The heap of deadlines and the state hash are not written: they follow
-//! from the locks.
+//! from the locks. Version 2 may list a key several times, and adds each grant's holder.
 //!
 //! Taking an [`Image`] costs one reference count per lock and is done between two entries; encoding
 //! it takes longer and needs the table no more.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use wire::{Key, Lease, Token};
 
+use super::applicant::{Applicant, claim_of, limit_of};
 use super::command::{Grant, Held, Stamp};
 use super::deadlines::Deadlines;
-use super::fingerprint::Fingerprint;
+use super::grants::Grants;
 use super::{LockTable, STAMP_MAX};
 use support::codec::{self, Format};
 
@@ -29,15 +31,21 @@ const CHECKSUM_BYTES: usize = 4;
 /// A lock table as it was at one moment.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Image {
+    state: State,
+    /// In order of key and token.
+    locks: Vec<(HeldKey, Option<Holder>)>,
+}
+
+/// The table without its grants.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct State {
     now: Stamp,
     tokens_granted: u64,
     quarantine_end: Stamp,
     active_keys_max: Option<u32>,
-    /// In order of key.
-    locks: Vec<HeldKey>,
 }
 
-/// One held lock.
+/// One grant, as format version 1 has it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct HeldKey {
     key: Key,
@@ -46,10 +54,37 @@ struct HeldKey {
     lease: Lease,
 }
 
+/// The fields that format version 2 adds to a grant.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Holder {
+    since: Stamp,
+    applicant: Arc<Applicant>,
+}
+
 impl Image {
+    /// Removes the claim of every grant.
+    pub fn forget_claims(&mut self) {
+        for holder in self.locks.iter_mut().flat_map(|(_, holder)| holder) {
+            Arc::make_mut(&mut holder.applicant).claim = None;
+        }
+    }
+
     /// The bytes in this format version: equal for equal tables.
+    ///
+    /// # Panics
+    ///
+    /// If the table has what that version cannot express. Only entries of a newer version put that
+    /// into it, and they follow the switch.
     pub fn encode(&self, version: u8) -> Vec<u8> {
-        let mut bytes = FORMAT.encode(version, self);
+        let mut bytes = match version {
+            1 => {
+                let is_plain = self.locks.iter().all(|(_, holder)| holder.is_none());
+                assert!(is_plain, "format version 1 has no room for holders");
+                let locks: Vec<&HeldKey> = self.locks.iter().map(|(lock, _)| lock).collect();
+                FORMAT.encode(version, &(self.state, locks))
+            }
+            _ => FORMAT.encode(version, self),
+        };
         bytes.extend_from_slice(&crc32fast::hash(&bytes).to_le_bytes());
         bytes
     }
@@ -58,19 +93,27 @@ impl Image {
 impl LockTable {
     /// The table as it is now, to be encoded while the table goes on.
     pub fn image(&self) -> Image {
-        let held_key = |(key, held): (&Key, &Held)| HeldKey {
-            key: key.clone(),
-            token: held.grant.token,
-            deadline: held.grant.deadline,
-            lease: held.lease,
-        };
-        Image {
+        let mut locks = Vec::with_capacity(self.grants.len());
+        locks.extend(self.grants.with_prefix("").map(|(key, held)| {
+            let lock = HeldKey {
+                key: key.clone(),
+                token: held.grant.token,
+                deadline: held.grant.deadline,
+                lease: held.lease,
+            };
+            let holder = held.applicant.clone().map(|applicant| Holder {
+                since: held.since,
+                applicant,
+            });
+            (lock, holder)
+        }));
+        let state = State {
             now: self.now,
             tokens_granted: self.tokens_granted,
             quarantine_end: self.quarantine_end,
             active_keys_max: self.active_keys_max,
-            locks: self.locks.iter().map(held_key).collect(),
-        }
+        };
+        Image { state, locks }
     }
 
     /// Reads what [`Image::encode`] wrote. Other bytes are an error, never a panic, and memory is
@@ -86,7 +129,12 @@ impl LockTable {
         }
         let (_, body) = FORMAT.split(sealed)?;
         let image: Image = match version {
-            1 => FORMAT.decode_body(body)?,
+            1 => {
+                let (state, locks): (State, Vec<HeldKey>) = FORMAT.decode_body(body)?;
+                let locks = locks.into_iter().map(|lock| (lock, None)).collect();
+                Image { state, locks }
+            }
+            2 => FORMAT.decode_body(body)?,
             _ => return Err(FORMAT.unknown(version)),
         };
         check(&image).map_err(|why| FORMAT.damaged(why))?;
@@ -100,17 +148,17 @@ pub fn format_version(snapshot: &[u8]) -> Result<u8, codec::Error> {
 }
 
 /// Checks what is true of every table that `apply` made.
-fn check(image: &Image) -> Result<(), &'static str> {
-    if image.now > STAMP_MAX {
+fn check(Image { state, locks }: &Image) -> Result<(), &'static str> {
+    if state.now > STAMP_MAX {
         return Err("its cluster time is past the end");
     }
-    if image.locks.len() > image.active_keys_max.unwrap_or(0) as usize {
+    if locks.len() > state.active_keys_max.unwrap_or(0) as usize {
         return Err("it has more keys than its cap");
     }
-    if !image.locks.is_sorted_by(|a, b| a.key < b.key) {
+    if !locks.is_sorted_by(|(a, _), (b, _)| (&a.key, a.token) < (&b.key, b.token)) {
         return Err("its keys are not in order");
     }
-    let mut tokens: Vec<Token> = image.locks.iter().map(|lock| lock.token).collect();
+    let mut tokens: Vec<Token> = locks.iter().map(|(lock, _)| lock.token).collect();
     tokens.sort_unstable();
     if !tokens.is_sorted_by(|a, b| a < b) {
         return Err("two keys have one token");
@@ -118,54 +166,68 @@ fn check(image: &Image) -> Result<(), &'static str> {
     if tokens.first().is_some_and(|token| token.get() == 0)
         || tokens
             .last()
-            .is_some_and(|token| token.get() > image.tokens_granted)
+            .is_some_and(|token| token.get() > state.tokens_granted)
     {
         return Err("a token was never granted");
     }
+    // A renewal that moves the deadline stores its lease, so this holds for renewed grants, too.
     // `now` is at most STAMP_MAX, so adding a lease to it does not wrap.
-    let runs = |lock: &HeldKey| {
-        lock.deadline > image.now && lock.deadline.0 <= image.now.0 + lock.lease.nanos()
+    let runs = |(lock, _): &(HeldKey, _)| {
+        lock.deadline > state.now && lock.deadline.0 <= state.now.0 + lock.lease.nanos()
     };
-    if !image.locks.iter().all(runs) {
+    if !locks.iter().all(runs) {
         return Err("a deadline is not within its lease");
+    }
+    let mut holders = locks.iter().filter_map(|(_, holder)| holder.as_ref());
+    if holders.any(|holder| holder.since > state.now) {
+        return Err("a grant begins in the future");
+    }
+    let keys = locks.chunk_by(|(a, _), (b, _)| a.key == b.key);
+    keys.filter(|grants| grants.len() > 1)
+        .try_for_each(check_shared)
+}
+
+/// Checks the grants of one key.
+fn check_shared(grants: &[(HeldKey, Option<Holder>)]) -> Result<(), &'static str> {
+    let mut claims = BTreeSet::new();
+    for (_, holder) in grants {
+        let applicant = holder.as_ref().map(|holder| &*holder.applicant);
+        if usize::from(limit_of(applicant).get()) < grants.len() {
+            return Err("a key has more holders than one of them accepts");
+        }
+        if claim_of(applicant).is_some_and(|claim| !claims.insert(claim)) {
+            return Err("a claim holds a key twice");
+        }
     }
     Ok(())
 }
 
 impl From<Image> for LockTable {
-    fn from(image: Image) -> Self {
-        let mut fingerprint = Fingerprint::default();
-        let deadlines = Deadlines::from_live(image.locks.iter().map(|lock| {
-            (
-                Grant {
-                    token: lock.token,
-                    deadline: lock.deadline,
-                },
-                lock.key.clone(),
-            )
-        }));
-        let locks = image.locks.into_iter().map(|lock| {
+    fn from(Image { state, locks }: Image) -> Self {
+        let mut grants = Grants::default();
+        let deadlines = Deadlines::from_live(locks.into_iter().map(|(lock, holder)| {
             let grant = Grant {
                 token: lock.token,
                 deadline: lock.deadline,
             };
+            // A grant without a holder was never renewed.
+            let granted = Stamp(lock.deadline.0.saturating_sub(lock.lease.nanos()));
             let held = Held {
                 grant,
                 lease: lock.lease,
+                since: holder.as_ref().map_or(granted, |holder| holder.since),
+                applicant: holder.map(|holder| holder.applicant),
             };
-            fingerprint.add(&lock.key, &held);
-            (lock.key, held)
-        });
-        let locks: BTreeMap<Key, Held> = locks.collect();
-        let tokens_granted = image.tokens_granted;
+            grants.insert(&lock.key, held);
+            (grant, lock.key)
+        }));
         Self {
-            now: image.now,
-            tokens_granted,
-            quarantine_end: image.quarantine_end,
-            active_keys_max: image.active_keys_max,
-            locks,
+            now: state.now,
+            tokens_granted: state.tokens_granted,
+            quarantine_end: state.quarantine_end,
+            active_keys_max: state.active_keys_max,
+            grants,
             deadlines,
-            fingerprint,
         }
     }
 }
@@ -176,19 +238,35 @@ mod tests {
 
     /// Returns a table that is at the limit of each rule.
     fn image() -> Image {
-        let held = |key: &str, token, deadline| HeldKey {
-            key: key.parse().unwrap(),
-            token: Token::new(token),
-            deadline: Stamp(deadline),
-            lease: Lease::from_seconds(1).unwrap(),
+        let held = |key: &str, token, deadline| {
+            let lock = HeldKey {
+                key: key.parse().unwrap(),
+                token: Token::new(token),
+                deadline: Stamp(deadline),
+                lease: Lease::from_seconds(1).unwrap(),
+            };
+            (lock, None)
         };
-        Image {
+        let state = State {
             now: Stamp(5),
             tokens_granted: 2,
             quarantine_end: Stamp(0),
             active_keys_max: Some(2),
-            locks: vec![held("a", 1, 6), held("b", 2, 1_000_000_005)],
+        };
+        let locks = vec![held("a", 1, 6), held("b", 2, 1_000_000_005)];
+        Image { state, locks }
+    }
+
+    /// Returns the same with both grants on one key, each with two permits.
+    fn shared_image() -> Image {
+        let mut image = image();
+        for ((lock, holder), claim) in image.locks.iter_mut().zip(1..) {
+            lock.key = "a".parse().unwrap();
+            let applicant = crate::testscripts::applicant(claim, 3, 2, "web");
+            let since = Stamp(5);
+            *holder = Some(Holder { since, applicant });
         }
+        image
     }
 
     #[test]
@@ -196,25 +274,58 @@ mod tests {
         let refused = |why: &str, change: fn(&mut Image)| {
             let mut image = image();
             change(&mut image);
-            let error = LockTable::decode(&image.encode(1)).unwrap_err();
-            assert!(error.to_string().contains(why), "{error}");
+            for version in [1, 2] {
+                let error = LockTable::decode(&image.encode(version)).unwrap_err();
+                assert!(error.to_string().contains(why), "{error}");
+            }
         };
         assert_eq!(
             LockTable::decode(&image().encode(1)).unwrap().image(),
             image()
         );
-        refused("past the end", |image| image.now.0 = STAMP_MAX.0 + 1);
-        refused("its cap", |image| image.active_keys_max = Some(1));
-        refused("not in order", |image| {
-            image.locks[1].key = image.locks[0].key.clone()
+        refused("past the end", |image| image.state.now.0 = STAMP_MAX.0 + 1);
+        refused("its cap", |image| image.state.active_keys_max = Some(1));
+        refused("not in order", |image| image.locks.reverse());
+        refused("more holders", |image| {
+            image.locks[1].0.key = image.locks[0].0.key.clone()
         });
-        refused("one token", |image| image.locks[1].token = Token::new(1));
+        refused("one token", |image| image.locks[1].0.token = Token::new(1));
         refused("never granted", |image| {
-            image.locks[0].token = Token::new(0)
+            image.locks[0].0.token = Token::new(0)
         });
-        refused("never granted", |image| image.tokens_granted = 1);
-        refused("its lease", |image| image.locks[0].deadline.0 -= 1);
-        refused("its lease", |image| image.locks[1].deadline.0 += 1);
+        refused("never granted", |image| image.state.tokens_granted = 1);
+        refused("its lease", |image| image.locks[0].0.deadline.0 -= 1);
+        refused("its lease", |image| image.locks[1].0.deadline.0 += 1);
+    }
+
+    #[test]
+    fn holders_that_no_log_can_make_are_refused() {
+        let refused = |why: &str, change: fn(&mut Holder)| {
+            let mut image = shared_image();
+            change(image.locks[1].1.as_mut().unwrap());
+            let error = LockTable::decode(&image.encode(2)).unwrap_err();
+            assert!(error.to_string().contains(why), "{error}");
+        };
+        use crate::testscripts::applicant;
+        refused("future", |holder| holder.since.0 += 1);
+        refused("twice", |holder| holder.applicant = applicant(1, 4, 2, ""));
+        refused("accepts", |holder| {
+            holder.applicant = applicant(2, 1, 1, "")
+        });
+    }
+
+    #[test]
+    #[should_panic(expected = "no room for holders")]
+    fn holders_are_never_dropped_by_an_older_format() {
+        shared_image().encode(1);
+    }
+
+    #[test]
+    fn version_2_keeps_its_bytes() {
+        let bytes = shared_image().encode(2);
+        assert_eq!(LockTable::decode(&bytes).unwrap().image(), shared_image());
+        let checksum = u32::from_le_bytes(*bytes.last_chunk().unwrap());
+        assert_eq!((bytes.len(), checksum), (0, 0));
     }
 
     /// A node stops if its hash differs from that of the others, which may run another release.
@@ -222,12 +333,11 @@ mod tests {
     fn the_state_hash_of_a_table_never_changes() {
         let hash = |image| LockTable::from(image).summary().state_hash;
         assert_eq!(hash(image()), 0x480b_6b18_0913_a69c);
-        let without_cap = Image {
-            active_keys_max: None,
-            locks: Vec::new(),
-            ..image()
-        };
+        let mut without_cap = image();
+        without_cap.state.active_keys_max = None;
+        without_cap.locks.clear();
         assert_eq!(hash(without_cap), 0x25c2_a5de_475d_406a);
+        assert_eq!(hash(shared_image()), 0);
     }
 
     #[test]

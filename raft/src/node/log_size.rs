@@ -19,9 +19,12 @@
 
 use std::time::Duration;
 
+use engine::identity::NAME_BYTES_MAX;
 use engine::lock_table::ACTIVE_KEYS_MAX;
 use openraft::async_runtime::watch::WatchReceiver;
 use storage::Storage;
+use wire::KEY_BYTES_MAX;
+use wire::level2::LABEL_BYTES_MAX;
 
 use crate::state_machine::RaftHandle;
 use crate::transport::PeerNetwork;
@@ -38,8 +41,10 @@ const KEPT_LOG_BYTES: u64 = 8 << 20;
 /// Length of the log above which nothing is kept for followers that lag.
 const LOG_BYTES_MAX: u64 = 96 << 20;
 
-/// Largest snapshot: all keys held, with the longest names. Each takes some numbers besides.
-pub const SNAPSHOT_BYTES_MAX: u64 = ACTIVE_KEYS_MAX as u64 * (wire::KEY_BYTES_MAX as u64 + 32) + 64;
+/// Largest snapshot: a full table with the longest keys, labels and names of identities. Each grant
+/// takes some numbers besides.
+pub const SNAPSHOT_BYTES_MAX: u64 =
+    ACTIVE_KEYS_MAX as u64 * (KEY_BYTES_MAX + LABEL_BYTES_MAX + NAME_BYTES_MAX + 66) as u64 + 64;
 
 /// Most that a data directory takes: the log at its greatest length and what is written to it
 /// while one more snapshot is made; a segment that is half empty at each end, the prepared one and
@@ -161,16 +166,32 @@ mod tests {
     use wire::Lease;
 
     use super::*;
-    use engine::lock_table::{Batch, Command, LockTable, Stamp};
+    use std::sync::Arc;
+
+    use engine::lock_table::{Applicant, Batch, Command, LockTable, Stamp};
 
     #[test]
-    fn the_largest_snapshot_is_as_large_as_is_said() {
+    fn the_largest_snapshot_and_batch_are_within_their_bounds() {
         let mut table = LockTable::new(ACTIVE_KEYS_MAX);
         let lease = Lease::from_seconds(1).unwrap();
+        let longest = wire::level2::Acquire {
+            wait: wire::Wait(0),
+            lease,
+            owner: wire::Owner(0),
+            limit: wire::level2::Limit::EXCLUSIVE,
+            claim: wire::level2::Claim::new([1; 16]).unwrap(),
+            attempt: 1,
+            key: "unused".parse().unwrap(),
+            label: "x".repeat(LABEL_BYTES_MAX).parse().unwrap(),
+        };
+        let applicant = Applicant::claiming(&"x".repeat(NAME_BYTES_MAX), &longest);
+        let applicant = Arc::new(applicant);
         let name = |number| format!("{number:0>width$}", width = wire::KEY_BYTES_MAX);
-        let acquire = |number| Command::Acquire {
+        let acquire = |number| Command::AcquireAs {
             key: name(number).parse().unwrap(),
             lease,
+            applicant: Arc::clone(&applicant),
+            hold_seconds_max: Some(1),
         };
         let applied = table.apply(&Batch {
             origin: 1,
@@ -181,6 +202,15 @@ mod tests {
         assert_eq!(table.active_keys(), applied.outcomes.len());
         let bytes = table.image().encode(VERSION_MAX).len() as u64;
         assert!(bytes <= SNAPSHOT_BYTES_MAX && bytes > SNAPSHOT_BYTES_MAX * 9 / 10);
+
+        // The driver's batches have at most this many commands.
+        let batch = crate::EntryContent::Batch(Batch {
+            origin: 1,
+            sequence: 2,
+            stamp: Stamp(1),
+            commands: (0..512).map(acquire).collect(),
+        });
+        assert!(batch.encode(VERSION_MAX).0.len() <= crate::node::BATCH_BYTES_MAX);
     }
 
     const KEPT_ENTRIES: u64 = 100;

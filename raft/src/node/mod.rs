@@ -216,7 +216,9 @@ impl Node {
         let Handles { raft, identity, .. } = &self.handles;
         let image =
             raft.with_state_machine(|machine| Box::pin(std::future::ready(machine.image())));
-        let (applied, image) = image.await.ok()?;
+        let (applied, mut image) = image.await.ok()?;
+        // Claims are secrets, and a restored grant must not be renewed anyway.
+        image.forget_claims();
         Some(Backup {
             cluster_id: identity.cluster_id()?,
             index: applied?.index(),

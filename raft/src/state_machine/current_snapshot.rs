@@ -75,6 +75,11 @@ impl CurrentSnapshot {
         Arc::clone(&self.metrics)
     }
 
+    /// Returns the format version that this node writes.
+    pub(super) fn written_version(&self) -> u8 {
+        self.snapshots.written_version().get()
+    }
+
     /// Has this node write in this format version from now on. When it returns, the data directory
     /// says so durably.
     pub(super) async fn raise_version(&self, version: u8) -> io::Result<()> {

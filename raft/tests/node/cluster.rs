@@ -314,7 +314,7 @@ impl Cluster {
                     .map(Some)
                     .or(node.is_over(epoch).then_some(None))
             });
-            match applied.await.map(|applied| applied.outcomes[0]) {
+            match applied.await.map(|applied| applied.outcomes[0].clone()) {
                 Some(Outcome::Acquired(Attempt::Granted(grant))) => return grant,
                 Some(Outcome::Acquired(Attempt::Held(grant))) if !is_first => return grant,
                 Some(other) => panic!("{key}: {other:?}\n{}", self.show()),
@@ -441,6 +441,7 @@ async fn receive(mut feed: mpsc::Receiver<Feed>, coordinator: Arc<Mutex<Coordina
         match message {
             Feed::Activated(activation) => coordinator.activations.push(activation),
             Feed::Applied { epoch, applied } => coordinator.applied.push((epoch, applied)),
+            Feed::Level(_) => {}
         }
     }
 }

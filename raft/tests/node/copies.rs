@@ -116,7 +116,7 @@ async fn an_old_copy_and_a_follower_that_is_behind_elect_no_leader() {
     let applied = cluster
         .until("it is decided", |_| node.outcome(again))
         .await;
-    let outcome = applied.outcomes[0];
+    let outcome = applied.outcomes[0].clone();
     assert!(
         matches!(outcome, Outcome::Acquired(Attempt::Held(grant)) if grant.token == held.token),
         "{held:?}, and then {outcome:?}"

@@ -32,7 +32,7 @@ async fn alone(data: &std::path::Path) -> (Arc<Node>, Replica) {
         election_timeout_ms: ELECTION_TIMEOUT_MS,
         storage: Storage::open(data, Options::default()).unwrap(),
         snapshot_entries: SNAPSHOT_ENTRIES,
-        downgrade_period: Duration::ZERO,
+        downgrade_period: Duration::from_secs(3600),
         token_floor: Default::default(),
         replace_after: Duration::ZERO,
         scrub_period: Duration::from_secs(10),
@@ -43,6 +43,25 @@ async fn alone(data: &std::path::Path) -> (Arc<Node>, Replica) {
     let node = Arc::new(node);
     let replica = Replica::new(Arc::clone(&node), OWN.to_owned(), feed);
     (node, replica)
+}
+
+#[tokio::test]
+async fn a_new_cluster_offers_level_2_before_it_serves() {
+    let data = tempfile::tempdir().unwrap();
+    let (node, mut replica) = alone(data.path()).await;
+    let first = timeout(Duration::from_secs(60), async {
+        loop {
+            match replica.feed() {
+                Some(feed) => return feed,
+                None => drop(replica.status()),
+            }
+            replica.news().await;
+        }
+    });
+    let first = first.await.unwrap();
+    let is_level_2 = matches!(first, Feed::Level(wire::level2::Level::Two));
+    assert!(is_level_2, "{first:?}");
+    node.shutdown().await;
 }
 
 /// Takes news until `is_enough` is true for the newest status and activation.

@@ -151,6 +151,7 @@ mod tests {
 
     fn driver(active: bool) -> DriverReport {
         DriverReport {
+            level: Default::default(),
             active,
             gauges: CoordinatorGauges::default(),
             coordinator: CoordinatorMetrics::default(),

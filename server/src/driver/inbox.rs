@@ -5,7 +5,8 @@ use std::sync::Arc;
 use engine::coordinator::SessionId;
 use support::clock::Clock;
 use tokio::sync::{Semaphore, mpsc};
-use wire::{Key, Reason, Request, Token};
+use wire::level2::{Reason, Request};
+use wire::{Key, Token};
 
 use super::outbox::Outbox;
 use super::requesters::ProvenClient;

@@ -1,7 +1,8 @@
 //! Counts of replies and batches.
 
+use engine::coordinator::CoordinatorMetrics;
 use support::metrics::Histogram;
-use wire::{Reason, Reply};
+use wire::level2::{Reason, Reply};
 
 /// Bounds of commands in a batch; the last one is the most that there can be.
 const BATCH_COMMANDS: &[u64] = &[0, 1, 2, 4, 8, 16, 32, 64, 128, 256, 512];
@@ -53,7 +54,7 @@ impl ReplyMetrics {
     /// Counts a reply.
     pub(super) fn count(&mut self, reply: &Reply) {
         let counter = match reply {
-            Reply::Granted { .. } => &mut self.granted,
+            Reply::Granted { .. } | Reply::Claimed { .. } => &mut self.granted,
             Reply::TimedOut { .. } => &mut self.timed_out,
             Reply::Busy { .. } => &mut self.busy,
             Reply::Released { .. } => &mut self.released,
@@ -62,8 +63,21 @@ impl ReplyMetrics {
             Reply::Error(Reason::NoLeader) => &mut self.no_leader,
             Reply::Error(Reason::NotActive) => &mut self.not_active,
             // Announcements, and the last reply of a session, answer no request.
-            Reply::Leader(_) | Reply::Error(_) => return,
+            Reply::Leader(_) | Reply::Level(_) | Reply::Error(_) => return,
+            // The coordinator counts these: it knows which kind of request they answer.
+            Reply::Refused { .. }
+            | Reply::Renewed { .. }
+            | Reply::Withdrawn { .. }
+            | Reply::Holders { .. } => return,
         };
         *counter += 1;
+    }
+
+    /// Returns the counts with the refused acquires of level 2 included.
+    pub(super) fn with(&self, coordinator: &CoordinatorMetrics) -> Self {
+        Self {
+            busy: self.busy + coordinator.claims_busy,
+            ..self.clone()
+        }
     }
 }

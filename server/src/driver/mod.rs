@@ -51,7 +51,7 @@ mod tests;
 use std::sync::Arc;
 use std::time::Duration;
 
-use engine::coordinator::{Coordinator, Effect, Event, Limits, SessionId};
+use engine::coordinator::{Coordinator, Effect, Event, Limits, SessionId, uses_release_lane};
 use engine::{Consensus, Feed};
 use support::clock::Clock;
 use support::machine;
@@ -59,7 +59,8 @@ use support::reloadable::Reloadable;
 use support::timer::LazyTimer;
 use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::time::Instant;
-use wire::{Key, Reason, Reply, Request, Token};
+use wire::level2::{Reason, Reply, Request};
+use wire::{Key, Token};
 
 use crate::identities::Identities;
 use outboxes::Outboxes;
@@ -80,7 +81,7 @@ pub(crate) use task::DriverTask;
 /// machine busy at the same time; more would only make batches smaller.
 const BATCHES_IN_FLIGHT_MAX: usize = 4;
 
-/// Most commands in one batch: with the longest keys about 80 KB in the log.
+/// Most commands in one batch: with the longest keys and labels about 190 KB in the log.
 const BATCH_COMMANDS_MAX: usize = 512;
 
 /// Most messages from sessions that are taken in before the sessions are woken.
@@ -96,7 +97,8 @@ const FEEDS_PER_ROUND_MAX: usize = 64;
 /// Most messages from sessions that wait for the driver; a session with one more waits itself.
 const MESSAGES_MAX: usize = 1024;
 
-/// Most releases in flight in all sessions together (PROTOCOL section 7).
+/// Most releases, renewals and withdrawals in flight in all sessions together
+/// (PROTOCOL section 7).
 pub(crate) const RELEASES_IN_FLIGHT_MAX: usize = 512;
 
 /// The longest sleep. A wake-up without an event costs nothing.
@@ -253,6 +255,7 @@ impl<C: Consensus> Driver<C> {
         let event = match feed {
             Feed::Activated(activation) => Event::Activated(activation),
             Feed::Applied { epoch, applied } => Event::Applied { epoch, applied },
+            Feed::Level(level) => Event::Level(level),
         };
         self.handle(now, event);
     }
@@ -265,7 +268,8 @@ impl<C: Consensus> Driver<C> {
                     active: self.coordinator.is_active(),
                     gauges: self.coordinator.gauges(),
                     coordinator: self.coordinator.metrics().clone(),
-                    replies: self.metrics.clone(),
+                    replies: self.metrics.with(self.coordinator.metrics()),
+                    level: self.coordinator.level(),
                     table: self.consensus.summary(now),
                     identities: self.requesters.report(&self.coordinator),
                 };
@@ -358,19 +362,15 @@ impl<C: Consensus> Driver<C> {
         // A session that was told to close gets no answers, so its requests are not carried out
         // either. Only the permits of its releases go back.
         if !self.outboxes.is_served(session) {
-            let is_release = |request: &&Request| matches!(request, Request::Release(_));
-            self.release_lane
-                .add_permits(requests.iter().filter(is_release).count());
+            let in_lane = requests.iter().filter(|request| uses_release_lane(request));
+            self.release_lane.add_permits(in_lane.count());
             return;
         }
         for request in requests {
-            let event = match request {
-                Request::Acquire(acquire) => Event::Acquire {
-                    session,
-                    arrived,
-                    acquire,
-                },
-                Request::Release(release) => Event::Release { session, release },
+            let event = Event::Request {
+                session,
+                arrived,
+                request,
             };
             self.handle(now, event);
         }

@@ -18,7 +18,7 @@ use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Waker};
 
-use wire::Reply;
+use wire::level2::Reply;
 
 /// Most replies in the queue: more than one session can have to get, with all waiters, all acquires
 /// and all releases in flight at their hard caps, and ample room for refusals and announcements.
@@ -106,6 +106,7 @@ impl Outbox {
     }
 
     /// Gives up to `count_max` replies to `each`, and wakes `cx` at the next [`wake`](Self::wake).
+    /// A list of holders is taken alone, because it may be longer than a write with a grant may be.
     pub(crate) fn take(
         &self,
         cx: &mut Context<'_>,
@@ -113,7 +114,14 @@ impl Outbox {
         each: impl FnMut(Reply),
     ) -> OutboxContents {
         let mut state = self.state();
-        let taken = state.replies.len().min(count_max);
+        let is_short = |reply: &&Reply| !matches!(reply, Reply::Holders { .. });
+        let short = state
+            .replies
+            .iter()
+            .take(count_max)
+            .take_while(is_short)
+            .count();
+        let taken = short.max(1).min(state.replies.len()).min(count_max);
         // One by one: if `each` panics, the others are still there.
         (0..taken)
             .filter_map(|_| state.replies.pop_front())
@@ -150,7 +158,8 @@ impl Outbox {
 
 #[cfg(test)]
 mod tests {
-    use wire::{Reason, Token};
+    use wire::Token;
+    use wire::level2::Reason;
 
     use super::*;
 
@@ -185,6 +194,26 @@ mod tests {
                 ending: false
             }
         );
+    }
+
+    #[test]
+    fn a_list_of_holders_shares_no_write_with_other_replies() {
+        let holders = Reply::Holders {
+            owner: wire::Owner(1),
+            holders: std::sync::Arc::new(wire::level2::Holders {
+                version: wire::level2::Version(1),
+                holders: Vec::new(),
+            }),
+            key: "job".parse().unwrap(),
+        };
+        let outbox = Outbox::default();
+        for next in [reply(1), holders.clone(), reply(2), reply(3)] {
+            outbox.push(next).unwrap();
+        }
+        assert_eq!(take(&outbox, 64).0, [reply(1)]);
+        assert_eq!(take(&outbox, 0).0, []);
+        assert_eq!(take(&outbox, 64).0, [holders]);
+        assert_eq!(take(&outbox, 64).0, [reply(2), reply(3)]);
     }
 
     #[test]

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use engine::coordinator::SessionId;
-use wire::{Key, Reason, Reply, Token};
+use wire::level2::{Reason, Reply};
+use wire::{Key, Token};
 
 use super::outbox::Outbox;
 
@@ -70,10 +71,8 @@ impl Outboxes {
             }
             None => reply,
         };
-        match undelivered {
-            Reply::Granted { key, token, .. } => Some((key, token)),
-            _ => None,
-        }
+        let (key, token) = undelivered.grant()?;
+        Some((key.clone(), token))
     }
 
     /// Has the session write the replies that it has, then `last`, and close.

@@ -9,6 +9,7 @@
 use engine::coordinator::{CoordinatorGauges, CoordinatorMetrics, Inspection};
 use engine::lock_table::{Listing, Lock, Summary};
 use tokio::sync::{mpsc, oneshot};
+use wire::level2::Level;
 use wire::{Key, Token};
 
 use super::metrics::ReplyMetrics;
@@ -34,6 +35,8 @@ pub struct DriverReport {
     pub coordinator: CoordinatorMetrics,
     /// Metrics of replies and batches.
     pub replies: ReplyMetrics,
+    /// The level of the client protocol that this node offers.
+    pub level: Level,
     /// The lock table, in numbers.
     pub table: Summary,
     /// The identities of the identities file, in order of name; none without such a file.

@@ -3,7 +3,8 @@
 
 use std::collections::VecDeque;
 
-use wire::{Key, Reply};
+use wire::Key;
+use wire::level2::Reply;
 
 /// The size of the sample.
 const RECENT_KEYS_MAX: usize = 1024;
@@ -15,8 +16,10 @@ pub(super) struct RecentKeys(VecDeque<Key>);
 impl RecentKeys {
     /// Adds the reply's key if it answers an acquire.
     pub(super) fn add(&mut self, reply: &Reply) {
-        if let Reply::Granted { key, .. } | Reply::TimedOut { key, .. } | Reply::Busy { key, .. } =
-            reply
+        if let Reply::Granted { key, .. }
+        | Reply::Claimed { key, .. }
+        | Reply::TimedOut { key, .. }
+        | Reply::Busy { key, .. } = reply
         {
             self.0.truncate(RECENT_KEYS_MAX - 1);
             self.0.push_front(key.clone());

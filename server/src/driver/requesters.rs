@@ -13,7 +13,8 @@ use engine::coordinator::{Coordinator, Event, QuotaUsage, SessionId};
 use engine::identity::{Denial, Requester, Right};
 use support::log_limiter::LogLimiter;
 use support::reloadable::Reloadable;
-use wire::{AuthToken, Key, Reason, Token};
+use wire::level2::Reason;
+use wire::{AuthToken, Key, Token};
 
 use crate::identities::Identities;
 

@@ -5,7 +5,8 @@ use std::task::{Context, Waker};
 use engine::SingleNode;
 use support::clock::ManualClock;
 use tokio::time::timeout;
-use wire::{Acquire, AuthToken, Lease, Owner, Release, Reply, Wait};
+use wire::level2::Reply;
+use wire::{Acquire, AuthToken, Lease, Owner, Release, Wait};
 
 use super::*;
 

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use engine::identity::{DEFAULT_NAME, Identity, Quota, Right};
+use engine::identity::{DEFAULT_NAME, Identity, NAME_BYTES_MAX, Quota, Right};
 use serde::de::IntoDeserializer as _;
 use serde::{Deserialize, Deserializer};
 use wire::Key;
@@ -21,9 +21,6 @@ const IDENTITIES_MAX: usize = 64;
 
 /// Most prefixes of one identity; each request is compared with them.
 const PREFIXES_MAX: usize = 16;
-
-/// Longest name, in bytes.
-const NAME_BYTES_MAX: usize = 64;
 
 /// Shortest token, in bytes. The hash of the file is shown, so a short one could be guessed.
 const TOKEN_BYTES_MIN: usize = 16;
@@ -48,6 +45,7 @@ struct IdentityTable {
     max_keys: Option<usize>,
     max_waiters: Option<usize>,
     max_connections: Option<usize>,
+    max_hold_seconds: Option<u32>,
 }
 
 /// One identity of the file.
@@ -107,7 +105,9 @@ fn describe(error: &toml::de::Error, text: &str) -> String {
         return format!("line {line}: it has typographic quotes or a non-breaking space");
     }
     match message.rsplit_once("expected ") {
-        Some((_, "usize")) => format!("line {line}: expected a whole number, without quotes"),
+        Some((_, "usize" | "u32")) => {
+            format!("line {line}: expected a whole number, without quotes")
+        }
         Some((_, expected)) => format!("line {line}: expected {expected}"),
         None if message.starts_with("missing field") => format!("line {line}: {message}"),
         None => format!("line {line}: this is not valid TOML"),
@@ -142,6 +142,11 @@ impl IdentityTable {
                 "it needs 1 to {PREFIXES_MAX} prefixes of valid keys; \"\" stands for all keys"
             ));
         }
+        if self.max_hold_seconds == Some(0) {
+            return Err(
+                "max_hold_seconds must be at least 1; leave it out for no limit".to_owned(),
+            );
+        }
         let has = |right| self.rights.contains(&right);
         // The subcommands that change something show a plan first.
         if (has(Right::ForceRelease) || has(Right::Members)) && !has(Right::Read) {
@@ -160,6 +165,7 @@ impl IdentityTable {
             prefixes: self.prefixes,
             rights: self.rights,
             quota: Some(quota),
+            hold_seconds_max: self.max_hold_seconds,
         };
         FileEntry {
             identity,

@@ -26,7 +26,8 @@ use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, timeout_at};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
-use wire::{AuthToken, Reason};
+use wire::AuthToken;
+use wire::Reason;
 
 use super::connection_quotas::CountedConnection;
 use super::handshake::{self, HandshakeError};

@@ -1,8 +1,9 @@
 //! The bytes that a client has sent and that are not decoded yet, in a bounded buffer.
 
-use wire::{FRAME_BYTES_MAX, HANDSHAKE_LINE_BYTES_MAX};
+use wire::HANDSHAKE_LINE_BYTES_MAX;
+use wire::level2::FRAME_BYTES_MAX;
 
-const _: () = assert!(FRAME_BYTES_MAX <= HANDSHAKE_LINE_BYTES_MAX);
+const _: () = assert!(FRAME_BYTES_MAX < BUFFER_BYTES);
 
 /// Size of the buffer of a busy session.
 const BUFFER_BYTES: usize = 4096;
@@ -16,7 +17,7 @@ pub(super) struct ReadBuffer {
 }
 
 impl ReadBuffer {
-    /// Makes a buffer that holds one handshake line, or any frame.
+    /// Makes a buffer that holds one handshake line. It grows for a longer frame.
     pub(super) fn new() -> Self {
         Self {
             bytes: vec![0; HANDSHAKE_LINE_BYTES_MAX + 1],

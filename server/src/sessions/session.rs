@@ -10,8 +10,8 @@
 //! - The outbox and the write in progress hold more than [`UNSENT_REPLIES_MAX`] replies: a client
 //!   that does not read can't send more requests.
 //! - The driver has not taken in what was read before: its replies are still to come.
-//! - A release waits for a permit of the release lane. Releases are never refused, so this is their
-//!   backpressure.
+//! - A release, renewal or withdrawal waits for a permit of the release lane. They are never
+//!   refused, so this is their backpressure.
 //! - The driver's inbox is full.
 //!
 //! # How it ends
@@ -51,11 +51,12 @@ use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
-use engine::coordinator::SessionId;
+use engine::coordinator::{SessionId, uses_release_lane};
 use support::timer::LazyTimer;
 use tokio::io::ReadBuf;
 use tokio::sync::{AcquireError, OwnedSemaphorePermit, Semaphore};
-use wire::{AuthToken, Decode, Key, Reason, Reply, Request, Token, decode_request};
+use wire::level2::{Decode, Level, Reason, Reply, Request, decode_request};
+use wire::{AuthToken, Key, Token};
 
 use super::metrics::{ClientFailure, ServerMetrics};
 use super::read_buffer::ReadBuffer;
@@ -78,6 +79,8 @@ pub(super) struct Session<T> {
     read_buffer: ReadBuffer,
     write_buffer: WriteBuffer,
     waiting_release: Option<WaitingRelease>,
+    /// The level whose frames are decoded. The coordinator checks that it was offered.
+    level: Level,
     /// True when no more input is taken.
     input_ended: bool,
     /// The error that is sent behind the last answer.
@@ -139,6 +142,7 @@ impl<T: ClientStream> Session<T> {
             read_buffer: received,
             write_buffer: WriteBuffer::default(),
             waiting_release: None,
+            level: Level::One,
             input_ended: false,
             last_error: None,
             timeouts: Timeouts::default(),
@@ -257,11 +261,14 @@ impl<T: ClientStream> Session<T> {
         permits: &mut Option<OwnedSemaphorePermit>,
     ) -> Option<Reason> {
         loop {
-            match decode_request(self.read_buffer.pending()) {
+            match decode_request(self.read_buffer.pending(), self.level) {
                 Decode::Complete(request, consumed) => {
                     self.read_buffer.consume(consumed);
                     self.timeouts.frame.stop();
-                    if let Request::Release(_) = request {
+                    if matches!(request, Request::Hello) {
+                        self.level = Level::Two;
+                    }
+                    if uses_release_lane(&request) {
                         let release_lane = &self.inbox.release_lane;
                         match Arc::clone(release_lane).try_acquire_owned() {
                             Ok(permit) => match permits {
@@ -407,8 +414,6 @@ async fn catch_panic<F: Future>(future: F) -> std::thread::Result<F::Output> {
 }
 
 fn grants(replies: impl IntoIterator<Item = Reply>) -> impl Iterator<Item = (Key, Token)> {
-    replies.into_iter().filter_map(|reply| match reply {
-        Reply::Granted { token, key, .. } => Some((key, token)),
-        _ => None,
-    })
+    let grant = |reply: Reply| reply.grant().map(|(key, token)| (key.clone(), token));
+    replies.into_iter().filter_map(grant)
 }

@@ -14,13 +14,15 @@ use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
-use wire::{FRAME_BYTES_MAX, Key, Reply, Token, encode_reply};
+use wire::level2::{Reply, encode_reply};
+use wire::{FRAME_BYTES_MAX, Key, Token};
 
 use super::stream::{ACCEPTED_BYTES_MAX, ClientStream};
 
 /// Most replies in one write.
 pub(super) const REPLIES_PER_WRITE_MAX: usize = 64;
 
+// Only a list of holders is longer than a frame of level 1, and it has a write of its own.
 const _: () = assert!(REPLIES_PER_WRITE_MAX * (FRAME_BYTES_MAX + 1) <= ACCEPTED_BYTES_MAX);
 
 /// The replies of one write.
@@ -40,8 +42,8 @@ impl WriteBuffer {
     pub(super) fn add(&mut self, reply: Reply) {
         encode_reply(&reply, &mut self.bytes);
         self.replies += 1;
-        if let Reply::Granted { key, token, .. } = reply {
-            self.grants.push((self.bytes.len(), key, token));
+        if let Some((key, token)) = reply.grant() {
+            self.grants.push((self.bytes.len(), key.clone(), token));
         }
     }
 
@@ -68,6 +70,8 @@ impl WriteBuffer {
         }
         ready!(Pin::new(stream).poll_flush(cx))?;
         self.bytes.clear();
+        // After a long list of holders.
+        self.bytes.shrink_to(ACCEPTED_BYTES_MAX);
         self.grants.clear();
         self.accepted = 0;
         self.replies = 0;

@@ -1,4 +1,4 @@
-//! What requests and replies share: the search for the end of a frame, the fields of its header,
+//! The parts that requests and replies share: the search for the end of a frame, its header fields,
 //! and the reasons for which it is refused.
 
 use super::types::{CLAIM_BYTES, Claim, Label};

@@ -1,14 +1,15 @@
 //! The invariants inside a coordinator and the lock table beside it, checked after every event.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
-use crate::lock_table::Grant;
+use crate::lock_table::{Lock, fits};
+use wire::level2::Limit;
 use wire::{Key, Owner, Token};
 
 use super::world::{IDENTITY, Node, World};
 use crate::coordinator::admission::CountedAs;
-use crate::coordinator::serving::{Serving, TableRequest};
-use crate::coordinator::waiters::{Waiter, WaiterId};
+use crate::coordinator::serving::{RequestKind, Serving, TableRequest};
+use crate::coordinator::waiters::{Place, Waiter, WaiterId};
 use crate::coordinator::{ClosedGates, CoordinatorGauges, SessionId};
 
 /// While a key is held there is a stamp at least so often, in nanoseconds.
@@ -40,11 +41,19 @@ pub(super) fn check(world: &World, keys: &[Key]) {
 /// The mirror shows what the table holds: the table moves only when the coordinator is told.
 fn check_mirror(node: &Node, serving: &Serving, keys: &[Key]) {
     let held = node.table().held();
-    let held: BTreeMap<Key, Grant> = held.into_iter().map(|l| (l.key, l.grant)).collect();
     for key in keys {
-        let mirrored = serving.keys.get(key).and_then(|state| state.held);
-        let mirrored = mirrored.map(|held| held.grant);
-        assert_eq!(mirrored, held.get(key).copied(), "mirror of {key}");
+        let mirrored = serving
+            .keys
+            .get(key)
+            .into_iter()
+            .flat_map(|state| &state.grants);
+        let mirrored = mirrored.map(|held| Lock {
+            key: key.clone(),
+            grant: held.grant,
+            applicant: held.applicant.clone(),
+        });
+        let held = held.iter().filter(|lock| lock.key == *key).cloned();
+        assert!(mirrored.eq(held), "mirror of {key}");
     }
     assert_eq!(serving.keys.held_count(), held.len());
 }
@@ -62,21 +71,24 @@ fn check_queue_lengths(serving: &Serving) {
     assert_eq!(waiters, serving.gauges().waiters);
 }
 
-/// No waiter is stranded, and only the first is proposed.
+/// No waiter is stranded, and all that are proposed fit together.
 fn check_queues(serving: &Serving, keys: &[Key]) {
     for (key, state) in keys
         .iter()
         .filter_map(|key| Some((key, serving.keys.get(key)?)))
     {
-        let first = state.queue.first().copied();
-        assert!(
-            state.proposed.is_none() || state.proposed == first,
-            "{key}: {:?} of {:?} is proposed",
-            state.proposed,
-            state.queue,
-        );
-        let moves = state.proposed.is_some() || state.acquire_pending || state.held.is_some();
-        assert!(first.is_none() || moves, "{key}: {first:?} is stranded");
+        let proposed = state
+            .queue
+            .iter()
+            .filter(|((place, _), _)| *place == Place::Proposed);
+        let proposed: Vec<Limit> = proposed.map(|(_, limit)| *limit).collect();
+        if let Some((last, others)) = proposed.split_last() {
+            assert!(fits(*last, others.iter().copied()), "{key}: {proposed:?}");
+        }
+        let first = state.unproposed().next().map(|id| serving.waiters.get(id));
+        let moves = !proposed.is_empty() || state.acquire_pending;
+        let waits = first.is_none_or(|first| moves || state.blocks(first));
+        assert!(waits, "{key}: {first:?} is stranded");
     }
 }
 
@@ -108,20 +120,36 @@ fn check_places(serving: &Serving, keys: &[Key]) {
     for state in keys.iter().filter_map(|key| serving.keys.get(key)) {
         let places = state
             .queue
-            .iter()
-            .map(|id| serving.waiters.get(*id).counted_as);
+            .keys()
+            .map(|(_, id)| serving.waiters.get(*id).counted_as);
         let queued_here = places.filter(|place| *place == CountedAs::Waiter).count();
         assert_eq!(state.queued, queued_here);
         queued += queued_here;
         in_flight += state.queue.len() - queued_here;
-        proposed += usize::from(state.proposed.is_some());
+        proposed += state.queue.len() - state.unproposed().count();
     }
     assert_eq!(serving.admission.waiters.used(), queued);
     assert_eq!(serving.admission.acquires.used(), in_flight);
-    let states = keys.iter().filter_map(|key| serving.keys.get(key));
-    let claimed = states.filter(|state| state.holder.is_some() || !state.queue.is_empty());
+    let (mut places, mut charged) = (0, 0);
+    for state in keys.iter().filter_map(|key| serving.keys.get(key)) {
+        let asked = state.queue.values().map(|limit| (*limit, true));
+        let held = state.grants.iter().map(|held| {
+            (
+                held.limit(),
+                held.granted.is_some() || held.applicant.is_some(),
+            )
+        });
+        let all: Vec<(Limit, bool)> = asked.chain(held).collect();
+        let shared = all
+            .iter()
+            .filter(|(limit, _)| *limit != Limit::EXCLUSIVE)
+            .count();
+        places += shared.max(1);
+        charged += shared.max(all.iter().any(|(_, is_known)| *is_known).into());
+    }
+    assert_eq!(serving.keys.len().1, places);
     let usage = serving.quotas.usage(IDENTITY);
-    assert_eq!((usage.keys, usage.waiters), (claimed.count(), queued));
+    assert_eq!((usage.keys, usage.waiters), (charged, queued));
     let waiters = queued + in_flight;
     assert_eq!(serving.waiters.len(), (waiters, waiters - proposed));
     assert_eq!(waiters_proposed(serving).count(), proposed);
@@ -133,13 +161,16 @@ pub(super) fn unanswered<'a>(
     keys: &'a [Key],
 ) -> impl Iterator<Item = &'a Waiter> {
     let states = keys.iter().filter_map(|key| serving.keys.get(key));
-    let ids = states.flat_map(|state| &state.queue);
-    ids.map(|id| serving.waiters.get(*id))
+    let ids = states.flat_map(|state| state.queue.keys());
+    ids.map(|(_, id)| serving.waiters.get(*id))
 }
 
 /// The keys that one of the next batches may ask for.
 pub(super) fn keys_pending(serving: &Serving) -> impl Iterator<Item = &Key> {
-    let acquires = serving.pending.iter().filter(|r| r.release.is_none());
+    let acquires = serving
+        .pending
+        .iter()
+        .filter(|r| matches!(r.kind, RequestKind::Acquire(_)));
     acquires.map(|request| &request.key)
 }
 
@@ -147,13 +178,21 @@ pub(super) fn keys_pending(serving: &Serving) -> impl Iterator<Item = &Key> {
 pub(super) fn is_being_released(serving: &Serving, key: &Key, token: Token) -> bool {
     let mut requests = serving.pending.iter().chain(in_flight(serving));
     requests.any(|request| {
-        let release = request.release.as_ref();
-        request.key == *key && release.is_some_and(|release| release.token == token)
+        request.key == *key
+            && matches!(request.kind, RequestKind::Release { token: named, .. } if named == token)
     })
 }
 
 fn waiters_proposed(serving: &Serving) -> impl Iterator<Item = WaiterId> {
-    in_flight(serving).filter_map(|request| request.waiter)
+    in_flight(serving).filter_map(waiter_of)
+}
+
+/// The acquire that a request in flight asks for.
+pub(super) fn waiter_of(request: &TableRequest) -> Option<WaiterId> {
+    match request.kind {
+        RequestKind::Acquire(waiter) => waiter,
+        _ => None,
+    }
 }
 
 fn in_flight(serving: &Serving) -> impl Iterator<Item = &TableRequest> {
@@ -183,8 +222,11 @@ pub(super) fn requesters_of_newest(world: &World) -> Vec<Requesters> {
     };
     let newest = serving.in_flight.back().expect("a batch was just taken");
     let requesters = newest.requests.iter().map(|request| Requesters {
-        acquire: request.waiter.map(|id| serving.waiters.get(id).owner),
-        release: request.release.as_ref().and_then(|release| release.session),
+        acquire: waiter_of(request).map(|id| serving.waiters.get(id).owner),
+        release: match request.kind {
+            RequestKind::Release { session, .. } => session,
+            _ => None,
+        },
     });
     requesters.collect()
 }
@@ -204,7 +246,7 @@ pub(super) fn check_empty(world: &World) {
     let coordinator = &world.node().coordinator;
     assert_eq!(coordinator.gauges(), CoordinatorGauges::default());
     if let Some(serving) = &coordinator.serving {
-        assert_eq!(serving.keys.len(), 0);
+        assert_eq!(serving.keys.len(), (0, 0));
         assert_eq!(serving.waiters.len(), (0, 0));
         assert!(serving.pending.is_empty() && serving.in_flight.is_empty());
         assert_eq!(coordinator.wakeup(), None);

@@ -1,5 +1,6 @@
 //! Crowds that come and vanish: what it costs, and what is left.
 
+use wire::level2::Request;
 use wire::{Acquire, Key, Lease, Owner, Wait};
 
 use super::consistency;
@@ -19,15 +20,15 @@ fn with_keys(limits: Limits, active_keys_max: u32) -> World {
 }
 
 fn acquire(session: u64, key: &str, wait: u8) -> Event {
-    Event::Acquire {
+    Event::Request {
         session: SessionId(session),
         arrived: 0,
-        acquire: Acquire {
+        request: Request::Acquire(Acquire {
             wait: Wait(wait),
             lease: Lease::from_seconds(250).expect("a lease"),
             owner: Owner(0),
             key: key.parse().expect("a key"),
-        },
+        }),
     }
 }
 

@@ -1,6 +1,7 @@
 //! The answers while the leader's disk is full.
 
-use wire::{Acquire, Key, Lease, Owner, Release, Reply, Token, Wait};
+use wire::level2::{Reply, Request};
+use wire::{Acquire, Key, Lease, Owner, Release, Token, Wait};
 
 use super::world::{ROOMY, World, opened};
 use crate::coordinator::{Effect, Event, SessionId};
@@ -13,15 +14,15 @@ fn key() -> Key {
 }
 
 fn acquire(world: &mut World, wait: u8) -> Vec<Effect> {
-    world.handle(Event::Acquire {
+    world.handle(Event::Request {
         session: SESSION,
         arrived: world.now,
-        acquire: Acquire {
+        request: Request::Acquire(Acquire {
             wait: Wait(wait),
             lease: Lease::from_seconds(10).expect("a lease"),
             owner: OWNER,
             key: key(),
-        },
+        }),
     })
 }
 
@@ -48,9 +49,10 @@ fn acquires_are_turned_away_and_releases_go_on_while_the_disk_is_low() {
         token: Token::new(1),
         key: key(),
     };
-    world.handle(Event::Release {
+    world.handle(Event::Request {
         session: SESSION,
-        release,
+        arrived: 0,
+        request: Request::Release(release),
     });
     world.take(1).expect("there is a release");
     world.apply().expect("there is a batch");

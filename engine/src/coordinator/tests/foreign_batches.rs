@@ -2,7 +2,8 @@
 
 use crate::LeaderEpoch;
 use crate::lock_table::{Applied, Attempt, Grant, Outcome, Stamp};
-use wire::{Acquire, Lease, Owner, Reply, Token, Wait};
+use wire::level2::{Reply, Request};
+use wire::{Acquire, Lease, Owner, Token, Wait};
 
 use super::world::{ORIGIN, ROOMY, World, opened};
 use crate::coordinator::{Effect, Event, SessionId};
@@ -16,15 +17,15 @@ fn waiting() -> World {
     world.revoke();
     world.activate();
     world.handle(opened(SESSION));
-    world.handle(Event::Acquire {
+    world.handle(Event::Request {
         session: SESSION,
         arrived: 0,
-        acquire: Acquire {
+        request: Request::Acquire(Acquire {
             wait: Wait(0),
             lease: Lease::from_seconds(10).expect("a lease"),
             owner: Owner(5),
             key: "job".parse().expect("a key"),
-        },
+        }),
     });
     world.take(1).expect("there is an acquire");
     world

@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use wire::{Acquire, Key, Lease, Owner, Release, Reply, Token, Wait};
+use wire::level2::{Reply, Request};
+use wire::{Acquire, Key, Lease, Owner, Release, Token, Wait};
 
 use super::world::{ROOMY, World, opened, requester};
 use crate::coordinator::{Effect, Event, SessionId};
@@ -25,6 +26,7 @@ fn web() -> Identity {
             keys_max: 2,
             waiters_max: 2,
         }),
+        hold_seconds_max: None,
     }
 }
 
@@ -53,10 +55,10 @@ fn acquire_within(world: &mut World, session: SessionId, name: &str, wait: Wait)
         key: key(name),
     };
     let arrived = world.now;
-    match &world.handle(Event::Acquire {
+    match &world.handle(Event::Request {
         session,
         arrived,
-        acquire,
+        request: Request::Acquire(acquire),
     })[..]
     {
         [] => None,
@@ -74,9 +76,10 @@ fn release(world: &mut World, name: &str, token: u64) -> Option<Denial> {
         token: Token::new(token),
         key: key(name),
     };
-    match &world.handle(Event::Release {
+    match &world.handle(Event::Request {
         session: WEB,
-        release,
+        arrived: 0,
+        request: Request::Release(release),
     })[..]
     {
         [] => None,
@@ -218,6 +221,12 @@ fn the_holder_is_known_after_its_session_and_until_the_lease_ends() {
 fn a_denial_names_the_field_of_the_identities_file() {
     assert_eq!(
         Denial::ALL.map(Denial::as_str),
-        ["rights", "prefixes", "max_keys", "max_waiters"]
+        [
+            "rights",
+            "prefixes",
+            "max_keys",
+            "max_waiters",
+            "max_hold_seconds"
+        ]
     );
 }

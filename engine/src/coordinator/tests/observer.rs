@@ -10,7 +10,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use crate::lock_table::{Applied, Attempt, Batch, Command};
 use crate::witness::Witness;
-use wire::{Acquire, Key, Reason, Release, Reply, Token, Wait};
+use wire::level2::{Reason, Reply};
+use wire::{Acquire, Key, Release, Token, Wait};
 
 use super::consistency::Requesters;
 use super::world::NODES;
@@ -240,7 +241,7 @@ impl Observer {
         let requesters = self.proposed.remove(&id).expect("it was taken");
         let results = batch.commands.iter().zip(&applied.outcomes);
         for ((command, outcome), requesters) in results.zip(requesters) {
-            let (Command::Acquire { key, .. } | Command::Release { key, .. }) = command;
+            let key = command.key();
             if let Command::Release { token, .. } = command
                 && let Some(session) = requesters.release
                 && let Some(session) = self.sessions.get_mut(&session)
@@ -250,7 +251,9 @@ impl Observer {
                 session.decided.push_back(decided);
             }
             match outcome.attempt() {
-                Some(Attempt::Held(_)) => panic!("{key} was asked for while it was held"),
+                Some(Attempt::Held(_) | Attempt::Repeated | Attempt::HeldTooLong) => {
+                    panic!("{key} was asked for while it was held")
+                }
                 Some(Attempt::Granted(grant)) => {
                     let owner = requesters.acquire.expect("only acquires are granted").0;
                     assert!(!self.refused.contains(&owner), "{owner} was refused");
@@ -368,6 +371,12 @@ impl Observer {
                 self.answered(id, owner.0, key);
                 self.answers.busy += 1;
             }
+            Reply::Level(_)
+            | Reply::Claimed { .. }
+            | Reply::Refused { .. }
+            | Reply::Renewed { .. }
+            | Reply::Withdrawn { .. }
+            | Reply::Holders { .. } => panic!("{reply:?} at level 1"),
             Reply::Error(other) => panic!("{other:?} is not for the coordinator to say"),
         }
     }

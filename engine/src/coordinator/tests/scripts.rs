@@ -13,6 +13,11 @@
 //! - `open SESSION..`, `ended SESSION [last=REASON]`, `close SESSION..`
 //! - `acquire SESSION KEY [wait=S] [lease=S] [owner=N] [late=S]`, which was read so long ago;
 //!   `release SESSION KEY token=N`
+//! - level 2: `switch`; `hello SESSION..`; `acquire` with `claim=N [attempt=N] [limit=N]
+//!   [label=TEXT]`; `renew SESSION KEY token=N claim=N [lease=S]`;
+//!   `withdraw SESSION KEY claim=N [token=N]`;
+//!   `watch SESSION KEY [wait=S] [after=VERSION]`, by default after the session's last `holders`
+//! - `identity SESSION [only=acquire] [max_keys=N] [max_hold=S]`: limits what a session may do
 //! - `undelivered KEY token=N`
 //! - `take [max=N]`: a batch goes into the log; `apply`: the oldest is applied; `commit`: both,
 //!   until nothing is left; `lose N`: the newest ones never commit
@@ -20,28 +25,32 @@
 //! - `foreign stamp=T|end`: another leader had come to this stamp, or to the last one there is
 //! - `gauges`, `metrics`, `wakeup`
 
+use std::collections::BTreeMap;
 use std::error::Error;
 use std::fmt::Write as _;
 
 use crate::lock_table::{Batch, Command, STAMP_MAX, Stamp};
 use crate::{LeaderEpoch, Leadership};
 use goldenscript::{ArgumentConsumer, Context, Runner};
-use wire::{Acquire, Key, Lease, Owner, Reason, Release, Reply, Token, Wait};
+use wire::level2::{self, Limit, Reason, Renew, Reply, Request, Version, Watch, Withdraw};
+use wire::{Acquire, Key, Lease, Owner, Release, Token, Wait};
 
-use super::world::{ROOMY, World, opened};
+use super::world::{IDENTITY, ROOMY, World, opened, requester};
 use crate::coordinator::{Effect, Event, Limits, SessionId};
-use crate::testscripts::{parse_time, play, time};
+use crate::identity::{Identity, Quota, Right};
+use crate::testscripts::{claim, claim_number, parse_time, play, time};
 
 type Outcome<T> = Result<T, Box<dyn Error>>;
 
-struct Script(World);
+/// The world, and the newest version that each session was told for each key.
+struct Script(World, BTreeMap<(SessionId, Key), Version>);
 
 impl Script {
     fn new() -> Self {
         let mut world = World::new(Some("me:1"), ROOMY, 65_536);
         world.lead(Leadership::Own);
         world.activate();
-        Self(world)
+        Self(world, BTreeMap::new())
     }
 
     fn start_over(&mut self, args: &mut ArgumentConsumer<'_>) -> Outcome<()> {
@@ -65,23 +74,29 @@ impl Script {
     /// The event that a command stands for, if it is one.
     fn event(&self, name: &str, args: &mut ArgumentConsumer<'_>) -> Outcome<Option<Event>> {
         Ok(Some(match name {
-            "acquire" => Event::Acquire {
-                session: session(args)?,
-                arrived: self.0.clock() - args.take_key("late").map_or(Ok(0), parse_time)?,
-                acquire: Acquire {
-                    key: key(args)?,
-                    wait: Wait(number(args, "wait", 0)?),
-                    lease: Lease::from_seconds(number(args, "lease", 10)?)?,
-                    owner: Owner(number(args, "owner", 0)?),
-                },
-            },
-            "release" => Event::Release {
-                session: session(args)?,
-                release: Release {
-                    key: key(args)?,
-                    token: token(args)?,
-                },
-            },
+            "acquire" | "release" | "renew" | "withdraw" | "watch" => {
+                let session = session(args)?;
+                Event::Request {
+                    session,
+                    arrived: self.0.clock() - args.take_key("late").map_or(Ok(0), parse_time)?,
+                    request: self.request(name, session, args)?,
+                }
+            }
+            "identity" => {
+                let session = session(args)?;
+                let mut identity = Identity::unrestricted(IDENTITY);
+                if args.take_key("only") == Some("acquire") {
+                    identity.rights = vec![Right::Acquire];
+                }
+                let keys_max = number(args, "max_keys", usize::MAX)?;
+                identity.quota = Some(Quota {
+                    keys_max,
+                    waiters_max: usize::MAX,
+                });
+                identity.hold_seconds_max =
+                    args.take_key("max_hold").map(str::parse).transpose()?;
+                Event::IdentityChanged(session, requester(identity))
+            }
             "ended" => Event::InputEnded {
                 session: session(args)?,
                 last: args.take_key("last").map(reason).transpose()?,
@@ -93,6 +108,82 @@ impl Script {
             "stop" => Event::Stopping,
             _ => return Ok(None),
         }))
+    }
+
+    fn request(
+        &self,
+        name: &str,
+        session: SessionId,
+        args: &mut ArgumentConsumer<'_>,
+    ) -> Outcome<Request> {
+        let key = key(args)?;
+        let (wait, owner) = (
+            Wait(number(args, "wait", 0)?),
+            Owner(number(args, "owner", 0)?),
+        );
+        let lease = Lease::from_seconds(number(args, "lease", 10)?)?;
+        let token = Token::new(number(args, "token", 0)?);
+        let claim = args
+            .take_key("claim")
+            .map(str::parse)
+            .transpose()?
+            .map(claim);
+        Ok(match (name, claim) {
+            ("acquire", None) => Request::Acquire(Acquire {
+                wait,
+                lease,
+                owner,
+                key,
+            }),
+            ("acquire", Some(claim)) => Request::Claim(level2::Acquire {
+                wait,
+                lease,
+                owner,
+                limit: Limit::new(number(args, "limit", 1)?)?,
+                claim,
+                attempt: number(args, "attempt", 1)?,
+                key,
+                label: args.take_key("label").unwrap_or_default().parse()?,
+            }),
+            ("release", None) => Request::Release(Release { token, key }),
+            ("renew", Some(claim)) => Request::Renew(Renew {
+                lease,
+                owner,
+                token,
+                claim,
+                key,
+            }),
+            ("withdraw", Some(claim)) => {
+                let token = Some(token).filter(|token| token.get() != 0);
+                Request::Withdraw(Withdraw {
+                    owner,
+                    token,
+                    claim,
+                    key,
+                })
+            }
+            ("watch", None) => {
+                let seen = self.1.get(&(session, key.clone())).copied();
+                let after = Version(number(args, "after", seen.unwrap_or_default().0)?);
+                Request::Watch(Watch {
+                    wait,
+                    owner,
+                    after,
+                    key,
+                })
+            }
+            _ => return Err(format!("{name} needs a claim, or takes none").into()),
+        })
+    }
+
+    /// Describes effects, and remembers the versions in them.
+    fn note(&mut self, effects: &[Effect]) -> String {
+        for effect in effects {
+            if let Effect::Reply(id, Reply::Holders { holders, key, .. }) = effect {
+                self.1.insert((*id, key.clone()), holders.version);
+            }
+        }
+        describe(effects)
     }
 
     /// One event for each session that is named.
@@ -116,7 +207,7 @@ impl Script {
 
     fn apply(&mut self) -> Option<String> {
         let applied = self.0.apply()?;
-        let effects = describe(&applied.effects);
+        let effects = self.note(&applied.effects);
         Some(match applied.batch {
             Some((batch, _)) => format!("applied {}\n{effects}", batch.sequence),
             None => format!("applied an activation\n{effects}"),
@@ -180,7 +271,10 @@ impl Runner for Script {
         let mut args = command.consume_args();
         let event = self.event(&command.name, &mut args)?;
         let output = match command.name.as_str() {
-            _ if event.is_some() => describe(&self.0.handle(event.expect("just looked"))),
+            _ if event.is_some() => {
+                let effects = self.0.handle(event.expect("just looked"));
+                self.note(&effects)
+            }
             "coordinator" => {
                 self.start_over(&mut args)?;
                 String::new()
@@ -198,6 +292,12 @@ impl Runner for Script {
                 Some(epoch) => self.0.revoke_until(LeaderEpoch(epoch.parse()?)),
                 None => self.0.revoke(),
             }),
+            "switch" => describe(&self.0.switch()),
+            "hello" => self.each(&mut args, |session| Event::Request {
+                session,
+                arrived: 0,
+                request: Request::Hello,
+            })?,
             "open" => self.each(&mut args, opened)?,
             "close" => self.each(&mut args, Event::Closed)?,
             "take" => {
@@ -265,9 +365,32 @@ fn describe_batch(batch: &Batch) -> String {
             Command::Acquire { key, lease } => {
                 write!(output, "{comma} acquire {key} lease={}", lease.seconds())
             }
+            Command::AcquireAs {
+                key,
+                lease,
+                applicant,
+                ..
+            } => {
+                let claim = applicant.claim.map_or(0, claim_number);
+                let (lease, attempt) = (lease.seconds(), applicant.attempt);
+                write!(
+                    output,
+                    "{comma} acquire {key} lease={lease} claim={claim}.{attempt}"
+                )
+            }
             Command::Release { key, token, next } => {
-                let next = next.map_or(String::new(), |lease| format!(" next={}", lease.seconds()));
-                write!(output, "{comma} release {key} token={token}{next}")
+                assert_eq!(*next, None, "a hand-over is a command of its own");
+                write!(output, "{comma} release {key} token={token}")
+            }
+            Command::Renew { key, token, .. } => {
+                write!(output, "{comma} renew {key} token={token}")
+            }
+            Command::Withdraw { key, claim, .. } => {
+                write!(
+                    output,
+                    "{comma} withdraw {key} claim={}",
+                    claim_number(*claim)
+                )
             }
         }
         .expect("a string takes it");
@@ -299,7 +422,7 @@ fn describe_effect(effect: &Effect) -> String {
         Effect::Close(SessionId(id)) => format!("s{id}: close"),
         Effect::ReleaseSettled => "release settled".to_owned(),
         Effect::Expired { key, token, .. } => format!("expired {key} token={token}"),
-        Effect::Denied { .. } => unreachable!("the sessions of scripts may do everything"),
+        Effect::Denied { denial, .. } => format!("denied by {}", denial.as_str()),
     }
 }
 
@@ -316,6 +439,46 @@ fn describe_reply(reply: &Reply) -> String {
         Reply::Busy { owner, key } => owned("busy", owner, key),
         Reply::Released { token, key } => format!("released {key} token={token}"),
         Reply::NotCurrent { token, key } => format!("not current {key} token={token}"),
+        Reply::Level(level) => format!("level {}", *level as u8),
+        Reply::Claimed {
+            token,
+            owner,
+            waited_ms,
+            key,
+        } => {
+            format!(
+                "{} token={token} waited_ms={waited_ms}",
+                owned("granted", owner, key)
+            )
+        }
+        Reply::Refused { owner, cause, key } => {
+            format!("{}: {}", owned("refused", owner, key), cause.as_str())
+        }
+        Reply::Renewed {
+            owner,
+            lease_ms,
+            key,
+        } => format!("{} lease_ms={lease_ms}", owned("renewed", owner, key)),
+        Reply::Withdrawn {
+            owner,
+            released,
+            key,
+        } => format!("{} released={released}", owned("withdrawn", owner, key)),
+        Reply::Holders {
+            owner,
+            holders,
+            key,
+        } => {
+            let holders = holders
+                .holders
+                .iter()
+                .map(|holder| (holder.token.get(), &holder.label));
+            format!(
+                "{} {:?}",
+                owned("holders of", owner, key),
+                holders.collect::<Vec<_>>()
+            )
+        }
         Reply::Moved(address) => format!("moved {address}"),
         Reply::Leader(address) => format!("leader {address}"),
         Reply::Error(reason) => format!("error {}", name_of(*reason)),

@@ -13,12 +13,13 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use support::format_version::VERSION_MAX;
-use wire::{Acquire, Reason, Release, Wait};
+use wire::level2::{Level, Reason, Request};
+use wire::{Acquire, Release, Wait};
 
 use crate::applier::Applier;
 use crate::identity::{Identity, Quota, Requester};
 use crate::lock_table::{Applied, Batch, LockTable, Stamp};
-use crate::testscripts::time;
+use crate::testscripts::{claim_number, time};
 use crate::{LeaderEpoch, Leadership, Status};
 
 use crate::coordinator::{Coordinator, Effect, Event, Limits, SessionId};
@@ -244,6 +245,11 @@ impl World {
         let mut effects = Vec::new();
         self.node_mut().coordinator.handle(now, event, &mut effects);
         effects
+    }
+
+    /// This node applies the switch to format version 2.
+    pub(super) fn switch(&mut self) -> Vec<Effect> {
+        self.handle(Event::Level(Level::Two))
     }
 
     /// This node wins an election. What is in the log stays, and its epoch begins behind it.
@@ -533,26 +539,11 @@ fn describe(now: u64, event: &Event) -> String {
     match event {
         Event::IdentityChanged(..) => unreachable!("no script changes an identity"),
         Event::Opened(session, _) => format!("open s{}", session.0),
-        Event::Acquire {
+        Event::Request {
             session,
             arrived,
-            acquire,
-        } => {
-            let Acquire {
-                wait: Wait(wait),
-                lease,
-                owner,
-                key,
-            } = acquire;
-            let (session, lease) = (session.0, lease.seconds());
-            let late = time(now - arrived);
-            let owner = owner.0;
-            format!("acquire s{session} {key} wait={wait} lease={lease} owner={owner} late={late}")
-        }
-        Event::Release { session, release } => {
-            let Release { token, key } = release;
-            format!("release s{} {key} token={token}", session.0)
-        }
+            request,
+        } => describe_request(session.0, time(now - arrived), request),
         Event::InputEnded { session, last } => match last {
             Some(Reason::BadOp) => format!("ended s{} last=bad_op", session.0),
             Some(reason) => unreachable!("no script says {reason:?}"),
@@ -561,10 +552,56 @@ fn describe(now: u64, event: &Event) -> String {
         Event::Closed(session) => format!("close s{}", session.0),
         Event::Undelivered { key, token } => format!("undelivered {key} token={token}"),
         Event::ForcedRelease { .. } => unreachable!("no plan has an operator"),
+        Event::Level(_) => "switch".to_owned(),
         Event::Stopping => "stop".to_owned(),
         Event::Tick => "tick".to_owned(),
         Event::Activated(_) | Event::Applied { .. } | Event::Status(_) => {
             unreachable!("the world makes them itself")
+        }
+    }
+}
+
+/// A request that was read `late` seconds ago as a command of a golden script.
+fn describe_request(session: u64, late: String, request: &Request) -> String {
+    match request {
+        Request::Hello => format!("hello s{session}"),
+        Request::Acquire(Acquire {
+            wait: Wait(wait),
+            lease,
+            owner,
+            key,
+        }) => {
+            let (lease, owner) = (lease.seconds(), owner.0);
+            format!("acquire s{session} {key} wait={wait} lease={lease} owner={owner} late={late}")
+        }
+        Request::Claim(asked) => {
+            let (key, wait, lease) = (&asked.key, asked.wait.0, asked.lease.seconds());
+            let (claim, attempt) = (claim_number(asked.claim), asked.attempt);
+            let (owner, limit) = (asked.owner.0, asked.limit.get());
+            format!(
+                "acquire s{session} {key} wait={wait} lease={lease} owner={owner} late={late} \
+                 claim={claim} attempt={attempt} limit={limit}"
+            )
+        }
+        Request::Release(Release { token, key }) => {
+            format!("release s{session} {key} token={token}")
+        }
+        Request::Renew(renew) => {
+            let (key, token, owner) = (&renew.key, renew.token, renew.owner.0);
+            let (claim, lease) = (claim_number(renew.claim), renew.lease.seconds());
+            format!(
+                "renew s{session} {key} token={token} claim={claim} lease={lease} owner={owner}"
+            )
+        }
+        Request::Withdraw(withdraw) => {
+            let (key, token) = (&withdraw.key, withdraw.token.unwrap_or_default());
+            let (claim, owner) = (claim_number(withdraw.claim), withdraw.owner.0);
+            format!("withdraw s{session} {key} token={token} claim={claim} owner={owner}")
+        }
+        Request::Watch(watch) => {
+            let (key, wait, after, owner) =
+                (&watch.key, watch.wait.0, watch.after.0, watch.owner.0);
+            format!("watch s{session} {key} wait={wait} after={after} owner={owner} late={late}")
         }
     }
 }

@@ -6,15 +6,18 @@
 //! too.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use proptest::collection::vec;
 use proptest::prelude::*;
 use support::format_version::VERSION_MAX;
+use wire::level2::Claim;
 use wire::{Key, Lease, Token};
 
 use crate::lock_table::{
-    Applied, Attempt, Batch, Command, Grant, Lock, LockTable, Outcome, STAMP_MAX, Stamp,
+    Applicant, Applied, Attempt, Batch, Command, Grant, Lock, LockTable, Outcome, STAMP_MAX, Stamp,
 };
+use crate::testscripts::{applicant, claim as claim_of};
 use crate::witness::Witness;
 
 const SECOND: u64 = 1_000_000_000;
@@ -34,6 +37,26 @@ enum Intent {
         key: usize,
         token: TokenIntent,
         next: Option<u8>,
+    },
+    Claim {
+        key: usize,
+        lease: u8,
+        claim: u64,
+        attempt: u32,
+        limit: u16,
+        hold: Option<u32>,
+    },
+    Renew {
+        key: usize,
+        token: TokenIntent,
+        claim: u64,
+        lease: u8,
+        hold: Option<u32>,
+    },
+    Withdraw {
+        key: usize,
+        token: Option<TokenIntent>,
+        claim: u64,
     },
 }
 
@@ -69,10 +92,23 @@ fn commands() -> impl Strategy<Value = Intent> {
         2 => (0..20u64).prop_map(TokenIntent::Back),
         1 => any::<u64>().prop_map(TokenIntent::Wild),
     ];
-    let key = 0..KEYS.len();
+    let key = prop_oneof![0..2_usize, 0..KEYS.len()];
+    let limits = prop::sample::select(&[1, 1, 2, 3, 1024][..]);
+    let holds = prop_oneof![3 => Just(None), 1 => (1..8_u32).prop_map(Some)];
+    let claims = 1..4_u64;
     prop_oneof![
-        (key.clone(), leases()).prop_map(|(key, lease)| Intent::Acquire { key, lease }),
-        (key, tokens, proptest::option::of(leases()))
+        2 => (key.clone(), leases(), claims.clone(), 1..4_u32, limits, holds.clone())
+            .prop_map(|(key, lease, claim, attempt, limit, hold)| {
+                Intent::Claim { key, lease, claim, attempt, limit, hold }
+            }),
+        3 => (key.clone(), tokens.clone(), claims.clone(), leases(), holds)
+            .prop_map(|(key, token, claim, lease, hold)| {
+                Intent::Renew { key, token, claim, lease, hold }
+            }),
+        1 => (key.clone(), proptest::option::of(tokens.clone()), claims)
+            .prop_map(|(key, token, claim)| Intent::Withdraw { key, token, claim }),
+        1 => (key.clone(), leases()).prop_map(|(key, lease)| Intent::Acquire { key, lease }),
+        1 => (key, tokens, proptest::option::of(leases()))
             .prop_map(|(key, token, next)| Intent::Release { key, token, next }),
     ]
 }
@@ -99,31 +135,64 @@ fn written(intents: Vec<(StampIntent, Vec<Intent>)>) -> Vec<Batch> {
             StampIntent::Later(nanos) => model.now + nanos,
             StampIntent::Earlier(nanos) => model.now.saturating_sub(nanos),
             StampIntent::AtDeadline { before } => {
-                let next = model.locks.iter().map(|(_, grant)| grant.deadline.0).min();
+                let next = model
+                    .locks
+                    .iter()
+                    .map(|(lock, _)| lock.grant.deadline.0)
+                    .min();
                 next.unwrap_or(model.now + 1) - u64::from(before)
             }
             StampIntent::Beyond(nanos) => STAMP_MAX.0.saturating_add(nanos),
+        };
+        let token_of = |key: usize, token| match token {
+            TokenIntent::Current => model
+                .grants(&key_of(key))
+                .last()
+                .map_or(Token::new(0), |lock| lock.grant.token),
+            TokenIntent::Back(back) => Token::new(model.tokens.saturating_sub(back)),
+            TokenIntent::Wild(token) => Token::new(token),
         };
         let command = |intent| match intent {
             Intent::Acquire { key, lease } => Command::Acquire {
                 key: key_of(key),
                 lease: lease_of(lease),
             },
-            Intent::Release { key, token, next } => {
-                let key = key_of(key);
-                let token = match token {
-                    TokenIntent::Current => {
-                        model.grant(&key).map_or(Token::new(0), |grant| grant.token)
-                    }
-                    TokenIntent::Back(back) => Token::new(model.tokens.saturating_sub(back)),
-                    TokenIntent::Wild(token) => Token::new(token),
-                };
-                Command::Release {
-                    key,
-                    token,
-                    next: next.map(lease_of),
-                }
-            }
+            Intent::Release { key, token, next } => Command::Release {
+                key: key_of(key),
+                token: token_of(key, token),
+                next: next.map(lease_of),
+            },
+            Intent::Claim {
+                key,
+                lease,
+                claim,
+                attempt,
+                limit,
+                hold,
+            } => Command::AcquireAs {
+                key: key_of(key),
+                lease: lease_of(lease),
+                applicant: applicant(claim, attempt, limit, &"é".repeat(lease.min(9).into())),
+                hold_seconds_max: hold,
+            },
+            Intent::Renew {
+                key,
+                token,
+                claim,
+                lease,
+                hold,
+            } => Command::Renew {
+                key: key_of(key),
+                token: token_of(key, token),
+                claim: claim_of(claim),
+                lease: lease_of(lease),
+                hold_seconds_max: hold,
+            },
+            Intent::Withdraw { key, token, claim } => Command::Withdraw {
+                key: key_of(key),
+                token: token.map(|token| token_of(key, token)),
+                claim: claim_of(claim),
+            },
         };
         let commands = commands.into_iter().map(command).collect();
         let sequence = log.len() as u64 + 1;
@@ -151,7 +220,8 @@ fn lease_of(seconds: u8) -> Lease {
 struct Model {
     now: u64,
     tokens: u64,
-    locks: Vec<(Key, Grant)>,
+    /// In order of token, each with the time since which its holder has had the key.
+    locks: Vec<(Lock, u64)>,
 }
 
 impl Model {
@@ -163,11 +233,22 @@ impl Model {
         }
     }
 
-    fn grant(&self, key: &Key) -> Option<Grant> {
-        self.locks
-            .iter()
-            .find(|(held, _)| held == key)
-            .map(|(_, grant)| *grant)
+    fn grants(&self, key: &Key) -> Vec<Lock> {
+        let locks = self.locks.iter().map(|(lock, _)| lock.clone());
+        locks.filter(|lock| lock.key == *key).collect()
+    }
+
+    /// Returns the position of the grant of `key` with this token and this claim, as far as given.
+    fn find(&self, key: &Key, token: Option<Token>, claim: Option<Claim>) -> Option<usize> {
+        self.locks.iter().position(|(lock, _)| {
+            let held = lock
+                .applicant
+                .as_ref()
+                .and_then(|applicant| applicant.claim);
+            lock.key == *key
+                && token.is_none_or(|token| token == lock.grant.token)
+                && (claim.is_none() || claim == held)
+        })
     }
 
     fn apply(&mut self, batch: &Batch) -> Applied {
@@ -175,37 +256,16 @@ impl Model {
         if dated && batch.stamp.0 > self.now {
             self.now = batch.stamp.0;
         }
-        let mut ended: Vec<Lock> = Vec::new();
-        for (key, grant) in &self.locks {
-            if grant.deadline.0 <= self.now {
-                ended.push(Lock {
-                    key: key.clone(),
-                    grant: *grant,
-                });
-            }
-        }
+        let ended = self
+            .locks
+            .extract_if(.., |(lock, _)| lock.grant.deadline.0 <= self.now);
+        let mut ended: Vec<Lock> = ended.map(|(lock, _)| lock).collect();
         ended.sort_by_key(|lock| (lock.grant.deadline, lock.grant.token));
-        self.locks.retain(|(_, grant)| grant.deadline.0 > self.now);
-        let mut outcomes = Vec::new();
-        for command in &batch.commands {
-            outcomes.push(match command {
-                Command::Acquire { key, lease } => {
-                    Outcome::Acquired(self.attempt(key, *lease, dated))
-                }
-                Command::Release { key, token, next } => {
-                    let current = self.grant(key).is_some_and(|grant| grant.token == *token);
-                    if current {
-                        self.locks.retain(|(held, _)| held != key);
-                    }
-                    let next = next.map(|lease| self.attempt(key, lease, dated));
-                    if current {
-                        Outcome::Released { next }
-                    } else {
-                        Outcome::NotCurrent { next }
-                    }
-                }
-            });
-        }
+        let outcomes = batch
+            .commands
+            .iter()
+            .map(|command| self.carry_out(command, dated));
+        let outcomes = outcomes.collect();
         Applied {
             origin: batch.origin,
             sequence: batch.sequence,
@@ -215,24 +275,120 @@ impl Model {
         }
     }
 
-    fn attempt(&mut self, key: &Key, lease: Lease, dated: bool) -> Attempt {
-        if let Some(grant) = self.grant(key) {
-            return Attempt::Held(grant);
+    fn carry_out(&mut self, command: &Command, dated: bool) -> Outcome {
+        match command.clone() {
+            Command::Acquire { key, lease } => {
+                Outcome::Acquired(self.attempt(&key, lease, None, None, dated))
+            }
+            Command::AcquireAs {
+                key,
+                lease,
+                applicant,
+                hold_seconds_max,
+            } => {
+                let attempt = self.attempt(
+                    &key,
+                    lease,
+                    Some(applicant.clone()),
+                    hold_seconds_max,
+                    dated,
+                );
+                Outcome::AcquiredAs(attempt, applicant)
+            }
+            Command::Release { key, token, next } => {
+                let ended = self
+                    .find(&key, Some(token), None)
+                    .map(|at| self.locks.remove(at));
+                let next = next.map(|lease| self.attempt(&key, lease, None, None, dated));
+                match ended {
+                    Some(_) => Outcome::Released { next },
+                    None => Outcome::NotCurrent { next },
+                }
+            }
+            Command::Renew {
+                key,
+                token,
+                claim,
+                lease,
+                hold_seconds_max,
+            } => {
+                let found = self.find(&key, Some(token), Some(claim)).filter(|_| dated);
+                Outcome::Renewed(found.map(|at| {
+                    let (lock, since) = &mut self.locks[at];
+                    let wanted = (self.now + lease.nanos()).min(hold_end(*since, hold_seconds_max));
+                    lock.grant.deadline = lock.grant.deadline.max(Stamp(wanted));
+                    lock.grant.deadline
+                }))
+            }
+            Command::Withdraw { key, token, claim } => {
+                let found = self.find(&key, token, Some(claim));
+                Outcome::Withdrawn(found.map(|at| self.locks.remove(at).0.grant.token))
+            }
         }
-        if self.locks.len() >= ACTIVE_KEYS_MAX as usize {
+    }
+
+    fn attempt(
+        &mut self,
+        key: &Key,
+        lease: Lease,
+        applicant: Option<Arc<Applicant>>,
+        hold: Option<u32>,
+        dated: bool,
+    ) -> Attempt {
+        let mut after = self.locks.clone();
+        let mut since = self.now;
+        if let Some(asking) = &applicant
+            && let Some(at) = self.find(key, None, asking.claim)
+        {
+            let replaced;
+            (replaced, since) = after.remove(at);
+            if replaced
+                .applicant
+                .is_some_and(|held| held.attempt >= asking.attempt)
+            {
+                return Attempt::Repeated;
+            }
+            if hold_end(since, hold) <= self.now {
+                return Attempt::HeldTooLong;
+            }
+        }
+        let grant = Grant {
+            token: Token::new(self.tokens + 1),
+            deadline: Stamp(self.now + lease.nanos()),
+        };
+        let key = key.clone();
+        after.push((
+            Lock {
+                key: key.clone(),
+                grant,
+                applicant,
+            },
+            since,
+        ));
+        let holders = after.iter().filter(|(lock, _)| lock.key == key);
+        let limits: Vec<u16> = holders
+            .map(|(lock, _)| lock.applicant.as_ref().map_or(1, |held| held.limit.get()))
+            .collect();
+        if limits
+            .iter()
+            .any(|limit| usize::from(*limit) < limits.len())
+        {
+            return Attempt::Held(self.grants(&key)[0].grant);
+        }
+        if after.len() > ACTIVE_KEYS_MAX as usize {
             return Attempt::KeysFull;
         }
         if !dated {
             return Attempt::TokensExhausted;
         }
         self.tokens += 1;
-        let grant = Grant {
-            token: Token::new(self.tokens),
-            deadline: Stamp(self.now + lease.nanos()),
-        };
-        self.locks.push((key.clone(), grant));
+        self.locks = after;
         Attempt::Granted(grant)
     }
+}
+
+fn hold_end(since: u64, hold: Option<u32>) -> u64 {
+    hold.map_or(u64::MAX, |hold| since + u64::from(hold) * SECOND)
 }
 
 /// A table's bytes.
@@ -257,12 +413,9 @@ proptest! {
             let applied = table.apply(&batch);
             witness.observe(batch.stamp.0, &batch, &applied);
             prop_assert_eq!(applied, model.apply(&batch));
-            let mut held = model.locks.clone();
-            held.sort_by_key(|(_, grant)| grant.token);
-            let held: Vec<Lock> =
-                held.into_iter().map(|(key, grant)| Lock { key, grant }).collect();
+            let held: Vec<Lock> = model.locks.iter().map(|(lock, _)| lock.clone()).collect();
             prop_assert_eq!(table.held(), held);
-            let next = model.locks.iter().map(|(_, grant)| grant.deadline).min();
+            let next = model.locks.iter().map(|(lock, _)| lock.grant.deadline).min();
             prop_assert_eq!(table.next_deadline(), next);
             prop_assert_eq!(table.active_keys(), model.locks.len());
             prop_assert_eq!(table.tokens_granted(), model.tokens);

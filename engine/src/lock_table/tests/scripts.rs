@@ -209,9 +209,12 @@ fn describe(batch: &Batch, applied: &Applied) -> String {
     }
     assert_eq!(batch.commands.len(), applied.outcomes.len());
     for (command, outcome) in batch.commands.iter().zip(&applied.outcomes) {
-        let (Command::Acquire { key, .. } | Command::Release { key, .. }) = command;
+        let key = command.key();
         match outcome {
             Outcome::Acquired(result) => line(format!("{key}: {}", attempt(result))),
+            Outcome::AcquiredAs(..) | Outcome::Renewed(_) | Outcome::Withdrawn(_) => {
+                unreachable!("level 2 is in the coordinator's scripts")
+            }
             Outcome::Released { next } => line(format!("{key}: released{}", then(next))),
             Outcome::NotCurrent { next } => line(format!("{key}: not current{}", then(next))),
         }
@@ -229,6 +232,7 @@ fn attempt(result: &Attempt) -> String {
     match result {
         Attempt::Granted(granted) => format!("granted {}", grant(*granted)),
         Attempt::Held(held) => format!("held under {}", grant(*held)),
+        Attempt::Repeated | Attempt::HeldTooLong => unreachable!("these scripts have no claims"),
         Attempt::Quarantined => "quarantined".to_owned(),
         Attempt::KeysFull => "keys full".to_owned(),
         Attempt::TokensExhausted => "tokens exhausted".to_owned(),

@@ -16,6 +16,7 @@ use super::record::{ClusterView, LeadershipRecord};
 use crate::node::contact::check_quorum;
 use crate::state_machine::{Progress, RaftHandle};
 use crate::status::Leader;
+use crate::transport::Identity;
 use crate::type_config::TypeConfig;
 
 /// See the module's documentation.
@@ -24,6 +25,7 @@ pub(crate) struct Monitor {
     pub(crate) leadership: Arc<LeadershipRecord>,
     pub(crate) proposals: Proposals,
     pub(crate) token_floor: TokenFloor,
+    pub(crate) identity: Arc<Identity>,
     /// The clock that [`LeadershipRecord::expire`] is asked with.
     pub(crate) clock: Arc<dyn Clock>,
     /// When this process started. What was heard before names no leader.
@@ -59,6 +61,9 @@ impl Monitor {
             let waits_for_quorum = view.leading && view.leads_until.is_none();
             if let Some(begun) = self.leadership.observe(&view) {
                 tracing::info!(term = begun.term, epoch = begun.epoch.0, "leading");
+                if let Some(version) = self.version_of_new_cluster() {
+                    self.proposals.format_version(version);
+                }
                 self.proposals.activate(begun.epoch, self.token_floor);
             }
             tokio::select! {
@@ -77,7 +82,8 @@ impl Monitor {
         let own = *self.raft.node_id();
         let core = self.raft.with_raft_state(CoreState::of).await.ok()?;
         let leading = core.leading && core.leader == Some(own);
-        let leads_until = self.leads_until().filter(|_| leading);
+        let is_informed = self.knows_if_new(core.term);
+        let leads_until = self.leads_until().filter(|_| leading && is_informed);
         // A leader that was cut off has as little reason to name itself as its followers have.
         let heard = if leading {
             leads_until.is_some()
@@ -109,6 +115,31 @@ impl Monitor {
         let left = check_quorum(&self.raft.metrics().borrow_watched(), self.election_timeout)?;
         let nanos = u64::try_from(left.as_nanos()).unwrap_or(u64::MAX);
         Some(now.saturating_add(nanos))
+    }
+
+    /// Returns true if the leader of `term` knows whether its cluster has ever served: it has
+    /// applied an activation, or its whole log.
+    fn knows_if_new(&self, term: u64) -> bool {
+        let progress = self.progress.borrow();
+        let applied = progress
+            .last_applied
+            .map(|id| id.committed_leader_id().term);
+        progress.was_activated || applied >= Some(term)
+    }
+
+    /// Returns the format version to switch to before the first activation. A cluster that has
+    /// never served has no build to roll back to, so only a member that is known to run an older
+    /// one holds it back.
+    fn version_of_new_cluster(&self) -> Option<u8> {
+        if self.progress.borrow().was_activated {
+            return None;
+        }
+        let metrics = self.raft.server_metrics();
+        let metrics = metrics.borrow_watched();
+        let members = metrics.membership_config.nodes();
+        let read = members.filter_map(|(id, _)| self.identity.version_read_by(*id));
+        read.min()
+            .filter(|version| *version > self.identity.versions().writes)
     }
 
     fn client_address(&self, id: u64) -> Option<String> {

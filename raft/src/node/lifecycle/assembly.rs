@@ -99,6 +99,7 @@ pub(crate) async fn assemble(config: Config, origin: u64) -> Result<Assembled, E
         leadership: Arc::clone(leadership),
         proposals: proposals.clone(),
         token_floor: context.token_floor,
+        identity: Arc::clone(&context.identity),
         clock,
         started: core.started,
         election_timeout: context.election_timeout,

@@ -14,7 +14,7 @@ use std::env;
 
 use crate::coordinator::SessionId;
 use crate::coordinator::admission::CountedAs;
-use crate::coordinator::serving::{Serving, TableRequest};
+use crate::coordinator::serving::{RequestKind, Serving, TableRequest};
 use crate::coordinator::tests::world::ROOMY;
 use crate::coordinator::waiters::WaiterId;
 use wire::Token;
@@ -22,6 +22,7 @@ use wire::Token;
 use super::life::Life;
 use super::plan::{Plan, Step};
 use super::shrink;
+use crate::coordinator::tests::consistency::waiter_of;
 
 /// The steps that the ordinary tests go.
 const DEPTH: usize = 6;
@@ -136,7 +137,10 @@ fn index_of<T: PartialEq>(all: &[T], one: &T) -> usize {
 fn print_epoch(life: &Life, serving: &Serving, print: &mut Fingerprint) {
     let now = life.world.clock();
     let states = life.keys.iter().filter_map(|key| serving.keys.get(key));
-    let waiters: Vec<WaiterId> = states.flat_map(|state| &state.queue).copied().collect();
+    let waiters: Vec<WaiterId> = states
+        .flat_map(|state| state.queue.keys())
+        .map(|(_, id)| *id)
+        .collect();
     let session = |id: &SessionId| {
         let session = life.sessions.iter().position(|(other, _)| other == id);
         session.map_or(0, |session| session + 1)
@@ -159,7 +163,7 @@ fn print_epoch(life: &Life, serving: &Serving, print: &mut Fingerprint) {
     for key in &life.keys {
         let state = serving.keys.get(key);
         print.push(state.map_or(0, |state| 1 + usize::from(state.acquire_pending)));
-        if let Some(held) = state.and_then(|state| state.held) {
+        for held in state.iter().flat_map(|state| &state.grants) {
             stamps.push(held.grant.deadline.0);
             print.push(held.release as usize);
         }
@@ -167,14 +171,19 @@ fn print_epoch(life: &Life, serving: &Serving, print: &mut Fingerprint) {
     print.extend(ranks(&stamps));
     let current = |request: &TableRequest, token: Token| {
         let state = serving.keys.get(&request.key);
-        state.is_some_and(|state| state.is_current(token))
+        state.is_some_and(|state| state.grant(token).is_some())
     };
     let mut print_request = |request: &TableRequest| {
         print.push(index_of(&life.keys, &request.key));
-        print.push(request.waiter.map_or(0, |id| index_of(&waiters, &id)));
-        if let Some(release) = &request.release {
-            print.push(release.session.as_ref().map_or(0, session));
-            print.push(usize::from(current(request, release.token)));
+        print.push(waiter_of(request).map_or(0, |id| index_of(&waiters, &id)));
+        if let RequestKind::Release {
+            session: asking,
+            token,
+            ..
+        } = &request.kind
+        {
+            print.push(asking.as_ref().map_or(0, session));
+            print.push(usize::from(current(request, *token)));
         }
     };
     serving.pending.iter().for_each(&mut print_request);

@@ -8,7 +8,8 @@ use crate::coordinator::tests::observer::{Answers, Input, Observer, is_over};
 use crate::coordinator::tests::world::{AppliedEntry, NODES, World, opened};
 use crate::coordinator::{Effect, Event, Limits, SessionId};
 use crate::lock_table::{Listed, STAMP_MAX};
-use wire::{Acquire, Key, Lease, Owner, Reason, Release, Reply, Token, Wait};
+use wire::level2::{Reason, Reply, Request};
+use wire::{Acquire, Key, Lease, Owner, Release, Token, Wait};
 
 use super::plan::{KEYS, Plan, SESSIONS_RECENT, Step};
 
@@ -270,10 +271,10 @@ impl Life {
         let gates = &self.gates[self.world.here];
         let place = gates.judge(&self.world, &self.keys, &key, is_over(arrived, wait, now));
         let place = place.filter(|_| !self.world.is_disk_low());
-        let effects = self.handle(Event::Acquire {
+        let effects = self.handle(Event::Request {
             session,
             arrived,
-            acquire,
+            request: Request::Acquire(acquire),
         });
         let owner = self.owners;
         self.observer
@@ -312,7 +313,11 @@ impl Life {
         let release = Release { token, key };
         self.handle(Event::Tick);
         self.observer.released(self.world.here, session, &release);
-        let effects = self.handle(Event::Release { session, release });
+        let effects = self.handle(Event::Request {
+            session,
+            arrived: 0,
+            request: Request::Release(release),
+        });
         self.observer
             .settle_refused_request(session, &effects, None);
     }
@@ -472,7 +477,7 @@ impl Life {
     fn check_served(&mut self) {
         let table = self.world.node().table();
         let listed = table.list("", usize::MAX, table.now()).locks;
-        for Listed { lock, lease } in &listed {
+        for Listed { lock, lease, .. } in &listed {
             let start = &self.grants[&lock.grant.token];
             let elections = self.elections - start.elections;
             let late_max = END_LATE_NANOS_MAX + elections * FAILOVER_NANOS_MAX;

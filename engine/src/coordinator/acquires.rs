@@ -1,0 +1,238 @@
+//! From the acquires of sessions to the queues of keys.
+//!
+//! Every acquire joins the queue of its key. The first is put to the lock table when the mirror
+//! shows that there is room for it, or will be after the releases that are proposed; the next one
+//! follows by the same rule. So no later acquire can reach the log first, and no waiter is asked
+//! for in vain. An acquire without a wait is one whose wait is over at once: it gets its `T` as
+//! soon as that is [confirmed](super::waiters), unless it has come to be first by then.
+//!
+//! # Repeated claims
+//!
+//! A higher attempt takes the place of the one before it. If that one is queued, it is refused and
+//! its successor stands where it stood. If it is proposed, the successor stands first and waits for
+//! the outcome. If it holds the key, the successor goes to the front, and the grant that it will
+//! replace does not count against it. All this only decides the order: whether a grant is replaced
+//! is decided by the table, from the attempt that is stored in the grant.
+
+use std::sync::Arc;
+
+use wire::level2::{Cause, Reply};
+use wire::{Key, Lease, Owner, Wait};
+
+use super::admission::CountedAs;
+use super::event::SessionId;
+use super::keys::ReleaseProgress;
+use super::outcomes::Answer;
+use super::quotas::Charge;
+use super::serving::Serving;
+use super::sessions::{Input, Session};
+use super::step::Step;
+use super::waiters::{Place, Waiter, WaiterId};
+use crate::identity::{Denial, Requester, Right};
+use crate::lock_table::Applicant;
+
+/// How much before its limit a wait ends in `T`, in nanoseconds: the reply is to reach the client
+/// before the client's own deadline.
+const WAIT_MARGIN_NANOS: u64 = 100_000_000;
+
+/// An acquire of either level that has just arrived.
+pub(super) struct Arrival {
+    pub(super) session: SessionId,
+    pub(super) requester: Arc<Requester>,
+    /// Monotonic time, in nanoseconds.
+    pub(super) arrived: u64,
+    pub(super) wait: Wait,
+    pub(super) lease: Lease,
+    pub(super) owner: Owner,
+    pub(super) key: Key,
+    /// `None` before the switch to format version 2.
+    pub(super) applicant: Option<Arc<Applicant>>,
+}
+
+/// The reason why an acquire is not queued.
+enum Refusal {
+    Denied(Denial),
+    Limit,
+    Other(Cause),
+}
+
+impl Serving {
+    /// Takes in an acquire of a session that may ask.
+    pub(super) fn acquire(&mut self, arrival: Arrival, disk_low: bool, step: &mut Step) {
+        let wait = arrival.wait.nanos().saturating_sub(WAIT_MARGIN_NANOS);
+        let mut waiter = Waiter {
+            session: arrival.session,
+            requester: arrival.requester,
+            owner: arrival.owner,
+            arrived: arrival.arrived,
+            key: arrival.key,
+            lease: arrival.lease,
+            applicant: arrival.applicant,
+            deadline: arrival.arrived.saturating_add(wait),
+            counted_as: CountedAs::InFlight,
+            place: self.waiters.last_place(),
+            proposed: false,
+        };
+        let cause = match self.place(&mut waiter, disk_low, step) {
+            Ok(()) => return self.insert_waiter(step.now, waiter, step.sessions),
+            Err(Refusal::Other(cause)) => cause,
+            Err(Refusal::Limit) => {
+                self.metrics.turned_away(self.gauges().closed);
+                Cause::Limit
+            }
+            Err(Refusal::Denied(denial)) => {
+                let requester = Arc::clone(&waiter.requester);
+                step.deny(requester, Right::Acquire, &waiter.key, denial);
+                match denial {
+                    Denial::Keys | Denial::Waiters => Cause::Limit,
+                    Denial::Right | Denial::Prefix | Denial::Hold => Cause::Forbidden,
+                }
+            }
+        };
+        step.reply(waiter.session, self.refusal(waiter, cause));
+    }
+
+    /// Returns the reply that refuses an acquire, in the words of its level.
+    pub(super) fn refusal(&mut self, waiter: Waiter, cause: Cause) -> Reply {
+        let is_claimed = waiter.claim().is_some();
+        let Waiter { owner, key, .. } = waiter;
+        if !is_claimed {
+            return Reply::Busy { owner, key };
+        }
+        let is_busy = !matches!(cause, Cause::Repeated | Cause::Superseded);
+        self.metrics.claims_busy += u64::from(is_busy);
+        Reply::Refused { owner, cause, key }
+    }
+
+    /// Decides where an acquire stands in its queue, and which limit counts it.
+    fn place(
+        &mut self,
+        waiter: &mut Waiter,
+        disk_low: bool,
+        step: &mut Step,
+    ) -> Result<(), Refusal> {
+        let identity = &waiter.requester.identity;
+        let allowed = identity.check_acquire(waiter.key.as_str(), waiter.lease);
+        allowed.map_err(Refusal::Denied)?;
+        // Releases and renewals go on: the log can still take them.
+        if disk_low {
+            return Err(Refusal::Other(Cause::DiskFull));
+        }
+        let inherited = self.succeed(waiter, step)?;
+        let is_due = self.is_due(waiter);
+        waiter.counted_as = match inherited {
+            Some(CountedAs::Waiter) => CountedAs::Waiter,
+            _ => self.admit(waiter, is_due, step.now).ok_or(Refusal::Limit)?,
+        };
+        self.check_quota(waiter, is_due).map_err(Refusal::Denied)
+    }
+
+    /// Gives `waiter` the place of an earlier attempt under its claim. Returns the limit that
+    /// counted that attempt if it was queued.
+    fn succeed(
+        &mut self,
+        waiter: &mut Waiter,
+        step: &mut Step,
+    ) -> Result<Option<CountedAs>, Refusal> {
+        let (Some(claim), Some(state)) = (waiter.claim(), self.keys.get(&waiter.key)) else {
+            return Ok(None);
+        };
+        let held = state.grants.iter().find(|held| held.has_claim(Some(claim)));
+        let queued = self.waiters.of_claim(claim, &waiter.key).next_back();
+        let queued = queued.map(|id| (id, self.waiters.get(id)));
+        let attempt = |applicant: &Option<Arc<Applicant>>| Some(applicant.as_ref()?.attempt);
+        let granted = held.and_then(|held| attempt(&held.applicant));
+        let asked = queued.and_then(|(_, earlier)| attempt(&earlier.applicant));
+        if attempt(&waiter.applicant) <= granted.max(asked) {
+            return Err(Refusal::Other(Cause::Repeated));
+        }
+        if held.is_some() {
+            waiter.place = Place::Holder;
+        } else if let Some((_, earlier)) = queued {
+            waiter.place = earlier.place;
+        }
+        let Some((id, earlier)) = queued.filter(|(_, earlier)| !earlier.proposed) else {
+            return Ok(None);
+        };
+        let counted_as = earlier.counted_as;
+        self.conclude(id, Answer::Refused(Cause::Superseded), step);
+        Ok(Some(counted_as))
+    }
+
+    /// Returns true if `waiter` will be the first in line, and its turn is due.
+    fn is_due(&self, waiter: &Waiter) -> bool {
+        self.keys.get(&waiter.key).is_none_or(|state| {
+            let is_first = state.queue.is_empty() || waiter.place == Place::Holder;
+            is_first && state.has_room(waiter, ReleaseProgress::Pending)
+        })
+    }
+
+    /// Returns the limit that counts an acquire which has just arrived, if there is room for it.
+    fn admit(&self, waiter: &Waiter, is_due: bool, now: u64) -> Option<CountedAs> {
+        let state = self.keys.get(&waiter.key);
+        let needs_place = state.is_none_or(|state| state.needs_place(waiter.limit()));
+        if needs_place && !self.keys.are_admitted() {
+            return None;
+        }
+        if is_due || waiter.deadline <= now {
+            self.admission
+                .acquires
+                .is_open()
+                .then_some(CountedAs::InFlight)
+        } else {
+            let queued = state.map_or(0, |state| state.queued);
+            let has_room = queued < self.admission.waiters_per_key_max;
+            (has_room && self.admission.waiters.is_open()).then_some(CountedAs::Waiter)
+        }
+    }
+
+    /// Checks that the quota of its identity has room for an acquire that has just arrived.
+    fn check_quota(&self, waiter: &Waiter, is_due: bool) -> Result<(), Denial> {
+        let identity = &waiter.requester.identity;
+        self.quotas
+            .check(identity, &waiter.key, Charge::of(waiter))?;
+        if waiter.counted_as == CountedAs::InFlight && !is_due {
+            self.quotas.check_try(identity)?;
+        }
+        Ok(())
+    }
+
+    /// Ends every wait that is over, if its `T` is confirmed.
+    pub(super) fn end_waits(&mut self, step: &mut Step) {
+        while let Some(id) = self.waiters.due(step.now) {
+            self.conclude(id, Answer::TimedOut, step);
+        }
+    }
+
+    /// Drops the acquires of a session whose input is over, since no client waits for them. What is
+    /// proposed stays until its outcome is known, and after malformed input so does what needs no
+    /// waiting.
+    pub(super) fn input_ended(&mut self, id: SessionId, step: &mut Step) {
+        let Some(session) = step.sessions.get_mut(id) else {
+            return;
+        };
+        self.watches.drop_all(std::mem::take(&mut session.watches));
+        let malformed = matches!(session.input, Input::Malformed(_));
+        for waiter in self.unproposed(session) {
+            if !(malformed && self.waiters.get(waiter).counted_as == CountedAs::InFlight) {
+                self.remove_waiter(waiter, step.sessions);
+            }
+        }
+    }
+
+    /// Drops the waiters and watches of a session that is gone. What is proposed stays until its
+    /// outcome is known.
+    pub(super) fn closed(&mut self, session: Session, step: &mut Step) {
+        for waiter in self.unproposed(&session) {
+            self.remove_waiter(waiter, step.sessions);
+        }
+        self.watches.drop_all(session.watches);
+    }
+
+    /// Returns the session's acquires that are in no batch.
+    pub(super) fn unproposed(&self, session: &Session) -> Vec<WaiterId> {
+        let is_unproposed = |id: &WaiterId| !self.waiters.get(*id).proposed;
+        let ids = session.waiters.iter().copied();
+        ids.filter(is_unproposed).collect()
+    }
+}

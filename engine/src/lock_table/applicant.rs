@@ -1,0 +1,108 @@
+//! The client behind a grant, as the log records it from format version 2 on.
+
+use serde::{Deserialize, Serialize};
+use wire::level2::{Claim, Label, Limit};
+
+use crate::identity::NAME_BYTES_MAX;
+
+/// The client that asks for a grant, and holds it afterwards. The command, the table and the
+/// leader's mirror share one copy.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(try_from = "Unchecked")]
+pub struct Applicant {
+    /// The number of holders that it accepts.
+    pub limit: Limit,
+    /// `None` for an acquire of level 1, and for a grant that has lost its claim.
+    pub claim: Option<Claim>,
+    /// The attempt under that claim.
+    pub attempt: u32,
+    label_bytes: u8,
+    /// The label, then the identity's name. A full table has 65,536 of these, so they share one
+    /// allocation.
+    text: Box<str>,
+}
+
+/// An [`Applicant`] as it was decoded.
+#[derive(Deserialize)]
+struct Unchecked {
+    limit: Limit,
+    claim: Option<Claim>,
+    attempt: u32,
+    label_bytes: u8,
+    text: Box<str>,
+}
+
+impl Applicant {
+    /// Describes an acquire of level 1 by the identity with this name.
+    pub fn exclusive(identity: &str) -> Self {
+        Self {
+            limit: Limit::EXCLUSIVE,
+            claim: None,
+            attempt: 0,
+            label_bytes: 0,
+            text: identity.into(),
+        }
+    }
+
+    /// Describes an acquire of level 2 by the identity with this name.
+    pub fn claiming(identity: &str, acquire: &wire::level2::Acquire) -> Self {
+        let label = acquire.label.as_str();
+        Self {
+            limit: acquire.limit,
+            claim: Some(acquire.claim),
+            attempt: acquire.attempt,
+            label_bytes: u8::try_from(label.len()).expect("a label has at most 128 bytes"),
+            text: [label, identity].concat().into(),
+        }
+    }
+
+    /// Returns its description of itself, which may be empty.
+    pub fn label(&self) -> &str {
+        &self.text[..self.label_bytes.into()]
+    }
+
+    /// Returns the name of its identity.
+    pub fn identity(&self) -> &str {
+        &self.text[self.label_bytes.into()..]
+    }
+}
+
+impl TryFrom<Unchecked> for Applicant {
+    type Error = &'static str;
+
+    fn try_from(read: Unchecked) -> Result<Self, Self::Error> {
+        match read.text.split_at_checked(read.label_bytes.into()) {
+            Some((label, name)) if Label::check(label).is_ok() && name.len() <= NAME_BYTES_MAX => {
+                Ok(Self {
+                    limit: read.limit,
+                    claim: read.claim,
+                    attempt: read.attempt,
+                    label_bytes: read.label_bytes,
+                    text: read.text,
+                })
+            }
+            _ => Err("a label or the name of an identity is invalid"),
+        }
+    }
+}
+
+/// Returns true if an acquire with `limit` may join holders with these limits: the number of
+/// holders afterwards is within all of them.
+pub(crate) fn fits(limit: Limit, others: impl IntoIterator<Item = Limit>) -> bool {
+    let (mut count, mut smallest) = (1, limit);
+    others.into_iter().all(|other| {
+        count += 1;
+        smallest = smallest.min(other);
+        count <= smallest.get()
+    })
+}
+
+/// Returns the limit of an acquire or grant, which at level 1 may have no applicant.
+pub(crate) fn limit_of(applicant: Option<&Applicant>) -> Limit {
+    applicant.map_or(Limit::EXCLUSIVE, |applicant| applicant.limit)
+}
+
+/// Returns the claim of an acquire or grant, if it has one.
+pub(crate) fn claim_of(applicant: Option<&Applicant>) -> Option<Claim> {
+    applicant?.claim
+}
