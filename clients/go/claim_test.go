@@ -131,31 +131,39 @@ func TestOnlyALeadersLevelDecides(t *testing.T) {
 	}
 }
 
+// slowToFail stands for a goroutine that is not scheduled for a while after its acquire has failed.
+type slowToFail struct{ backend }
+
+func (b slowToFail) acquire(ctx context.Context, r request) (grant, error) {
+	granted, err := b.backend.acquire(ctx, r)
+	if err != nil {
+		time.Sleep(100 * time.Millisecond)
+	}
+	return granted, err
+}
+
 func TestSeveralKeysAreAcquiredInOrderAndReleasedWhenTheClientCloses(t *testing.T) {
 	node, client := scripted(t)
+	client.backend = slowToFail{client.backend}
 	failure := make(chan error)
 	go func() {
-		_, err := client.LockAll(context.Background(), []string{"y", "x", "y"}, options)
+		_, err := client.LockAll(context.Background(), []string{"y", "x", "y"}, retrying)
 		failure <- err
 	}()
 	x := node.next('a')
 	x.grant(1)
-	y := node.next('a')
-	go client.Close()
-	got := map[string]byte{}
-	for len(got) < 2 {
-		switch r := await(t, node.requests); r.op {
-		case 'w':
-			got[r.key] = r.op
-			y.refuse(causeSuperseded)
-			r.withdrawn()
-		case 'R':
-			got[r.key] = r.op
-			r.say('R', r.key, uint64(1))
+	// While the call pauses, no withdrawal keeps the client open.
+	node.next('a').refuse(causeLimit)
+	time.AfterFunc(pauseFirst/4, client.Close)
+	r := await(t, node.requests)
+	for ; r.op != 'R'; r = await(t, node.requests) {
+		if r.op != 'o' {
+			r.refuse(causeLimit)
 		}
 	}
-	if err := await(t, failure); err == nil || x.key != "x" || got["x"] != 'R' || got["y"] != 'w' {
-		t.Errorf("got %v, %v", got, err)
+	r.say('R', r.key, uint64(1))
+	if err := await(t, failure); err == nil || x.key != "x" || r.key != "x" {
+		t.Errorf("got %s, %s and %v", x.key, r.key, err)
 	}
 }
 
