@@ -1,7 +1,9 @@
 //! Client frames in both directions: our decoder against a second reader, and against our encoder.
 #![no_main]
 
+mod level2;
 mod naive;
+mod naive2;
 
 use libfuzzer_sys::fuzz_target;
 use naive::{Frame, Read};
@@ -10,6 +12,7 @@ use wire::{Decode, Reply, Request};
 fuzz_target!(|input: &[u8]| {
     compare(input, naive::REQUESTS, wire::decode_request, check_request);
     compare(input, naive::REPLIES, wire::decode_reply, check_reply);
+    level2::compare(input);
 });
 
 /// Has both read one frame after the other, until one of them can't.

@@ -107,7 +107,7 @@ impl Frame<'_> {
     }
 
     /// 1 to 128 bytes of UTF-8 without space and newline.
-    fn key_faults(&self) -> Vec<&'static str> {
+    pub fn key_faults(&self) -> Vec<&'static str> {
         let is_key = (1..=128).contains(&self.body.len())
             && !self.body.contains(&b' ')
             && std::str::from_utf8(self.body).is_ok();

@@ -216,7 +216,8 @@ pub fn decode_reply(buf: &[u8]) -> Decode<Reply> {
         Some(b'k') => decode(buf, 12, renewed),
         Some(b'd') => decode(buf, 9, withdrawn),
         Some(b'h') => holders(buf),
-        Some(b'E') => decode(buf, 0, |frame| {
+        // An `E` keeps the limit of level 1. Only its new reasons are decoded here.
+        Some(b'E') if crate::decode_unknown_reason(buf).is_some() => decode(buf, 0, |frame| {
             let reason = Reason::from_bytes(frame.body);
             reason.map(Reply::Error).ok_or(Reason::BadRequest)
         }),

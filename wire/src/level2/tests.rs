@@ -186,6 +186,13 @@ fn replies_of_level_1_keep_their_bytes() {
 }
 
 #[test]
+fn an_error_keeps_the_limit_of_level_1() {
+    assert_eq!(decode_reply(&[b'E'; 192]), Decode::Incomplete(0));
+    let too_long = decode_reply(&[b'E'; 193]);
+    assert_eq!(too_long, Decode::Refused(Reason::LineTooLong));
+}
+
+#[test]
 fn each_malformed_field_has_its_reason() {
     let valid = request_bytes(&Request::Claim(acquire()));
     let refusal = |range: std::ops::Range<usize>, bytes: &[u8]| {
