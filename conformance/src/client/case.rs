@@ -183,6 +183,12 @@ pub(super) enum Step {
     GrantedWithin { call: &'static str, ms: u64 },
     /// Awaits a watch at this node that waits for the next change of the call's key.
     Watching { call: &'static str, node: usize },
+    /// The same, but the client need not send it: then the case has passed after this time.
+    MayWatch {
+        call: &'static str,
+        node: usize,
+        ms: u64,
+    },
     /// Awaits that the call reports the current holders of its key.
     Shows(&'static str),
     /// The newest acquire of the call asked for no longer wait than this.

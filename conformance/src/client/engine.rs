@@ -130,9 +130,10 @@ impl Engine {
             let expiry = self.service.answer_watches(&mut self.out);
             let until = self.began.unwrap_or(now)
                 + match step {
-                    Step::Pause { ms } | Step::InFlight { ms, .. } | Step::MayAsk { ms, .. } => {
-                        Duration::from_millis(*ms)
-                    }
+                    Step::Pause { ms }
+                    | Step::InFlight { ms, .. }
+                    | Step::MayAsk { ms, .. }
+                    | Step::MayWatch { ms, .. } => Duration::from_millis(*ms),
                     _ => STEP_TIMEOUT,
                 };
             if !self.is_done(step)? {
@@ -141,7 +142,7 @@ impl Engine {
                 }
                 match step {
                     Step::Pause { .. } | Step::InFlight { .. } => {}
-                    Step::MayAsk { .. } => self.position = self.steps.len(),
+                    Step::MayAsk { .. } | Step::MayWatch { .. } => self.position = self.steps.len(),
                     _ => return Err(timed_out(&format!("{step:?}"))),
                 }
             }
@@ -299,7 +300,7 @@ impl Engine {
                 }
                 true
             }
-            Step::Watching { call, node } => {
+            Step::Watching { call, node } | Step::MayWatch { call, node, .. } => {
                 let mut pending = watches.pending.iter();
                 pending.any(|sent| {
                     sent.watch.key.as_str() == call && nodes.node_of(sent.session) == node

@@ -9,11 +9,12 @@ use wire::{
     digest, encode_request,
 };
 
-use super::CASES;
 use super::case::{Role, Step};
 use super::engine::{Engine, Progress, STEP_TIMEOUT};
 use super::event::{Action, Event, Failure, SessionId};
 use super::nodes::AUTH_TOKEN;
+use super::{CASES, run_cases};
+use crate::result::{CaseResult, Verdict};
 
 /// A client that does what a test says, and the case that it is in.
 struct Client {
@@ -314,4 +315,33 @@ fn the_cases_are_sound() {
         let is_node = |number: &usize| (1..=case.nodes.len()).contains(number);
         assert!(numbers.iter().all(is_node), "{}", case.name);
     }
+}
+
+/// Passes the case `2/try`, with the same claim each time.
+const ADAPTER_WITH_ONE_CLAIM: &str = r#"
+import base64, hashlib, os, socket, sys
+host, port = os.environ["TICKETING_ADDRS"].split(":")
+node = socket.create_connection((host, int(port))).makefile("rwb")
+proof = hashlib.sha256(os.environ["TICKETING_AUTH_TOKEN"].encode() + node.readline()[8:16])
+hello = base64.urlsafe_b64encode(proof.digest())[:43] + b"\nR" + bytes(9) + b"level2\n"
+for request in (hello, b"a\0\x1e" + bytes(9) + b"\1" * 21 + b"a\n"):
+    node.write(request)
+    node.flush()
+    node.readline()
+print('{"call": "a", "outcome": "timed_out"}', flush=True)
+sys.stdin.read()
+"#;
+
+#[tokio::test]
+async fn two_processes_must_not_draw_the_same_claim() {
+    let case = CASES.iter().find(|case| case.name == "2/try").unwrap();
+    let command = ["python3", "-c", ADAPTER_WITH_ONE_CLAIM].map(Into::into);
+    let mut verdicts = Vec::new();
+    let done = |result: &CaseResult| verdicts.push(result.verdict.clone());
+    run_cases(vec![case; 2], command.to_vec(), done)
+        .await
+        .unwrap();
+    verdicts.retain(|verdict| *verdict != Verdict::Passed);
+    let is_found = matches!(&verdicts[..], [Verdict::Failed(why)] if why.contains("same claim"));
+    assert!(is_found, "{verdicts:?}");
 }

@@ -8,7 +8,7 @@ use crate::client::case::Outcome::{Granted, Lost, NotRenewed, Released, Remainin
 use crate::client::case::Role::{Dead, Follows, Leads, Single};
 use crate::client::case::Step::{
     Answer, AnswerHeld, AskRemaining, Become, Deny, Elect, EndGrant, Freeze, GrantedWithin, Hold,
-    MaxHold, Release, RemainingAtLeast, Renew,
+    MaxHold, MayWatch, Release, RemainingAtLeast, Renew,
 };
 use crate::client::case::{Case, Op, Options};
 
@@ -219,6 +219,30 @@ pub(super) const CASES: &[Case] = &[
             },
             says("a", &[Granted]),
             renewing("a", 1),
+            says("a", &[Lost]),
+        ],
+    },
+    Case {
+        name: "2/forced-release",
+        duty: "A ticket that watches its key renews at once when its token is missing.",
+        nodes: &[Single],
+        steps: &[
+            acquire_with("a", 60, RENEW),
+            asked("a", 1),
+            Answer(&[Grant("a", 7)]),
+            says("a", &[Granted]),
+            MayWatch {
+                call: "a",
+                node: 1,
+                ms: 4000,
+            },
+            EndGrant("a"),
+            renewing("a", 1),
+            // The regular renewal is due after 20 s.
+            GrantedWithin {
+                call: "a",
+                ms: 15_000,
+            },
             says("a", &[Lost]),
         ],
     },

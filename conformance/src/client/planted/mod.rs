@@ -63,6 +63,7 @@ const PLANTED: &[(&str, Bug, &str)] = &[
     ("renewal-on-a-dead-connection", Bug::TrustsConnection, "ended before it renewed"),
     ("max-hold", Bug::IgnoresMaxHold, "maximum hold"),
     ("max-hold-of-the-server", Bug::SpinsOnShortLease, "busy loop"),
+    ("forced-release", Bug::IgnoresWatch, "after the grant"),
     ("outdated-watch", Bug::TrustsWatch, "lease is over that is not"),
     ("ticket-without-a-watch", Bug::TrustsWatch, "lease is over that is not"),
     ("watch", Bug::EndsUnchangedWatch, "Watching"),

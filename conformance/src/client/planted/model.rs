@@ -51,6 +51,7 @@ pub(super) enum Bug {
     TrustsConnection,
     IgnoresMaxHold,
     SpinsOnShortLease,
+    IgnoresWatch,
     TrustsWatch,
     EndsUnchangedWatch,
     DropsHolders,

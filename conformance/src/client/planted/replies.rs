@@ -120,8 +120,17 @@ impl Model {
         self.watches.remove(&name);
         // A watch with the name of a call is that of its ticket.
         if let Some(mut call) = self.calls.remove(&name) {
-            if self.has(Bug::TrustsWatch) {
+            let mut is_listed = false;
+            if let Reply::Holders { holders, .. } = reply {
+                let mut tokens = holders.holders.iter().map(|holder| Some(holder.token));
+                is_listed = tokens.any(|token| token == call.locks[0].token);
+                let (version, sent) = (holders.version, None);
+                self.watches.insert(name.clone(), Watch { version, sent });
+            }
+            if !is_listed && self.has(Bug::TrustsWatch) {
                 self.lose(&mut call);
+            } else if !is_listed && !self.has(Bug::IgnoresWatch) {
+                call.locks[0].next_at = self.now;
             }
             self.calls.insert(name, call);
             return true;
