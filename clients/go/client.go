@@ -43,7 +43,7 @@ type backend interface {
 	// release starts a release, which continues whether or not it is awaited.
 	release(key string, token uint64) *pendingRelease
 	// renew tries until the deadline. A refusal matches ErrRenewalRefused.
-	renew(ctx context.Context, g grant, deadline time.Time) (renewal, error)
+	renew(ctx context.Context, g grant, lease time.Duration, deadline time.Time) (renewal, error)
 	// holders returns the holders once their version differs from the one in the poll, or after watchWait.
 	holders(ctx context.Context, p poll) (listing, error)
 	waitReady(ctx context.Context) error

@@ -68,6 +68,7 @@ func TestArgumentsAreCheckedBeforeAnythingIsSent(t *testing.T) {
 		{Lease: time.Second, Label: "a\nb"},
 		{Lease: time.Second, Label: strings.Repeat("x", 129)},
 		{Lease: time.Second, MaxHold: time.Minute},
+		{Lease: time.Minute, Renew: true, MaxHold: time.Second, WorkBudget: 2 * time.Second},
 		{Lease: time.Second, Permits: 1025},
 		{Lease: time.Second, Permits: 2, Shared: true},
 	}

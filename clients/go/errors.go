@@ -39,8 +39,7 @@ var (
 	ErrLeaseOver = errors.New("the lease ended before the work did")
 	// ErrRenewalRefused: the server refused a renewal, as after a forced release. It also matches ErrLeaseOver.
 	ErrRenewalRefused error = &subError{ErrLeaseOver, "the lock was lost: the server refused to renew it"}
-	// ErrMaxHold: the lease expired after the maximum hold of the options, or that of the identity. It also matches
-	// ErrLeaseOver.
+	// ErrMaxHold: the maximum hold of the options, or that of the identity, was reached. It also matches ErrLeaseOver.
 	ErrMaxHold error = &subError{ErrLeaseOver, "the lock was lost: its maximum hold was reached"}
 	// ErrReleased: a ticket cannot be renewed after its release.
 	ErrReleased = errors.New("the ticket was released")

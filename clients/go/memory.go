@@ -169,7 +169,7 @@ func (t *memoryTable) release(name string, token uint64) *pendingRelease {
 	return release
 }
 
-func (t *memoryTable) renew(ctx context.Context, g grant, _ time.Time) (renewal, error) {
+func (t *memoryTable) renew(ctx context.Context, g grant, lease time.Duration, _ time.Time) (renewal, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if err := t.interruption(ctx); err != nil {
@@ -179,8 +179,9 @@ func (t *memoryTable) renew(ctx context.Context, g grant, _ time.Time) (renewal,
 	if holder == nil {
 		return renewal{}, ErrRenewalRefused
 	}
-	holder.since = readClocks()
-	return renewal{holder.since, holder.lease}, nil
+	renewed := renewal{readClocks(), lease}
+	holder.grant = holder.after(renewed)
+	return renewed, nil
 }
 
 func (t *memoryTable) holders(ctx context.Context, p poll) (listing, error) {

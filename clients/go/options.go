@@ -31,7 +31,7 @@ type Options struct {
 	Label string
 	// Renew renews the lease at a third of its duration, until the ticket is released or the client is closed.
 	Renew bool
-	// MaxHold stops automatic renewal this long after the grant. The last lease then runs out. 0 is no maximum.
+	// MaxHold, which needs Renew, is the time after the grant at which the lock counts as lost. 0 is no maximum.
 	MaxHold time.Duration
 	// Shared makes this a reader, which holds the key together with other readers.
 	Shared bool
@@ -74,6 +74,8 @@ func (o Options) check(key string) error {
 		return invalid("a label has up to %d bytes of UTF-8 and no newline: %q", labelBytesMax, o.Label)
 	case o.MaxHold < 0 || o.MaxHold > 0 && !o.Renew:
 		return invalid("MaxHold must not be negative, and needs Renew")
+	case o.MaxHold > 0 && o.MaxHold < o.WorkBudget:
+		return invalid("the maximum hold does not cover the work budget")
 	case o.Permits < 0 || o.Permits > holdersMax:
 		return invalid("Permits must be 1 to %d, not %d", holdersMax, o.Permits)
 	case o.Shared && o.Permits != 0:

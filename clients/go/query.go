@@ -163,14 +163,14 @@ func (q *query) end(err error) {
 	}
 }
 
-func (c *connections) renew(ctx context.Context, g grant, deadline time.Time) (renewal, error) {
+func (c *connections) renew(ctx context.Context, g grant, lease time.Duration, deadline time.Time) (renewal, error) {
 	if g.claim == nil {
 		return renewal{}, ErrUnsupported
 	}
 	answer, err := c.ask(ctx, deadline, question{
 		key: g.key, answerOp: 'k', patience: g.lease / 3,
 		frame: func(out []byte, owner uint64) []byte {
-			return appendRenew(out, uint8(g.lease/time.Second), owner, g.token, g.claim.id, g.key)
+			return appendRenew(out, uint8(lease/time.Second), owner, g.token, g.claim.id, g.key)
 		},
 	})
 	switch {

@@ -20,15 +20,27 @@ type renewal struct {
 	lasts  time.Duration
 }
 
+// after returns the grant after a renewal, which never shortens a lease.
+func (g grant) after(r renewal) grant {
+	if since := r.sentAt.add(r.lasts - g.lease); since.after(g.since) {
+		g.since = since
+	}
+	return g
+}
+
 // Renew extends the lease to its full duration, under the same token. It is tried, on the next leader if necessary,
 // until ctx or the lease ends. If the server refuses, the lock is lost and Renew returns Err. After any other error the
-// lease is as it was. At the identity's maximum hold Renew succeeds without adding the full lease: see Remaining.
+// lease is as it was. Near a maximum hold Renew succeeds without adding the full lease: see Remaining.
 func (t *Ticket) Renew(ctx context.Context) error {
-	left := t.Remaining()
+	t.mu.Lock()
+	// The server need not keep the lock beyond the maximum hold.
+	lease := wholeSeconds(shorter(t.grant.lease, t.holdLeft()))
+	left := t.remaining()
+	t.mu.Unlock()
 	var renewed renewal
 	var err error
 	if left > 0 {
-		renewed, err = t.backend.renew(ctx, t.grant, time.Now().Add(left))
+		renewed, err = t.backend.renew(ctx, t.grant, lease, time.Now().Add(left))
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -44,16 +56,21 @@ func (t *Ticket) Renew(ctx context.Context) error {
 	case err != nil:
 		return err
 	}
-	if since := renewed.sentAt.add(renewed.lasts - t.grant.lease); since.after(t.since) {
-		t.since = since
-	}
-	t.isCapped = renewed.lasts < t.grant.lease
+	t.renewed, t.isCapped = t.renewed.after(renewed), renewed.lasts < lease
 	return nil
 }
 
-// isAtMaxHold reports whether automatic renewal is over. The caller has mu.
+// holdLeft is negative after the caller's maximum hold. The caller has mu.
+func (t *Ticket) holdLeft() time.Duration {
+	if t.maxHold == 0 {
+		return Forever
+	}
+	return t.maxHold - readClocks().since(t.heldSince)
+}
+
+// isAtMaxHold reports whether the lease reaches a maximum hold, so that renewals add nothing. The caller has mu.
 func (t *Ticket) isAtMaxHold() bool {
-	return t.isCapped || t.maxHold > 0 && readClocks().since(t.heldSince) >= t.maxHold
+	return t.isCapped || t.renewed.endsIn() >= t.holdLeft()
 }
 
 // startRenewing starts automatic renewal, or gives it another maximum hold, which counts from now.
@@ -81,15 +98,15 @@ func (t *Ticket) stopRenewing() {
 	}
 }
 
-// keepRenewed renews whenever a third of the lease has passed, until ctx ends or the maximum hold is reached.
+// keepRenewed renews whenever a third of the lease has passed, until ctx ends.
 func (t *Ticket) keepRenewed(ctx context.Context) {
 	for ctx.Err() == nil {
 		t.mu.Lock()
-		dueIn, isOver := t.remaining()-t.grant.lease*2/3, t.isAtMaxHold()
-		t.mu.Unlock()
-		if isOver {
-			return
+		dueIn := t.remaining()
+		if !t.isAtMaxHold() {
+			dueIn = shorter(dueIn, t.renewed.remaining()-t.grant.lease*2/3)
 		}
+		t.mu.Unlock()
 		if dueIn > 0 {
 			sleep(shorter(dueIn, leaseCheckInterval), ctx.Done(), t.grant.expired)
 		} else if err := t.Renew(ctx); err == ErrClosed {

@@ -62,7 +62,7 @@ func TestASilentConnectionIsReplacedAfterAThirdOfTheLease(t *testing.T) {
 	node, client := scripted(t)
 	brief := node.hold(client, options).grant
 	brief.lease = 3 * time.Second
-	go client.backend.renew(context.Background(), brief, time.Now().Add(patience))
+	go client.backend.renew(context.Background(), brief, brief.lease, time.Now().Add(patience))
 	if silent := node.next('r'); node.next('r').conn == silent.conn {
 		t.Error("the connection is still used")
 	}
@@ -88,8 +88,16 @@ func TestRenewalStopsAtEitherMaximumHold(t *testing.T) {
 	node.next('r').renewed(longLease * 9 / 10)
 	awaitRenewed(t, capped)
 	limited := renewing
-	limited.MaxHold = longLease / 4
+	limited.MaxHold = longLease * 5 / 4
 	tickets := []*Ticket{capped, node.hold(client, limited)}
+	age(tickets[1], longLease/2)
+	last := node.next('r')
+	lease := time.Duration(last.header[0]) * time.Second
+	if lease > longLease*3/4 {
+		t.Errorf("it asks for %v", lease)
+	}
+	last.renewed(lease)
+	eventually(t, "the last renewal counts", func() bool { return tickets[1].Remaining() > longLease/2 })
 	for _, ticket := range tickets {
 		age(ticket, longLease/2)
 	}
@@ -105,6 +113,18 @@ func TestRenewalStopsAtEitherMaximumHold(t *testing.T) {
 		if r := <-node.requests; r.op != 'o' {
 			t.Errorf("got %c", r.op)
 		}
+	}
+}
+
+func TestALockIsLostAtItsMaximumHoldThoughItsLeaseIsLonger(t *testing.T) {
+	limited := renewing
+	limited.MaxHold = 50 * time.Millisecond
+	ticket, err := NewMemoryClient().Acquire(context.Background(), "k", limited)
+	if err != nil || ticket.Remaining() > limited.MaxHold {
+		t.Fatalf("got %v, or too much remains", err)
+	}
+	if await(t, ticket.Done()); ticket.Err() != ErrMaxHold {
+		t.Errorf("got %v", ticket.Err())
 	}
 }
 

@@ -134,7 +134,7 @@ func (s *script) hold(client *Client, options Options) *Ticket {
 func age(ticket *Ticket, duration time.Duration) {
 	ticket.mu.Lock()
 	defer ticket.mu.Unlock()
-	ticket.since, ticket.heldSince = ticket.since.add(-duration), ticket.heldSince.add(-duration)
+	ticket.renewed.since, ticket.heldSince = ticket.renewed.since.add(-duration), ticket.heldSince.add(-duration)
 }
 
 func eventually(t *testing.T, what string, condition func() bool) {

@@ -39,8 +39,13 @@ type grant struct {
 	isExclusive bool
 }
 
+// endsIn is negative once the lease has expired.
+func (g grant) endsIn() time.Duration {
+	return g.lease - readClocks().since(g.since)
+}
+
 func (g grant) remaining() time.Duration {
-	if left := g.lease - readClocks().since(g.since); left > 0 && !isClosed(g.expired) {
+	if left := g.endsIn(); left > 0 && !isClosed(g.expired) {
 		return left
 	}
 	return 0
@@ -65,7 +70,7 @@ func (r *pendingRelease) wait(ctx context.Context) (ReleaseOutcome, error) {
 // A Ticket is a lock that is held until Remaining is 0. Its methods can be called from any goroutine.
 type Ticket struct {
 	backend backend
-	// grant does not change. Renewals move since.
+	// grant is as it was at first.
 	grant grant
 
 	watching sync.Once
@@ -73,8 +78,8 @@ type Ticket struct {
 	lost  chan struct{}
 	ended chan struct{}
 
-	mu    sync.Mutex
-	since reading
+	mu      sync.Mutex
+	renewed grant
 	// loss is set once, and never after a release.
 	loss error
 	// isCapped is true once the server reported the identity's maximum hold.
@@ -87,7 +92,7 @@ type Ticket struct {
 }
 
 func newTicket(backend backend, grant grant) *Ticket {
-	return &Ticket{backend: backend, grant: grant, since: grant.since, lost: make(chan struct{}), ended: make(chan struct{})}
+	return &Ticket{backend: backend, grant: grant, renewed: grant, lost: make(chan struct{}), ended: make(chan struct{})}
 }
 
 // String returns the key and the token. It keeps the grant's secret claim out of logs.
@@ -100,8 +105,8 @@ func (t *Ticket) Key() string { return t.grant.key }
 // that is less than one it has seen.
 func (t *Ticket) Token() uint64 { return t.grant.token }
 
-// Remaining returns the time for which the lock is surely still held, which renewals extend. It is 0 once the lock is
-// lost or a release has started.
+// Remaining returns the time for which the lock is surely still held, which renewals extend up to the maximum hold. It is 0
+// once the lock is lost or a release has started.
 func (t *Ticket) Remaining() time.Duration {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -113,17 +118,15 @@ func (t *Ticket) remaining() time.Duration {
 	if isClosed(t.ended) {
 		return 0
 	}
-	renewed := t.grant
-	renewed.since = t.since
-	left := renewed.remaining()
-	switch {
-	case left > 0:
-	case t.isAtMaxHold():
+	if left := shorter(t.renewed.remaining(), t.holdLeft()); left > 0 {
+		return left
+	}
+	if t.isAtMaxHold() && !isClosed(t.grant.expired) {
 		t.end(ErrMaxHold)
-	default:
+	} else {
 		t.end(ErrLeaseOver)
 	}
-	return left
+	return 0
 }
 
 // end ends the ticket, unless it has ended: by a loss, or by a release if that is nil. The caller has mu.
@@ -141,7 +144,7 @@ func (t *Ticket) end(loss error) {
 }
 
 // Done returns a channel that is closed when the lock is lost: when the lease expires, on a clock that continues while
-// the machine sleeps, or when a renewal is refused. It stays open if the lock is released before.
+// the machine sleeps, when a renewal is refused, or at the maximum hold. It stays open if the lock is released before.
 func (t *Ticket) Done() <-chan struct{} {
 	t.watching.Do(func() {
 		go func() {

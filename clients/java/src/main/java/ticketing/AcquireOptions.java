@@ -23,7 +23,7 @@ import java.time.Duration;
  * @param limit the number of holders that the call accepts, itself included: 1 to 1,024
  * @param renew whether to renew the lease at a third of its duration, until the ticket is released or the client is
  *     closed
- * @param maxHold the time after the grant at which automatic renewal stops, so that the last lease runs out
+ * @param maxHold the time after the grant at which the lock counts as lost. It needs {@code renew}
  */
 public record AcquireOptions(
         Duration maxWait,
@@ -63,6 +63,9 @@ public record AcquireOptions(
         }
         if (maxHold.isNegative() || maxHold.isZero() || !renew && !maxHold.equals(FOREVER)) {
             throw new IllegalArgumentException("maxHold must be positive, and needs renew: " + maxHold);
+        }
+        if (maxHold.compareTo(workBudget) < 0) {
+            throw new IllegalArgumentException("maxHold must cover the work budget, and is " + maxHold);
         }
     }
 
@@ -111,7 +114,7 @@ public record AcquireOptions(
         return withRenew(FOREVER);
     }
 
-    /** Returns the same with automatic renewal, which stops {@code maxHold} after the grant. */
+    /** Returns the same with automatic renewal, under which the lock counts as lost {@code maxHold} after the grant. */
     public AcquireOptions withRenew(Duration maxHold) {
         return new AcquireOptions(maxWait, lease, workBudget, askAgain, label, limit, true, maxHold);
     }

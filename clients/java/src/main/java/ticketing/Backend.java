@@ -36,7 +36,7 @@ interface Backend {
      * Renews a grant. This is tried for {@code timeout} ns, or until the future is cancelled under the lock. It fails
      * with the reason {@code BUSY} if the server refuses.
      */
-    CompletableFuture<Renewal> renew(Grant grant, long timeout);
+    CompletableFuture<Renewal> renew(Grant grant, int leaseSeconds, long timeout);
 
     /**
      * Returns the holders of a key once their version is another one, or unchanged after a while. This is tried as

@@ -81,11 +81,11 @@ final class Dispatcher implements Backend, Session.Events {
     }
 
     @Override
-    public synchronized CompletableFuture<Renewal> renew(Grant grant, long timeout) {
+    public synchronized CompletableFuture<Renewal> renew(Grant grant, int leaseSeconds, long timeout) {
         if (grant.claim() == null) return CompletableFuture.failedFuture(new UnsupportedException());
         byte[] key = Frames.keyBytes(grant.key());
         ObjLongConsumer<ByteBuffer> frame =
-                (out, owner) -> Frames.putRenew(out, grant.leaseSeconds(), owner, grant.token(), grant.claim(), key);
+                (out, owner) -> Frames.putRenew(out, leaseSeconds, owner, grant.token(), grant.claim(), key);
         return ask(
                 new Call.Query(Call.Query.Kind.RENEWAL, grant.key(), grant.lease() / 3, frame),
                 timeout,

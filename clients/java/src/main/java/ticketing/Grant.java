@@ -26,6 +26,11 @@ record Grant(
 
     /** Returns the ns that are surely left of the lease; 0 if it is over. */
     long remaining(ClockReading now) {
-        return expired.isDone() ? 0 : Math.max(0, lease() - now.since(since));
+        return expired.isDone() ? 0 : Math.max(0, endsIn(now));
+    }
+
+    /** Returns the ns until the lease ends, which are negative afterwards. */
+    long endsIn(ClockReading now) {
+        return lease() - now.since(since);
     }
 }

@@ -6,7 +6,7 @@ public enum Loss {
     EXPIRED("its lease expired"),
     /** The server refused a renewal, as after a forced release. */
     REFUSED("the server refused to renew it"),
-    /** The lease ran out after the maximum hold of the options, or that of the identity. */
+    /** The maximum hold of the options, or that of the identity, was reached. */
     MAX_HOLD("its maximum hold was reached");
 
     final String description;

@@ -74,13 +74,13 @@ final class MemoryTable implements Backend {
     }
 
     @Override
-    public synchronized CompletableFuture<Renewal> renew(Grant grant, long timeout) {
+    public synchronized CompletableFuture<Renewal> renew(Grant grant, int leaseSeconds, long timeout) {
         if (isClosed) return closed();
         Held held = key(grant.key()).holders.get(grant.token());
         if (held == null) return CompletableFuture.failedFuture(Cause.ENDED.exception());
-        Renewal renewal = new Renewal(time.read(), grant.lease());
+        Renewal renewal = new Renewal(time.read(), leaseSeconds * 1_000_000_000L);
         held.expiry().cancel();
-        hold(grant, held.options());
+        hold(held.grant().renewed(renewal), held.options());
         return CompletableFuture.completedFuture(renewal);
     }
 
@@ -125,7 +125,7 @@ final class MemoryTable implements Backend {
     }
 
     private void hold(Grant grant, AcquireOptions options) {
-        Time.Timer expiry = time.after(grant.lease(), () -> expire(grant));
+        Time.Timer expiry = time.after(grant.remaining(time.read()), () -> expire(grant));
         key(grant.key()).holders.put(grant.token(), new Held(grant, options, expiry));
     }
 

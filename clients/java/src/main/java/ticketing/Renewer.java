@@ -20,8 +20,6 @@ final class Renewer {
     private final Ticket ticket;
     private final Backend backend;
     private final long lease;
-    private long maxHold;
-    private ClockReading heldSince;
     private Time.Timer renewalTimer;
     private Time.Timer watchTimer;
     private KeyWatch watch;
@@ -33,18 +31,9 @@ final class Renewer {
         this.lease = lease;
     }
 
-    /** Starts, or takes another maximum hold, which counts from now. */
-    void start(AcquireOptions options) {
-        boolean isStarted = heldSince != null;
-        maxHold = options.maxHold().toNanos();
-        heldSince = backend.time().read();
-        if (isStarted) return;
-        if (options.limit() == 1) watchTimer = backend.time().after(WATCH_DELAY, this::watch);
+    void start(boolean isExclusive) {
+        if (isExclusive) watchTimer = backend.time().after(WATCH_DELAY, this::watch);
         renewIfDue();
-    }
-
-    boolean isAtMaxHold() {
-        return backend.time().read().since(heldSince) >= maxHold;
     }
 
     void stop() {
@@ -55,13 +44,10 @@ final class Renewer {
     }
 
     private void renewIfDue() {
-        long dueIn = ticket.left() - lease * 2 / 3;
+        long dueIn = ticket.renewalDueIn();
         if (isStopped) return;
         if (dueIn > 0) {
             checkAfter(Math.min(dueIn, Ticket.LEASE_CHECK_INTERVAL));
-        } else if (ticket.isAtMaxHold()) {
-            // The ticket records the end of its last lease, which ends the watch.
-            ticket.expired();
         } else {
             ticket.startRenewal()
                     .whenComplete(

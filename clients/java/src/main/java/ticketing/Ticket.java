@@ -28,6 +28,11 @@ public final class Ticket implements AutoCloseable {
     /** True once the server reported the identity's maximum hold. */
     private boolean isCapped;
 
+    /** The caller's maximum hold in ns, which counts from {@code heldSince}. */
+    private long maxHold = AcquireOptions.FOREVER.toNanos();
+
+    private ClockReading heldSince;
+
     /** The renewals that have no answer. */
     private final Set<CompletableFuture<?>> renewals = new HashSet<>();
 
@@ -39,6 +44,7 @@ public final class Ticket implements AutoCloseable {
     Ticket(Grant grant, Backend backend) {
         this.grant = grant;
         this.backend = backend;
+        heldSince = grant.since();
         grant.expired().thenRun(this::expire);
     }
 
@@ -57,8 +63,8 @@ public final class Ticket implements AutoCloseable {
 
     /**
      * Returns the time for which the lock is surely still held. It is counted from before the server granted
-     * or last renewed the lock, on a clock that continues while the machine sleeps. It is zero once the lock is lost
-     * or a release has started.
+     * or last renewed the lock, on a clock that continues while the machine sleeps. It never exceeds the maximum
+     * hold, and is zero once the lock is lost or a release has started.
      */
     public Duration remaining() {
         synchronized (backend) {
@@ -68,8 +74,8 @@ public final class Ticket implements AutoCloseable {
 
     /**
      * Returns a future that is completed, with the reason, when the lock is lost, so that work can be stopped in time:
-     * when the lease expires by the client's own clock, or a renewal is refused. After a sleep of the machine that is
-     * noticed within a second. After a release it is not completed any more.
+     * when the lease expires by the client's own clock, a renewal is refused, or the maximum hold is reached. After a
+     * sleep of the machine that is noticed within a second. After a release it is not completed any more.
      */
     public CompletableFuture<Loss> lost() {
         return Answers.apart(expired(), Threads.LEASES);
@@ -82,7 +88,7 @@ public final class Ticket implements AutoCloseable {
 
     /**
      * Extends the lease to its full duration, under the same token. This is tried, on the next leader if necessary,
-     * until the lease ends. At the identity's maximum hold it succeeds without adding the full lease.
+     * until the lease ends. Near a maximum hold it succeeds without adding the full lease.
      *
      * @return what {@link #remaining} is then
      * @throws TicketingException with the reason {@code LEASE_OVER} if the lock is lost or was released. After any
@@ -166,13 +172,16 @@ public final class Ticket implements AutoCloseable {
             long left = left();
             if (left == 0) return CompletableFuture.failedFuture(lossException());
             CompletableFuture<Duration> result = new CompletableFuture<>();
-            CompletableFuture<Backend.Renewal> renewal = backend.renew(grant, left);
+            // The server need not keep the lock beyond the maximum hold.
+            long lease = Math.max(1, Math.min(grant.lease(), holdLeft(backend.time().read())));
+            int seconds = (int) AcquireOptions.wholeSeconds(Duration.ofNanos(lease));
+            CompletableFuture<Backend.Renewal> renewal = backend.renew(grant, seconds, left);
             renewals.add(renewal);
             renewal.whenComplete(
                     (renewed, failure) -> {
                         renewals.remove(renewal);
                         // A ticket that has ended stays so, whatever the answer.
-                        if (left() > 0) take(renewed, failure);
+                        if (left() > 0) take(renewed, seconds, failure);
                         if (isEnded) result.completeExceptionally(lossException());
                         else if (failure != null) result.completeExceptionally(failure);
                         else result.complete(remaining());
@@ -181,10 +190,10 @@ public final class Ticket implements AutoCloseable {
         }
     }
 
-    private void take(Backend.Renewal renewed, Throwable failure) {
+    private void take(Backend.Renewal renewed, int askedSeconds, Throwable failure) {
         if (failure == null) {
             grant = grant.renewed(renewed);
-            isCapped = renewed.lasts() < grant.lease();
+            isCapped = renewed.lasts() < askedSeconds * 1_000_000_000L;
         } else if (Answers.hasReason(failure, TicketingException.Reason.BUSY)) {
             lose(Loss.REFUSED);
         }
@@ -194,7 +203,8 @@ public final class Ticket implements AutoCloseable {
 
     /** Returns the ns that remain. It also records an expiry, so a later confirmation cannot revive the lock. */
     long left() {
-        long left = isEnded ? 0 : grant.remaining(backend.time().read());
+        ClockReading now = backend.time().read();
+        long left = isEnded ? 0 : Math.max(0, Math.min(grant.remaining(now), holdLeft(now)));
         if (left == 0) expire();
         return left;
     }
@@ -202,17 +212,31 @@ public final class Ticket implements AutoCloseable {
     /** Starts automatic renewal, or gives it another maximum hold, which counts from now. */
     void startRenewing(AcquireOptions options) {
         if (isEnded) return;
-        if (renewer == null) renewer = new Renewer(this, backend, grant.lease());
-        renewer.start(options);
+        maxHold = options.maxHold().toNanos();
+        heldSince = backend.time().read();
+        if (renewer != null) return;
+        renewer = new Renewer(this, backend, grant.lease());
+        renewer.start(options.limit() == 1);
     }
 
     void stopRenewing() {
         if (renewer != null) renewer.stop();
     }
 
-    /** Returns whether automatic renewal is over. */
-    boolean isAtMaxHold() {
-        return isCapped || renewer != null && renewer.isAtMaxHold();
+    /** Returns the ns until a third of the lease has passed, or until the end if no renewal would add anything. */
+    long renewalDueIn() {
+        long left = left();
+        ClockReading now = backend.time().read();
+        return isAtMaxHold(now) ? left : grant.remaining(now) - grant.lease() * 2 / 3;
+    }
+
+    private long holdLeft(ClockReading now) {
+        return maxHold - now.since(heldSince);
+    }
+
+    /** Returns whether the lease reaches a maximum hold. */
+    private boolean isAtMaxHold(ClockReading now) {
+        return isCapped || grant.endsIn(now) >= holdLeft(now);
     }
 
     /** Stops all that keeps or observes the lock, without releasing it. */
@@ -224,7 +248,10 @@ public final class Ticket implements AutoCloseable {
     }
 
     private void expire() {
-        if (!isEnded) lose(isAtMaxHold() ? Loss.MAX_HOLD : Loss.EXPIRED);
+        if (isEnded) return;
+        // A test can end a lease in memory before the maximum hold.
+        boolean isEarly = grant.expired().isDone() && holdLeft(backend.time().read()) > 0;
+        lose(!isEarly && isAtMaxHold(backend.time().read()) ? Loss.MAX_HOLD : Loss.EXPIRED);
     }
 
     private void lose(Loss reason) {

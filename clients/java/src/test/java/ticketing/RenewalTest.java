@@ -86,15 +86,28 @@ public class RenewalTest {
         Check.equal(List.of(ticket.remaining(), ticket.lost().join()), List.of(Duration.ZERO, Loss.EXPIRED));
     }
 
-    public void testRenewalStopsAtEitherMaximumHold() {
-        for (int leaseMs : new int[] {30_000, 25_000}) {
-            Ticket ticket = hold(leaseMs == 30_000 ? READER.withRenew(Duration.ofSeconds(15)) : READER);
-            leader.renewed(renewalAfter(10_000), leaseMs);
-            cluster.time.passMs(leaseMs - 1);
-            Check.that(leader.take().isEmpty() && !ticket.remaining().isZero(), "the last lease runs out");
-            cluster.time.passMs(1);
-            Check.equal(ticket.lost().getNow(null), Loss.MAX_HOLD);
-        }
+    public void testRenewalStopsAtTheIdentitysMaximumHold() {
+        Ticket ticket = hold(READER);
+        leader.renewed(renewalAfter(10_000), 25_000);
+        checkMaxHoldAfter(25_000, ticket);
+    }
+
+    public void testALockIsLostAtTheCallersMaximumHold() {
+        checkMaxHoldAfter(1500, hold(READER.withRenew(Duration.ofMillis(1500))));
+        Ticket ticket = hold(READER.withRenew(Duration.ofMillis(34_500)));
+        Request last = renewalAfter(10_000);
+        Check.equal(last.lease(), 25);
+        leader.renewed(last, 25_000);
+        checkMaxHoldAfter(24_500, ticket);
+    }
+
+    private void checkMaxHoldAfter(long ms, Ticket ticket) {
+        CompletableFuture<Loss> lost = ticket.expired();
+        Check.equal(ticket.remaining(), Duration.ofMillis(ms));
+        cluster.time.passMs(ms - 1);
+        Check.that(leader.take().isEmpty() && !lost.isDone(), "it is held without a renewal");
+        cluster.time.passMs(1);
+        Check.equal(lost.getNow(null), Loss.MAX_HOLD);
     }
 
     public void testOnlyARefusedRenewalConfirmsWhatAWatchSays() {
