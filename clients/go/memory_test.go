@@ -87,7 +87,8 @@ func TestSeveralKeysAreLostAndReleasedTogether(t *testing.T) {
 	if err != nil || !reflect.DeepEqual(set.Tokens(), map[string]uint64{"x": 1, "y": 2}) {
 		t.Fatal(err)
 	}
-	if _, err := client.LockAll(ctx, []string{"x", "a"}, Options{Lease: time.Minute}); err != ErrTimeout || client.Expire("a") {
+	_, err = client.LockAll(ctx, []string{"x", "a"}, Options{Lease: time.Minute})
+	if err != ErrTimeout || client.Expire("a") {
 		t.Errorf("got %v, or the earlier key is still held", err)
 	}
 	client.Expire("y")

@@ -175,7 +175,8 @@ func TestManyRenewedTicketsNeedFewThreadsAndFewWatches(t *testing.T) {
 		awaitRenewed(t, await(t, tickets))
 	}
 	eventually(t, "tickets watch", func() bool { return len(watches) >= ticketWatchesMax })
-	if threads := pprof.Lookup("threadcreate").Count(); threads > 100+2*runtime.GOMAXPROCS(0) || len(watches) > ticketWatchesMax {
+	threads := pprof.Lookup("threadcreate").Count()
+	if threads > 100+2*runtime.GOMAXPROCS(0) || len(watches) > ticketWatchesMax {
 		t.Errorf("%d threads and %d watches were started", threads, len(watches))
 	}
 }
