@@ -325,7 +325,7 @@ mod tests {
         let bytes = shared_image().encode(2);
         assert_eq!(LockTable::decode(&bytes).unwrap().image(), shared_image());
         let checksum = u32::from_le_bytes(*bytes.last_chunk().unwrap());
-        assert_eq!((bytes.len(), checksum), (0, 0));
+        assert_eq!((bytes.len(), checksum), (188, 3_517_932_052));
     }
 
     /// A node stops if its hash differs from that of the others, which may run another release.
@@ -337,7 +337,7 @@ mod tests {
         without_cap.state.active_keys_max = None;
         without_cap.locks.clear();
         assert_eq!(hash(without_cap), 0x25c2_a5de_475d_406a);
-        assert_eq!(hash(shared_image()), 0);
+        assert_eq!(hash(shared_image()), 0x810c_57f7_6ab9_e4e7);
     }
 
     #[test]

@@ -16,6 +16,7 @@ use wire::{Key, Lease, Token};
 
 use crate::lock_table::{
     Applicant, Applied, Attempt, Batch, Command, Grant, Lock, LockTable, Outcome, STAMP_MAX, Stamp,
+    TokenFloor,
 };
 use crate::testscripts::{applicant, claim as claim_of};
 use crate::witness::Witness;
@@ -534,4 +535,72 @@ fn sealed(mut body: Vec<u8>) -> Vec<u8> {
     let checksum = crc32fast::hash(&body);
     body.extend_from_slice(&checksum.to_le_bytes());
     body
+}
+
+fn batch_at(seconds: u64, commands: Vec<Command>) -> Batch {
+    Batch {
+        origin: 7,
+        sequence: 1,
+        stamp: Stamp(seconds * SECOND),
+        commands,
+    }
+}
+
+fn claimed_table() -> (LockTable, Command) {
+    let (key, lease, hold_seconds_max) = (key_of(0), lease_of(250), None);
+    let mut table = LockTable::new(ACTIVE_KEYS_MAX);
+    // An earlier deadline keeps the renewed grant's entry away from the top of the heap.
+    let other = Command::Acquire {
+        key: key_of(1),
+        lease: lease_of(200),
+    };
+    let applicant = applicant(1, 1, 1, "web");
+    table.apply(&batch_at(
+        0,
+        vec![
+            Command::AcquireAs {
+                key: key.clone(),
+                lease,
+                applicant,
+                hold_seconds_max,
+            },
+            other,
+        ],
+    ));
+    let (token, claim) = (Token::new(1), claim_of(1));
+    (
+        table,
+        Command::Renew {
+            key,
+            token,
+            claim,
+            lease,
+            hold_seconds_max,
+        },
+    )
+}
+
+#[test]
+fn renewals_add_nothing_to_the_heap() {
+    let (mut table, renew) = claimed_table();
+    for second in 1..1_000 {
+        let applied = table.apply(&batch_at(second, vec![renew.clone()]));
+        let deadline = Stamp((second + 250) * SECOND);
+        assert_eq!(applied.outcomes, [Outcome::Renewed(Some(deadline))]);
+        assert_eq!(table.deadlines.len(), table.active_keys());
+    }
+}
+
+#[test]
+fn a_grant_from_before_a_token_floor_is_not_renewed() {
+    let (mut table, renew) = claimed_table();
+    table.raise(TokenFloor {
+        token: 100,
+        quarantine_seconds: 0,
+    });
+    let applied = table.apply(&batch_at(1, vec![renew]));
+    assert_eq!(applied.outcomes, [Outcome::Renewed(None)]);
+    assert_eq!(table.active_keys(), 2, "it lasts for its lease");
+    let reread = LockTable::decode(&bytes(&table)).unwrap();
+    assert_eq!(reread.state_hash(), table.state_hash());
 }

@@ -15,6 +15,7 @@
 //! printed as a golden script: put it into `testscripts/coordinator` and mend the fault.
 //! `docs/internals/TESTING.md` says how to let it run for longer.
 
+mod calls;
 mod exhaustive;
 mod life;
 mod plan;
