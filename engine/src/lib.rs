@@ -42,9 +42,8 @@
 //! 5. The process that proposed the batch hears of the outcomes in log order, and its coordinator
 //!    turns them into answers. No other process acts on them.
 //!
-//! A release goes the same way and takes the first waiter along: *free this key if the token is
-//! right, then grant it to the next* is one command. Under contention a lock changes hands once per
-//! commit, not once per two.
+//! A release goes the same way and takes the first waiter along: both are in one batch. Under
+//! contention a lock changes hands once per commit, not once per two.
 //!
 //! A story in the form in which the tests tell it (`testscripts/coordinator`); `>` marks the
 //! answers here:
@@ -58,6 +57,14 @@
 //!                                 > s2: granted job token=2
 //! ```
 //!
+//! # Claims, renewal and shared locks
+//!
+//! An acquire of protocol level 2 has a *claim*: a secret id of its call, which is stored in the
+//! grant. With it the caller can repeat the acquire after a failover, withdraw it, or *renew* the
+//! lease, whichever node leads by then. Its *limit* is the number of holders that it accepts:
+//! 1 is an exclusive lock, and more makes a semaphore or a reader. A key has room for a waiter if
+//! the number of holders afterwards is within all their limits.
+//!
 //! # Limits
 //!
 //! Everything that a client can make grow has a limit, and the answer at the limit is `B`. An
@@ -65,7 +72,7 @@
 //! let in is not turned away later, and one that came first is served first. A limit that all keys
 //! share turns requests away from 90 % of it on until use is below 75 %: steady refusals are easier
 //! to live with than a service that flickers. The limit of one key's queue is exact. Releases have
-//! a lane of their own, because they are what makes room.
+//! a lane of their own, because they are what makes room, and renewals share it.
 //!
 //! # Time: leases and stamps
 //!
@@ -113,6 +120,7 @@
 //! | fault | result |
 //! |---|---|
 //! | a client vanishes with a grant on its way | the coordinator releases the grant itself |
+//! | a grant is lost with its leader | the client repeats or withdraws its claim at the next one |
 //! | a client vanishes with a lock | the lease ends it |
 //! | a client sleeps longer than its lease | the key may have a new holder; the store refuses the old token |
 //! | a leader dies | waiters ask the next leader; grants, tokens and leases go on |
@@ -122,10 +130,9 @@
 //!
 //! # What is deliberately missing
 //!
-//! - *Renewal.* A lease can't be extended. Work that takes longer than 250 s needs another way to
-//!   be safe, and a lock that a hung process renews for ever blocks all others.
-//! - *Reentrant locks, readers and writers, sessions that own locks.* Each of them hides the
-//!   question of who may write behind a convenience. A token answers it.
+//! - *Reentrant locks.* They hide the question of who may write behind a convenience.
+//! - *Sessions that own locks.* A closed connection says nothing about whether its process still
+//!   works. A short lease that is renewed gives a quick takeover without that risk.
 //! - *Replicated queues*, and with them an order of waiters that outlives a leader.
 //! - *Wall clocks.*
 //!

@@ -114,7 +114,10 @@ mod tests {
         let output = child.args(["--exact", &name]).env(IS_CHILD, "1").output();
         let errors = String::from_utf8(output.unwrap().stderr).unwrap();
         let (_, rest) = errors.split_once("the line before\n").expect(&errors);
-        assert!(rest.contains("panicked at src/logging/mod.rs"), "{errors}");
+        assert!(
+            rest.contains("panicked at server/src/logging/mod.rs"),
+            "{errors}"
+        );
         assert!(rest.contains("a planted defect"), "{errors}");
     }
 }

@@ -5,6 +5,7 @@ pub(crate) mod certificates;
 pub(crate) mod clients;
 pub(crate) mod cluster;
 pub(crate) mod gate;
+pub(crate) mod holder;
 pub(crate) mod http;
 pub(crate) mod loop_disk;
 pub(crate) mod metrics;

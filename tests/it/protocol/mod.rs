@@ -5,6 +5,7 @@
 
 mod handshake;
 mod leader;
+mod level_2;
 mod limits;
 mod locks;
 mod malformed;

@@ -4,12 +4,13 @@ use std::fs;
 use std::process::Command;
 
 use super::*;
+use crate::harness::holder::Holder;
 use crate::harness::loop_disk::{self, LoopDisk};
 use crate::harness::metrics::Page;
 use crate::harness::release;
 
 /// Less than the preallocated files of a node have, in bytes.
-const PREALLOCATED_BYTES: u64 = 56 << 20;
+const PREALLOCATED_BYTES: u64 = 84 << 20;
 
 /// Starts a cluster whose first node is on its own disk, and waits for that node's reserve.
 fn start_on_xfs(size: u16, flags: &[&str]) -> (Cluster, LoopDisk) {
@@ -34,18 +35,22 @@ fn copy(node: &Server) {
     );
 }
 
-/// Has the only node write snapshots and more than a segment of log, restart, and grant.
+/// Has the only node write snapshots and more than a segment of log, restart, renew and grant.
 fn assert_serves(cluster: &mut Cluster) {
     let (key, token) = grant(cluster, "held");
+    let holder = Holder::connect(&cluster.nodes);
+    let ticket = holder.try_hold("renewed").expect("the key is free");
     let releases = release("k".repeat(128), 0).repeat(200);
     let third_segment = cluster.nodes[0].data_dir().join("wal/0000000000000003.log");
     eventually("the second segment is in use", 2 * SETTLE, || {
         cluster.ask(&releases);
+        assert!(holder.renew(&ticket));
         third_segment.exists().then_some(())
     });
     kill_all(cluster);
     cluster.start_all();
     assert_held(cluster, &key);
+    assert!(holder.renew(&ticket));
     assert!(grant(cluster, "later").1 > token);
 }
 

@@ -4,6 +4,7 @@ use std::fs;
 use std::time::{Duration, Instant};
 
 use super::*;
+use crate::harness::holder::Holder;
 
 fn number(value: &Value) -> u64 {
     value.as_u64().expect("a number")
@@ -124,6 +125,34 @@ fn a_survivor_counts_the_tail_of_its_log_and_begins_a_cluster_above_it() {
     grow(&mut cluster, survivor);
     cluster.start_all();
     assert_held(&mut cluster, &key);
+}
+
+#[test]
+fn a_grant_is_renewed_after_a_restart_but_not_after_a_recovery_or_a_restore() {
+    let mut cluster = prepare(1, &[]);
+    cluster.start_all();
+    let holder = Holder::connect(&cluster.nodes);
+    let recover = ["recover", "--quarantine=0", "--yes"];
+    let restore = ["snapshot", "restore", "backup", "--quarantine=0", "--yes"];
+    for (key, command) in [("recovered", &recover[..]), ("restored", &restore[..])] {
+        let ticket = holder.try_hold(key).expect("the cluster offers level 2");
+        kill_all(&mut cluster);
+        cluster.start_all();
+        assert!(holder.renew(&ticket));
+        run_until_done(&cluster, &["snapshot", "save", "backup"]);
+        kill_all(&mut cluster);
+        if key == "restored" {
+            cluster.nodes[0].wipe();
+        }
+        assert_eq!(run_on(&cluster, 0, command).code, 0);
+        cluster.start_all();
+        assert!(!holder.renew(&ticket), "{key}");
+        await_ready(&cluster.nodes[0]);
+        assert_held(&mut cluster, key);
+    }
+    holder
+        .try_hold("new")
+        .expect("the restored cluster offers level 2");
 }
 
 #[test]

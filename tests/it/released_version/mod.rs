@@ -5,9 +5,12 @@
 
 use std::path::Path;
 
+use client::Error;
+
 use crate::harness::clients::Clients;
+use crate::harness::holder::Holder;
 use crate::harness::process::{RELEASED_COMMIT, released_version};
-use crate::harness::{Cluster, SETTLE, Server, eventually};
+use crate::harness::{Cluster, Frame, SETTLE, Server, acquire, eventually, release};
 use crate::recovery::{
     assert_held, await_ready, grant, kill_all, prepare, run_until_done, start_clients, status,
 };
@@ -67,6 +70,71 @@ fn empty_nodes_of_both_builds_form_one_cluster() {
         cluster.nodes.iter().for_each(await_ready);
         grant(&mut cluster, "key");
     }
+}
+
+#[test]
+#[ignore = "needs the released version"]
+fn an_upgraded_cluster_offers_level_2_after_the_switch_to_clients_that_stay_connected() {
+    let released = released_version();
+    let mut cluster = prepare(3, &["--cluster-downgrade-minutes", "0"]);
+    for node in &mut cluster.nodes {
+        node.set_binary(Some(&released));
+    }
+    cluster.start_all();
+    cluster.nodes.iter().for_each(await_ready);
+    let (clients, holder) = (start_clients(&cluster), Holder::connect(&cluster.nodes));
+    let (old_key, _) = grant(&mut cluster, "old");
+    let assert_level_1 = |when: &str| {
+        let refused = holder.try_hold("job");
+        assert!(
+            matches!(refused, Err(Error::Unsupported)),
+            "{when}: {refused:?}"
+        );
+        clients.check(when);
+    };
+    assert_level_1("before the upgrade");
+    for index in 0..2 {
+        restart_with(&mut cluster.nodes[index], None);
+        transfer(&mut cluster, index);
+        assert_level_1("while a member runs the released build");
+    }
+
+    // The leader keeps its connections, and announces the switch on them.
+    restart_with(&mut cluster.nodes[2], None);
+    let ticket = eventually("level 2", SETTLE, || holder.try_hold("job").ok());
+    assert_eq!(status(&cluster.nodes[1])["format_version_written"], 2);
+    kill_all(&mut cluster);
+    cluster.start_all();
+    assert!(holder.renew(&ticket));
+    assert_held(&mut cluster, &old_key);
+    clients.check("after the switch and a crash of all nodes");
+    clients.finish();
+}
+
+/// Plays one session of level 1 to a new server of each build.
+#[test]
+#[ignore = "needs the released version"]
+fn a_session_of_level_1_gets_the_bytes_that_the_released_server_sends() {
+    let released = released_version();
+    let [old, new] = [Some(&*released), None].map(|binary| {
+        let mut cluster = prepare(1, &["--max-waiters", "1"]);
+        cluster.nodes[0].set_binary(binary);
+        cluster.start_all();
+        let mut session = cluster.leader_session();
+        let requests = [
+            acquire("k", 0, 250, 1),
+            acquire("k", 0, 250, 2),
+            [acquire("k", 255, 250, 3), acquire("k", 255, 250, 4)].concat(),
+            release("k", 9),
+            release("k", 1),
+            Vec::new(),
+            release("k", 0),
+            b"a".to_vec(),
+        ];
+        requests.map(|request| session.ask(request))
+    });
+    assert_eq!(old, new);
+    assert_eq!(new[5], Frame::granted(2, 3, "k"));
 }
 
 fn runs_released(node: &Server) -> bool {
