@@ -150,9 +150,8 @@ fn a_grant_is_renewed_after_a_restart_but_not_after_a_recovery_or_a_restore() {
         await_ready(&cluster.nodes[0]);
         assert_held(&mut cluster, key);
     }
-    holder
-        .try_hold("new")
-        .expect("the restored cluster offers level 2");
+    let renewable = holder.try_hold("new");
+    assert!(renewable.is_ok(), "no level 2: {renewable:?}");
 }
 
 #[test]
