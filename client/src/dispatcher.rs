@@ -500,6 +500,10 @@ impl RoutesAndQueue {
                 self.queue.push(call);
                 None
             }
+            Route::Unavailable(reason) if outlasts(&call, &reason) => {
+                self.queue.push(call);
+                None
+            }
             Route::Unavailable(reason) => Some((call, reason.into())),
         }
     }
@@ -512,13 +516,36 @@ impl RoutesAndQueue {
                 Route::Wait(until) => return until,
                 // The session is ending and reports that as soon as the lock is free.
                 Route::Session(session) if session.is_closed() => return None,
-                Route::Session(_) | Route::Unavailable(_) => {}
+                Route::Session(_) => {}
+                Route::Unavailable(reason) => {
+                    self.reject_queued(&reason, failed);
+                    return None;
+                }
             }
             let call = self.queue.pop().expect("the queue is not empty");
             failed.extend(self.send_or_queue(call, now));
         }
         None
     }
+
+    /// Ends the queued calls for which waiting does not help.
+    fn reject_queued(&mut self, reason: &DisconnectReason, failed: &mut Vec<(Call, Error)>) {
+        let mut queue = std::mem::take(&mut self.queue);
+        while let Some(call) = queue.pop() {
+            match outlasts(&call, reason) {
+                true => self.queue.push(call),
+                false => failed.push((call, reason.clone().into())),
+            }
+        }
+    }
+}
+
+/// Returns whether `call` waits for the next connection although the last one failed for good. A
+/// withdrawal has no caller to report that to, and one bad frame does not rule out a good server.
+fn outlasts(call: &Call, reason: &DisconnectReason) -> bool {
+    let is_withdrawal = |call: &RepeatableCall| matches!(call.request, Repeatable::Withdraw { .. });
+    *reason == DisconnectReason::Protocol
+        && matches!(call, Call::Repeatable(call) if is_withdrawal(call))
 }
 
 /// Ends a call that no session has. No byte of an acquire was sent then; a release may have been.

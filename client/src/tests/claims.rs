@@ -80,6 +80,17 @@ async fn an_unknown_outcome_is_reported_and_withdrawn_on_the_next_leader() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_withdrawal_waits_for_the_connection_after_one_that_broke_the_protocol() {
+    let (mut server, client, mut peer) = connected2().await;
+    let call = ask(&client, "k", 5000);
+    let attempt = peer.attempt().await;
+    peer.raw(b"Zebra\n").await;
+    assert_error!(failure(call).await, Error::Indeterminate);
+    assert_error!(failure(ask(&client, "k", 5000)).await, Error::Protocol);
+    accept(&mut server).await.expect_withdrawal(&attempt).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_grant_with_too_little_lease_is_withdrawn() {
     let (_server, client, mut peer) = connected2().await;
     let call = ask_with(&client, "k", 29_000, |request| request);
