@@ -108,6 +108,15 @@ impl ClientBuilder {
     /// # Ok(()) }
     /// ```
     pub fn build_blocking(self) -> Result<Client, Error> {
+        Client::start(|| self.build())
+    }
+}
+
+impl Client {
+    /// Starts a runtime, and builds the asynchronous client in it.
+    pub(crate) fn start(
+        build: impl FnOnce() -> Result<crate::Client, Error>,
+    ) -> Result<Self, Error> {
         let runtime = runtime::Builder::new_multi_thread()
             .worker_threads(1)
             .thread_name("ticketing-client")
@@ -115,16 +124,14 @@ impl ClientBuilder {
             .build()?;
         let client = {
             let _inside = runtime.enter();
-            self.build()?
+            build()?
         };
-        Ok(Client {
+        Ok(Self {
             client,
             runtime: Arc::new(SharedRuntime(Some(runtime))),
         })
     }
-}
 
-impl Client {
     /// See [`crate::Client::builder`]. [`ClientBuilder::build_blocking`] builds this client.
     ///
     /// # Examples

@@ -184,7 +184,7 @@ impl ClientBuilder {
     }
 
     /// Builds the client for servers in the same process. Leases are counted with the clock of the
-    /// runtime, which must be paused.
+    /// runtime, which may be paused.
     ///
     /// # Errors
     ///

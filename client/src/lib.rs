@@ -71,6 +71,7 @@
 //! - `serde`: `Serialize` and `Deserialize` for [`Key`] and [`Token`].
 //! - `blocking`: calls for programs without a runtime.
 //! - `system-roots`: trusts the certificate authorities of the system.
+//! - `testing`: a server in memory, for the tests of programs that use locks.
 //! - `tracing`: log events about connections, through the crate of that name.
 
 #![cfg_attr(
@@ -129,6 +130,10 @@ mod leadership;
 mod semaphore;
 mod ticket;
 mod tickets;
+
+// A server in memory for users' tests.
+#[cfg(feature = "testing")]
+pub mod testing;
 
 // The API of the first release.
 mod deprecated;

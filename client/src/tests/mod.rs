@@ -14,6 +14,8 @@ mod connection;
 mod durations;
 mod following;
 mod frames;
+#[cfg(feature = "testing")]
+mod in_memory;
 mod leadership;
 mod lease;
 mod level2;

@@ -1,0 +1,148 @@
+//! A server in memory, for the tests of programs that use locks.
+//!
+//! Its clients are ordinary [`Client`]s, so the code under test needs no trait and no mock. Queues,
+//! renewal, shared locks and watches work as on a real server. It has no identities, limits or
+//! failures. It counts time with tokio's clock, so a test with paused time needs no real waiting.
+//!
+//! ```
+//! use std::time::Duration;
+//! use ticketing_client::{Loss, testing::Server};
+//!
+//! # #[tokio::main(flavor = "current_thread", start_paused = true)]
+//! # async fn main() -> Result<(), ticketing_client::Error> {
+//! let server = Server::new();
+//! let ticket = server.client()?.lock("job", Duration::ZERO).renew().await?;
+//! server.release_by_force("job");
+//! assert_eq!(ticket.lost().await, Loss::Refused);
+//! # Ok(()) }
+//! ```
+
+mod table;
+
+use std::sync::{Arc, Mutex, PoisonError};
+use std::{fmt, io};
+
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
+use tokio::sync::mpsc::unbounded_channel;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep_until};
+use wire::level2::{Decode, Holder, Level, decode_request, encode_reply};
+use wire::{DIGEST_BYTES, NONCE_RANDOM_BYTES, Nonce};
+
+use self::table::LockTable;
+use crate::memory::{MemoryFuture, MemoryNetwork, MemoryStream};
+use crate::{Client, Error};
+
+/// The number of bytes that a connection holds in each direction.
+const CONNECTION_BYTES: usize = 64 * 1024;
+
+/// A lock server in this process. Its clones are the same server.
+#[derive(Clone, Default)]
+pub struct Server {
+    table: Arc<Mutex<LockTable>>,
+    /// Wakes the connections, which keep the table's time.
+    changed: watch::Sender<()>,
+}
+
+impl Server {
+    /// Makes a server without any locks.
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    /// Builds a client of this server.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::InvalidInput`] if this is called outside of a tokio runtime.
+    pub fn client(&self) -> Result<Client, Error> {
+        let builder = Client::builder().addresses(["in-memory:1"]);
+        builder.build_simulated(Arc::new(ServerNetwork(self.clone())))
+    }
+
+    /// Builds a client of this server for a program without a runtime.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Io`] if no thread can be started.
+    #[cfg(feature = "blocking")]
+    pub fn blocking_client(&self) -> Result<crate::blocking::Client, Error> {
+        crate::blocking::Client::start(|| self.client())
+    }
+
+    /// Returns the holders of `key`.
+    pub fn holders(&self, key: &str) -> Vec<Holder> {
+        self.change(|table| table.holders(key))
+    }
+
+    /// Ends every grant of `key`, as an operator can. A ticket that renews automatically notices
+    /// within a second, a shared one at its next renewal, and any other at its release.
+    pub fn release_by_force(&self, key: &str) {
+        self.change(|table| table.release_by_force(key));
+    }
+
+    fn change<T>(&self, change: impl FnOnce(&mut LockTable) -> T) -> T {
+        let mut table = self.table.lock().unwrap_or_else(PoisonError::into_inner);
+        table.advance(Instant::now());
+        let result = change(&mut table);
+        table.advance(Instant::now());
+        self.changed.send_replace(());
+        result
+    }
+
+    async fn serve(self, mut stream: DuplexStream) -> io::Result<()> {
+        let challenge = Nonce::from_random([0; NONCE_RANDOM_BYTES]).challenge();
+        stream.write_all(&challenge).await?;
+        stream.read_exact(&mut [0; DIGEST_BYTES + 1]).await?;
+        let (session, mut replies) = unbounded_channel();
+        let (mut input, mut changed) = (Vec::new(), self.changed.subscribe());
+        loop {
+            let next = {
+                let table = self.table.lock().unwrap_or_else(PoisonError::into_inner);
+                table.next_deadline()
+            };
+            tokio::select! {
+                biased;
+                Some(reply) = replies.recv() => {
+                    let mut frame = Vec::new();
+                    encode_reply(&reply, &mut frame);
+                    stream.write_all(&frame).await?;
+                }
+                read = stream.read_buf(&mut input) => if read? == 0 {
+                    return Ok(());
+                },
+                _ = changed.changed() => {}
+                () = sleep_until(next.unwrap_or_else(Instant::now)), if next.is_some() => {
+                    self.change(|_| ());
+                }
+            }
+            while let Decode::Complete(request, length) = decode_request(&input, Level::Two) {
+                input.drain(..length);
+                self.change(|table| table.request(request, &session, Instant::now()));
+            }
+        }
+    }
+}
+
+impl fmt::Debug for Server {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Server(..)")
+    }
+}
+
+/// A network in which every address is that of one server.
+struct ServerNetwork(Server);
+
+impl MemoryNetwork for ServerNetwork {
+    fn resolve<'a>(&'a self, name: &'a str) -> MemoryFuture<'a, Vec<String>> {
+        Box::pin(async { vec![name.to_owned()] })
+    }
+
+    fn connect<'a>(&'a self, _: &'a str) -> MemoryFuture<'a, io::Result<Box<dyn MemoryStream>>> {
+        Box::pin(async {
+            let (client, server) = tokio::io::duplex(CONNECTION_BYTES);
+            tokio::spawn(self.0.clone().serve(server));
+            Ok(Box::new(client) as Box<dyn MemoryStream>)
+        })
+    }
+}

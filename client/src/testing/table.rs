@@ -1,0 +1,243 @@
+//! The locks of the server in memory. It favours being short over being fast.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::mpsc::UnboundedSender;
+use tokio::time::Instant;
+use wire::level2::{Acquire, Cause, Holder, Holders, Level, Reply, Request, Version, Watch};
+use wire::{Key, Lease, Release, Token, Wait};
+
+/// How long before the end of its wait a request times out, as on a real server.
+const TIMEOUT_EARLY: Duration = Duration::from_millis(100);
+
+/// The replies of one connection. An error means that it is closed, which needs no handling.
+type Session = UnboundedSender<Reply>;
+
+#[derive(Default)]
+pub(super) struct LockTable {
+    locks: BTreeMap<Key, Lock>,
+    last_token: u64,
+}
+
+#[derive(Default)]
+struct Lock {
+    grants: Vec<Grant>,
+    queue: VecDeque<Waiting<Acquire>>,
+    watches: Vec<Waiting<Watch>>,
+}
+
+struct Grant {
+    token: Token,
+    request: Acquire,
+    until: Instant,
+}
+
+struct Waiting<R> {
+    request: R,
+    session: Session,
+    since: Instant,
+    until: Instant,
+}
+
+impl<R> Waiting<R> {
+    fn new(wait: Wait, request: R, session: &Session, now: Instant) -> Self {
+        Self {
+            request,
+            session: session.clone(),
+            since: now,
+            until: now + Duration::from_secs(wait.0.into()).saturating_sub(TIMEOUT_EARLY),
+        }
+    }
+}
+
+impl Waiting<Acquire> {
+    fn supersede(self) {
+        let Acquire { owner, key, .. } = self.request;
+        let cause = Cause::Superseded;
+        let _ = self.session.send(Reply::Refused { owner, cause, key });
+    }
+}
+
+impl LockTable {
+    pub(super) fn holders(&self, key: &str) -> Vec<Holder> {
+        self.locks.get(key).map(Lock::holders).unwrap_or_default()
+    }
+
+    pub(super) fn release_by_force(&mut self, key: &str) {
+        if let Some(lock) = self.locks.get_mut(key) {
+            lock.grants.clear();
+        }
+    }
+
+    /// Answers a request, or leaves it to [`Self::advance`].
+    pub(super) fn request(&mut self, request: Request, session: &Session, now: Instant) {
+        let reply = match request {
+            Request::Hello => Reply::Level(Level::Two),
+            Request::Acquire(_) => unreachable!("at level 2 the client sends claims"),
+            Request::Claim(request) => {
+                let lock = self.lock(&request.key);
+                return lock.enqueue(Waiting::new(request.wait, request, session, now));
+            }
+            Request::Watch(request) => {
+                let watches = &mut self.lock(&request.key).watches;
+                return watches.push(Waiting::new(request.wait, request, session, now));
+            }
+            Request::Release(Release { token, key }) => {
+                match self.lock(&key).end(|grant| grant.token == token) {
+                    true => Reply::Released { token, key },
+                    false => Reply::NotCurrent { token, key },
+                }
+            }
+            Request::Withdraw(request) => {
+                let (lock, claim) = (self.lock(&request.key), request.claim);
+                let place = lock.queue.iter().position(|one| one.request.claim == claim);
+                if let Some(waiting) = place.and_then(|place| lock.queue.remove(place)) {
+                    waiting.supersede();
+                }
+                Reply::Withdrawn {
+                    released: lock.end(|grant| grant.request.claim == claim),
+                    owner: request.owner,
+                    key: request.key,
+                }
+            }
+            Request::Renew(request) => {
+                let (owner, key, wanted) =
+                    (request.owner, request.key, (request.token, request.claim));
+                let mut grants = self.lock(&key).grants.iter_mut();
+                match grants.find(|grant| (grant.token, grant.request.claim) == wanted) {
+                    Some(grant) => {
+                        grant.until = grant.until.max(now + duration(request.lease));
+                        let lease_ms = u32::from(request.lease.seconds()) * 1000;
+                        Reply::Renewed {
+                            owner,
+                            lease_ms,
+                            key,
+                        }
+                    }
+                    None => Reply::Refused {
+                        owner,
+                        cause: Cause::Ended,
+                        key,
+                    },
+                }
+            }
+        };
+        let _ = session.send(reply);
+    }
+
+    /// Expires leases and waits, grants what can be granted, and answers the watches.
+    pub(super) fn advance(&mut self, now: Instant) {
+        self.locks.retain(|_, lock| {
+            lock.end(|grant| grant.until <= now);
+            lock.serve_queue(&mut self.last_token, now);
+            lock.serve_watches(now);
+            !(lock.grants.is_empty() && lock.queue.is_empty() && lock.watches.is_empty())
+        });
+    }
+
+    pub(super) fn next_deadline(&self) -> Option<Instant> {
+        let deadlines = self.locks.values().flat_map(|lock| {
+            let grants = lock.grants.iter().map(|grant| grant.until);
+            let waits = grants.chain(lock.queue.iter().map(|waiting| waiting.until));
+            waits.chain(lock.watches.iter().map(|waiting| waiting.until))
+        });
+        deadlines.min()
+    }
+
+    fn lock(&mut self, key: &Key) -> &mut Lock {
+        self.locks.entry(key.clone()).or_default()
+    }
+}
+
+impl Lock {
+    fn holders(&self) -> Vec<Holder> {
+        let holder = |grant: &Grant| Holder {
+            token: grant.token,
+            label: grant.request.label.clone(),
+        };
+        self.grants.iter().map(holder).collect()
+    }
+
+    /// Ends the chosen grants. Returns whether there were any.
+    fn end(&mut self, is_chosen: impl Fn(&Grant) -> bool) -> bool {
+        let before = self.grants.len();
+        self.grants.retain(|grant| !is_chosen(grant));
+        self.grants.len() < before
+    }
+
+    /// Queues a request. A later attempt takes the place of an earlier one, or of its grant.
+    fn enqueue(&mut self, waiting: Waiting<Acquire>) {
+        let claim = waiting.request.claim;
+        if self.end(|grant| grant.request.claim == claim) {
+            return self.queue.push_front(waiting);
+        }
+        match self.queue.iter_mut().find(|one| one.request.claim == claim) {
+            Some(earlier) => std::mem::replace(earlier, waiting).supersede(),
+            None => self.queue.push_back(waiting),
+        }
+    }
+
+    fn serve_queue(&mut self, last_token: &mut u64, now: Instant) {
+        for waiting in std::mem::take(&mut self.queue) {
+            let (owner, key) = (waiting.request.owner, waiting.request.key.clone());
+            let limits = self.grants.iter().map(|grant| grant.request.limit);
+            let limit = limits.fold(waiting.request.limit, Ord::min);
+            let fits = self.grants.len() < limit.get().into();
+            if fits && self.queue.is_empty() && !waiting.session.is_closed() {
+                *last_token += 1;
+                let token = Token::new(*last_token);
+                let waited_ms = (now - waiting.since)
+                    .as_millis()
+                    .try_into()
+                    .unwrap_or_default();
+                let _ = waiting.session.send(Reply::Claimed {
+                    token,
+                    owner,
+                    waited_ms,
+                    key,
+                });
+                let (until, request) = (now + duration(waiting.request.lease), waiting.request);
+                self.grants.push(Grant {
+                    token,
+                    request,
+                    until,
+                });
+            } else if waiting.until <= now {
+                let _ = waiting.session.send(Reply::TimedOut { owner, key });
+            } else if !waiting.session.is_closed() {
+                self.queue.push_back(waiting);
+            }
+        }
+    }
+
+    fn serve_watches(&mut self, now: Instant) {
+        let mut hasher = DefaultHasher::new();
+        self.grants
+            .iter()
+            .for_each(|grant| grant.token.hash(&mut hasher));
+        let version = Version(hasher.finish() | 1);
+        for waiting in std::mem::take(&mut self.watches) {
+            if waiting.request.after == version && waiting.until > now {
+                self.watches.push(waiting);
+                continue;
+            }
+            let Watch { owner, key, .. } = waiting.request;
+            let holders = Arc::new(Holders {
+                version,
+                holders: self.holders(),
+            });
+            let _ = waiting.session.send(Reply::Holders {
+                owner,
+                holders,
+                key,
+            });
+        }
+    }
+}
+
+fn duration(lease: Lease) -> Duration {
+    Duration::from_nanos(lease.nanos())
+}
