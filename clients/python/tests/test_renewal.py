@@ -180,6 +180,25 @@ class Withdrawal(unittest.IsolatedAsyncioTestCase):
             self.assertIn("KeyboardInterrupt", errors)
             self.assertEqual(server.claimed["w"], server.claimed["a"])
 
+    async def test_a_call_that_ends_with_its_event_loop_is_withdrawn_quietly(self):
+        program = """
+            client = ticketing.Client(ADDRESSES)
+            async def main():
+                call = asyncio.ensure_future(client.elect("a", "me"))
+                await asyncio.get_running_loop().run_in_executor(None, sys.stdin.readline)
+            asyncio.run(main())
+        """
+        async with Server(level=2) as server:
+            server.granting.clear()
+            process = await start(program, server)
+            await until(lambda: server.asked)
+            # The withdrawal gets no answer in time.
+            with mock.patch.object(server, "_level_2") as request:
+                process.stdin.write(b"\n")
+                self.assertEqual(await finish(process), (0, ""))
+                await until(lambda: request.called)
+            self.assertEqual(request.call_args.args[1], "w")
+
     async def test_closing_withdraws_every_key_of_a_call_that_waits(self):
         async with Server(level=2) as server:
             client = ticketing.Client([server.address])

@@ -120,6 +120,12 @@ export class Hold {
     return this.finish();
   }
 
+  /** What `console.log` shows instead of the internals. */
+  [Symbol.for("nodejs.util.inspect.custom")](): string {
+    const locks = this.grants.map(({ key, token }) => `${JSON.stringify(key)}: ${token}n`).join(", ");
+    return `${this.constructor.name} { ${locks}, remainingMs: ${Math.floor(this.remainingMs())} }`;
+  }
+
   [startRenewing](plan: Plan): void {
     const isWanted = () => this.remainingMs() > 0;
     this.renewals = this.grants.map((grant) => new Renewal(this.backend, grant, this.time, isWanted, plan));

@@ -34,7 +34,8 @@ test("a lease counts from its request and the time that it waited, without probe
   assert.deepEqual(peer.take(), []);
   peer.grant(1n, request, 39_000);
   assert.equal((await asked).remainingMs(), 29_000);
-  const shown = inspect(await asked, { depth: 4 }).replaceAll(" ", "");
+  assert.equal(inspect(await asked), 'Ticket { "k": 1n, remainingMs: 29000 }');
+  const shown = inspect(await asked, { depth: 4, customInspect: false }).replaceAll(" ", "");
   assert(shown.includes("Claim{") && !shown.includes(request.claim), "the claim is shown");
 });
 

@@ -41,7 +41,7 @@ declare module "node:os" {
 
 declare module "node:util" {
   export function debuglog(section: string): (format: string, ...values: unknown[]) => void;
-  export function inspect(value: unknown, options: { readonly depth: number }): string;
+  export function inspect(value: unknown, options?: object): string;
 }
 
 declare module "node:timers" {

@@ -163,8 +163,14 @@ class Remote:
 
     def _withdraw_in_background(self, claim: Claim) -> None:
         # The garbage collector may end a call after its loop was closed.
-        if not self._loop.is_closed():
-            self._track(self._loop.create_task(self._withdraw(claim)), f"withdrawing from {claim.key.decode()!r}")
+        if self._loop.is_closed():
+            return
+        task = self._loop.create_task(self._withdraw(claim))
+        # `asyncio.run` cancels the calls of a client that was never closed. Their withdrawals are still sent, but the
+        # loop closes before the answers, which asyncio would report as a bug in the program.
+        with contextlib.suppress(AttributeError):
+            task._log_destroy_pending = False  # type: ignore[attr-defined]
+        self._track(task, f"withdrawing from {claim.key.decode()!r}")
 
     async def _withdraw(self, claim: Claim) -> None:
         deadline = self._loop.time() + RELEASE_TIMEOUT
