@@ -20,19 +20,30 @@ class Leases(unittest.TestCase):
         with mock.patch.object(_clock, "now", return_value=(0.0,)) as now:
             grant = Grant(b"a", 1, 30, (0.0,))
             now.return_value = (20.0,)
-            grant.extend((15.0,), 30)
-            grant.extend((10.0,), 30)
+            grant.extend((15.0,), 30, 30)
+            grant.extend((10.0,), 30, 30)
             self.assertEqual(grant.remaining(), 25)
             now.return_value = (45.0,)
-            grant.extend((40.0,), 30)
+            grant.extend((40.0,), 30, 30)
             self.assertEqual((grant.remaining(), grant.loss()), (0, ticketing.Loss.EXPIRED))
 
     def test_a_short_renewal_is_the_last(self):
         with mock.patch.object(_clock, "now", return_value=(10.0,)) as now:
             grant = Grant(b"a", 1, 30, (0.0,))
-            grant.extend((10.0,), 25)
+            grant.extend((10.0,), 30, 25)
             self.assertEqual(grant.remaining(), 25)
             now.return_value = (35.0,)
+            self.assertIs(grant.loss(), ticketing.Loss.MAX_HOLD)
+
+    def test_the_callers_maximum_hold_shortens_the_last_renewal_and_ends_the_lease(self):
+        with mock.patch.object(_clock, "now", return_value=(0.0,)) as now:
+            grant = Grant(b"a", 1, 30, (0.0,))
+            grant.limit_hold(34.5)
+            now.return_value = (10.0,)
+            self.assertEqual((grant.is_extendable(), grant.next_lease_s()), (True, 25))
+            grant.extend((10.0,), 25, 25)
+            self.assertEqual((grant.is_extendable(), grant.remaining()), (False, 24.5))
+            now.return_value = (34.5,)
             self.assertIs(grant.loss(), ticketing.Loss.MAX_HOLD)
 
 

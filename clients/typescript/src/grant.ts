@@ -16,7 +16,7 @@ const CLAIM_BYTES = 16;
  *
  * - `expired`: the lease ended without a renewal that was answered in time.
  * - `refused`: the server refused a renewal, for example because the lock was released by force.
- * - `max_hold`: the last lease within the caller's or the identity's maximum hold has ended.
+ * - `max_hold`: the caller's or the identity's maximum hold is reached.
  */
 export type Loss = "expired" | "refused" | "max_hold";
 
@@ -62,8 +62,10 @@ export interface Term {
 
 /** A lock that the server gave to this client. */
 export class Grant {
-  /** True once the maximum hold ends the renewals. */
-  isLastTerm = false;
+  /** True once the server has cut a renewal short at the identity's maximum hold. */
+  private isLastTerm = false;
+  /** The caller's maximum hold. */
+  private hold: Term | undefined;
   /** They are called when the lease ends early. */
   readonly listeners = new Set<() => void>();
   private lostBy: Loss | undefined;
@@ -78,20 +80,36 @@ export class Grant {
   ) {}
 
   remainingMs(): number {
-    const ms = this.msLeftOf(this.term);
-    if (ms <= 0) this.lostBy ??= this.isLastTerm ? "max_hold" : "expired";
+    const ms = Math.min(this.msLeftOf(this.term), this.msLeftOf(this.hold));
+    if (ms <= 0) this.lostBy ??= this.isExtendable() ? "expired" : "max_hold";
     return this.lostBy ? 0 : ms;
+  }
+
+  /** Ends the lease after this time from now at the latest, however it is renewed. */
+  limitHold(ms: number): void {
+    if (ms !== Infinity) this.hold = { since: this.time.read(), ms };
+  }
+
+  /** Returns whether the lease ends before any maximum hold. */
+  isExtendable(): boolean {
+    return !this.isLastTerm && this.msLeftOf(this.term) < this.msLeftOf(this.hold);
+  }
+
+  /** Returns the lease for a renewal. The last one is shorter, so that it ends with the maximum hold. */
+  nextLeaseSeconds(): number {
+    return Math.max(1, Math.ceil(Math.min(this.leaseMs, this.msLeftOf(this.hold)) / 1000));
   }
 
   get loss(): Loss | undefined {
     return this.remainingMs() > 0 ? undefined : this.lostBy;
   }
 
-  /** Applies the answer to a renewal. */
-  extend(term: Term): void {
+  /** Applies the answer to a renewal that was sent after `since`. */
+  extend(since: ClockReading, requestedMs: number, grantedMs: number): void {
     if (this.loss) return;
-    this.isLastTerm ||= term.ms < this.leaseMs;
-    if (this.msLeftOf(term) > this.remainingMs()) this.term = term;
+    this.isLastTerm ||= grantedMs < requestedMs;
+    const term = { since, ms: Math.min(grantedMs, requestedMs) };
+    if (this.msLeftOf(term) > this.msLeftOf(this.term)) this.term = term;
   }
 
   /** Ends the lease now. */
@@ -100,7 +118,7 @@ export class Grant {
     for (const listener of [...this.listeners]) listener();
   }
 
-  private msLeftOf({ since, ms }: Term): number {
-    return ms - elapsed(since, this.time.read());
+  private msLeftOf(term: Term | undefined): number {
+    return term ? term.ms - elapsed(term.since, this.time.read()) : Infinity;
   }
 }

@@ -99,7 +99,7 @@ class MemoryTable implements Backend {
 
   renew(grant: Grant, _timeoutMs: number, answer: Answer<undefined>): Cancel {
     if (this.isClosed) return refuseAsClosed(answer);
-    if (this.entry(grant.key, grant.token)) grant.extend({ since: systemTime.read(), ms: grant.leaseMs });
+    if (this.entry(grant.key, grant.token)) grant.extend(systemTime.read(), grant.leaseMs, grant.leaseMs);
     else grant.end("refused");
     answer(undefined);
     return () => {};

@@ -44,7 +44,7 @@ export interface AcquireOptions {
   readonly label?: string;
   /** Renews the lease in the background until the ticket is released or the client is closed. */
   readonly renew?: boolean;
-  /** The time after which `renew` stops. The lock is lost when the last lease ends. */
+  /** The time after which a renewed lock is lost, to bound a holder that hangs. */
   readonly maxHoldMs?: number;
   /** Shares the lock with other callers that set this, as readers do. */
   readonly shared?: boolean;

@@ -9,13 +9,14 @@ import type { Logger } from "./settings.js";
 
 export function renewal(grant: Grant, claim: Claim, answer: Answer<undefined>): Query {
   const { key, token, leaseMs } = grant;
+  const lease = grant.nextLeaseSeconds();
   return {
     key,
     op: "k",
     patienceMs: leaseMs / 3,
-    frame: (owner) => renewFrame(leaseMs / 1000, owner, token, claim.secret, key),
+    frame: (owner) => renewFrame(lease, owner, token, claim.secret, key),
     replied(reply, since) {
-      if (reply.op === "k") grant.extend({ since, ms: Math.min(reply.leaseMs, leaseMs) });
+      if (reply.op === "k") grant.extend(since, lease * 1000, reply.leaseMs);
       else grant.end("refused");
     },
     answer: (reply) => answer(reply instanceof TicketingError ? reply : undefined),

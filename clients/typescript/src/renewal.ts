@@ -26,7 +26,6 @@ const RETRY_PAUSE_MS = 200;
 
 /** Renews one grant until it is lost, `isWanted` returns false, or {@link stop} is called. */
 export class Renewal {
-  private readonly until: number;
   private timer: Timer | undefined;
   private watchTimer: Timer | undefined;
   private cancelRenewal: Cancel | undefined;
@@ -42,7 +41,7 @@ export class Renewal {
     private readonly isWanted: () => boolean,
     { maxHoldMs, request }: Plan,
   ) {
-    this.until = time.now() + maxHoldMs;
+    grant.limitHold(maxHoldMs);
     this.schedule(0);
     if (request.limit === 1) this.watchTimer = time.after(WATCH_AFTER_MS, () => this.startWatch(), "background");
   }
@@ -55,19 +54,21 @@ export class Renewal {
   }
 
   private schedule(pauseMs: number): void {
-    const ms = Math.max(pauseMs, this.grant.remainingMs() - (this.grant.leaseMs * 2) / 3);
+    const { grant } = this;
+    // At the maximum hold no renewal is due. The timer then only reports the loss, so it must not be early.
+    const aheadMs = grant.isExtendable() ? (grant.leaseMs * 2) / 3 : -RETRY_PAUSE_MS;
+    const ms = grant.loss ? 0 : Math.max(pauseMs, grant.remainingMs() - aheadMs);
     this.timer = this.time.after(ms, () => this.renew(), "background");
   }
 
   private renew(): void {
     const { grant } = this;
     this.timer?.cancel();
-    grant.isLastTerm ||= this.time.now() >= this.until;
     if (grant.loss) {
       const lock = `${JSON.stringify(grant.key)} with token ${grant.token}`;
       this.backend.logger?.warn(`ticketing: lost ${lock}: ${grant.loss}`);
     }
-    if (grant.loss || grant.isLastTerm || !this.isWanted()) return this.stop();
+    if (grant.loss || !this.isWanted()) return this.stop();
     this.isRenewing = true;
     this.cancelRenewal = this.backend.renew(grant, grant.remainingMs(), (error) => {
       this.isRenewing = false;

@@ -164,12 +164,14 @@ test("a renewal without an answer looks for another leader", async () => {
 });
 
 test("renewal ends at the caller's and at the server's maximum hold", async () => {
-  for (const [options, leaseMs] of [[{ maxHoldMs: 15_000 }, 30_000], [{}, 25_000]] as const) {
+  for (const [options, lease, leftMs] of [[{ maxHoldMs: 34_500 }, 25, 24_500], [{}, 30, 25_000]] as const) {
     const [cluster, peer] = start();
     const { ticket } = await renewed(cluster, peer, options);
     cluster.time.pass(9000);
-    peer.renew(peer.next("r"), leaseMs);
-    cluster.time.pass(leaseMs - 1);
+    const request = peer.next("r");
+    assert.equal(request.lease, lease);
+    peer.renew(request, 25_000);
+    cluster.time.pass(leftMs - 1);
     assert.deepEqual([ticket.remainingMs(), peer.take()], [1, []]);
     cluster.time.pass(1);
     assert.equal(ticket.loss, "max_hold");

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import enum
+import math
 import os
 from collections.abc import Callable
 
@@ -21,7 +22,7 @@ class Loss(enum.Enum):
     EXPIRED = "the lease expired"
     #: The server refused a renewal, for example because the lock was released by force.
     REFUSED = "the server refused to renew the lease"
-    #: The last lease within the caller's or the identity's maximum hold has ended.
+    #: The caller's or the identity's maximum hold is reached.
     MAX_HOLD = "the maximum hold was reached"
 
 
@@ -65,31 +66,43 @@ class Grant:
         self.token = token
         self.lease_s = lease_s
         self.claim = claim
-        #: True once the maximum hold ends the renewals.
-        self.is_last_term = False
         #: Futures that are completed when the lease ends early.
         self.waiters: set[asyncio.Future[None]] = set()
         #: A moment, and the seconds that the grant lasts from then. One value, so that threads read a matching pair.
         self._term = since, waited + lease_s
+        #: The caller's maximum hold, in the same form.
+        self._hold = since, math.inf
+        #: True once the server has cut a renewal short at the identity's maximum hold.
+        self._is_last_term = False
         self._loss: Loss | None = None
 
     def remaining(self) -> float:
-        """Returns the seconds that are surely left of the lease."""
-        since, seconds = self._term
-        left = seconds - _clock.passed(since)
+        """Returns the seconds that are surely left of the lease, within the maximum hold."""
+        left = min(_left(self._term), _left(self._hold))
         if left <= 0 and self._loss is None:
-            self._loss = Loss.MAX_HOLD if self.is_last_term else Loss.EXPIRED
+            self._loss = Loss.EXPIRED if self.is_extendable() else Loss.MAX_HOLD
         return left if self._loss is None else 0.0
+
+    def limit_hold(self, seconds: float) -> None:
+        """Ends the lease after this time from now at the latest, however it is renewed."""
+        self._hold = _clock.now(), seconds
+
+    def is_extendable(self) -> bool:
+        """Returns whether the lease ends before any maximum hold."""
+        return not self._is_last_term and _left(self._term) < _left(self._hold)
+
+    def next_lease_s(self) -> int:
+        """Returns the lease for a renewal. The last one is shorter, so that it ends with the maximum hold."""
+        return max(1, math.ceil(min(self.lease_s, _left(self._hold))))
 
     def loss(self) -> Loss | None:
         return None if self.remaining() > 0 else self._loss
 
-    def extend(self, since: _clock.Reading, seconds: float) -> None:
+    def extend(self, since: _clock.Reading, requested_s: int, granted: float) -> None:
         """Applies the answer to a renewal that was sent after ``since``."""
         if self.remaining() > 0:
-            self.is_last_term |= seconds < self.lease_s
-            if seconds - _clock.passed(since) > self.remaining():
-                self._term = since, seconds
+            self._is_last_term |= granted < requested_s
+            self._term = max(self._term, (since, min(granted, requested_s)), key=_left)
 
     def end(self, loss: Loss) -> None:
         """Ends the lease now."""
@@ -100,3 +113,8 @@ class Grant:
         for waiter in self.waiters:
             if not waiter.done():
                 waiter.set_result(None)
+
+
+def _left(term: tuple[_clock.Reading, float]) -> float:
+    since, seconds = term
+    return seconds if seconds == math.inf else seconds - _clock.passed(since)

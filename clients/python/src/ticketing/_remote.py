@@ -20,8 +20,9 @@ from ._backend import Holder, ReleaseOutcome, State
 from ._connections import Connections, Purpose
 from ._errors import Busy, Error, Forbidden, Indeterminate, LockTimeout, NoLeader, NotConnected, UnknownReason
 from ._grant import Claim, Grant
+from ._queries import Answer, Queries, refusal, unsupported
 from ._request import Request
-from ._session import LATE_ANSWER_TIMEOUT, PROBE_KEY, ReleaseAnswer, Session, refusal, unsupported
+from ._session import LATE_ANSWER_TIMEOUT, PROBE_KEY, ReleaseAnswer
 
 #: Seconds for which a release or a withdrawal is tried, over new connections if necessary.
 RELEASE_TIMEOUT = 5.0
@@ -175,7 +176,7 @@ class Remote:
     async def _withdraw(self, claim: Claim) -> None:
         deadline = self._loop.time() + RELEASE_TIMEOUT
         try:
-            reply = await self._ask(lambda session: session.withdraw(claim), deadline, Purpose.WITHDRAWAL)
+            reply = await self._ask(lambda queries: queries.withdraw(claim), deadline, Purpose.WITHDRAWAL)
         except Error:
             claim.is_withdrawing = False
             raise
@@ -199,26 +200,24 @@ class Remote:
         claim = grant.claim
         if claim is None:
             raise unsupported()
-        await self._ask(lambda session: session.renew(grant, claim), deadline, Purpose.CALL)
+        await self._ask(lambda queries: queries.renew(grant, claim), deadline, Purpose.CALL)
 
     async def poll(self, key: bytes, version: int, wait_s: int, deadline: float) -> State:
         try:
-            reply = await self._ask(lambda session: session.poll(key, version, wait_s), deadline, Purpose.CALL)
+            reply = await self._ask(lambda queries: queries.poll(key, version, wait_s), deadline, Purpose.CALL)
         except Indeterminate:
             raise self._connections.no_leader() from None
         if reply.op == "b":
             raise refusal(reply)
         return reply.numbers[1], [Holder(token, label) for token, label in reply.holders]
 
-    async def _ask(
-        self, send: Callable[[Session], asyncio.Future[_wire.Reply | None]], deadline: float, purpose: Purpose
-    ) -> _wire.Reply:
+    async def _ask(self, send: Callable[[Queries], Answer], deadline: float, purpose: Purpose) -> _wire.Reply:
         """Sends a request of level 2 to one leader after another, until it is answered."""
         while True:
             session = await self._connections.route(deadline, purpose)
             if session.level < 2:
                 raise unsupported()
-            answer = send(session)
+            answer = send(session.queries)
             await self._connections.wait(answer, deadline)
             reply = answer.result() if answer.done() else None
             if reply is not None:

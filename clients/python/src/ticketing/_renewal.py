@@ -44,7 +44,7 @@ class Renewal:
         self._grant = grant
         self._is_wanted = is_wanted
         self._loop = asyncio.get_running_loop()
-        self._until = self._loop.time() + request.max_hold
+        grant.limit_hold(request.max_hold)
         self._is_exclusive = request.limit == 1
         self._renewing: asyncio.Task[None] | None = None
         self._watching: asyncio.Task[None] | None = None
@@ -59,15 +59,16 @@ class Renewal:
                 pending.cancel()
 
     def _schedule(self, pause: float = 0.0) -> asyncio.TimerHandle:
-        delay = max(pause, self._grant.remaining() - self._grant.lease_s * 2 / 3)
+        # At the maximum hold no renewal is due. The timer then only reports the loss, so it must not be early.
+        ahead = self._grant.lease_s * 2 / 3 if self._grant.is_extendable() else -RETRY_PAUSE
+        delay = max(pause, self._grant.remaining() - ahead) if self._grant.loss() is None else 0
         return self._loop.call_later(delay, self._start_renewal)
 
     def _start_renewal(self) -> None:
-        self._grant.is_last_term |= self._loop.time() >= self._until
         loss = self._grant.loss()
         if loss is not None:
             _log.warning("lost %r with token %d: %s", self._grant.key.decode(), self._grant.token, loss.value)
-        if loss is not None or self._grant.is_last_term or not self._is_wanted():
+        if loss is not None or not self._is_wanted():
             return self.stop()
         self._renewing = self._loop.create_task(self._renew())
 

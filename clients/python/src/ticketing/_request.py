@@ -23,7 +23,7 @@ class Options(TypedDict, total=False):
     label: str
     #: Renews the lease in the background until the ticket is released or garbage collected.
     renew: bool
-    #: Seconds after which ``renew`` stops. The lock is lost when the last lease ends.
+    #: Seconds after which a renewed lock is lost, to bound a holder that hangs.
     max_hold: float | None
     #: Shares the lock with other callers that set this, as readers do.
     shared: bool

@@ -22,22 +22,12 @@ import enum
 import itertools
 import math
 from collections import deque
-from collections.abc import Callable
 from typing import NamedTuple, Protocol, cast
 
 from . import _clock, _wire
-from ._errors import (
-    AuthRefused,
-    Busy,
-    Error,
-    Forbidden,
-    Indeterminate,
-    LockTimeout,
-    NoLeader,
-    UnknownReason,
-    Unsupported,
-)
-from ._grant import Claim, Grant, Loss
+from ._errors import AuthRefused, Busy, Error, Indeterminate, LockTimeout, NoLeader, UnknownReason
+from ._grant import Claim, Grant
+from ._queries import ANSWER_TIMEOUT, Queries, refusal
 from ._request import Request
 
 #: The longest round trip, in seconds, for which a caller waits after its deadline.
@@ -47,9 +37,6 @@ ROUND_TRIP_MAX = 0.5
 #: They begin no earlier than the end of the server's wait.
 LATE_ANSWER_TIMEOUT = 1.5
 
-#: Seconds after which a connection is closed on which a request that does not wait has no answer.
-RELEASE_ANSWER_TIMEOUT = 6.5
-
 #: Seconds between two releases on a connection on which acquires wait.
 PROBE_INTERVAL = 1.0
 
@@ -58,12 +45,6 @@ PROBE_KEY = b"probe"
 
 #: Seconds before the end of a frame's wait at which a longer call sends its next attempt, to keep its place.
 REPEAT_AHEAD = 5.0
-
-_CAUSES: dict[int, str] = {
-    _wire.Cause.LIMIT: "a limit or the identity's quota is reached",
-    _wire.Cause.QUARANTINE: "the cluster was recovered and is in quarantine until earlier leases have expired",
-    _wire.Cause.DISK_FULL: "the leader's disk is full",
-}
 
 #: Numbers the requests of all sessions.
 _OWNERS = itertools.count(1)
@@ -158,19 +139,6 @@ class _Acquire:
             self.claim.open_attempts -= 1
 
 
-class _Query(NamedTuple):
-    """A renewal, a withdrawal or a poll."""
-
-    key: bytes
-    #: The op of its answer, unless that is a refusal.
-    op: str
-    #: None tells the caller to try the next leader.
-    answer: asyncio.Future[_wire.Reply | None]
-    #: Gets the answer at once, also if no caller waits any more.
-    apply: Callable[[_wire.Reply], None]
-    timers: list[asyncio.TimerHandle]
-
-
 class _Release:
     def __init__(self, answer: asyncio.Future[ReleaseAnswer] | None, timer: asyncio.TimerHandle) -> None:
         self.answer = answer
@@ -190,6 +158,8 @@ class Session(asyncio.Protocol):
         self.has_served = False
         #: The protocol level; 0 while it is unknown.
         self.level = 0
+        self.replies = 0
+        self.queries = Queries(self)
         self._owner = owner
         self._auth_token = auth_token
         self._loop = asyncio.get_running_loop()
@@ -204,10 +174,8 @@ class Session(asyncio.Protocol):
         self._output = bytearray()
         self._acquires: dict[int, _Acquire] = {}
         self._releases: dict[tuple[int, bytes], deque[_Release]] = {}
-        self._queries: dict[int, _Query] = {}
         self._has_sent_hello = False
         self._was_offered_level_1 = False
-        self._replies = 0
         #: The time at which the newest answered release was sent.
         self._answered: _clock.Reading | None = None
         self._may_have_led = False
@@ -252,7 +220,7 @@ class Session(asyncio.Protocol):
             self._take_error(line[1:])
             return False
         self._round_trip = self._loop.time() - self._connected_at
-        self._write(_wire.proof(self._auth_token, nonce))
+        self.write(_wire.proof(self._auth_token, nonce))
         if self._input.startswith(b"E"):
             # A server that stops says so without waiting for the proof.
             self._take_replies()
@@ -274,7 +242,7 @@ class Session(asyncio.Protocol):
 
     def _take_reply(self, reply: _wire.Reply) -> None:
         op, numbers, body, _ = reply
-        self._replies += 1
+        self.replies += 1
         if op.islower() and self.level < 2:
             raise _wire.MalformedFrame("a frame of a level that was not offered")
         if op == "A":
@@ -288,7 +256,7 @@ class Session(asyncio.Protocol):
         elif op == "b" and numbers[0] in self._acquires:
             self._not_acquired(numbers[0], body, refusal(reply))
         elif op in "bkdh":
-            self._query_answered(reply)
+            self.queries.answered(reply)
         elif op == "R":
             self._released(numbers[0], body, ReleaseAnswer.RELEASED)
         elif op == "N":
@@ -374,17 +342,6 @@ class Session(asyncio.Protocol):
             call.refused()
         _fail(call.answer, error)
 
-    def _query_answered(self, reply: _wire.Reply) -> None:
-        query = self._queries.get(reply.numbers[0])
-        if query is None or query.key != reply.body or reply.op not in (query.op, "b"):
-            raise _wire.MalformedFrame("an answer to no request")
-        del self._queries[reply.numbers[0]]
-        for timer in query.timers:
-            timer.cancel()
-        query.apply(reply)
-        if not query.answer.done():
-            query.answer.set_result(reply)
-
     def _released(self, token: int, key: bytes, answer: ReleaseAnswer) -> None:
         sent_at = self._take_release(token, key, answer)
         self._answered = sent_at if self._answered is None else max(self._answered, sent_at)
@@ -415,7 +372,7 @@ class Session(asyncio.Protocol):
     async def acquire(self, key: bytes, request: Request, claim: Claim | None) -> Grant | Refused:
         """Sends one attempt, at level 2 if it has a claim. The server counts whole seconds, so its answer can come up
         to a second after the deadline."""
-        now, owner = self._loop.time(), next(_OWNERS)
+        now, owner = self._loop.time(), self.new_owner()
         left = request.deadline - now
         wait_s = 0 if request.is_immediate else max(1, math.ceil(min(left, _wire.WAIT_SECONDS_MAX)))
         call = self._acquires[owner] = _Acquire(key, request, claim, now + wait_s, self._loop.create_future())
@@ -424,14 +381,14 @@ class Session(asyncio.Protocol):
         else:
             call.timer = self._loop.call_at(call.due if wait_s else request.deadline, self._wait_over, owner, call)
         if claim is None:
-            self._write(_wire.encode_acquire(wait_s, request.lease_s, owner, key))
+            self.write(_wire.encode_acquire(wait_s, request.lease_s, owner, key))
             if self._probe is None:
                 self._probe = self._loop.call_later(PROBE_INTERVAL, self._send_probe)
         else:
             claim.attempt += 1
             claim.open_attempts += 1
             fields = request.lease_s, owner, request.limit, claim.secret, claim.attempt, key, request.label
-            self._write(_wire.encode_claimed(wait_s, *fields))
+            self.write(_wire.encode_claimed(wait_s, *fields))
         try:
             return await call.answer
         except asyncio.CancelledError:
@@ -449,7 +406,7 @@ class Session(asyncio.Protocol):
         _fail(call.answer, Indeterminate("there was no answer"))
         call.stop_timer()
         overdue = max(call.due, self._loop.time()) + LATE_ANSWER_TIMEOUT
-        call.timer = self._loop.call_at(overdue, self.end, EndReason.LOST, "no answer in time")
+        call.timer = self._loop.call_at(overdue, self.end_as_silent)
 
     def _withdraw(self, owner: int, call: _Acquire) -> None:
         if owner in self._acquires:
@@ -469,36 +426,22 @@ class Session(asyncio.Protocol):
         """Ends all acquires, renewals and polls for their callers. Their answers are still read."""
         for owner, call in self._acquires.items():
             self._give_up(owner, call)
-        for query in self._queries.values():
-            if query.op != "d" and not query.answer.done():
-                query.answer.set_result(None)
+        self.queries.hand_back(keep_withdrawals=True)
 
     def has_withdrawn(self) -> bool:
         """Returns whether the server owes an answer to an acquire whose call has ended without a ticket."""
         calls = self._acquires.values()
         return any(call.answer.done() and (call.claim is None or call.claim.is_abandoned) for call in calls)
 
-    def renew(self, grant: Grant, claim: Claim) -> asyncio.Future[_wire.Reply | None]:
-        sent_at, owner = _clock.now(), next(_OWNERS)
+    def new_owner(self) -> int:
+        return next(_OWNERS)
 
-        def apply(reply: _wire.Reply) -> None:
-            if reply.op == "k":
-                grant.extend(sent_at, min(reply.numbers[1] / 1000, grant.lease_s))
-            else:
-                grant.end(Loss.REFUSED)
-
-        frame = _wire.encode_renew(grant.lease_s, owner, grant.token, claim.secret, grant.key)
-        query = self._send_query(owner, grant.key, frame, "k", apply)
-        patience = grant.lease_s / 3
-        query.timers.append(self._loop.call_later(patience, self._suspect, self._replies, patience))
-        return query.answer
-
-    def _suspect(self, replies: int, patience: float) -> None:
+    def suspect(self, replies: int, patience: float) -> None:
         self._owner.suspect(self)
         # A new connection helps if only this one is dead. It would end the acquires here as unknown, so a short lease
         # does not close it under them.
-        if self._replies == replies and (not self._acquires or patience >= LATE_ANSWER_TIMEOUT):
-            self.end(EndReason.LOST, "no answer in time")
+        if self.replies == replies and (not self._acquires or patience >= LATE_ANSWER_TIMEOUT):
+            self.end_as_silent()
 
     def ask_if_leading(self) -> None:
         """Sends a probe. A leader answers it, and a follower names the leader."""
@@ -510,27 +453,6 @@ class Session(asyncio.Protocol):
         if not self._releases:
             self.release(PROBE_KEY, 0).add_done_callback(answered)
 
-    def withdraw(self, claim: Claim) -> asyncio.Future[_wire.Reply | None]:
-        def apply(_: _wire.Reply) -> None:
-            claim.is_withdrawing = False
-
-        owner = next(_OWNERS)
-        frame = _wire.encode_withdraw(owner, claim.secret, claim.key)
-        return self._send_query(owner, claim.key, frame, "d", apply).answer
-
-    def poll(self, key: bytes, version: int, wait_s: int) -> asyncio.Future[_wire.Reply | None]:
-        owner = next(_OWNERS)
-        frame = _wire.encode_watch(wait_s, owner, version, key)
-        return self._send_query(owner, key, frame, "h", lambda _: None, wait_s).answer
-
-    def _send_query(
-        self, owner: int, key: bytes, frame: bytes, op: str, apply: Callable[[_wire.Reply], None], wait_s: int = 0
-    ) -> _Query:
-        timer = self._loop.call_later(wait_s + RELEASE_ANSWER_TIMEOUT, self.end, EndReason.LOST, "no answer in time")
-        query = self._queries[owner] = _Query(key, op, self._loop.create_future(), apply, [timer])
-        self._write(frame)
-        return query
-
     def release(self, key: bytes, token: int) -> asyncio.Future[ReleaseAnswer]:
         """Releases a grant."""
         answer: asyncio.Future[ReleaseAnswer] = self._loop.create_future()
@@ -539,10 +461,10 @@ class Session(asyncio.Protocol):
 
     def _send_release(self, key: bytes, token: int, answer: asyncio.Future[ReleaseAnswer] | None) -> None:
         # The host may be gone, or the process may have been stopped.
-        timer = self._loop.call_later(RELEASE_ANSWER_TIMEOUT, self.end, EndReason.LOST, "no answer in time")
+        timer = self._loop.call_later(ANSWER_TIMEOUT, self.end_as_silent)
         self._releases.setdefault((token, key), deque()).append(_Release(answer, timer))
         self._has_sent_hello |= (token, key) == (0, _wire.HELLO_KEY)
-        self._write(_wire.encode_release(token, key))
+        self.write(_wire.encode_release(token, key))
 
     def _send_probe(self) -> None:
         self._probe = None
@@ -558,20 +480,15 @@ class Session(asyncio.Protocol):
         for owner, call in self._acquires.items():
             if call.claim is not None and call.request.retry and not call.is_late and not call.answer.done():
                 self._give_up(owner, call)
-        self._return_queries()
+        self.queries.hand_back()
         for releases in self._releases.values():
             for release in releases:
                 if release.answer is not None and not release.answer.done():
                     release.answer.set_result(ReleaseAnswer.UNANSWERED)
 
-    def _return_queries(self) -> None:
-        for query in self._queries.values():
-            if not query.answer.done():
-                query.answer.set_result(None)
-
     # Writing, and the end.
 
-    def _write(self, frame: bytes) -> None:
+    def write(self, frame: bytes) -> None:
         """Writes the frame together with others of this turn of the event loop."""
         if not self._output:
             self._loop.call_soon(self._flush)
@@ -581,6 +498,9 @@ class Session(asyncio.Protocol):
         if self._transport is not None and not self._transport.is_closing():
             self._transport.write(bytes(self._output))
         self._output.clear()
+
+    def end_as_silent(self) -> None:
+        self.end(EndReason.LOST, "no answer in time")
 
     def end(self, reason: EndReason, detail: str = "") -> None:
         """Closes the connection, and ends all requests on it."""
@@ -601,11 +521,7 @@ class Session(asyncio.Protocol):
             call.stop_timer()
             self._end_acquire(call, reason)
         self._acquires.clear()
-        self._return_queries()
-        for query in self._queries.values():
-            for timer in query.timers:
-                timer.cancel()
-        self._queries.clear()
+        self.queries.end()
         is_undone = reason in (EndReason.NOT_LEADING, EndReason.AUTH)
         answer = ReleaseAnswer.REFUSED if is_undone else ReleaseAnswer.UNANSWERED
         for releases in self._releases.values():
@@ -642,22 +558,6 @@ class Session(asyncio.Protocol):
 
 #: The reasons for which servers refuse what this client never sends.
 _KNOWN_FAULTS = (b"bad_op", b"bad_lease", b"bad_key", b"line_too_long", b"bad_limit", b"bad_claim", b"bad_label")
-
-
-def refusal(reply: _wire.Reply) -> Error:
-    """Returns the error for a ``b``."""
-    cause = reply.numbers[1]
-    if cause == _wire.Cause.FORBIDDEN:
-        return Forbidden("forbidden: the identity lacks the right or the prefix, or the lease exceeds its maximum hold")
-    if cause in _CAUSES:
-        return Busy(f"the server is busy: {_CAUSES[cause]}")
-    if cause == _wire.Cause.SUPERSEDED:
-        return Busy("the request was replaced or withdrawn")
-    return Indeterminate(f"the server refused the request as {_wire.Cause(cause).name.lower()}")
-
-
-def unsupported() -> Unsupported:
-    return Unsupported("the leader does not offer protocol level 2: finish upgrading the servers")
 
 
 def _fail(answer: asyncio.Future[Grant | Refused], error: Error) -> None:

@@ -187,8 +187,8 @@ class Client:
         return self._runner.run(lambda: self._runner.client.leader(key, timeout=timeout))
 
     def watch(self, key: str) -> Iterator[list[Holder]]:
-        """Yields the holders of a lock now and after each change, see :meth:`ticketing.Client.watch`. Closing the client
-        ends a thread's wait with :class:`ticketing.Closed`."""
+        """Yields the holders of a lock now and after each change, see :meth:`ticketing.Client.watch`. Closing the
+        client ends a thread's wait with :class:`ticketing.Closed`."""
         return self._iterate(self._runner.client.watch(key))
 
     def watch_leader(self, key: str) -> Iterator[Holder | None]:

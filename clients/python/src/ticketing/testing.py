@@ -110,7 +110,7 @@ class _Table:
     async def renew(self, grant: Grant, deadline: float) -> None:
         self._check_open()
         if any(holder.grant is grant for holder in self._holders(grant.key)):
-            grant.extend(_clock.now(), grant.lease_s)
+            grant.extend(_clock.now(), grant.lease_s, grant.lease_s)
         else:
             grant.end(Loss.REFUSED)
 
