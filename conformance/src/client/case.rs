@@ -246,6 +246,8 @@ pub(super) enum Step {
     /// Lets time pass, but only until the client ends its side of the call's connection. An answer
     /// in the next step still reaches a client that keeps reading, like one that was in flight.
     InFlight { call: &'static str, ms: u64 },
+    /// Lets time pass until the wait in the call's frame has only this much left.
+    UntilWaitEnds { call: &'static str, ms_before: u64 },
     /// Lets time pass.
     Pause { ms: u64 },
 }

@@ -285,8 +285,12 @@ pub(super) const CASES: &[Case] = &[
             Become(1, Single),
             asked("a", 1),
             // Until after the call's own deadline, and before the end of the 3 s in its frame.
+            // A client that was slow to connect has a shorter wait in its frame.
             // Meanwhile probes correct the round trip that the slow handshake suggested.
-            Pause { ms: 2500 },
+            Step::UntilWaitEnds {
+                call: "a",
+                ms_before: 500,
+            },
             Answer(&[WaitOver("a")]),
             says("a", &[TimedOut]),
         ],

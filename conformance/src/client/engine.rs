@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use wire::level2::Level;
 
-use super::calls::Call;
+use super::calls::{Call, seconds};
 use super::case::{ACQUIRE_ALL_WAIT_S, Case, Outcome, PLAIN, Role, Server, Step};
 use super::event::{Action, Event, Failure, Output};
 use super::nodes::Nodes;
@@ -134,6 +134,10 @@ impl Engine {
                     | Step::InFlight { ms, .. }
                     | Step::MayAsk { ms, .. }
                     | Step::MayWatch { ms, .. } => Duration::from_millis(*ms),
+                    Step::UntilWaitEnds { call, ms_before } => {
+                        let wait = seconds(self.service.calls.get(call).request().wait_s);
+                        wait.saturating_sub(Duration::from_millis(*ms_before))
+                    }
                     _ => STEP_TIMEOUT,
                 };
             if !self.is_done(step)? {
@@ -141,7 +145,7 @@ impl Engine {
                     return Ok(Progress::Waiting(expiry.map_or(until, |at| at.min(until))));
                 }
                 match step {
-                    Step::Pause { .. } | Step::InFlight { .. } => {}
+                    Step::Pause { .. } | Step::InFlight { .. } | Step::UntilWaitEnds { .. } => {}
                     Step::MayAsk { .. } | Step::MayWatch { .. } => self.position = self.steps.len(),
                     _ => return Err(timed_out(&format!("{step:?}"))),
                 }
@@ -347,7 +351,7 @@ impl Engine {
             }
             Step::Become(node, Role::Dead) => !nodes.is_closing(node),
             Step::InFlight { call, .. } => !nodes.is_open(calls.get(call).request().session),
-            Step::Pause { .. } => false,
+            Step::Pause { .. } | Step::UntilWaitEnds { .. } => false,
             _ => true,
         };
         Ok(is_done)
