@@ -13,8 +13,13 @@ fuzz_target!(|input: &[u8]| {
     };
     let again = EntryContent::decode(&entry.encode(VERSION_MAX));
     assert_eq!(again.expect("a node reads its own entries"), entry);
+    if input[0] == 1 {
+        // Whatever was read in version 1 can be written in it.
+        assert_eq!(entry.encode(1).0, input);
+    }
     if let EntryContent::Batch(batch) = entry {
-        let mut table = LockTable::default();
+        // A table without a cap would grant nothing. A small one is reached, too.
+        let mut table = LockTable::new(8);
         // The second time it meets its own grants.
         for _ in 0..2 {
             assert_eq!(table.apply(&batch).outcomes.len(), batch.commands.len());
@@ -22,5 +27,6 @@ fuzz_target!(|input: &[u8]| {
         let copy = LockTable::decode(&table.image().encode(VERSION_MAX));
         let copy = copy.expect("a table reads its own snapshot");
         assert_eq!(copy.summary(), table.summary());
+        assert_eq!(copy.held(), table.held());
     }
 });

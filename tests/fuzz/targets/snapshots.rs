@@ -1,19 +1,27 @@
-//! Snapshots of the lock table: what can be read is a table that can go on.
+//! Snapshots of the lock table, in each format version: what can be read is a table that can go on.
 #![no_main]
 
-use engine::lock_table::{Batch, Command, LockTable};
+use std::sync::Arc;
+
+use engine::lock_table::{Batch, Command, Lock, LockTable};
 use libfuzzer_sys::fuzz_target;
-use support::format_version::VERSION_MAX;
+use support::format_version::{VERSION_MAX, VERSION_MIN};
 use wire::Lease;
 
 fuzz_target!(|input: &[u8]| {
+    for version in VERSION_MIN..=VERSION_MAX {
+        check(version, input);
+    }
+});
+
+fn check(version: u8, body: &[u8]) {
     // A wrong checksum would end it all too soon.
-    let mut bytes = [&[VERSION_MAX], input].concat();
+    let mut bytes = [&[version], body].concat();
     bytes.extend(crc32fast::hash(&bytes).to_le_bytes());
     let Ok(mut table) = LockTable::decode(&bytes) else {
         return;
     };
-    assert_eq!(table.image().encode(VERSION_MAX), bytes);
+    assert_eq!(table.image().encode(version), bytes);
     let held = table.held();
     assert_eq!(table.active_keys(), held.len());
     let lease = Lease::from_seconds(250).expect("the longest");
@@ -26,14 +34,54 @@ fuzz_target!(|input: &[u8]| {
         key: "another".parse().expect("a key"),
         lease,
     };
-    let batch = Batch {
-        origin: 1,
-        sequence: 1,
-        stamp: table.next_deadline().unwrap_or_default(),
-        commands: release.into_iter().chain([acquire]).collect(),
-    };
-    table.apply(&batch);
-    let after = table.image().encode(VERSION_MAX);
-    let copy = LockTable::decode(&after).expect("a table reads its own snapshot");
-    assert_eq!(copy.summary(), table.summary());
-});
+    let claimed = held.iter().rev().zip(0..);
+    let claimed = claimed.filter_map(|(lock, turn)| under_its_claim(lock, lease, turn));
+    // First while every grant is current, then when the first has expired.
+    let stamps = [table.now(), table.next_deadline().unwrap_or_default()];
+    let commands = [
+        claimed.collect(),
+        release.into_iter().chain([acquire]).collect(),
+    ];
+    for ((stamp, commands), sequence) in stamps.into_iter().zip(commands).zip(1..) {
+        table.apply(&Batch {
+            origin: 1,
+            sequence,
+            stamp,
+            commands,
+        });
+        let after = table.image().encode(VERSION_MAX);
+        let copy = LockTable::decode(&after).expect("a table reads its own snapshot");
+        assert_eq!(copy.summary(), table.summary());
+        assert_eq!(copy.held(), table.held());
+    }
+}
+
+/// Returns a renewal, a higher attempt or a withdrawal in turn, if the grant has a claim.
+fn under_its_claim(lock: &Lock, lease: Lease, turn: u32) -> Option<Command> {
+    let mut applicant = lock.applicant.clone()?;
+    let (key, token, claim) = (lock.key.clone(), lock.grant.token, applicant.claim?);
+    let hold_seconds_max = Some(100);
+    Some(match turn % 3 {
+        0 => Command::Renew {
+            key,
+            token,
+            claim,
+            lease,
+            hold_seconds_max,
+        },
+        1 => {
+            Arc::make_mut(&mut applicant).attempt = applicant.attempt.wrapping_add(1);
+            Command::AcquireAs {
+                key,
+                lease,
+                applicant,
+                hold_seconds_max,
+            }
+        }
+        _ => Command::Withdraw {
+            key,
+            token: None,
+            claim,
+        },
+    })
+}
