@@ -57,6 +57,9 @@ class Server:
                 op = (await reader.readexactly(1))[0]
                 header = await reader.readexactly(HEADER_BYTES[op])
                 key = await reader.readline()
+                if writer.is_closing():
+                    # The client has left. asyncio would log each further write.
+                    raise ConnectionResetError
                 if self.leader is not None:
                     writer.write(f"M{self.leader}\n".encode())
                 elif self.level == 2 and (op, key) == (ord("R"), b"\0level2\n"):

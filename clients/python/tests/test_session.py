@@ -2,8 +2,9 @@
 
 import asyncio
 import unittest
+from unittest import mock
 
-from ticketing import _request
+from ticketing import _queries, _request
 from ticketing._session import Session
 
 
@@ -39,3 +40,15 @@ class Cancellation(unittest.IsolatedAsyncioTestCase):
             with self.assertRaises(asyncio.CancelledError):
                 await call
             self.assertEqual(owner.given_back, [(b"a", 7)])
+
+
+class Backlog(unittest.IsolatedAsyncioTestCase):
+    async def test_a_late_answer_closes_only_a_connection_that_is_silent(self):
+        connection = mock.Mock(replies=0, new_owner=lambda: 1)
+        with mock.patch.object(asyncio.get_running_loop(), "call_later") as call_later:
+            _queries.Queries(connection).poll(b"a", 0, 0)
+            for replies, closes in ((1, 0), (2, 0), (2, 1)):
+                connection.replies = replies
+                _, timer_fires, *arguments = call_later.call_args.args
+                timer_fires(*arguments)
+                self.assertEqual(connection.end_as_silent.call_count, closes)

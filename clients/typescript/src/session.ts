@@ -239,7 +239,15 @@ export class Session {
   private queryFrame(call: QueryCall, at: ClockReading): Buffer {
     const { waitMs = 0, patienceMs } = call.query;
     const [owner, replies] = [this.events.newOwner(), this.replies];
-    const timers = [this.time.after(waitMs + RELEASE_ANSWER_MS_MAX, () => this.endAsSilent())];
+    const timers: Timer[] = [];
+    // A server that still answers has a backlog, which sending everything again would only make longer.
+    const endIfSilentFor = (ms: number, before: number) => {
+      timers[0] = this.time.after(ms, () => {
+        if (this.replies === before) this.endAsSilent();
+        else endIfSilentFor(RELEASE_ANSWER_MS_MAX, this.replies);
+      });
+    };
+    endIfSilentFor(waitMs + RELEASE_ANSWER_MS_MAX, replies);
     if (patienceMs !== undefined) {
       timers.push(this.time.after(patienceMs, () => this.suspect(replies, patienceMs)));
     }

@@ -163,6 +163,22 @@ test("a renewal without an answer looks for another leader", async () => {
   assert.deepEqual(other.take().map(({ op }) => op).sort(), ["o", "r"]);
 });
 
+test("a connection that works through a backlog of renewals is kept, and a silent one is not", async () => {
+  const [cluster, peer] = start();
+  const options = { renew: true, shared: true, leaseMs: 90_000 };
+  const calls = ["x", "y", "z"].map((key) => cluster.client.acquire(key, options));
+  peer.take().forEach((request, index) => peer.grant(BigInt(index + 1), request));
+  await Promise.all(calls);
+  cluster.time.pass(30_000);
+  for (const request of peer.take().slice(0, 2)) {
+    cluster.time.pass(6000);
+    assert(!peer.isClosed);
+    peer.renew(request);
+  }
+  cluster.time.pass(13_000);
+  assert(peer.isClosed);
+});
+
 test("renewal ends at the caller's and at the server's maximum hold", async () => {
   for (const [options, lease, leftMs] of [[{ maxHoldMs: 34_500 }, 25, 24_500], [{}, 30, 25_000]] as const) {
     const [cluster, peer] = start();

@@ -88,10 +88,17 @@ class Queries:
     def _send(
         self, owner: int, key: bytes, frame: bytes, op: str, apply: Callable[[_wire.Reply], None], wait_s: int = 0
     ) -> _Query:
-        timer = self._loop.call_later(wait_s + ANSWER_TIMEOUT, self._connection.end_as_silent)
+        timer = self._loop.call_later(wait_s + ANSWER_TIMEOUT, self._overdue, owner, self._connection.replies)
         query = self._sent[owner] = _Query(key, op, self._loop.create_future(), apply, [timer])
         self._connection.write(frame)
         return query
+
+    def _overdue(self, owner: int, replies: int) -> None:
+        if self._connection.replies == replies:
+            return self._connection.end_as_silent()
+        # A server that still answers has a backlog, which sending everything again would only make longer.
+        timer = self._loop.call_later(ANSWER_TIMEOUT, self._overdue, owner, self._connection.replies)
+        self._sent[owner].timers[0] = timer
 
     def answered(self, reply: _wire.Reply) -> None:
         query = self._sent.get(reply.numbers[0])
