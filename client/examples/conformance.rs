@@ -151,12 +151,15 @@ async fn watch(client: Client, call: String, instruction: Value, mut orders: Ord
             _ = orders.recv() => return report(&call, "cancelled", json!({})),
             holders = watch.next() => holders,
         };
-        let describe = |holder: Holder| json!({ "token": holder.token.to_string(), "label": holder.label.as_str() });
         match holders.map(|holders| Value::from_iter(holders.into_iter().map(describe))) {
             Ok(holders) => report(&call, "holders", json!({ "holders": holders })),
             Err(error) => return report_error(&client, &call, &error),
         }
     }
+}
+
+fn describe(holder: Holder) -> Value {
+    json!({ "token": holder.token.to_string(), "label": holder.label.as_str() })
 }
 
 fn remaining(remaining: Duration) -> Value {

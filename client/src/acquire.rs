@@ -445,7 +445,7 @@ impl LockRequest {
                 ticket.keep_renewed(self.budget, self.permits == 1);
             }
             tickets.push(ticket);
-            // This key took a part of a second, which the server's wait for the next does not count.
+            // This key took a part of a second, which the server's next wait does not count.
             checked.await_answer = !checked.immediate;
         }
         for ticket in &mut tickets {

@@ -264,7 +264,7 @@ pub(crate) trait BackgroundRelease: Send + Sync {
 /// A grant that cannot get lost: unless it is disarmed, its drop releases it in the background. So
 /// it is released wherever it is dropped between the server's `A` and the end of the work.
 ///
-/// A grant under a claim starts disarmed. Until the caller takes it, the claim's withdrawal ends it.
+/// A grant under a claim starts disarmed. Until the caller takes it, a withdrawal ends it.
 pub(crate) struct Grant {
     releaser: Arc<dyn BackgroundRelease>,
     pub(crate) key: Key,

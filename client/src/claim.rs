@@ -19,7 +19,7 @@ pub(crate) trait BackgroundWithdrawal: Send + Sync {
     fn withdraw_in_background(&self, key: Key, claim: Claim);
 }
 
-/// What all attempts of a call have in common.
+/// The settings that all attempts of a call share.
 #[derive(Clone, Debug)]
 pub(crate) struct ClaimTerms {
     pub(crate) limit: Limit,

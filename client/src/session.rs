@@ -42,7 +42,7 @@ const MESSAGES: usize = 256;
 /// The yields after several answers. The first caller's request ends one of them early.
 const YIELDS: usize = 2;
 
-/// What a connection that has ended means for the next one.
+/// The facts about an ended connection that matter for the next one.
 pub(crate) struct SessionEnd {
     /// True if the lock table ever answered on it.
     pub(crate) served: bool,

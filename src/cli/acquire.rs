@@ -4,19 +4,23 @@
 //! must have its token: if that can't be printed the lock is given back.
 
 use std::io::{self, Write as _};
+use std::os::unix::process::parent_id;
+use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
-use client::Ticket;
+use client::Token;
 
+use super::claim_file::ClaimFile;
 use super::connect::ConnectArgs;
-use super::lock_request::LockRequestArgs;
+use super::environment::path_parser;
+use super::lock_request::{LockRequest, LockRequestArgs, parse_keys};
 use super::run::{block_on, or_usage};
 use super::signals::Signals;
 use crate::escape;
 
 /// How a grant is printed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-enum GrantFormat {
+pub(super) enum GrantFormat {
     /// Lines of a name and a value
     Text,
     /// One JSON object
@@ -37,6 +41,9 @@ pub struct AcquireArgs {
     #[arg(long, value_enum, ignore_case = true, value_name = "FORMAT",
           default_value_t = GrantFormat::Text)]
     output: GrantFormat,
+    /// Write the secret that `ticketing renew` needs to this file, which only you can read
+    #[arg(long, value_name = "FILE", value_parser = path_parser())]
+    claim_file: Option<PathBuf>,
     /// The lock's name
     key: String,
 }
@@ -47,43 +54,73 @@ pub fn run(args: &AcquireArgs) -> u8 {
 }
 
 async fn acquire(args: &AcquireArgs) -> io::Result<u8> {
-    let client = match or_usage(args.connect.client()) {
-        Ok(client) => client,
+    let prepared = parse_keys(&args.key, &[]).and_then(|keys| {
+        let client = args.connect.client()?;
+        let claim_file = args.claim_file.as_deref().map(ClaimFile::open);
+        Ok((keys, client, claim_file.transpose()?))
+    });
+    let (keys, client, claim_file) = match or_usage(prepared) {
+        Ok(prepared) => prepared,
         Err(code) => return Ok(code),
     };
     let mut signals = Signals::listen()?;
-    // The caller judges how much time the work takes: the remaining one is printed.
-    let ticket = args.request.acquire(
-        &args.connect,
-        &client,
-        &args.key,
-        Duration::ZERO,
-        &mut signals,
-    );
-    let ticket = match ticket.await {
-        Ok(ticket) => ticket,
+    let request = LockRequest {
+        flags: &args.request,
+        connect: &args.connect,
+        client: &client,
+        keys: &keys,
+        // This process exits at once; its parent is the holder.
+        label: args.request.label(parent_id()),
+        // The caller judges how much time the work takes: the remaining one is printed.
+        budget: Duration::ZERO,
+        // So that a server which could not renew the grant does not make it.
+        renews: claim_file.is_some(),
+        max_hold: None,
+        held_by_parent: None,
+    };
+    let tickets = match request.acquire(&mut signals).await {
+        Ok(tickets) => tickets,
         Err(code) => return Ok(code),
     };
-    let printed = print(&text(&ticket, args.request.lease(), args.output));
+    let ticket = tickets.iter().next().expect("there is one key");
+    let saved = claim_file.zip(ticket.claim());
+    let printed = saved
+        .map_or(Ok(()), |(file, claim)| file.write(claim))
+        .and_then(|()| {
+            let lease = args.request.lease();
+            print_grant(
+                &args.key,
+                ticket.token(),
+                lease,
+                ticket.remaining(),
+                args.output,
+            )
+        });
     match printed {
         Ok(()) => {
-            let _ = ticket.detach();
+            let _ = tickets.detach();
         }
         // The failure to print is reported, not one to release.
-        Err(_) => drop(ticket.release().await),
+        Err(_) => drop(tickets.release().await),
     }
     client.close().await;
     printed.map(|()| 0)
 }
 
-fn text(ticket: &Ticket, lease: Duration, format: GrantFormat) -> String {
-    let (key, token) = (ticket.key().as_str(), ticket.token().get());
+/// Prints a grant of which `remaining` is left.
+pub(super) fn print_grant(
+    key: &str,
+    token: Token,
+    lease: Duration,
+    remaining: Duration,
+    format: GrantFormat,
+) -> io::Result<()> {
     // Rounded down, to the millisecond.
-    let remaining = Duration::from_millis(ticket.remaining().as_millis() as u64);
+    let remaining = Duration::from_millis(remaining.as_millis() as u64);
     let (lease, remaining_seconds) = (lease.as_secs(), remaining.as_secs_f64());
     // By the wall clock, which may jump: for people. Programs count from `remaining`.
     let valid_until = humantime::format_rfc3339_seconds(SystemTime::now() + remaining);
-    match format {
+    let text = match format {
         GrantFormat::Text => format!(
             "key {key}\ntoken {token}\nlease-seconds {lease}\n\
              remaining-seconds {remaining_seconds}\n\
@@ -100,11 +137,8 @@ fn text(ticket: &Ticket, lease: Duration, format: GrantFormat) -> String {
             format!("{grant}\n")
         }
         GrantFormat::Token => format!("{token}\n"),
-    }
-}
-
-fn print(text: &str) -> io::Result<()> {
+    };
     let mut out = io::stdout().lock();
-    out.write_all(escape::lines(text).as_bytes())?;
+    out.write_all(escape::lines(&text).as_bytes())?;
     out.flush()
 }

@@ -7,7 +7,7 @@ use super::exit::EXIT_USAGE;
 use super::lock::{launch, supervisor};
 use super::{
     acquire, bench, config, conformance, data, dev, health, inspect, leader, lock, locks, members,
-    recover, reference, release, serve, snapshot, status, top,
+    recover, reference, release, renew, serve, snapshot, status, top, watch,
 };
 use crate::VERSION;
 
@@ -32,8 +32,12 @@ enum Subcommands {
     Lock(lock::LockArgs),
     /// Take a lock and leave it held: prints the token that releases it
     Acquire(acquire::AcquireArgs),
+    /// Extend the lease of a lock that `acquire` took
+    Renew(renew::RenewArgs),
     /// Release a lock with the token that it was taken under
     Release(release::ReleaseArgs),
+    /// Print who holds a lock, and a line whenever that changes
+    Watch(watch::WatchArgs),
     /// Measure a server or cluster with the reference workload
     Bench(bench::BenchArgs),
     /// Check a client or a server of any language against the protocol
@@ -102,6 +106,8 @@ fn dispatch(command: Subcommands) -> u8 {
         Subcommands::Lock(args) => lock::run(&args),
         Subcommands::Acquire(args) => acquire::run(&args),
         Subcommands::Release(args) => release::run(&args),
+        Subcommands::Renew(args) => renew::run(&args),
+        Subcommands::Watch(args) => watch::run(&args),
         Subcommands::Bench(args) => bench::run(&args),
         Subcommands::Conformance(args) => conformance::run(&args),
         Subcommands::Status(args) => status::run(&args),

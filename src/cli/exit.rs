@@ -20,10 +20,10 @@ pub const EXIT_NOT_ACQUIRED: u8 = 75;
 /// The command was stopped, or not even started, because the lease ended.
 pub const EXIT_LEASE_OVER: u8 = 76;
 
-/// The auth token, or the admin token, was refused.
+/// The auth token or the admin token was refused, or the identity may not have the lock.
 pub const EXIT_AUTH: u8 = 77;
 
-/// There was nothing to release: the token is not the lock's current one.
+/// There was nothing to release or renew: the token is not the lock's current one.
 pub const EXIT_NOT_CURRENT: u8 = 79;
 
 /// The lock was lost while the command ran, which ended by itself.
@@ -55,10 +55,13 @@ pub const CODES: [(u8, &str); 12] = [
         EXIT_LEASE_OVER,
         "the command was stopped, or not started, because the lease ended",
     ),
-    (EXIT_AUTH, "the auth token, or the admin token, was refused"),
+    (
+        EXIT_AUTH,
+        "the auth token or the admin token was refused, or the identity may not have this lock",
+    ),
     (
         EXIT_NOT_CURRENT,
-        "nothing was released: the token is not the lock's current one",
+        "nothing was released or renewed: the token is not the lock's current one",
     ),
     (
         EXIT_LOCK_LOST,
@@ -73,7 +76,7 @@ pub const CODES: [(u8, &str); 12] = [
 pub(super) fn error_code(error: &Error) -> u8 {
     match error {
         Error::Timeout | Error::Busy | Error::InsufficientLease { .. } => EXIT_NOT_ACQUIRED,
-        Error::Auth => EXIT_AUTH,
+        Error::Auth | Error::Forbidden => EXIT_AUTH,
         Error::InvalidInput(_) | Error::UnsupportedDuration { .. } => EXIT_USAGE,
         _ => EXIT_UNAVAILABLE,
     }

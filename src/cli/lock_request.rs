@@ -3,19 +3,19 @@
 //! Fault answered: scripts that act on "others hold the lock" where no server could say so. With no
 //! quorum nothing is known of the lock, and a job that is skipped because another host runs it must
 //! not be skipped by all. So only the answer of a server that leads ends in [`EXIT_NOT_ACQUIRED`].
-//! That answer is waited for, up to a second after the wait. If the leader crashes the next one is
-//! asked, but its answer is no proof: the lock may be held by the grant that the crashed leader did
-//! not tell of.
+//! That answer is waited for, up to a second after the wait. If the leader crashes the request is
+//! repeated on the next one, and a busy server is retried until the wait has expired.
 
 use std::time::Duration;
 
-use client::{Client, Error, Ticket};
+use client::{Client, Error, KEYS_MAX, Key, Label, Tickets};
 use tokio::time::sleep;
 use wire::LEASE_SECONDS_MAX;
+use wire::level2::{HOLDERS_MAX, Limit};
 
 use super::connect::ConnectArgs;
 use super::diagnosis::explain;
-use super::exit::{EXIT_NOT_ACQUIRED, error_code, signal_code};
+use super::exit::{EXIT_NOT_ACQUIRED, EXIT_USAGE, error_code, signal_code};
 use super::holder;
 use super::signals::Signals;
 
@@ -31,15 +31,25 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The flags about the lock itself.
 #[derive(clap::Args, Clone, Debug)]
 pub(super) struct LockRequestArgs {
-    /// How long to wait for the lock, in seconds, 0 to 255, counted from when a server is reached;
-    /// 0: try once
-    #[arg(long, value_name = "SECONDS", default_value_t = 10, value_parser = parse_wait)]
-    wait: u8,
-    /// How long the lock is held at most, in seconds, 1 to 250
+    /// How long to wait for the lock, in seconds or `forever`, counted from when a server is
+    /// reached; 0: try once
+    #[arg(long, value_name = "SECONDS", default_value = "10", value_parser = parse_wait)]
+    wait: Duration,
+    /// How long the lock is held without a renewal, in seconds, 1 to 250
     #[arg(long, value_name = "SECONDS", default_value_t = 30, value_parser = parse_lease)]
     lease: u8,
-    /// Don't ask again when the connection is lost before the answer came, as when the leader
-    /// crashes; end with 69
+    /// Describes the holder to others, in up to 128 bytes [default: USER@HOST pid N]
+    #[arg(long, value_name = "TEXT")]
+    label: Option<Label>,
+    /// Take the lock as a reader: together with other readers, never with an exclusive holder
+    #[arg(long, conflicts_with = "permits")]
+    shared: bool,
+    /// Take one of N places, 1 to 1024: at most N holders have the lock at a time
+    #[arg(long, value_name = "N",
+          value_parser = clap::value_parser!(u16).range(1..=i64::from(HOLDERS_MAX)))]
+    permits: Option<u16>,
+    /// Don't retry: end with 69 when the connection is lost before the answer came, as when the
+    /// leader crashes, and with 75 when the server is busy
     #[arg(long)]
     once: bool,
     /// The exit code when others hold the lock until the wait is over, instead of 75
@@ -51,28 +61,58 @@ pub(super) struct LockRequestArgs {
 }
 
 impl LockRequestArgs {
-    /// Returns how long the lock is held at most.
+    /// Returns how long the lock is held without a renewal.
     pub(super) fn lease(&self) -> Duration {
         Duration::from_secs(self.lease.into())
     }
 
-    /// Waits for the lock, with `budget` of the lease left. Without it, returns the exit code and
-    /// leaves nothing queued. A signal ends the wait.
-    pub(super) async fn acquire(
-        &self,
-        connect: &ConnectArgs,
-        client: &Client,
-        key: &str,
-        budget: Duration,
-        signals: &mut Signals,
-    ) -> Result<Ticket, u8> {
+    /// Returns the number of holders that the request accepts.
+    pub(super) fn limit(&self) -> Limit {
+        match (self.shared, self.permits) {
+            (true, _) => Limit::SHARED,
+            (_, Some(permits)) => Limit::new(permits).expect("its range was checked"),
+            (_, None) => Limit::EXCLUSIVE,
+        }
+    }
+
+    /// Returns the label, which by default names the process `pid`.
+    pub(super) fn label(&self, pid: u32) -> Label {
+        self.label
+            .clone()
+            .unwrap_or_else(|| holder::default_label(pid))
+    }
+}
+
+/// One request for one or several locks.
+pub(super) struct LockRequest<'a> {
+    pub(super) flags: &'a LockRequestArgs,
+    pub(super) connect: &'a ConnectArgs,
+    pub(super) client: &'a Client,
+    pub(super) keys: &'a [Key],
+    pub(super) label: Label,
+    /// How much of the lease must be left when the grant arrives.
+    pub(super) budget: Duration,
+    pub(super) renews: bool,
+    pub(super) max_hold: Option<Duration>,
+    /// A key that an enclosing `lock` holds. Waiting for it is useless, so there is one try.
+    pub(super) held_by_parent: Option<&'a Key>,
+}
+
+impl LockRequest<'_> {
+    /// Waits for the locks. Without them, returns the exit code and leaves nothing queued. A signal
+    /// ends the wait.
+    pub(super) async fn acquire(&self, signals: &mut Signals) -> Result<Tickets, u8> {
+        if self.flags.once && self.flags.wait > Duration::from_secs(u8::MAX.into()) {
+            complain!("--wait must be 0 to 255 seconds with --once: a longer wait needs retries");
+            return Err(EXIT_USAGE);
+        }
         let outcome = tokio::select! {
             biased;
             signal = signals.next() => Err(signal_code(signal.signal.as_raw())),
             outcome = async {
-                match self.ask(connect, client, key, budget).await {
-                    Ok(ticket) => Ok(ticket),
-                    Err(error) => Err(self.refused(&error, connect, client, key).await),
+                match self.ask().await {
+                    Ok(tickets) => Ok(tickets),
+                    Err(error) => Err(self.refused(&error).await),
                 }
             } => outcome,
         };
@@ -84,85 +124,110 @@ impl LockRequestArgs {
         if outcome.is_err() {
             // Withdraws the queued request. A second signal ends the wait for that.
             tokio::select! {
-                () = client.close() => {}
+                () = self.client.close() => {}
                 _ = signals.next() => {}
             }
         }
         outcome
     }
 
-    /// Asks for the lock, and says so when that takes a while.
-    async fn ask(
-        &self,
-        connect: &ConnectArgs,
-        client: &Client,
-        key: &str,
-        budget: Duration,
-    ) -> Result<Ticket, Error> {
-        let wait = Duration::from_secs(self.wait.into());
-
-        let ticket = async {
-            // The wait for the lock begins when there is a server to ask.
-            let connect_timeout = match self.wait {
-                0 => CONNECT_TIMEOUT,
-                _ => wait,
-            };
-            client.wait_ready(connect_timeout).await?;
-            let mut request = client
-                .lock(key, budget)
-                .wait(wait)
-                .lease(self.lease())
-                .await_answer();
-            if !self.once {
-                let notice: fn() =
-                    || complain!("the connection was lost before the answer came: asking again");
-                request = request.ask_again(if self.quiet { || {} } else { notice });
-            }
-            request.await
-        };
-        tokio::pin!(ticket);
+    /// Asks for the locks, and reports when that takes a while.
+    async fn ask(&self) -> Result<Tickets, Error> {
+        let (wait, client) = (self.flags.wait, self.client);
+        let tickets = self.send();
+        tokio::pin!(tickets);
         tokio::select! {
             biased;
-            outcome = &mut ticket => return outcome,
-            () = sleep(NOTICE_AFTER), if wait > NOTICE_AFTER && !self.quiet => {}
+            outcome = &mut tickets => return outcome,
+            () = sleep(NOTICE_AFTER), if wait > NOTICE_AFTER && !self.flags.quiet => {}
         }
-        if client.is_connected() {
-            complain!("waiting for the lock {key:?}, for up to {} s", self.wait);
-            tokio::select! {
-                biased;
-                outcome = &mut ticket => return outcome,
-                Some(line) = holder::line(connect, key) => complain!("{line}"),
+        let waiting = format!("waiting for {}", self.subject());
+        if !client.is_connected() {
+            complain!("{waiting}: no server can be reached yet");
+            return tickets.await;
+        }
+        match wait {
+            Duration::MAX => complain!("{waiting}, without a time limit"),
+            _ => complain!("{waiting}, for up to {} s", wait.as_secs()),
+        }
+        if let Some(cause) = client.busy_cause() {
+            complain!("the server is busy: {cause}");
+        }
+        tokio::select! {
+            biased;
+            outcome = &mut tickets => return outcome,
+            lines = holder::lines(self.connect, client, self.keys, &self.label) => {
+                lines.iter().for_each(|line| complain!("{line}"));
             }
-        } else {
-            complain!("waiting for the lock {key:?}: no server can be reached yet");
         }
-        ticket.await
+        tickets.await
     }
 
-    async fn refused(
-        &self,
-        error: &Error,
-        connect: &ConnectArgs,
-        client: &Client,
-        key: &str,
-    ) -> u8 {
+    async fn send(&self) -> Result<Tickets, Error> {
+        let flags = self.flags;
+        // The wait for the lock begins when there is a server to ask.
+        let connect_timeout = match flags.wait {
+            Duration::ZERO => CONNECT_TIMEOUT,
+            wait => wait,
+        };
+        self.client.wait_ready(connect_timeout).await?;
+        let mut request = self
+            .client
+            .lock_all(self.keys, self.budget)
+            .wait(self.held_by_parent.map_or(flags.wait, |_| Duration::ZERO))
+            .lease(flags.lease())
+            .label(self.label.as_str())
+            .permits(flags.limit().get().into())
+            .await_answer();
+        if self.renews {
+            request = request.renew();
+        }
+        if let Some(max_hold) = self.max_hold {
+            request = request.max_hold(max_hold);
+        }
+        if !flags.once {
+            let notice: fn() =
+                || complain!("the connection was lost before the answer came: asking again");
+            request = request.ask_again(if flags.quiet { || {} } else { notice });
+        }
+        request.await
+    }
+
+    /// Returns `the lock "a"` or `the locks "a", "b"`.
+    fn subject(&self) -> String {
+        let keys: Vec<_> = self.keys.iter().map(|key| format!("{key:?}")).collect();
+        let plural = if keys.len() > 1 { "s" } else { "" };
+        format!("the lock{plural} {}", keys.join(", "))
+    }
+
+    async fn refused(&self, error: &Error) -> u8 {
         let code = error_code(error);
         let is_conflict = matches!(error, Error::Timeout);
         let exit_code = self
+            .flags
             .conflict_exit_code
             .filter(|_| is_conflict)
             .unwrap_or(code);
-        if is_conflict && self.quiet {
+        if let Some(key) = self.held_by_parent.filter(|_| is_conflict) {
+            complain!(
+                "the lock {key:?} is held by the `ticketing lock` that runs this command: locks \
+                 are not reentrant, so it would wait for itself"
+            );
             return exit_code;
         }
-        let reason = explain(connect, client, error).await;
-        if code == EXIT_NOT_ACQUIRED {
-            let cause = match error {
-                Error::Timeout => ", and others held it",
-                Error::Busy => ", or this identity may not have it",
-                _ => "",
-            };
-            complain!("the lock {key:?} was not acquired: {reason}{cause}");
+        if is_conflict && self.flags.quiet {
+            return exit_code;
+        }
+        let reason = explain(self.connect, self.client, error).await;
+        let cause = match (error, self.client.busy_cause()) {
+            (Error::Timeout, _) => ", and others held it".to_owned(),
+            (Error::Busy, Some(cause)) => format!(": {cause}"),
+            (Error::Busy, None) => ", or this identity may not have it".to_owned(),
+            _ => String::new(),
+        };
+        if code == EXIT_NOT_ACQUIRED || matches!(error, Error::Forbidden | Error::Unsupported) {
+            let verb = if self.keys.len() > 1 { "were" } else { "was" };
+            complain!("{} {verb} not acquired: {reason}{cause}", self.subject());
         } else {
             complain!("{reason}");
         }
@@ -170,27 +235,38 @@ impl LockRequestArgs {
     }
 }
 
-fn parse_lease(text: &str) -> Result<u8, String> {
-    let longer = "a grant can't be renewed, so longer work has to be split";
-    parse_seconds(text, 1, LEASE_SECONDS_MAX).map_err(|error| match error {
-        None => NO_SECONDS.to_owned(),
-        Some(range) => format!("{range}: {longer}"),
+/// Returns `key` and `others` in the order given. One that is named twice is acquired once.
+pub(super) fn parse_keys(key: &str, others: &[String]) -> Result<Vec<Key>, String> {
+    if others.len() >= KEYS_MAX {
+        return Err(format!(
+            "--also is given {} times: at most {KEYS_MAX} keys can be locked together",
+            others.len()
+        ));
+    }
+    let mut keys = vec![Key::try_from(key).map_err(|error| error.to_string())?];
+    for other in others {
+        keys.push(Key::try_from(other).map_err(|error| format!("--also is {other:?}: {error}"))?);
+    }
+    Ok(keys)
+}
+
+pub(super) fn parse_lease(text: &str) -> Result<u8, String> {
+    let seconds: u64 = text.parse().map_err(|_| NO_SECONDS)?;
+    let lease = u8::try_from(seconds).ok();
+    let lease = lease.filter(|seconds| (1..=LEASE_SECONDS_MAX).contains(seconds));
+    lease.ok_or_else(|| {
+        format!("it must be 1 to {LEASE_SECONDS_MAX} seconds: for longer work, use `lock --renew`")
     })
 }
 
-fn parse_wait(text: &str) -> Result<u8, String> {
-    let parsed = parse_seconds(text, 0, u8::MAX);
-    parsed.map_err(|range| range.unwrap_or_else(|| NO_SECONDS.to_owned()))
-}
-
-/// Reads a whole number of seconds. The error is the range that it is out of, if it is a number.
-fn parse_seconds(text: &str, min: u8, max: u8) -> Result<u8, Option<String>> {
-    let Ok(number) = text.parse::<u64>() else {
-        return Err(None);
-    };
-    let seconds = u8::try_from(number).ok();
-    let seconds = seconds.filter(|seconds| (min..=max).contains(seconds));
-    seconds.ok_or_else(|| Some(format!("it must be {min} to {max} seconds")))
+fn parse_wait(text: &str) -> Result<Duration, String> {
+    if text.eq_ignore_ascii_case("forever") {
+        return Ok(Duration::MAX);
+    }
+    let seconds = text
+        .parse()
+        .map_err(|_| format!("{NO_SECONDS}, or `forever`"))?;
+    Ok(Duration::from_secs(seconds))
 }
 
 #[cfg(test)]
@@ -199,17 +275,25 @@ mod tests {
 
     #[test]
     fn seconds_are_asked_for_in_words() {
-        assert_eq!((parse_lease("250"), parse_wait("0")), (Ok(250), Ok(0)));
+        assert_eq!(
+            (parse_lease("250"), parse_wait("0")),
+            (Ok(250), Ok(Duration::ZERO))
+        );
         let unit = "a whole number of seconds is wanted, without a unit, such as 30";
         for text in ["30s", "1m", "", "-1", "0.5"] {
             assert_eq!(parse_lease(text), Err(unit.to_owned()), "{text:?}");
-            assert_eq!(parse_wait(text), Err(unit.to_owned()), "{text:?}");
+            assert_eq!(
+                parse_wait(text),
+                Err(format!("{unit}, or `forever`")),
+                "{text:?}"
+            );
         }
         let lease = parse_lease("3600").expect_err("an hour");
-        assert!(lease.starts_with("it must be 1 to 250 seconds: a grant can't be renewed"));
         assert_eq!(
-            parse_wait("256"),
-            Err("it must be 0 to 255 seconds".to_owned())
+            lease,
+            "it must be 1 to 250 seconds: for longer work, use `lock --renew`"
         );
+        assert_eq!(parse_wait("3600"), Ok(Duration::from_secs(3600)));
+        assert_eq!(parse_wait("Forever"), Ok(Duration::MAX));
     }
 }

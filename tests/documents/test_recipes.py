@@ -1,12 +1,16 @@
 """Runs the commands of docs/guide/RECIPES.md. Scripts stand in for the reader's jobs."""
 
+import json
 import re
+import shlex
+import socket
 import subprocess
 
 from harness import BINARY, PATIENCE, ServerTest, await_that, block, run, running, said
 
 # Notes the token of each run under a lock.
 JOB = '[ -z "$TICKETING_TOKEN" ] || echo "$TICKETING_TOKEN" >>runs'
+UNTIL_DONE = "until [ -e done ]; do sleep 0.1; done"
 
 
 def command_of(heading):
@@ -37,14 +41,14 @@ class Recipes(ServerTest):
         late = run("sh", "-c", line, cwd=self.folder, env=self.environment)
         self.assertEqual((late.returncode, self.runs()), (0, [1]), late)
 
-    def check_takes_its_turn(self, line, key, job):
+    def check_takes_its_turn(self, line, key, job, keys=1):
         self.script(job, JOB)
         token = self.acquire(key, lease=250)
         host = self.start(line)
         self.assertIn(key, host.stderr.readline(), "it says that it waits")
         self.assertEqual(self.runs(), [])
         said(BINARY, "release", key, str(token), env=self.environment)
-        self.assertEqual((host.wait(PATIENCE), self.runs()), (0, [token + 1]))
+        self.assertEqual((host.wait(PATIENCE), self.runs()), (0, [token + keys]))
 
     def test_cron_runs_a_job_once(self):
         self.check_runs_once(command_of("cron"))
@@ -63,6 +67,46 @@ class Recipes(ServerTest):
 
     def test_a_migration_takes_its_turn(self):
         self.check_takes_its_turn(command_of("Init containers"), "shop/schema", "migrate")
+
+    def test_a_long_migration_takes_its_turn(self) -> None:
+        self.check_takes_its_turn(command_of("A long migration"), "shop/schema", "migrate.sh")
+
+    def test_a_leader_is_found_and_succeeded(self) -> None:
+        self.script("scheduler", f"{JOB}; {UNTIL_DONE}; rm done")
+        # `timeout` passes TERM to its whole group, so no candidate outlives the test.
+        loop = shlex.quote(block("guide/RECIPES.md", "Leader election"))
+        for _ in range(2):
+            self.start(f"exec timeout {PATIENCE} sh -c {loop}")
+        for terms in (1, 2):
+            await_that("there is a new leader", lambda terms=terms: len(self.runs()) == terms)
+            found = said("sh", "-c", block("guide/RECIPES.md", "Finding the leader"), env=self.environment)
+            leader = {"token": self.runs()[-1], "label": f"{socket.gethostname()}:8080"}
+            self.assertEqual(json.loads(found)["holders"], [leader])
+            (self.folder / "done").touch()
+
+    def check_admits(self, lines: list[str], together: int) -> None:
+        """The first `together` commands run at the same time, and the last one only after them."""
+        hosts = [self.start(f"exec {line}") for line in lines[:together]]
+        await_that("they run together", lambda: len(self.runs()) == together)
+        hosts.append(self.start(f"exec {lines[-1]}"))
+        self.assertIn("waiting for", hosts[-1].stderr.readline())
+        self.assertEqual(len(self.runs()), together)
+        (self.folder / "done").touch()
+        self.assertEqual([host.wait(PATIENCE) for host in hosts], [0] * (together + 1))
+        self.assertEqual(len(self.runs()), together + 1)
+
+    def test_a_writer_waits_for_the_readers(self) -> None:
+        for name in ("report.sh", "rebuild.sh"):
+            self.script(name, f"{JOB}; {UNTIL_DONE}")
+        reader, writer = block("guide/RECIPES.md", "Readers and writers").splitlines()
+        self.check_admits([reader, reader, writer], 2)
+
+    def test_a_fourth_export_waits(self) -> None:
+        self.script("export.sh", f"{JOB}; {UNTIL_DONE}")
+        self.check_admits([command_of("A semaphore")] * 4, 3)
+
+    def test_a_transfer_waits_for_either_account(self) -> None:
+        self.check_takes_its_turn(command_of("Several keys"), "account/alice", "transfer.sh", keys=2)
 
     def test_two_hosts_do_each_batch_of_a_long_job_once(self):
         self.script("all-done.sh", 'touch runs; [ "$(wc -l <runs)" -ge 6 ]')

@@ -1,4 +1,4 @@
-//! What one connection knows of its server's level, and what that means for a call.
+//! The level of one connection's server, and its effect on a call.
 //!
 //! Fault answered: a call that fails as unsupported although the leader supports it. Any node
 //! answers a hello, and a follower that lags may still offer level 1. So after `H 1` such a call
@@ -17,7 +17,7 @@ pub(super) enum Negotiation {
     Settled(Level),
 }
 
-/// What is done with an acquire, a renewal, a withdrawal or a watch.
+/// The next step for an acquire, a renewal, a withdrawal or a watch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
     Send,

@@ -28,6 +28,9 @@ const OTHER_VARIABLES: &[&str] = &[
     "TICKETING_FOLLOW",
     "TICKETING_KEY",
     "TICKETING_TOKEN",
+    "TICKETING_KEYS",
+    "TICKETING_TOKENS",
+    "TICKETING_HELD",
     "TICKETING_LEASE_SECONDS",
     // Cargo gives it to what it runs.
     "TICKETING_BUILD",

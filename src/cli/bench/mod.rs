@@ -3,6 +3,7 @@
 //! Many tasks share a few keys. Throughput under contention is bounded by the hand-over of a key,
 //! which is what the default workload measures.
 
+mod renewals;
 mod report;
 mod workload;
 
@@ -11,10 +12,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use clap::value_parser;
+use client::Client;
+use wire::level2::LABEL_BYTES_MAX;
 
 use super::connect::ConnectArgs;
 use super::diagnosis::explain;
-use super::exit::error_code;
+use super::exit::{EXIT_FAILURE, error_code};
 use super::run::{block_on, or_usage};
 use report::BenchReport;
 use workload::Workload;
@@ -54,6 +57,17 @@ pub struct BenchArgs {
     /// Run for this time before measuring
     #[arg(long, value_name = "SECONDS", default_value_t = 0)]
     warm_up: u64,
+    /// The lease of each lock, in seconds
+    #[arg(long, value_name = "SECONDS", default_value_t = 30,
+          value_parser = value_parser!(u8).range(2..=i64::from(wire::LEASE_SECONDS_MAX)))]
+    lease: u8,
+    /// The length of each holder's label
+    #[arg(long, value_name = "BYTES", default_value_t = 0,
+          value_parser = value_parser!(u8).range(..=LABEL_BYTES_MAX as i64))]
+    label_bytes: u8,
+    /// Hold all keys for --seconds and renew each at a third of its lease, instead of taking turns
+    #[arg(long, requires = "seconds", conflicts_with_all = ["hold_ms", "tries"])]
+    renew: bool,
     /// Print one JSON object
     #[arg(long)]
     json: bool,
@@ -71,7 +85,9 @@ async fn bench(args: &BenchArgs) -> io::Result<u8> {
         None => (args.operations, Duration::MAX),
     };
     let hold = Duration::from_millis(args.hold_ms);
-    let workload = Arc::new(Workload::new(args.keys, operations, args.tries, hold));
+    let lease = Duration::from_secs(args.lease.into());
+    let workload = Workload::new(args.keys, operations, args.tries, hold);
+    let workload = Arc::new(workload.with_terms(lease, args.label_bytes.into()));
     let mut clients = Vec::new();
     // One after the other: a server limits the handshakes that are under way.
     for _ in 0..args.connections {
@@ -84,6 +100,9 @@ async fn bench(args: &BenchArgs) -> io::Result<u8> {
             return Ok(error_code(&error));
         }
         clients.push(client);
+    }
+    if args.renew {
+        return hold_and_renew(args, &workload, &clients, time).await;
     }
     let tasks = || clients.iter().cycle().take(args.tasks.into());
     workload
@@ -98,4 +117,28 @@ async fn bench(args: &BenchArgs) -> io::Result<u8> {
         report.print(&format!("{} keys, {} tasks", args.keys, args.tasks));
     }
     Ok(report.exit_code)
+}
+
+async fn hold_and_renew(
+    args: &BenchArgs,
+    workload: &Workload,
+    clients: &[Client],
+    time: Duration,
+) -> io::Result<u8> {
+    let keys = (0..args.keys as usize).zip(clients.iter().cycle());
+    let requests = keys.map(|(key, client)| workload.request(client, key, Duration::ZERO));
+    let warm_up = Duration::from_secs(args.warm_up);
+    let report = match renewals::run(requests, args.tasks.into(), warm_up, time).await {
+        Ok(report) => report,
+        Err(error) => {
+            complain!("{}", explain(&args.connect, &clients[0], &error).await);
+            return Ok(error_code(&error));
+        }
+    };
+    if args.json {
+        say!("{}", serde_json::to_string_pretty(&report)?);
+    } else {
+        report.print();
+    }
+    Ok(if report.lost == 0 { 0 } else { EXIT_FAILURE })
 }

@@ -18,6 +18,8 @@ pub(super) struct BenchReport {
     operations_per_second: f64,
     acquire_ms: Option<Percentiles>,
     operation_ms: Option<Percentiles>,
+    /// Unlike the percentiles, this includes the acquires that failed.
+    longest_acquire_ms: f64,
     refused_tries: u64,
     releases_not_current: u64,
     failures: BTreeMap<String, u64>,
@@ -46,12 +48,14 @@ impl BenchReport {
         }
         // An outage counts more than a lock that others held: its code is the lesser one.
         let failure_code = failed.map(|((code, _), _)| *code).min();
+        let longest = tasks.iter().map(|task| task.longest_acquire_micros).max();
         Self {
             operations,
             seconds: time.as_secs_f64(),
             operations_per_second: operations as f64 / time.as_secs_f64(),
             acquire_ms: Percentiles::of(tasks.iter().flat_map(|task| &task.acquire_micros)),
             operation_ms: Percentiles::of(tasks.iter().flat_map(|task| &task.operation_micros)),
+            longest_acquire_ms: f64::from(longest.unwrap_or_default()) / 1e3,
             refused_tries: tasks.iter().map(|task| task.refused_tries).sum(),
             releases_not_current: tasks.iter().map(|task| task.not_current).sum(),
             failures,
@@ -76,6 +80,7 @@ impl BenchReport {
             say!("acquire to grant, ms: {acquire}");
             say!("acquire to acknowledged release, ms: {operation}");
         }
+        say!("longest acquire: {:.2} ms", self.longest_acquire_ms);
         if self.refused_tries > 0 {
             say!("{} tries found the key held", self.refused_tries);
         }

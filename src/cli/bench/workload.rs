@@ -10,13 +10,12 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
 use std::time::{Duration, Instant};
 
-use client::{Client, Error, ReleaseOutcome, Token};
+use client::{Acquire, Client, Error, ReleaseOutcome, Token};
 
 use crate::cli::exit::error_code;
 
-/// The wait and the lease of an operation.
+/// The wait of an operation.
 const WAIT: Duration = Duration::from_secs(30);
-const LEASE: Duration = Duration::from_secs(30);
 
 /// Lease that must be left beyond the hold.
 const BUDGET_BEYOND_HOLD: Duration = Duration::from_secs(1);
@@ -29,6 +28,8 @@ pub(super) struct Workload {
     keys: Vec<Guarded>,
     list: Vec<Operation>,
     hold: Duration,
+    lease: Duration,
+    label: String,
     /// The number of operations that were drawn since the start of the phase.
     drawn: AtomicU32,
 }
@@ -57,6 +58,8 @@ struct Guarded {
 pub(super) struct TaskResults {
     pub(super) acquire_micros: Vec<u32>,
     pub(super) operation_micros: Vec<u32>,
+    /// The longest acquire, whether it was granted or not.
+    pub(super) longest_acquire_micros: u32,
     /// Tries that found the key held.
     pub(super) refused_tries: u64,
     /// Releases that found nothing to release: after a lost connection an earlier try did it.
@@ -85,8 +88,29 @@ impl Workload {
             keys: (0..keys).map(guarded).collect(),
             list,
             hold,
+            lease: client::DEFAULT_LEASE,
+            label: String::new(),
             drawn: AtomicU32::new(0),
         }
+    }
+
+    /// Sets the lease of each lock, and the length of its label.
+    pub(super) fn with_terms(self, lease: Duration, label_bytes: usize) -> Self {
+        let label = "x".repeat(label_bytes);
+        Self {
+            lease,
+            label,
+            ..self
+        }
+    }
+
+    /// Returns a request for the key with this number. It retries, so a failover strands no grant.
+    pub(super) fn request(&self, client: &Client, key: usize, budget: Duration) -> Acquire {
+        let request = client.lock(&self.keys[key].name, budget).wait(WAIT);
+        request
+            .lease(self.lease)
+            .label(&self.label)
+            .ask_again(|| ())
     }
 
     /// Takes and releases a lock, so that the client has found the leader before it is measured.
@@ -149,9 +173,11 @@ impl Workload {
         };
         let started = Instant::now();
         let micros = || u32::try_from(started.elapsed().as_micros()).unwrap_or(u32::MAX);
-        let request = client.lock(&key.name, self.hold + BUDGET_BEYOND_HOLD);
-        let ticket = request.wait(wait).lease(LEASE).await?;
-        results.acquire_micros.push(micros());
+        let request = self.request(client, operation.key, self.hold + BUDGET_BEYOND_HOLD);
+        let (acquired, took) = (request.wait(wait).await, micros());
+        results.longest_acquire_micros = results.longest_acquire_micros.max(took);
+        let ticket = acquired?;
+        results.acquire_micros.push(took);
         key.count_up(ticket.token(), self.hold).await;
         results.not_current += u64::from(ticket.release().await? != ReleaseOutcome::Released);
         results.operation_micros.push(micros());

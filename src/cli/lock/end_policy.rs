@@ -105,6 +105,24 @@ impl EndPolicy {
         Ok(work + end)
     }
 
+    /// Checks that `max_hold` leaves time for the end of the command, and `needed` before that.
+    pub(super) fn check_max_hold(
+        &self,
+        max_hold: Duration,
+        needed: Duration,
+    ) -> Result<(), String> {
+        let least = self.end_duration() + needed;
+        if max_hold > least {
+            return Ok(());
+        }
+        Err(format!(
+            "--max-hold is {}: it must be more than {}, for stopping the command and for any \
+             --work-budget or --hold-at-least",
+            seconds(max_hold),
+            seconds(least)
+        ))
+    }
+
     /// Returns the schedule of a command whose lease has `remaining` left; `None` if the command
     /// may outlive it.
     pub(super) fn schedule(&self, remaining: Duration) -> Option<EndSchedule> {
@@ -143,6 +161,16 @@ pub(super) fn parse_seconds(text: &str) -> Result<Duration, String> {
         return Err(format!("it must be 0 to {LEASE_SECONDS_MAX}"));
     }
     Duration::try_from_secs_f64(seconds).map_err(|error| error.to_string())
+}
+
+/// Parses a number of seconds, or a duration with units.
+pub(super) fn parse_max_hold(text: &str) -> Result<Duration, String> {
+    let plain = text
+        .parse()
+        .ok()
+        .and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
+    let duration = plain.or_else(|| humantime::parse_duration(text).ok());
+    duration.ok_or_else(|| "a number of seconds is wanted, or a duration such as 10m or 2h".into())
 }
 
 #[cfg(test)]
@@ -243,6 +271,19 @@ mod tests {
             hold_budget(ms(30_000), ms(30_000)),
             Err("--hold-at-least is \"30\": --lease leaves 29 s for it".to_owned())
         );
+    }
+
+    #[test]
+    fn a_maximum_hold_has_units_or_none_and_must_leave_time() {
+        for (text, seconds) in [("90", 90), ("10m", 600), ("1h 30m", 5400), ("2d", 172_800)] {
+            assert_eq!(parse_max_hold(text), Ok(Duration::from_secs(seconds)));
+        }
+        for wrong in ["", "soon", "-1", "inf", "NaN", "1e300"] {
+            assert!(parse_max_hold(wrong).is_err(), "{wrong:?}");
+        }
+        let five = policy(OnLeaseEnd::Term, ms(5_000));
+        assert_eq!(five.check_max_hold(ms(7_501), ms(2_000)), Ok(()));
+        assert!(five.check_max_hold(ms(7_500), ms(2_000)).is_err());
     }
 
     #[test]

@@ -24,6 +24,29 @@ pub(super) struct CommandEnd {
     pub(super) held: Duration,
     /// How long the lease had been over at the command's end; `None` while it ran.
     pub(super) lease_over: Option<Duration>,
+    pub(super) cause: StopCause,
+}
+
+/// Why the lease ended, if it did before the command.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum StopCause {
+    NoRenewal,
+    NotRenewed,
+    Refused,
+    MaxHold,
+}
+
+impl StopCause {
+    fn as_str(self) -> &'static str {
+        match self {
+            Self::NoRenewal => "use --renew to hold the lock for as long as the command runs",
+            Self::NotRenewed => {
+                "it could not be renewed in time, or this identity's maximum hold was reached"
+            }
+            Self::Refused => "a renewal was refused, as after a forced release",
+            Self::MaxHold => "--max-hold was reached",
+        }
+    }
 }
 
 /// Returns the exit code, and a line about it for standard error.
@@ -32,9 +55,16 @@ pub(super) fn exit_code(
     end: CommandEnd,
     released: &Result<ReleaseOutcome, Error>,
 ) -> (u8, Option<String>) {
+    let cause = end.cause.as_str();
     let stopped = (end.code == EXIT_LEASE_OVER)
-        .then(|| format!("the lease of {key:?} ended before the command did"));
+        .then(|| format!("the lease of {key:?} ended before the command did: {cause}"));
     match released {
+        // No proof is missing here: the servers have already reported the loss.
+        Ok(ReleaseOutcome::Over) | Err(_)
+            if stopped.is_none() && end.cause == StopCause::Refused =>
+        {
+            (EXIT_LOCK_LOST, Some(lost(key, end)))
+        }
         Ok(ReleaseOutcome::Released) => (end.code, stopped),
         Ok(ReleaseOutcome::NotCurrent) if stopped.is_some() => (end.code, stopped),
         Ok(ReleaseOutcome::NotCurrent) => (EXIT_LOCK_LOST, Some(lost(key, end))),
@@ -89,6 +119,7 @@ mod tests {
             code,
             held: Duration::from_millis(3_120),
             lease_over: lease_over_ms.map(Duration::from_millis),
+            cause: StopCause::NoRenewal,
         }
     }
 
@@ -144,6 +175,18 @@ mod tests {
         let (exit, said) = exit_code(KEY, end(0, None), &Err(Error::Indeterminate));
         assert_eq!(exit, 0);
         assert!(said.is_some_and(|said| said.contains("ends with its lease")));
+    }
+
+    #[test]
+    fn a_refused_renewal_is_a_loss_even_if_the_release_has_no_answer() {
+        let end = CommandEnd {
+            cause: StopCause::Refused,
+            ..end(0, None)
+        };
+        assert_eq!(
+            exit_code(KEY, end, &Err(Error::Indeterminate)).0,
+            EXIT_LOCK_LOST
+        );
     }
 
     #[test]

@@ -25,7 +25,8 @@ pub(in crate::cli) const NAME: &str = "lock-launch";
 /// A command with its arguments.
 #[derive(clap::Args, Clone, Debug)]
 pub(super) struct CommandArgs {
-    /// Command to run; TICKETING_KEY, TICKETING_TOKEN and TICKETING_LEASE_SECONDS are set for it
+    /// Command to run; TICKETING_KEY, TICKETING_TOKEN, TICKETING_KEYS, TICKETING_TOKENS and
+    /// TICKETING_LEASE_SECONDS are set for it
     #[arg(required = true, trailing_var_arg = true, allow_hyphen_values = true)]
     pub(super) command: Vec<OsString>,
 }

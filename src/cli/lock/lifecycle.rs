@@ -5,6 +5,7 @@
 //! - a signal is passed on to the command;
 //! - when the lease is about to end the command gets TERM, and KILL when its time for an end is
 //!   over; its own exit code is replaced by [`EXIT_LEASE_OVER`];
+//! - a renewal moves those times, but only until the command has got TERM or has ended;
 //! - when the process that holds the lock is gone, everything is killed at once: no process is left
 //!   to release the lock after the command, or to end the command before the lease;
 //! - the command has ended when its first process has *and* no other one runs in its session. The
@@ -67,7 +68,7 @@ enum CommandPhase {
 pub(super) struct Lifecycle {
     /// `None` if the command may outlive the lease.
     schedule: Option<EndSchedule>,
-    kill_after: Duration,
+    policy: EndPolicy,
     phase: CommandPhase,
 }
 
@@ -76,7 +77,7 @@ impl Lifecycle {
     pub(super) fn new(policy: &EndPolicy, remaining: Duration) -> Self {
         Self {
             schedule: policy.schedule(remaining),
-            kill_after: policy.kill_after,
+            policy: *policy,
             phase: CommandPhase::Runs,
         }
     }
@@ -84,6 +85,13 @@ impl Lifecycle {
     /// True if the command's first process has ended.
     pub(super) fn has_ended(&self) -> bool {
         matches!(self.phase, CommandPhase::OthersFinish { .. })
+    }
+
+    /// Moves the end of the lease to this time.
+    pub(super) fn set_lease_end(&mut self, lease_end: Duration) {
+        if self.phase == CommandPhase::Runs {
+            self.schedule = self.policy.schedule(lease_end);
+        }
     }
 
     /// Handles an event.
@@ -94,7 +102,7 @@ impl Lifecycle {
             }
             (CommandEvent::Signal(signal), _) => Some(CommandEffect::PassOn(signal)),
             (CommandEvent::Ended(code), CommandPhase::Runs) => {
-                let until = now + self.kill_after;
+                let until = now + self.policy.kill_after;
                 let kill = self.schedule.map_or(until, |schedule| schedule.kill);
                 self.others_finish(code, until.min(kill))
             }
@@ -189,6 +197,18 @@ mod tests {
             ),
         ];
         check(lifecycle(OnLeaseEnd::Term), &story);
+    }
+
+    #[test]
+    fn a_renewal_moves_the_end_unless_the_command_is_already_stopping() {
+        let mut lifecycle = lifecycle(OnLeaseEnd::Term);
+        lifecycle.set_lease_end(ms(40_000));
+        assert_eq!(lifecycle.step(ms(34_499), CommandEvent::Tick), None);
+        let term = lifecycle.step(ms(34_500), CommandEvent::Tick);
+        assert_eq!(term, Some(CommandEffect::Terminate));
+        lifecycle.set_lease_end(ms(60_000));
+        let kill = lifecycle.step(ms(39_500), CommandEvent::Tick);
+        assert_eq!(kill, Some(CommandEffect::KillAll(EXIT_LEASE_OVER)));
     }
 
     #[test]

@@ -1,9 +1,9 @@
 //! `ticketing lock`: runs a command while holding a lock.
 //!
 //! Three processes, each with one duty. This one holds the lock: it talks to the servers, waits for
-//! the grant, and releases at the end. The `supervisor` ends the command before the lease ends, and
-//! when this process is gone. `launch` becomes the command. `end_policy` computes the times and
-//! `lifecycle` decides; neither reads a clock or sends a signal.
+//! the grant, renews, and releases at the end. The `supervisor` ends the command before the lease
+//! ends, and when this process is gone. `launch` becomes the command. `end_policy` computes the
+//! times and `lifecycle` decides; neither reads a clock or sends a signal.
 //!
 //! Signals that this process gets are meant for the command. While it waits for the lock they end
 //! the wait; afterwards the supervisor gets them and passes them on.
@@ -21,34 +21,32 @@ mod clock;
 mod end_policy;
 mod exit_code;
 pub(super) mod launch;
+mod lease_channel;
 mod lifecycle;
+mod nesting;
 mod process_table;
 mod process_tree;
+mod supervised;
 pub(super) mod supervisor;
 
-use std::fs::File;
 use std::io;
-use std::process::ExitStatus;
 use std::time::Duration;
 
-use client::Ticket;
-use rustix::process::{Pid, Signal, kill_process};
-use tokio::process::Child;
+use client::{Key, Loss, Tickets};
 use tokio::time::sleep;
 
 use self::clock::SharedInstant;
-use self::end_policy::{EndPolicy, OnLeaseEnd, hold_budget, parse_seconds};
-use self::exit_code::{CommandEnd, exit_code};
+use self::end_policy::{EndPolicy, OnLeaseEnd, hold_budget, parse_max_hold, parse_seconds};
+use self::exit_code::{CommandEnd, StopCause, exit_code};
 use self::launch::CommandArgs;
-use self::supervisor::SupervisorArgs;
+use self::nesting::{HELD_VARIABLE, WantedLocks};
+use self::supervised::SupervisedCommand;
 use super::admin_client::ADMIN_TOKEN_VARIABLE;
 use super::connect::{AUTH_TOKEN_VARIABLE, ConnectArgs};
-use super::exit::{
-    EXIT_CANNOT_EXECUTE, EXIT_FAILURE, EXIT_LEASE_OVER, EXIT_NOT_FOUND, signal_code,
-};
-use super::lock_request::LockRequestArgs;
+use super::exit::{EXIT_CANNOT_EXECUTE, EXIT_LEASE_OVER, EXIT_NOT_FOUND};
+use super::lock_request::{LockRequest, LockRequestArgs, parse_keys};
 use super::run::{block_on, or_usage};
-use super::signals::{Received, Signals, stop_ignoring_children};
+use super::signals::Signals;
 
 /// Longest time between two readings of the clock while a lock is kept after its command.
 const KEEP_TICK: Duration = Duration::from_millis(200);
@@ -61,6 +59,16 @@ pub struct LockArgs {
     connect: ConnectArgs,
     #[command(flatten)]
     request: LockRequestArgs,
+    /// Renew the lease for as long as the command runs, under the same token
+    #[arg(long)]
+    renew: bool,
+    /// Renew, but stop the command so that the lock is held for no longer than this: seconds, or
+    /// such as 10m or 2h
+    #[arg(long, value_name = "DURATION", value_parser = parse_max_hold)]
+    max_hold: Option<Duration>,
+    /// Another lock to hold as well, up to 16 in all; the order does not matter
+    #[arg(long, value_name = "KEY")]
+    also: Vec<String>,
     /// The treatment of a command that still runs when the lease is about to end
     #[arg(long, value_enum, ignore_case = true, value_name = "WHAT",
           default_value_t = OnLeaseEnd::Term)]
@@ -88,53 +96,130 @@ impl LockArgs {
     fn hold(&self) -> Duration {
         self.hold_at_least.unwrap_or_default()
     }
+
+    fn renews(&self) -> bool {
+        self.renew || self.max_hold.is_some()
+    }
+
+    fn policy(&self) -> EndPolicy {
+        let lease = self.request.lease();
+        let shortest = self.max_hold.map_or(lease, |max_hold| max_hold.min(lease));
+        EndPolicy::new(self.on_lease_end, self.kill_after, shortest)
+    }
+
+    /// Returns how much of the lease must be left when the grant arrives.
+    fn budget(&self) -> Result<Duration, String> {
+        let (lease, policy) = (self.request.lease(), self.policy());
+        if !self.renews() {
+            let work = policy.budget(lease, self.work_budget)?;
+            return Ok(work.max(hold_budget(lease, self.hold())?));
+        }
+        if let Some(max_hold) = self.max_hold {
+            let work = self.work_budget.unwrap_or_default();
+            policy.check_max_hold(max_hold, work.max(self.hold()))?;
+        }
+        // Renewals provide the time for the work, so only its end must fit into a lease.
+        policy.budget(lease, Some(Duration::ZERO))
+    }
+
+    /// Returns why the command was stopped, if it was, after the lock was `held` for so long.
+    fn stop_cause(&self, loss: Option<Loss>, held: Duration) -> StopCause {
+        // The client counts from a little earlier.
+        let reached = held + self.policy().end_duration() + KEEP_TICK;
+        match loss {
+            Some(Loss::Refused) => StopCause::Refused,
+            _ if self.max_hold.is_some_and(|max_hold| max_hold <= reached) => StopCause::MaxHold,
+            _ if self.renews() => StopCause::NotRenewed,
+            _ => StopCause::NoRenewal,
+        }
+    }
 }
 
 /// Takes the lock, runs the command, releases; returns the exit code.
 pub fn run(args: &LockArgs) -> u8 {
-    let lease = args.request.lease();
-    let policy = EndPolicy::new(args.on_lease_end, args.kill_after, lease);
-    let budget = policy.budget(lease, args.work_budget);
-    let budget = budget.and_then(|work| Ok(work.max(hold_budget(lease, args.hold())?)));
-    match or_usage(budget) {
-        Ok(budget) => block_on(run_locked(args, policy, budget)),
+    let keys = parse_keys(&args.key, &args.also);
+    match or_usage(keys.and_then(|keys| Ok((keys, args.budget()?, args.connect.addresses()?)))) {
+        Ok((keys, budget, addresses)) => {
+            let wanted = WantedLocks {
+                keys: &keys,
+                limit: args.request.limit(),
+                addresses,
+            };
+            block_on(run_locked(args, &wanted, budget))
+        }
         Err(code) => code,
     }
 }
 
-async fn run_locked(args: &LockArgs, policy: EndPolicy, budget: Duration) -> io::Result<u8> {
+async fn run_locked(args: &LockArgs, wanted: &WantedLocks<'_>, budget: Duration) -> io::Result<u8> {
     let client = match or_usage(args.connect.client()) {
         Ok(client) => client,
         Err(code) => return Ok(code),
     };
     let mut signals = Signals::listen()?;
-    let ticket = args
-        .request
-        .acquire(&args.connect, &client, &args.key, budget, &mut signals);
-    let ticket = match ticket.await {
-        Ok(ticket) => ticket,
+    let request = LockRequest {
+        flags: &args.request,
+        connect: &args.connect,
+        client: &client,
+        keys: wanted.keys,
+        label: args.request.label(std::process::id()),
+        budget,
+        renews: args.renews(),
+        max_hold: args.max_hold,
+        held_by_parent: wanted.held_by_parent(),
+    };
+    let tickets = match request.acquire(&mut signals).await {
+        Ok(tickets) => tickets,
         Err(code) => return Ok(code),
     };
     let granted = SharedInstant::now();
-    // In this order, so that the time in between makes the lease look shorter.
-    let lease_end = granted + ticket.remaining();
-    let (code, is_stopping) = supervised(args, policy, &ticket, lease_end, &mut signals).await?;
+    let mut command =
+        SupervisedCommand::new(&tickets, args.policy(), args.renews(), &args.command)?;
+    set_environment(&mut command.process, args, wanted, &tickets);
+    let ran = command.run(&args.key, &mut signals).await?;
+    let (lease_end, held) = (ran.lease_end, granted.elapsed());
     let end = CommandEnd {
-        code,
-        held: granted.elapsed(),
+        code: ran.code,
+        held,
         lease_over: lease_end.remaining().is_zero().then(|| lease_end.elapsed()),
+        cause: args.stop_cause(tickets.loss(), held),
     };
     let until = granted + args.hold();
-    if was_started(end.code) && !keep(until, lease_end, is_stopping, &mut signals).await {
-        let _ = ticket.detach();
+    let is_kept = was_started(end.code) && end.cause != StopCause::Refused;
+    if is_kept && !keep(until, &tickets, ran.is_stopping, &mut signals).await {
+        let _ = tickets.detach();
         return Ok(end.code);
     }
-    let released = ticket.release().await;
+    let released = tickets.release().await;
     let (code, line) = exit_code(&args.key, end, &released);
     if let Some(line) = line {
         complain!("{line}");
     }
     Ok(code)
+}
+
+fn set_environment(
+    process: &mut std::process::Command,
+    args: &LockArgs,
+    wanted: &WantedLocks<'_>,
+    tickets: &Tickets,
+) {
+    let keys: Vec<_> = wanted.keys.iter().map(Key::as_str).collect();
+    let tokens = keys.iter().filter_map(|key| tickets.token(key));
+    let tokens: Vec<_> = tokens.map(|token| token.to_string()).collect();
+    process
+        .env("TICKETING_KEY", keys[0])
+        .env("TICKETING_TOKEN", &tokens[0])
+        .env("TICKETING_KEYS", keys.join(" "))
+        .env("TICKETING_TOKENS", tokens.join(" "))
+        .env(
+            "TICKETING_LEASE_SECONDS",
+            args.request.lease().as_secs().to_string(),
+        )
+        .env(HELD_VARIABLE, wanted.variable())
+        // The command, and all that it starts, needs the locks' tokens and no other.
+        .env_remove(AUTH_TOKEN_VARIABLE)
+        .env_remove(ADMIN_TOKEN_VARIABLE);
 }
 
 /// True if the command may have done some of its work: a lock for nothing is not kept.
@@ -147,12 +232,12 @@ fn was_started(code: u8) -> bool {
 /// `is_stopping` says that such a signal came while the command ran.
 async fn keep(
     until: SharedInstant,
-    lease_end: SharedInstant,
+    tickets: &Tickets,
     is_stopping: bool,
     signals: &mut Signals,
 ) -> bool {
     while !until.remaining().is_zero() {
-        if is_stopping || lease_end.remaining().is_zero() {
+        if is_stopping || tickets.remaining().is_zero() {
             return false;
         }
         tokio::select! {
@@ -162,95 +247,4 @@ async fn keep(
         }
     }
     true
-}
-
-/// Runs the command under the ticket and waits until none of its processes is left. Returns its
-/// exit code, and true if a signal has asked this process to stop meanwhile.
-async fn supervised(
-    args: &LockArgs,
-    policy: EndPolicy,
-    ticket: &Ticket,
-    lease_end: SharedInstant,
-    signals: &mut Signals,
-) -> io::Result<(u8, bool)> {
-    let in_job = has_terminal();
-    let process = SupervisorArgs::new(policy, lease_end, !in_job, &args.command);
-    let mut process = process.into_process();
-    process
-        .env("TICKETING_KEY", &args.key)
-        .env("TICKETING_TOKEN", ticket.token().to_string())
-        .env(
-            "TICKETING_LEASE_SECONDS",
-            args.request.lease().as_secs().to_string(),
-        )
-        // The command, and all that it starts, needs the lock's token and no other.
-        .env_remove(AUTH_TOKEN_VARIABLE)
-        .env_remove(ADMIN_TOKEN_VARIABLE);
-    stop_ignoring_children()?;
-    // If the supervisor is killed, this process ends the command.
-    process_tree::adopt_descendants()?;
-    let mut supervisor = tokio::process::Command::from(process).spawn()?;
-    let lease_over = ticket.lease_over();
-    tokio::pin!(lease_over);
-    let (mut is_over, mut is_stopping) = (false, false);
-    loop {
-        tokio::select! {
-            biased;
-            status = supervisor.wait() => return Ok((ended(status?, is_over), is_stopping)),
-            signal = signals.next() => {
-                is_stopping |= ![Signal::USR1, Signal::USR2].contains(&signal.signal);
-                if !(in_job && reached_job(&signal)) {
-                    send(&supervisor, signal.signal);
-                }
-            }
-            () = &mut lease_over, if !is_over => {
-                is_over = true;
-                match policy.on_lease_end {
-                    // The supervisor is stopped, or a process that it killed does not end.
-                    OnLeaseEnd::Term => send(&supervisor, Signal::KILL),
-                    OnLeaseEnd::Warn => complain!(
-                        "the lease of {:?} is over and the command still runs: others may hold the \
-                         lock",
-                        args.key
-                    ),
-                }
-            }
-        }
-    }
-}
-
-/// True if all of the job got the signal as well: a terminal sends the signals of its keys to the
-/// whole job in the foreground. HUP, for a terminal that is gone, reaches only the leader of its
-/// session, which this process may be.
-fn reached_job(signal: &Received) -> bool {
-    signal.by_kernel && signal.signal != Signal::HUP
-}
-
-/// Returns the exit code after the supervisor's end. If that was killed, kills the command first.
-fn ended(status: ExitStatus, lease_is_over: bool) -> u8 {
-    use std::os::unix::process::ExitStatusExt as _;
-    if let Some(signal) = status.signal() {
-        process_tree::kill_descendants();
-        return if lease_is_over {
-            EXIT_LEASE_OVER
-        } else {
-            signal_code(signal)
-        };
-    }
-    let code = status.code().and_then(|code| u8::try_from(code).ok());
-    code.unwrap_or(EXIT_FAILURE)
-}
-
-fn send(supervisor: &Child, signal: Signal) {
-    // The id is the supervisor's as long as it was not waited for.
-    let id = supervisor.id().and_then(|id| i32::try_from(id).ok());
-    if let Some(id) = id.and_then(Pid::from_raw) {
-        // It may have ended just now, which the next wait finds out.
-        let _ = kill_process(id, signal);
-    }
-}
-
-/// True if this process has a controlling terminal.
-fn has_terminal() -> bool {
-    File::open("/dev/tty").is_ok()
 }

@@ -3,9 +3,10 @@
 //!
 //! Faults answered: `ticketing lock` is killed (`kill -9`, the OOM killer), stopped (Ctrl-Z, a
 //! debugger), or stuck in its network, while the command works on. The end of the command must not
-//! depend on any of that. So a process of its own sees to it, which knows the end of the lease (a
-//! grant is never renewed) and needs no network. It is the command's parent, and the reaper of all
-//! processes that the command starts ([`process_tree`](super::process_tree)).
+//! depend on any of that. So a process of its own sees to it, which knows the end of the lease and
+//! needs no network. A renewal moves that end only if it is [announced](super::lease_channel) in
+//! time. The supervisor is the command's parent, and the reaper of all processes that the command
+//! starts ([`process_tree`](super::process_tree)).
 //!
 //! - The kernel signals it when its own parent is gone (`PR_SET_PDEATHSIG`); it then kills
 //!   everything.
@@ -28,6 +29,7 @@ use rustix::process::{Pid, Signal, getpid, getppid, set_parent_process_death_sig
 use super::clock::SharedInstant;
 use super::end_policy::{EndPolicy, OnLeaseEnd, parse_seconds};
 use super::launch::{CommandArgs, LaunchArgs, own_binary};
+use super::lease_channel::LeaseReceiver;
 use super::lifecycle::{CommandEffect, CommandEvent, Lifecycle};
 use super::process_tree::{self, ProcessTree};
 use crate::cli::exit::EXIT_FAILURE;
@@ -58,6 +60,9 @@ pub(crate) struct SupervisorArgs {
     /// Gives the command a process group of its own
     #[arg(long)]
     own_group: bool,
+    /// Standard input is the channel for new ends of the lease
+    #[arg(long)]
+    renews: bool,
     #[command(flatten)]
     command: CommandArgs,
 }
@@ -68,6 +73,7 @@ impl SupervisorArgs {
         policy: EndPolicy,
         lease_end: SharedInstant,
         own_group: bool,
+        renews: bool,
         command: &CommandArgs,
     ) -> Self {
         Self {
@@ -76,6 +82,7 @@ impl SupervisorArgs {
             kill_after: policy.kill_after,
             on_lease_end: policy.on_lease_end,
             own_group,
+            renews,
             command: command.clone(),
         }
     }
@@ -91,6 +98,9 @@ impl SupervisorArgs {
             .args(["--on-lease-end", self.on_lease_end.name()]);
         if self.own_group {
             process.arg("--own-group");
+        }
+        if self.renews {
+            process.arg("--renews");
         }
         process.arg("--").args(&self.command.command);
         process
@@ -128,6 +138,7 @@ struct Supervisor {
     lifecycle: Lifecycle,
     started: SharedInstant,
     signals: Receiver<Received>,
+    renewals: Option<LeaseReceiver>,
 }
 
 impl Supervisor {
@@ -147,7 +158,13 @@ impl Supervisor {
         let started = SharedInstant::now();
         let lifecycle = Lifecycle::new(&args.policy(), args.lease_end.remaining());
         let launch = LaunchArgs::new(args.policy(), args.lease_end, &args.command);
-        let processes = ProcessTree::start(launch.into_process(), args.own_group)?;
+        let (mut launch, mut renewals) = (launch.into_process(), None);
+        if args.renews {
+            let (receiver, stdin) = LeaseReceiver::from_stdin()?;
+            launch.stdin(stdin);
+            renewals = Some(receiver);
+        }
+        let processes = ProcessTree::start(launch, args.own_group)?;
         // Not before: a command without a group of its own must start in that of `ticketing lock`,
         // else a Ctrl-C might miss it.
         setpgid(None, None)?;
@@ -157,6 +174,7 @@ impl Supervisor {
             lifecycle,
             started,
             signals,
+            renewals,
         })
     }
 
@@ -190,6 +208,11 @@ impl Supervisor {
             && let Some(code) = self.handle(CommandEvent::Orphaned)
         {
             return Some(code);
+        }
+        if let Some(lease_end) = self.renewals.as_ref().and_then(LeaseReceiver::newest) {
+            // In this order, so that the time in between makes the lease look shorter.
+            let now = self.started.elapsed();
+            self.lifecycle.set_lease_end(now + lease_end.remaining());
         }
         if let Some(code) = self.processes.reap() {
             self.handle(CommandEvent::Ended(code));

@@ -13,9 +13,17 @@ use crate::config::is_own_variable;
 const EXAMPLES: &str = include_str!("examples.txt");
 
 /// The variables that a command under `lock` gets.
-const LOCK_VARIABLES: [(&str, &str); 3] = [
+const LOCK_VARIABLES: [(&str, &str); 5] = [
     ("TICKETING_KEY", "the lock's name"),
     ("TICKETING_TOKEN", "the fencing token"),
+    (
+        "TICKETING_KEYS",
+        "that name and those of --also, separated by spaces",
+    ),
+    (
+        "TICKETING_TOKENS",
+        "their fencing tokens, in the same order",
+    ),
     ("TICKETING_LEASE_SECONDS", "the lease"),
 ];
 

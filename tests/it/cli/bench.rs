@@ -42,3 +42,14 @@ fn a_run_lasts_its_time_and_the_warm_up_is_not_counted() {
     assert!(number(&report["seconds"]) >= 1.0, "{report}");
     assert!(grants > number(&report["operations"]) + 1.0, "{report}");
 }
+
+#[test]
+fn held_locks_are_renewed_and_counted() {
+    let (report, grants) = bench("--renew --keys 50 --lease 6 --label-bytes 128 --seconds 4");
+    assert_eq!((number(&report["locks"]), grants), (50.0, 51.0));
+    assert!(
+        (1.0..=150.0).contains(&number(&report["renewals"])),
+        "{report}"
+    );
+    assert_eq!(report["lost"], 0);
+}

@@ -148,6 +148,15 @@ const EXAMPLES: &[(&str, &str, Trial)] = &[
     ),
     (
         "docs/reference/CLI.md",
+        "claim=$(mktemp)",
+        Trial::Run {
+            replaced: &[],
+            says: "step 3, with token ",
+            takes: Some("import"),
+        },
+    ),
+    (
+        "docs/reference/CLI.md",
         "ticketing completions bash",
         Trial::Run {
             replaced: &[
@@ -161,6 +170,36 @@ const EXAMPLES: &[(&str, &str, Trial)] = &[
     (
         "docs/guide/RECIPES.md",
         "terraform plan",
+        Trial::Elsewhere("tests/documents"),
+    ),
+    (
+        "docs/guide/RECIPES.md",
+        "ticketing lock --renew --max-hold",
+        Trial::Elsewhere("tests/documents"),
+    ),
+    (
+        "docs/guide/RECIPES.md",
+        "while :; do",
+        Trial::Elsewhere("tests/documents"),
+    ),
+    (
+        "docs/guide/RECIPES.md",
+        "ticketing watch --once",
+        Trial::Elsewhere("tests/documents"),
+    ),
+    (
+        "docs/guide/RECIPES.md",
+        "ticketing lock --shared",
+        Trial::Elsewhere("tests/documents"),
+    ),
+    (
+        "docs/guide/RECIPES.md",
+        "ticketing lock --permits",
+        Trial::Elsewhere("tests/documents"),
+    ),
+    (
+        "docs/guide/RECIPES.md",
+        "ticketing lock account/",
         Trial::Elsewhere("tests/documents"),
     ),
     (

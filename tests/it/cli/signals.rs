@@ -114,7 +114,7 @@ fn a_command_that_a_signal_ends_is_reported_as_shells_do() {
     }
 }
 
-/// A server that lets one client in, reads its acquire of `job`, and never answers.
+/// A server at level 1 that lets one client in, reads its acquire of `job`, and never answers.
 struct Silent(TcpListener);
 
 impl Silent {
@@ -126,7 +126,7 @@ impl Silent {
         self.0.local_addr().expect("it is bound").to_string()
     }
 
-    /// Waits for a client and its proof of the token.
+    /// Waits for a client and its proof of the token, and answers its hello.
     fn accept(&self) -> TcpStream {
         let (mut stream, _) = self.0.accept().expect("a client comes");
         stream
@@ -134,6 +134,9 @@ impl Silent {
             .expect("it can be set");
         stream.write_all(b"SHA-256 aB3dEf_g\n").expect("it reads");
         stream.read_exact(&mut [0; 44]).expect("it answers");
+        let mut hello = release("\0level2", 0);
+        stream.read_exact(&mut hello).expect("it greets");
+        stream.write_all(b"H\x01\n").expect("it reads");
         stream
     }
 

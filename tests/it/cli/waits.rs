@@ -1,9 +1,11 @@
 //! How a wait for a lock ends while the cluster loses its leader, or cannot have one.
 
+use tempfile::TempDir;
+
 use super::{Running, addresses_of, client, code, lock};
 use crate::harness::http::get;
 use crate::harness::process::output;
-use crate::harness::{Cluster, Frame, SETTLE, acquire, eventually, release};
+use crate::harness::{Cluster, Frame, SETTLE, Server, acquire, eventually, release};
 
 /// Waits until so many wait for `job` at the leader.
 fn queued(cluster: &Cluster, leader: usize, waiters: usize) {
@@ -92,4 +94,58 @@ fn a_wait_for_others_is_told_as_such_though_the_leader_changed_in_it() {
     queued(&cluster, leader, 1);
     assert!(cluster.nodes[leader].stop().success());
     assert_eq!(waiting.code(), code::NOT_ACQUIRED);
+}
+
+#[test]
+fn a_wait_outlasts_a_short_quarantine_and_names_a_long_one() {
+    for (quarantine, wait, expected, says) in [
+        ("3", "20", 0, "mine"),
+        (
+            "250",
+            "3",
+            code::NOT_ACQUIRED,
+            "was not acquired: the server is busy: it is in quarantine",
+        ),
+    ] {
+        let flags = [
+            "--cluster-token-floor",
+            "5000",
+            "--cluster-quarantine-seconds",
+            quarantine,
+        ];
+        let cluster = Cluster::start_with(1, &flags);
+        let rest = ["--wait", wait, "job", "--", "echo", "mine"];
+        let mut waiting = Running::start(lock(&addresses_of(&cluster), &rest));
+        assert_eq!(waiting.code(), expected);
+        assert!(waiting.process.log().contains(says));
+    }
+}
+
+#[test]
+fn a_forbidden_key_ends_any_wait_at_once() {
+    let dir = TempDir::new().expect("a temporary directory");
+    let file = dir.path().join("identities.toml");
+    let identity = r#"[[identity]]
+name = "pay"
+tokens = ["secret-of-payments"]
+prefixes = ["pay/"]
+rights = ["acquire", "release"]
+"#;
+    support::secret::write(&file, identity).expect("it can be written");
+    let server = Server::single(&["--identities-file", &file.display().to_string()]);
+    for (subcommand, rest) in [
+        ("lock", &["--wait", "forever", "web/1", "--", "true"][..]),
+        ("watch", &["pay/1"]),
+    ] {
+        let mut command = client(subcommand, &server.address, rest);
+        command.env("TICKETING_AUTH_TOKEN", "secret-of-payments");
+        let mut refused = Running::start(command);
+        assert_eq!(refused.code(), code::NOT_ALLOWED);
+        assert!(
+            refused
+                .process
+                .log()
+                .contains("lacks the right or the prefix")
+        );
+    }
 }

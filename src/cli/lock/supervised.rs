@@ -1,0 +1,168 @@
+//! The job of `ticketing lock` while its command runs: it forwards signals and renewals to the
+//! supervisor, and steps in if that has not ended the command when the lease does.
+
+use std::fs::File;
+use std::io;
+use std::process::{Command, ExitStatus};
+use std::time::Duration;
+
+use client::{Loss, Tickets};
+use rustix::process::{Pid, Signal, kill_process};
+use tokio::process::Child;
+use tokio::time::sleep;
+
+use super::clock::SharedInstant;
+use super::end_policy::{EndPolicy, OnLeaseEnd};
+use super::launch::CommandArgs;
+use super::lease_channel::LeaseSender;
+use super::process_tree;
+use super::supervisor::SupervisorArgs;
+use crate::cli::exit::{EXIT_FAILURE, EXIT_LEASE_OVER, signal_code};
+use crate::cli::signals::{Received, Signals, stop_ignoring_children};
+
+/// A command that is about to run under its locks.
+pub(super) struct SupervisedCommand<'a> {
+    tickets: &'a Tickets,
+    policy: EndPolicy,
+    /// The supervisor, not yet started.
+    pub(super) process: Command,
+    /// `None` if the lease is not renewed.
+    channel: Option<LeaseSender>,
+    lease_end: SharedInstant,
+    in_job: bool,
+}
+
+/// How a command ended.
+pub(super) struct SupervisedEnd {
+    pub(super) code: u8,
+    /// True if a signal has asked this process to stop meanwhile.
+    pub(super) is_stopping: bool,
+    /// The last end of the lease that was known.
+    pub(super) lease_end: SharedInstant,
+}
+
+impl<'a> SupervisedCommand<'a> {
+    pub(super) fn new(
+        tickets: &'a Tickets,
+        policy: EndPolicy,
+        renews: bool,
+        command: &CommandArgs,
+    ) -> io::Result<Self> {
+        let (lease_end, in_job) = (lease_end(tickets), has_terminal());
+        let args = SupervisorArgs::new(policy, lease_end, !in_job, renews, command);
+        let (mut process, mut channel) = (args.into_process(), None);
+        if renews {
+            let (sender, stdin) = LeaseSender::open()?;
+            process.stdin(stdin);
+            channel = Some(sender);
+        }
+        Ok(Self {
+            tickets,
+            policy,
+            process,
+            channel,
+            lease_end,
+            in_job,
+        })
+    }
+
+    /// Runs the command and waits until none of its processes is left.
+    pub(super) async fn run(self, key: &str, signals: &mut Signals) -> io::Result<SupervisedEnd> {
+        let (tickets, policy, mut lease_end) = (self.tickets, self.policy, self.lease_end);
+        let announce = |lease_end| self.channel.iter().for_each(|to| to.send(lease_end));
+        stop_ignoring_children()?;
+        // If the supervisor is killed, this process ends the command.
+        process_tree::adopt_descendants()?;
+        let mut supervisor = tokio::process::Command::from(self.process).spawn()?;
+        let (mut renewed, mut lost) = (Box::pin(tickets.renewed()), Box::pin(tickets.lost()));
+        let mut last_resort = Box::pin(sleep(Duration::MAX));
+        let (mut is_lost, mut is_stopping) = (false, false);
+        loop {
+            tokio::select! {
+                biased;
+                status = supervisor.wait() => {
+                    let code = ended(status?, is_lost);
+                    return Ok(SupervisedEnd { code, is_stopping, lease_end });
+                }
+                signal = signals.next() => {
+                    is_stopping |= ![Signal::USR1, Signal::USR2].contains(&signal.signal);
+                    if !(self.in_job && reached_job(&signal)) {
+                        send(&supervisor, signal.signal);
+                    }
+                }
+                loss = &mut lost, if !is_lost => {
+                    is_lost = true;
+                    match (policy.on_lease_end, loss) {
+                        // There was no warning, so the command gets TERM now and its usual time.
+                        (OnLeaseEnd::Term, Loss::Refused) => {
+                            let grace = policy.end_duration().min(lease_end.remaining());
+                            announce(SharedInstant::now() + grace);
+                            last_resort.set(sleep(grace));
+                        }
+                        (OnLeaseEnd::Term, _) => last_resort.set(sleep(Duration::ZERO)),
+                        (OnLeaseEnd::Warn, _) => complain!(
+                            "the lease of {key:?} is over and the command still runs: others may \
+                             hold the lock"
+                        ),
+                    }
+                }
+                () = &mut renewed, if !is_lost => {
+                    renewed.set(tickets.renewed());
+                    let extended = self::lease_end(tickets);
+                    // A loss in between is left to the branch above.
+                    if tickets.loss().is_none() {
+                        lease_end = extended;
+                        announce(lease_end);
+                    }
+                }
+                () = &mut last_resort => {
+                    // The supervisor is stopped, or a process that it killed does not end.
+                    send(&supervisor, Signal::KILL);
+                    last_resort.set(sleep(Duration::MAX));
+                }
+            }
+        }
+    }
+}
+
+fn lease_end(tickets: &Tickets) -> SharedInstant {
+    // In this order, so that the time in between makes the lease look shorter.
+    let now = SharedInstant::now();
+    now + tickets.remaining()
+}
+
+/// True if all of the job got the signal as well: a terminal sends the signals of its keys to the
+/// whole job in the foreground. HUP, for a terminal that is gone, reaches only the leader of its
+/// session, which this process may be.
+fn reached_job(signal: &Received) -> bool {
+    signal.by_kernel && signal.signal != Signal::HUP
+}
+
+/// Returns the exit code after the supervisor's end. If that was killed, kills the command first.
+fn ended(status: ExitStatus, lease_is_over: bool) -> u8 {
+    use std::os::unix::process::ExitStatusExt as _;
+    if let Some(signal) = status.signal() {
+        process_tree::kill_descendants();
+        return if lease_is_over {
+            EXIT_LEASE_OVER
+        } else {
+            signal_code(signal)
+        };
+    }
+    let code = status.code().and_then(|code| u8::try_from(code).ok());
+    code.unwrap_or(EXIT_FAILURE)
+}
+
+fn send(supervisor: &Child, signal: Signal) {
+    // The id is the supervisor's as long as it was not waited for.
+    let id = supervisor.id().and_then(|id| i32::try_from(id).ok());
+    if let Some(id) = id.and_then(Pid::from_raw) {
+        // It may have ended just now, which the next wait finds out.
+        let _ = kill_process(id, signal);
+    }
+}
+
+/// True if this process has a controlling terminal.
+fn has_terminal() -> bool {
+    File::open("/dev/tty").is_ok()
+}

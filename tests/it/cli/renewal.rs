@@ -1,0 +1,237 @@
+//! `lock --renew`, `renew` and `watch`: a lock that outlasts its lease, and every way in which it
+//! ends.
+
+use std::io;
+use std::net::{TcpListener, TcpStream};
+use std::os::unix::fs::PermissionsExt as _;
+use std::process::Stdio;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use std::thread;
+
+use rustix::process::Signal;
+use tempfile::TempDir;
+
+use super::{Running, client, code, code_of, gone, lock, send, stubborn};
+use crate::harness::http::get;
+use crate::harness::process::{detached, output};
+use crate::harness::{PATIENCE, SETTLE, Server, eventually};
+
+/// Renewed every 2 s, and the command is stopped if a renewal takes more than 3 s.
+const LEASE: [&str; 4] = ["--lease", "6", "--kill-after", "0.5"];
+
+fn renewing(address: &str, flags: &[&str], script: &str) -> Running {
+    let rest = [
+        &["--renew"],
+        &LEASE[..],
+        flags,
+        &["job", "--", "sh", "-c", script],
+    ]
+    .concat();
+    Running::start(lock(address, &rest))
+}
+
+/// Waits for `job` without a limit, and then reports whether the process `pid` is still alive.
+fn successor(address: &str, pid: u32) -> Running {
+    let script =
+        format!("if kill -0 {pid} 2>/dev/null; then echo next beside; else echo next alone; fi");
+    Running::start(lock(
+        address,
+        &["--wait", "forever", "job", "--", "sh", "-c", &script],
+    ))
+}
+
+/// Waits until more is left of the lease of `job` than before.
+fn await_renewal(server: &Server) {
+    let mut before = u64::MAX;
+    eventually("a renewal", SETTLE, || {
+        let locks = get(&server.admin, "/v1/locks").json();
+        let remaining = locks["locks"][0]["remaining_ms"].as_u64()?;
+        (remaining > std::mem::replace(&mut before, remaining)).then_some(())
+    });
+}
+
+/// Forwards connections to `server` until the flag is set, and then drops all bytes.
+fn relay(server: &Server) -> (String, Arc<AtomicBool>) {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
+    let address = listener.local_addr().expect("it is bound").to_string();
+    let (target, is_cut) = (server.address.clone(), Arc::new(AtomicBool::new(false)));
+    let cut = Arc::clone(&is_cut);
+    let forward = move |mut from: TcpStream, mut to: TcpStream| {
+        let (cut, mut bytes) = (Arc::clone(&cut), [0; 1024]);
+        thread::spawn(move || {
+            while let Ok(count @ 1..) = io::Read::read(&mut from, &mut bytes) {
+                if !cut.load(SeqCst) && io::Write::write_all(&mut to, &bytes[..count]).is_err() {
+                    return;
+                }
+            }
+        });
+    };
+    thread::spawn(move || -> io::Result<()> {
+        loop {
+            let (near, far) = (listener.accept()?.0, TcpStream::connect(&target)?);
+            forward(near.try_clone()?, far.try_clone()?);
+            forward(far, near);
+        }
+    });
+    (address, is_cut)
+}
+
+#[test]
+fn a_command_outlasts_its_lease_and_keeps_its_input() {
+    let server = Server::single(&[]);
+    let script = "read -r line; sleep 7; echo read $line";
+    let rest = [&["--renew"], &LEASE[..], &["job", "--", "sh", "-c", script]].concat();
+    let mut command = lock(&server.address, &rest);
+    command.stdin(Stdio::piped());
+    let mut running = Running::start(command);
+    running.process.type_in("typed\n");
+    assert_eq!(running.code(), 0);
+    assert_eq!(running.said("read "), "typed");
+    // The command must not get the channel to its supervisor.
+    let descriptors = |flags: &[&str]| {
+        let rest = [flags, &["job", "--", "ls", "/proc/self/fd"]].concat();
+        output(lock(&server.address, &rest), PATIENCE).stdout
+    };
+    assert!(descriptors(&[]).starts_with(b"0\n1\n"));
+    assert_eq!(descriptors(&["--renew"]), descriptors(&[]));
+}
+
+#[test]
+fn a_holder_that_is_cut_off_has_stopped_before_the_next_one_starts() {
+    let server = Server::single(&[]);
+    let (address, is_cut) = relay(&server);
+    let mut holder = renewing(&address, &[], &stubborn("command"));
+    let next = successor(&server.address, holder.pid("command "));
+    await_renewal(&server);
+    is_cut.store(true, SeqCst);
+    assert_eq!(next.said("next "), "alone");
+    assert_eq!(holder.code(), code::LEASE_OVER);
+    assert!(holder.process.log().contains("could not be renewed"));
+}
+
+#[test]
+fn a_stopped_lock_renews_nothing_and_its_command_still_ends_in_time() {
+    let server = Server::single(&[]);
+    let mut holder = renewing(&server.address, &[], &stubborn("command"));
+    let next = successor(&server.address, holder.pid("command "));
+    await_renewal(&server);
+    send(holder.process.pid(), Signal::STOP);
+    assert_eq!(next.said("next "), "alone");
+    send(holder.process.pid(), Signal::CONT);
+    assert_eq!(holder.code(), code::LEASE_OVER);
+}
+
+#[test]
+fn a_forced_release_stops_the_command_long_before_the_next_renewal() {
+    let server = Server::single(&["--admin-token", "operator"]);
+    let script = "trap 'echo asked' TERM; echo command $$; while :; do sleep 0.05; done";
+    let rest = [
+        "--renew",
+        "--lease",
+        "250",
+        "--kill-after",
+        "3",
+        "job",
+        "--",
+        "sh",
+        "-c",
+        script,
+    ];
+    let mut holder = Running::start(lock(&server.address, &rest));
+    let pid = holder.pid("command ");
+    let mut force = detached();
+    force.args(["release", "--force", "job", "--reason", "test", "--yes"]);
+    force.env("TICKETING_ADMIN_ADDRS", &server.admin);
+    force.env("TICKETING_ADMIN_TOKEN", "operator");
+    assert_eq!(code_of(force), 0);
+    assert_eq!(holder.code(), code::LEASE_OVER);
+    gone(&[pid]);
+    assert_eq!(holder.count("asked"), 1);
+    assert!(holder.process.log().contains("a renewal was refused"));
+}
+
+#[test]
+fn the_maximum_hold_stops_a_command_that_is_still_renewed() {
+    let server = Server::single(&[]);
+    let mut holder = renewing(&server.address, &["--max-hold", "8s"], &stubborn("command"));
+    let next = successor(&server.address, holder.pid("command "));
+    assert_eq!(holder.code(), code::LEASE_OVER);
+    assert!(holder.process.log().contains("--max-hold was reached"));
+    assert_eq!(next.said("next "), "alone");
+    let too_short = ["--max-hold", "0.5", "job", "--", "true"];
+    assert_eq!(code_of(lock(&server.address, &too_short)), code::USAGE);
+}
+
+#[test]
+fn what_acquire_took_is_renewed_only_with_its_claim_file() {
+    let (server, dir) = (Server::single(&[]), TempDir::new().expect("a directory"));
+    let [own, other] = ["own", "other"].map(|name| dir.path().join(name).display().to_string());
+    let run = |subcommand, file: &str, rest: &[&str]| {
+        let rest = [&["--claim-file", file, "--output", "json"], rest].concat();
+        output(client(subcommand, &server.address, &rest), PATIENCE)
+    };
+    let acquired = run("acquire", &own, &["job"]);
+    assert!(run("acquire", &other, &["another"]).status.success());
+    let claim = std::fs::read_to_string(&own).expect("it was written");
+    assert!(!format!("{acquired:?}").contains(claim.trim()));
+    let mode = std::fs::metadata(&own)
+        .expect("it exists")
+        .permissions()
+        .mode();
+    assert_eq!(mode & 0o777, 0o600);
+    // An acquire that fails leaves the holder's claim alone.
+    let second = run("acquire", &own, &["--wait", "0", "job"]);
+    assert_eq!(second.status.code(), Some(code::NOT_ACQUIRED));
+
+    let renewed = run("renew", &own, &["--lease", "200", "job", "1"]);
+    let grant: serde_json::Value = serde_json::from_slice(&renewed.stdout).expect("JSON");
+    assert!(
+        grant["token"] == 1 && grant["remaining_seconds"].as_f64() > Some(100.0),
+        "{grant}"
+    );
+    let code = |file: &str| run("renew", file, &["job", "1"]).status.code();
+    assert_eq!(code(&other), Some(code::NOT_CURRENT));
+    assert_eq!(code("/dev/zero"), Some(code::USAGE));
+    assert_eq!(
+        code_of(client("release", &server.address, &["job", "1"])),
+        0
+    );
+    assert_eq!(code(&own), Some(code::NOT_CURRENT));
+}
+
+#[test]
+fn watchers_and_waiters_name_the_holder_without_the_admin_port() {
+    let server = Server::single(&[]);
+    let watching = Running::start(client("watch", &server.address, &["job"]));
+    watching.said("\"job\" is free");
+    let label = ["--lease", "250", "--label", "host 1\u{1b}[2J", "job"];
+    assert_eq!(code_of(client("acquire", &server.address, &label)), 0);
+    let shown = r#"1 by "host 1\u{1b}[2J""#;
+    assert_eq!(watching.said("\"job\" is held under token "), shown);
+    let once = output(
+        client("watch", &server.address, &["--once", "--json", "job"]),
+        PATIENCE,
+    );
+    let json = r#"{"holders":[{"label":"host 1\u001b[2J","token":1}],"key":"job"}"#;
+    let parse = |text: &[u8]| serde_json::from_slice::<serde_json::Value>(text).expect("JSON");
+    assert_eq!(parse(&once.stdout), parse(json.as_bytes()));
+
+    let rest = [
+        "--wait", "forever", "--lease", "250", "job", "--", "sleep", "200",
+    ];
+    let waiting = Running::start(lock(&server.address, &rest));
+    assert_eq!(
+        waiting.said("ticketing: \"job\" is held under token "),
+        shown
+    );
+    assert_eq!(
+        code_of(client("release", &server.address, &["job", "1"])),
+        0
+    );
+    let next = watching.said("\"job\" is held under token 2 by ");
+    assert!(
+        next.ends_with(&format!(" pid {}\"", waiting.process.pid())),
+        "{next}"
+    );
+}
