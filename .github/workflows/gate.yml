@@ -1,0 +1,22 @@
+name: gate
+
+on:
+  push:
+    branches: [main]
+  pull_request:
+
+permissions:
+  contents: read
+
+jobs:
+  gate:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          # The gate builds the released commits, and lints only files added since.
+          fetch-depth: 0
+          persist-credentials: false
+      # As root, because the fault tests need namespaces and loop mounts.
+      - run: sudo --preserve-env env "PATH=$PATH" .ci/run
