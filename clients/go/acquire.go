@@ -51,6 +51,10 @@ func (c *connections) acquire(ctx context.Context, r request) (grant, error) {
 	if isShortened && (!r.isTry && (err == ErrTimeout || r.retries && isPassing(err)) || isUnserved(err)) {
 		return grant{}, &causedError{err, context.DeadlineExceeded}
 	}
+	// Released programs may compare with ==.
+	if isPassing(err) && !r.retries {
+		return grant{}, ErrBusy
+	}
 	return grant{}, err
 }
 

@@ -87,14 +87,26 @@ func TestARefusalNamesItsCauseAndIsBusy(t *testing.T) {
 		causeLimit: "limit", causeQuarantine: "quarantine", causeDiskFull: "disk", causeForbidden: "forbidden",
 	} {
 		options := options
-		options.Retry = cause == causeForbidden
+		options.Retry = true
+		if cause != causeForbidden {
+			options.Wait = 0
+		}
 		result := startAcquire(context.Background(), client, options)
 		node.next('a').refuse(cause)
 		err := await(t, result).err
-		if !errors.Is(err, ErrBusy) || errors.Is(err, ErrForbidden) != options.Retry || !IsDefinitive(err) ||
+		if !errors.Is(err, ErrBusy) || errors.Is(err, ErrForbidden) != (cause == causeForbidden) || !IsDefinitive(err) ||
 			!strings.Contains(err.Error(), word) {
 			t.Errorf("%s: %v", word, err)
 		}
+	}
+}
+
+func TestARefusalWithoutRetryIsErrBusyItself(t *testing.T) {
+	node, client := scripted(t)
+	result := startAcquire(context.Background(), client, options)
+	node.next('a').refuse(causeLimit)
+	if err := await(t, result).err; err != ErrBusy {
+		t.Error(err)
 	}
 }
 

@@ -9,8 +9,8 @@ import (
 var (
 	// ErrTimeout: the wait is over, and others held the lock. A server that leads said so.
 	ErrTimeout = errors.New("others held the lock until the wait was over")
-	// ErrBusy: the server is at one of its limits. The lock was not acquired. The message names the cause, if the
-	// server gave one.
+	// ErrBusy: the server is at one of its limits. The lock was not acquired. With Retry, the message names the
+	// cause if the server gave one.
 	ErrBusy = errors.New("the server is busy")
 	// ErrForbidden: the identity may not make this request. It also matches ErrBusy.
 	ErrForbidden error = &subError{
