@@ -155,6 +155,7 @@ pub mod applier;
 pub mod consensus;
 pub mod coordinator;
 pub mod feed;
+mod few;
 pub mod identity;
 pub mod lock_table;
 pub mod single;

@@ -3,6 +3,7 @@
 
 use std::borrow::Borrow;
 use std::fmt;
+use std::num::NonZeroU8;
 use std::sync::Arc;
 
 #[cfg(feature = "serde")]
@@ -206,7 +207,7 @@ pub struct Owner(pub u64);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "serde", derive(Serialize, Deserialize))]
 #[cfg_attr(feature = "serde", serde(try_from = "u8", into = "u8"))]
-pub struct Lease(u8);
+pub struct Lease(NonZeroU8);
 
 /// The error for a number of seconds that is no lease: 0, or more than [`LEASE_SECONDS_MAX`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -228,11 +229,8 @@ impl Lease {
     /// assert!(Lease::from_seconds(251).is_err());
     /// ```
     pub fn from_seconds(seconds: u8) -> Result<Self, LeaseError> {
-        if (1..=LEASE_SECONDS_MAX).contains(&seconds) {
-            Ok(Self(seconds))
-        } else {
-            Err(LeaseError(seconds))
-        }
+        let valid = NonZeroU8::new(seconds).filter(|_| seconds <= LEASE_SECONDS_MAX);
+        valid.map(Self).ok_or(LeaseError(seconds))
     }
 
     /// Returns the lease in seconds.
@@ -244,7 +242,7 @@ impl Lease {
     /// assert_eq!(Lease::from_seconds(30).map(Lease::seconds), Ok(30));
     /// ```
     pub fn seconds(self) -> u8 {
-        self.0
+        self.0.get()
     }
 
     /// Returns the lease in nanoseconds.
@@ -256,7 +254,7 @@ impl Lease {
     /// assert_eq!(Lease::from_seconds(2).map(Lease::nanos), Ok(2_000_000_000));
     /// ```
     pub fn nanos(self) -> u64 {
-        u64::from(self.0) * 1_000_000_000
+        u64::from(self.seconds()) * 1_000_000_000
     }
 }
 
@@ -270,7 +268,7 @@ impl TryFrom<u8> for Lease {
 
 impl From<Lease> for u8 {
     fn from(lease: Lease) -> Self {
-        lease.0
+        lease.seconds()
     }
 }
 

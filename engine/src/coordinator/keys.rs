@@ -13,12 +13,12 @@ use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-use smallvec::SmallVec;
 use wire::level2::{Claim, Limit};
 use wire::{Key, Token};
 
 use super::admission::Gate;
 use super::waiters::{Place, Waiter, WaiterId, Waiters};
+use crate::few::Few;
 use crate::identity::{DEFAULT_NAME, Requester};
 use crate::lock_table::{Applicant, Grant, Stamp, claim_of, fits, limit_of};
 
@@ -76,7 +76,7 @@ pub(super) enum ReleaseProgress {
 #[derive(Clone, Debug, Default)]
 pub(super) struct KeyState {
     /// In order of token.
-    pub(super) grants: SmallVec<[MirroredGrant; 1]>,
+    pub(super) grants: Few<MirroredGrant>,
     /// Unanswered acquires with their limits: first the proposed ones, then the others in the order
     /// in which they are served.
     pub(super) queue: BTreeMap<(Place, WaiterId), Limit>,
@@ -241,7 +241,7 @@ impl Keys {
             .states
             .get_mut(key)
             .into_iter()
-            .flat_map(|state| &mut state.grants);
+            .flat_map(|state| state.grants.iter_mut());
         if let Some(held) = grants.find(|held| held.grant.token == token) {
             let before = std::mem::replace(&mut held.grant.deadline, deadline);
             self.ends.remove(&(before, token));
@@ -256,10 +256,7 @@ impl Keys {
         is_named: impl Fn(&MirroredGrant) -> bool,
     ) -> Option<MirroredGrant> {
         let state = self.states.get_mut(key)?;
-        let held = state.grants.remove(state.grants.iter().position(is_named)?);
-        if state.grants.len() < state.grants.capacity() / 4 {
-            state.grants.shrink_to_fit();
-        }
+        let held = state.grants.remove(is_named)?;
         state.leave(held.limit(), &mut self.gate);
         self.ends.remove(&(held.grant.deadline, held.grant.token));
         Some(held)

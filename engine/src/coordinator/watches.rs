@@ -118,13 +118,13 @@ fn label(held: &MirroredGrant) -> &str {
 
 /// Hashes tokens and labels. Tokens alone would not do: single mode reuses them after a restart.
 fn version(state: Option<&KeyState>) -> Version {
-    let grants = state.into_iter().flat_map(|state| &state.grants);
+    let grants = state.into_iter().flat_map(|state| state.grants.iter());
     let fields = grants.flat_map(|held| [held.grant.token.get(), text_hash(label(held))]);
     Version(fields.fold(1, chain).max(1))
 }
 
 fn holders(state: Option<&KeyState>) -> Arc<Holders> {
-    let grants = state.into_iter().flat_map(|state| &state.grants);
+    let grants = state.into_iter().flat_map(|state| state.grants.iter());
     let holders = grants.map(|held| Holder {
         token: held.grant.token,
         label: label(held).parse().expect("an applicant's label is valid"),

@@ -5,18 +5,18 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
 
-use smallvec::SmallVec;
 use wire::{Key, Token};
 
 use super::command::{Held, Stamp};
 use super::fingerprint::Fingerprint;
+use crate::few::Few;
 
 /// See the module's documentation.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Grants {
     /// Every key that is held, with its grants in order of token. Ordered, so that walking it is
     /// the same on every node. The largest limit bounds each list, and so each search in it.
-    keys: BTreeMap<Key, SmallVec<[Held; 1]>>,
+    keys: BTreeMap<Key, Few<Held>>,
     count: usize,
     fingerprint: Fingerprint,
 }
@@ -61,11 +61,9 @@ impl Grants {
     /// Removes the grant of `key` that `is_named` picks, if there is one.
     pub(super) fn remove(&mut self, key: &Key, is_named: impl Fn(&Held) -> bool) -> Option<Held> {
         let grants = self.keys.get_mut(key)?;
-        let held = grants.remove(grants.iter().position(is_named)?);
+        let held = grants.remove(is_named)?;
         if grants.is_empty() {
             self.keys.remove(key);
-        } else if grants.len() < grants.capacity() / 4 {
-            grants.shrink_to_fit();
         }
         self.count -= 1;
         self.fingerprint.remove(key, &held);
@@ -93,7 +91,7 @@ impl Grants {
     /// Removes the claim of every grant.
     pub(super) fn forget_claims(&mut self) {
         for (key, grants) in &mut self.keys {
-            for held in grants {
+            for held in grants.iter_mut() {
                 self.fingerprint.remove(key, held);
                 if let Some(applicant) = &mut held.applicant {
                     Arc::make_mut(applicant).claim = None;

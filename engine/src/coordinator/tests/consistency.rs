@@ -46,7 +46,7 @@ fn check_mirror(node: &Node, serving: &Serving, keys: &[Key]) {
             .keys
             .get(key)
             .into_iter()
-            .flat_map(|state| &state.grants);
+            .flat_map(|state| state.grants.iter());
         let mirrored = mirrored.map(|held| Lock {
             key: key.clone(),
             grant: held.grant,

@@ -163,7 +163,7 @@ fn print_epoch(life: &Life, serving: &Serving, print: &mut Fingerprint) {
     for key in &life.keys {
         let state = serving.keys.get(key);
         print.push(state.map_or(0, |state| 1 + usize::from(state.acquire_pending)));
-        for held in state.iter().flat_map(|state| &state.grants) {
+        for held in state.iter().flat_map(|state| state.grants.iter()) {
             stamps.push(held.grant.deadline.0);
             print.push(held.release as usize);
         }
