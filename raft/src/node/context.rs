@@ -42,6 +42,8 @@ pub(crate) struct NodeContext {
     pub(crate) notices: Notices,
     /// The queue of operators' requests from other nodes, once the node's owner reads it.
     pub(crate) relayed: OnceLock<mpsc::Sender<RelayedRequest>>,
+    /// The queue of tunnels from other nodes, once the node's owner reads it.
+    pub(crate) tunnels: OnceLock<mpsc::Sender<transport::Tunnel>>,
     pub(crate) replacement_limit: std::sync::Mutex<ReplacementLimit>,
     pub(crate) log_metrics: Arc<storage::LogMetrics>,
     pub(crate) reserve: Arc<storage::DiskReserve>,

@@ -22,6 +22,7 @@
 //! | `first_election` | how a cluster whose nodes all restarted gets a leader early |
 //! | `operator` | what an operator may have the node do |
 //! | `relay` | how an operator's request gets to the leader |
+//! | `tunnels` | how a client's request gets to the leader |
 //! | `overview`, `metrics` | what an operator may know of it |
 //! | `membership` | who belongs to the cluster: joining, replacement, removal |
 //! | `bootstrap` | how empty nodes form a new cluster, and why only one |
@@ -74,6 +75,7 @@ mod step_down;
 mod survey;
 #[cfg(test)]
 mod tests;
+mod tunnels;
 mod upgrade;
 mod verdict;
 
@@ -97,6 +99,7 @@ pub use operator::OperatorRefusal;
 pub use overview::{Member, Overview, Role};
 pub use rebuild::others_serve;
 pub use relay::RELAYED_BYTES_MAX;
+pub use tunnels::TunnelError;
 pub use verdict::Verdict;
 
 use bootstrap::initial_members;
@@ -107,6 +110,7 @@ use stall::Pulse;
 
 use crate::backup::Backup;
 use crate::status::Status;
+use crate::transport::Tunnel;
 
 /// A running node.
 pub struct Node {
@@ -298,6 +302,18 @@ impl Node {
     /// second call on, and when the node has stopped.
     pub fn relayed(&self) -> Option<mpsc::Receiver<RelayedRequest>> {
         relay::open(&*self.handles.context.upgrade()?)
+    }
+
+    /// Opens a tunnel to the owner of the member `id`.
+    pub async fn open_tunnel(&self, id: u64) -> Result<Tunnel, TunnelError> {
+        let context = self.handles.context.upgrade();
+        tunnels::open(&*context.ok_or(TunnelError::Unreachable)?, id).await
+    }
+
+    /// Returns the tunnels that other nodes open to this one. `None` from the second call on, and
+    /// when the node has stopped.
+    pub fn tunnels(&self) -> Option<mpsc::Receiver<Tunnel>> {
+        tunnels::listen(&*self.handles.context.upgrade()?)
     }
 
     /// Gives the learner `id` a vote. Returns when the change is under way.

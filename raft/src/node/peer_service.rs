@@ -14,8 +14,8 @@ use super::error::Error;
 use super::incarnations::rounds::Incarnations;
 use super::leadership::failover::Failover;
 use super::membership::admission;
-use super::{rebuild, relay, step_down};
-use crate::transport::{PeerHandler, PeerIdentity};
+use super::{rebuild, relay, step_down, tunnels};
+use crate::transport::{PeerHandler, PeerIdentity, Tunnel};
 
 /// The node as the transport sees it. It exists before Raft does, because the transport has to be
 /// there first; until [`open`](Self::open) it answers that the node is starting.
@@ -58,6 +58,12 @@ impl PeerHandler for PeerService {
             answer.encode()
         }
         .boxed()
+    }
+
+    fn accept_tunnel(&self, tunnel: Tunnel) {
+        if let Some(node) = self.node.get() {
+            tunnels::accept(&node.context, tunnel);
+        }
     }
 
     fn peer_addresses(&self, id: u64) -> Option<Vec<String>> {

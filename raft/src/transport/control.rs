@@ -14,6 +14,7 @@ use super::connection::Connection;
 use super::error::Error;
 use super::identity::PeerIdentity;
 use super::messages::{self, Answer, MessageKind};
+use super::tunnel::Tunnel;
 
 /// Greatest length of a control request and of its answer, in bytes.
 pub const CONTROL_BYTES_MAX: usize = 64 * 1024;
@@ -22,6 +23,9 @@ pub const CONTROL_BYTES_MAX: usize = 64 * 1024;
 pub trait PeerHandler: Send + Sync + 'static {
     /// Answers a control request. Both are at most [`CONTROL_BYTES_MAX`] long.
     fn answer_control(&self, from: PeerIdentity, request: Vec<u8>) -> BoxFuture<'static, Vec<u8>>;
+
+    /// Takes over a tunnel that a peer has opened.
+    fn accept_tunnel(&self, tunnel: Tunnel);
 
     /// Returns true if this node takes part in elections yet.
     fn admits_vote(&self) -> bool;

@@ -28,6 +28,7 @@ use super::handshake::{self, ConnectionKind};
 use super::identity::Identity;
 use super::resolver::Resolver;
 use super::tls::{PeerTls, TlsMode};
+use super::tunnel::Tunnel;
 
 /// Time limit for the connection and the handshake together.
 const DIAL_TIMEOUT: Duration = Duration::from_millis(1000);
@@ -115,6 +116,12 @@ impl Dialer {
         timeout(time_limit, answer)
             .await
             .unwrap_or(Err(Error::Timeout(time_limit)))
+    }
+
+    /// Opens a tunnel to the node `id` at `address`, which must read format version 2.
+    pub async fn tunnel(&self, address: &str, id: u64) -> Result<Tunnel, Error> {
+        let connection = self.dial(address, ConnectionKind::Tunnel, Some(id)).await?;
+        Ok(Tunnel::new(Box::new(connection), None))
     }
 
     /// Opens an authenticated connection. With `expected_node_id`, any other node at `address` is

@@ -7,6 +7,7 @@
 //! | control | requests that the node defines; the only kind before a node has a cluster | the caller's |
 //! | Raft | append streams (many requests in flight), votes, transfers of leadership | openraft's `soft_ttl`; for an append at least 500 ms, and up to 5 s while heartbeats are answered |
 //! | snapshot | snapshots, in chunks that are answered one by one | a chunk 10 s, installing 60 s |
+//! | tunnel | messages of the nodes' owners: HTTP requests on their way to the leader | 5 s of silence |
 //!
 //! # The path of an append
 //!
@@ -35,7 +36,7 @@
 //! | `handshake` | proves that both know the cluster's secret, and agrees on a version |
 //! | `raft_messages`, `messages`, `append_entries` | the messages in the frames, checked before openraft sees them |
 //! | `promises` | reports to a simulation which votes and acknowledgements are sent |
-//! | `control`, `snapshot` | the two simple kinds of connection, both sides |
+//! | `control`, `snapshot`, `tunnel` | the simple kinds of connection, both sides |
 //! | `resolver` | looks up names, and remembers their last good addresses |
 //! | `dialer` | opens authenticated connections |
 //! | `network` | the sending side of openraft's requests |
@@ -88,6 +89,7 @@ mod stream;
 #[cfg(test)]
 mod tests;
 mod tls;
+mod tunnel;
 
 pub use control::{CONTROL_BYTES_MAX, PeerHandler};
 pub use credentials::PeerCredentials;
@@ -99,3 +101,4 @@ pub use identity::{ClusterIdDiffers, Identity, PeerIdentity};
 pub use network::{PeerClient, PeerMetrics, PeerNetwork};
 pub use server::{LeaderStreamEnded, PeerServer};
 pub use tls::{PeerTls, TlsMode};
+pub use tunnel::Tunnel;

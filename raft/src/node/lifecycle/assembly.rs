@@ -212,6 +212,7 @@ async fn start_raft(config: Config, origin: u64) -> Result<Core, Error> {
         token_floor: config.token_floor,
         notices: Notices::default(),
         relayed: Default::default(),
+        tunnels: Default::default(),
         replacement_limit: replacement::load(&values, config.replace_after)?.into(),
         log_metrics: storage.log_metrics(),
         reserve: storage.reserve(),

@@ -24,6 +24,8 @@ pub(crate) enum ConnectionKind {
     Raft,
     /// Snapshots, one at a time.
     Snapshot,
+    /// Messages of the nodes' owners. From format version 2: an older build cannot decode it.
+    Tunnel,
 }
 
 /// Fresh random bytes, so that a proof is valid in one handshake only.

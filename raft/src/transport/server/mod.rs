@@ -27,7 +27,7 @@ use support::accept::Acceptor;
 use support::admission::{ConnectionSlot, ConnectionSlots, Eviction, SlotLimits};
 use support::log_limiter::LogLimiter;
 use support::net::{BoundPort, TcpListener, TcpStream};
-use tokio::sync::{Semaphore, mpsc, watch};
+use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::timeout;
 
@@ -38,6 +38,7 @@ use super::handshake::{self, AuthenticatedDialer, ConnectionKind};
 use super::identity::{Identity, PeerIdentity};
 use super::snapshot;
 use super::tls::{self, TlsMode};
+use super::tunnel::Tunnel;
 use crate::type_config::{TypeConfig, Vote};
 use acknowledged::Acknowledged;
 use leader_streams::LeaderStreams;
@@ -313,6 +314,13 @@ where
                     address,
                 };
                 control::serve(&mut connection, from, &*self.handler, IDLE_TIMEOUT).await
+            }
+            (ConnectionKind::Tunnel, _) => {
+                let (open, closed) = oneshot::channel();
+                self.handler
+                    .accept_tunnel(Tunnel::new(connection, Some(open)));
+                let _ = closed.await;
+                Ok(())
             }
             (ConnectionKind::Raft | ConnectionKind::Snapshot, None) => {
                 Err(Error::Refused(Refusal::NotReady))

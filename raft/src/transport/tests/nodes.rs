@@ -137,6 +137,8 @@ pub(super) struct EchoHandler {
 }
 
 impl PeerHandler for EchoHandler {
+    fn accept_tunnel(&self, _: crate::transport::Tunnel) {}
+
     fn answer_control(&self, from: PeerIdentity, request: Vec<u8>) -> BoxFuture<'static, Vec<u8>> {
         let mut answer = from.node_id.to_be_bytes().to_vec();
         answer.extend_from_slice(&request);

@@ -1,0 +1,107 @@
+//! Tunnels: connections that carry messages between the owners of two nodes, in both directions.
+//!
+//! The transport authenticates and seals a tunnel, and then hands it over. Its messages are read,
+//! written and encrypted on the owner's thread and share no socket with Raft, so no amount of them
+//! delays a heartbeat. Tunnels exist from format version 2.
+//!
+//! Fault handled: *a peer that disappears without closing the connection.* Each end sends an empty
+//! frame every [`KEEPALIVE_PERIOD`], and gives up after [`SILENT_PERIODS_MAX`] without any frame.
+//! Periods are counted as they pass, so a process that was paused does not blame its peer.
+
+use std::convert::Infallible;
+use std::future::poll_fn;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::sync::oneshot;
+use tokio::time::{Instant, sleep_until};
+
+use super::connection::Connection;
+use super::error::Error;
+
+const KEEPALIVE_PERIOD: Duration = Duration::from_secs(1);
+
+const SILENT_PERIODS_MAX: u32 = 5;
+
+/// With more unwritten bytes than this, a tunnel [has no room](Tunnel::has_room).
+const QUEUED_BYTES_MAX: usize = 256 * 1024;
+
+/// One end of a tunnel. Dropping it closes the connection.
+#[derive(Debug)]
+pub struct Tunnel {
+    connection: Box<Connection>,
+    next_keepalive: Instant,
+    silent_periods: u32,
+    /// The accepting side keeps the connection's slot until this is dropped.
+    _open: Option<oneshot::Sender<Infallible>>,
+}
+
+impl Tunnel {
+    pub(super) fn new(
+        connection: Box<Connection>,
+        open: Option<oneshot::Sender<Infallible>>,
+    ) -> Self {
+        Self {
+            connection,
+            next_keepalive: Instant::now() + KEEPALIVE_PERIOD,
+            silent_periods: 0,
+            _open: open,
+        }
+    }
+
+    /// Returns false while the owner should queue nothing, because the peer reads too slowly.
+    pub fn has_room(&self) -> bool {
+        self.connection.queued_bytes() <= QUEUED_BYTES_MAX
+    }
+
+    /// Queues a message, which must not be empty. [`receive`](Self::receive) writes it.
+    pub fn queue(&mut self, message: &[u8]) -> Result<(), Error> {
+        self.connection.queue(|out| {
+            out.extend_from_slice(message);
+            Ok(())
+        })
+    }
+
+    /// Writes all queued messages.
+    pub async fn flush(&mut self) -> Result<(), Error> {
+        poll_fn(|cx| self.connection.poll_flush(cx)).await
+    }
+
+    /// Writes the queued messages and waits for one from the peer. Returns `None` instead when the
+    /// tunnel has room again, and for a keep-alive. Cancelling this loses nothing.
+    pub async fn receive(&mut self) -> Result<Option<Bytes>, Error> {
+        let (had_room, keepalive) = (self.has_room(), self.next_keepalive);
+        if Instant::now() < keepalive {
+            tokio::select! {
+                biased;
+                received = poll_fn(|cx| self.poll_receive(cx, had_room)) => return received,
+                () = sleep_until(keepalive) => {}
+            }
+        }
+        self.silent_periods += 1;
+        if self.silent_periods > SILENT_PERIODS_MAX {
+            return Err(Error::Timeout(KEEPALIVE_PERIOD * SILENT_PERIODS_MAX));
+        }
+        self.next_keepalive = Instant::now() + KEEPALIVE_PERIOD;
+        self.queue(&[]).map(|()| None)
+    }
+
+    fn poll_receive(
+        &mut self,
+        cx: &mut Context<'_>,
+        had_room: bool,
+    ) -> Poll<Result<Option<Bytes>, Error>> {
+        // Answers that arrived before the peer closed the connection count, so read first.
+        if let Poll::Ready(frame) = self.connection.poll_frame(cx)? {
+            let frame = frame.ok_or_else(|| Error::unexpected_end("the tunnel is closed"))?;
+            self.silent_periods = 0;
+            return Poll::Ready(Ok((!frame.is_empty()).then_some(frame)));
+        }
+        let _flushed = self.connection.poll_flush(cx)?;
+        match !had_room && self.has_room() {
+            true => Poll::Ready(Ok(None)),
+            false => Poll::Pending,
+        }
+    }
+}
