@@ -5,6 +5,7 @@ pub mod admin;
 pub mod config;
 pub mod driver;
 pub mod escape;
+pub mod http;
 pub mod identities;
 pub mod input;
 pub mod logging;

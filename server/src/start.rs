@@ -15,7 +15,7 @@
 //!
 //! 1. The server accepts no more clients and waits for the batches in flight.
 //! 2. A leader transfers its lead, so that the cluster serves on while this process still runs.
-//! 3. Sessions are told where to go, flushed and closed.
+//! 3. Sessions are told where to go, flushed and closed. HTTP requests are answered.
 //! 4. The node stops and unlocks the data directory.
 //!
 //! A failure of the node skips all that: a disk that has failed may acknowledge what it has not
@@ -45,6 +45,7 @@ use tokio::time::timeout;
 
 use crate::admin::{self, Admin};
 use crate::config::{self, Config, PeerAddress};
+use crate::http::{self, Http};
 use crate::reload::{self, ReloadStatus};
 use crate::sessions::{Server, ServerConfig, ServerView};
 
@@ -66,7 +67,7 @@ pub enum Error {
     Listen {
         /// The address.
         address: SocketAddr,
-        /// Its users: clients, peers or the admin endpoint.
+        /// Its users: clients, peers, the HTTP API or the admin endpoint.
         purpose: &'static str,
         /// The system's error.
         error: io::Error,
@@ -165,6 +166,7 @@ pub async fn serve(
     let address = SocketAddr::new(config.bind, config.port);
     let listener = host.bind(address).await.and_then(BoundPort::listen);
     let listener = listener.map_err(cannot_listen(address, "clients"))?;
+    let http_port = bind_http(&config, host).await?;
     let admin_listener = match &config.admin {
         Some(admin) => {
             let listener = TcpListener::bind(admin.address).await;
@@ -182,11 +184,13 @@ pub async fn serve(
         }
     };
     let mut server = server.map_err(Error::Runtime)?;
+    let mut http = Http::start(http_port, &server, node.clone());
     let mut admin = match admin_listener {
         Some(listener) => Some(start_admin(
             listener,
             &config,
             &server,
+            &http,
             node.clone(),
             files,
         )?),
@@ -204,21 +208,41 @@ pub async fn serve(
         signal = stop_signal => tracing::info!(signal, "stopping"),
         error = failure(node.as_deref()) => return Err(error.into()),
         () = server.failed() => return Err(Error::Server),
+        () = http.failed() => return Err(Error::Server),
         () = admin_failure(admin.as_mut()) => return Err(Error::Admin),
     }
-    if timeout(STOP_TIMEOUT, stop(server, node)).await.is_err() {
+    if timeout(STOP_TIMEOUT, stop(server, http, node))
+        .await
+        .is_err()
+    {
         tracing::warn!("the stop took too long and was cut short");
     }
     Ok(())
 }
 
-async fn stop(server: Server, node: Option<Arc<Node>>) {
+async fn bind_http(config: &Config, host: &impl Host) -> Result<Option<http::Port>, Error> {
+    let Some(config::Http { address, hosts }) = config.http.clone() else {
+        return Ok(None);
+    };
+    let listener = host.bind(address).await.and_then(BoundPort::listen);
+    let listener = listener.map_err(cannot_listen(address, "the HTTP API"))?;
+    tracing::info!(%address, "serving the HTTP API");
+    let tls = config.tls.clone();
+    Ok(Some(http::Port {
+        listener,
+        tls,
+        hosts,
+    }))
+}
+
+async fn stop(server: Server, http: Http, node: Option<Arc<Node>>) {
     server.quiesce().await;
     if let Some(node) = &node
         && !node.hand_over().await
     {
         tracing::info!("no other node took the lead over in time");
     }
+    drop(http);
     server.stop().await;
     if let Some(node) = node {
         node.shutdown().await;
@@ -335,6 +359,7 @@ fn start_admin(
     listener: TcpListener,
     config: &Config,
     server: &Server,
+    http: &Http,
     node: Option<Arc<Node>>,
     files: Reloadable<ReloadStatus>,
 ) -> Result<Admin, Error> {
@@ -351,6 +376,7 @@ fn start_admin(
         files,
         node,
         server: server.view().clone(),
+        http: http.metrics(),
         address: own.unwrap_or_else(|| server.local_addr().to_string()),
     })
     .map_err(Error::Runtime)?;

@@ -12,6 +12,7 @@ mod cli;
 mod deploy;
 mod faults;
 mod harness;
+mod http;
 mod next_version;
 mod protocol;
 mod recovery;

@@ -11,12 +11,10 @@
 //! Any name will do for a request with the admin token, which a page does not have, and for health:
 //! a load balancer's probe under an unforeseen name must not take a node out of service.
 
-use std::net::IpAddr;
-
-use axum::http::uri::Authority;
 use axum::http::{HeaderMap, StatusCode, header};
 
 use super::access::AccessDenied;
+use crate::http::hosts::are_expected;
 
 /// Checks `Origin`, and unless `any_host` is true, `Host`.
 pub(super) fn check(
@@ -28,21 +26,10 @@ pub(super) fn check(
         let sentence = "requests of web pages are refused: this one has an Origin";
         return Err((StatusCode::FORBIDDEN, sentence.to_owned()));
     }
-    let mut hosts = headers.get_all(header::HOST).iter();
-    if any_host || hosts.all(|host| is_expected(host.as_bytes(), names)) {
+    if any_host || are_expected(headers, names) {
         return Ok(());
     }
     let sentence = "the server does not know this host name: add it to ADMIN_HOSTS there, ask by \
                     IP address, or show the admin token";
     Err((StatusCode::FORBIDDEN, sentence.to_owned()))
-}
-
-fn is_expected(field: &[u8], names: &[String]) -> bool {
-    let Ok(authority) = Authority::try_from(field) else {
-        return false;
-    };
-    let host = authority.host().trim_end_matches('.');
-    let mut names = names.iter().map(String::as_str).chain(["localhost"]);
-    host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok()
-        || names.any(|name| name.trim_end_matches('.').eq_ignore_ascii_case(host))
 }

@@ -39,8 +39,8 @@ use tokio::task::yield_now;
 use tokio::time::timeout;
 
 use super::access::ClientAddress;
-use super::request_head::{self, HEAD_BYTES_MAX, HEAD_FIELDS_MAX};
 use super::routes;
+use crate::http::request_head::{self, HEAD_BYTES_MAX, HEAD_FIELDS_MAX};
 
 /// Most requests that are answered at the same time.
 const ANSWERS_MAX: usize = 128;

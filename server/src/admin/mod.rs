@@ -34,7 +34,6 @@ mod locks;
 mod metrics;
 mod relay;
 mod report;
-mod request_head;
 mod routes;
 mod status;
 mod top;
@@ -54,6 +53,7 @@ pub use status::{MemberKind, MemberStatus, Mode, NodeRole, NodeStatus};
 pub use top::{Panel, Top};
 
 use crate::config::Secret;
+use crate::http::HttpMetrics;
 use crate::reload::ReloadStatus;
 use crate::sessions::ServerView;
 use access::AccessPolicy;
@@ -74,6 +74,8 @@ pub struct Config {
     pub node: Option<Arc<Node>>,
     /// The server for clients.
     pub server: ServerView,
+    /// The metrics of the HTTP API.
+    pub http: Arc<HttpMetrics>,
     /// This node's client address.
     pub address: String,
 }
@@ -83,6 +85,7 @@ pub async fn is_ready(server: ServerView, node: Option<Arc<Node>>) -> bool {
     let view = NodeView {
         node,
         server,
+        http: Arc::default(),
         address: String::new(),
         slots: listener::slots(),
         files: ReloadStatus::default().into(),
@@ -105,6 +108,7 @@ impl Admin {
         let view = Arc::new(NodeView {
             node: config.node,
             server: config.server,
+            http: config.http,
             address: config.address,
             slots: listener::slots(),
             files: config.files,

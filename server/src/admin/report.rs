@@ -16,6 +16,7 @@ use tokio::time::{sleep, timeout};
 use wire::{Key, Token};
 
 use crate::driver::{DriverReport, KeyUsage};
+use crate::http::HttpMetrics;
 use crate::reload::ReloadStatus;
 use crate::sessions::ServerView;
 
@@ -38,6 +39,8 @@ pub(super) struct NodeView {
     /// `None` in single mode.
     pub(super) node: Option<Arc<Node>>,
     pub(super) server: ServerView,
+    /// The metrics of the HTTP API.
+    pub(super) http: Arc<HttpMetrics>,
     /// This node's client address.
     pub(super) address: String,
     /// The connection slots of the admin endpoint.

@@ -133,7 +133,7 @@ fn check_line(check: &Check) -> String {
 async fn metrics_page(State(endpoint): EndpointState) -> Response {
     let report = endpoint.view.report().await;
     let files = endpoint.view.files.get();
-    let text = metrics::page(&report, &endpoint.view.server, &files);
+    let text = metrics::page(&report, &endpoint.view.server, &endpoint.view.http, &files);
     let kind = HeaderValue::from_static(metrics::CONTENT_TYPE);
     ([(header::CONTENT_TYPE, kind)], text).into_response()
 }

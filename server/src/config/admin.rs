@@ -63,7 +63,7 @@ pub(super) fn admin(reader: &Reader<'_>, client_port: u16) -> Result<Option<Admi
     }))
 }
 
-fn hosts(reader: &Reader<'_>) -> Result<Vec<String>, ConfigError> {
+pub(super) fn hosts(reader: &Reader<'_>) -> Result<Vec<String>, ConfigError> {
     let list = reader.text(ADMIN_HOSTS);
     let given: Vec<&str> = value::list(&list).collect();
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "-._".contains(c);

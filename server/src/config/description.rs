@@ -92,6 +92,9 @@ impl fmt::Display for Config {
         if let Some(address) = self.peer_address() {
             write!(f, ", peers at {address}")?;
         }
+        if let Some(http) = &self.http {
+            write!(f, ", the HTTP API at {}", http.address)?;
+        }
         match &self.admin {
             Some(admin) => write!(f, ", the admin endpoint at {}", admin.address),
             None => write!(f, ", no admin endpoint"),

@@ -10,6 +10,7 @@ mod admin;
 mod certificate;
 mod cluster;
 mod description;
+mod http;
 mod peers;
 mod pem;
 mod reader;
@@ -27,6 +28,7 @@ use wire::AuthToken;
 pub use admin::{ADMIN_PORT_OFFSET, Admin, admin_address};
 pub use cluster::Cluster;
 pub use description::ShownSetting;
+pub use http::{HTTP_PORT_OFFSET, Http};
 pub use peers::{PEER_PORT_OFFSET, PeerAddress};
 pub use reader::{ConfigError, Lookup, Source};
 pub use settings::{SETTINGS, Setting, SettingValue};
@@ -59,6 +61,8 @@ pub struct Config {
     pub cluster: Option<Cluster>,
     /// Limits of the lock service.
     pub limits: Limits,
+    /// The HTTP API; `None` when it is off.
+    pub http: Option<Http>,
     /// The admin endpoint; `None` when it is off.
     pub admin: Option<Admin>,
     /// How the log is written.
@@ -109,11 +113,24 @@ impl Config {
                 "clients are served in plaintext on {bind}: set --tls-cert and --tls-key"
             ));
         }
+        let http = http::http(&reader)?;
+        let public_http = http.as_ref().map(|http| http.address);
+        let public_http = public_http.filter(|address| !address.ip().is_loopback());
+        if let (None, Some(address)) = (&tls, public_http) {
+            warnings.push(format!(
+                "the HTTP API on {address} receives bearer tokens in plaintext: set --tls-cert and \
+                 --tls-key"
+            ));
+        }
+        let exposure = match bind.is_loopback() {
+            true => public_http.map(|address| format!("--http-bind {address}")),
+            false => Some(format!("--bind {bind}")),
+        };
         Ok(Self {
             bind,
             port,
             identities: reader.reloadable(&[AUTH_TOKEN_FILE, IDENTITIES_FILE], move |reader| {
-                identities(reader, bind)
+                identities(reader, exposure.as_deref())
             })?,
             tls,
             cluster: cluster::cluster(&reader, bind)?,
@@ -122,6 +139,7 @@ impl Config {
                 waiters: reader.number(MAX_TOTAL_WAITERS)?,
                 connections: reader.number(MAX_CONNECTIONS)?,
             },
+            http,
             admin: admin::admin(&reader, port)?,
             log_format: match reader.choice(LOG_FORMAT)? {
                 "json" => LogFormat::Json,
@@ -133,9 +151,10 @@ impl Config {
     }
 }
 
-fn identities(reader: &Reader<'_>, bind: IpAddr) -> Result<Identities, ConfigError> {
+/// `exposure` is the setting that lets clients in from beyond loopback, if there is one.
+fn identities(reader: &Reader<'_>, exposure: Option<&str>) -> Result<Identities, ConfigError> {
     let Some(path) = reader.secret_path(IDENTITIES_FILE)? else {
-        return tokens(reader, bind).map(Identities::unnamed);
+        return tokens(reader, exposure).map(Identities::unnamed);
     };
     let read = match reader.names_given(&[AUTH_TOKEN, AUTH_TOKEN_FILE]).first() {
         Some(other) => Err(format!("{other} is set too: move that token into the file")),
@@ -149,16 +168,16 @@ fn identities(reader: &Reader<'_>, bind: IpAddr) -> Result<Identities, ConfigErr
     Ok(identities)
 }
 
-fn tokens(reader: &Reader<'_>, bind: IpAddr) -> Result<Vec<AuthToken>, ConfigError> {
+fn tokens(reader: &Reader<'_>, exposure: Option<&str>) -> Result<Vec<AuthToken>, ConfigError> {
     let (setting, tokens) = reader.secrets(AUTH_TOKEN, AUTH_TOKEN_FILE)?;
     if shortest(&tokens) < SECRET_BYTES_MIN
-        && !bind.is_loopback()
+        && let Some(exposure) = exposure
         && !reader.switch(ALLOW_NO_AUTH)?
     {
         return Err(reader.refuse(
             setting,
             format_args!(
-                "--bind {bind} is beyond loopback, so a token needs at least {SECRET_BYTES_MIN} \
+                "{exposure} is beyond loopback, so a token needs at least {SECRET_BYTES_MIN} \
                  bytes (--allow-no-auth starts without)"
             ),
         ));

@@ -151,13 +151,16 @@ settings! {
     MAX_TOTAL_WAITERS = "max-total-waiters", "MAX_TOTAL_WAITERS", Number("N", 1..=65_536), "16384",
         "Waiters in all";
     MAX_CONNECTIONS = "max-connections", "MAX_CONNECTIONS", Number("N", 1..=8_192), "1024",
-        "Client connections";
+        "Client connections, those of the HTTP API included";
+    HTTP_BIND = "http-bind", "HTTP_BIND", Text("IP:PORT|off"), "off",
+        "Address of the HTTP API for locks, such as 127.0.0.1:8225; it has the TLS and the tokens \
+         of the client port";
     ADMIN_BIND = "admin-bind", "ADMIN_BIND", Text("IP:PORT|off"), "",
         "Address of the admin endpoint (health, status, metrics over HTTP); \
          default 127.0.0.1 with the client port + 2000";
     ADMIN_HOSTS = "admin-hosts", "ADMIN_HOSTS", Text("LIST"), "",
-        "Host names of the admin endpoint, comma separated, besides localhost, IP addresses and \
-         those in --cluster-peers";
+        "Host names of the admin endpoint and of an HTTP API without tokens, comma separated, \
+         besides localhost, IP addresses and those in --cluster-peers";
     ADMIN_TOKEN = "admin-token", "ADMIN_TOKEN", Secret("TOKEN"), "",
         "Bearer token of the admin endpoint: what changes something is off without one, and beyond \
          loopback so are status and locks";

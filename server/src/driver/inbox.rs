@@ -39,6 +39,13 @@ pub(crate) enum SessionMessage {
         /// The error to send last.
         last: Option<Reason>,
     },
+    /// A grant that was passed on surely did not reach its caller.
+    Undelivered {
+        /// The lock's name.
+        key: Key,
+        /// The grant.
+        token: Token,
+    },
     /// The connection is closed. The session's last message.
     Closed {
         /// The session.

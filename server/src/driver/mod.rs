@@ -37,6 +37,7 @@
 //! - *Nothing blocks.* Outboxes and the proposer never wait, so sessions may wait for this task.
 
 mod inbox;
+mod local_sessions;
 mod metrics;
 mod outbox;
 mod outboxes;
@@ -70,6 +71,7 @@ use requesters::Requesters;
 use task::{QUIESCE_TIMEOUT, StopPhase};
 
 pub(crate) use inbox::{DriverGone, Inbox, SessionMessage};
+pub(crate) use local_sessions::LocalSessions;
 pub use metrics::ReplyMetrics;
 pub(crate) use outbox::{Outbox, OutboxContents};
 pub use queries::{DriverReport, KeyUsage, Queries};
@@ -337,6 +339,9 @@ impl<C: Consensus> Driver<C> {
             }
             SessionMessage::InputEnded { session, last } => {
                 self.handle(now, Event::InputEnded { session, last });
+            }
+            SessionMessage::Undelivered { key, token } => {
+                self.handle(now, Event::Undelivered { key, token });
             }
             SessionMessage::Closed {
                 session,

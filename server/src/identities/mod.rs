@@ -125,10 +125,18 @@ impl Identities {
 
     /// Returns the identity of the file whose token is `shown`, in constant time.
     pub fn of_bearer(&self, shown: &[u8]) -> Option<&Arc<Identity>> {
+        self.named().get(self.position_of_bearer(shown)?)
+    }
+
+    /// Returns true if `shown` is a valid auth token, in constant time.
+    pub fn accepts_bearer(&self, shown: &[u8]) -> bool {
+        self.position_of_bearer(shown).is_some()
+    }
+
+    fn position_of_bearer(&self, shown: &[u8]) -> Option<usize> {
         // Digests have one length, so the time does not tell the lengths of the tokens either.
         let nonce = Nonce::from_random(Default::default());
         let digest = wire::digest(&AuthToken::new(shown), &nonce);
-        self.named()
-            .get(wire::identify(&digest, &nonce, &self.tokens)?)
+        wire::identify(&digest, &nonce, &self.tokens)
     }
 }

@@ -29,7 +29,7 @@ pub struct IdentityConnections {
 pub struct ConnectionQuotas(Arc<Mutex<BTreeMap<Arc<str>, IdentityConnections>>>);
 
 /// Counts a connection for its identity until it is dropped.
-pub(super) struct CountedConnection {
+pub(crate) struct CountedConnection {
     quotas: ConnectionQuotas,
     name: Arc<str>,
 }
@@ -37,7 +37,7 @@ pub(super) struct CountedConnection {
 impl ConnectionQuotas {
     /// Counts a connection whose client has proven `token`; `None` if that belongs to no named
     /// identity. The error is the name of an identity that has all the connections it may have.
-    pub(super) fn admit(
+    pub(crate) fn admit(
         &self,
         identities: &Identities,
         token: &AuthToken,

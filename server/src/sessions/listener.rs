@@ -125,7 +125,7 @@ pub(super) async fn accept_all(
 }
 
 /// Sets options that a connection works without, so failing to set them is no reason to end it.
-fn set_options(socket: &TcpStream) {
+pub(crate) fn set_options(socket: &TcpStream) {
     let keepalive = TcpKeepalive::new()
         .with_time(KEEPALIVE_IDLE)
         .with_interval(KEEPALIVE_INTERVAL)

@@ -51,7 +51,7 @@ pub struct ServerMetrics {
 
 /// Reasons why a client was refused, or its connection ended before its time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum ClientFailure {
+pub(crate) enum ClientFailure {
     /// Every slot is taken.
     TurnedAway,
     /// The client does not speak TLS, or no version that is accepted.
@@ -78,7 +78,7 @@ pub(super) enum ClientFailure {
 
 impl ServerMetrics {
     /// Logs, within the usual limit, that `identity` has no room for the connection of `client`.
-    pub(super) fn log_over_quota(&self, client: SocketAddr, identity: &str) {
+    pub(crate) fn log_over_quota(&self, client: SocketAddr, identity: &str) {
         if let Some(dropped) = self.quota_log.admit() {
             let reason = "max_connections";
             tracing::warn!(identity, %client, reason, dropped, "a connection is denied");
@@ -86,7 +86,7 @@ impl ServerMetrics {
     }
 
     /// Counts a failure of `client`, and may log it.
-    pub(super) fn record(&self, client: SocketAddr, failure: ClientFailure) {
+    pub(crate) fn record(&self, client: SocketAddr, failure: ClientFailure) {
         use ClientFailure as F;
         const HANDSHAKE: &str = "a client failed its handshake";
         const TURNED_AWAY: &str = "a client was turned away";

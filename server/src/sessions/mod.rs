@@ -45,12 +45,16 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
-use crate::driver::{self, DriverTask, Queries};
+use crate::driver::{self, DriverTask, LocalSessions, Queries};
 use crate::identities::Identities;
 use listener::ConnectionContext;
 
+pub(crate) use connection_quotas::CountedConnection;
 pub use connection_quotas::{ConnectionQuotas, IdentityConnections};
+pub(crate) use listener::set_options;
+pub(crate) use metrics::ClientFailure;
 pub use metrics::ServerMetrics;
+pub(crate) use stream::{Socket, discard};
 
 /// How long a stop waits for the sessions to write their last replies, once they were told to
 /// close. Their own time limits are shorter.
@@ -78,6 +82,7 @@ pub struct Server {
     view: ServerView,
     stopping: watch::Sender<bool>,
     driver: DriverTask,
+    local: LocalSessions,
     accepting: JoinHandle<()>,
 }
 
@@ -114,12 +119,14 @@ impl Server {
             identities: config.identities,
             stopping: stops,
         };
+        let local = LocalSessions::new(inbox.clone());
         let accepting = tokio::spawn(listener::accept_all(listener, Arc::new(context), inbox));
         Ok(Self {
             address,
             view,
             stopping,
             driver,
+            local,
             accepting,
         })
     }
@@ -132,6 +139,11 @@ impl Server {
     /// Returns the server's state as others may read it.
     pub fn view(&self) -> &ServerView {
         &self.view
+    }
+
+    /// Returns access to the coordinator from inside the process. A stop waits until it is dropped.
+    pub(crate) fn local_sessions(&self) -> LocalSessions {
+        self.local.clone()
     }
 
     /// Waits until the server fails, which only a defect in it brings about: the driver's task has
@@ -158,6 +170,7 @@ impl Server {
     pub async fn stop(mut self) {
         self.quiesce().await;
         self.driver.stop();
+        drop(self.local);
         let ended = async {
             self.driver.ended().await;
             let _ = (&mut self.accepting).await;
@@ -194,6 +207,11 @@ impl ServerView {
     /// Returns the number of open connections, those in their handshake included.
     pub fn connections(&self) -> usize {
         self.slots.used()
+    }
+
+    /// Returns the connection slots, which the HTTP API shares.
+    pub(crate) fn slots(&self) -> &ConnectionSlots {
+        &self.slots
     }
 
     /// Returns the most connections that can be open.

@@ -24,7 +24,7 @@ const DISCARD_TIMEOUT: Duration = Duration::from_secs(1);
 const DISCARD_BYTES: usize = 4096;
 
 /// A connection as the operating system gives it, or a pipe in tests.
-pub(super) trait Socket: AsyncRead + AsyncWrite + Unpin + Send + 'static {}
+pub(crate) trait Socket: AsyncRead + AsyncWrite + Unpin + Send + 'static {}
 
 impl<S: AsyncRead + AsyncWrite + Unpin + Send + 'static> Socket for S {}
 
@@ -131,7 +131,7 @@ pub(super) async fn shut_down<T: ClientStream>(stream: &mut T, flushed: bool) {
 }
 
 /// Discards input, for a bounded time, until the client has closed its side.
-pub(super) async fn discard<R: AsyncRead + Unpin>(raw: &mut R) {
+pub(crate) async fn discard<R: AsyncRead + Unpin>(raw: &mut R) {
     // On the heap, else it would be a part of every connection's task.
     let mut bytes = vec![0; DISCARD_BYTES];
     let until = Instant::now() + DISCARD_TIMEOUT;

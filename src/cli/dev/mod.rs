@@ -8,7 +8,7 @@ mod leader;
 
 use std::collections::BTreeMap;
 use std::io;
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
@@ -22,7 +22,9 @@ use super::environment::path_parser;
 use super::exit::EXIT_USAGE;
 use super::run::block_on;
 use super::signals::{Signals, stop_ignoring_children};
-use crate::config::{ADMIN_PORT_OFFSET, PEER_PORT_OFFSET, admin_address, is_own_variable};
+use crate::config::{
+    ADMIN_PORT_OFFSET, HTTP_PORT_OFFSET, PEER_PORT_OFFSET, admin_address, is_own_variable,
+};
 
 /// How long a node may take to stop by itself before it is killed: its own bound and a little.
 const STOP_TIMEOUT: Duration = Duration::from_secs(12);
@@ -44,7 +46,7 @@ pub struct DevArgs {
     #[arg(long, default_value_t = 3)]
     nodes: u16,
     /// Client port of the first node; the others follow it; peers use client port + 1000, the admin
-    /// endpoint client port + 2000
+    /// endpoint client port + 2000, the HTTP API client port + 3000 if that is free
     #[arg(long, default_value_t = 5225)]
     port: u16,
     /// Where the nodes keep their data; without it a temporary directory that is removed at the end
@@ -105,6 +107,7 @@ async fn run_nodes(args: &DevArgs, dir: &Path, temporary: bool) -> io::Result<()
     let (ends_in, mut ends) = mpsc::channel(16);
     let (leaders_in, mut leaders) = mpsc::channel(16);
     let mut stops = Vec::new();
+    let mut apis = Vec::new();
     let mut processes = BTreeMap::new();
     say!(
         "A cluster of {} on this machine, data in {}",
@@ -112,13 +115,18 @@ async fn run_nodes(args: &DevArgs, dir: &Path, temporary: bool) -> io::Result<()
         dir.display()
     );
     for (number, (port, address)) in (args.port..).zip(&addresses).enumerate() {
-        let child = start_node(port, &addresses, number, dir, &admin_token)?;
+        let http = free_http_address(port);
+        let child = start_node(port, http, &addresses, number, dir, &admin_token)?;
         let process = child.id().unwrap_or(0);
         let admin = admin_address(port).expect("that there is one was checked first");
         say!(
             "  node {}  {address}  process {process}  admin http://{admin}",
             number + 1
         );
+        match http {
+            Some(http) => apis.push(http),
+            None => say!("    without the HTTP API: its port + {HTTP_PORT_OFFSET} is not free"),
+        }
         processes.insert(address.clone(), process);
         let (stop_in, stop) = mpsc::channel(1);
         stops.push(stop_in);
@@ -137,7 +145,7 @@ async fn run_nodes(args: &DevArgs, dir: &Path, temporary: bool) -> io::Result<()
                 let process = processes.get(&address).filter(|_| address != leader);
                 let Some(process) = process else { continue };
                 if leader.is_empty() {
-                    introduce(args, &addresses, &admin_token, temporary);
+                    introduce(args, &addresses, apis.first(), &admin_token, temporary);
                 }
                 say!("{address} leads (process {process})");
                 leader = address;
@@ -189,13 +197,31 @@ fn check_ports(args: &DevArgs) -> io::Result<()> {
     Ok(())
 }
 
+/// Returns the address for a node's HTTP API if it is free. A node starts without the API
+/// otherwise, because scripts for earlier releases have not kept that port free.
+fn free_http_address(client_port: u16) -> Option<SocketAddr> {
+    let port = client_port.checked_add(HTTP_PORT_OFFSET)?;
+    let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
+    std::net::TcpListener::bind(address).ok().map(|_| address)
+}
+
 /// Prints commands to try, once there is a leader.
-fn introduce(args: &DevArgs, addresses: &[String], admin_token: &AdminToken, temporary: bool) {
+fn introduce(
+    args: &DevArgs,
+    addresses: &[String],
+    http: Option<&SocketAddr>,
+    admin_token: &AdminToken,
+    temporary: bool,
+) {
     say!("\nTake a lock from another shell:");
     say!(
         "  ticketing lock --addrs {} demo -- sh -c 'echo token $TICKETING_TOKEN'",
         addresses.join(",")
     );
+    if let Some(http) = http {
+        say!("Or over HTTP:");
+        say!(r#"  curl http://{http}/v1/acquire -d '{{"key": "demo-http", "lease": 10}}'"#);
+    }
     let admins = (args.port..args.port + args.nodes).filter_map(admin_address);
     let admins: Vec<String> = admins.map(|address| address.to_string()).collect();
     say!("For `status`, `leader transfer`, `snapshot save` and the other admin commands:");
@@ -212,6 +238,7 @@ fn introduce(args: &DevArgs, addresses: &[String], admin_token: &AdminToken, tem
 
 fn start_node(
     port: u16,
+    http: Option<SocketAddr>,
     addresses: &[String],
     number: usize,
     dir: &Path,
@@ -238,6 +265,7 @@ fn start_node(
             "--cluster-self",
             &addresses[number],
         ])
+        .args(http.map(|address| format!("--http-bind={address}")))
         .arg("--data-dir")
         .arg(data)
         // A process group of its own: Ctrl-C at the terminal reaches this process alone, which

@@ -27,10 +27,13 @@ impl Dev {
     }
 
     fn start_with(environment: &[(&str, &str)]) -> Self {
+        let mut ports = Ports::with_default_offsets(3);
+        Self::start_on(ports.next(), ports, environment)
+    }
+
+    fn start_on(port: u16, ports: Ports, environment: &[(&str, &str)]) -> Self {
         let gate = gate::shared();
         let dir = TempDir::new().expect("a temporary directory");
-        let mut ports = Ports::with_default_offsets(3);
-        let port = ports.next();
         let mut command = detached();
         command
             .args(["dev", "--port", &port.to_string()])
@@ -128,6 +131,25 @@ fn it_starts_three_nodes_reports_an_end_and_stops_all_on_interrupt() {
     assert_eq!(dev.process.wait(2 * PATIENCE).code(), Some(0));
     all_gone(&nodes);
     assert_eq!(dev.leftovers(), Vec::<String>::new());
+}
+
+#[test]
+fn it_serves_http_where_the_port_is_free_and_starts_anyway() {
+    let mut ports = Ports::with_default_offsets(3);
+    let port = ports.next();
+    let _taken = TcpListener::bind(("127.0.0.1", port + 3000)).expect("it is reserved");
+    let mut dev = Dev::start_on(port, ports, &[]);
+    dev.until("without the HTTP API");
+    let shown = dev.until("curl ");
+    assert!(shown.contains(&format!(":{}/", port + 3001)), "{shown}");
+    eventually("the command that it shows gets a lock", SETTLE, || {
+        let mut shell = std::process::Command::new("sh");
+        shell.args(["-c", &shown]).env("no_proxy", "*");
+        let printed = output(shell, SETTLE).stdout;
+        String::from_utf8_lossy(&printed)
+            .contains("\"handle\"")
+            .then_some(())
+    });
 }
 
 /// Runs the admin commands in a shell that has the exports which `dev` shows, and then `setup`.

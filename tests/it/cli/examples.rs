@@ -37,6 +37,7 @@ const DOCUMENTS: &[(&str, &str)] = documents![
     "docs/operations/STUCK_LOCK.md",
     "docs/reference/CLI.md",
     "docs/reference/CONFORMANCE.md",
+    "docs/reference/HTTP.md",
     "docs/reference/SETTINGS.md",
 ];
 
@@ -224,6 +225,16 @@ const EXAMPLES: &[(&str, &str, Trial)] = &[
             says: " cases, 0 failed",
             takes: None,
         },
+    ),
+    (
+        "docs/reference/HTTP.md",
+        "api=http://127.0.0.1:8225\ngrant",
+        Trial::Elsewhere("http::locks"),
+    ),
+    (
+        "docs/reference/HTTP.md",
+        "api=http://127.0.0.1:8225\nclaim",
+        Trial::Elsewhere("http::locks"),
     ),
     (
         "docs/reference/SETTINGS.md",

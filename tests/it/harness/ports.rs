@@ -44,10 +44,10 @@ impl Ports {
         Self::block(count, &[])
     }
 
-    /// `count` client ports, the same number of peer ports 1,000 above them, and of admin ports
-    /// another 1,000 above those.
+    /// `count` client ports, the same number of peer ports 1,000 above them, and of admin and HTTP
+    /// ports, each another 1,000 above.
     pub(crate) fn with_default_offsets(count: u16) -> Self {
-        Self::block(count, &[1_000, 2_000])
+        Self::block(count, &[1_000, 2_000, 3_000])
     }
 
     /// The next port of the block.
@@ -63,7 +63,7 @@ fn candidate(count: u16) -> u16 {
     static CURSOR: AtomicU32 = AtomicU32::new(0);
     let start = std::process::id().wrapping_mul(7_919);
     let cursor = CURSOR.fetch_add(u32::from(count), Ordering::Relaxed);
-    let room = COUNT - 2_000 - u32::from(count);
+    let room = COUNT - 3_000 - u32::from(count);
     let port = FIRST + start.wrapping_add(cursor) % room;
     u16::try_from(port).expect("the range ends below 65,536")
 }

@@ -21,6 +21,7 @@ use page::Page;
 
 use super::health;
 use super::report::NodeReport;
+use crate::http::HttpMetrics;
 use crate::logging;
 use crate::reload::ReloadStatus;
 use crate::sessions::{ServerMetrics, ServerView};
@@ -29,7 +30,12 @@ use crate::sessions::{ServerMetrics, ServerView};
 pub(super) const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 /// Makes the page.
-pub(super) fn page(report: &NodeReport, server: &ServerView, files: &ReloadStatus) -> String {
+pub(super) fn page(
+    report: &NodeReport,
+    server: &ServerView,
+    http: &HttpMetrics,
+    files: &ReloadStatus,
+) -> String {
     let mut page = Page::default();
     page.labelled_gauge(
         "ticketing_build_info",
@@ -52,6 +58,7 @@ pub(super) fn page(report: &NodeReport, server: &ServerView, files: &ReloadStatu
     files::add(&mut page, files);
     connections(&mut page, report, server.metrics());
     connections_by_identity(&mut page, server);
+    http_requests(&mut page, http);
     if let Some(driver) = &report.driver {
         coordinator::add(&mut page, driver);
     }
@@ -62,6 +69,20 @@ pub(super) fn page(report: &NodeReport, server: &ServerView, files: &ReloadStatu
         node::add_locks(&mut page, &report.table());
     }
     page.text()
+}
+
+fn http_requests(page: &mut Page, http: &HttpMetrics) {
+    page.labelled_counter(
+        "ticketing_http_responses_total",
+        "Responses of the HTTP API on this node, by ok or their error code.",
+        "code",
+        http.responses(),
+    );
+    page.counter(
+        "ticketing_http_relayed_total",
+        "HTTP requests that this node passed to the leader, retries included.",
+        http.relayed.get(),
+    );
 }
 
 fn connections_by_identity(page: &mut Page, server: &ServerView) {

@@ -11,13 +11,13 @@ use tokio::io::Interest;
 use tokio::net::TcpStream;
 
 /// Most bytes in the head of a request.
-pub(super) const HEAD_BYTES_MAX: usize = 16 * 1024;
+pub(crate) const HEAD_BYTES_MAX: usize = 16 * 1024;
 
 /// Most header fields of a request.
-pub(super) const HEAD_FIELDS_MAX: usize = 64;
+pub(crate) const HEAD_FIELDS_MAX: usize = 64;
 
 /// Returns when the head is complete, malformed or too long, or when the client sends no more.
-pub(super) async fn arrived(stream: &TcpStream) -> io::Result<()> {
+pub(crate) async fn arrived(stream: &TcpStream) -> io::Result<()> {
     while !stream.ready(Interest::READABLE).await?.is_read_closed() {
         match stream.try_io(Interest::READABLE, || peek(stream)) {
             Err(error) if error.kind() == ErrorKind::WouldBlock => {}

@@ -1,0 +1,126 @@
+//! Sessions inside the process, each for one request.
+//!
+//! The coordinator treats them like connections, so their requests share its queues, limits and
+//! quotas. Dropping a [call](LocalSessions::call) closes its session. That removes this request's
+//! waiter and releases a grant that the caller has not received, and it touches nothing else: a
+//! later attempt under the same claim keeps its place or its grant.
+
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::task::{Context, Poll};
+
+use engine::coordinator::{SessionId, uses_release_lane};
+use tokio::sync::mpsc::error::TrySendError;
+use wire::level2::{Reason, Reply, Request};
+
+use super::inbox::{Inbox, SessionMessage};
+use super::outbox::Outbox;
+use super::requesters::ProvenClient;
+
+/// The sessions of connections count up from 0 and never get here.
+const FIRST_ID: u64 = 1 << 63;
+
+/// Access to the driver for requests that have no connection of their own. The driver runs until
+/// this is dropped.
+#[derive(Clone)]
+pub(crate) struct LocalSessions {
+    inbox: Inbox,
+    next_id: Arc<AtomicU64>,
+}
+
+impl LocalSessions {
+    pub(crate) fn new(inbox: Inbox) -> Self {
+        let next_id = Arc::new(AtomicU64::new(FIRST_ID));
+        Self { inbox, next_id }
+    }
+
+    /// Makes one request of either level. Returns `None` if its outcome is unknown.
+    pub(crate) async fn call(&self, client: ProvenClient, request: Request) -> Option<Reply> {
+        let arrived = self.inbox.clock.now();
+        let permit = match uses_release_lane(&request) {
+            true => self.inbox.release_lane.acquire().await.ok(),
+            false => None,
+        };
+        let Ok(mut places) = self.inbox.messages.reserve_many(2).await else {
+            return Some(Reply::Error(Reason::NotActive));
+        };
+        let session = Session {
+            id: SessionId(self.next_id.fetch_add(1, Ordering::Relaxed)),
+            outbox: Arc::default(),
+            sessions: self,
+        };
+        let messages = [
+            SessionMessage::Opened {
+                session: session.id,
+                outbox: Arc::clone(&session.outbox),
+                client,
+            },
+            SessionMessage::Requests {
+                session: session.id,
+                arrived,
+                requests: vec![Request::Hello, request],
+            },
+        ];
+        for (message, place) in messages.into_iter().zip(&mut places) {
+            place.send(message);
+        }
+        // From here on the driver gives it back.
+        if let Some(permit) = permit {
+            permit.forget();
+        }
+        poll_fn(|cx| session.poll_reply(cx)).await
+    }
+
+    /// Releases the grant in `reply`, if it has one. No caller may have seen it.
+    pub(crate) fn give_back(&self, reply: &Reply) {
+        if let Some((key, token)) = reply.grant() {
+            let key = key.clone();
+            self.send_soon(SessionMessage::Undelivered { key, token });
+        }
+    }
+
+    /// Sends a message without waiting, for the sake of `Drop`.
+    fn send_soon(&self, message: SessionMessage) {
+        if let Err(TrySendError::Full(message)) = self.inbox.messages.try_send(message)
+            && let Ok(runtime) = tokio::runtime::Handle::try_current()
+        {
+            let inbox = self.inbox.clone();
+            runtime.spawn(async move { inbox.send(message).await });
+        }
+    }
+}
+
+/// An open session, which is closed when this is dropped.
+struct Session<'a> {
+    id: SessionId,
+    outbox: Arc<Outbox>,
+    sessions: &'a LocalSessions,
+}
+
+impl Session<'_> {
+    fn poll_reply(&self, cx: &mut Context<'_>) -> Poll<Option<Reply>> {
+        loop {
+            let mut next = None;
+            let contents = self.outbox.take(cx, 1, |reply| next = Some(reply));
+            match next {
+                Some(Reply::Leader(_) | Reply::Level(_)) => {}
+                Some(reply) => return Poll::Ready(Some(reply)),
+                None if contents.ending => return Poll::Ready(None),
+                None => return Poll::Pending,
+            }
+        }
+    }
+}
+
+impl Drop for Session<'_> {
+    fn drop(&mut self) {
+        for reply in self.outbox.close() {
+            self.sessions.give_back(&reply);
+        }
+        self.sessions.send_soon(SessionMessage::Closed {
+            session: self.id,
+            undelivered: Vec::new(),
+        });
+    }
+}

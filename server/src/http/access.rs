@@ -1,0 +1,158 @@
+//! Checks the bearer token of a request, and the connection quota of its identity.
+//!
+//! Rights and prefixes are not checked here. The leader's coordinator does that, as for any client.
+//!
+//! Fault handled: *a web page in a developer's browser*, which can reach a server on loopback that
+//! has no token. The API ignores content types so that `curl -d` works, and a page may post such
+//! bodies to any site. But the browser then sends `Origin`, and after DNS rebinding a foreign
+//! `Host`. A request without a token is refused for either. A page has no token, so the rest pass.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use hyper::HeaderMap;
+use hyper::header::{AUTHORIZATION, ORIGIN};
+use subtle::ConstantTimeEq;
+use support::admission::ConnectionSlot;
+use wire::AuthToken;
+
+use super::hosts;
+use super::problem::{Code, Problem};
+use super::relay::Caller;
+use crate::identities::Identities;
+use crate::sessions::{ClientFailure, CountedConnection, ServerView};
+
+const SCHEME: &[u8] = b"Bearer ";
+
+/// Checks the requests of all connections.
+pub(super) struct Access {
+    server: ServerView,
+    hosts: Vec<String>,
+}
+
+/// The slot of one connection, and the token that it has proven.
+pub(super) struct Admission {
+    client: SocketAddr,
+    slot: ConnectionSlot,
+    proven: Option<Proven>,
+}
+
+/// The token of a connection's last request. A lookup hashes every known token, so it is only
+/// repeated for another token or after a reload.
+struct Proven {
+    caller: Arc<Caller>,
+    identities: Arc<Identities>,
+    counted: Option<CountedConnection>,
+}
+
+impl Admission {
+    pub(super) fn new(client: SocketAddr, slot: ConnectionSlot) -> Self {
+        let proven = None;
+        Self {
+            client,
+            slot,
+            proven,
+        }
+    }
+
+    /// Returns true if the last token on this connection was valid.
+    pub(super) fn is_proven(&self) -> bool {
+        self.proven.is_some()
+    }
+}
+
+impl Access {
+    pub(super) fn new(server: ServerView, hosts: Vec<String>) -> Self {
+        Self { server, hosts }
+    }
+
+    /// Returns the caller of a request. From the first one on, its connection cannot be evicted.
+    pub(super) fn check(
+        &self,
+        admission: &mut Admission,
+        headers: &HeaderMap,
+    ) -> Result<Arc<Caller>, Problem> {
+        let token = bearer_token(headers)?;
+        let identities = self.server.identities().get();
+        let before = admission.proven.take();
+        let before = before.filter(|before| before.caller.token.ct_eq(token).into());
+        let proven = match before {
+            Some(before) if Arc::ptr_eq(&before.identities, &identities) => before,
+            before => {
+                // As on the client port, a lower quota closes no connection.
+                let counted = before.and_then(|before| before.counted);
+                self.prove(admission.client, token, identities, counted)?
+            }
+        };
+        if token.is_empty() {
+            self.refuse_web_pages(headers)?;
+        }
+        if !admission.slot.establish() {
+            return Err(Code::Limit.because("this node has too many connections"));
+        }
+        Ok(Arc::clone(&admission.proven.insert(proven).caller))
+    }
+
+    fn prove(
+        &self,
+        address: SocketAddr,
+        token: &[u8],
+        identities: Arc<Identities>,
+        counted: Option<CountedConnection>,
+    ) -> Result<Proven, Problem> {
+        let metrics = self.server.metrics();
+        if !identities.accepts_bearer(token) {
+            metrics.record(address, ClientFailure::Auth);
+            return Err(Code::Unauthorized.because(match token {
+                [] => "this server needs a token: send `Authorization: Bearer TOKEN`",
+                _ => "the bearer token is not one of this server's auth tokens",
+            }));
+        }
+        let counted = match counted {
+            Some(counted) => Ok(Some(counted)),
+            None => metrics
+                .by_identity
+                .admit(&identities, &AuthToken::new(token)),
+        };
+        let counted = counted.map_err(|identity| {
+            metrics.log_over_quota(address, &identity);
+            Code::Limit.because(format!(
+                "{identity} has reached its max_connections on this node"
+            ))
+        })?;
+        let token = token.to_vec();
+        Ok(Proven {
+            caller: Arc::new(Caller { address, token }),
+            identities,
+            counted,
+        })
+    }
+
+    fn refuse_web_pages(&self, headers: &HeaderMap) -> Result<(), Problem> {
+        let detail = if headers.contains_key(ORIGIN) {
+            "a server without a token refuses web pages, and this request has an Origin"
+        } else if !hosts::are_expected(headers, &self.hosts) {
+            "a server without a token refuses unknown host names: use its IP address, add the \
+             name to ADMIN_HOSTS, or set a token"
+        } else {
+            return Ok(());
+        };
+        Err(Code::Forbidden.because(detail))
+    }
+}
+
+/// Returns the bearer token; the empty one without an `Authorization` field.
+fn bearer_token(headers: &HeaderMap) -> Result<&[u8], Problem> {
+    let field = headers
+        .get(AUTHORIZATION)
+        .map_or(SCHEME, |field| field.as_bytes());
+    let (scheme, token) = field.split_at(SCHEME.len().min(field.len()));
+    // An unset shell variable leaves `Bearer` alone, which stands for the empty token.
+    match scheme
+        .trim_ascii_end()
+        .eq_ignore_ascii_case(SCHEME.trim_ascii_end())
+    {
+        true => Ok(token.trim_ascii_start()),
+        false => Err(Code::Unauthorized.because("the Authorization field must be `Bearer TOKEN`")),
+    }
+}

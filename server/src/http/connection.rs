@@ -1,0 +1,275 @@
+//! HTTP/1.1 on one connection: the bounds on a request, the time limits and the end.
+//!
+//! A connection is in one of three [phases](Phase). hyper's own timer cannot tell a slow sender
+//! from an idle connection and closes without a response, so the time limits are kept here.
+//!
+//! hyper keeps reading while a request is served, and drops the request's future when the caller
+//! closes the connection. A connection without a valid token gets one response.
+
+use std::convert::Infallible;
+use std::future::poll_fn;
+use std::io;
+use std::pin::{Pin, pin};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use http_body_util::{BodyExt, Full, LengthLimitError, Limited};
+use hyper::body::{Body, Bytes, Incoming};
+use hyper::header::{self, HeaderValue};
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper::{Request, Response};
+use hyper_util::rt::TokioIo;
+use support::timer::LazyTimer;
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf};
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout};
+
+use super::access::{Access, Admission};
+use super::gateway::Gateway;
+use super::metrics::HttpMetrics;
+use super::problem::{self, Code, Problem};
+use super::request_head::{HEAD_BYTES_MAX, HEAD_FIELDS_MAX};
+use super::routes::Route;
+use crate::sessions::{Socket, discard};
+
+/// The time for a request to arrive: from its first byte, or for the first one from the accept.
+pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The time to read a response and begin the next request. Load balancers commonly close idle
+/// connections after 60 s, and should be the ones to do it.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(75);
+
+/// The time for the last bytes of a connection to be written.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Room for the longest key and label with every character escaped.
+const BODY_BYTES_MAX: usize = 4096;
+
+/// The parts that all connections share.
+pub(super) struct Shared {
+    pub(super) access: Access,
+    pub(super) gateway: Arc<Gateway>,
+    pub(super) metrics: Arc<HttpMetrics>,
+    /// Closed when the server stops.
+    pub(super) stop: watch::Receiver<()>,
+}
+
+/// The thing that a connection waits for, with its deadline.
+#[derive(Clone, Copy)]
+enum Phase {
+    /// The rest of a request.
+    Receiving(Instant),
+    /// The outcome of a request, which the gateway bounds.
+    Serving,
+    /// The first byte of the next request.
+    Idle(Instant),
+}
+
+struct State {
+    phase: Phase,
+    admission: Admission,
+}
+
+/// The state that the stream, the requests and the timer of a connection share.
+#[derive(Clone)]
+struct Connection(Arc<Mutex<State>>);
+
+/// Serves a connection until it ends. Its first request must have arrived by `deadline`.
+pub(super) async fn serve(
+    stream: Box<dyn Socket>,
+    admission: Admission,
+    deadline: Instant,
+    shared: Arc<Shared>,
+) {
+    let phase = Phase::Receiving(deadline);
+    let connection = Connection(Arc::new(Mutex::new(State { phase, admission })));
+    let (mut stream, last) = connection.exchange(stream, &shared).await;
+    // Otherwise a stop would wait for this caller.
+    drop(shared);
+    let closed = async {
+        stream.write_all(last.as_bytes()).await?;
+        stream.shutdown().await
+    };
+    if let Ok(Ok(())) = timeout(CLOSE_TIMEOUT, closed).await {
+        discard(&mut stream).await;
+    }
+}
+
+impl Connection {
+    /// Answers requests. Returns the stream, and what is still to be written to it.
+    async fn exchange(
+        &self,
+        stream: Box<dyn Socket>,
+        shared: &Shared,
+    ) -> (Box<dyn Socket>, String) {
+        let service = service_fn(|request| Box::pin(self.respond(request, shared)));
+        let connection = self.clone();
+        let mut http = http1::Builder::new()
+            .max_buf_size(HEAD_BYTES_MAX)
+            .max_headers(HEAD_FIELDS_MAX)
+            .writev(false)
+            .serve_connection(TokioIo::new(Watched { stream, connection }), service);
+        let (mut timer, mut stop) = (LazyTimer::new(), shared.stop.clone());
+        let mut stopped = pin!(stop.changed());
+        let is_too_slow = poll_fn(|cx| {
+            // An error concerns this caller only. hyper has answered it if that was possible.
+            if http.poll_without_shutdown(cx).is_ready() {
+                return Poll::Ready(false);
+            }
+            let phase = self.state().phase;
+            match phase {
+                Phase::Serving => Poll::Pending,
+                _ if stopped.as_mut().poll(cx).is_ready() => Poll::Ready(false),
+                Phase::Receiving(until) => timer.poll(until, cx).map(|()| true),
+                Phase::Idle(until) => timer.poll(until, cx).map(|()| false),
+            }
+        });
+        let last = match is_too_slow.await {
+            true => timeout_response(&shared.metrics),
+            false => String::new(),
+        };
+        (http.into_parts().io.into_inner().stream, last)
+    }
+
+    async fn respond(
+        &self,
+        request: Request<Incoming>,
+        shared: &Shared,
+    ) -> Result<Response<Full<Bytes>>, Infallible> {
+        // A pipelined request was read while the one before it was served.
+        self.note_input();
+        let route = Route::of_path(request.uri().path());
+        let outcome = self.answer(route, request, shared).await;
+        let code = outcome.as_ref().err().map(|problem| problem.code);
+        shared.metrics.count(code);
+        let mut response = response(outcome, route);
+        let mut state = self.state();
+        let has_read_all = matches!(state.phase, Phase::Serving);
+        if !has_read_all || !state.admission.is_proven() || shared.stop.has_changed().is_err() {
+            let close = HeaderValue::from_static("close");
+            response.headers_mut().insert(header::CONNECTION, close);
+        }
+        state.phase = Phase::Idle(Instant::now() + IDLE_TIMEOUT);
+        Ok(response)
+    }
+
+    async fn answer(
+        &self,
+        route: Option<Route>,
+        request: Request<Incoming>,
+        shared: &Shared,
+    ) -> Result<Bytes, Problem> {
+        let (head, body) = request.into_parts();
+        let route = Route::check(route, &head.method)?;
+        if let Some(document) = route.public_document() {
+            return Ok(document);
+        }
+        let caller = shared
+            .access
+            .check(&mut self.state().admission, &head.headers)?;
+        let body = read(body).await?;
+        self.state().phase = Phase::Serving;
+        route
+            .serve(&shared.gateway, &caller, &head.uri, &body)
+            .await
+    }
+
+    /// Starts the time limit of a request, unless one is in progress.
+    fn note_input(&self) {
+        let mut state = self.state();
+        if let Phase::Idle(_) = state.phase {
+            state.phase = Phase::Receiving(Instant::now() + REQUEST_TIMEOUT);
+        }
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+async fn read(body: Incoming) -> Result<Bytes, Problem> {
+    let too_large = || Code::TooLarge.because(format!("a body has at most {BODY_BYTES_MAX} bytes"));
+    if body.size_hint().lower() > BODY_BYTES_MAX as u64 {
+        return Err(too_large());
+    }
+    match Limited::new(body, BODY_BYTES_MAX).collect().await {
+        Ok(body) => Ok(body.to_bytes()),
+        Err(error) if error.is::<LengthLimitError>() => Err(too_large()),
+        Err(_) => Err(Code::BadRequest.because("the body is incomplete or badly framed")),
+    }
+}
+
+fn response(outcome: Result<Bytes, Problem>, route: Option<Route>) -> Response<Full<Bytes>> {
+    // An answer holds for one moment, and may contain a handle.
+    let response = Response::builder().header(header::CACHE_CONTROL, "no-store");
+    let (response, content_type, body) = match outcome {
+        Ok(body) => (response, "application/json", body),
+        Err(problem) => {
+            let response = match (problem.code, route) {
+                (Code::Unauthorized, _) => response.header(header::WWW_AUTHENTICATE, "Bearer"),
+                (Code::MethodNotAllowed, Some(route)) => {
+                    response.header(header::ALLOW, route.method().as_str())
+                }
+                _ => response,
+            };
+            let response = response.status(problem.code.status());
+            (response, problem::CONTENT_TYPE, problem.to_json().into())
+        }
+    };
+    let response = response.header(header::CONTENT_TYPE, HeaderValue::from_static(content_type));
+    response
+        .body(Full::new(body))
+        .expect("the header fields are constants")
+}
+
+/// Returns the whole response to a request that did not arrive in time.
+fn timeout_response(metrics: &HttpMetrics) -> String {
+    let code = Code::RequestTimeout;
+    metrics.count(Some(code));
+    let detail = format!("the request did not arrive within {REQUEST_TIMEOUT:?}");
+    let body = code.because(detail).to_json();
+    format!(
+        "HTTP/1.1 {}\r\ncontent-type: {}\r\ncontent-length: {}\r\nconnection: close\r\n\r\n{body}",
+        code.status(),
+        problem::CONTENT_TYPE,
+        body.len(),
+    )
+}
+
+/// A stream that reports to its connection when bytes arrive.
+struct Watched {
+    stream: Box<dyn Socket>,
+    connection: Connection,
+}
+
+impl AsyncRead for Watched {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        ready!(Pin::new(&mut self.stream).poll_read(cx, buf))?;
+        self.connection.note_input();
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl AsyncWrite for Watched {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write(cx, buf)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(cx)
+    }
+}

@@ -1,0 +1,215 @@
+//! Takes a request to the leader, wherever that is, and retries what is safe to retry.
+//!
+//! A try is answered, or refused, or its outcome is unknown. After a refusal an acquire was surely
+//! not granted, so it is sent again with what is left of its wait. After an unknown outcome it is
+//! not: the caller decides. Renewals, withdrawals and watches can be repeated in either case.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use engine::coordinator::uses_release_lane;
+use raft::Node;
+use raft::node::TunnelError;
+use tokio::sync::{Semaphore, watch};
+use tokio::time::{Instant, sleep, timeout};
+use wire::Wait;
+use wire::level2::{Reason, Reply, Request, Withdraw};
+
+use super::metrics::HttpMetrics;
+use super::relay::{Caller, Follower};
+use crate::driver::LocalSessions;
+
+/// A request waits at least this long for a leader, so that most elections go unnoticed.
+const LEADER_WAIT_MIN: Duration = Duration::from_secs(2);
+
+/// How long after the end of its wait a try is given up as unknown.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How long a try may still take when the server stops.
+const STOP_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The pause between two tries doubles from the first to the second. A change of leader ends it.
+const PAUSE_MIN: Duration = Duration::from_millis(5);
+const PAUSE_MAX: Duration = Duration::from_millis(500);
+
+/// Most withdrawals in the background, and how long each looks for a leader. A grant that is not
+/// withdrawn ends with its lease.
+const WITHDRAWALS_MAX: usize = 1024;
+const WITHDRAWAL_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The reason why a request has no reply from the leader.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Failure {
+    /// No leader was reached, and nothing was changed.
+    NoLeader,
+    /// The cluster does not offer protocol level 2 yet.
+    NotUpgraded,
+    /// The leader does not know the caller's token.
+    Unauthorized,
+    /// The request may have been carried out.
+    Unknown,
+}
+
+/// See the [module](self).
+pub(super) struct Gateway {
+    local: LocalSessions,
+    /// `None` in single mode.
+    follower: Option<Follower>,
+    withdrawals: Arc<Semaphore>,
+    metrics: Arc<HttpMetrics>,
+    /// Closed when the server stops.
+    stop: watch::Receiver<()>,
+}
+
+impl Gateway {
+    pub(super) fn new(
+        local: LocalSessions,
+        node: Option<Arc<Node>>,
+        metrics: Arc<HttpMetrics>,
+        stop: watch::Receiver<()>,
+    ) -> Self {
+        Self {
+            local,
+            follower: node.map(Follower::new),
+            withdrawals: Arc::new(Semaphore::new(WITHDRAWALS_MAX)),
+            metrics,
+            stop,
+        }
+    }
+
+    /// Returns the leader's reply. The `waited_ms` of a grant counts from this call.
+    pub(super) async fn call(
+        &self,
+        caller: &Caller,
+        mut request: Request,
+    ) -> Result<Reply, Failure> {
+        let wait = wait_of(&mut request).map_or(0, |wait| wait.0);
+        let patience = Duration::from_secs(wait.into()).max(LEADER_WAIT_MIN);
+        self.retry(caller, request, patience).await
+    }
+
+    /// Sends a withdrawal without waiting for it.
+    pub(super) fn withdraw_in_background(self: &Arc<Self>, caller: &Arc<Caller>, what: Withdraw) {
+        let Ok(permit) = Arc::clone(&self.withdrawals).try_acquire_owned() else {
+            return;
+        };
+        let (gateway, caller) = (Arc::clone(self), Arc::clone(caller));
+        tokio::spawn(async move {
+            let _permit = permit;
+            let request = Request::Withdraw(what);
+            let _ = gateway.retry(&caller, request, WITHDRAWAL_TIMEOUT).await;
+        });
+    }
+
+    /// Tries until there is a reply, or no try may begin because `patience` has run out.
+    async fn retry(
+        &self,
+        caller: &Caller,
+        request: Request,
+        patience: Duration,
+    ) -> Result<Reply, Failure> {
+        let (started, mut pause) = (Instant::now(), PAUSE_MIN);
+        let changes_a_grant = uses_release_lane(&request);
+        let mut may_have_run = false;
+        loop {
+            let delay = started.elapsed();
+            let failure = match self.try_in_time(caller, delayed(&request, delay)).await {
+                Ok(Reply::Error(Reason::AuthFailed)) => return Err(Failure::Unauthorized),
+                Ok(Reply::Error(Reason::BadOp)) => Failure::NotUpgraded,
+                Ok(Reply::Moved(_) | Reply::Error(_)) => {
+                    // A leader that steps down also refuses the renewals that it has proposed.
+                    may_have_run |= changes_a_grant;
+                    Failure::NoLeader
+                }
+                Ok(reply) => return Ok(counted_from_call(reply, delay)),
+                Err(Failure::Unknown) if matches!(request, Request::Claim(_)) => {
+                    return Err(Failure::Unknown);
+                }
+                Err(Failure::Unknown) => {
+                    may_have_run |= changes_a_grant;
+                    Failure::NoLeader
+                }
+                Err(failure) => failure,
+            };
+            // A node that has just started has not applied the switch yet, but soon will have.
+            let patience = match failure {
+                Failure::NotUpgraded => LEADER_WAIT_MIN,
+                _ => patience,
+            };
+            let left = patience.saturating_sub(started.elapsed());
+            if left.is_zero() || self.stop.has_changed().is_err() {
+                return Err(if may_have_run {
+                    Failure::Unknown
+                } else {
+                    failure
+                });
+            }
+            let _ = timeout(pause.min(left), self.leader_changed()).await;
+            pause = PAUSE_MAX.min(pause * 2);
+        }
+    }
+
+    async fn try_in_time(&self, caller: &Caller, mut request: Request) -> Result<Reply, Failure> {
+        let wait = Duration::from_nanos(wait_of(&mut request).map_or(0, |wait| wait.nanos()));
+        let stopped = async {
+            let _ = self.stop.clone().changed().await;
+            sleep(STOP_TIMEOUT).await;
+        };
+        tokio::select! {
+            biased;
+            outcome = self.try_once(caller, request) => outcome,
+            () = sleep(wait + ANSWER_TIMEOUT) => Err(Failure::Unknown),
+            () = stopped => Err(Failure::Unknown),
+        }
+    }
+
+    async fn try_once(&self, caller: &Caller, request: Request) -> Result<Reply, Failure> {
+        let reply = match &self.follower {
+            Some(follower) if !follower.leads() => {
+                let link = follower.link().await.map_err(|error| match error {
+                    TunnelError::OldFormat => Failure::NotUpgraded,
+                    TunnelError::Unreachable => Failure::NoLeader,
+                })?;
+                let call = link.send(caller, &request).ok_or(Failure::NoLeader)?;
+                self.metrics.relayed.add_one();
+                call.reply().await
+            }
+            _ => self.local.call(caller.proven(), request).await,
+        };
+        reply.ok_or(Failure::Unknown)
+    }
+
+    async fn leader_changed(&self) {
+        match &self.follower {
+            Some(follower) => follower.status_changed().await,
+            None => std::future::pending().await,
+        }
+    }
+}
+
+fn wait_of(request: &mut Request) -> Option<&mut Wait> {
+    match request {
+        Request::Claim(acquire) => Some(&mut acquire.wait),
+        Request::Watch(watch) => Some(&mut watch.wait),
+        _ => None,
+    }
+}
+
+/// Returns `request` with the wait that is left after `delay`, rounded up.
+fn delayed(request: &Request, delay: Duration) -> Request {
+    let mut request = request.clone();
+    if let Some(Wait(seconds)) = wait_of(&mut request) {
+        *seconds = seconds.saturating_sub(delay.as_secs().try_into().unwrap_or(u8::MAX));
+    }
+    request
+}
+
+/// Adds the time before the successful try to the `waited_ms` of a grant. Like the leader's part,
+/// it is 0.1 % short, for clocks that run at different rates.
+fn counted_from_call(mut reply: Reply, delay: Duration) -> Reply {
+    if let Reply::Claimed { waited_ms, .. } = &mut reply {
+        let delay_ms = u32::try_from((delay - delay / 1000).as_millis()).unwrap_or(0);
+        *waited_ms = waited_ms.saturating_add(delay_ms);
+    }
+    reply
+}

@@ -1,0 +1,86 @@
+//! Accepts HTTP connections and runs their TLS handshakes.
+//!
+//! They take the slots of the client port, so `MAX_CONNECTIONS` bounds both together. Until its
+//! first request with a valid token a connection can be evicted, by the rules of
+//! [`support::admission`].
+
+use std::net::SocketAddr;
+use std::pin::pin;
+use std::sync::Arc;
+
+use support::accept::Acceptor;
+use support::net::{TcpListener, TcpStream};
+use support::reloadable::Reloadable;
+use tokio::task::yield_now;
+use tokio::time::{Instant, timeout_at};
+use tokio_rustls::TlsAcceptor;
+
+use super::access::Admission;
+use super::connection::{self, REQUEST_TIMEOUT, Shared};
+use super::request_head;
+use crate::sessions::{ClientFailure, ServerView, Socket, set_options};
+
+/// Accepts connections until the future is dropped.
+pub(super) async fn accept_all(
+    listener: TcpListener,
+    tls: Option<Reloadable<rustls::ServerConfig>>,
+    server: ServerView,
+    shared: Arc<Shared>,
+) {
+    let mut acceptor = Acceptor::new(listener, "HTTP connections");
+    loop {
+        let (socket, client) = acceptor.accept().await;
+        let Some((slot, eviction)) = server.slots().admit(client.ip()) else {
+            server.metrics().record(client, ClientFailure::TurnedAway);
+            continue;
+        };
+        server.metrics().connections.add_one();
+        set_options(&socket);
+        let tls = tls.as_ref().map(|tls| TlsAcceptor::from(tls.get()));
+        let (server, shared) = (server.clone(), Arc::clone(&shared));
+        tokio::spawn(async move {
+            let served = pin!(async {
+                let (deadline, mut stop) = (Instant::now() + REQUEST_TIMEOUT, shared.stop.clone());
+                let opened = tokio::select! {
+                    opened = open(socket, client, tls, deadline, &server) => opened,
+                    _ = stop.changed() => None,
+                };
+                if let Some(stream) = opened {
+                    let admission = Admission::new(client, slot);
+                    // In a box, so that the task of a silent stranger is small.
+                    Box::pin(connection::serve(stream, admission, deadline, shared)).await;
+                }
+            });
+            if eviction.run_until_evicted(served).await.is_none() {
+                server.metrics().record(client, ClientFailure::Evicted);
+            }
+        });
+        // Lets the task read a request that has arrived, before the next connection can evict it.
+        yield_now().await;
+    }
+}
+
+/// Returns the stream when HTTP should begin on it; `None` if TLS has failed.
+async fn open(
+    socket: TcpStream,
+    client: SocketAddr,
+    tls: Option<TlsAcceptor>,
+    deadline: Instant,
+    server: &ServerView,
+) -> Option<Box<dyn Socket>> {
+    let Some(tls) = tls else {
+        if let TcpStream::System(socket) = &socket {
+            // The connection reports a timeout or an error itself.
+            let _ = timeout_at(deadline, request_head::arrived(socket)).await;
+        }
+        return Some(Box::new(socket));
+    };
+    let failure = match timeout_at(deadline, Box::pin(tls.accept(socket))).await {
+        Ok(Ok(stream)) => return Some(Box::new(stream)),
+        Ok(Err(error)) if error.kind() == std::io::ErrorKind::InvalidData => ClientFailure::Tls,
+        Ok(Err(_)) => ClientFailure::Lost,
+        Err(_) => ClientFailure::HandshakeTimeout,
+    };
+    server.metrics().record(client, failure);
+    None
+}

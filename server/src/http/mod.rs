@@ -1,0 +1,106 @@
+//! The HTTP API: locks for callers that have no client library.
+//!
+//! | module | job |
+//! |---|---|
+//! | `listener` | accepts connections and runs TLS, within the slots of the client port |
+//! | `connection` | HTTP/1.1 on one connection, and its time limits |
+//! | `access`, `hosts` | bearer tokens and connection quotas; keeps web pages out |
+//! | `routes` | turns an HTTP request into a request of protocol level 2, and the reply into JSON |
+//! | `fields`, `handle`, `problem` | the input, the handle of a grant, and the errors |
+//! | `gateway` | finds the leader, retries what is safe to retry |
+//! | `relay` | carries requests from a follower to the leader |
+//!
+//! A request is a future on the thread of the sessions and the driver. When its caller disconnects,
+//! the future is dropped, which removes its waiter on whichever node leads.
+
+mod access;
+mod connection;
+mod fields;
+mod gateway;
+mod handle;
+pub(crate) mod hosts;
+mod listener;
+mod metrics;
+mod problem;
+mod relay;
+pub(crate) mod request_head;
+mod routes;
+
+use std::sync::Arc;
+
+use raft::Node;
+use support::net::TcpListener;
+use support::reloadable::Reloadable;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+
+use crate::sessions::Server;
+use access::Access;
+use connection::Shared;
+use gateway::Gateway;
+
+pub use metrics::HttpMetrics;
+
+/// The port of the API, and its settings.
+pub(crate) struct Port {
+    pub(crate) listener: TcpListener,
+    pub(crate) tls: Option<Reloadable<rustls::ServerConfig>>,
+    /// The host names that a request without a token may use, besides `localhost`.
+    pub(crate) hosts: Vec<String>,
+}
+
+/// The running API. Dropping it answers the requests in flight and closes all connections, and
+/// [`Server::stop`] waits for that.
+pub(crate) struct Http {
+    /// Nothing is sent: the tasks wait for it to be dropped.
+    _running: watch::Sender<()>,
+    tasks: JoinSet<()>,
+    metrics: Arc<HttpMetrics>,
+}
+
+impl Http {
+    /// Serves `port`, if there is one. A node without one still answers the requests that other
+    /// nodes relay, because it may become their leader.
+    pub(crate) fn start(port: Option<Port>, server: &Server, node: Option<Arc<Node>>) -> Self {
+        let (running, stop) = watch::channel(());
+        let (local, view) = (server.local_sessions(), server.view());
+        let metrics = Arc::<HttpMetrics>::default();
+        let mut tasks = JoinSet::new();
+        if let Some(tunnels) = node.as_ref().and_then(|node| node.tunnels()) {
+            let identities = view.identities().clone();
+            let leader = relay::Leader::new(local.clone(), identities, stop.clone());
+            tasks.spawn(leader.serve(tunnels));
+        }
+        if let Some(port) = port {
+            let gateway = Gateway::new(local, node, Arc::clone(&metrics), stop.clone());
+            let shared = Arc::new(Shared {
+                access: Access::new(view.clone(), port.hosts),
+                gateway: Arc::new(gateway),
+                metrics: Arc::clone(&metrics),
+                stop,
+            });
+            let view = view.clone();
+            tasks.spawn(listener::accept_all(port.listener, port.tls, view, shared));
+        }
+        Self {
+            _running: running,
+            tasks,
+            metrics,
+        }
+    }
+
+    /// Returns the metrics of the API.
+    pub(crate) fn metrics(&self) -> Arc<HttpMetrics> {
+        Arc::clone(&self.metrics)
+    }
+
+    /// Waits until one of its tasks panics.
+    pub(crate) async fn failed(&mut self) {
+        while let Some(ended) = self.tasks.join_next().await {
+            if let Err(error) = ended {
+                return tracing::error!(%error, "a task of the HTTP API failed");
+            }
+        }
+        std::future::pending().await
+    }
+}

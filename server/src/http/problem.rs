@@ -1,0 +1,98 @@
+//! The errors of the API, as problem documents (RFC 9457).
+
+use std::borrow::Cow;
+
+use hyper::StatusCode;
+use serde_json::json;
+
+/// The media type of a problem document.
+pub(super) const CONTENT_TYPE: &str = "application/problem+json";
+
+macro_rules! codes {
+    ($($name:ident = $text:literal, $status:ident;)*) => {
+        /// The kind of an error, for programs. docs/reference/HTTP.md explains each.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        pub(super) enum Code { $($name),* }
+
+        impl Code {
+            pub(super) const ALL: &[Self] = &[$(Self::$name),*];
+
+            pub(super) fn as_str(self) -> &'static str {
+                match self { $(Self::$name => $text),* }
+            }
+
+            pub(super) fn status(self) -> StatusCode {
+                match self { $(Self::$name => StatusCode::$status),* }
+            }
+        }
+    };
+}
+
+codes! {
+    BadRequest = "bad_request", BAD_REQUEST;
+    Unauthorized = "unauthorized", UNAUTHORIZED;
+    Forbidden = "forbidden", FORBIDDEN;
+    NotFound = "not_found", NOT_FOUND;
+    MethodNotAllowed = "method_not_allowed", METHOD_NOT_ALLOWED;
+    RequestTimeout = "request_timeout", REQUEST_TIMEOUT;
+    Held = "held", CONFLICT;
+    Repeated = "repeated", CONFLICT;
+    Superseded = "superseded", CONFLICT;
+    Ended = "ended", GONE;
+    TooLarge = "too_large", PAYLOAD_TOO_LARGE;
+    Limit = "limit", TOO_MANY_REQUESTS;
+    NotUpgraded = "not_upgraded", NOT_IMPLEMENTED;
+    NoLeader = "no_leader", SERVICE_UNAVAILABLE;
+    Quarantine = "quarantine", SERVICE_UNAVAILABLE;
+    DiskFull = "disk_full", SERVICE_UNAVAILABLE;
+    OutcomeUnknown = "outcome_unknown", SERVICE_UNAVAILABLE;
+}
+
+impl Code {
+    /// Returns a problem of this kind. `detail` must not quote a claim, a handle or a token.
+    pub(super) fn because(self, detail: impl Into<Cow<'static, str>>) -> Problem {
+        let detail = detail.into();
+        Problem { code: self, detail }
+    }
+}
+
+/// An error, with a sentence for people.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Problem {
+    pub(super) code: Code,
+    pub(super) detail: Cow<'static, str>,
+}
+
+impl Problem {
+    /// Returns the document, as one line.
+    pub(super) fn to_json(&self) -> String {
+        let status = self.code.status();
+        let document = json!({
+            "type": "about:blank",
+            "title": status.canonical_reason(),
+            "status": status.as_u16(),
+            "code": self.code.as_str(),
+            "detail": self.detail,
+        });
+        format!("{document}\n")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_code_is_in_the_manual_and_the_description() {
+        let manual = include_str!("../../../docs/reference/HTTP.md");
+        let description: serde_json::Value =
+            serde_json::from_str(include_str!("openapi.json")).unwrap();
+        let names: Vec<_> = Code::ALL.iter().map(|code| code.as_str()).collect();
+        let described = &description["components"]["schemas"]["Problem"]["properties"]["code"];
+        assert_eq!(described["enum"], json!(names));
+        for code in Code::ALL {
+            let row = format!("| {} | `{}` |", code.status().as_u16(), code.as_str());
+            assert!(manual.contains(&row), "{row}");
+        }
+    }
+}

@@ -1,0 +1,221 @@
+//! The follower's end: one link to the current leader, opened when a request needs it.
+
+use std::collections::BTreeMap;
+use std::pin::pin;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use raft::node::TunnelError;
+use raft::transport::Tunnel;
+use raft::{Node, Status};
+use tokio::sync::{mpsc, oneshot, watch};
+use tokio::time::{Instant, sleep, timeout};
+use wire::level2::{Reply, Request};
+
+use super::messages::{self, Answer, Caller, ToLeader};
+
+/// Most messages that wait for the tunnel: two for each of the most connections and withdrawals.
+const QUEUE_MAX: usize = 32_768;
+
+/// The time to open a tunnel, and the time after a failure in which no request tries again.
+const DIAL_TIMEOUT: Duration = Duration::from_secs(2);
+const REDIAL_PAUSE: Duration = Duration::from_millis(100);
+
+/// How long a link is kept after another node has become the leader. The old leader refuses its
+/// waiters in that time, so they move on instead of ending as unknown.
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// A node's way to the leader.
+pub(in crate::http) struct Follower {
+    node: Arc<Node>,
+    status: watch::Receiver<Status>,
+    /// Locked during a dial, so that all requests share its result.
+    dialled: tokio::sync::Mutex<Option<Dialled>>,
+}
+
+/// The result of the last dial.
+struct Dialled {
+    leader: u64,
+    at: Instant,
+    link: Result<Arc<Link>, TunnelError>,
+}
+
+impl Follower {
+    pub(in crate::http) fn new(node: Arc<Node>) -> Self {
+        Self {
+            status: node.status(),
+            node,
+            dialled: tokio::sync::Mutex::default(),
+        }
+    }
+
+    /// Returns true if this node is the leader itself.
+    pub(in crate::http) fn leads(&self) -> bool {
+        let status = self.status.borrow();
+        status.leading && status.leader.is_some()
+    }
+
+    /// Waits for news about the leadership.
+    pub(in crate::http) async fn status_changed(&self) {
+        let mut status = self.status.clone();
+        status.mark_unchanged();
+        if status.changed().await.is_err() {
+            std::future::pending().await
+        }
+    }
+
+    /// Returns the link to the leader.
+    pub(in crate::http) async fn link(&self) -> Result<Arc<Link>, TunnelError> {
+        let mut dialled = self.dialled.lock().await;
+        let leader = self.status.borrow().leader.as_ref().map(|leader| leader.id);
+        let leader = leader.ok_or(TunnelError::Unreachable)?;
+        let is_current = |last: &&Dialled| {
+            let is_fresh = match &last.link {
+                Ok(link) => !link.queue.is_closed(),
+                Err(_) => last.at.elapsed() < REDIAL_PAUSE,
+            };
+            is_fresh && last.leader == leader
+        };
+        if let Some(last) = dialled.as_ref().filter(is_current) {
+            return last.link.clone();
+        }
+        let opened = timeout(DIAL_TIMEOUT, Box::pin(self.node.open_tunnel(leader))).await;
+        let opened = opened.unwrap_or(Err(TunnelError::Unreachable));
+        let link = opened.map(|tunnel| Link::start(tunnel, leader, self.status.clone()));
+        let at = Instant::now();
+        dialled.insert(Dialled { leader, at, link }).link.clone()
+    }
+}
+
+/// The requests on one tunnel.
+pub(in crate::http) struct Link {
+    queue: mpsc::Sender<ToLeader>,
+    next_id: AtomicU64,
+    /// `None` once the tunnel has ended.
+    pending: Mutex<Option<BTreeMap<u64, oneshot::Sender<Reply>>>>,
+}
+
+impl Link {
+    fn start(tunnel: Tunnel, leader: u64, mut status: watch::Receiver<Status>) -> Arc<Self> {
+        let (queue, mut queued) = mpsc::channel(QUEUE_MAX);
+        let link = Arc::new(Self {
+            queue,
+            next_id: AtomicU64::new(0),
+            pending: Mutex::new(Some(BTreeMap::new())),
+        });
+        let own = Arc::clone(&link);
+        tokio::spawn(async move {
+            let is_other = |status: &Status| status.leader.as_ref().is_some_and(|l| l.id != leader);
+            let replaced = async {
+                let _ = status.wait_for(is_other).await;
+                sleep(HANDOVER_TIMEOUT).await;
+            };
+            own.carry(tunnel, &mut queued, replaced).await;
+            *own.pending() = None;
+        });
+        link
+    }
+
+    /// Moves messages until the tunnel fails or `replaced` resolves.
+    async fn carry(
+        &self,
+        mut tunnel: Tunnel,
+        queued: &mut mpsc::Receiver<ToLeader>,
+        replaced: impl Future<Output = ()>,
+    ) -> Option<()> {
+        let mut replaced = pin!(replaced);
+        loop {
+            let message = tokio::select! {
+                biased;
+                () = &mut replaced => return None,
+                message = queued.recv(), if tunnel.has_room() => message,
+                received = tunnel.receive() => match received.ok()? {
+                    Some(bytes) => self.deliver(messages::decode(&bytes)?),
+                    None => None,
+                },
+            };
+            if let Some(message) = message {
+                tunnel.queue(&messages::encode(&message)).ok()?;
+            }
+        }
+    }
+
+    /// Hands a reply to its call. Returns the message that gives a grant back if that is gone.
+    fn deliver(&self, answer: Answer) -> Option<ToLeader> {
+        let call = self.pending().as_mut()?.remove(&answer.id);
+        let reply = messages::decode_reply(&answer.reply?)?;
+        match call {
+            Some(call) => give_back(&call.send(reply).err()?),
+            None => give_back(&reply),
+        }
+    }
+
+    /// Sends a request. Returns `None` if it was surely not sent.
+    pub(in crate::http) fn send(&self, caller: &Caller, request: &Request) -> Option<Call<'_>> {
+        // The second place is kept for the message with which the call may have to end.
+        let (first, last) = (
+            self.queue.try_reserve().ok()?,
+            self.queue.try_reserve().ok()?,
+        );
+        let id = self.next_id.fetch_add(1, Ordering::Relaxed);
+        let (sender, reply) = oneshot::channel();
+        self.pending().as_mut()?.insert(id, sender);
+        first.send(ToLeader::Call {
+            id,
+            caller: caller.clone(),
+            request: messages::encode_request(request),
+        });
+        Some(Call {
+            link: self,
+            id,
+            reply,
+            last: Some(last),
+        })
+    }
+
+    fn pending(&self) -> MutexGuard<'_, Option<BTreeMap<u64, oneshot::Sender<Reply>>>> {
+        self.pending.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// A request that was sent. Dropping it before its reply cancels it on the leader.
+pub(in crate::http) struct Call<'a> {
+    link: &'a Link,
+    id: u64,
+    reply: oneshot::Receiver<Reply>,
+    last: Option<mpsc::Permit<'a, ToLeader>>,
+}
+
+impl Call<'_> {
+    /// Waits for the reply. Returns `None` if the outcome is unknown.
+    pub(in crate::http) async fn reply(mut self) -> Option<Reply> {
+        let reply = (&mut self.reply).await;
+        self.last = None;
+        reply.ok()
+    }
+}
+
+impl Drop for Call<'_> {
+    fn drop(&mut self) {
+        let Some(last) = self.last.take() else {
+            return;
+        };
+        if let Some(pending) = self.link.pending().as_mut() {
+            pending.remove(&self.id);
+        }
+        self.reply.close();
+        let message = match self.reply.try_recv() {
+            Ok(reply) => give_back(&reply),
+            Err(_) => Some(ToLeader::Cancel { id: self.id }),
+        };
+        if let Some(message) = message {
+            last.send(message);
+        }
+    }
+}
+
+fn give_back(reply: &Reply) -> Option<ToLeader> {
+    let reply = reply.grant().map(|_| messages::encode_reply(reply))?;
+    Some(ToLeader::GiveBack { reply })
+}

@@ -1,0 +1,128 @@
+//! The leader's end: gives each relayed request a session of its own.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::time::Duration;
+
+use raft::transport::Tunnel;
+use support::reloadable::Reloadable;
+use tokio::sync::{mpsc, oneshot, watch};
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+use wire::level2::{Reason, Reply};
+
+use super::messages::{self, Answer, ToLeader};
+use crate::driver::LocalSessions;
+use crate::identities::Identities;
+
+/// Most requests of one tunnel. A follower's connections and withdrawals are fewer.
+const CALLS_MAX: usize = 16_384;
+
+/// The time to write the last answers when the server stops.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Answers the requests that followers relay.
+#[derive(Clone)]
+pub(in crate::http) struct Leader {
+    local: LocalSessions,
+    identities: Reloadable<Identities>,
+    /// Closed when the server stops.
+    stop: watch::Receiver<()>,
+}
+
+/// The requests of one tunnel that are not answered.
+#[derive(Default)]
+struct Calls {
+    tasks: JoinSet<(u64, Option<Reply>)>,
+    /// Removing an entry cancels its request.
+    wanted: BTreeMap<u64, oneshot::Sender<Infallible>>,
+}
+
+impl Leader {
+    pub(in crate::http) fn new(
+        local: LocalSessions,
+        identities: Reloadable<Identities>,
+        stop: watch::Receiver<()>,
+    ) -> Self {
+        Self {
+            local,
+            identities,
+            stop,
+        }
+    }
+
+    /// Serves each tunnel in a task of its own. The peer port bounds their number.
+    pub(in crate::http) async fn serve(self, mut tunnels: mpsc::Receiver<Tunnel>) {
+        while let Some(tunnel) = tunnels.recv().await {
+            let leader = self.clone();
+            tokio::spawn(async move {
+                let mut calls = Calls::default();
+                leader.carry(tunnel, &mut calls).await;
+                calls.wanted.clear();
+                while let Some(ended) = calls.tasks.join_next().await {
+                    if let Ok((_, Some(reply))) = ended {
+                        leader.local.give_back(&reply);
+                    }
+                }
+            });
+        }
+    }
+
+    /// Moves messages until the tunnel fails, or the server stops and all requests are answered.
+    async fn carry(&self, mut tunnel: Tunnel, calls: &mut Calls) -> Option<()> {
+        let (mut stop, mut is_stopping) = (self.stop.clone(), false);
+        while !(is_stopping && calls.tasks.is_empty()) {
+            tokio::select! {
+                biased;
+                Some(ended) = calls.tasks.join_next(), if tunnel.has_room() => {
+                    let (id, reply) = ended.ok()?;
+                    if calls.wanted.remove(&id).is_some() {
+                        let reply = reply.as_ref().map(messages::encode_reply);
+                        tunnel.queue(&messages::encode(&Answer { id, reply })).ok()?;
+                    } else if let Some(reply) = reply {
+                        self.local.give_back(&reply);
+                    }
+                }
+                received = tunnel.receive() => {
+                    if let Some(bytes) = received.ok()? {
+                        self.handle(messages::decode(&bytes)?, calls)?;
+                    }
+                }
+                _ = stop.changed(), if !is_stopping => is_stopping = true,
+            }
+        }
+        timeout(FLUSH_TIMEOUT, tunnel.flush()).await.ok()?.ok()
+    }
+
+    /// Returns `None` for a message that no follower sends.
+    fn handle(&self, message: ToLeader, calls: &mut Calls) -> Option<()> {
+        match message {
+            ToLeader::Call { .. } if calls.tasks.len() >= CALLS_MAX => return None,
+            ToLeader::Call {
+                id,
+                caller,
+                request,
+            } => {
+                let (request, client) = (messages::decode_request(&request)?, caller.proven());
+                // Only the follower's own tokens get here, so this need not take constant time.
+                let is_known = self.identities.get().tokens().contains(&client.token);
+                let (wanted, cancelled) = oneshot::channel();
+                calls.wanted.insert(id, wanted);
+                let local = self.local.clone();
+                calls.tasks.spawn(async move {
+                    if !is_known {
+                        return (id, Some(Reply::Error(Reason::AuthFailed)));
+                    }
+                    tokio::select! {
+                        biased;
+                        reply = local.call(client, request) => (id, reply),
+                        _ = cancelled => (id, None),
+                    }
+                });
+            }
+            ToLeader::Cancel { id } => drop(calls.wanted.remove(&id)),
+            ToLeader::GiveBack { reply } => self.local.give_back(&messages::decode_reply(&reply)?),
+        }
+        Some(())
+    }
+}

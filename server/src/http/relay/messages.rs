@@ -1,0 +1,121 @@
+//! The messages in a tunnel. They belong to format version 2. Requests and replies inside them are
+//! frames of the client protocol.
+
+use std::net::SocketAddr;
+
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use support::codec;
+use wire::AuthToken;
+use wire::level2::{self, Decode, Level, REPLY_BYTES_MAX, Reply, Request};
+
+use crate::driver::ProvenClient;
+
+/// Room for the longest reply, and for the longest token that fits into the head of a request.
+const MESSAGE_BYTES_MAX: usize = REPLY_BYTES_MAX + 1024;
+
+/// The sender of a request, whose token the node that it reached has accepted.
+#[derive(Clone, Serialize, Deserialize)]
+pub(in crate::http) struct Caller {
+    pub(in crate::http) address: SocketAddr,
+    pub(in crate::http) token: Vec<u8>,
+}
+
+impl Caller {
+    pub(in crate::http) fn proven(&self) -> ProvenClient {
+        ProvenClient {
+            address: self.address,
+            token: AuthToken::new(self.token.as_slice()),
+        }
+    }
+}
+
+/// A follower's message.
+#[derive(Serialize, Deserialize)]
+pub(super) enum ToLeader {
+    /// A request. Its id is unique within the tunnel.
+    Call {
+        id: u64,
+        caller: Caller,
+        request: Vec<u8>,
+    },
+    /// The caller of this request is gone.
+    Cancel { id: u64 },
+    /// The grant in this reply came too late for its caller.
+    GiveBack { reply: Vec<u8> },
+}
+
+/// The leader's message.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Answer {
+    pub(super) id: u64,
+    /// `None` if the outcome is unknown.
+    pub(super) reply: Option<Vec<u8>>,
+}
+
+pub(super) fn encode(message: &impl Serialize) -> Vec<u8> {
+    codec::encode(message).expect("plain data always encodes")
+}
+
+pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
+    codec::decode(bytes, MESSAGE_BYTES_MAX).ok()
+}
+
+pub(super) fn encode_request(request: &Request) -> Vec<u8> {
+    let mut frame = Vec::new();
+    level2::encode_request(request, &mut frame);
+    frame
+}
+
+pub(super) fn decode_request(frame: &[u8]) -> Option<Request> {
+    match level2::decode_request(frame, Level::Two) {
+        Decode::Complete(request, _) => Some(request),
+        _ => None,
+    }
+}
+
+pub(super) fn encode_reply(reply: &Reply) -> Vec<u8> {
+    let mut frame = Vec::new();
+    level2::encode_reply(reply, &mut frame);
+    frame
+}
+
+pub(super) fn decode_reply(frame: &[u8]) -> Option<Reply> {
+    match level2::decode_reply(frame) {
+        Decode::Complete(reply, _) => Some(reply),
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_bytes_of_format_version_2_do_not_change() {
+        let caller = Caller {
+            address: "10.0.0.1:80".parse().unwrap(),
+            token: b"t".to_vec(),
+        };
+        let (id, request, reply) = (7, b"a".to_vec(), b"g".to_vec());
+        let answer = encode(&Answer {
+            id,
+            reply: Some(reply.clone()),
+        });
+        let call = ToLeader::Call {
+            id,
+            caller,
+            request,
+        };
+        let to_leader = [call, ToLeader::Cancel { id }, ToLeader::GiveBack { reply }];
+        assert_eq!(answer, [7, 1, 1, b'g']);
+        assert_eq!(
+            to_leader.map(|message| encode(&message)),
+            [
+                &[0, 7, 0, 10, 0, 0, 1, 80, 1, b't', 1, b'a'][..],
+                &[1, 7],
+                &[2, 1, b'g']
+            ]
+        );
+    }
+}

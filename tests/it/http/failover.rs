@@ -1,0 +1,120 @@
+//! Requests while nodes stop, die or change roles.
+
+use serde_json::json;
+
+use super::{
+    attempt, await_waiters, cluster, ok, prepare_cluster, problem, single, token, waiting,
+};
+use crate::harness::process::released_version;
+use crate::harness::{SETTLE, eventually};
+
+#[test]
+fn a_dead_leader_gives_unknown_and_a_retry_resolves_it() {
+    let (mut with, leader, [one, other]) = cluster();
+    let (mut holder, mut waiter) = (with.caller(one), with.caller(other));
+    let grant = holder.hold("k");
+    waiter.send("acquire", attempt("k", 1));
+    await_waiters(&with.servers.nodes[leader], 1);
+    with.servers.nodes[leader].kill();
+    problem(waiter.answer(), 503, "outcome_unknown");
+    // It is sent before the election has ended, and waits for the new leader.
+    waiter.send("acquire", attempt("k", 2));
+    let leader = with.servers.settle();
+    await_waiters(&with.servers.nodes[leader], 1);
+    ok(holder.renew(&grant));
+    ok(holder.release(&grant));
+    assert!(token(&ok(waiter.answer())) > token(&grant));
+
+    with.servers.nodes[leader].kill();
+    let last = if leader == one { other } else { one };
+    eventually("the last node knows that it has no leader", SETTLE, || {
+        let answer = with.caller(last).post("acquire", json!({"key": "free"}));
+        assert_eq!(answer.status, 503, "{answer:?}");
+        (answer.json()["code"] == "no_leader").then_some(())
+    });
+}
+
+#[test]
+fn a_grant_under_a_drawn_claim_is_withdrawn_when_its_outcome_is_unknown() {
+    let (mut with, leader, followers) = cluster();
+    let mut caller = with.caller(leader);
+    let before = token(&caller.hold("before"));
+    // The leader proposes the acquire and cannot commit it. Only it can be elected afterwards,
+    // because its log is the longest of the two nodes that run, so the grant is made after all.
+    for follower in followers {
+        with.servers.nodes[follower].kill();
+    }
+    problem(caller.post("acquire", waiting("k")), 503, "outcome_unknown");
+    with.servers.nodes[followers[0]].start();
+    assert_eq!(token(&caller.hold("k")), before + 2);
+}
+
+#[test]
+fn waiters_follow_a_leader_that_stops() {
+    let (mut with, leader, [one, other]) = cluster();
+    let [mut holder, mut waiter] = [one, other].map(|node| with.caller(node));
+    let grant = holder.hold("k");
+    waiter.send("acquire", waiting("k"));
+    await_waiters(&with.servers.nodes[leader], 1);
+    assert!(with.servers.nodes[leader].stop().success());
+    let leader = with.servers.settle();
+    await_waiters(&with.servers.nodes[leader], 1);
+    ok(holder.release(&grant));
+    ok(waiter.answer());
+}
+
+#[test]
+fn the_waiters_of_a_dead_or_silent_follower_are_dropped() {
+    let (mut with, leader, [dead, silent]) = cluster();
+    with.caller(leader).hold("k");
+    let mut waiters = [dead, silent].map(|node| with.caller(node));
+    for waiter in &mut waiters {
+        waiter.send("acquire", waiting("k"));
+    }
+    let nodes = &mut with.servers.nodes;
+    await_waiters(&nodes[leader], 2);
+    nodes[dead].kill();
+    await_waiters(&nodes[leader], 1);
+    // The leader keeps its quorum, so only the silence of the tunnel can drop the other waiter.
+    nodes[dead].start();
+    with.servers.settle();
+    let nodes = &with.servers.nodes;
+    nodes[silent].pause();
+    await_waiters(&nodes[leader], 0);
+    nodes[silent].resume();
+    problem(waiters[1].answer(), 503, "outcome_unknown");
+    waiters[1].hold("again");
+}
+
+#[test]
+fn a_stop_answers_waiters_and_does_not_wait_for_idle_connections() {
+    let mut with = single(&[]);
+    let [mut holder, mut waiter, _silent] = [(); 3].map(|()| with.caller(0));
+    holder.hold("k");
+    waiter.send("acquire", waiting("k"));
+    await_waiters(&with.servers, 1);
+    assert!(with.servers.stop().success());
+    problem(waiter.answer(), 503, "no_leader");
+    holder.expect_end();
+    assert!(!with.servers.log().contains("did not end in time"));
+}
+
+#[test]
+#[ignore = "needs the released version"]
+fn beside_the_released_version_it_reports_that_the_cluster_is_not_upgraded() {
+    let mut with = prepare_cluster();
+    with.servers.nodes[0].set_binary(Some(&released_version()));
+    with.servers.start_all();
+    for node in [1, 2] {
+        problem(
+            with.caller(node).post("acquire", waiting("k")),
+            501,
+            "not_upgraded",
+        );
+    }
+    assert!(
+        !with.servers.nodes[0]
+            .log()
+            .contains("peer connection refused")
+    );
+}

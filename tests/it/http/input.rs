@@ -1,0 +1,132 @@
+//! Bad requests get a clear 4xx, and the server keeps serving.
+
+use serde_json::json;
+
+use super::{CLAIM, ok, problem, single};
+
+#[test]
+fn an_invalid_field_is_named_and_the_connection_stays_usable() {
+    let with = single(&[]);
+    let mut caller = with.caller(0);
+    let long = "\u{e9}".repeat(65);
+    for (route, body, says) in [
+        ("acquire", "".to_owned(), "not valid JSON"),
+        ("acquire", "key=k".to_owned(), "not valid JSON"),
+        ("acquire", "[".repeat(4000), "not valid JSON"),
+        ("acquire", r#"["k"]"#.to_owned(), "a JSON object"),
+        ("acquire", "{}".to_owned(), "`key` is required"),
+        (
+            "acquire",
+            json!({"key": 7}).to_string(),
+            "`key` must be a string",
+        ),
+        ("acquire", json!({"key": "a b"}).to_string(), "a space"),
+        ("acquire", json!({"key": long}).to_string(), "128 bytes"),
+        (
+            "acquire",
+            json!({"key": "k", "label": "a\nb"}).to_string(),
+            "`label`",
+        ),
+        (
+            "acquire",
+            json!({"key": "k", "lease": "30"}).to_string(),
+            "from 1 to 250",
+        ),
+        (
+            "acquire",
+            json!({"key": "k", "wait": 256}).to_string(),
+            "from 0 to 255",
+        ),
+        (
+            "acquire",
+            json!({"key": "k", "limit": 0}).to_string(),
+            "from 1 to 1024",
+        ),
+        (
+            "acquire",
+            json!({"key": "k", "ttl": 5}).to_string(),
+            "unknown field \"ttl\"",
+        ),
+        (
+            "acquire",
+            json!({"key": "k", "attempt": 2}).to_string(),
+            "needs a `claim`",
+        ),
+        (
+            "acquire",
+            json!({"key": "k", "claim": &CLAIM[1..]}).to_string(),
+            "32 hexadecimal",
+        ),
+        (
+            "renew",
+            json!({"handle": "forged"}).to_string(),
+            "not a handle",
+        ),
+        (
+            "release",
+            json!({"key": "k"}).to_string(),
+            "unknown field \"key\"",
+        ),
+    ] {
+        let detail = problem(caller.post(route, &body), 400, "bad_request");
+        assert!(detail.contains(says), "{body}: {detail}");
+        assert!(!detail.contains(&CLAIM[1..]), "{detail}");
+    }
+    for query in [
+        "",
+        "key=a&key=b",
+        "key=a&after=x",
+        "key=a&wait=-1",
+        "key=%ff",
+    ] {
+        problem(
+            caller.get(&format!("/v1/holders?{query}")),
+            400,
+            "bad_request",
+        );
+    }
+    assert_eq!(caller.hold("k")["token"], "1");
+}
+
+#[test]
+fn wrong_paths_methods_and_sizes_are_refused() {
+    let with = single(&[]);
+    problem(with.caller(0).get("/v1/locks"), 404, "not_found");
+    let answer = with.caller(0).get("/v1/acquire");
+    assert!(answer.head.contains("allow: POST"), "{answer:?}");
+    problem(answer, 405, "method_not_allowed");
+    let post = "POST /v1/acquire HTTP/1.1\r\n";
+    let chunk = format!("1000\r\n{}\r\n", " ".repeat(0x1000));
+    // Neither body is complete: the server does not wait for its end.
+    for rest in [
+        "Content-Length: 1000000000\r\n\r\n".to_owned(),
+        format!("Transfer-Encoding: chunked\r\n\r\n{chunk}{chunk}"),
+    ] {
+        let mut caller = with.caller(0);
+        caller.write(&format!("{post}{rest}"));
+        problem(caller.answer(), 413, "too_large");
+        caller.expect_end();
+    }
+    let long = format!("{post}X: {}\r\n\r\n", "x".repeat(20_000));
+    for (bytes, status) in [(&*long, 431), ("\0\0\0\n", 400)] {
+        let mut caller = with.caller(0);
+        caller.write(bytes);
+        assert_eq!(caller.answer().status, status);
+    }
+}
+
+#[test]
+fn slow_senders_get_408_and_an_idle_connection_stays() {
+    let with = single(&[]);
+    let [mut idle, silent, mut head, mut body, mut later] = [(); 5].map(|()| with.caller(0));
+    let grant = idle.hold("k");
+    head.write("POST /v1/acq");
+    body.write("POST /v1/acquire HTTP/1.1\r\nContent-Length: 20\r\n\r\n{");
+    later.hold("other");
+    later.write("P");
+    for mut caller in [silent, head, body, later] {
+        problem(caller.answer(), 408, "request_timeout");
+        caller.expect_end();
+    }
+    ok(idle.release(&grant));
+}
