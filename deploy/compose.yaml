@@ -62,9 +62,11 @@ services:
       SERVER_PORT: "5225"
       CLUSTER_SELF: ${TICKETING_HOST_1:-127.0.0.1}:5225
       CLUSTER_PEER_BIND: peer-1
+      HTTP_BIND: 0.0.0.0:8225
       ADMIN_BIND: 0.0.0.0:7225
     ports:
       - "${TICKETING_PUBLISH:-127.0.0.1}:5225:5225"
+      - "${TICKETING_PUBLISH:-127.0.0.1}:8225:8225"
       - "127.0.0.1:7225:7225"
     volumes: ["data-1:/var/lib/ticketing"]
     networks:
@@ -80,9 +82,11 @@ services:
       SERVER_PORT: "5226"
       CLUSTER_SELF: ${TICKETING_HOST_2:-127.0.0.1}:5226
       CLUSTER_PEER_BIND: peer-2
+      HTTP_BIND: 0.0.0.0:8226
       ADMIN_BIND: 0.0.0.0:7226
     ports:
       - "${TICKETING_PUBLISH:-127.0.0.1}:5226:5226"
+      - "${TICKETING_PUBLISH:-127.0.0.1}:8226:8226"
       - "127.0.0.1:7226:7226"
     volumes: ["data-2:/var/lib/ticketing"]
     networks:
@@ -98,9 +102,11 @@ services:
       SERVER_PORT: "5227"
       CLUSTER_SELF: ${TICKETING_HOST_3:-127.0.0.1}:5227
       CLUSTER_PEER_BIND: peer-3
+      HTTP_BIND: 0.0.0.0:8227
       ADMIN_BIND: 0.0.0.0:7227
     ports:
       - "${TICKETING_PUBLISH:-127.0.0.1}:5227:5227"
+      - "${TICKETING_PUBLISH:-127.0.0.1}:8227:8227"
       - "127.0.0.1:7227:7227"
     volumes: ["data-3:/var/lib/ticketing"]
     networks:

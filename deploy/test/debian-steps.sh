@@ -36,6 +36,9 @@ systemctl reload ticketing
 export TICKETING_ADDRS=127.0.0.1:5225 TICKETING_AUTH_TOKEN_FILE=/etc/ticketing/auth-token
 token=$(ticketing acquire --wait 60 --lease 250 --output token kept)
 [ "$(property MainPID)" = "$first" ]
+bash -c 'exec 3<>/dev/tcp/127.0.0.1/8225
+    printf "GET /v1/holders?key=kept HTTP/1.0\r\nAuthorization: Bearer $0\r\n\r\n" >&3; cat <&3' \
+    "$(cat /etc/ticketing/auth-token)" | grep "\"token\":\"$token\""
 
 # The upgrade to the next version restarts the node under load, and keeps its settings and its locks.
 ticketing bench --seconds 10 --tasks 4 --keys 4096 >/root/load &

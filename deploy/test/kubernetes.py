@@ -128,6 +128,8 @@ def check_references(overlay, objects, settings):
            f"{overlay}: the members have no names in the peers' service")
     expect(environment.get("ADMIN_BIND", "").endswith(f":{ports['admin']}"),
            f"{overlay}: the admin endpoint is not on its port")
+    expect(environment.get("HTTP_BIND", "").endswith(f":{ports['api']}"),
+           f"{overlay}: the HTTP API is not on its port")
     expect(pod["terminationGracePeriodSeconds"] >
            container["lifecycle"]["preStop"]["sleep"]["seconds"] + 10,
            f"{overlay}: no time to hand the lead over")

@@ -17,6 +17,8 @@ spec:
       ports:
         - port: client
           protocol: TCP
+        - port: api
+          protocol: TCP
     - from:
         - podSelector:
             matchLabels:

@@ -21,7 +21,8 @@ spec:
       targetPort: admin
 ---
 # One name for clients that take one. It leads to any ready node, which names the leader; the
-# official client is faster with the three stable names.
+# official client is faster with the three stable names. Any node serves the HTTP API. Its port is
+# not called `http`, because a service mesh would then reject TLS on it.
 apiVersion: v1
 kind: Service
 metadata:
@@ -33,3 +34,6 @@ spec:
     - name: client
       port: 5225
       targetPort: client
+    - name: api
+      port: 8225
+      targetPort: api

@@ -80,6 +80,8 @@ spec:
               value: /etc/ticketing/secrets/auth-token
             - name: ADMIN_TOKEN_FILE
               value: /etc/ticketing/secrets/admin-token
+            - name: HTTP_BIND
+              value: 0.0.0.0:8225
             - name: ADMIN_BIND
               value: 0.0.0.0:7225
             - name: LOG_FORMAT
@@ -91,6 +93,8 @@ spec:
               containerPort: 6225
             - name: admin
               containerPort: 7225
+            - name: api
+              containerPort: 8225
           # The log is read at the start, which takes as long as it is large.
           startupProbe:
             httpGet:

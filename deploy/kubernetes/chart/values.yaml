@@ -18,6 +18,7 @@ tlsSecretName: ""
 peerTlsSecretName: ""
 
 # Variables of the server (docs/reference/SETTINGS.md). Set `CLUSTER_BOOTSTRAP: never` after the first start.
+# `HTTP_BIND: "off"`, with the quotes, turns the HTTP API on port 8225 off.
 settings: {}
 
 # Merged into the container's resources, such as `limits: {memory: 1Gi}`.

@@ -16,6 +16,7 @@ use crate::harness::clients::Clients;
 use crate::harness::process::{next_version, output};
 use crate::harness::raw::Received;
 use crate::harness::{Frame, PATIENCE, Raw, SETTLE, acquire, eventually, gate};
+use crate::http::Caller;
 
 /// The images of the test, and the project that keeps its containers apart from others.
 const IMAGE: &str = "ticketing:test";
@@ -47,6 +48,13 @@ fn containers_lose_no_lock_when_the_leader_is_cut_off_or_killed_and_when_all_res
     let addresses: Vec<_> = (1..=NODES).map(address).collect();
     let clients = Clients::start(&addresses, &project.auth_token);
     clients.check("after the start");
+
+    for node in 1..=NODES {
+        let caller = Caller::connect(&format!("127.0.0.1:{}", FIRST_PORT + 3000 + node - 1));
+        caller
+            .with_token(&project.auth_token)
+            .hold(&format!("over-http-{node}"));
+    }
 
     let on_clients = format!("(index .NetworkSettings.Networks \"{PROJECT}_clients\").IPAddress");
     let on_clients = project.inspect(1, &format!("{{{{{on_clients}}}}}"));
