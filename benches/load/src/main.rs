@@ -2,12 +2,14 @@
 //!
 //! `load SERVICE ADDRESSES CONNECTIONS TASKS shared|own` prints one JSON object.
 
+mod http;
 mod services;
 mod workload;
 
 use rustix::net::sockopt::set_tcp_nodelay;
 use rustix::process::{PidfdFlags, PidfdGetfdFlags, getpid, pidfd_getfd, pidfd_open};
 
+use http::TicketingHttp;
 use services::{Etcd, LockService, Redis, Result, Ticketing, Zookeeper};
 use workload::Workload;
 
@@ -21,6 +23,7 @@ async fn main() -> Result<()> {
     let connections = connections.parse()?;
     match service.as_str() {
         "ticketing" => run::<Ticketing>(addresses, connections, workload).await,
+        "ticketing-http" => run::<TicketingHttp>(addresses, connections, workload).await,
         "redis" => run::<Redis<false>>(addresses, connections, workload).await,
         "redis-pausing" => run::<Redis<true>>(addresses, connections, workload).await,
         "etcd" => run::<Etcd>(addresses, connections, workload).await,
