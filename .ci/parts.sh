@@ -93,6 +93,12 @@ part_web_page() {
     fi
 }
 
+# Generated requests against the OpenAPI description.
+part_http_description() {
+    python_tools schemathesis schemathesis==4.32.5
+    run tests/openapi/run "$server" "$seed"
+}
+
 part_rust_client() {
     optional "micromamba or rustup" client/check "$server"
 }
