@@ -220,7 +220,7 @@ mod tests {
         );
         assert_eq!(
             said(&["relase", "job"]),
-            "unrecognized subcommand 'relase': a similar subcommand exists: 'release'"
+            "unrecognized subcommand 'relase': some similar subcommands exist: 'renew', 'release'"
         );
         assert_eq!(
             said(&["serve", "--cluster-peer", "a:1"]),
