@@ -12,7 +12,8 @@ part_clippy() {
 
 part_tests_without_servers() {
     run cargo test --locked --lib --package ticketing-wire --package ticketing-client \
-        --package engine --package support --package storage --package checker --package workload
+        --package engine --package support --package storage --package checker --package workload \
+        --package raft --package ticketing-server --package conformance
 }
 
 # Without cargo, which would build the server first. The integration tests have it, too.
@@ -38,7 +39,7 @@ part_first_command() {
 }
 
 part_build() {
-    # The storage tests count system calls, and the end-to-end tests make a network of their own.
+    # The tests under faults break system calls, and make a network of their own.
     install strace strace
     install ip iproute2
     install openssl openssl
@@ -68,6 +69,14 @@ part_documentation_tests() {
 # end_to_end NAME: runs end-to-end tests that need more than Rust, and are left out by default.
 end_to_end() {
     run cargo test --workspace --test it --locked -- --ignored "$@"
+}
+
+# Tests that count or break system calls with strace, and one that needs Python.
+part_tests_with_tools() {
+    install strace strace
+    install python3 python3
+    run cargo test --workspace --test it --locked --no-fail-fast -- --ignored --skip child_that --skip on_xfs \
+        syscalls:: recovery::disks:: recovery::stalls:: timing::slow_disks:: released::migration:: cli::conformance::
 }
 
 # The update of a running cluster. The next version is this one with a patch.

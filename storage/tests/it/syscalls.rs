@@ -14,6 +14,7 @@ const ENTRIES: u64 = 30;
 const FIRST_SEGMENT: &str = "wal/0000000000000001.log";
 
 #[test]
+#[ignore = "needs strace"]
 fn an_acknowledgement_comes_after_the_sync_of_its_bytes() {
     let dir = TempDir::new().unwrap();
     let trace = TempDir::new().unwrap();
@@ -177,6 +178,7 @@ fn nothing_is_acknowledged_after(failure: &str) {
 }
 
 #[test]
+#[ignore = "needs strace"]
 fn a_disk_that_is_gone_is_no_reason_to_panic_at_the_end() {
     let dir = TempDir::new().unwrap();
     drop(machine::open(dir.path()).unwrap());
@@ -203,11 +205,13 @@ fn child_that_ends() {
 }
 
 #[test]
+#[ignore = "needs strace"]
 fn nothing_is_acknowledged_after_a_failed_sync() {
     nothing_is_acknowledged_after("fdatasync:error=EIO");
 }
 
 #[test]
+#[ignore = "needs strace"]
 fn nothing_is_acknowledged_after_a_failed_write() {
     nothing_is_acknowledged_after("pwrite64:error=ENOSPC");
 }

@@ -94,6 +94,7 @@ for line in sys.stdin:
 "#;
 
 #[test]
+#[ignore = "needs python3"]
 fn a_client_without_a_hello_gets_no_new_instructions_and_fails_a_strict_run() {
     let folder = tempfile::tempdir().unwrap();
     let adapter = folder.path().join("adapter.py");

@@ -34,6 +34,7 @@ pub(crate) fn inject(node: &Server, call: &str, what: &str, files: &[&str]) -> P
 }
 
 #[test]
+#[ignore = "needs strace"]
 fn a_leader_whose_disk_fails_ends_with_one_line_and_comes_back_while_the_others_serve() {
     // Three of them are long enough for a busy machine.
     let election_timeout = Duration::from_secs(3);
@@ -87,6 +88,7 @@ fn a_leader_whose_disk_fails_ends_with_one_line_and_comes_back_while_the_others_
 }
 
 #[test]
+#[ignore = "needs strace"]
 fn a_leader_whose_syncs_take_200_ms_gives_the_lead_away() {
     let mut cluster = start(&[]);
     let clients = start_clients(&cluster);
@@ -193,6 +195,7 @@ fn damaged_data_stays_where_it_is_if_the_leader_has_no_quorum_without_it() {
 }
 
 #[test]
+#[ignore = "needs strace"]
 fn a_leader_goes_on_when_it_has_no_room_to_recycle_a_purged_segment() {
     let mut cluster = start(&["--snapshot-entries", "50"]);
     let (key, _) = grant(&mut cluster, "held");

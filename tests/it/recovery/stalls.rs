@@ -21,6 +21,7 @@ fn await_successor(cluster: &Cluster, stalled: usize) -> usize {
 }
 
 #[test]
+#[ignore = "needs strace"]
 fn a_leader_whose_sync_never_returns_steps_down_and_declines_to_lead_again() {
     let mut cluster = start(&[]);
     let clients = start_clients(&cluster);
@@ -40,6 +41,7 @@ fn a_leader_whose_sync_never_returns_steps_down_and_declines_to_lead_again() {
 }
 
 #[test]
+#[ignore = "needs strace"]
 fn a_leader_whose_thread_for_clients_is_blocked_steps_down_although_it_is_idle() {
     let mut cluster = start(&[]);
     let blocked = cluster.settle();
@@ -95,6 +97,7 @@ fn start_without_room(node: &mut Server) {
 }
 
 #[test]
+#[ignore = "needs strace"]
 fn a_node_without_room_that_wins_an_election_steps_down_when_another_voter_can_serve() {
     let mut cluster = start(&[]);
     cluster.nodes.iter().for_each(await_ready);

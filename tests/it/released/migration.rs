@@ -126,6 +126,7 @@ fn interrupt_each_step(node: &mut Server, calls: &[&str], after_kill: impl Fn())
 }
 
 #[test]
+#[ignore = "needs strace"]
 fn a_migration_that_is_killed_at_any_rename_is_finished_by_the_next_start() {
     interrupt_each_step(&mut prepare().nodes[0], &["/^rename"], || ());
 }

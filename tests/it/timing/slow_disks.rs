@@ -8,6 +8,7 @@ use crate::recovery::await_ready;
 use crate::recovery::disks::inject;
 
 #[test]
+#[ignore = "needs strace"]
 fn syncs_of_1100_ms_on_all_nodes_fail_no_acquire() {
     let mut cluster = Cluster::start_alone(3);
     cluster.nodes.iter().for_each(await_ready);
