@@ -191,6 +191,18 @@ spec:
             description: >-
               Holders crash, or their work takes longer than their lease. The leader's log names
               keys and holders.
+        # A holder that is cut off or dead gets no refusal: its renewals stop, and its lease expires.
+        - alert: TicketingRenewalsLost
+          expr: >-
+            sum by (namespace, job) (increase(ticketing_renewals_total{outcome="refused"}[10m])) > 0
+            or sum by (namespace, job) (increase(ticketing_renewed_leases_expired_total[10m])) > 0
+          labels:
+            severity: warning
+          annotations:
+            summary: A holder has lost a lock that it was renewing
+            description: >-
+              A renewal was refused, or a renewed lease expired without a release. The work under
+              that lock was probably interrupted.
         - alert: TicketingAuthFailures
           expr: >-
             sum by (namespace, job)

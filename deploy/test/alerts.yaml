@@ -260,3 +260,31 @@ tests:
               summary: A disk is full
               description: >-
                 ticketing-0 goes on with the files that it has. Make room before it needs more.
+
+  - name: a refused renewal and a holder that stops renewing, beside locks that last
+    interval: 30s
+    input_series:
+      - series: ticketing_renewals_total{namespace="n", job="lasting", outcome="renewed"}
+        values: 0+100x10 0+100x49
+      - series: ticketing_renewals_total{namespace="n", job="lasting", outcome="refused"}
+        values: 7x10 0x49
+      - series: ticketing_renewed_leases_expired_total{namespace="n", job="lasting"}
+        values: 0x60
+      - series: ticketing_renewals_total{namespace="n", job="refused", outcome="refused"}
+        values: 0x10 1x49
+      - series: ticketing_renewed_leases_expired_total{namespace="n", job="silent"}
+        values: 0x10 1x49
+    alert_rule_test:
+      - {eval_time: 5m, alertname: TicketingRenewalsLost, exp_alerts: []}
+      - eval_time: 7m
+        alertname: TicketingRenewalsLost
+        exp_alerts:
+          - exp_labels: {severity: warning, namespace: n, job: refused}
+            exp_annotations: &lost
+              summary: A holder has lost a lock that it was renewing
+              description: >-
+                A renewal was refused, or a renewed lease expired without a release. The work under
+                that lock was probably interrupted.
+          - exp_labels: {severity: warning, namespace: n, job: silent}
+            exp_annotations: *lost
+      - {eval_time: 20m, alertname: TicketingRenewalsLost, exp_alerts: []}

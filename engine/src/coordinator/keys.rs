@@ -35,6 +35,8 @@ pub(super) struct MirroredGrant {
     pub(super) granted: Option<(Arc<Requester>, u64)>,
     /// How far a release or withdrawal of this very grant has come.
     pub(super) release: ReleaseProgress,
+    /// True if it was renewed in this epoch.
+    pub(super) renewed: bool,
 }
 
 impl MirroredGrant {
@@ -243,6 +245,7 @@ impl Keys {
             .into_iter()
             .flat_map(|state| state.grants.iter_mut());
         if let Some(held) = grants.find(|held| held.grant.token == token) {
+            held.renewed = true;
             let before = std::mem::replace(&mut held.grant.deadline, deadline);
             self.ends.remove(&(before, token));
             self.ends.insert((deadline, token), key.clone());

@@ -2,7 +2,7 @@
 
 use support::metrics::Histogram;
 
-/// Bounds of waits and holds, in nanoseconds: 1 ms to 250 s, the longest lease.
+/// Bounds of waits and holds, in nanoseconds: 1 ms to a week. Both can outlast any single lease.
 const SPAN_NANOS: &[u64] = &[
     1_000_000,
     2_500_000,
@@ -21,6 +21,12 @@ const SPAN_NANOS: &[u64] = &[
     60_000_000_000,
     120_000_000_000,
     250_000_000_000,
+    600_000_000_000,
+    1_800_000_000_000,
+    3_600_000_000_000,
+    21_600_000_000_000,
+    86_400_000_000_000,
+    604_800_000_000_000,
 ];
 
 /// Counters and histograms since the process started, of the time in which it served.
@@ -28,6 +34,8 @@ const SPAN_NANOS: &[u64] = &[
 pub struct CoordinatorMetrics {
     /// Leases that ended by themselves.
     pub expired: u64,
+    /// Those of them that this leader had renewed: the holder died, was cut off, or had to stop.
+    pub expired_renewed: u64,
     /// Grants that no client could be told of, and that the coordinator releases itself.
     pub given_back: u64,
     /// Grants that an operator released by force.
@@ -65,6 +73,7 @@ impl Default for CoordinatorMetrics {
     fn default() -> Self {
         Self {
             expired: 0,
+            expired_renewed: 0,
             given_back: 0,
             forced: 0,
             renewed: 0,

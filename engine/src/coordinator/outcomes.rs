@@ -56,8 +56,10 @@ impl Serving {
     pub(super) fn applied(&mut self, applied: Applied, step: &mut Step) {
         while let Some((key, token)) = self.keys.first_expired(applied.now) {
             let ended = self.free(&key, |held| held.grant.token == token, step.now);
-            let holder = ended.expect("it was just found").requester();
+            let ended = ended.expect("it was just found");
+            let holder = ended.requester();
             self.metrics.expired += 1;
+            self.metrics.expired_renewed += u64::from(ended.renewed);
             self.promote(&key);
             step.effects.push(Effect::Expired { key, token, holder });
         }
@@ -203,6 +205,7 @@ impl Serving {
                 applicant,
                 granted: Some((Arc::clone(&waiter.requester), step.now)),
                 release: ReleaseProgress::NotAsked,
+                renewed: false,
             };
             self.hold(&waiter.key, held);
         }

@@ -135,6 +135,7 @@ impl Serving {
                 applicant,
                 granted: None,
                 release: ReleaseProgress::NotAsked,
+                renewed: false,
             };
             serving.hold(&key, held);
         }

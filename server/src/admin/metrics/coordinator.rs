@@ -1,5 +1,6 @@
 //! The metrics of the coordinator and the driver.
 
+use engine::coordinator::CoordinatorMetrics;
 use engine::identity::Denial;
 
 use super::page::{Page, Unit};
@@ -10,6 +11,11 @@ pub(super) fn add(page: &mut Page, driver: &DriverReport) {
         "ticketing_active",
         "1 if this node decides on requests: in a cluster, as the leader that may serve.",
         driver.active,
+    );
+    page.gauge(
+        "ticketing_protocol_level",
+        "The level of the client protocol that this node offers.",
+        driver.level as u64,
     );
     requests(page, &driver.replies);
     let metrics = &driver.coordinator;
@@ -46,14 +52,42 @@ pub(super) fn add(page: &mut Page, driver: &DriverReport) {
         &driver.replies.batch_commands,
         Unit::One,
     );
+    claims(page, metrics);
     gauges(page, driver);
     identities(page, &driver.identities);
+}
+
+fn claims(page: &mut Page, metrics: &CoordinatorMetrics) {
+    page.labelled_counter(
+        "ticketing_renewals_total",
+        "Renewals that this node decided, by outcome.",
+        "outcome",
+        [
+            ("renewed", metrics.renewed),
+            ("refused", metrics.renewals_refused),
+        ],
+    );
+    page.counter(
+        "ticketing_renewed_leases_expired_total",
+        "Grants that this node renewed as the leader, and that then expired without a release.",
+        metrics.expired_renewed,
+    );
+    page.counter(
+        "ticketing_withdrawals_total",
+        "Grants that ended because their client withdrew its claim.",
+        metrics.withdrawn,
+    );
+    page.counter(
+        "ticketing_replacements_total",
+        "Grants that a retry of the same acquire replaced with a new one.",
+        metrics.replaced,
+    );
 }
 
 fn identities(page: &mut Page, identities: &[IdentityReport]) {
     page.twice_labelled_counter(
         "ticketing_identity_denied_total",
-        "Acquires and releases that an identity may not make, by the field that forbids them.",
+        "Requests that an identity may not make, by the field that forbids them.",
         ["identity", "reason"],
         identities.iter().flat_map(|identity| {
             let labels = Denial::ALL.map(|denial| [&*identity.name, denial.as_str()]);
@@ -117,6 +151,11 @@ fn gauges(page: &mut Page, driver: &DriverReport) {
         "ticketing_waiters",
         "Acquires that queue on this node.",
         gauges.waiters,
+    );
+    page.gauge(
+        "ticketing_watches",
+        "Watches that wait on this node for a change of holders.",
+        gauges.watches,
     );
     page.labelled_gauge(
         "ticketing_requests_in_flight",
