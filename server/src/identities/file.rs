@@ -104,10 +104,20 @@ fn describe(error: &toml::de::Error, text: &str) -> String {
     if content.contains(['“', '”', '‘', '’', '\u{a0}']) {
         return format!("line {line}: it has typographic quotes or a non-breaking space");
     }
+    let field = content.split('=').next().unwrap_or_default().trim();
+    let is_about_value = !message.contains("duplicate") && !message.contains("field");
+    if field == "max_hold_seconds" && is_about_value {
+        return format!(
+            "line {line}: max_hold_seconds is a whole number from 1 to {}, without quotes or a \
+             unit: write 3600 for an hour, or leave it out for no limit",
+            u32::MAX
+        );
+    }
     match message.rsplit_once("expected ") {
-        Some((_, "usize" | "u32")) => {
-            format!("line {line}: expected a whole number, without quotes")
-        }
+        Some((_, "usize")) => format!(
+            "line {line}: expected a whole number, without quotes or a minus sign; leave the field \
+             out for no limit"
+        ),
         Some((_, expected)) => format!("line {line}: expected {expected}"),
         None if message.starts_with("missing field") => format!("line {line}: {message}"),
         None => format!("line {line}: this is not valid TOML"),
@@ -233,6 +243,28 @@ max_keys = 3
         for bytes in [utf16, typed.into_bytes()] {
             assert_eq!(format!("{:?}", parse(&bytes).unwrap()), clean);
         }
+    }
+
+    #[test]
+    fn a_maximum_hold_that_is_no_number_of_seconds_gets_an_example() {
+        let with = |line: &str| parse(format!("{FILE}{line}\n").as_bytes());
+        let values = ["\"1h\"", "1h", "'3600'", "-1", "1.5", "01:00:00", "false"];
+        for value in values.into_iter().chain(["4294967296", "60 * 60", ""]) {
+            let error = with(&format!("max_hold_seconds = {value}")).unwrap_err();
+            let is_clear = error.starts_with("line 7: max_hold_seconds") && error.contains("3600");
+            assert!(is_clear, "{value}: {error}");
+        }
+        for (line, expected) in [
+            ("max_hold_seconds = 0", "at least 1"),
+            ("max_hold = 60", "`max_hold_seconds`"),
+            ("max_waiters = -1", "minus sign"),
+            ("max_hold_seconds = 1\nmax_hold_seconds = 2", "line 8: this"),
+        ] {
+            let error = with(line).unwrap_err();
+            assert!(error.contains(expected), "{line}: {error}");
+        }
+        let entries = with("max_hold_seconds = 86_400 # a day").unwrap();
+        assert_eq!(entries[0].identity.hold_seconds_max, Some(86_400));
     }
 
     #[test]
