@@ -2,16 +2,21 @@
 //!
 //! The token that was shown is the one that is released. If the lock has another holder by then,
 //! nothing happens. The server logs who asked for it, when, and why.
+//!
+//! Of a key with several holders, the operator names one token or passes `--all`. Neither is the
+//! default: ending the oldest grant would not free the key, and ending all would hit live holders.
 
 use clap::Args;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
 use super::admin_client::{AdminArgs, AdminClient};
-use super::answering_nodes::AnsweringNodes;
+use super::answering_nodes::{AnsweringNode, AnsweringNodes};
 use super::change::{ConfirmArgs, Failure};
-use super::exit::EXIT_NOT_CURRENT;
-use super::inspect::{describe, find};
+use super::exit::{EXIT_AUTH, EXIT_NOT_CURRENT};
+use super::inspect::{HeldKey, find, holders};
+use super::locks::list;
 use super::run::{block_on, or_usage};
+use super::text_table::grouped;
 
 /// The arguments of a forced release.
 #[derive(Args, Clone, Debug)]
@@ -21,6 +26,9 @@ pub(super) struct ForcedReleaseArgs {
     /// is gone. One that is not goes on with its work
     #[arg(long, requires = "reason")]
     force: bool,
+    /// Release every holder of a shared key. To release one of them, give its TOKEN
+    #[arg(long, requires = "force", conflicts_with = "token")]
+    all: bool,
     /// Why, for the server's log
     #[arg(long, value_name = "TEXT", requires = "force")]
     reason: Option<String>,
@@ -30,49 +38,125 @@ pub(super) struct ForcedReleaseArgs {
     admin: AdminArgs,
 }
 
-/// Releases `key` without its holder; returns the exit code.
-pub(super) fn run(args: &ForcedReleaseArgs, key: &str) -> u8 {
+/// Releases `key` without its holder, or only its grant `token`; returns the exit code.
+pub(super) fn run(args: &ForcedReleaseArgs, key: &str, token: Option<u64>) -> u8 {
     let client = match or_usage(args.admin.client()) {
         Ok(client) => client,
         Err(code) => return code,
     };
     block_on(async {
-        let done = release(&client, args, key).await;
+        let done = release(&client, args, key, token).await;
         Ok(done.unwrap_or_else(|failure| failure.report()))
     })
 }
 
-async fn release(client: &AdminClient, args: &ForcedReleaseArgs, key: &str) -> Result<u8, Failure> {
+impl ForcedReleaseArgs {
+    pub(super) fn is_forced(&self) -> bool {
+        self.force
+    }
+
+    /// Returns the tokens to release, and the words for them in the plan.
+    fn choose(
+        &self,
+        held: &HeldKey,
+        key: &str,
+        token: Option<u64>,
+    ) -> Result<(Vec<u64>, String), Failure> {
+        let tokens: Vec<u64> = held.grants().iter().map(|lock| lock.token).collect();
+        let count = grouped(tokens.len() as u64);
+        match token {
+            Some(token) if !tokens.contains(&token) => Err(Failure {
+                code: EXIT_NOT_CURRENT,
+                line: format!("{key:?} is not held under token {token}"),
+            }),
+            _ if tokens.len() == 1 => Ok((tokens, "the grant".to_owned())),
+            Some(token) => Ok((vec![token], format!("only the grant under token {token}"))),
+            None if self.all => Ok((tokens, format!("all {count} grants"))),
+            None => Err(Failure::usage(format!(
+                "{key:?} has {count} holders, and nothing was changed: add the token of one \
+                 (`ticketing inspect` lists them), or --all"
+            ))),
+        }
+    }
+}
+
+async fn release(
+    client: &AdminClient,
+    args: &ForcedReleaseArgs,
+    key: &str,
+    token: Option<u64>,
+) -> Result<u8, Failure> {
     let leader = AnsweringNodes::leader(client).await;
     let leader = leader.map_err(Failure::unavailable)?;
-    let lock = find(client, &leader, key)
+    let held = find(client, &leader, key)
         .await
         .map_err(Failure::unavailable)?;
-    let lock = lock.ok_or_else(|| Failure {
+    let held = held.ok_or_else(|| Failure {
         code: EXIT_NOT_CURRENT,
         line: format!("{key:?} is not held"),
     })?;
+    let (tokens, chosen) = args.choose(&held, key, token)?;
     let plan = format!(
-        "{}\nThis ends the grant. Its holder is not told: if it still works, the next one works \
-         beside it",
-        describe(&lock)
+        "{}\nThis ends {chosen}. A holder finds out only when it renews or releases: if it still \
+         works, the next one works beside it",
+        holders(&held).join("\n")
     );
-    let encoded = |text: &str| utf8_percent_encode(text, NON_ALPHANUMERIC).to_string();
-    let path = format!(
-        "/v1/locks/release?key={}&token={}&reason={}",
-        encoded(key),
-        lock.token,
-        encoded(args.reason.as_deref().unwrap_or_default())
-    );
+    let reason = args.reason.as_deref().unwrap_or_default();
     let change = async {
-        match client.change(&leader.admin, &path).await {
-            Ok(answer) if answer.status.is_success() => Ok(format!("{key:?} is released")),
-            Ok(answer) => Err(Failure::of(&leader.admin, &answer)),
-            Err(error) => Err(Failure::unavailable(format!("{}: {error}", leader.admin))),
+        if let [token] = tokens[..] {
+            end_grant(client, &leader, key, token, reason).await?;
+            return Ok(match held.grants().len() {
+                1 => format!("{key:?} is released"),
+                _ => format!("token {token} of {key:?} is released; its other holders keep it"),
+            });
         }
+        end_grants(client, &leader, key, &tokens, reason).await?;
+        Ok(format!("{chosen} of {key:?} have ended"))
     };
     Ok(args
         .confirm
         .carry_out(args.admin.output(), &plan, change)
         .await)
+}
+
+/// Ends the grants `tokens` one by one. Holders that got the key in the meantime keep it.
+async fn end_grants(
+    client: &AdminClient,
+    leader: &AnsweringNode,
+    key: &str,
+    tokens: &[u64],
+    reason: &str,
+) -> Result<(), Failure> {
+    for (ended, &token) in tokens.iter().enumerate() {
+        // On a busy key, some holders release by themselves before their turn comes.
+        if let Err(mut failure) = end_grant(client, leader, key, token, reason).await
+            && (failure.code == EXIT_AUTH || !has_ended(client, leader, key, token).await)
+        {
+            failure.line += &format!(" ({ended} of {} grants have ended)", tokens.len());
+            return Err(failure);
+        }
+    }
+    Ok(())
+}
+
+/// Returns true if the leader no longer lists the grant `token`.
+async fn has_ended(client: &AdminClient, leader: &AnsweringNode, key: &str, token: u64) -> bool {
+    let next = list(client, leader, key, token.checked_sub(1), 1).await;
+    next.is_ok_and(|next| next.locks.iter().all(|lock| lock.token != token))
+}
+
+async fn end_grant(
+    client: &AdminClient,
+    leader: &AnsweringNode,
+    key: &str,
+    token: u64,
+    reason: &str,
+) -> Result<(), Failure> {
+    let [key, reason] = [key, reason].map(|text| utf8_percent_encode(text, NON_ALPHANUMERIC));
+    let path = format!("/v1/locks/release?key={key}&token={token}&reason={reason}");
+    match client.change(&leader.admin, &path).await {
+        Ok(answer) if answer.status.is_success() => Ok(()),
+        Ok(answer) => Err(Failure::of(&leader.admin, &answer)),
+        Err(error) => Err(Failure::unavailable(format!("{}: {error}", leader.admin))),
+    }
 }

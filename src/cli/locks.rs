@@ -1,7 +1,7 @@
-//! `ticketing locks`: the keys that are held, for how much longer, and how many wait for each.
+//! `ticketing locks`: the grants, their holders, and how many wait for each key.
 //!
-//! Every node knows the locks; only the leader knows holders and waiters. So the leader is asked if
-//! one of the nodes leads, else one that has caught up with it. Without a quorum nothing is shown.
+//! Every node knows the locks; only the leader knows addresses and waiters. So the leader is asked
+//! if one of the nodes leads, else one that has caught up. Without a quorum nothing is shown.
 
 use clap::Args;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
@@ -10,8 +10,8 @@ use super::admin_client::{AdminArgs, AdminClient, OutputFormat};
 use super::answering_nodes::{AnsweringNode, AnsweringNodes};
 use super::exit::EXIT_UNAVAILABLE;
 use super::run::{block_on, or_usage};
-use super::text_table::{Align, TextTable, brief, grouped};
-use crate::admin::{LOCKS_DEFAULT, LOCKS_MAX, Locks};
+use super::text_table::{Align, TextTable, brief, elapsed, grouped};
+use crate::admin::{LOCKS_DEFAULT, LOCKS_MAX, ListedLock, Locks};
 
 /// The arguments of `locks`.
 #[derive(Args, Debug)]
@@ -51,31 +51,46 @@ async fn ask(client: &AdminClient, args: &LocksArgs) -> Result<Locks, String> {
     // A list may be too long for a follower to pass on from the leader.
     let node = AnsweringNodes::up_to_date(client).await?;
     warn_unless_leader(&node);
-    list(client, &node, &args.prefix, args.limit).await
+    list(client, &node, &args.prefix, None, args.limit).await
 }
 
 /// Says what is missing from the answers of `node` if it does not lead.
 pub(super) fn warn_unless_leader(node: &AnsweringNode) {
     if !node.status.active {
         complain!(
-            "no node that was asked leads: this is what {} knows, and it knows neither holders \
-             nor waiters",
+            "no node that was asked leads: this is what {} knows, and it knows neither the \
+             holders' addresses nor the waiters",
             node.status.address
         );
     }
 }
 
-/// Lists the locks of `node` whose keys begin with `prefix`.
+/// Lists the grants of `node` whose keys begin with `prefix`. Those of the key `prefix` itself are
+/// left out up to the token `after`.
 pub(super) async fn list(
     client: &AdminClient,
     node: &AnsweringNode,
     prefix: &str,
+    after: Option<u64>,
     limit: u64,
 ) -> Result<Locks, String> {
     let prefix = utf8_percent_encode(prefix, NON_ALPHANUMERIC);
-    let path = format!("/v1/locks?limit={limit}&prefix={prefix}");
+    let after = after.map_or(String::new(), |token| format!("&after={token}"));
+    let path = format!("/v1/locks?limit={limit}&prefix={prefix}{after}");
     let locks = client.ask(&node.admin, &path).await;
     locks.map_err(|error| format!("{}: {error}", node.admin))
+}
+
+/// Returns the holder's identity, which older servers report only together with its address.
+pub(super) fn identity(lock: &ListedLock) -> Option<&str> {
+    let with_address = lock.holder.as_ref().map(|holder| &*holder.identity);
+    lock.identity.as_deref().or(with_address)
+}
+
+/// Returns the holder's identity and address, as far as they are known.
+pub(super) fn holder(lock: &ListedLock) -> Option<String> {
+    let with_address = lock.holder.as_ref().map(ToString::to_string);
+    with_address.or_else(|| Some(identity(lock)?.escape_debug().to_string()))
 }
 
 fn show(locks: &Locks, output: OutputFormat) {
@@ -100,9 +115,11 @@ fn lines(locks: &Locks) -> Vec<String> {
         ("LEFT", Align::Right),
         ("WAITERS", Align::Right),
         ("HOLDER", Align::Left),
+        ("HELD", Align::Right),
+        ("MODE", Align::Left),
+        ("LABEL", Align::Left),
     ]);
     for lock in &locks.locks {
-        let holder = lock.holder.as_ref();
         table.row(vec![
             lock.key.clone(),
             // As `release` takes it.
@@ -110,7 +127,10 @@ fn lines(locks: &Locks) -> Vec<String> {
             format!("{} s", lock.lease_seconds),
             brief(lock.remaining_ms),
             grouped(lock.waiters),
-            holder.map_or("?".to_owned(), ToString::to_string),
+            holder(lock).unwrap_or("?".to_owned()),
+            elapsed(lock.held_ms),
+            lock.terms.mode(),
+            lock.terms.label.clone(),
         ]);
     }
     let mut lines = table.lines();
@@ -126,7 +146,7 @@ fn lines(locks: &Locks) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::admin::ListedLock;
+    use crate::admin::ListedTerms;
 
     fn lock(key: &str) -> ListedLock {
         ListedLock {
@@ -138,19 +158,26 @@ mod tests {
             waiters: 2,
             holder: None,
             queue: Vec::new(),
+            identity: key.is_ascii().then(|| "web".to_owned()),
+            terms: ListedTerms {
+                label: key.to_owned(),
+                limit: 3,
+            },
         }
     }
 
     #[test]
     fn locks_are_a_table_and_keys_cannot_steer_the_terminal() {
         let locks = Locks {
-            locks: vec![lock("在庫"), lock("a\u{1b}[2Jb\t\u{9b}")],
+            locks: vec![lock("在庫"), lock("a\u{1b}[2Jb\t\u{9b}"), lock("b")],
             more: true,
         };
         let expected = [
-            "KEY                  TOKEN  LEASE    LEFT  WAITERS  HOLDER",
-            "在庫                   12345   30 s  12.3 s        2  ?",
-            "a\\u{1b}[2Jb\\t\\u{9b}  12345   30 s  12.3 s        2  ?",
+            "KEY                  TOKEN  LEASE    LEFT  WAITERS  HOLDER    HELD  MODE    LABEL",
+            "在庫                   12345   30 s  12.3 s        2  ?       17.6 s  1 of 3  在庫",
+            "a\\u{1b}[2Jb\\t\\u{9b}  12345   30 s  12.3 s        2  ?       17.6 s  1 of 3  \
+             a\\u{1b}[2Jb\\t\\u{9b}",
+            "b                    12345   30 s  12.3 s        2  web     17.6 s  1 of 3  b",
             "and more: --limit shows up to 1,000, --prefix narrows the list",
         ];
         let shown = lines(&locks);

@@ -19,8 +19,8 @@ pub struct ReleaseArgs {
     connect: ConnectArgs,
     /// The lock's name
     key: String,
-    /// The token that the lock was taken under
-    #[arg(required_unless_present = "force", conflicts_with = "force")]
+    /// The token that the lock was taken under. With --force it picks one holder of a shared key
+    #[arg(required_unless_present = "force")]
     token: Option<u64>,
     #[command(flatten)]
     forced: ForcedReleaseArgs,
@@ -29,8 +29,8 @@ pub struct ReleaseArgs {
 /// Releases; returns the exit code.
 pub fn run(args: &ReleaseArgs) -> u8 {
     match args.token {
-        Some(token) => block_on(release(args, token)),
-        None => forced_release::run(&args.forced, &args.key),
+        Some(token) if !args.forced.is_forced() => block_on(release(args, token)),
+        token => forced_release::run(&args.forced, &args.key, token),
     }
 }
 

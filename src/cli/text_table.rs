@@ -81,6 +81,17 @@ pub(super) fn brief(ms: u64) -> String {
     }
 }
 
+/// Formats a duration in milliseconds that may be days long, such as the age of a renewed lock.
+pub(super) fn elapsed(ms: u64) -> String {
+    let (seconds, minutes, hours) = (ms / 1000, ms / 60_000, ms / 3_600_000);
+    match minutes {
+        0..5 => brief(ms),
+        5..60 => format!("{minutes} min {} s", seconds % 60),
+        60..1440 => format!("{hours} h {} min", minutes % 60),
+        _ => format!("{} d {} h", hours / 24, hours % 24),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -108,5 +119,7 @@ mod tests {
         assert_eq!(numbers, ["0", "999", "1,000", "1,234,567"]);
         let spans = [0, 999, 1050, 119_999, 120_000].map(brief);
         assert_eq!(spans, ["0 ms", "999 ms", "1.0 s", "119.9 s", "120 s"]);
+        let ages = [299_999, 301_000, 3_660_000, 266_400_000].map(elapsed);
+        assert_eq!(ages, ["299 s", "5 min 1 s", "1 h 1 min", "3 d 2 h"]);
     }
 }

@@ -1,12 +1,18 @@
-//! The answer of `GET /v1/locks`.
+//! The answer of `GET /v1/locks`: one row for each grant, so a shared key has several.
+//!
+//! Claims are secrets. These types have no field for one, and everything that the endpoint shows
+//! about a grant is made from them.
 
 use std::fmt;
 use std::net::SocketAddr;
 
 use engine::coordinator::{InspectedWaiter, Inspection};
 use engine::identity::Requester;
-use engine::lock_table::{Listed, Listing};
+use engine::lock_table::{Applicant, Listed, Listing};
 use serde::{Deserialize, Serialize};
+use wire::level2::Limit;
+
+use crate::escape;
 
 /// Number of locks that are listed unless the request says otherwise.
 pub const LOCKS_DEFAULT: usize = 100;
@@ -16,7 +22,7 @@ pub const LOCKS_MAX: usize = 1000;
 
 const NANOS_PER_MS: u64 = 1_000_000;
 
-/// Some of the held locks, in order of key.
+/// Some of the held locks, in order of key and token.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Locks {
     /// The locks.
@@ -25,25 +31,41 @@ pub struct Locks {
     pub more: bool,
 }
 
-/// A held lock.
+/// A grant.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ListedLock {
     /// The name of the lock.
     pub key: String,
     /// The grant's token. Readers of JSON that keep numbers as floating point round it above 2^53.
     pub token: u64,
-    /// Duration of the grant from when it was made, in seconds.
+    /// The lease of the acquire or renewal that set the deadline, in seconds.
     pub lease_seconds: u64,
-    /// Time since the grant was made, in milliseconds.
+    /// Time since the holder got the key, over all renewals, in milliseconds.
     pub held_ms: u64,
     /// Time until the grant ends, in milliseconds, as far as this node knows.
     pub remaining_ms: u64,
-    /// Number of acquires that queue for it on this node; only the leader has any.
+    /// Number of acquires that queue for the key on this node; only the leader has any.
     pub waiters: u64,
     /// The client that got the grant; null unless this node made it and has led ever since.
     pub holder: Option<ListedClient>,
-    /// The first waiters, in the order in which they are served.
+    /// The first waiters, in the order in which they are served; only in the key's first row.
     pub queue: Vec<ListedWaiter>,
+    /// The name of the holder's identity. Every node knows it, unless the grant was made before the
+    /// switch to format version 2.
+    pub identity: Option<String>,
+    /// The holder's label and limit.
+    #[serde(flatten)]
+    pub terms: ListedTerms,
+}
+
+/// What a client stated in its acquire. The defaults stand for level 1, and for older servers.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ListedTerms {
+    /// Its description of itself, which may be empty.
+    pub label: String,
+    /// The number of holders that it accepts: 1 is exclusive, and 1,024 shared.
+    pub limit: u16,
 }
 
 /// A client that holds a lock or waits for one.
@@ -61,6 +83,9 @@ pub struct ListedWaiter {
     /// The client that waits.
     #[serde(flatten)]
     pub client: ListedClient,
+    /// Its label and limit.
+    #[serde(flatten)]
+    pub terms: ListedTerms,
     /// Time since it asked, in milliseconds.
     pub waited_ms: u64,
     /// Time until its wait is over, in milliseconds.
@@ -73,18 +98,77 @@ impl fmt::Display for ListedClient {
     }
 }
 
+impl Default for ListedTerms {
+    fn default() -> Self {
+        Self {
+            label: String::new(),
+            limit: Limit::EXCLUSIVE.get(),
+        }
+    }
+}
+
+impl ListedTerms {
+    /// Returns the limit in words.
+    pub fn mode(&self) -> String {
+        match self.limit {
+            limit if limit == Limit::EXCLUSIVE.get() => "exclusive".to_owned(),
+            limit if limit == Limit::SHARED.get() => "shared".to_owned(),
+            limit => format!("1 of {limit}"),
+        }
+    }
+}
+
+impl Locks {
+    /// Drops waiters and rows from the end until the JSON has at most `bytes_max` bytes. Queues get
+    /// two thirds of that at most, so that a client that pages through a key always gets rows.
+    pub(super) fn cut_to(&mut self, bytes_max: usize) {
+        let mut room = bytes_max * 2 / 3;
+        for lock in &mut self.locks {
+            keep_within(&mut lock.queue, &mut room);
+        }
+        let mut locks = std::mem::take(&mut self.locks);
+        let mut room = bytes_max.saturating_sub(json_bytes(self));
+        self.more |= keep_within(&mut locks, &mut room);
+        self.locks = locks;
+    }
+}
+
+/// Keeps the first `items` that fit into `room` bytes, and subtracts their size from it. Returns
+/// true if any was dropped.
+fn keep_within<T: Serialize>(items: &mut Vec<T>, room: &mut usize) -> bool {
+    let fits = |item: &&T| {
+        let left = room.checked_sub(json_bytes(item));
+        *room = left.unwrap_or(*room);
+        left.is_some()
+    };
+    let kept = items.iter().take_while(fits).count();
+    items.drain(kept..).count() > 0
+}
+
+/// Returns the size of `value` in an answer, with the comma or newline behind it. Escaping can make
+/// a key or label six times as long.
+fn json_bytes(value: &impl Serialize) -> usize {
+    let text = serde_json::to_string(value).expect("plain data always encodes");
+    escape::lines(&text).len() + 1
+}
+
 /// Combines the listing of the lock table with the coordinator's facts about each lock.
 pub(super) fn locks(listing: Listing, inspections: &[Inspection]) -> Locks {
     let listed = |(listed, inspection): (Listed, &Inspection)| {
         let remaining = listed.lock.grant.deadline.0.saturating_sub(listing.now.0);
+        let applicant = listed.lock.applicant.as_deref();
+        let holder = inspection.holder.as_deref().map(client);
+        let identity = applicant.map(|applicant| applicant.identity().to_owned());
         ListedLock {
             key: listed.lock.key.as_str().to_owned(),
             token: listed.lock.grant.token.get(),
             lease_seconds: listed.lease.seconds().into(),
-            held_ms: listed.lease.nanos().saturating_sub(remaining) / NANOS_PER_MS,
+            held_ms: listing.now.0.saturating_sub(listed.since.0) / NANOS_PER_MS,
             remaining_ms: remaining / NANOS_PER_MS,
             waiters: inspection.waiters as u64,
-            holder: inspection.holder.as_deref().map(client),
+            identity: identity.or_else(|| Some(holder.as_ref()?.identity.clone())),
+            holder,
+            terms: terms(applicant),
             queue: inspection.queue.iter().map(waiter).collect(),
         }
     };
@@ -102,10 +186,60 @@ fn client(requester: &Requester) -> ListedClient {
     }
 }
 
+fn terms(applicant: Option<&Applicant>) -> ListedTerms {
+    applicant.map_or_else(ListedTerms::default, |applicant| ListedTerms {
+        label: applicant.label().to_owned(),
+        limit: applicant.limit.get(),
+    })
+}
+
 fn waiter(waiter: &InspectedWaiter) -> ListedWaiter {
     ListedWaiter {
         client: client(&waiter.requester),
+        terms: terms(waiter.applicant.as_deref()),
         waited_ms: waiter.waited / NANOS_PER_MS,
         remaining_ms: waiter.remaining / NANOS_PER_MS,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A row as release 5f3f836 sends it.
+    const RELEASED_ROW: &str = r#"{"key":"k","token":7,"lease_seconds":30,"held_ms":1,
+        "remaining_ms":2,"waiters":1,"holder":null,
+        "queue":[{"identity":"web","address":"10.0.0.7:1","waited_ms":3,"remaining_ms":4}]}"#;
+
+    #[test]
+    fn a_row_of_an_older_server_is_an_exclusive_lock_without_a_label() {
+        let lock: ListedLock = serde_json::from_str(RELEASED_ROW).unwrap();
+        assert_eq!(lock.identity, None);
+        for terms in [&lock.terms, &lock.queue[0].terms] {
+            assert_eq!((&*terms.label, &*terms.mode()), ("", "exclusive"));
+        }
+    }
+
+    #[test]
+    fn a_cut_listing_fits_and_says_if_rows_are_missing() {
+        let mut row: ListedLock = serde_json::from_str(RELEASED_ROW).unwrap();
+        row.terms.label = "\u{7f}".repeat(128);
+        row.queue[0].terms = row.terms.clone();
+        let waiter = row.queue.remove(0);
+        let mut whole = Locks {
+            locks: vec![row; 10],
+            more: false,
+        };
+        whole.locks[0].queue = vec![waiter; 10];
+        for bytes_max in (5_000..20_000).step_by(499) {
+            let mut cut = whole.clone();
+            cut.cut_to(bytes_max);
+            assert!(json_bytes(&cut) <= bytes_max, "{bytes_max}");
+            assert!(!cut.locks[0].queue.is_empty(), "{bytes_max}");
+            assert_eq!(cut.more, cut.locks.len() < 10, "{bytes_max}");
+        }
+        let mut cut = whole.clone();
+        cut.cut_to(20_000);
+        assert_eq!(cut, whole);
     }
 }

@@ -47,9 +47,11 @@ use raft::Node;
 use support::reloadable::Reloadable;
 use tokio::sync::oneshot;
 
-pub use locks::{LOCKS_DEFAULT, LOCKS_MAX, ListedClient, ListedLock, ListedWaiter, Locks};
+pub use locks::{
+    LOCKS_DEFAULT, LOCKS_MAX, ListedClient, ListedLock, ListedTerms, ListedWaiter, Locks,
+};
 pub use relay::LEADER_PREFIX;
-pub use status::{MemberKind, MemberStatus, Mode, NodeRole, NodeStatus};
+pub use status::{MemberKind, MemberStatus, Mode, NodeRole, NodeStatus, SILENT_MS};
 pub use top::{Panel, Top};
 
 use crate::config::Secret;

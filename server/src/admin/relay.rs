@@ -33,6 +33,13 @@ pub const LEADER_PREFIX: &str = "/leader";
 /// Most requests of other nodes that are answered at the same time.
 const ANSWERS_MAX: usize = 16;
 
+/// The longest body that can be passed back. The rest is for the status and the header fields.
+pub(super) const BODY_BYTES_MAX: usize = RELAYED_BYTES_MAX - 1024;
+
+/// Marks a request that another node has passed on.
+#[derive(Clone, Copy)]
+pub(super) struct Relayed;
+
 #[derive(Serialize, Deserialize)]
 struct PassedRequest {
     client: SocketAddr,
@@ -117,6 +124,7 @@ async fn answer(bytes: &[u8], routes: Router) -> Option<Vec<u8>> {
         .uri(passed.path)
         // The other node has checked the host that its client named.
         .header(header::HOST, "localhost")
+        .extension(Relayed)
         .extension(ClientAddress(passed.client));
     if let Some(authorization) = passed.authorization {
         request = request.header(header::AUTHORIZATION, authorization);

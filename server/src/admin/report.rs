@@ -7,12 +7,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use engine::coordinator::Inspection;
-use engine::lock_table::{Listing, Summary};
+use engine::lock_table::{Listed, Listing, Summary};
 use raft::Node;
 use raft::node::{Metrics, Notice, Overview};
 use support::admission::ConnectionSlots;
 use support::reloadable::Reloadable;
 use tokio::time::{sleep, timeout};
+use wire::level2::HOLDERS_MAX;
 use wire::{Key, Token};
 
 use crate::driver::{DriverReport, KeyUsage};
@@ -133,16 +134,26 @@ impl NodeView {
         timeout(ANSWER_TIMEOUT, usage).await.ok().flatten()
     }
 
-    /// Lists the first `count_max` held locks whose keys begin with `prefix`, with the holder and
-    /// the queue of each. Returns `None` if there is no answer in time.
+    /// Lists the first `count_max` grants whose keys begin with `prefix`, with the holder and the
+    /// queue of each. With `after`, the grants of the key `prefix` itself are left out up to that
+    /// token. Returns `None` if there is no answer in time.
     pub(super) async fn locks(
         &self,
         prefix: String,
+        after: Option<Token>,
         count_max: usize,
     ) -> Option<(Listing, Vec<Inspection>)> {
         let driver = self.server.driver();
         let both = async {
-            let listing = driver.locks(prefix, count_max).await?;
+            let skipped_max = after.map_or(0, |_| usize::from(HOLDERS_MAX));
+            let mut listing = driver
+                .locks(prefix.clone(), skipped_max + count_max)
+                .await?;
+            listing.locks.retain(|Listed { lock, .. }| {
+                lock.key.as_str() != prefix || after.is_none_or(|after| lock.grant.token > after)
+            });
+            listing.more |= listing.locks.len() > count_max;
+            listing.locks.truncate(count_max);
             let locks = listing.locks.iter().map(|listed| listed.lock.clone());
             let inspections = driver.inspect(locks.collect()).await?;
             Some((listing, inspections))
@@ -150,23 +161,21 @@ impl NodeView {
         timeout(ANSWER_TIMEOUT, both).await.ok().flatten()
     }
 
-    /// Returns the token under which `key` is held: `Some(None)` if it is free, `None` if there is
-    /// no answer in time.
-    pub(super) async fn current_token(&self, key: &Key) -> Option<Option<Token>> {
-        // In order of key it comes before all that begin with it.
-        let (listing, _) = self.locks(key.as_str().to_owned(), 1).await?;
-        let first = listing
-            .locks
-            .first()
-            .filter(|listed| listed.lock.key == *key);
-        Some(first.map(|listed| listed.lock.grant.token))
+    /// Returns whether `token` is a current grant of `key`; `None` if there is no answer in time.
+    pub(super) async fn is_current(&self, key: &Key, token: Token) -> Option<bool> {
+        // In order of key its grants come before those of all keys that begin with it.
+        let driver = self.server.driver();
+        let listing = driver.locks(key.as_str().to_owned(), HOLDERS_MAX.into());
+        let listing = timeout(ANSWER_TIMEOUT, listing).await.ok().flatten()?;
+        let mut locks = listing.locks.iter().map(|listed| &listed.lock);
+        Some(locks.any(|lock| lock.key == *key && lock.grant.token == token))
     }
 
     /// Releases the grant `token` of `key`. Returns false if that is not seen to be done in time.
     pub(super) async fn release(&self, key: &Key, token: Token) -> bool {
         let done = async {
             self.server.driver().release(key.clone(), token).await?;
-            while self.current_token(key).await? == Some(token) {
+            while self.is_current(key, token).await? {
                 sleep(RELEASE_CHECK_INTERVAL).await;
             }
             Some(())

@@ -19,7 +19,7 @@ use wire::{Key, Token};
 use super::access::{AccessDenied, AccessPolicy, ClientAddress, Permission};
 use super::health::{self, Check};
 use super::locks::{self, LOCKS_DEFAULT, LOCKS_MAX};
-use super::relay::{self, LEADER_PREFIX};
+use super::relay::{self, LEADER_PREFIX, Relayed};
 use super::report::NodeView;
 use super::top::{self, Samples, web_page};
 use super::{hosts, metrics, status};
@@ -206,10 +206,12 @@ struct LocksQuery {
     #[serde(default)]
     prefix: String,
     limit: Option<String>,
+    after: Option<u64>,
 }
 
 async fn v1_locks(
     State(endpoint): EndpointState,
+    relayed: Option<Extension<Relayed>>,
     headers: HeaderMap,
     Query(query): Query<LocksQuery>,
 ) -> Response {
@@ -226,10 +228,15 @@ async fn v1_locks(
             }
         },
     };
-    match endpoint.view.locks(query.prefix, limit).await {
-        Some((listing, inspections)) => json(&locks::locks(listing, &inspections)),
-        None => no_listing(),
+    let after = query.after.map(Token::new);
+    let Some((listing, inspections)) = endpoint.view.locks(query.prefix, after, limit).await else {
+        return no_listing();
+    };
+    let mut locks = locks::locks(listing, &inspections);
+    if relayed.is_some() {
+        locks.cut_to(relay::BODY_BYTES_MAX);
     }
+    json(&locks)
 }
 
 fn no_listing() -> Response {
@@ -274,9 +281,8 @@ async fn v1_lock_release(
         let line = format!("this node does not lead: {leader}");
         return sentence(StatusCode::CONFLICT, line);
     }
-    let is_current = match endpoint.view.current_token(&name).await {
-        Some(current) => current == Some(Token::new(token)),
-        None => return no_listing(),
+    let Some(is_current) = endpoint.view.is_current(&name, Token::new(token)).await else {
+        return no_listing();
     };
     if !is_current {
         let line = format!("{token} is not the current token of {key:?}");

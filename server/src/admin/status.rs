@@ -11,6 +11,10 @@ use serde::{Deserialize, Serialize};
 use super::health;
 use super::report::NodeReport;
 
+/// A member is flagged when it has not answered the leader for this long, as by the alert
+/// `TicketingPeerSilent`.
+pub const SILENT_MS: u64 = 5_000;
+
 /// A node as it sees itself and its cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeStatus {
@@ -26,6 +30,9 @@ pub struct NodeStatus {
     pub cluster_id: Option<String>,
     /// The format version in which the node writes; each member has the greatest one that it reads.
     pub format_version_written: Option<u8>,
+    /// The level of the client protocol that the node offers; null if the coordinator does not
+    /// answer. Older servers lack the field.
+    pub protocol_level: Option<u8>,
     /// The node's role in the cluster.
     pub role: Option<NodeRole>,
     /// True if the node decides on requests: always in single mode, else as the leader that may
@@ -51,7 +58,7 @@ pub struct NodeStatus {
     pub purged_index: Option<u64>,
     /// Cluster time, in milliseconds.
     pub cluster_time_ms: u64,
-    /// Number of keys that are held.
+    /// Number of grants: a shared key counts once for each holder.
     pub active_keys: u64,
     /// Number of acquires that queue on this node.
     pub waiters: u64,
@@ -138,6 +145,7 @@ pub(super) fn status(report: &NodeReport) -> NodeStatus {
             .and_then(|overview| overview.cluster_id)
             .map(|id| format!("{id:032x}")),
         format_version_written: overview.map(|overview| overview.version_written),
+        protocol_level: driver.map(|driver| driver.level as u8),
         role: overview.map(role),
         active,
         ready: health::is_ready(&health::readiness(report)),

@@ -278,9 +278,12 @@ impl<C: Consensus> Driver<C> {
                 let _ = answer.send(report);
             }
             Query::Inspect { locks, answer } => {
-                let share = INSPECTED_WAITERS_MAX / locks.len().max(1);
+                let keys = locks.chunk_by(|a, b| a.key == b.key);
+                let share = INSPECTED_WAITERS_MAX / keys.clone().count().max(1);
                 let queue_max = share.min(INSPECTED_WAITERS_PER_KEY_MAX);
-                let inspections = locks.iter().map(|lock| {
+                let grants = keys.flat_map(|grants| grants.iter().enumerate());
+                let inspections = grants.map(|(place, lock)| {
+                    let queue_max = if place == 0 { queue_max } else { 0 };
                     let token = lock.grant.token;
                     self.coordinator.inspect(now, &lock.key, token, queue_max)
                 });

@@ -18,7 +18,7 @@ use super::requesters::IdentityReport;
 /// Most queries that wait for the driver. A caller with one more waits itself.
 pub(super) const QUERIES_MAX: usize = 16;
 
-/// Most waiters in one answer; each of its locks gets an equal share.
+/// Most waiters in one answer; each of its keys gets an equal share.
 pub(super) const INSPECTED_WAITERS_MAX: usize = 2048;
 
 /// Most waiters of one lock in an answer, so that a follower can pass that answer on.
@@ -85,7 +85,8 @@ impl Queries {
         self.ask(Query::Report).await
     }
 
-    /// Returns the holder and the queue of each of `locks`, as far as this node knows them.
+    /// Returns the holder and the queue of each of `locks`, as far as this node knows them. Of
+    /// adjacent grants of one key, only the first gets the queue.
     pub async fn inspect(&self, locks: Vec<Lock>) -> Option<Vec<Inspection>> {
         self.ask(|answer| Query::Inspect { locks, answer }).await
     }

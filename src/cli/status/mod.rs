@@ -5,6 +5,7 @@
 //! below the table: two leaders, nodes of different clusters, equal indices with different states.
 
 mod inconsistencies;
+mod level;
 mod notices;
 mod report;
 #[cfg(test)]

@@ -3,7 +3,7 @@
 use serde::Serialize;
 
 use super::inconsistencies::{self, short};
-use super::notices;
+use super::{level, notices};
 use crate::admin::{MemberKind, MemberStatus, Mode, NodeRole, NodeStatus};
 use crate::cli::text_table::{Align, TextTable, brief, grouped};
 use crate::escape;
@@ -59,6 +59,10 @@ pub(super) fn lines(nodes: &[NodeAnswer]) -> Vec<Line> {
     let mut lines = heading(&known, leader.copied());
     lines.extend(table(nodes, leader.copied()));
     lines.extend(totals(&known, leader.copied()));
+    let single = known.iter().find(|s| s.active && s.mode == Mode::Single);
+    let level = leader.or(single).map(|serving| level::lines(serving));
+    let level = level.unwrap_or_default().into_iter();
+    lines.extend(level.map(|text| Line(Tone::Plain, text)));
     lines.extend(
         inconsistencies::find(&known)
             .into_iter()

@@ -28,6 +28,7 @@ fn node(number: u64, role: NodeRole) -> NodeAnswer {
         node_id: Some(format!("{number:016x}")),
         cluster_id: Some("3f2a90b1c4d5e6f73f2a90b1c4d5e6f7".to_owned()),
         format_version_written: Some(1),
+        protocol_level: Some(2),
         role: Some(role),
         active: leads,
         ready: true,
@@ -88,7 +89,8 @@ cluster 3f2a90b1, term 7, version 0.1.0, 127.0.0.1:5225 leads
   127.0.0.1:5227  (voter)   ?              -  40,000   61.5 s        -      -
   admin 127.0.0.1:7227  unreachable: Connection refused (os error 111)
 
-locks held 12, waiters 3, tokens granted 98,765, state 00f00d0000f00d00";
+locks held 12, waiters 3, tokens granted 98,765, state 00f00d0000f00d00
+protocol level 2";
     assert_eq!(shown(&asked), expected);
 }
 
@@ -113,6 +115,27 @@ fn versions_that_differ_are_shown_with_their_nodes() {
     let text = shown(&[node(5, NodeRole::Leader), updated]);
     let expected = "version 0.1.0 runs on 127.0.0.1:5225\nversion 0.2.0 runs on 127.0.0.1:5226";
     assert!(text.ends_with(expected), "{text}");
+}
+
+#[test]
+fn level_1_comes_with_its_reason() {
+    let mut leader = node(5, NodeRole::Leader);
+    let status = leader.status.as_mut().expect("there");
+    status.protocol_level = Some(1);
+    status.members.as_mut().expect("there")[0].format_version_read = Some(2);
+    let expected = "\
+protocol level 1: no renewals, labels, watches or shared locks yet
+  127.0.0.1:5226 runs an older version: upgrade it
+  127.0.0.1:5227 does not answer: start it, or remove it from the cluster";
+    let text = shown(std::slice::from_ref(&leader));
+    assert!(text.ends_with(expected), "{text}");
+
+    let status = leader.status.as_mut().expect("there");
+    for member in status.members.iter_mut().flatten().skip(1) {
+        (member.format_version_read, member.last_contact_ms) = (Some(2), Some(12));
+    }
+    let text = shown(&[leader]);
+    assert!(text.contains("after CLUSTER_DOWNGRADE_MINUTES"), "{text}");
 }
 
 #[test]

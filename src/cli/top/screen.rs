@@ -18,6 +18,12 @@ const CHART_FROM_LINES: u16 = 30;
 /// The lines of a table beside its rows: two borders and its head.
 const FRAME_LINES: usize = 3;
 
+/// The tables of keys get two rows of the screen if this many lines are left for them.
+const TWO_ROWS_FROM_LINES: u16 = 12;
+
+/// The narrowest first column. Columns on the right are dropped before it gets less.
+const FIRST_COLUMN_MIN: u16 = 6;
+
 pub(super) fn draw(frame: &mut Frame<'_>, picture: &Picture, colours: bool) {
     let colour = |colour| Style::new().fg(if colours { colour } else { Color::Reset });
     let mut head = Text::from(match &picture.top {
@@ -51,25 +57,37 @@ pub(super) fn draw(frame: &mut Frame<'_>, picture: &Picture, colours: bool) {
 
 /// Draws from the top down, so a small screen loses the last rows of the last tables.
 fn draw_tables(frame: &mut Frame<'_>, panels: &[Panel], mut rest: Rect) {
-    // Two pairs, and then the narrow tables of keys side by side.
+    // Two pairs, and then the tables of keys, of which the last is the widest.
     let (pairs, keys) = panels.split_at(panels.len().min(4));
-    for group in pairs.chunks(2).chain(keys.chunks(3)) {
-        // Many failovers must leave room for the tables below them.
-        let rows_beside = usize::from(frame.area().height / 6);
-        let rows = group
-            .iter()
-            .map(|panel| panel.rows.len())
-            .max()
-            .unwrap_or(0);
-        let rows = rows.min(rows_beside.max(group[0].rows.len()));
-        let [area, below] =
-            Layout::vertical([Length(cells(rows + FRAME_LINES)), Fill(1)]).areas(rest);
-        rest = below;
-        let parts = Layout::horizontal(vec![Fill(1); group.len()]).split(area);
-        for (panel, part) in group.iter().zip(parts.iter()) {
-            frame.render_widget(table(panel, part.width), *part);
-        }
+    for group in pairs.chunks(2) {
+        rest = draw_side_by_side(frame, group, rest, u16::MAX);
     }
+    if rest.height >= TWO_ROWS_FROM_LINES {
+        let (narrow, wide) = keys.split_at(keys.len().min(2));
+        rest = draw_side_by_side(frame, narrow, rest, rest.height / 2);
+        draw_side_by_side(frame, wide, rest, u16::MAX);
+    } else {
+        draw_side_by_side(frame, keys, rest, u16::MAX);
+    }
+}
+
+/// Draws `group` into at most `lines_max` lines at the top of `rest`. Returns the area below.
+fn draw_side_by_side(frame: &mut Frame<'_>, group: &[Panel], rest: Rect, lines_max: u16) -> Rect {
+    let Some(first) = group.first() else {
+        return rest;
+    };
+    // Many failovers must leave room for the tables below them.
+    let rows_beside = usize::from(frame.area().height / 6);
+    let rows = group.iter().map(|panel| panel.rows.len()).max();
+    let rows = rows.unwrap_or(0).min(rows_beside.max(first.rows.len()));
+    let lines = cells(rows + FRAME_LINES).min(lines_max);
+    let [area, below] = Layout::vertical([Length(lines), Fill(1)]).areas(rest);
+    let shares = group.iter().map(|panel| panel.columns.len().div_ceil(4));
+    let parts = Layout::horizontal(shares.map(|share| Fill(cells(share)))).split(area);
+    for (panel, part) in group.iter().zip(parts.iter()) {
+        frame.render_widget(table(panel, part.width), *part);
+    }
+    below
 }
 
 /// Makes a table whose first column gets what the others leave of `width`.
@@ -87,7 +105,12 @@ fn table(panel: &Panel, width: u16) -> Table<'static> {
             .chain([&panel.columns])
             .filter_map(|row| row.get(column));
         let widest = texts.map(|text| line(text).width()).max().unwrap_or(0);
-        Length(cells(widest).min(width.div_ceil(3)))
+        cells(widest).min(width.div_ceil(3))
+    });
+    let room = width.saturating_sub(2 + FIRST_COLUMN_MIN);
+    let widths = widths.scan(room, |room, width| {
+        *room = room.checked_sub(width + 1)?;
+        Some(Length(width))
     });
     Table::new(
         panel.rows.iter().map(row),
@@ -121,16 +144,26 @@ mod tests {
     fn drawn(columns: u16, lines: u16) -> String {
         let panel = |(number, rows)| Panel {
             title: format!("table {number}"),
-            columns: vec!["key".into(), "waiters".into()],
-            rows: vec![vec![format!("{number}\u{1b}\u{202e}"), "7".into()]; rows],
+            columns: vec!["key".into(), "count".into()],
+            rows: vec![vec![format!("{number}\u{7}\u{61c}"), "7".into()]; rows],
         };
+        let mut panels: Vec<Panel> = (1..).zip([3, 8, 6, 4, 10, 10, 10]).map(panel).collect();
+        panels[6]
+            .rows
+            .iter_mut()
+            .for_each(|row| row[0] = "7\u{1b}".into());
+        let columns_of_locks = ["left", "held", "label", "identity", "mode"];
+        panels[6].columns.extend(columns_of_locks.map(String::from));
+        for row in &mut panels[6].rows {
+            row.extend(["9s", "3h", "host-7", "payments", "exclusive"].map(String::from));
+        }
         let top = Top {
             heading: "a:1 leads".into(),
             active: true,
             term: Some(1),
             grants_per_second: vec![0, 5, 9],
             warnings: vec!["c:1 has not answered".into()],
-            panels: (1..).zip([3, 8, 5, 4, 10, 10, 10]).map(panel).collect(),
+            panels,
         };
         let picture = Picture {
             top: Some(top),
@@ -144,14 +177,26 @@ mod tests {
     #[test]
     fn a_standard_terminal_shows_rows_of_every_table_escaped() {
         let screen = drawn(80, 24);
-        for number in 1..=7 {
+        assert!(screen.contains("7\\u{1b}"), "{screen}");
+        for number in 1..=6 {
             assert!(
-                screen.contains(&format!("{number}\\u{{1b}}\\u{{202e}}")),
+                screen.contains(&format!("{number}\\u{{7}}\\u{{61c}}")),
                 "{screen}"
             );
         }
         assert!(screen.contains("a:1 leads") && screen.contains("b:1: refused"));
         assert!(screen.contains("c:1 has not answered"));
+    }
+
+    #[test]
+    fn a_standard_terminal_has_room_for_labels_and_a_large_one_for_every_column() {
+        let screen = drawn(80, 24);
+        assert!(
+            screen.contains("host-7") && !screen.contains("exclusive"),
+            "{screen}"
+        );
+        let screen = drawn(80, 50);
+        assert!(screen.contains("host-7 payments exclusive"), "{screen}");
     }
 
     #[test]

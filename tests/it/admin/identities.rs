@@ -45,13 +45,13 @@ prefixes = [""]
 rights = ["read", "members"]
 "#;
 
-struct IdentitiesFile {
+pub(super) struct IdentitiesFile {
     dir: TempDir,
     path: String,
 }
 
 impl IdentitiesFile {
-    fn new() -> Self {
+    pub(super) fn new() -> Self {
         let dir = TempDir::new().expect("a temporary directory");
         let path = dir.path().join("identities.toml").display().to_string();
         let file = Self { dir, path };
@@ -59,13 +59,13 @@ impl IdentitiesFile {
         file
     }
 
-    fn write(&self, text: &str) {
+    pub(super) fn write(&self, text: &str) {
         let new = self.dir.path().join("new");
         support::secret::write(&new, text).expect("it can be written");
         std::fs::rename(new, &self.path).expect("it can be renamed");
     }
 
-    fn flags(&self) -> [&str; 2] {
+    pub(super) fn flags(&self) -> [&str; 2] {
         ["--identities-file", &self.path]
     }
 }

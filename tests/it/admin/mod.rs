@@ -1,13 +1,16 @@
 //! The admin endpoint: what it tells, how soon, and to whom.
 
 mod access;
+mod claims;
 mod health;
+mod holders;
 mod identities;
 mod locks;
 mod logs;
 mod manual;
 mod metrics;
 mod operators;
+mod renewal_rights;
 mod stalled_log;
 mod status;
 mod truth;

@@ -1,5 +1,8 @@
 //! The web page of the admin endpoint.
 
+use std::time::Duration;
+
+use super::holders::{LONG_LEASE, blocking_client};
 use crate::harness::browser::Browser;
 use crate::harness::http::get;
 use crate::harness::{Cluster, Raw, Server, acquire};
@@ -46,6 +49,10 @@ fn a_browser_asks_for_the_token_shows_keys_as_text_and_notices_changes() {
     session.ask(acquire(key, 0, 250, 1)).token();
     session.send([acquire(key, 250, 30, 2), acquire(key, 250, 30, 3)].concat());
     browser.shows("waiters\n<img/src=x>\\u{202e}\t2");
+    let client = blocking_client(&[&server], "");
+    let labelled = client.lock("labelled", Duration::ZERO).lease(LONG_LEASE);
+    let _ticket = labelled.label("<img src=x>\u{1b}").acquire().expect("free");
+    browser.shows("\t<img src=x>\\u{1b}\tdefault\texclusive");
     assert_eq!(browser.evaluate("document.images.length"), 0);
     assert_eq!(browser.evaluate("getComputedStyle(panels).display"), "grid");
 
@@ -62,7 +69,7 @@ fn the_page_of_a_follower_has_the_held_locks_and_flags_a_dead_voter() {
     let (follower, dead) = (cluster.others(leader)[0], cluster.others(leader)[1]);
     let browser = Browser::open(&format!("http://{}/", cluster.nodes[follower].admin));
     browser.shows(" leads in term ");
-    browser.shows("left\nheld\t1\t");
+    browser.shows("mode\nheld\t1\t");
     cluster.nodes[dead].kill();
     browser.shows(&format!("{} has not answered", cluster.nodes[dead].address));
 }

@@ -12,14 +12,10 @@ use serde::{Deserialize, Serialize};
 
 use super::locks::locks;
 use super::report::NodeView;
-use super::status::{self, MemberStatus, Mode, NodeStatus};
+use super::status::{self, MemberStatus, Mode, NodeStatus, SILENT_MS};
 pub use panels::Panel;
 use samples::Sample;
 pub(super) use samples::Samples;
-
-/// A member is flagged when it has not answered the leader for this long, as by the alert
-/// `TicketingPeerSilent`.
-const SILENT_MS: u64 = 5_000;
 
 /// One node's picture of the service, for people. Programs read `/v1/status` and `/metrics`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -44,7 +40,7 @@ pub(super) async fn top(view: &NodeView, samples: &Samples) -> Option<Top> {
     let (report, keys, held) = tokio::join!(
         view.report(),
         view.key_usage(panels::KEYS_MAX),
-        view.locks(String::new(), panels::KEYS_MAX)
+        view.locks(String::new(), None, panels::KEYS_MAX)
     );
     // The other tables are worth showing when Raft does not answer.
     let held = held.map(|(listing, inspections)| locks(listing, &inspections).locks);

@@ -90,6 +90,7 @@ pub(super) fn rates(Window { start, end }: &Window) -> Panel {
         row("wait over", |sample| sample.replies.timed_out),
         row("busy", |sample| sample.replies.busy),
         row("expired", |sample| sample.coordinator.expired),
+        row("renewed", |sample| sample.coordinator.renewed),
     ];
     panel("Rates", ["outcome", "per second", "total"], rows)
 }
@@ -139,10 +140,20 @@ pub(super) fn queues(longest: &[(Key, usize)]) -> Panel {
 
 pub(super) fn held_locks(locks: &[ListedLock]) -> Panel {
     let rows = locks.iter().map(|lock| {
-        let left = age(Duration::from_millis(lock.remaining_ms));
-        [lock.key.clone(), lock.token.to_string(), left]
+        let label = Some(&lock.terms.label).filter(|label| !label.is_empty());
+        [
+            lock.key.clone(),
+            lock.token.to_string(),
+            age(Duration::from_millis(lock.remaining_ms)),
+            age(Duration::from_millis(lock.held_ms)),
+            label.cloned().unwrap_or(UNKNOWN.into()),
+            lock.identity.clone().unwrap_or(UNKNOWN.into()),
+            lock.terms.mode(),
+        ]
     });
-    panel("Held locks", ["key", "token", "left"], rows)
+    // A narrow terminal drops columns from the right.
+    let columns = ["key", "token", "left", "held", "label", "identity", "mode"];
+    panel("Held locks", columns, rows)
 }
 
 /// Returns the bucket's bound for a percentile of the nanoseconds that `end` has and `start` not.
@@ -166,7 +177,8 @@ fn age(time: Duration) -> String {
         0 => format!("{}ms", time.as_millis()),
         seconds @ 1..120 => format!("{seconds}s"),
         seconds @ 120..7200 => format!("{}min", seconds / 60),
-        seconds => format!("{}h", seconds / 3600),
+        seconds @ 7200..172_800 => format!("{}h", seconds / 3600),
+        seconds => format!("{}d", seconds / 86_400),
     }
 }
 

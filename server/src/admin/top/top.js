@@ -10,7 +10,7 @@ let headers = {};
 
 const byId = (id) => document.getElementById(id);
 
-// Keys may contain control characters, and marks that reverse the text around them.
+// Keys and labels may contain control characters, and marks that reverse the text around them.
 const printable = (text) =>
   text.replace(/[\p{C}\p{Zl}\p{Zp}]/gu, (mark) => `\\u{${mark.codePointAt(0).toString(16)}}`);
 
