@@ -292,3 +292,8 @@ part_real_kubernetes() {
     conda_tool kubelet kubernetes-server=1.34.3 kubernetes-client=1.34.3 kubernetes-helm=4 etcd cni-plugins
     optional "root, containerd and runc" deploy/test/real-kubernetes/run "$server" "$target/tools/kubelet"
 }
+
+# A type check of the binary for macOS. It compiles every dependency once more, so it runs only by name.
+part_macos() {
+    optional "rustup or micromamba" tests/macos/check
+}

@@ -4,6 +4,7 @@ use clap::error::ErrorKind;
 use clap::{CommandFactory as _, Parser, Subcommand};
 
 use super::exit::EXIT_USAGE;
+#[cfg(target_os = "linux")]
 use super::lock::{launch, supervisor};
 use super::{
     acquire, bench, config, conformance, data, dev, health, inspect, leader, lock, locks, members,
@@ -72,6 +73,7 @@ enum Subcommands {
 }
 
 /// Subcommands that only this program itself uses, so they are in no help and no man page.
+#[cfg(target_os = "linux")]
 #[derive(Parser)]
 enum Internal {
     /// Supervises the command of a `lock`
@@ -84,8 +86,10 @@ enum Internal {
 
 /// Parses the command line and runs one subcommand; returns the exit code.
 pub fn run() -> u8 {
-    let name = std::env::args_os().nth(1).unwrap_or_default();
-    if name == supervisor::NAME || name == launch::NAME {
+    #[cfg(target_os = "linux")]
+    if let Some(name) = std::env::args_os().nth(1)
+        && (name == supervisor::NAME || name == launch::NAME)
+    {
         return match Internal::try_parse() {
             Ok(Internal::Supervisor(args)) => supervisor::run(&args),
             Ok(Internal::Launch(args)) => launch::run(&args),

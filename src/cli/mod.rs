@@ -3,6 +3,9 @@
 //! `command_line` parses and dispatches, `exit` has all exit codes. Subcommands that use locks
 //! reach the servers through `connect`, those for operators through `admin_client`.
 
+// Some shared parts are used by `lock` alone.
+#![cfg_attr(not(target_os = "linux"), allow(dead_code))]
+
 #[macro_use]
 mod run;
 
@@ -27,6 +30,10 @@ pub mod health;
 mod holder;
 pub mod inspect;
 pub mod leader;
+#[cfg(target_os = "linux")]
+pub mod lock;
+#[cfg(not(target_os = "linux"))]
+#[path = "lock_refusal.rs"]
 pub mod lock;
 mod lock_request;
 pub mod locks;

@@ -45,7 +45,11 @@ pub(super) fn listen(
     signals: &[Signal],
     sink: impl Fn(Received) + Send + 'static,
 ) -> io::Result<()> {
-    let status = std::fs::read_to_string("/proc/self/status")?;
+    // Without `/proc`, every signal counts as not ignored.
+    let status = match cfg!(target_os = "linux") {
+        true => std::fs::read_to_string("/proc/self/status")?,
+        false => String::new(),
+    };
     let heard = signals
         .iter()
         .map(|signal| signal.as_raw())

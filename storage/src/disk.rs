@@ -178,10 +178,12 @@ impl DiskFile for File {
     }
 
     fn sync(&self) -> io::Result<()> {
-        // fdatasync: it syncs a changed length too, and times need not be durable.
+        // fdatasync: it syncs a changed length too, and times need not be durable. On macOS,
+        // where fsync does not flush the drive, this and `sync_all` use `F_FULLFSYNC`.
         self.sync_data()
     }
 
+    #[cfg(target_os = "linux")]
     fn allocate(&self, bytes: u64) -> io::Result<()> {
         use rustix::fs::{FallocateFlags, fallocate};
         use rustix::io::Errno;
@@ -191,6 +193,17 @@ impl DiskFile for File {
         }
     }
 
+    #[cfg(not(target_os = "linux"))]
+    fn allocate(&self, _bytes: u64) -> io::Result<()> {
+        Ok(())
+    }
+
+    #[cfg(not(target_os = "linux"))]
+    fn drop_cache(&self) -> io::Result<()> {
+        Ok(())
+    }
+
+    #[cfg(target_os = "linux")]
     fn drop_cache(&self) -> io::Result<()> {
         let advice = rustix::fs::Advice::DontNeed;
         Ok(rustix::fs::fadvise(self, 0, None, advice)?)

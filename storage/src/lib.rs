@@ -75,7 +75,13 @@
 mod data_directory;
 mod directories;
 mod disk;
+#[cfg(target_os = "linux")]
 mod disk_blocks;
+#[cfg(not(target_os = "linux"))]
+mod disk_blocks {
+    /// Other systems have no call that unshares blocks.
+    pub(crate) fn claim(_dir: &std::path::Path) {}
+}
 mod error;
 mod failure;
 mod format;

@@ -6,8 +6,6 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use rustix::time::{ClockId, clock_gettime};
-
 /// A source of monotonic nanoseconds.
 pub trait Clock: Send + Sync + 'static {
     /// Nanoseconds since some fixed moment before this process started; never goes back.
@@ -20,11 +18,24 @@ pub trait Clock: Send + Sync + 'static {
 pub struct MonotonicClock;
 
 impl Clock for MonotonicClock {
+    #[cfg(target_os = "linux")]
     fn now(&self) -> u64 {
+        use rustix::time::{ClockId, clock_gettime};
+
         let time = clock_gettime(ClockId::MonotonicRaw);
         let seconds = u64::try_from(time.tv_sec).unwrap_or(0);
         let nanos = u64::try_from(time.tv_nsec).unwrap_or(0);
         seconds.saturating_mul(1_000_000_000).saturating_add(nanos)
+    }
+
+    /// On macOS, `Instant` reads `CLOCK_UPTIME_RAW`, which is not slewed and stops during sleep.
+    #[cfg(not(target_os = "linux"))]
+    fn now(&self) -> u64 {
+        use std::sync::LazyLock;
+        use std::time::Instant;
+
+        static FIRST_READING: LazyLock<Instant> = LazyLock::new(Instant::now);
+        u64::try_from(FIRST_READING.elapsed().as_nanos()).unwrap_or(u64::MAX)
     }
 }
 

@@ -6,8 +6,6 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 
-use rustix::process::{DumpableBehavior, set_dumpable_behavior};
-
 /// A token or another secret; its debug form hides it.
 #[derive(Clone, PartialEq, Eq, Default)]
 pub struct Secret(pub Vec<u8>);
@@ -28,8 +26,20 @@ pub fn write(path: impl AsRef<Path>, content: impl AsRef<[u8]>) -> io::Result<()
 /// Keeps this process from dumping core, and other processes of its user from reading its memory
 /// and environment. A limit on the size of cores does less: the kernel ignores it when it hands
 /// cores to a program. A program that this process starts is not affected.
+#[cfg(target_os = "linux")]
 pub fn protect_memory() -> io::Result<()> {
+    use rustix::process::{DumpableBehavior, set_dumpable_behavior};
+
     Ok(set_dumpable_behavior(DumpableBehavior::NotDumpable)?)
+}
+
+/// Keeps this process and its children from dumping core.
+#[cfg(not(target_os = "linux"))]
+pub fn protect_memory() -> io::Result<()> {
+    use rustix::process::{Resource, Rlimit, setrlimit};
+
+    let (current, maximum) = (Some(0), Some(0));
+    Ok(setrlimit(Resource::Core, Rlimit { current, maximum })?)
 }
 
 #[cfg(test)]
