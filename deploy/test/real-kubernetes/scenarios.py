@@ -19,6 +19,11 @@ HELD_EXIT_CODE = 75
 # Prints the token of each grant, and ends at the first failure.
 LOAD = "while ticketing lock --wait 30 --lease 5 load -- sh -c 'echo $TICKETING_TOKEN'; do sleep 0.5; done"
 
+# Prints its token, and holds the lock until SIGTERM. `lock` exits with 0 only if it could still release that token.
+LEASE_SECONDS = 20
+HOLD = (f"exec ticketing lock --renew --wait 30 --lease {LEASE_SECONDS} --label holder renewed -- "
+        "sh -c 'trap \"exit 0\" TERM; echo $TICKETING_TOKEN; while :; do sleep 1; done'")
+
 
 def address(pod: int) -> str:
     return f"ticketing-{pod}.ticketing-peers.ticketing.svc:5225"
@@ -75,48 +80,62 @@ def prepare_namespace() -> None:
     create("Secret", {"name": "ticketing"}, stringData=tokens)
 
 
-def start_client() -> None:
-    """Starts the load, in a pod that meets the same security standard as the servers."""
+def start_client(name: str, script: str) -> None:
+    """Starts a script in a pod that meets the same security standard as the servers."""
     server = get("statefulset/ticketing")["spec"]["template"]["spec"]
     variables = {"TICKETING_ADDRS": ",".join(map(address, range(3))), "TICKETING_AUTH_TOKEN_FILE": f"{SECRETS}/auth-token"}
     container = {key: server["containers"][0][key] for key in ("name", "image", "securityContext")} | {
-        "command": ["sh", "-c", LOAD],
-        "env": [{"name": name, "value": value} for name, value in variables.items()],
+        "command": ["sh", "-c", script],
+        "env": [{"name": variable, "value": value} for variable, value in variables.items()],
         "volumeMounts": [{"name": "secrets", "mountPath": SECRETS}],
     }
     spec = {key: server[key] for key in ("securityContext", "volumes", "serviceAccountName")}
     spec |= {"containers": [container], "restartPolicy": "Never", "terminationGracePeriodSeconds": 1}
-    create("Pod", {"name": "client"}, spec=spec)
-    until("the client has started", lambda: get("pod/client")["status"]["phase"] != "Pending")
+    create("Pod", {"name": name}, spec=spec)
+    until(f"{name} has started", lambda: get(f"pod/{name}")["status"]["phase"] != "Pending")
+
+
+def tokens_of(pod: str) -> list[int]:
+    """Returns the tokens that a client has printed. It must still be running."""
+    log = run("kubectl", "logs", pod)
+    assert get(f"pod/{pod}")["status"]["phase"] == "Running", log
+    return [int(line) for line in log.splitlines() if line.isdigit()]
 
 
 def check_load() -> None:
     """No acquire of the client has failed, each had a greater token, and another one follows."""
-    def lines() -> list[str]:
-        log = run("kubectl", "logs", "client")
-        assert get("pod/client")["status"]["phase"] == "Running", log
-        return [line for line in log.splitlines() if line.isdigit()]
-
-    before = len(lines())
-    until("the client gets another lock", lambda: len(lines()) > before)
-    tokens = [int(line) for line in lines()]
+    before = len(tokens_of("client"))
+    until("the client gets another lock", lambda: len(tokens_of("client")) > before)
+    tokens = tokens_of("client")
     assert tokens == sorted(set(tokens)), tokens
 
 
-def a_lock_survives(change: Callable[[], None]) -> None:
-    """A lock is taken before the change. Unless its lease has run out, its token releases it afterwards."""
-    key, began = change.__name__, time.monotonic()
-    acquired = ticketing("client", "acquire", "--lease=250", "--wait=30", key)
-    assert acquired.returncode == 0, acquired
-    change()
-    check_load()
-    again = ticketing("client", "lock", "--wait=0", key, "--", "sleep", "0")
-    token = dict(line.split(" ", 1) for line in acquired.stdout.splitlines())["token"]
-    released = ticketing("client", "release", key, token)
-    seconds = time.monotonic() - began
-    assert seconds < 250, f"{key} took {seconds:.0f} s, which is longer than a lease"
-    assert (again.returncode, released.returncode) == (HELD_EXIT_CODE, 0), (again, released)
-    print(f"{key}: {seconds:.0f} s")
+def check_holder() -> float:
+    """The holder's command still runs, under the token that the cluster knows. Returns the seconds held."""
+    again = ticketing("client", "lock", "--wait=0", "renewed", "--", "sleep", "0")
+    assert again.returncode == HELD_EXIT_CODE, again
+    inspected = ticketing("ticketing-1", "inspect", "--json", "renewed", "--admin=127.0.0.1:7225",
+                          f"--admin-token-file={SECRETS}/admin-token")
+    assert inspected.returncode == 0, inspected
+    lock = json.loads(inspected.stdout)
+    assert ([lock["token"]], lock["label"]) == (tokens_of("holder"), "holder"), lock
+    return float(lock["held_ms"]) / 1000
+
+
+def one_lock_survives(changes: list[Callable[[], None]]) -> None:
+    """One lock is renewed under one token through all changes, and released at the end."""
+    start_client("holder", HOLD)
+    until("the holder has its lock", lambda: tokens_of("holder"))
+    for change in changes:
+        began = time.monotonic()
+        change()
+        check_load()
+        print(f"{change.__name__}: {time.monotonic() - began:.0f} s, lock held for {check_holder():.0f} s")
+    until("the lock has outlasted its first lease", lambda: check_holder() > LEASE_SECONDS)
+    # The container may end before `exec` has reported.
+    attempt("kubectl", "exec", "holder", "--", "sh", "-c", "kill 1")
+    until("the holder has ended", lambda: get("pod/holder")["status"]["phase"] != "Running")
+    assert get("pod/holder")["status"]["phase"] == "Succeeded", run("kubectl", "logs", "holder")
 
 
 def deleted_leader() -> None:
@@ -198,10 +217,9 @@ def operate(install: list[object], changes: list[Callable[[], None]]) -> None:
         control_plane.add_volume()
     run(*install)
     await_ready(3)
-    start_client()
+    start_client("client", LOAD)
     check_load()
-    for change in changes:
-        a_lock_survives(change)
+    one_lock_survives(changes)
 
 
 def main() -> None:
