@@ -21,7 +21,7 @@ LOAD = "while ticketing lock --wait 30 --lease 5 load -- sh -c 'echo $TICKETING_
 
 # Prints its token, and holds the lock until SIGTERM. `lock` exits with 0 only if it could still release that token.
 LEASE_SECONDS = 20
-HOLD = (f"exec ticketing lock --renew --wait 30 --lease {LEASE_SECONDS} --label holder renewed -- "
+HOLD = (f"exec ticketing lock --renew --wait 30 --lease {LEASE_SECONDS} renewed -- "
         "sh -c 'trap \"exit 0\" TERM; echo $TICKETING_TOKEN; while :; do sleep 1; done'")
 
 
@@ -110,28 +110,30 @@ def check_load() -> None:
     assert tokens == sorted(set(tokens)), tokens
 
 
-def check_holder() -> float:
-    """The holder's command still runs, under the token that the cluster knows. Returns the seconds held."""
+def check_holder() -> None:
+    """The holder's command still runs, under the token that the cluster knows."""
     again = ticketing("client", "lock", "--wait=0", "renewed", "--", "sleep", "0")
     assert again.returncode == HELD_EXIT_CODE, again
     inspected = ticketing("ticketing-1", "inspect", "--json", "renewed", "--admin=127.0.0.1:7225",
                           f"--admin-token-file={SECRETS}/admin-token")
     assert inspected.returncode == 0, inspected
     lock = json.loads(inspected.stdout)
-    assert ([lock["token"]], lock["label"]) == (tokens_of("holder"), "holder"), lock
-    return float(lock["held_ms"]) / 1000
+    assert [lock.get("token")] == tokens_of("holder"), lock
 
 
 def one_lock_survives(changes: list[Callable[[], None]]) -> None:
     """One lock is renewed under one token through all changes, and released at the end."""
     start_client("holder", HOLD)
     until("the holder has its lock", lambda: tokens_of("holder"))
+    granted = time.monotonic()
     for change in changes:
         began = time.monotonic()
         change()
         check_load()
-        print(f"{change.__name__}: {time.monotonic() - began:.0f} s, lock held for {check_holder():.0f} s")
-    until("the lock has outlasted its first lease", lambda: check_holder() > LEASE_SECONDS)
+        check_holder()
+        print(f"{change.__name__}: {time.monotonic() - began:.0f} s, lock held for {time.monotonic() - granted:.0f} s")
+    until("the first lease has expired", lambda: time.monotonic() - granted > LEASE_SECONDS)
+    check_holder()
     # The container may end before `exec` has reported.
     attempt("kubectl", "exec", "holder", "--", "sh", "-c", "kill 1")
     until("the holder has ended", lambda: get("pod/holder")["status"]["phase"] != "Running")
