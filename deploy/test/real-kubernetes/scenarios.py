@@ -84,6 +84,8 @@ def start_client(name: str, script: str) -> None:
     """Starts a script in a pod that meets the same security standard as the servers."""
     server = get("statefulset/ticketing")["spec"]["template"]["spec"]
     variables = {"TICKETING_ADDRS": ",".join(map(address, range(3))), "TICKETING_AUTH_TOKEN_FILE": f"{SECRETS}/auth-token"}
+    # After scaling, a pod that is not in this list may become the leader.
+    variables["TICKETING_FOLLOW"] = "true"
     container = {key: server["containers"][0][key] for key in ("name", "image", "securityContext")} | {
         "command": ["sh", "-c", script],
         "env": [{"name": variable, "value": value} for variable, value in variables.items()],
