@@ -21,8 +21,11 @@ const FRAME_LINES: usize = 3;
 /// The tables of keys get two rows of the screen if this many lines are left for them.
 const TWO_ROWS_FROM_LINES: u16 = 12;
 
-/// The narrowest first column. Columns on the right are dropped before it gets less.
-const FIRST_COLUMN_MIN: u16 = 6;
+/// The narrowest first column. Columns on the right are cut or dropped before it gets less.
+const FIRST_COLUMN_MIN: u16 = 10;
+
+/// A column that would be cut to less than this is dropped.
+const CUT_COLUMN_MIN: u16 = 8;
 
 pub(super) fn draw(frame: &mut Frame<'_>, picture: &Picture, colours: bool) {
     let colour = |colour| Style::new().fg(if colours { colour } else { Color::Reset });
@@ -109,6 +112,7 @@ fn table(panel: &Panel, width: u16) -> Table<'static> {
     });
     let room = width.saturating_sub(2 + FIRST_COLUMN_MIN);
     let widths = widths.scan(room, |room, width| {
+        let width = width.min(room.saturating_sub(1).max(CUT_COLUMN_MIN));
         *room = room.checked_sub(width + 1)?;
         Some(Length(width))
     });
@@ -145,13 +149,9 @@ mod tests {
         let panel = |(number, rows)| Panel {
             title: format!("table {number}"),
             columns: vec!["key".into(), "count".into()],
-            rows: vec![vec![format!("{number}\u{7}\u{61c}"), "7".into()]; rows],
+            rows: vec![vec![format!("{number}\u{1b}\u{202e}"), "7".into()]; rows],
         };
         let mut panels: Vec<Panel> = (1..).zip([3, 8, 6, 4, 10, 10, 10]).map(panel).collect();
-        panels[6]
-            .rows
-            .iter_mut()
-            .for_each(|row| row[0] = "7\u{1b}".into());
         let columns_of_locks = ["left", "held", "label", "identity", "mode"];
         panels[6].columns.extend(columns_of_locks.map(String::from));
         for row in &mut panels[6].rows {
@@ -177,13 +177,10 @@ mod tests {
     #[test]
     fn a_standard_terminal_shows_rows_of_every_table_escaped() {
         let screen = drawn(80, 24);
-        assert!(screen.contains("7\\u{1b}"), "{screen}");
-        for number in 1..=6 {
-            assert!(
-                screen.contains(&format!("{number}\\u{{7}}\\u{{61c}}")),
-                "{screen}"
-            );
+        for number in 1..=7 {
+            assert!(screen.contains(&format!("{number}\\u{{1b}}")), "{screen}");
         }
+        assert!(screen.contains("7\\u{1b}\\u{202e}"), "{screen}");
         assert!(screen.contains("a:1 leads") && screen.contains("b:1: refused"));
         assert!(screen.contains("c:1 has not answered"));
     }
