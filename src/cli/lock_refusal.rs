@@ -19,7 +19,7 @@ pub struct LockArgs {
 pub fn run(_args: &LockArgs) -> u8 {
     complain!(
         "`lock` needs Linux: on {} it could not guarantee that the command stops before its lease \
-         ends. Nothing was run. Use `ticketing acquire` and `ticketing release`, or a client library",
+         ends. Nothing was run. Use `ticketing acquire` and `ticketing release`, or a library",
         std::env::consts::OS
     );
     EXIT_USAGE

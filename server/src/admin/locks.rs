@@ -58,7 +58,7 @@ pub struct ListedLock {
     pub terms: ListedTerms,
 }
 
-/// What a client stated in its acquire. The defaults stand for level 1, and for older servers.
+/// The label and limit of an acquire. The defaults stand for level 1, and for older servers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ListedTerms {
