@@ -119,7 +119,7 @@ fn without_peers_no_setting_of_a_cluster_is_ignored() {
     let named = "DATA_DIR, CLUSTER_SECRET_FILE, CLUSTER_BOOTSTRAP";
     refused(&forgotten, &line(named));
     let others = [
-        "bind", "port", "max-", "auth-", "ident", "allow-", "tls-", "admin-", "log-",
+        "bind", "port", "max-", "auth-", "ident", "allow-", "tls-", "http-", "admin-", "log-",
     ];
     for setting in SETTINGS {
         let is_for_all = others.iter().any(|prefix| setting.flag.starts_with(prefix));

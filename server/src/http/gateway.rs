@@ -22,6 +22,10 @@ use crate::driver::LocalSessions;
 /// A request waits at least this long for a leader, so that most elections go unnoticed.
 const LEADER_WAIT_MIN: Duration = Duration::from_secs(2);
 
+/// How long a request waits for the switch to format version 2. A new cluster or node learns its
+/// leader just before it applies the switch.
+const SWITCH_WAIT: Duration = Duration::from_secs(2);
+
 /// How long after the end of its wait a try is given up as unknown.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -110,7 +114,7 @@ impl Gateway {
     ) -> Result<Reply, Failure> {
         let (started, mut pause) = (Instant::now(), PAUSE_MIN);
         let changes_a_grant = uses_release_lane(&request);
-        let mut may_have_run = false;
+        let (mut may_have_run, mut switch_due) = (false, None);
         loop {
             let delay = started.elapsed();
             let failure = match self.try_in_time(caller, delayed(&request, delay)).await {
@@ -131,12 +135,12 @@ impl Gateway {
                 }
                 Err(failure) => failure,
             };
-            // A node that has just started has not applied the switch yet, but soon will have.
-            let patience = match failure {
-                Failure::NotUpgraded => LEADER_WAIT_MIN,
+            let elapsed = started.elapsed();
+            let until = match failure {
+                Failure::NotUpgraded => *switch_due.get_or_insert(elapsed + SWITCH_WAIT),
                 _ => patience,
             };
-            let left = patience.saturating_sub(started.elapsed());
+            let left = until.saturating_sub(elapsed);
             if left.is_zero() || self.stop.has_changed().is_err() {
                 return Err(if may_have_run {
                     Failure::Unknown

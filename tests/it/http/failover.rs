@@ -1,5 +1,7 @@
 //! Requests while nodes stop, die or change roles.
 
+use std::time::Instant;
+
 use serde_json::json;
 
 use super::{
@@ -7,6 +9,25 @@ use super::{
 };
 use crate::harness::process::released_version;
 use crate::harness::{SETTLE, eventually};
+
+#[test]
+fn a_request_waits_for_the_first_leader_and_counts_that_time() {
+    let mut with = prepare_cluster();
+    with.servers.nodes[0].spawn();
+    with.servers.nodes[0].logs(&["serving clients"]);
+    let (mut patient, sent) = (with.caller(0), Instant::now());
+    patient.send("acquire", waiting("k"));
+    // This takes 2 s, so the other request has waited for longer than the minimum.
+    problem(
+        with.caller(0).post("acquire", json!({"key": "k"})),
+        503,
+        "no_leader",
+    );
+    with.servers.start_all();
+    let waited_ms = ok(patient.answer())["lease_ms"].as_u64().unwrap() - 250_000;
+    let bounds = 1900..=sent.elapsed().as_millis();
+    assert!(bounds.contains(&waited_ms.into()), "{waited_ms} {bounds:?}");
+}
 
 #[test]
 fn a_dead_leader_gives_unknown_and_a_retry_resolves_it() {

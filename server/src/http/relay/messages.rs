@@ -108,13 +108,14 @@ mod tests {
             request,
         };
         let to_leader = [call, ToLeader::Cancel { id }, ToLeader::GiveBack { reply }];
-        assert_eq!(answer, [7, 1, 1, b'g']);
+        let hex = |bytes: Vec<u8>| String::from_iter(bytes.iter().map(|b| format!("{b:02x}")));
+        assert_eq!(hex(answer), "070000000000000001010000000000000067");
         assert_eq!(
-            to_leader.map(|message| encode(&message)),
+            to_leader.map(|message| hex(encode(&message))),
             [
-                &[0, 7, 0, 10, 0, 0, 1, 80, 1, b't', 1, b'a'][..],
-                &[1, 7],
-                &[2, 1, b'g']
+                "000000000700000000000000000000000a0000015000010000000000000074010000000000000061",
+                "010000000700000000000000",
+                "02000000010000000000000067",
             ]
         );
     }
