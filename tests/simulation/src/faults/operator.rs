@@ -88,6 +88,7 @@ pub(super) fn begin_cluster(
         let mut state = StoredState::read(&storage).await?;
         if let Some(backup) = backup {
             state.table = LockTable::from(backup.image.clone());
+            state.format_version = state.format_version.max(backup.version);
         }
         let token = state.table.tokens_granted() + TOKENS_AHEAD;
         state.table.raise(TokenFloor {
