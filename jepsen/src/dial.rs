@@ -27,6 +27,21 @@ impl Dialer for TcpDialer {
         Box::pin(connect(self.tls.as_ref(), node))
     }
 
+    fn connect_http<'a>(&'a self, address: &'a str) -> Connecting<'a> {
+        Box::pin(async move {
+            secure(
+                self.tls.as_ref(),
+                address,
+                TcpStream::connect(address).await?,
+            )
+            .await
+        })
+    }
+
+    fn bearer_token(&self) -> Option<&str> {
+        Some(AUTH_TOKEN)
+    }
+
     fn official_client(&self, nodes: &[String]) -> Result<Client, Error> {
         official_client(nodes, self.pem.as_deref())
     }
@@ -53,8 +68,18 @@ pub(crate) async fn authenticate(
     node: &str,
     socket: TcpStream,
 ) -> io::Result<Connection> {
+    let connection = secure(tls, node, socket).await?;
+    answer_challenge(connection, &AuthToken::new(AUTH_TOKEN)).await
+}
+
+/// Runs the TLS handshake on a new connection to a node, if clients use TLS.
+async fn secure(
+    tls: Option<&Arc<ClientConfig>>,
+    node: &str,
+    socket: TcpStream,
+) -> io::Result<Connection> {
     socket.set_nodelay(true)?;
-    let connection: Connection = match tls {
+    Ok(match tls {
         None => Box::pin(socket),
         Some(config) => {
             let host = node.rsplit_once(':').map_or(node, |(host, _)| host);
@@ -62,6 +87,5 @@ pub(crate) async fn authenticate(
             let connector = TlsConnector::from(Arc::clone(config));
             Box::pin(connector.connect(name, socket).await?)
         }
-    };
-    answer_challenge(connection, &AuthToken::new(AUTH_TOKEN)).await
+    })
 }

@@ -1,7 +1,7 @@
 //! Callers that give up beside callers that wait on, all on one official client.
 //!
-//! The protocol can't take a request back. So a request whose future was dropped stays in the
-//! server's queue, and the client has to release its grant. No other caller may notice that.
+//! The client withdraws a request whose future was dropped. At level 1 the request stays in the
+//! server's queue, and the client has to release its grant. No other caller may notice either.
 
 use std::ops::Range;
 use std::time::Duration;

@@ -8,6 +8,9 @@ use client::Client;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use wire::{AuthToken, Decode, decode_challenge, digest};
 
+/// The port of every node's HTTP API.
+pub const HTTP_PORT: u16 = 8225;
+
 /// Bytes in both directions.
 pub trait ByteStream: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> ByteStream for T {}
@@ -22,6 +25,12 @@ pub type Connecting<'a> = Pin<Box<dyn Future<Output = io::Result<Connection>> + 
 pub trait Dialer: Send + Sync {
     /// Connects to a node and answers its challenge.
     fn connect<'a>(&'a self, node: &'a str) -> Connecting<'a>;
+
+    /// Connects to an address without a handshake, in TLS if clients use it.
+    fn connect_http<'a>(&'a self, address: &'a str) -> Connecting<'a>;
+
+    /// Returns the auth token of clients, if they need one.
+    fn bearer_token(&self) -> Option<&str>;
 
     /// Makes an official client of these nodes.
     fn official_client(&self, nodes: &[String]) -> Result<Client, Error>;

@@ -43,6 +43,7 @@ pub(super) fn start(
             ClientKind::Raw => {
                 Caller::Raw(Arc::clone(sessions.entry(member.connection).or_default()))
             }
+            ClientKind::Http => unreachable!("HTTP callers are not plain data"),
         };
         clients.spawn(|worker| run(worker, caller, member.client));
     }

@@ -2,8 +2,9 @@
 //! [`Dialer`] gives them their network, so `jepsen` and the simulation have the same clients.
 //!
 //! Most workloads are plain data in the crate [`workload`]; `drive` carries their steps out.
-//! Those that are about connections are here, one file each. Either way clients work until they
-//! are told to stop, and then come to the end of what they are doing.
+//! Those that are about connections are here, one file each, and those of protocol level 2 in
+//! `level2`. Either way clients work until they are told to stop, and then come to the end of what
+//! they are doing.
 //!
 //! A new workload is a function there or a file here, and a variant of [`Workload`].
 
@@ -12,6 +13,7 @@ mod dial;
 mod drive;
 mod idle_session;
 mod last_client;
+mod level2;
 pub mod official;
 mod queues;
 mod raw_client;
@@ -23,7 +25,7 @@ use clap::ValueEnum;
 
 use checker::Error;
 
-pub use dial::{ByteStream, Connecting, Connection, Dialer, answer_challenge};
+pub use dial::{ByteStream, Connecting, Connection, Dialer, HTTP_PORT, answer_challenge};
 pub use idle_session::IdleSession;
 pub use last_client::acquire_every_key;
 pub use raw_client::{Connector, SentCall, Session};
@@ -52,6 +54,14 @@ pub enum Workload {
     Register,
     /// Hundreds of clients on few connections, thousands of keys
     Crowd,
+    /// Holders that renew, by hand or automatically, and watchers
+    Renewals,
+    /// Acquires that are repeated, replaced, withdrawn or delayed
+    Claims,
+    /// Readers, writers and holders of permits on the same keys
+    Shared,
+    /// Callers of the HTTP API on any node, beside other clients
+    Http,
 }
 
 impl Workload {
@@ -74,6 +84,10 @@ impl Workload {
             Self::Cancellations => cancellations::start(clients),
             Self::Register => register::start(clients),
             Self::Crowd => drive::start(clients, workload::crowd),
+            Self::Renewals => level2::renewals(clients),
+            Self::Claims => level2::claims(clients),
+            Self::Shared => level2::shared(clients),
+            Self::Http => level2::http(clients),
         }
     }
 }

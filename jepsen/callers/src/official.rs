@@ -5,7 +5,9 @@ use std::time::Duration;
 use client::{Client, ReleaseOutcome, Ticket};
 use tokio::time::{Instant, sleep_until, timeout};
 
-use checker::history::{Answer, Call, ClientKind, Name, Outcome, Recorder, Refusal, UnknownReason};
+use checker::history::{
+    Answer, Call, ClientKind, Name, Outcome, Recorder, Refusal, Terms, UnknownReason,
+};
 
 /// Acquires `key` for the client with this number. Returns the outcome, and the ticket of a grant.
 pub async fn acquire(
@@ -53,7 +55,12 @@ pub async fn release(recorder: &Recorder, client: u32, ticket: Ticket) -> Outcom
 }
 
 /// Returns an acquire with its wait and lease, in seconds, as it is written down.
-pub fn acquire_call(key: &str, (wait_s, lease_s): (u8, u8)) -> Call {
+pub fn acquire_call(key: &str, times: (u8, u8)) -> Call {
+    acquire_call_with(key, times, Terms::default())
+}
+
+/// Returns an acquire with the terms of level 2 as it is written down.
+pub(crate) fn acquire_call_with(key: &str, (wait_s, lease_s): (u8, u8), terms: Terms) -> Call {
     Call::Acquire {
         key: key.into(),
         wait_s,
@@ -61,6 +68,7 @@ pub fn acquire_call(key: &str, (wait_s, lease_s): (u8, u8)) -> Call {
         by: ClientKind::Official,
         node: Name::default(),
         session: 0,
+        terms,
     }
 }
 
@@ -89,15 +97,11 @@ pub async fn ask(
 /// Returns the outcome of an acquire. `clock` tells the time in which a ticket's end is written.
 pub fn acquired(result: &Result<Ticket, client::Error>, clock: impl FnOnce() -> u64) -> Outcome {
     match result {
-        Ok(ticket) => {
-            // In this order: a process that stands still in between claims less.
-            let now = clock();
-            let remaining = u64::try_from(ticket.remaining().as_nanos()).unwrap_or(0);
-            Outcome::Ok(Answer::Granted {
-                token: ticket.token().get(),
-                valid_until: Some(now + remaining),
-            })
-        }
+        Ok(ticket) => Outcome::Ok(Answer::Granted {
+            token: ticket.token().get(),
+            valid_until: Some(valid_until(ticket, clock()).unwrap_or(0)),
+        }),
+        Err(client::Error::Unsupported) => Outcome::Fail(Refusal::Unsupported),
         Err(client::Error::Timeout) => Outcome::Fail(Refusal::TimedOut),
         Err(client::Error::Busy) => Outcome::Fail(Refusal::Busy),
         Err(client::Error::NotConnected | client::Error::NoLeader) => {
@@ -107,6 +111,13 @@ pub fn acquired(result: &Result<Ticket, client::Error>, clock: impl FnOnce() -> 
         Err(client::Error::InsufficientLease { .. }) => Outcome::Info(UnknownReason::GivenBack),
         Err(error) => unknown(error),
     }
+}
+
+/// Returns until when a ticket promises its lock; `None` if it has expired. `now` is read before the
+/// ticket, so a process that is paused in between claims less.
+pub(crate) fn valid_until(ticket: &Ticket, now: u64) -> Option<u64> {
+    let remaining = u64::try_from(ticket.remaining().as_nanos()).unwrap_or(0);
+    (remaining > 0).then_some(now + remaining)
 }
 
 /// Releases a ticket.
@@ -121,10 +132,10 @@ pub async fn give_back(ticket: Ticket) -> Outcome {
 }
 
 /// Returns the outcome of a call whose error says nothing about the lock.
-fn unknown(error: &client::Error) -> Outcome {
-    use client::Error::{Auth, Protocol, UnknownReason as UnknownRefusal};
+pub(crate) fn unknown(error: &client::Error) -> Outcome {
+    use client::Error::{Auth, Forbidden, Protocol, UnknownReason as UnknownRefusal};
     Outcome::Info(match error {
-        Auth | Protocol | UnknownRefusal { .. } => UnknownReason::Unexpected,
+        Auth | Forbidden | Protocol | UnknownRefusal { .. } => UnknownReason::Unexpected,
         _ => UnknownReason::Indeterminate,
     })
 }

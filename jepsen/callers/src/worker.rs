@@ -139,6 +139,20 @@ impl Worker {
         official::release(&self.setup.connector.recorder, self.id, ticket).await
     }
 
+    /// Returns a session like [`session`](Self::session) whose hello was answered.
+    pub(crate) async fn negotiated_session(
+        &mut self,
+        slot: &mut Option<Session>,
+    ) -> Option<Session> {
+        let session = self.session(slot).await?.clone();
+        session.negotiate().await.then_some(session)
+    }
+
+    /// Returns true in so many cases of a hundred.
+    pub(crate) fn chance(&mut self, percent: u8) -> bool {
+        self.random.u8(..100) < percent
+    }
+
     /// Returns a session of the raw client: the one in `slot`, if it can still be used, or a new
     /// one to the node that seems to lead. A client that is to stop opens none.
     pub async fn session<'s>(&mut self, slot: &'s mut Option<Session>) -> Option<&'s Session> {

@@ -93,6 +93,10 @@ impl Node {
             // A node that rebuilt itself would hide that a crash had damaged its data.
             .env("CLUSTER_REBUILD", "never")
             .env("ADMIN_BIND", admin_address_of(self.host))
+            .env(
+                "HTTP_BIND",
+                format!("{}:{}", self.host.ip(), callers::HTTP_PORT),
+            )
             .env("FAILPOINTS", self.failpoints())
             // A panic that prints a backtrace takes seconds on a busy machine.
             .env_remove("RUST_BACKTRACE")

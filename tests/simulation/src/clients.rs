@@ -4,7 +4,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use callers::{ClientSetup, Clients, Connecting, Dialer, Workload, answer_challenge};
+use callers::{ClientSetup, Clients, Connecting, Connection, Dialer, Workload, answer_challenge};
 use checker::Error;
 use client::Client;
 use support::machine::SimulatedMachine;
@@ -19,6 +19,17 @@ impl Dialer for Network {
             let stream = SimulatedMachine::connect(self, address).await?;
             answer_challenge(Box::pin(stream), &AuthToken::default()).await
         })
+    }
+
+    fn connect_http<'a>(&'a self, address: &'a str) -> Connecting<'a> {
+        Box::pin(async move {
+            let address = address.parse().map_err(io::Error::other)?;
+            Ok(Box::pin(SimulatedMachine::connect(self, address).await?) as Connection)
+        })
+    }
+
+    fn bearer_token(&self) -> Option<&str> {
+        None
     }
 
     fn official_client(&self, nodes: &[String]) -> Result<Client, Error> {

@@ -2,15 +2,16 @@
 //!
 //! Such a cluster may not know the newest grants, holds keys that were released after its backup,
 //! and refuses acquires during its quarantine. So until the last old lease has expired, `T`, `B`
-//! and the answers to releases of old tokens are taken out of the history. Grants are never taken
-//! out: no key may have two holders and no token may be granted twice, whichever cluster granted
-//! them. Few keys have a lost holder, so any grant is a violation while one of them could still
-//! exist.
+//! watches, and the answers that report the end of an old grant are taken out of the history.
+//!
+//! Grants and renewals are never taken out: no key may have too many holders and no token may be
+//! granted twice, whichever cluster granted them. Few keys have a lost holder, so any grant is a
+//! violation while one of them could still exist, and so is any renewal of an inherited grant.
 
 use std::ops::Range;
 
 use checker::Violation;
-use checker::history::{Call, History, MS, Outcome, Refusal, UnknownReason};
+use checker::history::{Answer, Call, History, MS, Outcome, Refusal, UnknownReason};
 
 /// A time in which a cluster's lock table was not the one that clients had seen.
 pub(crate) struct LostState {
@@ -20,6 +21,8 @@ pub(crate) struct LostState {
     pub(crate) token_max: u64,
     /// No greater token may be granted before this time.
     pub(crate) quarantine_end: u64,
+    /// From this time on the old cluster is gone, so none of its tokens may be renewed.
+    pub(crate) renewals_end: u64,
 }
 
 impl LostState {
@@ -41,8 +44,35 @@ impl LostState {
         })
     }
 
+    /// Returns the first renewal of a grant that should have lost its claim.
+    pub(crate) fn inherited_renewal(&self, history: &History) -> Option<Violation> {
+        history
+            .operations
+            .iter()
+            .find_map(|op| match (&op.call, op.outcome) {
+                (
+                    Call::Renew {
+                        key,
+                        token,
+                        automatic: false,
+                        ..
+                    },
+                    Outcome::Ok(Answer::Renewed { .. }),
+                ) if *token <= self.token_max && op.called > self.renewals_end => Some(Violation {
+                    checker: "inherited".to_owned(),
+                    key: Some(key.to_string()),
+                    at: op.ended,
+                    ops: vec![op.id],
+                    text: format!("token {token} of a lost cluster was renewed"),
+                }),
+                _ => None,
+            })
+    }
+
     /// Makes the answers that depend on the lost state say nothing.
     pub(crate) fn excuse(&self, history: &mut History) {
+        let sightings = &mut history.sightings;
+        sightings.retain(|(at, seen)| *at < self.time.start || seen.since >= self.time.end);
         let operations = history.operations.iter_mut();
         let during =
             operations.filter(|op| op.ended >= self.time.start && op.called < self.time.end);
@@ -51,7 +81,13 @@ impl LostState {
                 (Call::Release { token, .. }, Outcome::Ok(_)) if *token <= self.token_max => {
                     Outcome::Info(UnknownReason::Lost)
                 }
-                (_, Outcome::Fail(Refusal::TimedOut | Refusal::Busy)) => {
+                (Call::Renew { token, .. }, Outcome::Ok(Answer::NotCurrent))
+                    if *token <= self.token_max =>
+                {
+                    Outcome::Info(UnknownReason::Lost)
+                }
+                (Call::Withdraw { .. }, Outcome::Ok(_)) => Outcome::Info(UnknownReason::Lost),
+                (Call::Acquire { .. }, Outcome::Fail(Refusal::TimedOut | Refusal::Busy)) => {
                     Outcome::Fail(Refusal::Unsent)
                 }
                 (_, outcome) => outcome,

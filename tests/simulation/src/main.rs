@@ -196,13 +196,14 @@ fn repeat(seed: u64, args: &Args) -> String {
 fn print(report: &Report) {
     let (run, counts) = (&report.verdict.run, &report.verdict.counts);
     println!(
-        "seed {}: {} nodes, {} s, {} faults, {} calls, {} grants, {:016x}",
+        "seed {}: {} nodes, {} s, {} faults, {} calls, {} grants, {} renewals, {:016x}",
         run.seed,
         run.nodes,
         counts.seconds,
         report.history.faults.len(),
         counts.calls,
         counts.grants,
+        counts.renewals,
         report.fingerprint
     );
     for violation in report.verdict.violations.iter().take(PRINTED_MAX) {

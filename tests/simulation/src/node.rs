@@ -188,6 +188,7 @@ impl NodeHost {
                 "SOCKET_BIND" => address_of(self.id, CLIENT_PORT).ip().to_string(),
                 "ALLOW_NO_AUTH" => "true".to_owned(),
                 "ADMIN_BIND" => "off".to_owned(),
+                "HTTP_BIND" => address_of(self.id, callers::HTTP_PORT).to_string(),
                 "DATA_DIR" => "/sim".to_owned(),
                 "CLUSTER_SELF" | "CLUSTER_PEERS" => self.own.client.clone(),
                 "CLUSTER_SECRET" => "the secret of the cluster".to_owned(),

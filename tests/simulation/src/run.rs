@@ -18,7 +18,7 @@ use crate::client_hosts::ClientHosts;
 use crate::cluster::Cluster;
 use crate::context::{HostId, moment, now_ms, set_now_ms};
 use crate::faults::Faults;
-use crate::inspect::{Inspector, LOOK_MS};
+use crate::inspect::{FormatSwitch, Inspector, LOOK_MS};
 use crate::network::Network;
 use crate::node::peer;
 use crate::settings::Settings;
@@ -47,6 +47,7 @@ struct Life {
     canaries: Canaries,
     faults: Faults,
     inspector: Inspector,
+    switch: FormatSwitch,
     leader: watch::Sender<Option<String>>,
     stop_clients: watch::Sender<bool>,
 }
@@ -72,6 +73,7 @@ impl Life {
             clients: ClientHosts::start(settings, setup),
             faults: Faults::new(settings.clone(), Rc::clone(&cluster), random.fork()),
             inspector: Inspector::default(),
+            switch: FormatSwitch::default(),
             network,
             cluster,
             leader,
@@ -134,6 +136,7 @@ impl Life {
                 self.leader
                     .send_replace(cluster.leader.map(|host| peer(host).client));
             }
+            self.switch.look(&cluster);
             self.inspector.check(&cluster)?;
         }
         if !cluster.is_idle {
@@ -199,10 +202,11 @@ pub(crate) fn run(settings: &Settings, repeat: String) -> Report {
         lost.excuse(&mut history);
     }
     let mut verdict = Verdict::new(&history);
-    let early_grants = lost_states
-        .iter()
-        .filter_map(|lost| lost.early_grant(&history));
-    verdict.violations.extend(early_grants);
+    for lost in &lost_states {
+        verdict.violations.extend(lost.early_grant(&history));
+        verdict.violations.extend(lost.inherited_renewal(&history));
+    }
+    verdict.violations.extend(life.switch.early_claim(&history));
     verdict.violations.extend(lived.err().map(|text| Violation {
         checker: "inside".to_owned(),
         key: None,

@@ -18,7 +18,7 @@ const BRIEF_MS: u64 = 8_000;
 
 /// The workloads that seeds draw from. A register would not outlive its process, and a crowd would
 /// only take time.
-pub(crate) const WORKLOADS: [Workload; 8] = [
+pub(crate) const WORKLOADS: [Workload; 12] = [
     Workload::Mutex,
     Workload::Uncontended,
     Workload::Expiry,
@@ -27,6 +27,10 @@ pub(crate) const WORKLOADS: [Workload; 8] = [
     Workload::StaleTokens,
     Workload::Reconnects,
     Workload::Cancellations,
+    Workload::Renewals,
+    Workload::Claims,
+    Workload::Shared,
+    Workload::Http,
 ];
 
 /// The settings of one run.

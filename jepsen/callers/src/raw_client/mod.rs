@@ -6,7 +6,9 @@
 //! refused: the protocol makes a refusal definitive for the whole session, and the history says so
 //! of every acquire that is not answered.
 
+mod level2;
 mod replies;
 mod session;
 
+pub(crate) use level2::{claim_bytes, claim_in_label};
 pub use session::{Connector, SentCall, Session};

@@ -5,11 +5,12 @@ use std::collections::{BTreeMap, VecDeque};
 use std::mem;
 use std::sync::Arc;
 
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
-use wire::{Key, Owner, Reason, Reply, Token};
+use wire::level2::{Cause, Holders, Level, Reason, Reply};
+use wire::{Key, Owner, Token};
 
-use checker::history::{Answer, EventKind, OpId, Outcome, Recorder, Refusal, UnknownReason};
+use checker::history::{Answer, EventKind, MS, OpId, Outcome, Recorder, Refusal, S, UnknownReason};
 
 /// Receives the outcome of a call.
 pub(super) type Caller = oneshot::Sender<Outcome>;
@@ -19,7 +20,11 @@ pub(super) struct PendingCalls {
     /// Number of the session.
     session: u64,
     recorder: Arc<Recorder>,
-    acquires: BTreeMap<Owner, Caller>,
+    /// The calls that replies name by their owner, which is their number.
+    owned: BTreeMap<Owner, (Expected, Caller)>,
+    watches: BTreeMap<Owner, oneshot::Sender<Arc<Holders>>>,
+    /// The level that the node announced last; `None` before a hello is answered.
+    pub(super) level: watch::Sender<Option<Level>>,
     releases: BTreeMap<(Token, Key), VecDeque<PendingRelease>>,
     /// The node that was named as the leader last.
     pub(super) leader: Option<String>,
@@ -31,6 +36,60 @@ pub(super) struct PendingCalls {
     is_closed: bool,
     /// Why the outcome of calls is unknown that are not answered when the connection ends.
     pub(super) reason_at_end: UnknownReason,
+}
+
+/// The kind of a call that has an owner. Times are those of the history, from before it was sent.
+#[derive(Clone, Copy)]
+pub(super) enum Expected {
+    Acquire,
+    Claim { sent: u64, lease_s: u8 },
+    Renewal { sent: u64 },
+    Withdrawal,
+}
+
+impl Expected {
+    /// Returns the outcome that a reply stands for; `None` if it cannot answer this call.
+    fn outcome(self, reply: &Reply) -> Option<Outcome> {
+        let granted = |token: &Token, valid_until| {
+            let token = token.get();
+            Outcome::Ok(Answer::Granted { token, valid_until })
+        };
+        Some(match (self, reply) {
+            (Self::Acquire, Reply::Granted { token, .. }) => granted(token, None),
+            (Self::Acquire, Reply::Busy { .. }) => Outcome::Fail(Refusal::Busy),
+            (Self::Acquire | Self::Claim { .. }, Reply::TimedOut { .. }) => {
+                Outcome::Fail(Refusal::TimedOut)
+            }
+            (
+                Self::Claim { sent, lease_s },
+                Reply::Claimed {
+                    token, waited_ms, ..
+                },
+            ) => {
+                let length = u64::from(*waited_ms) * MS + u64::from(lease_s) * S;
+                granted(token, Some(sent + length))
+            }
+            (Self::Renewal { sent }, Reply::Renewed { lease_ms, .. }) => {
+                let valid_until = sent + u64::from(*lease_ms) * MS;
+                Outcome::Ok(Answer::Renewed { valid_until })
+            }
+            (Self::Withdrawal, Reply::Withdrawn { released, .. }) => Outcome::Ok(match released {
+                true => Answer::Released,
+                false => Answer::NotCurrent,
+            }),
+            (Self::Acquire, _) => return None,
+            (_, Reply::Refused { cause, .. }) => match (self, cause) {
+                (_, Cause::Limit | Cause::Quarantine | Cause::DiskFull) => {
+                    Outcome::Fail(Refusal::Busy)
+                }
+                (Self::Claim { .. }, Cause::Repeated) => Outcome::Fail(Refusal::Repeated),
+                (Self::Claim { .. }, Cause::Superseded) => Outcome::Fail(Refusal::Superseded),
+                (Self::Renewal { .. }, Cause::Ended) => Outcome::Ok(Answer::NotCurrent),
+                _ => return None,
+            },
+            _ => return None,
+        })
+    }
 }
 
 /// A release that is not answered yet.
@@ -45,7 +104,9 @@ impl PendingCalls {
         Self {
             session,
             recorder,
-            acquires: BTreeMap::new(),
+            owned: BTreeMap::new(),
+            watches: BTreeMap::new(),
+            level: watch::Sender::default(),
             releases: BTreeMap::new(),
             leader: None,
             is_over: false,
@@ -55,9 +116,17 @@ impl PendingCalls {
         }
     }
 
-    /// Expects the answer to an acquire, whose owner is its number.
-    pub(super) fn expect_acquire(&mut self, op: OpId, caller: Caller) {
-        self.acquires.insert(Owner(op), caller);
+    /// Expects the answer to a call whose owner is its number.
+    pub(super) fn expect(&mut self, op: OpId, expected: Expected, caller: Caller) {
+        self.owned.insert(Owner(op), (expected, caller));
+    }
+
+    /// Expects the answer to a watch. Returns an owner that no other request has.
+    pub(super) fn expect_holders(&mut self, watcher: oneshot::Sender<Arc<Holders>>) -> Owner {
+        let least = self.watches.keys().next();
+        let owner = Owner(least.map_or(u64::MAX, |least| least.0 - 1));
+        self.watches.insert(owner, watcher);
+        owner
     }
 
     /// Expects the answer to a release.
@@ -75,24 +144,25 @@ impl PendingCalls {
     /// Ends every call that is not answered: its outcome will never be known.
     pub(super) fn close(&mut self, why: UnknownReason) {
         (self.is_over, self.is_closed) = (true, true);
-        self.end_acquires(Outcome::Info(why));
-        self.end_releases(why);
+        self.end_calls(Outcome::Info(why), why);
     }
 
     /// Ends every call after the node said that it does not serve. That is definitive for acquires.
     fn refuse(&mut self, why: Refusal) {
         self.is_over = true;
-        self.end_acquires(Outcome::Fail(why));
-        self.end_releases(UnknownReason::Refused);
+        self.end_calls(Outcome::Fail(why), UnknownReason::Refused);
     }
 
-    fn end_acquires(&mut self, outcome: Outcome) {
-        for (owner, caller) in mem::take(&mut self.acquires) {
+    /// Ends the acquires with one outcome, and all other calls as unknown.
+    fn end_calls(&mut self, of_acquires: Outcome, why: UnknownReason) {
+        self.watches.clear();
+        for (owner, (expected, caller)) in mem::take(&mut self.owned) {
+            let outcome = match expected {
+                Expected::Acquire | Expected::Claim { .. } => of_acquires,
+                Expected::Renewal { .. } | Expected::Withdrawal => Outcome::Info(why),
+            };
             self.finish(owner.0, outcome, caller);
         }
-    }
-
-    fn end_releases(&mut self, why: UnknownReason) {
         for pending in mem::take(&mut self.releases).into_values().flatten() {
             if let PendingRelease::Call(op, caller) = pending {
                 self.finish(op, Outcome::Info(why), caller);
@@ -112,17 +182,21 @@ impl PendingCalls {
             return;
         }
         let was_expected = match &reply {
-            Reply::Granted { token, owner, .. } => {
-                let answer = Answer::Granted {
-                    token: token.get(),
-                    valid_until: None,
-                };
-                self.acquired(*owner, Outcome::Ok(answer))
+            Reply::Granted { owner, .. }
+            | Reply::TimedOut { owner, .. }
+            | Reply::Busy { owner, .. }
+            | Reply::Claimed { owner, .. }
+            | Reply::Refused { owner, .. }
+            | Reply::Renewed { owner, .. }
+            | Reply::Withdrawn { owner, .. } => self.answered(*owner, &reply),
+            Reply::Holders { owner, holders, .. } => {
+                let watcher = self.watches.remove(owner);
+                watcher
+                    .map(|watcher| watcher.send(Arc::clone(holders)))
+                    .is_some()
             }
-            Reply::TimedOut { owner, .. } => {
-                self.acquired(*owner, Outcome::Fail(Refusal::TimedOut))
-            }
-            Reply::Busy { owner, .. } => self.acquired(*owner, Outcome::Fail(Refusal::Busy)),
+            // A level never falls.
+            Reply::Level(level) => self.level.send_replace(Some(*level)) <= Some(*level),
             Reply::Released { token, key } => self.released(*token, key, Answer::Released),
             Reply::NotCurrent { token, key } => self.released(*token, key, Answer::NotCurrent),
             Reply::Leader(address) => {
@@ -161,11 +235,15 @@ impl PendingCalls {
         self.recorder.write(EventKind::Stray { session, frame });
     }
 
-    /// Returns false if there is no such acquire.
-    fn acquired(&mut self, owner: Owner, outcome: Outcome) -> bool {
-        let Some(caller) = self.acquires.remove(&owner) else {
+    /// Returns false if there is no call that `reply` can answer.
+    fn answered(&mut self, owner: Owner, reply: &Reply) -> bool {
+        let Entry::Occupied(call) = self.owned.entry(owner) else {
             return false;
         };
+        let Some(outcome) = call.get().0.outcome(reply) else {
+            return false;
+        };
+        let (_, caller) = call.remove();
         self.finish(owner.0, outcome, caller);
         true
     }
@@ -183,7 +261,7 @@ impl PendingCalls {
             None => return false,
             Some(PendingRelease::Arrival(op)) => {
                 // An acquire that is answered already needs no proof.
-                if self.acquires.contains_key(&Owner(op)) {
+                if self.owned.contains_key(&Owner(op)) {
                     self.recorder.arrived(op);
                 }
             }
@@ -198,7 +276,7 @@ impl PendingCalls {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use checker::history::{Call, ClientKind, History, HistoryRecords, RunInfo};
+    use checker::history::{Call, ClientKind, History, HistoryRecords, RunInfo, Terms};
 
     /// Returns the history of a session with these calls and then these replies.
     fn history(calls: impl FnOnce(&mut PendingCalls), replies: Vec<Reply>) -> History {
@@ -222,9 +300,10 @@ mod tests {
             by: ClientKind::Raw,
             node: "a".into(),
             session: 1,
+            terms: Terms::default(),
         };
         let op = pending.recorder.invoke(1, call);
-        pending.expect_acquire(op, oneshot::channel().0);
+        pending.expect(op, Expected::Acquire, oneshot::channel().0);
     }
 
     fn granted(owner: u64) -> Reply {
@@ -240,6 +319,28 @@ mod tests {
         let history = history(acquire, vec![granted(1), granted(1)]);
         assert_eq!(history.operations[0].grant().unwrap().token, 9);
         assert_eq!(history.strays.len(), 1);
+    }
+
+    #[test]
+    fn a_grant_counts_from_the_sending_and_answers_only_its_own_level() {
+        let reply = Reply::Claimed {
+            token: Token::new(9),
+            owner: Owner(1),
+            waited_ms: 30,
+            key: "k".parse().unwrap(),
+        };
+        let claim = Expected::Claim {
+            sent: 5,
+            lease_s: 2,
+        };
+        let valid_until = Some(5 + 2_030 * MS);
+        let answer = Answer::Granted {
+            token: 9,
+            valid_until,
+        };
+        assert_eq!(claim.outcome(&reply), Some(Outcome::Ok(answer)));
+        assert_eq!(claim.outcome(&granted(1)), None);
+        assert_eq!(history(acquire, vec![reply]).strays.len(), 1);
     }
 
     #[test]

@@ -4,7 +4,7 @@
 //! next one.
 
 use std::io;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -12,19 +12,20 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf, split};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout};
-use wire::{
-    Acquire, Decode, Key, Lease, Owner, Release, Request, Token, Wait, decode_reply, encode_request,
+use wire::level2::{Decode, Level, Request, decode_reply, encode_request};
+use wire::{Acquire, Key, Lease, Owner, Release, Token, Wait};
+
+use super::replies::{Caller, Expected, PendingCalls};
+use crate::dial::{Connection, Dialer};
+use checker::history::{
+    Call, ClientKind, Name, OpId, Outcome, Recorder, Refusal, Terms, UnknownReason,
 };
 
-use super::replies::{Caller, PendingCalls};
-use crate::dial::{Connection, Dialer};
-use checker::history::{Call, ClientKind, Name, OpId, Outcome, Recorder, Refusal, UnknownReason};
-
 /// How long connecting, TLS and the handshake may take together.
-const OPEN_TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const OPEN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long after the end of a wait an answer is still waited for.
-const SILENCE_TIMEOUT: Duration = Duration::from_secs(6);
+pub(super) const SILENCE_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// Opens sessions, and says where they are recorded.
 #[derive(Clone)]
@@ -33,6 +34,7 @@ pub struct Connector {
     pub recorder: Arc<Recorder>,
     pub(crate) dialer: Arc<dyn Dialer>,
     next_session: Arc<AtomicU64>,
+    next_claim: Arc<AtomicU32>,
 }
 
 /// Requests that may wait for the writer; then clients wait, too.
@@ -83,7 +85,13 @@ impl Connector {
             recorder,
             dialer,
             next_session: Arc::new(AtomicU64::new(1)),
+            next_claim: Arc::new(AtomicU32::new(1)),
         }
+    }
+
+    /// Returns the number of a new claim.
+    pub(crate) fn new_claim(&self) -> u32 {
+        self.next_claim.fetch_add(1, Ordering::Relaxed)
     }
 
     /// Connects `client` to `node`.
@@ -152,31 +160,48 @@ impl Session {
         self.pending().leader.clone()
     }
 
-    fn pending(&self) -> MutexGuard<'_, PendingCalls> {
+    /// Returns the time of the history.
+    pub(super) fn now(&self) -> u64 {
+        self.connection.recorder.now()
+    }
+
+    pub(super) fn pending(&self) -> MutexGuard<'_, PendingCalls> {
         lock(&self.connection.pending)
     }
 
-    /// Sends an acquire.
-    pub async fn send_acquire(&self, key: &str, wait_s: u8, lease_s: u8) -> SentCall {
-        let call = Call::Acquire {
+    /// Returns an acquire on this session as it is recorded.
+    pub(super) fn acquire_call(
+        &self,
+        key: &str,
+        (wait_s, lease_s): (u8, u8),
+        terms: Terms,
+    ) -> Call {
+        Call::Acquire {
             key: key.into(),
             wait_s,
             lease_s,
             by: ClientKind::Raw,
             node: self.connection.node.clone(),
             session: self.connection.number,
-        };
+            terms,
+        }
+    }
+
+    /// Sends an acquire.
+    pub async fn send_acquire(&self, key: &str, wait_s: u8, lease_s: u8) -> SentCall {
+        let call = self.acquire_call(key, (wait_s, lease_s), Terms::default());
         let request = |op| {
             Request::Acquire(Acquire {
                 wait: Wait(wait_s),
-                lease: Lease::from_seconds(lease_s).expect("workloads ask for real leases"),
+                lease: lease(lease_s),
                 owner: Owner(op),
                 key: parse(key),
             })
         };
         let timeout = Duration::from_secs(wait_s.into()) + SILENCE_TIMEOUT;
-        self.send(call, request, PendingCalls::expect_acquire, timeout)
-            .await
+        let expect =
+            |pending: &mut PendingCalls, op, caller| pending.expect(op, Expected::Acquire, caller);
+        self.send(call, request, expect, timeout).await
     }
 
     /// Sends a release.
@@ -205,7 +230,7 @@ impl Session {
         self.write(Request::Release(Release { token, key })).await;
     }
 
-    async fn send(
+    pub(super) async fn send(
         &self,
         call: Call,
         request: impl FnOnce(OpId) -> Request,
@@ -215,10 +240,14 @@ impl Session {
         let (caller, outcome) = oneshot::channel();
         let recorder = &self.connection.recorder;
         let op = recorder.invoke(self.client, call);
-        let is_over = {
+        let request = request(op);
+        let is_sent = {
             let mut pending = self.pending();
-            if pending.is_over {
-                let unsent = Outcome::Fail(Refusal::Unsent);
+            let level = pending.level.borrow().unwrap_or(Level::One);
+            let unsupported = (request.level() > level).then_some(Refusal::Unsupported);
+            let refusal = pending.is_over.then_some(Refusal::Unsent).or(unsupported);
+            if let Some(refusal) = refusal {
+                let unsent = Outcome::Fail(refusal);
                 recorder.finish(op, unsent);
                 // The receiver is below.
                 let _ = caller.send(unsent);
@@ -226,10 +255,10 @@ impl Session {
                 expect(&mut pending, op, caller);
                 pending.due = pending.due.max(Instant::now() + timeout);
             }
-            pending.is_over
+            refusal.is_none()
         };
-        if !is_over {
-            self.write(request(op)).await;
+        if is_sent {
+            self.write(request).await;
         }
         SentCall {
             op,
@@ -239,7 +268,7 @@ impl Session {
     }
 
     /// Hands a request to the writer. Without one, all calls have ended.
-    async fn write(&self, request: Request) {
+    pub(super) async fn write(&self, request: Request) {
         let requests = &self.connection.requests;
         let _ = requests.send(Outgoing::Request(request)).await;
     }
@@ -363,7 +392,7 @@ async fn read_replies(mut read: ReadHalf<Connection>, pending: Arc<Mutex<Pending
                 Decode::Incomplete(_) => break,
                 Decode::Refused(reason) => {
                     let frame = unread[consumed..].escape_ascii();
-                    pending.record_stray(format!("{reason}: {frame}"));
+                    pending.record_stray(format!("{reason:?}: {frame}"));
                     pending.close(UnknownReason::Lost);
                     return;
                 }
@@ -377,7 +406,11 @@ fn lock(pending: &Mutex<PendingCalls>) -> MutexGuard<'_, PendingCalls> {
     pending.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-fn parse(key: &str) -> Key {
+pub(super) fn lease(lease_s: u8) -> Lease {
+    Lease::from_seconds(lease_s).expect("workloads ask for real leases")
+}
+
+pub(super) fn parse(key: &str) -> Key {
     key.parse().expect("workloads use keys that are keys")
 }
 

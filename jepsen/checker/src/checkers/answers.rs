@@ -4,6 +4,8 @@
 //!   protocol has it. (A `T` to an immediate try says that the key is held: `holding` and
 //!   `linearizable` judge that.) The official client ends a call by its own clock,
 //!   `CLOCK_MONOTONIC`, whose rate may differ from the history's by [`SLEW_PER_MILLE`].
+//! - No grant promises more than a lease from its answer on, so `waited_ms` and the `lease_ms` of
+//!   HTTP never exceed the time that the call took. (`exclusion` finds smaller excesses.)
 //! - No reply comes without a request.
 //! - The official client never finds its token refused or the protocol broken: faults delay and end
 //!   connections, and change no byte.
@@ -45,6 +47,7 @@ pub(super) fn check(history: &History) -> Vec<Violation> {
     strays
         .chain(operations.filter_map(|operation| {
             let why = unexpected(operation)
+                .or_else(|| overstated(operation))
                 .or_else(|| too_early(operation))
                 .or_else(|| too_late(operation, &quiet, &unstalled))?;
             let (key, ended) = (operation.call.key(), operation.ended);
@@ -58,6 +61,14 @@ fn unexpected(operation: &Operation) -> Option<String> {
         .then(|| "the client found its token refused or the protocol broken".to_owned())
 }
 
+fn overstated(operation: &Operation) -> Option<String> {
+    let grant = operation.grant()?;
+    let excess = grant
+        .valid_until?
+        .saturating_sub(operation.ended + grant.lease);
+    (excess > 0).then(|| format!("it promised {} more than a whole lease", ms(excess)))
+}
+
 fn too_early(operation: &Operation) -> Option<String> {
     let Call::Acquire { wait_s, by, .. } = operation.call else {
         return None;
@@ -68,7 +79,7 @@ fn too_early(operation: &Operation) -> Option<String> {
     let wait = u64::from(wait_s) * S;
     let slew = match by {
         ClientKind::Official => wait / 1000 * SLEW_PER_MILLE,
-        ClientKind::Raw => 0,
+        ClientKind::Raw | ClientKind::Http => 0,
     };
     let earliest = operation.called + wait - EARLY_NS_MAX - slew;
     let early = earliest.checked_sub(operation.ended + 1)? + 1;
@@ -82,7 +93,10 @@ fn too_late(
 ) -> Option<String> {
     let (wait, by) = match operation.call {
         Call::Acquire { wait_s, by, .. } => (u64::from(wait_s) * S, by),
-        Call::Release { by, .. } => (0, by),
+        Call::Renew {
+            automatic: true, ..
+        } => return None,
+        _ => (0, operation.call.by()),
     };
     // A call without an end is one that the end of the run cut short.
     let took = operation.ended.checked_sub(operation.called)?;
@@ -131,6 +145,12 @@ mod tests {
             .refused("k", 2, 0, 1_899, Refusal::TimedOut)
             .timeout("k", 2, 0, 1_890);
         assert_eq!(count(build), 2);
+    }
+
+    #[test]
+    fn a_grant_that_promises_more_than_a_lease_is_found() {
+        let found = |until| count(HistoryBuilder::default().ticket("k", 10, (0, 500), 1, until));
+        assert_eq!([10_500, 10_501].map(found), [0, 1]);
     }
 
     #[test]

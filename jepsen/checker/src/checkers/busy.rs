@@ -32,7 +32,8 @@ const KEYS_MAX: u64 = 65_536;
 const WAIT_NS_MAX: u64 = 255 * S;
 
 pub(super) fn check(history: &History) -> Vec<Violation> {
-    let was_refused = |op: &Operation| op.outcome == Outcome::Fail(Refusal::Busy);
+    let was_refused =
+        |op: &Operation| op.outcome == Outcome::Fail(Refusal::Busy) && op.call.terms().is_some();
     if !history.operations.iter().any(was_refused) {
         return Vec::new();
     }

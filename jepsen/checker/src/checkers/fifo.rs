@@ -11,6 +11,10 @@
 //! - `b` granted by the same node, and `a` was told `T` only after its wait, which went on when `b`
 //!   had its answer already.
 //!
+//! That holds for any limits, so no reader overtakes a writer. The attempts of a claim share one
+//! place: `b` counts only if its claim is new, and if `a` was superseded by the next attempt on the
+//! same session, that one has to be served before `b`.
+//!
 //! Where arrival is not proven, the order of the calls counts, over many pairs: of two acquires at
 //! one node, called [`APART_NS_MIN`] or more after each other in quiet times, the earlier one
 //! nearly always arrives first: in real runs one pair of 650 was turned round. If more than
@@ -18,8 +22,9 @@
 
 use super::answers::EARLY_NS_MAX;
 use super::quiet::QuietPeriods;
+use super::tenures::Tenures;
 use super::violation::Violation;
-use crate::history::{Call, History, MS, Operation, Outcome, Refusal, S};
+use crate::history::{Call, ClientKind, History, MS, Operation, Outcome, Refusal, S};
 
 /// How long after each other two acquires are called, at least, where the order of their calls
 /// counts, in nanoseconds.
@@ -81,7 +86,12 @@ fn turned_round(history: &History) -> Option<Violation> {
 /// Returns the node and the token of a raw acquire that could wait and was granted.
 fn queued(operation: &Operation) -> Option<(&Operation, &str, u64)> {
     match &operation.call {
-        Call::Acquire { wait_s, node, .. } if *wait_s > 0 && !node.is_empty() => {
+        Call::Acquire {
+            wait_s,
+            node,
+            terms,
+            ..
+        } if *wait_s > 0 && operation.call.by() == ClientKind::Raw && terms.attempt <= 1 => {
             Some((operation, node, operation.outcome.token()?))
         }
         _ => None,
@@ -89,22 +99,48 @@ fn queued(operation: &Operation) -> Option<(&Operation, &str, u64)> {
 }
 
 fn overtaken(key: &str, operations: &[&Operation]) -> Vec<Violation> {
+    let tenures = Tenures::of(operations);
     let mut violations = Vec::new();
     for first in operations {
         let Some(arrived) = first.arrived else {
             continue;
         };
+        let first = heir(first, &tenures).unwrap_or(first);
+        let is_new = |op: &Operation| {
+            let of_claim = tenures.of_claim(op.call.terms().map_or(0, |terms| terms.claim));
+            of_claim
+                .iter()
+                .all(|other| other.called >= arrived && other.id != first.id)
+        };
         let begin = operations.partition_point(|op| op.called < arrived);
         let second = operations[begin..]
             .iter()
             .take_while(|op| op.called < first.ended)
-            .find(|op| overtakes(first, op));
+            .find(|op| overtakes(first, op) && is_new(op));
         if let Some(second) = second {
             let text = "a later waiter was served first";
             violations.push(Violation::at_key(key, second.ended, &[first, second], text));
         }
     }
     violations
+}
+
+/// Returns the attempt that took the place of a superseded one and was granted, if nothing else
+/// was sent under their claim meanwhile.
+fn heir<'a>(attempt: &Operation, tenures: &Tenures<'a>) -> Option<&'a Operation> {
+    let session = |op: &Operation| match op.call {
+        Call::Acquire { session, .. } => Some(session),
+        _ => None,
+    };
+    let [first, next, rest @ ..] = tenures.of_claim(attempt.call.terms()?.claim) else {
+        return None;
+    };
+    let is_heir = first.id == attempt.id
+        && attempt.outcome == Outcome::Fail(Refusal::Superseded)
+        && next.grant().is_some()
+        && session(next) == session(attempt)
+        && rest.iter().all(|op| op.called > next.ended);
+    is_heir.then_some(next)
 }
 
 /// Returns true if `second`, called after `first` had arrived, was granted while `first` waited.
@@ -122,7 +158,9 @@ fn overtakes(first: &Operation, second: &Operation) -> bool {
         (Some(grant), _) => grant.token > granted.token,
         (None, Outcome::Fail(Refusal::TimedOut)) if *wait_s > 0 => {
             let waited_until = first.called + u64::from(*wait_s) * S - EARLY_NS_MAX;
-            node == second_node && second.ended < waited_until
+            second.call.by() == ClientKind::Raw
+                && node == second_node
+                && second.ended < waited_until
         }
         _ => false,
     }
@@ -244,6 +282,23 @@ mod tests {
         assert_eq!(found(1, "b", 0, 6), 0);
         assert_eq!(found(1, "a", 1, 6), 0);
         assert_eq!(found(1, "a", 0, 5), 0);
+    }
+
+    #[test]
+    fn a_repeated_claim_keeps_its_place() {
+        let found = |own, other| {
+            let build = HistoryBuilder::default()
+                .refused("k", 9, 0, 30, Refusal::Superseded)
+                .claimed(7, 1)
+                .arrived(5)
+                .grant("k", 10, 10, 600, other)
+                .arrived(15)
+                .grant("k", 10, 20, 600, own)
+                .claimed(7, 2)
+                .in_session(1);
+            count(build)
+        };
+        assert_eq!([found(1, 2), found(2, 1)], [0, 1]);
     }
 
     #[test]

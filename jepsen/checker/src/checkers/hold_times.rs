@@ -2,21 +2,27 @@
 //!
 //! A grant is over at the latest
 //!
-//! - when one of its releases was answered, whatever the answer;
-//! - when it has been quiet for its whole lease, counted from its answer, and for the second that
-//!   the end of a lease may come late. (A change of leader may make a lease longer, so one that is
-//!   disturbed counts anew.)
+//! - when one of its releases was answered, whatever the answer, or when it was surely withdrawn or
+//!   replaced;
+//! - when it has been quiet for its whole lease, counted from its answer or its last renewal, and
+//!   for the second that the end of a lease may come late. (A change of leader may make a lease
+//!   longer, so one that is disturbed counts anew.)
 //!
 //! An acquire of unknown outcome may have been granted until its client went away, and then the
 //! same holds. If its client vanished in quiet times, the server removes its waiter, or releases
 //! its grant, which no client took.
+//!
+//! At level 2 the official client withdraws such an acquire in the background, for 5 s. If a leader
+//! serves the caller's next acquire within that time, it has received the withdrawal too. That ends
+//! the grant unless the request is still on its way to the same leader, so the rule applies only in
+//! quiet times and after a failover.
 
 use super::quiet::QuietPeriods;
-use super::release_times::ReleaseTimes;
-use crate::history::{Call, Grant, OpId, Operation, Outcome, S, UnknownReason};
+use super::tenures::{LATE_NS_MAX, Tenures};
+use crate::history::{Call, ClientKind, OpId, Operation, Outcome, Refusal, S, UnknownReason};
 
-/// How late a lease may end in a healthy cluster, in nanoseconds.
-const LATE_NS_MAX: u64 = S;
+/// The time in which the official client surely still tries a withdrawal, in nanoseconds.
+const WITHDRAWAL_NS: u64 = 4 * S;
 
 /// How long the server may take to notice that a client vanished, and to give its grant back, in
 /// nanoseconds.
@@ -26,13 +32,13 @@ const GIVEN_BACK_NS_MAX: u64 = S;
 pub(super) struct HoldTimes {
     known: LatestEnds,
     unknown: LatestEnds,
-    /// For each known grant, in order of its answer: the answer, and the greatest token up to it.
+    /// For each exclusive grant, in order of its answer: the answer, and the greatest token up to it.
     tokens: Vec<(u64, u64)>,
 }
 
 impl HoldTimes {
     pub(super) fn of(operations: &[&Operation], quiet: &QuietPeriods<'_>) -> Self {
-        let releases = ReleaseTimes::of(operations);
+        let tenures = Tenures::of(operations);
         let mut times = Self {
             known: LatestEnds::default(),
             unknown: LatestEnds::default(),
@@ -40,12 +46,14 @@ impl HoldTimes {
         };
         for operation in operations {
             if let Some(grant) = operation.grant() {
-                let end = releases.answered(grant.token).min(lease_end(grant, quiet));
-                times.known.add(operation, end);
-                times.tokens.push((operation.ended, grant.token));
-            } else if let Some(end) = unknown_end(operation, quiet) {
-                times.unknown.add(operation, end);
+                times.known.add(operation, tenures.gone_by(grant, quiet));
+                if grant.terms.limit == 1 {
+                    times.tokens.push((operation.ended, grant.token));
+                }
             }
+        }
+        for (operation, end) in unknown_ends(operations, quiet) {
+            times.unknown.add(operation, end);
         }
         times.tokens.sort_unstable();
         let mut greatest = 0;
@@ -56,8 +64,8 @@ impl HoldTimes {
         times
     }
 
-    /// Returns the greatest token that was answered before `operation` was called; 0 if there is
-    /// none.
+    /// Returns the greatest token of an exclusive grant that was answered before `operation` was
+    /// called; 0 if there is none.
     pub(super) fn token_before(&self, operation: &Operation) -> u64 {
         let before = self
             .tokens
@@ -77,9 +85,61 @@ impl HoldTimes {
     }
 }
 
-/// Returns the latest moment at which a grant ends by itself.
-pub(super) fn lease_end(grant: Grant<'_>, quiet: &QuietPeriods<'_>) -> u64 {
-    quiet.first_after(grant.op.ended, grant.lease + LATE_NS_MAX)
+/// Returns each acquire of unknown outcome, with the latest moment until which it may have held
+/// the key.
+pub(super) fn unknown_ends<'a>(
+    operations: &[&'a Operation],
+    quiet: &QuietPeriods<'_>,
+) -> impl Iterator<Item = (&'a Operation, u64)> {
+    operations
+        .iter()
+        .enumerate()
+        .filter_map(|(index, operation)| {
+            let end = unknown_end(operation, quiet)?;
+            let withdrawn = withdrawn_by(operation, &operations[index + 1..], quiet);
+            Some((
+                *operation,
+                withdrawn.map_or(end, |withdrawn| withdrawn.min(end)),
+            ))
+        })
+}
+
+/// Returns by when the official client had surely withdrawn an acquire. `later` are the calls of
+/// its key that followed.
+fn withdrawn_by(
+    operation: &Operation,
+    later: &[&Operation],
+    quiet: &QuietPeriods<'_>,
+) -> Option<u64> {
+    let Call::Acquire {
+        by: ClientKind::Official,
+        terms,
+        ..
+    } = operation.call
+    else {
+        return None;
+    };
+    // A lost attempt is followed by another one, and not by a withdrawal.
+    let is_over = matches!(
+        operation.outcome,
+        Outcome::Info(UnknownReason::Indeterminate | UnknownReason::Cancelled)
+    );
+    if terms.claim == 0 || !is_over {
+        return None;
+    }
+    let latest = operation.ended.saturating_add(WITHDRAWAL_NS);
+    let served = later
+        .iter()
+        .take_while(|op| op.called < latest)
+        .find(|op| {
+            op.client == operation.client
+                && op.called > operation.ended
+                && op.ended < latest
+                && (op.grant().is_some() || op.outcome == Outcome::Fail(Refusal::TimedOut))
+        })?;
+    let (from, to) = (operation.called, served.ended);
+    (quiet.contain(from, to) || quiet.have_failover(from, to))
+        .then(|| quiet.first_after(to, LATE_NS_MAX))
 }
 
 fn unknown_end(operation: &Operation, quiet: &QuietPeriods<'_>) -> Option<u64> {
@@ -92,9 +152,7 @@ fn unknown_end(operation: &Operation, quiet: &QuietPeriods<'_>) -> Option<u64> {
         return Some(given_back);
     }
     let lease = u64::from(*lease_s) * S;
-    // The official client waits for a late answer before it closes the connection.
-    let gone = operation.ended.saturating_add(GIVEN_BACK_NS_MAX);
-    Some(quiet.first_after(gone, lease + LATE_NS_MAX))
+    Some(quiet.first_after(quiet.last_arrival(operation), lease + LATE_NS_MAX))
 }
 
 /// For each operation, in order of its call: the call, and the two latest ends of it and all before

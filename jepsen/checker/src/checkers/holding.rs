@@ -13,13 +13,15 @@
 //! greater token, and before every grant that was asked for after the try, so it has a smaller one.
 //! Tries of a key without a known grant between them may have found the same hold, and need one
 //! token. To take the needs in order of their upper ends, and to give each the least token, finds
-//! tokens for all if there are enough.
+//! tokens for all if there are enough. A shared grant may stand beside an older one, so only
+//! exclusive grants are lower bounds.
 
 use std::collections::BTreeMap;
 
-use super::hold_times::{HoldTimes, lease_end};
+use super::hold_times::HoldTimes;
 use super::missing_tokens::MissingTokens;
 use super::quiet::QuietPeriods;
+use super::tenures::Tenures;
 use super::violation::Violation;
 use crate::history::{Answer, Call, ClientKind, Grant, History, Operation, Outcome, Refusal};
 
@@ -67,13 +69,14 @@ fn found_held(operation: &Operation) -> bool {
 fn released_late(key: &str, operations: &[&Operation], quiet: &QuietPeriods<'_>) -> Vec<Violation> {
     let grants = operations.iter().filter_map(|op| op.grant());
     let grants: BTreeMap<u64, Grant<'_>> = grants.map(|grant| (grant.token, grant)).collect();
+    let tenures = Tenures::of(operations);
     let released = operations.iter().filter_map(|operation| {
         let Call::Release { token, .. } = &operation.call else {
             return None;
         };
         let grant = *grants.get(token)?;
         let is_late = operation.outcome == Outcome::Ok(Answer::Released)
-            && lease_end(grant, quiet) < operation.called;
+            && tenures.expired_by(grant, quiet) < operation.called;
         let ops = [grant.op, operation];
         let text = "a release ended a grant whose lease was over";
         is_late.then(|| Violation::at_key(key, operation.ended, &ops, text))
@@ -184,6 +187,41 @@ mod tests {
         assert_eq!(count(held(12_005)), 0);
         assert_eq!(count(held(12_006)), 1);
         assert_eq!(count(held(100_000)), 1);
+    }
+
+    #[test]
+    fn a_renewed_grant_excuses_a_try_and_a_withdrawn_one_does_not() {
+        let held = || {
+            HistoryBuilder::default()
+                .grant("k", 10, 0, 5, 1)
+                .claimed(7, 1)
+        };
+        let tried =
+            |build: HistoryBuilder, at| count(build.refused("k", 0, at, at + 1, Refusal::TimedOut));
+        let renewed = || held().renewed("k", 1, 7, (5_000, 5_005));
+        assert_eq!([16_005, 16_006].map(|at| tried(renewed(), at)), [0, 1]);
+        let withdrawn = || held().withdrawn("k", 7, (10, 20), Answer::Released);
+        assert_eq!([20, 21].map(|at| tried(withdrawn(), at)), [0, 1]);
+    }
+
+    #[test]
+    fn the_official_client_withdraws_a_lost_acquire_at_the_next_leader() {
+        let found = |claim, next_leader, served| {
+            let build = HistoryBuilder::default()
+                .leader(1, "a")
+                .fault("power", "a", None, (10_000, 10_001), 1)
+                .indeterminate("k", 5, 9_999, 10_005)
+                .claimed(claim, 0)
+                .leader(11_000, next_leader)
+                .timeout("k", 0, 10_010, served)
+                .by_client(1)
+                .refused("k", 0, 18_000, 18_001, Refusal::TimedOut);
+            count(build)
+        };
+        assert_eq!(found(7, "b", 12_000), 1);
+        assert_eq!(found(0, "b", 12_000), 0);
+        assert_eq!(found(7, "a", 12_000), 0);
+        assert_eq!(found(7, "b", 14_005), 0);
     }
 
     #[test]

@@ -17,10 +17,14 @@
 //! - `acquire → T` with wait 0: the key is held. (After a wait, `T` says nothing about the key.)
 //! - `release(t) → R`: held by t → free. `→ N`: not held by t.
 //! - hidden `expire(t)`: held by t → free; legal only after t's acquire was called plus its lease.
+//! - `renew(t) → k`: held by t, and `expire(t)` becomes legal later. A withdrawal or a higher attempt
+//!   of t's claim makes it legal from its call on ([`Tenures::kept_until`]).
 //! - A release of t of unknown outcome may free t at any time after its call, for ever.
 //! - An acquire of unknown outcome may take the key once, at any time after its call, under a token
 //!   that is not known, and give it back at any time (its lease ends, or the server releases what
 //!   its client did not take). It never counts as failed.
+//!
+//! A key that is also asked for with a limit above 1 is no mutex, and is left to `exclusion`.
 //!
 //! # What keeps the search small
 //!
@@ -39,8 +43,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::sample::sampled_keys;
+use super::tenures::Tenures;
 use super::violation::Violation;
-use crate::history::{Answer, Call, ClientKind, Grant, History, OpId, Operation, Outcome, Refusal};
+use crate::history::{Answer, Call, ClientKind, History, OpId, Operation, Outcome, Refusal};
 
 /// Configurations of one key that are kept apart. Some ten are usual.
 const CONFIGURATIONS_MAX: usize = 1_000;
@@ -50,8 +55,14 @@ pub(super) fn check(history: &History) -> Vec<Violation> {
     let keys = history.by_key();
     keys.iter()
         .filter(|(key, _)| sample.contains(**key))
+        .filter(|(_, operations)| is_mutex(operations))
         .filter_map(|(key, operations)| Search::new(operations).run(key))
         .collect()
+}
+
+fn is_mutex(operations: &[&Operation]) -> bool {
+    let mut terms = operations.iter().filter_map(|op| op.call.terms());
+    terms.all(|terms| terms.limit == 1)
 }
 
 /// The holder of the key.
@@ -132,6 +143,8 @@ enum ModelCall {
     FindHeld,
     /// A release of a token that does not hold the key.
     FindNotHeldBy(u64),
+    /// A renewal that succeeds.
+    FindHeldBy(u64),
 }
 
 /// An event of the key's history.
@@ -161,11 +174,12 @@ impl<'a> Search<'a> {
     fn new(operations: &[&'a Operation]) -> Self {
         let mut events = Vec::new();
         let mut tokens = Vec::new();
+        let tenures = Tenures::of(operations);
         for operation in operations {
             let (at, end) = (operation.called, operation.ended);
             if let Some(grant) = operation.grant() {
                 tokens.push(grant.token);
-                events.push((lease_end(grant), 0, KeyEvent::MayEnd(grant.token)));
+                events.push((tenures.kept_until(grant), 0, KeyEvent::MayEnd(grant.token)));
             }
             if let Some(token) = may_free(operation) {
                 events.push((at, 0, KeyEvent::MayEnd(token)));
@@ -260,6 +274,7 @@ impl<'a> Search<'a> {
             let true_now = match call {
                 ModelCall::FindHeld => known.holder != Holder::None,
                 ModelCall::FindNotHeldBy(token) => known.holder != Holder::Token(*token),
+                ModelCall::FindHeldBy(token) => known.holder == Holder::Token(*token),
                 ModelCall::Take(_) | ModelCall::Free(_) => false,
             };
             if true_now {
@@ -319,10 +334,6 @@ impl<'a> Search<'a> {
     }
 }
 
-fn lease_end(grant: Grant<'_>) -> u64 {
-    grant.op.called.saturating_add(grant.lease)
-}
-
 /// Returns the token that a release of unknown outcome may free.
 fn may_free(operation: &Operation) -> Option<u64> {
     match (&operation.call, operation.outcome) {
@@ -347,7 +358,7 @@ fn model_call(operation: &Operation) -> Option<ModelCall> {
         (
             Call::Acquire {
                 wait_s: 0,
-                by: ClientKind::Raw,
+                by: ClientKind::Raw | ClientKind::Http,
                 ..
             },
             Outcome::Fail(Refusal::TimedOut),
@@ -358,6 +369,14 @@ fn model_call(operation: &Operation) -> Option<ModelCall> {
         (Call::Release { token, .. }, Outcome::Ok(Answer::NotCurrent)) => {
             Some(ModelCall::FindNotHeldBy(*token))
         }
+        (
+            Call::Renew {
+                token,
+                automatic: false,
+                ..
+            },
+            Outcome::Ok(Answer::Renewed { .. }),
+        ) => Some(ModelCall::FindHeldBy(*token)),
         // A call of unknown outcome is not one that failed: see `may_free` and `Unknown`.
         _ => None,
     }
@@ -394,6 +413,18 @@ mod tests {
         };
         assert_eq!(count(second(1_000)), 0);
         assert_eq!(count(second(999)), 1);
+    }
+
+    #[test]
+    fn a_renewal_finds_its_grant_current() {
+        let found = |called| {
+            let build = HistoryBuilder::default()
+                .grant("k", 1, 0, 5, 1)
+                .claimed(7, 1);
+            let build = build.released("k", 1, 10, 20);
+            count(build.renewed("k", 1, 7, (called, 30)))
+        };
+        assert_eq!([19, 21].map(found), [0, 1]);
     }
 
     #[test]

@@ -3,11 +3,14 @@
 //! A violation is an acquire with a wait that was told `T`, or had to wait, although its key had
 //! surely been free ([`HoldTimes`]) for [`FREE_NS_MAX`] all along. That finds a lease that ends too
 //! late as well, if a client waits for its end.
+//!
+//! Readers do not wait for each other. For them a key is free while no other kind of acquire holds
+//! it or waits for it.
 
 use super::hold_times::HoldTimes;
 use super::quiet::QuietPeriods;
 use super::violation::{Violation, ms};
-use crate::history::{Call, History, MS, Operation, Outcome, Refusal, S};
+use crate::history::{Call, History, MS, Operation, Outcome, Refusal, S, Terms};
 
 /// How long a free key may be left while a client waits for it, in nanoseconds. Milliseconds are
 /// usual; this leaves room for a machine that is busy with other things.
@@ -23,10 +26,29 @@ pub(super) fn check(history: &History) -> Vec<Violation> {
 
 fn overlooked(key: &str, operations: &[&Operation], quiet: &QuietPeriods<'_>) -> Vec<Violation> {
     let holds = HoldTimes::of(operations, quiet);
+    let is_reader = |op: &Operation| {
+        op.call
+            .terms()
+            .is_some_and(|terms| terms.limit == Terms::SHARED)
+    };
+    let others: Vec<&Operation> = operations
+        .iter()
+        .copied()
+        .filter(|op| !is_reader(op))
+        .collect();
+    let other_holds = (others.len() < operations.len()).then(|| HoldTimes::of(&others, quiet));
     let mut violations = Vec::new();
     let waiters = operations.iter().filter(|op| has_waited(op));
     for waiter in waiters.filter(|op| quiet.contain_call(op)) {
-        let held_until = holds.known_until(waiter).max(holds.unknown_until(waiter));
+        let until = |holds: &HoldTimes| holds.known_until(waiter).max(holds.unknown_until(waiter));
+        let mut held_until = until(&holds);
+        if let Some(other_holds) = other_holds.as_ref().filter(|_| is_reader(waiter)) {
+            let earlier = others.iter().take_while(|op| op.called < waiter.ended);
+            let queued = earlier
+                .filter(|op| op.call.terms().is_some())
+                .map(|op| op.ended);
+            held_until = held_until.min(queued.fold(until(other_holds), u64::max));
+        }
         let free = held_until.max(waiter.called);
         if waiter.ended.saturating_sub(free) >= FREE_NS_MAX {
             let text = format!("it was overlooked: the key is free since {}", ms(free));
@@ -119,6 +141,17 @@ mod tests {
             .unknown("k", 60, 6, 100, UnknownReason::Lost)
             .refused("k", 20, 10, 19_950, Refusal::TimedOut);
         assert_eq!(count(build), 0);
+    }
+
+    #[test]
+    fn a_reader_waits_only_for_other_kinds_of_acquire() {
+        let readers = |build: HistoryBuilder| {
+            let first = build.grant("k", 10, 0, 5, 1).limit(Terms::SHARED);
+            count(first.grant("k", 10, 10, 3_000, 2).limit(Terms::SHARED))
+        };
+        assert_eq!(readers(HistoryBuilder::default()), 1);
+        let writer = HistoryBuilder::default().refused("k", 3, 6, 2_950, Refusal::TimedOut);
+        assert_eq!(readers(writer), 0);
     }
 
     #[test]

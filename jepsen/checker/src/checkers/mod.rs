@@ -8,6 +8,7 @@
 
 mod answers;
 mod busy;
+mod claims;
 mod crashes;
 mod definitive;
 mod exclusion;
@@ -16,6 +17,7 @@ mod fencing;
 mod fifo;
 mod hold_times;
 mod holding;
+mod levels;
 mod linearizable;
 mod lost_wakeup;
 mod missing_tokens;
@@ -23,16 +25,19 @@ mod quiet;
 mod recovery;
 mod release;
 mod release_times;
+mod renewals;
 mod replicas;
 mod responsive;
 mod sample;
 mod service;
 mod session_order;
 mod stale_leader;
+mod tenures;
 mod terms;
 mod token_order;
 mod validity;
 mod violation;
+mod watches;
 
 use crate::history::History;
 
@@ -54,6 +59,10 @@ const CHECKERS: &[Checker] = &[
     ("exclusion", exclusion::check),
     ("linearizable", linearizable::check),
     ("release", release::check),
+    ("renewals", renewals::check),
+    ("claims", claims::check),
+    ("watches", watches::check),
+    ("levels", levels::check),
     ("holding", holding::check),
     ("answers", answers::check),
     ("busy", busy::check),

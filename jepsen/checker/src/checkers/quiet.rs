@@ -10,10 +10,14 @@
 //! [`fault_reach`]: super::fault_reach
 
 use super::fault_reach::{Period, SETTLE_NS, periods};
-use crate::history::{Call, History, Operation, Outcome, Refusal, S};
+use crate::history::{Call, ClientKind, History, Operation, Outcome, Refusal, S};
 
 /// How long after a timer that fired late the machine may still be busy, in nanoseconds.
 const BUSY_NS: u64 = S;
+
+/// How long after its client has given up a request may still arrive, in nanoseconds. The official
+/// client waits that long for a late answer before it closes the connection.
+const STRAGGLER_NS_MAX: u64 = S;
 
 /// The fault that stops a client.
 const CLIENT_PAUSED: &str = "client-paused";
@@ -24,6 +28,8 @@ pub(super) struct QuietPeriods<'a> {
     disturbed: Vec<(u64, u64)>,
     /// The nodes that are disturbed at each time.
     periods: Vec<Period<'a>>,
+    /// The changes of the leader, as seen from outside.
+    leaders: &'a [(u64, Option<String>)],
 }
 
 impl<'a> QuietPeriods<'a> {
@@ -36,6 +42,7 @@ impl<'a> QuietPeriods<'a> {
         Self {
             disturbed: joined(stalls(history).collect()),
             periods: Vec::new(),
+            leaders: &history.leaders,
         }
     }
 
@@ -57,7 +64,20 @@ impl<'a> QuietPeriods<'a> {
         Self {
             disturbed: joined(times),
             periods,
+            leaders: &history.leaders,
         }
+    }
+
+    /// Returns true if another node was seen to lead between `from` and `to`.
+    pub(super) fn have_failover(&self, from: u64, to: u64) -> bool {
+        let until = |at| {
+            let count = self.leaders.partition_point(|(since, _)| *since <= at);
+            self.leaders[..count]
+                .iter()
+                .rev()
+                .find_map(|(_, leader)| leader.as_ref())
+        };
+        until(from).is_some() && until(from) != until(to)
     }
 
     /// Returns true if it was quiet all the time from `from` to `to`.
@@ -69,16 +89,29 @@ impl<'a> QuietPeriods<'a> {
     /// Returns true if it was quiet during the whole call, also at the node that a raw client
     /// asked.
     pub(super) fn contain_call(&self, operation: &Operation) -> bool {
-        let (from, to) = (operation.called, operation.ended);
-        let node = match &operation.call {
-            Call::Acquire { node, .. } => node.as_str(),
-            Call::Release { .. } => "",
-        };
+        self.contain_at(operation.call.node(), operation.called, operation.ended)
+    }
+
+    /// Returns true if it was quiet all the time from `from` to `to`, also at `node`.
+    pub(super) fn contain_at(&self, node: &str, from: u64, to: u64) -> bool {
         let first = self.periods.partition_point(|period| period.to < from);
         let mut during = self.periods[first..]
             .iter()
             .take_while(|period| period.from <= to);
         self.contain(from, to) && during.all(|period| !period.nodes.contains(node))
+    }
+
+    /// Returns until when a call of unknown outcome may still reach the leader. A node retries an
+    /// HTTP request until it notices that the caller is gone, which a fault of that node delays.
+    pub(super) fn last_arrival(&self, operation: &Operation) -> u64 {
+        let mut gone = operation.ended;
+        if operation.call.by() == ClientKind::Http {
+            let first = self.periods.partition_point(|period| period.to <= gone);
+            let later = self.periods[first..].iter();
+            let disturbed = later.take_while(|period| period.nodes.contains(operation.call.node()));
+            gone = disturbed.last().map_or(gone, |period| period.to);
+        }
+        gone.saturating_add(STRAGGLER_NS_MAX)
     }
 
     /// Returns the first time at which it has been quiet for `length` since `at` or later;

@@ -24,7 +24,9 @@ pub(super) fn check(history: &History) -> Vec<Violation> {
     let mut newest: BTreeMap<&str, (&Operation, u64)> = BTreeMap::new();
     let mut judged = Vec::new();
     for operation in &history.operations {
-        let Call::Acquire { key, lease_s, .. } = &operation.call else {
+        let (Call::Acquire { key, lease_s, .. } | Call::Renew { key, lease_s, .. }) =
+            &operation.call
+        else {
             continue;
         };
         let lease = leases.entry(key).or_default();

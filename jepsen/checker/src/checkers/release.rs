@@ -1,5 +1,5 @@
 //! A token is released with `R` at most once, only under the key that it was granted for, and never
-//! when another grant of that key is known already: a stale token frees no key.
+//! when a later exclusive grant of that key is known already: a stale token frees no key.
 //!
 //! Sound, because `R` says that the token was the key's current one until then, and a token is
 //! current once. A call of unknown outcome is not an `R`.
@@ -12,7 +12,8 @@ use crate::history::{Answer, Call, Grant, History, Operation, Outcome};
 pub(super) fn check(history: &History) -> Vec<Violation> {
     let granted: BTreeMap<u64, Grant<'_>> =
         history.grants().map(|grant| (grant.token, grant)).collect();
-    let known = KnownGrants::of(granted.values().copied());
+    let exclusive = granted.values().filter(|grant| grant.terms.limit == 1);
+    let known = KnownGrants::of(exclusive.copied());
     let mut released: BTreeMap<u64, &Operation> = BTreeMap::new();
     let mut violations = Vec::new();
     for operation in &history.operations {

@@ -110,7 +110,7 @@ fn is_served(operation: &Operation) -> bool {
 fn due(operation: &Operation) -> u64 {
     let wait = match operation.call {
         Call::Acquire { wait_s, .. } => u64::from(wait_s) * S,
-        Call::Release { .. } => 0,
+        _ => 0,
     };
     operation.called + wait
 }

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::history::{Call, MS, OpId, Operation, Outcome};
+use crate::history::{Call, MS, OpId, Operation, Outcome, Terms};
 
 /// A promise that was broken.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -48,8 +48,27 @@ impl Violation {
 pub(crate) fn describe(op: &Operation) -> String {
     let call = match &op.call {
         Call::Acquire {
-            wait_s, lease_s, ..
-        } => format!("acquire wait {wait_s} s lease {lease_s} s"),
+            wait_s,
+            lease_s,
+            terms,
+            ..
+        } if *terms == Terms::default() => format!("acquire wait {wait_s} s lease {lease_s} s"),
+        Call::Acquire {
+            wait_s,
+            lease_s,
+            terms,
+            ..
+        } => format!(
+            "acquire wait {wait_s} s lease {lease_s} s limit {} claim {} attempt {}",
+            terms.limit, terms.claim, terms.attempt
+        ),
+        Call::Renew {
+            token,
+            lease_s,
+            claim,
+            ..
+        } => format!("renewal of token {token} lease {lease_s} s claim {claim}"),
+        Call::Withdraw { claim, token, .. } => format!("withdrawal of claim {claim} token {token}"),
         Call::Release { token, .. } => format!("release of token {token}"),
     };
     let outcome = match op.outcome {

@@ -2,7 +2,7 @@
 
 use super::event::{
     Answer, Call, ClientKind, Damage, Event, EventKind, FaultBegan, FaultEnded, MS, NodeStatus,
-    Refusal, RegisterAccess, UnknownReason,
+    Refusal, RegisterAccess, Sighting, Terms, UnknownReason,
 };
 use super::name::Name;
 use super::operation::{Operation, Outcome};
@@ -54,6 +54,7 @@ impl HistoryBuilder {
             } else {
                 0
             },
+            terms: Terms::default(),
         };
         self.invoke(called, call)
     }
@@ -103,6 +104,83 @@ impl HistoryBuilder {
             *node = name.into();
         }
         self
+    }
+
+    /// Puts the acquire that was added last under a claim.
+    pub fn claimed(mut self, claim: u32, attempt: u8) -> Self {
+        if let Call::Acquire { terms, .. } = &mut self.last().call {
+            (terms.claim, terms.attempt) = (claim, attempt);
+        }
+        self
+    }
+
+    /// Gives the acquire that was added last a limit.
+    pub fn limit(mut self, limit: u16) -> Self {
+        if let Call::Acquire { terms, .. } = &mut self.last().call {
+            terms.limit = limit;
+        }
+        self
+    }
+
+    /// Makes the call that was added last one of this client.
+    pub fn by_client(mut self, client: u32) -> Self {
+        self.last().client = client;
+        self
+    }
+
+    /// Replaces the outcome of the call that was added last.
+    pub fn outcome(mut self, outcome: Outcome) -> Self {
+        self.last().outcome = outcome;
+        self
+    }
+
+    /// Adds a raw client's renewal of 10 s that succeeded.
+    pub fn renewed(self, key: &str, token: u64, claim: u32, (called, ended): (u64, u64)) -> Self {
+        let call = Call::Renew {
+            key: key.into(),
+            token,
+            lease_s: 10,
+            claim,
+            by: ClientKind::Raw,
+            automatic: false,
+            node: "a".into(),
+        };
+        let valid_until = (called + 10_000) * MS;
+        self.invoke(called, call)
+            .answer(ended, Answer::Renewed { valid_until })
+    }
+
+    /// Adds a withdrawal of a whole claim.
+    pub fn withdrawn(
+        self,
+        key: &str,
+        claim: u32,
+        (called, ended): (u64, u64),
+        answer: Answer,
+    ) -> Self {
+        let (key, token, by, node) = (key.into(), 0, ClientKind::Raw, "a".into());
+        self.invoke(
+            called,
+            Call::Withdraw {
+                key,
+                claim,
+                token,
+                by,
+                node,
+            },
+        )
+        .answer(ended, answer)
+    }
+
+    /// Adds what a raw watcher knew at `ms`, after a poll that began at `since`.
+    pub fn saw(self, key: &str, (since, ms): (u64, u64), holders: &[(u64, u32)]) -> Self {
+        let sighting = Sighting {
+            key: key.into(),
+            node: "a".into(),
+            since: since * MS,
+            holders: holders.to_vec(),
+        };
+        self.add(ms, EventKind::Saw(sighting))
     }
 
     /// Adds a change of leader.

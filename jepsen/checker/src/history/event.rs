@@ -36,6 +36,8 @@ pub enum EventKind {
     Stray { session: u64, frame: String },
     /// A client used the register behind its lock.
     Store(RegisterAccess),
+    /// A watcher believed that a key has these holders.
+    Saw(Sighting),
     /// A fault began.
     Began(FaultBegan),
     /// A fault was taken back.
@@ -117,6 +119,39 @@ pub enum ClientKind {
     Official,
     /// A client that speaks the protocol and does neither.
     Raw,
+    /// A caller of the HTTP API. The node that it calls routes and retries.
+    Http,
+}
+
+/// What level 2 adds to an acquire. The default is what every acquire has at level 1.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Terms {
+    /// The number of holders that it accepts, itself included.
+    pub limit: u16,
+    /// The number of its claim, which is also its label. 0 if it has none, or if the official
+    /// client may have sent it at either level.
+    pub claim: u32,
+    /// 0 for the official client, which does not reveal its attempts.
+    pub attempt: u8,
+}
+
+impl Default for Terms {
+    fn default() -> Self {
+        Self {
+            limit: 1,
+            claim: 0,
+            attempt: 0,
+        }
+    }
+}
+
+impl Terms {
+    /// The limit of a reader.
+    pub const SHARED: u16 = 1024;
+
+    fn is_default(&self) -> bool {
+        *self == Self::default()
+    }
 }
 
 /// A request of a client.
@@ -129,12 +164,14 @@ pub enum Call {
         wait_s: u8,
         lease_s: u8,
         by: ClientKind,
-        /// The raw client's node; empty for the official client.
+        /// The node that was asked; empty for the official client.
         #[serde(default, skip_serializing_if = "Name::is_empty")]
         node: Name,
         /// The number of the raw client's session; 0 for the official client.
         #[serde(default)]
         session: u64,
+        #[serde(default, skip_serializing_if = "Terms::is_default")]
+        terms: Terms,
     },
     /// The end of a grant.
     Release {
@@ -142,13 +179,67 @@ pub enum Call {
         token: u64,
         by: ClientKind,
     },
+    /// The extension of a grant.
+    Renew {
+        key: Name,
+        token: u64,
+        lease_s: u8,
+        /// As in [`Terms`].
+        claim: u32,
+        by: ClientKind,
+        /// True if a ticket renews itself. The call then spans the time from one extension to the
+        /// next, and a request may have been sent just before it.
+        automatic: bool,
+        /// As in an acquire.
+        node: Name,
+    },
+    /// The end of whatever a claim holds or waits for.
+    Withdraw {
+        key: Name,
+        claim: u32,
+        /// If not 0, only this grant ends.
+        token: u64,
+        by: ClientKind,
+        node: Name,
+    },
 }
 
 impl Call {
     /// Returns the lock's name.
     pub fn key(&self) -> &str {
         match self {
-            Self::Acquire { key, .. } | Self::Release { key, .. } => key,
+            Self::Acquire { key, .. }
+            | Self::Release { key, .. }
+            | Self::Renew { key, .. }
+            | Self::Withdraw { key, .. } => key,
+        }
+    }
+
+    /// Returns the kind of client that made it.
+    pub fn by(&self) -> ClientKind {
+        match self {
+            Self::Acquire { by, .. }
+            | Self::Release { by, .. }
+            | Self::Renew { by, .. }
+            | Self::Withdraw { by, .. } => *by,
+        }
+    }
+
+    /// Returns the node that was asked; empty if that is not recorded.
+    pub fn node(&self) -> &str {
+        match self {
+            Self::Acquire { node, .. } | Self::Renew { node, .. } | Self::Withdraw { node, .. } => {
+                node
+            }
+            Self::Release { .. } => "",
+        }
+    }
+
+    /// Returns the terms of an acquire.
+    pub fn terms(&self) -> Option<Terms> {
+        match self {
+            Self::Acquire { terms, .. } => Some(*terms),
+            _ => None,
         }
     }
 }
@@ -157,17 +248,19 @@ impl Call {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Answer {
-    /// `A`.
+    /// `A` or `g`.
     Granted {
         token: u64,
-        /// Until when the official client's ticket promised the lock.
+        /// Until when the lock was promised: by a ticket, by `waited_ms`, or by `lease_ms`.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         valid_until: Option<u64>,
     },
-    /// `R`.
+    /// `R`, or a `d` that ended a grant.
     Released,
-    /// `N`.
+    /// `N`, `b ended`, or a `d` that ended no grant.
     NotCurrent,
+    /// `k`, with the time until which the lock was promised.
+    Renewed { valid_until: u64 },
 }
 
 /// Why a call was surely not done.
@@ -176,8 +269,14 @@ pub enum Answer {
 pub enum Refusal {
     /// `T`, or the official client's `Timeout`.
     TimedOut,
-    /// `B`.
+    /// `B`, or `b` for a limit, the quarantine or a full disk.
     Busy,
+    /// `b repeated`.
+    Repeated,
+    /// `b superseded`.
+    Superseded,
+    /// It needs level 2, which the node did not offer.
+    Unsupported,
     /// `M`.
     Moved,
     /// `E no_leader`.
@@ -208,10 +307,24 @@ pub enum UnknownReason {
     GivenBack,
     /// The official client failed with an error that no fault explains, such as a broken protocol.
     Unexpected,
-    /// A release was refused; it may have been done nevertheless.
+    /// The session was refused. Any call but an acquire may have been done nevertheless.
     Refused,
+    /// A ticket's lease expired before its renewal was answered.
+    Expired,
     /// The run ended.
     Open,
+}
+
+/// The holders of a key, as a watcher knew them at the time of the event.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Sighting {
+    pub key: Name,
+    /// The node that was asked; empty for the official client.
+    pub node: Name,
+    /// The start of the watcher's newest poll. For the official client: the earliest possible one.
+    pub since: u64,
+    /// The token of each holder, and the number of the claim in its label; 0 for no label.
+    pub holders: Vec<(u64, u32)>,
 }
 
 /// Use of a register behind a lock.

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::event::{Answer, Call, FaultBegan, FaultEnded, OpId, Refusal, S, UnknownReason};
+use super::event::{Answer, Call, FaultBegan, FaultEnded, OpId, Refusal, S, Terms, UnknownReason};
 
 /// The end of a call that has none.
 pub(super) const NEVER: u64 = u64::MAX;
@@ -63,8 +63,9 @@ pub struct Grant<'a> {
     pub token: u64,
     /// In nanoseconds.
     pub lease: u64,
-    /// Until when the official client's ticket promised the lock.
+    /// Until when the answer promised the lock.
     pub valid_until: Option<u64>,
+    pub terms: Terms,
 }
 
 impl Operation {
@@ -85,7 +86,12 @@ impl Operation {
     pub fn grant(&self) -> Option<Grant<'_>> {
         match (&self.call, self.outcome) {
             (
-                Call::Acquire { key, lease_s, .. },
+                Call::Acquire {
+                    key,
+                    lease_s,
+                    terms,
+                    ..
+                },
                 Outcome::Ok(Answer::Granted { token, valid_until }),
             ) => Some(Grant {
                 op: self,
@@ -93,6 +99,7 @@ impl Operation {
                 token,
                 lease: u64::from(*lease_s) * S,
                 valid_until,
+                terms: *terms,
             }),
             _ => None,
         }

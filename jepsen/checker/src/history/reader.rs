@@ -5,7 +5,7 @@ use std::fs::File;
 use std::io::{BufRead, BufReader};
 use std::path::Path;
 
-use super::event::{Call, Damage, Event, EventKind, NodeStatus, RegisterAccess, RunInfo};
+use super::event::{Call, Damage, Event, EventKind, NodeStatus, RegisterAccess, RunInfo, Sighting};
 use super::name::Name;
 use super::operation::{FaultPeriod, Grant, NEVER, Operation};
 use super::sink::Record;
@@ -19,6 +19,7 @@ pub struct History {
     pub operations: Vec<Operation>,
     pub strays: Vec<Stray>,
     pub accesses: Vec<(u64, RegisterAccess)>,
+    pub sightings: Vec<(u64, Sighting)>,
     pub faults: Vec<FaultPeriod>,
     pub leaders: Vec<(u64, Option<String>)>,
     pub statuses: Vec<(u64, NodeStatus)>,
@@ -102,6 +103,12 @@ impl History {
         self.operations.iter().filter_map(Operation::grant)
     }
 
+    /// Returns the first answer that proves that the cluster served level 2.
+    pub fn first_claimed_grant(&self) -> Option<Grant<'_>> {
+        let claimed = self.grants().filter(|grant| grant.terms.claim != 0);
+        claimed.min_by_key(|grant| grant.op.ended)
+    }
+
     /// Returns the operations of each key, in order of their calls.
     pub fn by_key(&self) -> BTreeMap<&str, Vec<&Operation>> {
         // Most of the time goes into finding the key, and a hash finds it sooner.
@@ -138,7 +145,9 @@ impl Reader {
             return Err(format!("call {} ends before it began", operation.id));
         }
         match &mut operation.call {
-            Call::Acquire { key, node, .. } => {
+            Call::Acquire { key, node, .. }
+            | Call::Renew { key, node, .. }
+            | Call::Withdraw { key, node, .. } => {
                 self.keep_once(key);
                 self.keep_once(node);
             }
@@ -173,6 +182,7 @@ impl Reader {
                 history.strays.push(Stray { at, session, frame });
             }
             EventKind::Store(access) => history.accesses.push((at, access)),
+            EventKind::Saw(sighting) => history.sightings.push((at, sighting)),
             EventKind::Began(begin) => {
                 self.faults.insert(begin.fault, history.faults.len());
                 history.faults.push(FaultPeriod {
@@ -214,7 +224,7 @@ impl Reader {
 #[cfg(test)]
 mod tests {
     use super::super::builder::HistoryBuilder;
-    use super::super::{Answer, ClientKind, HistoryFile, Outcome, Recorder, UnknownReason};
+    use super::super::{Answer, ClientKind, HistoryFile, Outcome, Recorder, Terms, UnknownReason};
     use super::*;
 
     fn acquire(key: &str) -> Call {
@@ -225,6 +235,11 @@ mod tests {
             by: ClientKind::Raw,
             node: "10.0.0.1:5225".into(),
             session: 1,
+            terms: Terms {
+                limit: 3,
+                claim: 4,
+                attempt: 5,
+            },
         }
     }
 

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use super::event::{Call, Event, EventKind, OpId, RunInfo};
+use super::event::{Call, Event, EventKind, OpId, RunInfo, UnknownReason};
 use super::name::Name;
 use super::operation::{Operation, Outcome};
 use super::sink::{Record, Sink};
@@ -98,6 +98,20 @@ impl Recorder {
             (operation.ended, operation.outcome) = (ended, outcome);
             lock(&self.sink).write(Record::Operation(operation));
         }
+    }
+
+    /// Records that a call has lost an attempt and continues. That attempt may have been granted,
+    /// so it becomes a call of its own, of unknown outcome.
+    pub fn lose_attempt(&self, op: OpId) {
+        let mut calls = lock(&self.calls);
+        let Some(call) = calls.open.get(&op).cloned() else {
+            return;
+        };
+        calls.count += 1;
+        let id = calls.count;
+        calls.open.insert(id, Operation { id, ..call });
+        drop(calls);
+        self.finish(id, Outcome::Info(UnknownReason::Lost));
     }
 
     /// Returns every key that was asked for.

@@ -59,7 +59,8 @@ fn units(operations: Vec<&Operation>) -> Vec<Unit<'_>> {
     let mut by_token: BTreeMap<u64, usize> = BTreeMap::new();
     for operation in operations {
         let token = match operation.call {
-            Call::Release { token, .. } => Some(token),
+            Call::Release { token, .. } | Call::Renew { token, .. } => Some(token),
+            Call::Withdraw { .. } => None,
             Call::Acquire { .. } => operation.outcome.token(),
         };
         let next = units.len();

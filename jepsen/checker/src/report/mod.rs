@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::checkers::{self, Violation};
 use crate::error::Error;
-use crate::history::{Call, History, Outcome, RunInfo, S, UnknownReason};
+use crate::history::{Answer, Call, History, Operation, Outcome, RunInfo, S, UnknownReason};
 
 pub use acquire_rates::AcquireRates;
 
@@ -67,6 +67,8 @@ pub struct RunCounts {
     /// How many keys were searched for an order that explains all answers.
     pub keys_searched: usize,
     pub grants: usize,
+    #[serde(default)]
+    pub renewals: usize,
     pub unknown: usize,
     /// How many faults of each kind were seen to happen.
     pub faults: BTreeMap<String, usize>,
@@ -87,6 +89,7 @@ impl RunCounts {
         self.keys += other.keys;
         self.keys_searched += other.keys_searched;
         self.grants += other.grants;
+        self.renewals += other.renewals;
         self.unknown += other.unknown;
         for (kind, count) in &other.faults {
             *self.faults.entry(kind.clone()).or_default() += count;
@@ -101,7 +104,7 @@ impl RunCounts {
     pub fn text(&self) -> String {
         format!(
             "{} s, {} of them quiet, {} calls, {} acquires (median {} a second), \
-             {} grants, {} of unknown outcome, {} of {} keys judged in full, \
+             {} grants, {} renewals, {} of unknown outcome, {} of {} keys judged in full, \
              {} faults{}, {} changes of leader, {} snapshots taken, {} installed, \
              {} updates lost without a check",
             self.seconds,
@@ -110,6 +113,7 @@ impl RunCounts {
             self.acquires,
             self.acquire_rates.median(),
             self.grants,
+            self.renewals,
             self.unknown,
             self.keys_searched,
             self.keys,
@@ -226,6 +230,7 @@ fn count(history: &History) -> RunCounts {
     let unknown = operations
         .iter()
         .filter(|op| matches!(op.outcome, Outcome::Info(why) if !is_on_purpose(why)));
+    let is_renewed = |op: &&Operation| matches!(op.outcome, Outcome::Ok(Answer::Renewed { .. }));
     let mut faults = BTreeMap::new();
     for fault in history.faults.iter().filter(|fault| fault.evidence() > 0) {
         *faults.entry(fault.begin.kind.clone()).or_default() += 1;
@@ -252,6 +257,7 @@ fn count(history: &History) -> RunCounts {
         keys,
         keys_searched: keys_searched.len(),
         grants: history.grants().count(),
+        renewals: operations.iter().filter(is_renewed).count(),
         unknown: unknown.count(),
         faults,
         leader_changes: leaders.len().saturating_sub(1),

@@ -77,7 +77,14 @@ impl Answers {
             }
             let index = (operation.ended / part).min(PARTS) as usize;
             counts[index] += 1;
-            if !matches!(operation.call, Call::Acquire { wait_s: 1.., .. }) {
+            if !matches!(
+                operation.call,
+                Call::Acquire { wait_s: 1.., .. }
+                    | Call::Renew {
+                        automatic: true,
+                        ..
+                    }
+            ) {
                 times[index].push(operation.ended - operation.called);
             }
         }

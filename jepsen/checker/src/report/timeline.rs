@@ -133,7 +133,8 @@ fn color(operation: &Operation, involved: bool) -> &'static str {
         (_, _, Outcome::Info(_)) => "#d9d9d9",
         (_, _, Outcome::Fail(_)) => "#c7d9e8",
         (_, Call::Acquire { .. }, _) => "#8fc78f",
-        (_, Call::Release { .. }, _) => "#e3d48a",
+        (_, Call::Renew { .. }, _) => "#bfe0bf",
+        (_, Call::Release { .. } | Call::Withdraw { .. }, _) => "#e3d48a",
     }
 }
 
@@ -148,6 +149,8 @@ fn text(operation: &Operation) -> String {
     match operation.call {
         Call::Acquire { wait_s, .. } => format!("acquire wait {wait_s} s: {outcome}"),
         Call::Release { token, .. } => format!("release {token}: {outcome}"),
+        Call::Renew { token, .. } => format!("renew {token}: {outcome}"),
+        Call::Withdraw { claim, .. } => format!("withdraw claim {claim}: {outcome}"),
     }
 }
 

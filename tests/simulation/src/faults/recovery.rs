@@ -188,6 +188,8 @@ async fn lose_cluster(fault: &mut Fault, doomed: &[usize], plan: &Plan) -> usize
         begin_lost_state(fault, LEASE_SECONDS_MAX),
     );
     fault.cluster().abandoned.insert(old);
+    let now = fault.cluster().recorder.now();
+    fault.cluster().lost_states[lost].renewals_end = now;
     for node in 0..fault.size {
         fault.node(node).crash(Crash::PowerCut);
         fault.node(node).kept_down += 1;
@@ -279,6 +281,7 @@ fn begin_lost_state(fault: &Fault, quarantine_seconds: u8) -> usize {
     let lost = LostState {
         time: now..u64::MAX,
         quarantine_end: now + u64::from(quarantine_seconds) * S,
+        renewals_end: u64::MAX,
         // Above all that the old cluster may still grant, and below every floor.
         token_max: cluster.greatest_token() + TOKENS_AHEAD / 2,
     };

@@ -3,11 +3,14 @@
 
 mod agreement;
 mod durability;
+mod format_switch;
 mod quorum;
 mod readiness;
 
 use crate::cluster::Cluster;
 use crate::context::now_ms;
+
+pub(crate) use format_switch::FormatSwitch;
 
 /// Time between two looks into the nodes, in milliseconds.
 pub(crate) const LOOK_MS: u64 = 10;

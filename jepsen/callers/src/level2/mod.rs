@@ -1,0 +1,183 @@
+//! The workloads of protocol level 2. Each puts several kinds of client on the same keys, and
+//! always a client of level 1 among them.
+//!
+//! - `ticket_holder`: the official client, which renews, retries and withdraws by itself.
+//! - `claimant`: a raw client, which also sends what a delayed or mistaken client would.
+//! - `http_caller`, `http_request`: a caller of the HTTP API.
+//! - `watchers`: clients of both kinds that follow the holders of a key.
+
+mod claimant;
+mod http_caller;
+mod http_request;
+mod ticket_holder;
+mod watchers;
+
+use std::ops::Range;
+
+use checker::Error;
+use checker::history::Terms;
+
+use crate::worker::{Clients, Worker};
+
+/// How one client uses its key.
+#[derive(Clone)]
+struct Habits {
+    key: String,
+    /// It draws each limit from these.
+    limits: &'static [u16],
+    wait_s: Range<u8>,
+    lease_s: Range<u8>,
+    hold_ms: Range<u64>,
+    rest_ms: Range<u64>,
+    /// How often it lets a grant expire instead of releasing it.
+    expiry_percent: u8,
+}
+
+/// The choices for one call.
+#[derive(Clone, Copy)]
+struct Draw {
+    wait_s: u8,
+    lease_s: u8,
+    terms: Terms,
+}
+
+impl Habits {
+    fn draw(&self, worker: &mut Worker) -> Draw {
+        Draw {
+            wait_s: worker.random.u8(self.wait_s.clone()),
+            lease_s: worker.random.u8(self.lease_s.clone()),
+            terms: Terms {
+                limit: self.limits[worker.random.usize(..self.limits.len())],
+                claim: worker.setup.connector.new_claim(),
+                attempt: 0,
+            },
+        }
+    }
+}
+
+/// Holds that last several leases, while others wait for the key. Some holders stop renewing, so
+/// that the next grant shows whether the last renewal promised too much.
+pub(crate) fn renewals(clients: &mut Clients) -> Result<(), Error> {
+    let client = clients.setup.official_client()?;
+    for number in 0..3 {
+        let habits = Habits {
+            key: format!("renewed-{number}"),
+            limits: &[1],
+            wait_s: 4..12,
+            lease_s: 2..5,
+            hold_ms: 500..6_000,
+            rest_ms: 10..500,
+            expiry_percent: 50,
+        };
+        clients.spawn(|worker| ticket_holder::run(worker, client.clone(), habits.clone()));
+        clients.spawn(|worker| claimant::run(worker, habits.clone()));
+        clients.spawn(|worker| run_at_level1(worker, habits.clone()));
+        watchers::start(clients, &client, &habits.key);
+    }
+    Ok(())
+}
+
+/// Short holds under long leases, so that a grant which no client received is noticed. The first
+/// key has only official clients at level 2: what a raw client loses would excuse too much.
+pub(crate) fn claims(clients: &mut Clients) -> Result<(), Error> {
+    let client = clients.setup.official_client()?;
+    for number in 0..3 {
+        let habits = Habits {
+            key: format!("claimed-{number}"),
+            limits: &[1],
+            wait_s: 0..6,
+            lease_s: if number == 0 { 20..21 } else { 2..6 },
+            hold_ms: 0..if number == 0 { 30 } else { 300 },
+            rest_ms: 1..100,
+            expiry_percent: 0,
+        };
+        clients.spawn(|worker| ticket_holder::run(worker, client.clone(), habits.clone()));
+        watchers::start(clients, &client, &habits.key);
+        if number == 0 {
+            clients.spawn(|worker| ticket_holder::run(worker, client.clone(), habits.clone()));
+            continue;
+        }
+        for _ in 0..2 {
+            clients.spawn(|worker| claimant::run(worker, habits.clone()));
+        }
+        clients.spawn(|worker| run_at_level1(worker, habits.clone()));
+    }
+    Ok(())
+}
+
+/// One key for readers and writers, and one for holders of permits who disagree on their number.
+pub(crate) fn shared(clients: &mut Clients) -> Result<(), Error> {
+    const READERS_AND_WRITERS: &[u16] = &[Terms::SHARED, Terms::SHARED, Terms::SHARED, 1];
+    const PERMITS: &[u16] = &[2, 3, 3, 3, Terms::SHARED];
+    let client = clients.setup.official_client()?;
+    for (number, limits) in [READERS_AND_WRITERS, PERMITS].into_iter().enumerate() {
+        let habits = Habits {
+            key: format!("shared-{number}"),
+            limits,
+            wait_s: 0..7,
+            lease_s: 2..5,
+            hold_ms: 10..1_200,
+            rest_ms: 1..400,
+            expiry_percent: 5,
+        };
+        for _ in 0..2 {
+            clients.spawn(|worker| ticket_holder::run(worker, client.clone(), habits.clone()));
+        }
+        for _ in 0..3 {
+            clients.spawn(|worker| claimant::run(worker, habits.clone()));
+        }
+        watchers::start(clients, &client, &habits.key);
+        let rare = Habits {
+            rest_ms: 1_000..6_000,
+            ..habits
+        };
+        clients.spawn(|worker| run_at_level1(worker, rare));
+    }
+    Ok(())
+}
+
+/// HTTP callers that compete with other clients, for one exclusive key and one with two permits.
+pub(crate) fn http(clients: &mut Clients) -> Result<(), Error> {
+    let client = clients.setup.official_client()?;
+    for (number, limits) in [&[1], &[2]].into_iter().enumerate() {
+        let habits = Habits {
+            key: format!("http-{number}"),
+            limits,
+            wait_s: 0..7,
+            lease_s: 2..4,
+            hold_ms: 0..1_500,
+            rest_ms: 10..400,
+            expiry_percent: 30,
+        };
+        for _ in 0..2 {
+            clients.spawn(|worker| http_caller::run(worker, habits.clone()));
+        }
+        clients.spawn(|worker| http_caller::watch(worker, habits.key.clone()));
+        clients.spawn(|worker| ticket_holder::run(worker, client.clone(), habits.clone()));
+        let rare = Habits {
+            rest_ms: 500..3_000,
+            ..habits
+        };
+        clients.spawn(|worker| run_at_level1(worker, rare));
+    }
+    Ok(())
+}
+
+/// Runs a raw client that sends no hello. It holds its key only briefly.
+async fn run_at_level1(mut worker: Worker, habits: Habits) {
+    let mut slot = None;
+    while worker.goes_on() {
+        if let Some(session) = worker.session(&mut slot).await {
+            let wait_s = worker.random.u8(habits.wait_s.clone());
+            let sent = session.send_acquire(&habits.key, wait_s, 2).await;
+            if wait_s > 0 {
+                session.prove_arrival(&habits.key, sent.op).await;
+            }
+            if let Some(token) = session.outcome(sent).await.token() {
+                worker.pause_for(1..50).await;
+                session.release(&habits.key, token).await;
+            }
+        }
+        worker.pause_for(habits.rest_ms.clone()).await;
+    }
+}
