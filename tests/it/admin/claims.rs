@@ -46,7 +46,8 @@ fn renewals_replacements_withdrawals_and_watches_are_counted() {
     await_value(r#"ticketing_lock_hold_seconds_bucket{le="86400"}"#, 2.0);
 
     await_value("ticketing_watches", 0.0);
-    let mut watch = blocking_client(&[&server], "").watch("job");
+    let client = blocking_client(&[&server], "");
+    let mut watch = client.watch("job");
     assert_eq!(watch.next().expect("the first list"), []);
     let watcher = std::thread::spawn(move || watch.next());
     await_value("ticketing_watches", 1.0);

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use client::blocking::{Client, Ticket};
 use serde_json::{Value, json};
+use tokio::task::JoinHandle;
 
 use crate::harness::http::get;
 use crate::harness::process::{binary, output};
@@ -45,7 +46,7 @@ fn tokens(inspected: &Value) -> Vec<u64> {
 
 fn force(node: &Server, arguments: &[&str]) -> (i32, String) {
     let forced = ["release", "--force", "--reason", "test"];
-    operate(node, &[&forced, arguments].concat())
+    operate(node, &[&forced[..], arguments].concat())
 }
 
 #[test]
@@ -102,8 +103,8 @@ fn a_follower_shows_and_releases_a_full_key_with_the_longest_labels() {
         let asked = asked.lease(LONG_LEASE).ask_again(|| ()).wait_forever();
         runtime.spawn(asked.into_future())
     };
-    let granted = |task| {
-        let ticket: Result<client::Ticket, _> = runtime.block_on(task).expect("no panic");
+    let granted = |task: JoinHandle<Result<client::Ticket, client::Error>>| {
+        let ticket = runtime.block_on(task).expect("no panic");
         ticket.expect("there is room")
     };
     let asked = Vec::from_iter((0..1024).map(|_| ask(&key)));
