@@ -238,6 +238,7 @@ def main() -> None:
         operate(helm_upgrade(), [update_by_helm, scale_to_five])
     except BaseException:
         for what in (["get", "pods,persistentvolumeclaims"], ["events"],
+                     ["logs", "client", "--timestamps", "--tail=10"], ["logs", "holder", "--timestamps"],
                      ["logs", "--selector=app.kubernetes.io/name=ticketing", "--prefix"]):
             print(attempt("kubectl", *what).stdout[-6000:])
         print(attempt("tail", "--lines=5", *work.glob("*.log")).stdout)
