@@ -2,6 +2,7 @@
 //! hazards: the same attempt twice, a stale attempt on another connection, renewals and withdrawals
 //! with the wrong claim or token, the late release of a replaced grant, and renewals after the end.
 
+use std::collections::VecDeque;
 use std::ops::Range;
 use std::time::Duration;
 
@@ -21,6 +22,9 @@ const ATTEMPTS_MAX: u8 = 4;
 /// The maximum number of tries of a renewal or withdrawal. They outlast the restore of a cluster.
 const TRIES_MAX: u32 = 300;
 
+/// The number of its past grants that a client remembers.
+const PAST_GRANTS_MAX: usize = 4;
+
 struct Claimant {
     worker: Worker,
     habits: Habits,
@@ -30,6 +34,8 @@ struct Claimant {
     draw: Draw,
     /// True if an attempt may have a grant other than the one in use.
     needs_withdrawal: bool,
+    /// The token and claim of its newest grants, which have ended.
+    past: VecDeque<(u64, u32)>,
 }
 
 pub(super) async fn run(mut worker: Worker, habits: Habits) {
@@ -39,10 +45,13 @@ pub(super) async fn run(mut worker: Worker, habits: Habits) {
         habits,
         slots: [None, None],
         needs_withdrawal: false,
+        past: VecDeque::new(),
     };
     while claimant.worker.goes_on() {
         if let Some(token) = claimant.acquire().await {
             claimant.hold(token).await;
+            claimant.past.truncate(PAST_GRANTS_MAX - 1);
+            claimant.past.push_front((token, claimant.draw.terms.claim));
         }
         if std::mem::take(&mut claimant.needs_withdrawal) {
             claimant.withdraw(0).await;
@@ -56,8 +65,24 @@ pub(super) async fn run(mut worker: Worker, habits: Habits) {
 }
 
 impl Claimant {
+    /// Returns a session. On a new one it first renews its past grants, which a cluster that was
+    /// restored meanwhile may have again.
     async fn session(&mut self, slot: usize) -> Option<Session> {
-        self.worker.negotiated_session(&mut self.slots[slot]).await
+        let is_new = self.slots[slot].as_ref().is_none_or(Session::is_over);
+        let session = self
+            .worker
+            .negotiated_session(&mut self.slots[slot])
+            .await?;
+        for (token, claim) in self.past.iter().filter(|_| is_new) {
+            let (key, lease_s) = (&self.habits.key, self.habits.lease_s.start);
+            if !matches!(
+                session.renew(key, *token, *claim, lease_s).await,
+                Outcome::Ok(_)
+            ) {
+                break;
+            }
+        }
+        Some(session)
     }
 
     /// Returns the token of a grant. A lost attempt is mostly followed by a higher one.
