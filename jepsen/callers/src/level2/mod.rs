@@ -1,5 +1,5 @@
-//! The workloads of protocol level 2. Each puts several kinds of client on the same keys, and
-//! always a client of level 1 among them.
+//! The workloads of protocol level 2. Each puts several kinds of client on the same keys,
+//! clients of level 1 included.
 //!
 //! - `ticket_holder`: the official client, which renews, retries and withdraws by itself.
 //! - `claimant`: a raw client, which also sends what a delayed or mistaken client would.
@@ -74,6 +74,18 @@ pub(crate) fn renewals(clients: &mut Clients) -> Result<(), Error> {
         clients.spawn(|worker| run_at_level1(worker, habits.clone()));
         watchers::start(clients, &client, &habits.key);
     }
+    // No waiter follows these holders, so only the end of a grant can wake the watchers.
+    let alone = Habits {
+        key: format!("alone-{}", clients.next_seed() % 1000),
+        limits: &[1],
+        wait_s: 0..2,
+        lease_s: 2..4,
+        hold_ms: 500..2_000,
+        rest_ms: 2_500..6_000,
+        expiry_percent: 30,
+    };
+    watchers::start(clients, &client, &alone.key);
+    clients.spawn(|worker| claimant::run(worker, alone));
     Ok(())
 }
 
