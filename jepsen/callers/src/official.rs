@@ -113,8 +113,8 @@ pub fn acquired(result: &Result<Ticket, client::Error>, clock: impl FnOnce() -> 
     }
 }
 
-/// Returns until when a ticket promises its lock; `None` if it has expired. `now` is read before the
-/// ticket, so a process that is paused in between claims less.
+/// Returns until when a ticket promises its lock; `None` if it has expired. `now` is read before
+/// the ticket, so a process that is paused in between claims less.
 pub(crate) fn valid_until(ticket: &Ticket, now: u64) -> Option<u64> {
     let remaining = u64::try_from(ticket.remaining().as_nanos()).unwrap_or(0);
     (remaining > 0).then_some(now + remaining)

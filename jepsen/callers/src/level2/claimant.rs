@@ -9,7 +9,7 @@ use std::time::Duration;
 use checker::history::{Answer, Outcome, Refusal, Terms};
 use tokio::time::Instant;
 
-use super::{Draw, Habits};
+use super::habits::{Draw, Habits};
 use crate::raw_client::Session;
 use crate::worker::Worker;
 
@@ -145,7 +145,7 @@ impl Claimant {
         Some(session.outcome(sent).await)
     }
 
-    /// Sends an attempt that is not higher than all others, as a delayed or duplicated packet would.
+    /// Sends the highest attempt again, or an older one, as if it were duplicated or delayed.
     async fn repeat(&mut self, attempt: u8) {
         let terms = Terms {
             attempt,

@@ -7,9 +7,9 @@ use checker::history::{
 };
 use serde_json::{Value, json};
 
+use super::habits::{Draw, Habits};
 use super::http_request::HttpConnection;
 use super::watchers::{KEPT_NS_MIN, WAIT_S};
-use super::{Draw, Habits};
 use crate::raw_client::{claim_bytes, claim_in_label};
 use crate::worker::Worker;
 

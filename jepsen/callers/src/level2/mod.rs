@@ -7,53 +7,17 @@
 //! - `watchers`: clients of both kinds that follow the holders of a key.
 
 mod claimant;
+mod habits;
 mod http_caller;
 mod http_request;
 mod ticket_holder;
 mod watchers;
 
-use std::ops::Range;
-
 use checker::Error;
 use checker::history::Terms;
 
 use crate::worker::{Clients, Worker};
-
-/// How one client uses its key.
-#[derive(Clone)]
-struct Habits {
-    key: String,
-    /// It draws each limit from these.
-    limits: &'static [u16],
-    wait_s: Range<u8>,
-    lease_s: Range<u8>,
-    hold_ms: Range<u64>,
-    rest_ms: Range<u64>,
-    /// How often it lets a grant expire instead of releasing it.
-    expiry_percent: u8,
-}
-
-/// The choices for one call.
-#[derive(Clone, Copy)]
-struct Draw {
-    wait_s: u8,
-    lease_s: u8,
-    terms: Terms,
-}
-
-impl Habits {
-    fn draw(&self, worker: &mut Worker) -> Draw {
-        Draw {
-            wait_s: worker.random.u8(self.wait_s.clone()),
-            lease_s: worker.random.u8(self.lease_s.clone()),
-            terms: Terms {
-                limit: self.limits[worker.random.usize(..self.limits.len())],
-                claim: worker.setup.connector.new_claim(),
-                attempt: 0,
-            },
-        }
-    }
-}
+use habits::Habits;
 
 /// Holds that last several leases, while others wait for the key. Some holders stop renewing, so
 /// that the next grant shows whether the last renewal promised too much.

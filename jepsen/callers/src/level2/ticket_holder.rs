@@ -12,7 +12,7 @@ use checker::history::{Answer, Call, ClientKind, Name, OpId, Outcome, Recorder, 
 use client::{Client, Loss, Ticket};
 use tokio::time::timeout;
 
-use super::{Draw, Habits};
+use super::habits::{Draw, Habits};
 use crate::official;
 use crate::worker::Worker;
 

@@ -1,7 +1,7 @@
 //! The requests of level 2 on a raw session.
 //!
-//! A claim is known by its number. Its bytes and its label are made from that, so a history can name
-//! it, and a watch reveals which call a holder belongs to.
+//! A claim is known by its number. Its bytes and its label are made from that, so a history can
+//! name it, and a watch reveals which call a holder belongs to.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -3,8 +3,8 @@
 //!
 //! The holders beside a grant are those with a smaller token that surely held the key until after
 //! its answer ([`Tenures::held_until`]). Sound, because tokens are drawn in the order of the grants
-//! and a grant is answered after it was made: all of them held the key at that moment. No tolerance:
-//! all moments are of one clock, the one that servers count with.
+//! and a grant is answered after it was made: all of them held the key at that moment. No
+//! tolerance: all moments are of one clock, the one that servers count with.
 
 use super::tenures::Tenures;
 use super::violation::{Violation, ms};

@@ -32,7 +32,7 @@ const GIVEN_BACK_NS_MAX: u64 = S;
 pub(super) struct HoldTimes {
     known: LatestEnds,
     unknown: LatestEnds,
-    /// For each exclusive grant, in order of its answer: the answer, and the greatest token up to it.
+    /// For each exclusive grant, in order of its answer: the answer, and the greatest token so far.
     tokens: Vec<(u64, u64)>,
 }
 

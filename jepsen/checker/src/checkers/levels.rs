@@ -1,8 +1,8 @@
 //! Once a cluster has served level 2, every client can use it.
 //!
 //! A violation is a call in quiet times that failed for lack of level 2, more than
-//! [`ANNOUNCED_NS_MAX`] after the first grant under a claim. Sound, because the format version never
-//! falls, and a node announces the new level to its sessions when it applies the switch.
+//! [`ANNOUNCED_NS_MAX`] after the first grant under a claim. Sound, because the format version
+//! never falls, and a node announces the new level to its sessions when it applies the switch.
 
 use super::quiet::QuietPeriods;
 use super::violation::Violation;

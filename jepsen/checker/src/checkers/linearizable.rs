@@ -17,8 +17,8 @@
 //! - `acquire → T` with wait 0: the key is held. (After a wait, `T` says nothing about the key.)
 //! - `release(t) → R`: held by t → free. `→ N`: not held by t.
 //! - hidden `expire(t)`: held by t → free; legal only after t's acquire was called plus its lease.
-//! - `renew(t) → k`: held by t, and `expire(t)` becomes legal later. A withdrawal or a higher attempt
-//!   of t's claim makes it legal from its call on ([`Tenures::kept_until`]).
+//! - `renew(t) → k`: held by t, and `expire(t)` becomes legal later. A withdrawal or a higher
+//!   attempt of t's claim makes it legal from its call on ([`Tenures::kept_until`]).
 //! - A release of t of unknown outcome may free t at any time after its call, for ever.
 //! - An acquire of unknown outcome may take the key once, at any time after its call, under a token
 //!   that is not known, and give it back at any time (its lease ends, or the server releases what

@@ -1,4 +1,4 @@
-//! What the releases, renewals, withdrawals and attempts of one key prove about each of its grants:
+//! The bounds that the releases, renewals, withdrawals and attempts of one key put on each grant:
 //! until when it surely held the key, and by when it had surely ended.
 
 use std::collections::BTreeMap;

@@ -47,7 +47,7 @@ pub(super) fn check(history: &History) -> Vec<Violation> {
     violations
 }
 
-/// What is wrong with a list of holders, and the calls that show it.
+/// The error in a list of holders, and the calls that show it.
 type Finding<'a> = (&'static str, Vec<&'a Operation>);
 
 /// All that is known about the holders of one key.

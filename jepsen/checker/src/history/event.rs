@@ -123,7 +123,7 @@ pub enum ClientKind {
     Http,
 }
 
-/// What level 2 adds to an acquire. The default is what every acquire has at level 1.
+/// The fields that level 2 adds to an acquire. Every acquire at level 1 has the default.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Terms {
     /// The number of holders that it accepts, itself included.
