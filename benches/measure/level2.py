@@ -131,7 +131,9 @@ def full_table() -> list[list[object]]:
 
 def renewal_cpu() -> list[list[object]]:
     """Acquires keys and renews them in the same windows, on five new clusters."""
-    keys, acquires, renewals = range(RENEWED_LOCKS), [], []
+    keys = range(RENEWED_LOCKS)
+    acquires: list[float] = []
+    renewals: list[float] = []
     for _ in range(5):
         with Cluster() as cluster:
             session = ClaimingSession(cluster.ports[cluster.settle()])
