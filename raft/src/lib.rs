@@ -137,7 +137,7 @@
 //! node writes its table down, and forgets the entries before it (paper, section 7). The table has
 //! at most 65,536 keys, which is less than 26 MB, so a snapshot is quickly taken and quickly sent.
 //! A few entries are kept for followers that lag a little; those that lag more get the snapshot.
-//! `node/log_size` counts bytes, because entries differ in size by a factor of a thousand, and
+//! `node/disk/log_size` counts bytes, because entries differ in size by a factor of a thousand, and
 //! keeps a data directory below [`DATA_BYTES_MAX`](node::DATA_BYTES_MAX).
 //!
 //! # How formats change

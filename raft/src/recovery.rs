@@ -8,7 +8,7 @@
 //!   clusters exchange nothing.
 //! - *Another cluster serves at the same addresses*: the old one, or one that was begun on another
 //!   node by repeating the command. The node checks for that before its first grant; see
-//!   `node/rivals.rs`.
+//!   `node/integrity/rivals.rs`.
 //! - *A power cut in the middle.* The new cluster is one snapshot, which has the lock table and the
 //!   membership. It becomes current together with the ids, in one write of the metadata. Its index
 //!   is after the end of the old log, so each start drops that log, as it does after a crash
@@ -26,7 +26,7 @@ use openraft::{LogIdOptionExt, Membership, RaftLogReader, StoredMembership};
 use storage::{ClusterStart, Storage};
 use support::clock::MonotonicClock;
 
-use crate::node::rivals::PendingCheck;
+use crate::node::integrity::rivals::PendingCheck;
 use crate::state_machine::{META_FORMAT, StateMachine};
 use crate::type_config::{LogId, Peer, SnapshotMeta, TypeConfig};
 

@@ -91,7 +91,7 @@
 //! A node answers these questions as soon as its process runs, also while it waits for answers
 //! itself. After a power cut all nodes confirm each other, and then elect.
 //!
-//! This module is plain data; [`node::incarnations`](crate::node) asks, tells and stores.
+//! This module is plain data; [`node::integrity`](crate::node) asks, tells and stores.
 
 #[cfg(test)]
 mod simulation;

@@ -14,30 +14,15 @@
 //! |---|---|
 //! | `lifecycle` | how a node starts, is watched, and stops |
 //! | `peer_service` | the answers to peers' control requests |
-//! | `scrub` | what the node does about damaged files |
-//! | `step_down`, `stall` | how a node notices that it can't serve, and gives up leadership |
-//! | `rivals` | why a restored node grants nothing beside another cluster |
-//! | `verdict` | the stored findings that keep a node from starting |
-//! | `rebuild` | when a node whose data is damaged at its start may begin again |
-//! | `first_election` | how a cluster whose nodes all restarted gets a leader early |
-//! | `operator` | what an operator may have the node do |
-//! | `relay` | how an operator's request gets to the leader |
-//! | `tunnels` | how a client's request gets to the leader |
-//! | `overview`, `metrics` | what an operator may know of it |
+//! | `integrity` | how old copies, diverged lock tables and rival clusters are detected |
+//! | `disk` | the size of the log; what a node does about a corrupt, slow or failed disk |
+//! | `operator` | what an operator can see of the node, and can ask it to do |
 //! | `membership` | who belongs to the cluster: joining, replacement, removal |
 //! | `bootstrap` | how empty nodes form a new cluster, and why only one |
-//! | `incarnations` | how an old copy of a data directory is kept out |
-//! | `upgrade` | when the cluster writes in a newer format version |
-//! | `mixed_versions`, `quarantine` | two conditions that operators are told of |
-//! | `log_size` | when a snapshot is made, and what is purged behind it |
-//! | `context` | what the tasks of a node share |
-//! | `notices` | the conditions that an operator should know of |
-//! | `replacement_limit` | how long an empty node waits for the place of a voter |
+//! | `versions` | when the cluster writes in a newer format version |
 //! | `leadership` | when this process may serve, what it proposes, how a dead leader is replaced |
-//! | `survey` | which clusters the peers belong to |
-//! | `control` | the requests that nodes send each other besides Raft's |
-//! | `contact`, `quorum` | what a leader knows of its followers; majorities |
-//! | `durable_values` | small values, and the order in which they reach the disk |
+//! | `shared` | the state that the tasks of a node share, and the set of those tasks |
+//! | `peers` | the requests that nodes send each other besides Raft's; contact and majorities |
 //! | `config`, `error` | what a node is started with; why it must stop |
 //!
 //! A node that is dropped stops at once, as if its process had been killed (its sockets close, its
@@ -45,39 +30,19 @@
 
 mod bootstrap;
 mod config;
-mod contact;
-mod context;
-mod control;
-mod divergence;
-mod durable_values;
+mod disk;
 mod error;
-mod first_election;
-mod incarnations;
+pub(crate) mod integrity;
 mod leadership;
 mod lifecycle;
-mod log_size;
 mod membership;
-mod metrics;
-mod mixed_versions;
-mod notices;
 mod operator;
-mod overview;
 mod peer_service;
-mod quarantine;
-mod quorum;
-mod rebuild;
-mod relay;
-mod replacement_limit;
-pub(crate) mod rivals;
-mod scrub;
-mod stall;
-mod step_down;
-mod survey;
+mod peers;
+mod shared;
 #[cfg(test)]
 mod tests;
-mod tunnels;
-mod upgrade;
-mod verdict;
+mod versions;
 
 use std::sync::Arc;
 
@@ -89,24 +54,26 @@ use tokio::sync::{mpsc, watch};
 pub use config::{
     BATCH_BYTES_MAX, Bootstrap, Config, ELECTION_TIMEOUT_MS, HEARTBEAT_MS, SNAPSHOT_ENTRIES,
 };
-pub use control::RelayedRequest;
+pub use disk::log_size::{DATA_BYTES_MAX, SNAPSHOT_BYTES_MAX};
+pub use disk::rebuild::others_serve;
 pub use error::Error;
-pub use leadership::history::LeaderChange;
-pub use log_size::{DATA_BYTES_MAX, SNAPSHOT_BYTES_MAX};
-pub use metrics::{DiskSpace, Metrics};
-pub use notices::{Notice, Topic};
-pub use operator::OperatorRefusal;
-pub use overview::{Member, Overview, Role};
-pub use rebuild::others_serve;
-pub use relay::RELAYED_BYTES_MAX;
-pub use tunnels::TunnelError;
-pub use verdict::Verdict;
+pub use integrity::verdict::Verdict;
+pub use leadership::tunnels::TunnelError;
+pub use operator::metrics::{DiskSpace, Metrics};
+pub use operator::overview::{Member, Overview, Role};
+pub use operator::relay::RELAYED_BYTES_MAX;
+pub use operator::requests::OperatorRefusal;
+pub use peers::control::RelayedRequest;
+pub use shared::leader_history::LeaderChange;
+pub use shared::notices::{Notice, Topic};
 
 use bootstrap::initial_members;
-use context::NodeContext;
+use leadership::tunnels;
 use lifecycle::assembly::Handles;
 use lifecycle::thread::NodeThread;
-use stall::Pulse;
+use operator::{relay, requests};
+use shared::context::NodeContext;
+use shared::stall::Pulse;
 
 use crate::backup::Backup;
 use crate::status::Status;
@@ -273,7 +240,7 @@ impl Node {
     }
 
     async fn transfer_lead(&self, to: Option<u64>) -> Result<u64, OperatorRefusal> {
-        operator::transfer_lead(&*self.running_context()?, to).await
+        requests::transfer_lead(&*self.running_context()?, to).await
     }
 
     /// Returns the context for an operator's request. A node that has stopped does not lead.
@@ -318,12 +285,12 @@ impl Node {
 
     /// Gives the learner `id` a vote. Returns when the change is under way.
     pub async fn promote(&self, id: u64) -> Result<(), OperatorRefusal> {
-        operator::promote(&*self.running_context()?, id).await
+        requests::promote(&*self.running_context()?, id).await
     }
 
     /// Takes the member `id` out of the cluster; its id is never admitted again if it was a voter.
     /// Returns when the change is under way.
     pub async fn remove(&self, id: u64) -> Result<(), OperatorRefusal> {
-        operator::remove(&*self.running_context()?, id).await
+        requests::remove(&*self.running_context()?, id).await
     }
 }

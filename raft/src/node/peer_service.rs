@@ -7,14 +7,16 @@ use futures_util::future::BoxFuture;
 use storage::DiskReserve;
 
 use super::bootstrap::{answers, participant};
-use super::context::NodeContext;
-use super::control::{Answer, Request};
-use super::divergence;
+use super::disk::{rebuild, step_down};
 use super::error::Error;
-use super::incarnations::rounds::Incarnations;
+use super::integrity::divergence;
+use super::integrity::incarnations::rounds::Incarnations;
 use super::leadership::failover::Failover;
+use super::leadership::tunnels;
 use super::membership::admission;
-use super::{rebuild, relay, step_down, tunnels};
+use super::operator::relay;
+use super::peers::control::{Answer, Request};
+use super::shared::context::NodeContext;
 use crate::transport::{PeerHandler, PeerIdentity, Tunnel};
 
 /// The node as the transport sees it. It exists before Raft does, because the transport has to be

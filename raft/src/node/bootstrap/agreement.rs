@@ -49,7 +49,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::node::control::{Ballot, NewCluster};
+use crate::node::peers::control::{Ballot, NewCluster};
 
 /// The promises and the confirmation of a node that belongs to no cluster (in Paxos: an acceptor).
 ///

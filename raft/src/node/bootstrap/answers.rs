@@ -6,10 +6,10 @@ use super::agreement::Acceptor;
 use super::initial_members;
 use super::participant::{acceptor, begin_log, change_acceptor, take_cluster_id};
 use crate::node::config::Bootstrap;
-use crate::node::context::NodeContext;
-use crate::node::control::{ANSWER_TIMEOUT, Answer, Ballot, Identity, NewCluster};
 use crate::node::error::Error;
-use crate::node::mixed_versions;
+use crate::node::peers::control::{ANSWER_TIMEOUT, Answer, Ballot, Identity, NewCluster};
+use crate::node::shared::context::NodeContext;
+use crate::node::versions::mixed_versions;
 
 /// Says which node this is.
 pub(crate) fn identity(context: &NodeContext) -> Result<Answer, Error> {

@@ -9,10 +9,10 @@ use super::agreement::{Acceptor, EarlierDecision, earlier_decision};
 use super::initial_members;
 use super::participant::{acceptor, begin_log, change_acceptor, take_cluster_id};
 use crate::node::config::Bootstrap;
-use crate::node::context::NodeContext;
-use crate::node::control::{Answer, Identity, NewCluster, Request};
 use crate::node::error::Error;
-use crate::node::survey;
+use crate::node::peers::control::{Answer, Identity, NewCluster, Request};
+use crate::node::peers::survey;
+use crate::node::shared::context::NodeContext;
 use crate::type_config::Peer;
 
 /// The result of one round.

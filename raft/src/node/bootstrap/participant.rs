@@ -6,8 +6,8 @@ use storage::Storage;
 use support::codec::Format;
 
 use super::agreement::Acceptor;
-use crate::node::context::NodeContext;
 use crate::node::error::Error;
+use crate::node::shared::context::NodeContext;
 use crate::type_config::Peer;
 
 /// The name under which the [`Acceptor`] is stored.

@@ -31,8 +31,8 @@ use openraft::raft::TransferLeaderRequest;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 
-use crate::node::control::{Answer, Request};
-use crate::node::quorum::{self, Configs};
+use crate::node::peers::control::{Answer, Request};
+use crate::node::peers::quorum::{self, Configs};
 use crate::state_machine::{RaftHandle, StateMachine};
 use crate::transport::{Dialer, LeaderStreamEnded, PeerServer, ProbeResult};
 use crate::type_config::{Peer, Vote};

@@ -8,11 +8,14 @@
 //!
 //! | module | answers |
 //! |---|---|
-//! | [`record`] | which epoch may propose, and which are over |
 //! | [`monitor`] | what this node sees of the cluster, several times per heartbeat |
 //! | [`proposals`] | what enters the log, and in which order |
 //! | [`catch_up`] | whether this node has applied what the cluster has committed |
 //! | [`failover`] | whether the leader's process is dead, so that it can be replaced at once |
+//! | [`first_election`] | how a cluster whose nodes all restarted gets a leader early |
+//! | [`tunnels`] | how a client's request gets to the leader |
+//!
+//! The [`LeadershipRecord`] holds the epochs. Other subjects read it too, so it is in `shared`.
 //!
 //! # Which faults end an epoch
 //!
@@ -37,12 +40,14 @@
 //! one queue and one task. That task drops a batch whose epoch is over, and an `Activate` enters
 //! the queue only after the epoch before it has ended. So in the log every batch stands between its
 //! own `Activate` and the next one.
+//!
+//! [`LeadershipRecord`]: super::shared::leadership_record::LeadershipRecord
+//! [`LeadershipRecord::expire`]: super::shared::leadership_record::LeadershipRecord::expire
+//! [`LeadershipRecord::give_up`]: super::shared::leadership_record::LeadershipRecord::give_up
 
 pub(crate) mod catch_up;
 pub(crate) mod failover;
-pub(crate) mod history;
+pub(crate) mod first_election;
 pub(crate) mod monitor;
 pub(crate) mod proposals;
-pub(crate) mod record;
-
-pub(crate) use record::LeadershipRecord;
+pub(crate) mod tunnels;

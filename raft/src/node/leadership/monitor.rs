@@ -12,8 +12,8 @@ use tokio::time::timeout;
 
 use super::catch_up::CatchUp;
 use super::proposals::Proposals;
-use super::record::{ClusterView, LeadershipRecord};
-use crate::node::contact::check_quorum;
+use crate::node::peers::contact::check_quorum;
+use crate::node::shared::leadership_record::{ClusterView, LeadershipRecord};
 use crate::state_machine::{Progress, RaftHandle};
 use crate::status::Leader;
 use crate::transport::Identity;

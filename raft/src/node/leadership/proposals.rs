@@ -25,9 +25,9 @@ use support::metrics::Counter;
 use tokio::sync::mpsc;
 use tokio::time::sleep;
 
-use super::record::LeadershipRecord;
 use crate::entry::EntryContent;
 use crate::node::config::BATCH_BYTES_MAX;
+use crate::node::shared::leadership_record::LeadershipRecord;
 use crate::state_machine::RaftHandle;
 use crate::type_config::{Payload, TypeConfig};
 

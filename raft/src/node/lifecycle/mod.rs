@@ -5,9 +5,7 @@
 //! | [`thread`] | the thread that the node runs on, and its orderly stop |
 //! | [`assembly`] | how the node is put together |
 //! | [`running`] | the reasons for which a running node must stop |
-//! | [`tasks`] | the tasks that the node can't do without |
 
 pub(crate) mod assembly;
 pub(crate) mod running;
-pub(crate) mod tasks;
 pub(crate) mod thread;

@@ -7,9 +7,9 @@ use openraft::async_runtime::watch::WatchReceiver;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use super::tasks::{TaskEnd, Tasks};
-use crate::node::context::NodeContext;
 use crate::node::error::Error;
+use crate::node::shared::context::NodeContext;
+use crate::node::shared::tasks::{TaskEnd, Tasks};
 use crate::state_machine::{Progress, StateMachine};
 use crate::transport::{PeerNetwork, PeerServer};
 

@@ -8,11 +8,11 @@ use tokio::time::Instant;
 
 use super::change::{self, MembershipChange};
 use super::replacement;
-use crate::node::contact::{
+use crate::node::peers::contact::{
     RaftMetrics, check_quorum, has_caught_up, is_membership_changing, last_contact,
 };
-use crate::node::context::NodeContext;
-use crate::node::control::JoinAnswer;
+use crate::node::peers::control::JoinAnswer;
+use crate::node::shared::context::NodeContext;
 use crate::type_config::Peer;
 
 /// The election timeouts for which a voter must have been silent before it may be replaced.
@@ -162,7 +162,7 @@ mod tests {
     use openraft::{Instant, Membership, ServerState, StoredMembership, TokioInstant};
 
     use super::*;
-    use crate::node::contact::CAUGHT_UP_ENTRIES;
+    use crate::node::peers::contact::CAUGHT_UP_ENTRIES;
 
     const ELECTION_TIMEOUT: Duration = Duration::from_secs(10);
     const LED_LONG: Duration = Duration::from_secs(1_000);

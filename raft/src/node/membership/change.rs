@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use openraft::ChangeMembers;
 
-use crate::node::contact::check_quorum;
-use crate::node::context::NodeContext;
+use crate::node::peers::contact::check_quorum;
+use crate::node::shared::context::NodeContext;
 use crate::type_config::Peer;
 
 /// A change of the membership, as openraft takes it.

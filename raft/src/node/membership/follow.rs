@@ -9,7 +9,7 @@ use support::admission::ConnectionSlots;
 use tokio::time::{sleep, timeout};
 
 use super::change::finish_joint;
-use crate::node::context::NodeContext;
+use crate::node::shared::context::NodeContext;
 
 /// Longest time between two look-ups of the members' addresses.
 const LOOK_UP_PERIOD_MAX: Duration = Duration::from_secs(30);

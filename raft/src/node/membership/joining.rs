@@ -10,9 +10,9 @@ use tokio::time::sleep;
 
 use super::admission::replaceable_after;
 use crate::node::bootstrap::attempt::{self, BootstrapRound, WaitReason};
-use crate::node::context::NodeContext;
-use crate::node::control::{ANSWER_TIMEOUT, Answer, JoinAnswer, Request};
 use crate::node::error::Error;
+use crate::node::peers::control::{ANSWER_TIMEOUT, Answer, JoinAnswer, Request};
+use crate::node::shared::context::NodeContext;
 use crate::transport::{self, Refusal};
 
 /// Pause between two tries to bootstrap or join, at first and at most.

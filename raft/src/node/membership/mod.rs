@@ -22,7 +22,7 @@
 //!   replacement needs both: the old id silent for ten election timeouts, and an address that
 //!   reaches the new id.
 //! - *A node that was started without its volume by mistake.* It stays a learner for a while:
-//!   [`replacement_limit`](super::replacement_limit).
+//!   [`replacement_limit`](super::shared::replacement_limit).
 //! - *A replaced node comes back with its old data.* Once a voter and no member any more: refused.
 //! - *A removed node that does not know it and asks for votes.* Its log lacks its own removal,
 //!   which a majority has, so it loses every pre-vote and never raises a term.
@@ -31,9 +31,9 @@
 //!   another cluster's would be as well. Both stop with a line that says so.
 //! - *A deposed leader that doesn't know it.* It would tell a voter that was added behind its back
 //!   to have its data deleted. So only a leader with a fresh quorum answers as one
-//!   ([`check_quorum`](super::contact::check_quorum)), and "replaced" counts only from a term that
-//!   is not below the joining node's own: a voter has at least the term in which it was added, and
-//!   a leader of that term or a later one has the change in its log.
+//!   ([`check_quorum`](super::peers::contact::check_quorum)), and "replaced" counts only from a
+//!   term that is not below the joining node's own: a voter has at least the term in which it was
+//!   added, and a leader of that term or a later one has the change in its log.
 //! - *The leader dies between two steps.* Each step looks only at the membership as it is, so the
 //!   next leader goes on from there; a membership that was left joint is finished by
 //!   [`change::finish_joint`].

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use futures_util::future::join_all;
 
 use super::replacement;
-use crate::node::context::NodeContext;
+use crate::node::shared::context::NodeContext;
 
 /// Returns this node, and the members that answer now. It asks `learner` and those that have
 /// answered Raft recently, so that a node that is known to be down causes no delay.

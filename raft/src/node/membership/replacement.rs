@@ -11,12 +11,14 @@ use support::codec::Format;
 use tokio::time::{Instant, sleep};
 
 use super::change::{self, MembershipChange};
-use crate::node::contact::{RaftMetrics, check_quorum, is_membership_changing, last_contact};
-use crate::node::context::NodeContext;
-use crate::node::durable_values::DurableValues;
 use crate::node::error::Error;
-use crate::node::notices::Topic;
-use crate::node::replacement_limit::{ReplacementLimit, ReplacementWait};
+use crate::node::peers::contact::{
+    RaftMetrics, check_quorum, is_membership_changing, last_contact,
+};
+use crate::node::shared::context::NodeContext;
+use crate::node::shared::durable_values::DurableValues;
+use crate::node::shared::notices::Topic;
+use crate::node::shared::replacement_limit::{ReplacementLimit, ReplacementWait};
 
 /// The name under which the history is stored.
 const STORED_AS: &str = "voters";

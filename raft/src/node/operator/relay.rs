@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot};
 
-use super::context::NodeContext;
-use super::control::{Answer, RelayedRequest, Request};
+use crate::node::peers::control::{Answer, RelayedRequest, Request};
+use crate::node::shared::context::NodeContext;
 use crate::transport::CONTROL_BYTES_MAX;
 
 /// Most requests that wait for the node's owner.

@@ -11,7 +11,8 @@
 //!   silence: marked, it sends no heartbeats. So the other voters' election timers run out within a
 //!   few election timeouts, and one of them is elected, with this node's vote if need be: entries
 //!   are replicated all the while, and no voter that can be reached stays behind.
-//! - *A successor that can't serve* ([`step_down`](super::step_down)) is asked first, and declines.
+//! - *A successor that can't serve* ([`step_down`](crate::node::disk::step_down)) is asked first,
+//!   and declines.
 //! - *A membership without a quorum.* A change that too few voters are left to commit would leave
 //!   the cluster between two memberships, without service. So a majority of the resulting voters,
 //!   and a learner that is promoted, must answer after the request came. Their last heartbeat is
@@ -26,15 +27,15 @@ use std::time::Duration;
 use openraft::{ChangeMembers, ServerState};
 use tokio::time::timeout;
 
-use super::contact::{
+use crate::node::membership::change::{self, MembershipChange};
+use crate::node::membership::presence::present_members;
+use crate::node::membership::replacement;
+use crate::node::peers::contact::{
     RaftMetrics, check_quorum, has_caught_up, is_membership_changing, lag_entries, last_contact,
 };
-use super::context::NodeContext;
-use super::control::{Answer, Request};
-use super::membership::change::{self, MembershipChange};
-use super::membership::presence::present_members;
-use super::membership::replacement;
-use super::quorum;
+use crate::node::peers::control::{Answer, Request};
+use crate::node::peers::quorum;
+use crate::node::shared::context::NodeContext;
 
 /// The election timeouts that a transfer of the lead may take.
 const TRANSFER_TIMEOUTS: u32 = 2;

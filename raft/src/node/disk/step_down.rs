@@ -2,8 +2,8 @@
 //!
 //! Fault answered: a leader whose heartbeats continue while its clients get nothing. Its followers
 //! see no reason for an election. So every node measures its own progress
-//! ([`stall`](super::stall)). After three election timeouts without any it has a notice, is not
-//! ready, and declines to become the leader by a transfer.
+//! ([`stall`](crate::node::shared::stall)). After three election timeouts without any it has a
+//! notice, is not ready, and declines to become the leader by a transfer.
 //!
 //! - *One slow sync* is no reason: all of the newest ones must be slow here.
 //! - *All disks are slow, hung or full.* The successor must have no such stall, and its syncs must
@@ -22,14 +22,14 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use tokio::time::sleep;
 
-use super::contact::{check_quorum, has_caught_up};
-use super::context::NodeContext;
-use super::control::{Answer, KnownLeader, Request};
-use super::leadership::proposals::ProposalMetrics;
-use super::membership::replacement::runs;
-use super::notices::Topic;
-use super::operator::transfer_lead;
-use super::stall::{Pulse, Sample, Stage, Stall, StallDetector};
+use crate::node::leadership::proposals::ProposalMetrics;
+use crate::node::membership::replacement::runs;
+use crate::node::operator::requests::transfer_lead;
+use crate::node::peers::contact::{check_quorum, has_caught_up};
+use crate::node::peers::control::{Answer, KnownLeader, Request};
+use crate::node::shared::context::NodeContext;
+use crate::node::shared::notices::Topic;
+use crate::node::shared::stall::{Pulse, Sample, Stage, Stall, StallDetector};
 
 /// Samples of the progress per election timeout.
 const SAMPLES_PER_TIMEOUT: u32 = 4;

@@ -16,9 +16,9 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::time::{sleep, timeout};
 
-use super::context::NodeContext;
-use super::control::{Answer, KnownLeader, Request};
-use super::quorum;
+use crate::node::peers::control::{Answer, KnownLeader, Request};
+use crate::node::peers::quorum;
+use crate::node::shared::context::NodeContext;
 
 /// The pause before each attempt. A voter takes one more for each with a smaller id, so that the
 /// votes are not split.

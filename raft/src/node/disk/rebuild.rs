@@ -2,7 +2,7 @@
 //!
 //! Such a node does not know what it has acknowledged or whom it has voted for, so it must not
 //! speak under its id again. With an empty directory it has a new id, and joins like a node that
-//! lost its disk ([`membership`](super::membership)). Faults answered:
+//! lost its disk ([`membership`](crate::node::membership)). Faults answered:
 //!
 //! - *Damage on a majority*, or a defect that calls all data damaged. Empty nodes could then
 //!   bootstrap a new cluster and grant tokens again. So a node gives its data up only on the word
@@ -22,11 +22,11 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::time::{sleep, timeout};
 
-use super::contact::{RaftMetrics, check_quorum};
-use super::context::NodeContext;
-use super::control::{Answer, Request};
-use super::membership::presence::present_members;
-use super::{quorum, survey};
+use crate::node::membership::presence::present_members;
+use crate::node::peers::contact::{RaftMetrics, check_quorum};
+use crate::node::peers::control::{Answer, Request};
+use crate::node::peers::{quorum, survey};
+use crate::node::shared::context::NodeContext;
 use crate::transport::{Dialer, PeerCredentials};
 use crate::type_config::Peer;
 
@@ -81,7 +81,7 @@ async fn leads(dialer: &Dialer, peer: &Peer) -> bool {
 }
 
 /// Answers a damaged node.
-pub(super) async fn answer(context: &NodeContext) -> Answer {
+pub(crate) async fn answer(context: &NodeContext) -> Answer {
     let present = present_members(context, None).await;
     let has_quorum = |metrics: &RaftMetrics| {
         check_quorum(metrics, context.election_timeout).is_some()

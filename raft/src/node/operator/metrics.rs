@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use support::admission::ConnectionSlots;
 use support::metrics::Histogram;
 
-use super::leadership::proposals::ProposalMetrics;
+use crate::node::leadership::proposals::ProposalMetrics;
 use crate::state_machine::{SnapshotMetrics, StateHashes};
 use crate::transport::{DialMetrics, PeerMetrics};
 

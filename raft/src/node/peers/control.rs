@@ -16,8 +16,8 @@ use serde::{Deserialize, Serialize};
 use support::codec;
 use tokio::sync::oneshot;
 
-use super::config::INITIAL_MEMBERS_MAX;
 use crate::incarnation::IncarnationsByNode;
+use crate::node::config::INITIAL_MEMBERS_MAX;
 use crate::state_machine::StateHash;
 use crate::transport::CONTROL_BYTES_MAX;
 use crate::type_config::{Peer, TypeConfig};
@@ -36,7 +36,7 @@ const INITIAL_MEMBERS_BYTES_MAX: usize = INITIAL_MEMBERS_MAX * 600;
 pub(crate) enum Request {
     /// Asks which node listens at this address.
     WhoAreYou,
-    /// Asks for a promise in a bootstrap; see [`agreement`](super::bootstrap::agreement).
+    /// Asks for a promise in a bootstrap; see [`agreement`](crate::node::bootstrap::agreement).
     Promise {
         /// The attempt.
         ballot: Ballot,
@@ -57,7 +57,8 @@ pub(crate) enum Request {
         /// True if it has been a voter before.
         was_voter: bool,
     },
-    /// Asks for a newer incarnation of the sender; see [`incarnations`](super::incarnations).
+    /// Asks for a newer incarnation of the sender; see
+    /// [`incarnations`](crate::node::integrity::incarnations).
     Incarnations(IncarnationNews),
     /// Says that the stream from this leader ended and that its port refuses, and asks whether the
     /// receiver has lost it, too.
@@ -71,11 +72,11 @@ pub(crate) enum Request {
     SyncTime,
     /// Tells the sender's hash at an index, and asks for the receiver's.
     StateHash(StateHash),
-    /// Passes an operator's request on; see [`relay`](super::relay).
+    /// Passes an operator's request on; see [`relay`](crate::node::operator::relay).
     Relay(Vec<u8>),
     /// Asks whether the receiver has a leader.
     WhoLeads,
-    /// Asks the receiver to prove that it leads; see [`rebuild`](super::rebuild).
+    /// Asks the receiver to prove that it leads; see [`rebuild`](crate::node::disk::rebuild).
     ProveQuorum,
 }
 
@@ -143,7 +144,7 @@ pub(crate) enum KnownLeader {
 pub struct RelayedRequest {
     /// The request.
     pub bytes: Vec<u8>,
-    /// Takes the answer, of at most [`RELAYED_BYTES_MAX`](super::RELAYED_BYTES_MAX) bytes.
+    /// Takes the answer, of at most [`RELAYED_BYTES_MAX`](crate::node::RELAYED_BYTES_MAX) bytes.
     pub answer: oneshot::Sender<Vec<u8>>,
 }
 

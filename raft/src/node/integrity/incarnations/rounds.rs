@@ -18,10 +18,10 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::store::IncarnationStore;
-use crate::node::context::NodeContext;
-use crate::node::control::{ANSWER_TIMEOUT, Answer, IncarnationNews, LogEnd, Request};
 use crate::node::error::Error;
-use crate::node::quorum;
+use crate::node::peers::control::{ANSWER_TIMEOUT, Answer, IncarnationNews, LogEnd, Request};
+use crate::node::peers::quorum;
+use crate::node::shared::context::NodeContext;
 use crate::transport::PeerIdentity;
 
 /// A node that goes on acknowledging entries begins its next incarnation so often. Copies that are

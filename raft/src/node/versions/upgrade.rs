@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
 
-use super::contact::{check_quorum, last_contact};
-use super::context::NodeContext;
-use super::error::Error;
-use super::leadership::proposals::Proposals;
 use crate::format_version::{MemberVersion, Upgrade};
+use crate::node::error::Error;
+use crate::node::leadership::proposals::Proposals;
+use crate::node::peers::contact::{check_quorum, last_contact};
+use crate::node::shared::context::NodeContext;
 
 /// Time between two looks at the members.
 const LOOK_EVERY: Duration = Duration::from_millis(500);

@@ -26,11 +26,11 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
 
-use super::context::NodeContext;
-use super::durable_values::DurableValues;
-use super::error::Error;
-use super::notices::Topic;
-use super::survey::{self, Sighting};
+use crate::node::error::Error;
+use crate::node::peers::survey::{self, Sighting};
+use crate::node::shared::context::NodeContext;
+use crate::node::shared::durable_values::DurableValues;
+use crate::node::shared::notices::Topic;
 use crate::transport::Dialer;
 
 /// Time between two checks.

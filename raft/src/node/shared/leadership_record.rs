@@ -9,7 +9,7 @@ use engine::feed::LeaderEpoch;
 use openraft::{Instant, TokioInstant};
 use tokio::sync::{Notify, watch};
 
-use super::history::{LeaderChange, LeaderHistory};
+use super::leader_history::{LeaderChange, LeaderHistory};
 use crate::status::{Leader, Status};
 
 /// The cluster at one moment, as this node sees it.

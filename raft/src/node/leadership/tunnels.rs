@@ -2,7 +2,7 @@
 
 use tokio::sync::mpsc;
 
-use super::context::NodeContext;
+use crate::node::shared::context::NodeContext;
 use crate::transport::Tunnel;
 
 /// The first format version with tunnels. A node writes it only after the switch, when every member

@@ -7,8 +7,8 @@ use futures_util::future::join_all;
 use support::format_version::VERSION_MAX;
 use tokio::time::{Instant, sleep};
 
-use super::context::NodeContext;
-use super::notices::Topic;
+use crate::node::shared::context::NodeContext;
+use crate::node::shared::notices::Topic;
 use crate::type_config::Peer;
 
 /// Time between two questions to the members.

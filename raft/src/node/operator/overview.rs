@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use openraft::ServerState;
 
-use super::contact::{RaftMetrics, lag_entries, last_contact};
-use super::leadership::LeadershipRecord;
+use crate::node::peers::contact::{RaftMetrics, lag_entries, last_contact};
+use crate::node::shared::leadership_record::LeadershipRecord;
 use crate::state_machine::Progress;
 use crate::status::Leader;
 use crate::transport::Identity;
@@ -140,7 +140,7 @@ mod tests {
     use std::thread;
 
     use super::*;
-    use crate::node::leadership::record::ClusterView;
+    use crate::node::shared::leadership_record::ClusterView;
 
     /// How many overviews are taken while the record is written to all the time.
     const OVERVIEWS: usize = 20_000;

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
-use super::context::NodeContext;
-use super::notices::Topic;
+use crate::node::shared::context::NodeContext;
+use crate::node::shared::notices::Topic;
 
 /// Time between two looks.
 const LOOK_PERIOD: Duration = Duration::from_secs(1);

@@ -14,8 +14,8 @@ use storage::{Storage, StoredPart};
 use support::machine::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
-use super::context::NodeContext;
-use super::notices::Topic;
+use crate::node::shared::context::NodeContext;
+use crate::node::shared::notices::Topic;
 use crate::transport::PeerNetwork;
 
 /// Most attempts to repair a part in one reading of the directory.

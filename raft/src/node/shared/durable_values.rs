@@ -19,7 +19,7 @@ use support::format_version::WrittenVersion;
 use support::machine::spawn_blocking;
 use tokio::sync::{Mutex, watch};
 
-use super::error::Error;
+use crate::node::error::Error;
 
 /// The stored values of this node. Clones share them.
 #[derive(Clone)]

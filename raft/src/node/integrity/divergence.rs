@@ -21,11 +21,11 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::time::sleep;
 
-use super::context::NodeContext;
-use super::control::{Answer, Request};
-use super::durable_values::DurableValues;
-use super::error::Error;
-use super::quorum;
+use crate::node::error::Error;
+use crate::node::peers::control::{Answer, Request};
+use crate::node::peers::quorum;
+use crate::node::shared::context::NodeContext;
+use crate::node::shared::durable_values::DurableValues;
 use crate::state_machine::StateHash;
 
 /// Time from noting a hash to comparing it.

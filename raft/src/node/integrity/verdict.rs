@@ -6,8 +6,8 @@
 use storage::Storage;
 
 use super::divergence;
-use super::error::Error;
 use super::incarnations::store as incarnations;
+use crate::node::error::Error;
 
 /// A stored finding that keeps a node from starting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -8,11 +8,11 @@ use storage::Storage;
 use support::codec::Format;
 
 use crate::incarnation::{EXCLUDED, KnownIncarnations};
-use crate::node::contact::RaftMetrics;
-use crate::node::context::NodeContext;
-use crate::node::control::{IncarnationNews, LogEnd};
-use crate::node::durable_values::DurableValues;
 use crate::node::error::Error;
+use crate::node::peers::contact::RaftMetrics;
+use crate::node::peers::control::{IncarnationNews, LogEnd};
+use crate::node::shared::context::NodeContext;
+use crate::node::shared::durable_values::DurableValues;
 use crate::transport::{Identity, PeerCredentials};
 use crate::type_config::TypeConfig;
 

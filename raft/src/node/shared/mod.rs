@@ -1,0 +1,21 @@
+//! The base of every subject: the state of a running node, and the set of its tasks.
+//!
+//! | module | has |
+//! |---|---|
+//! | [`context`] | what the tasks of a node share; |
+//! | [`tasks`] | the tasks that the node can't do without |
+//! | [`leadership_record`] | which leader epoch may propose, and which have ended |
+//! | [`leader_history`] | the latest changes of the leader |
+//! | [`notices`] | the conditions that an operator should know of |
+//! | [`stall`] | how long the node has had work without finishing any |
+//! | [`replacement_limit`] | how long an empty node waits for the place of a voter |
+//! | [`durable_values`] | small values, and the order in which they reach the disk |
+
+pub(crate) mod context;
+pub(crate) mod durable_values;
+pub(crate) mod leader_history;
+pub(crate) mod leadership_record;
+pub(crate) mod notices;
+pub(crate) mod replacement_limit;
+pub(crate) mod stall;
+pub(crate) mod tasks;
