@@ -17,7 +17,17 @@ const DEFAULT: &str = "info,openraft=off";
 const TARGETS: [&str; 5] = ["ticketing_server", "raft", "storage", "support", "openraft"];
 
 /// The targets of the released versions, and what they are called now. The first match counts.
-const RENAMED_TARGETS: [(&str, &str); 3] = [
+const RENAMED_TARGETS: [(&str, &str); 7] = [
+    (
+        "raft::node::divergence",
+        "raft::node::integrity::divergence",
+    ),
+    (
+        "raft::node::incarnations",
+        "raft::node::integrity::incarnations",
+    ),
+    ("raft::node::notices", "raft::node::shared::notices"),
+    ("raft::node::slow_disk", "raft::node::disk::step_down"),
     ("ticketing::server", "ticketing_server::sessions"),
     ("ticketing::node", "ticketing_server::start"),
     ("ticketing::", "ticketing_server::"),
@@ -113,6 +123,12 @@ mod tests {
             (
                 "ticketing::node=debug",
                 "ticketing_server::start=debug,ticketing::node=debug",
+                0,
+            ),
+            (
+                "raft::node::incarnations::rounds=off",
+                "raft::node::integrity::incarnations::rounds=off,\
+                 raft::node::incarnations::rounds=off",
                 0,
             ),
             ("debgu", "info,openraft=off,debgu", 1),

@@ -12,6 +12,9 @@ use tokio::sync::{Notify, watch};
 use super::leader_history::{LeaderChange, LeaderHistory};
 use crate::status::{Leader, Status};
 
+/// The target in the released versions. `RUST_LOG=raft::node::leadership` must keep selecting it.
+const LOG_TARGET: &str = "raft::node::leadership::record";
+
 /// The cluster at one moment, as this node sees it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ClusterView {
@@ -243,6 +246,7 @@ impl Inner {
                 leader.client.clone(),
             );
             tracing::info!(
+                target: LOG_TARGET,
                 term = view.term,
                 leader = leader.client,
                 "the leader changed"
