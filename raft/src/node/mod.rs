@@ -8,7 +8,7 @@
 //!
 //! # Where to find what
 //!
-//! Each module uses only those below it.
+//! Each module uses only those below it. A subject starts its tasks in the `spawn` of its folder.
 //!
 //! | module | has |
 //! |---|---|

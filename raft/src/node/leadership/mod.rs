@@ -51,3 +51,78 @@ pub(crate) mod first_election;
 pub(crate) mod monitor;
 pub(crate) mod proposals;
 pub(crate) mod tunnels;
+
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use openraft::TokioInstant;
+use support::clock::Clock;
+use support::format_version::WrittenVersion;
+use tokio::sync::{mpsc, watch};
+
+use catch_up::CatchUp;
+use failover::Failover;
+use monitor::Monitor;
+use proposals::{ProposalMetrics, Proposals};
+
+use super::shared::context::NodeContext;
+use super::shared::tasks::Tasks;
+use crate::state_machine::{Progress, StateMachine};
+use crate::transport::{LeaderStreamEnded, PeerServer};
+
+/// Looks at the state of Raft per heartbeat when nothing seems to change.
+const LOOKS_PER_HEARTBEAT: u64 = 4;
+
+/// The inputs of the leadership tasks, besides the context.
+pub(crate) struct Inputs {
+    /// The random number of this process.
+    pub(crate) origin: u64,
+    pub(crate) heartbeat_ms: u64,
+    pub(crate) clock: Arc<dyn Clock>,
+    /// When Raft started.
+    pub(crate) started: TokioInstant,
+    pub(crate) written: WrittenVersion,
+    pub(crate) progress: watch::Receiver<Progress>,
+    pub(crate) metrics: Arc<ProposalMetrics>,
+    pub(crate) server: Weak<PeerServer<StateMachine>>,
+    pub(crate) streams_ended: mpsc::Receiver<LeaderStreamEnded>,
+}
+
+/// Starts the leadership tasks. Returns the queue of proposals, and the part that answers peers
+/// about a lost leader.
+pub(crate) fn spawn(
+    tasks: &mut Tasks,
+    context: &Arc<NodeContext>,
+    inputs: Inputs,
+) -> (Proposals, Failover) {
+    let (raft, reserve) = (&context.raft, &context.reserve);
+    let record = Arc::clone(&context.leadership);
+    let (proposals, proposer) =
+        proposals::proposals(record, inputs.origin, inputs.written, inputs.metrics);
+    tasks.spawn("proposer", proposer.run(raft.clone(), Arc::clone(reserve)));
+
+    let monitor = Monitor {
+        raft: raft.clone(),
+        leadership: Arc::clone(&context.leadership),
+        proposals: proposals.clone(),
+        token_floor: context.token_floor,
+        identity: Arc::clone(&context.identity),
+        clock: inputs.clock,
+        started: inputs.started,
+        election_timeout: context.election_timeout,
+        period: Duration::from_millis((inputs.heartbeat_ms / LOOKS_PER_HEARTBEAT).max(1)),
+        progress: inputs.progress,
+        catch_up: CatchUp::default(),
+        reserve: Arc::clone(reserve),
+    };
+    tasks.spawn("monitor", monitor.run());
+
+    let failover = Failover {
+        raft: raft.clone(),
+        dialer: context.dialer.clone(),
+        server: inputs.server,
+    };
+    tasks.spawn("failover", failover.clone().run(inputs.streams_ended));
+    tasks.spawn("first election", first_election::run(Arc::clone(context)));
+    (proposals, failover)
+}

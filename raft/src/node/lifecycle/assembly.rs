@@ -12,36 +12,22 @@ use tokio::sync::{mpsc, watch};
 use super::running::RunningNode;
 use crate::node::bootstrap::initial_members;
 use crate::node::config::Config;
-use crate::node::disk::log_size::LogSizeLimit;
-use crate::node::disk::{scrub, step_down};
 use crate::node::error::Error;
 use crate::node::integrity::divergence;
-use crate::node::integrity::incarnations::rounds::Incarnations;
 use crate::node::integrity::incarnations::store::load_identity;
-use crate::node::integrity::rivals::{self, PendingCheck};
-use crate::node::leadership::catch_up::CatchUp;
-use crate::node::leadership::failover::Failover;
-use crate::node::leadership::first_election;
-use crate::node::leadership::monitor::Monitor;
-use crate::node::leadership::proposals::{Proposals, proposals};
-use crate::node::membership::follow::{follow_membership, look_up_members};
-use crate::node::membership::{joining, replacement};
+use crate::node::leadership::proposals::Proposals;
+use crate::node::membership::replacement;
 use crate::node::operator::metrics::MetricSources;
-use crate::node::operator::quarantine;
 use crate::node::peer_service::{PeerService, Responder};
-use crate::node::peers::survey;
 use crate::node::shared::context::NodeContext;
 use crate::node::shared::durable_values::DurableValues;
 use crate::node::shared::leadership_record::LeadershipRecord;
 use crate::node::shared::notices::Notices;
 use crate::node::shared::stall::Pulse;
 use crate::node::shared::tasks::Tasks;
-use crate::node::versions::{mixed_versions, upgrade};
+use crate::node::{disk, integrity, leadership, membership, operator, versions};
 use crate::state_machine::{Progress, RaftHandle, StateMachine};
 use crate::transport::{Identity, LeaderStreamEnded, PeerNetwork, PeerServer};
-
-/// Looks at the state of Raft per heartbeat when nothing seems to change.
-const LOOKS_PER_HEARTBEAT: u64 = 4;
 
 /// A node that has just been put together.
 pub(crate) struct Assembled {
@@ -86,74 +72,51 @@ struct Core {
 /// Puts the node together on the current runtime and starts its tasks.
 pub(crate) async fn assemble(config: Config, origin: u64) -> Result<Assembled, Error> {
     let (storage, clock) = (config.storage.clone(), Arc::clone(&config.clock));
-    let period = Duration::from_millis((config.heartbeat_ms / LOOKS_PER_HEARTBEAT).max(1));
-    let (kept_entries, downgrade_period) = (config.kept_entries(), config.downgrade_period);
-    let (scrub_period, reserve) = (config.scrub_period, storage.reserve());
+    let (heartbeat_ms, kept_entries) = (config.heartbeat_ms, config.kept_entries());
+    let (scrub_period, downgrade_period) = (config.scrub_period, config.downgrade_period);
     let credentials = config.credentials.clone();
     let core = start_raft(config, origin).await?;
     let (context, peers, progress) = (core.context, core.peers, core.progress);
-    let (raft, leadership) = (&context.raft, &context.leadership);
-
-    let counted = Arc::clone(&core.metric_sources.proposals);
-    let written = storage.written_version().clone();
-    let (proposals, proposer) = proposals(Arc::clone(leadership), origin, written, counted);
-    let monitor = Monitor {
-        raft: raft.clone(),
-        leadership: Arc::clone(leadership),
-        proposals: proposals.clone(),
-        token_floor: context.token_floor,
-        identity: Arc::clone(&context.identity),
+    let (network, server) = (peers.network, peers.server);
+    let for_leadership = leadership::Inputs {
+        origin,
+        heartbeat_ms,
         clock,
         started: core.started,
-        election_timeout: context.election_timeout,
-        period,
+        written: storage.written_version().clone(),
         progress: progress.clone(),
-        catch_up: CatchUp::default(),
-        reserve: storage.reserve(),
+        metrics: Arc::clone(&core.metric_sources.proposals),
+        server: Arc::downgrade(&server),
+        streams_ended: peers.streams_ended,
     };
-    let scrub = scrub::run(
-        Arc::clone(&context),
-        storage.clone(),
-        peers.network.clone(),
-        scrub_period,
-    );
-    let log_size = LogSizeLimit {
+    let for_disk = disk::Inputs {
         storage,
-        raft: raft.clone(),
-        network: peers.network.clone(),
+        network: network.clone(),
         kept_entries,
+        scrub_period,
+        proposals: Arc::clone(&core.metric_sources.proposals),
     };
-    let (network, server) = (peers.network.clone(), Arc::clone(&peers.server));
+
+    // The runtime has one thread and nothing below awaits, so no task runs before all exist.
     let mut tasks = Tasks::default();
-    if let Some(check) = PendingCheck::load(&context.values)? {
-        // Before the monitor runs, which would begin an epoch.
-        leadership.hold(true);
-        let anonymous = survey::anonymous(None, credentials);
-        let watch = rivals::watch(Arc::clone(&context), anonymous, check);
-        tasks.spawn_fallible("check for other clusters", watch);
-    }
-    let pulse = Arc::<Pulse>::default();
-    let counted = Arc::clone(&core.metric_sources.proposals);
-    let measure = step_down::measure(Arc::clone(&context), counted, Arc::clone(&pulse));
-    tasks.spawn("measurement of progress", measure);
-    tasks.spawn("proposer", proposer.run(raft.clone(), reserve));
-    tasks.spawn("monitor", monitor.run());
-    tasks.spawn("limit on the log's size", log_size.run());
-    let upgrade = upgrade::decide(Arc::clone(&context), proposals.clone(), downgrade_period);
-    tasks.spawn("look at the format versions", upgrade);
-    tasks.spawn("scrub", scrub);
-    let versions = mixed_versions::watch(Arc::clone(&context), downgrade_period);
-    tasks.spawn("watch on the versions", versions);
-    tasks.spawn(
-        "watch on the quarantine",
-        quarantine::watch(Arc::clone(&context)),
-    );
-    start_peer_tasks(&mut tasks, &context, peers);
+    let incarnations = integrity::spawn(&mut tasks, &context, &network, credentials)?;
+    let (proposals, failover) = leadership::spawn(&mut tasks, &context, for_leadership);
+    let pulse = disk::spawn(&mut tasks, &context, for_disk);
+    versions::spawn(&mut tasks, &context, proposals.clone(), downgrade_period);
+    operator::spawn(&mut tasks, &context);
+    membership::spawn(&mut tasks, &context, server.slots().clone());
+
+    tasks.spawn("peer port", server.ended());
+    peers.service.open(Responder {
+        context: Arc::clone(&context),
+        incarnations,
+        failover,
+    });
 
     let (failure_sender, failure) = watch::channel(None);
     let handles = Handles {
-        raft: raft.clone(),
-        leadership: Arc::clone(leadership),
+        raft: context.raft.clone(),
+        leadership: Arc::clone(&context.leadership),
         proposals,
         identity: Arc::clone(&context.identity),
         failure,
@@ -254,65 +217,4 @@ fn start_transport(
         streams_ended,
         network: PeerNetwork::new(Arc::clone(identity)),
     })
-}
-
-/// Starts what a node does because of its peers, and answers their requests from now on.
-fn start_peer_tasks(tasks: &mut Tasks, context: &Arc<NodeContext>, peers: Peers) {
-    let server = peers.server;
-    let incarnations = Arc::new(Incarnations::new(Arc::clone(context)));
-    let failover = Failover {
-        raft: context.raft.clone(),
-        dialer: context.dialer.clone(),
-        server: Arc::downgrade(&server),
-    };
-    peers.service.open(Responder {
-        context: Arc::clone(context),
-        incarnations: Arc::clone(&incarnations),
-        failover: failover.clone(),
-    });
-
-    tasks.spawn("peer port", server.ended());
-    tasks.spawn("failover", failover.run(peers.streams_ended));
-    tasks.spawn("first election", first_election::run(Arc::clone(context)));
-    let look_up = look_up_members(Arc::clone(context), server.slots().clone());
-    tasks.spawn("look-up of members", look_up);
-    let follow = follow_membership(Arc::clone(context));
-    tasks.spawn("watch on the members", follow);
-    tasks.spawn_fallible(
-        "watch on replacements",
-        replacement::watch(Arc::clone(context)),
-    );
-    tasks.spawn(
-        "watch for a reason to step down",
-        step_down::watch(Arc::clone(context)),
-    );
-    let storage = watch_storage(Arc::clone(context));
-    tasks.spawn_fallible("watch on the storage", storage);
-    let comparison = divergence::watch(Arc::clone(context));
-    tasks.spawn_fallible("comparison of lock tables", comparison);
-    let outdated = upgrade::outdated(Arc::clone(context));
-    tasks.spawn_fallible("watch for a newer format version", outdated);
-    let (starting, forgetful) = (
-        Arc::clone(&incarnations),
-        peers.network.followers_with_lost_entries(),
-    );
-    tasks.spawn_fallible("start of an incarnation", async move {
-        Some(starting.run().await)
-    });
-    tasks.spawn_fallible("watch on old copies", async move {
-        Some(incarnations.shut_out(forgetful).await)
-    });
-    let context = Arc::clone(context);
-    tasks.spawn_fallible(
-        "membership",
-        async move { Some(joining::run(&context).await) },
-    );
-}
-
-/// Returns the reason when a write or sync has failed.
-async fn watch_storage(context: Arc<NodeContext>) -> Option<Error> {
-    let mut failed = context.values.failed();
-    // An error means that the store is gone, with this node.
-    let why = failed.wait_for(Option::is_some).await.ok()?;
-    Some(Error::StorageFailed(why.clone().unwrap_or_default()))
 }

@@ -49,3 +49,24 @@ pub(crate) mod follow;
 pub(crate) mod joining;
 pub(crate) mod presence;
 pub(crate) mod replacement;
+
+use std::sync::Arc;
+
+use support::admission::ConnectionSlots;
+
+use super::shared::context::NodeContext;
+use super::shared::tasks::Tasks;
+
+/// Starts the membership tasks. [`joining`] also drives the bootstrap, which has no task of its
+/// own.
+pub(crate) fn spawn(tasks: &mut Tasks, context: &Arc<NodeContext>, slots: ConnectionSlots) {
+    let look_up = follow::look_up_members(Arc::clone(context), slots);
+    tasks.spawn("look-up of members", look_up);
+    let follow = follow::follow_membership(Arc::clone(context));
+    tasks.spawn("watch on the members", follow);
+    let replacements = replacement::watch(Arc::clone(context));
+    tasks.spawn_fallible("watch on replacements", replacements);
+    let context = Arc::clone(context);
+    let joining = async move { Some(joining::run(&context).await) };
+    tasks.spawn_fallible("membership", joining);
+}

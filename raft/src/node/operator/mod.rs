@@ -13,3 +13,14 @@ pub(crate) mod overview;
 pub(crate) mod quarantine;
 pub(crate) mod relay;
 pub(crate) mod requests;
+
+use std::sync::Arc;
+
+use super::shared::context::NodeContext;
+use super::shared::tasks::Tasks;
+
+/// Starts the watch on the quarantine. Everything else here runs on request.
+pub(crate) fn spawn(tasks: &mut Tasks, context: &Arc<NodeContext>) {
+    let watch = quarantine::watch(Arc::clone(context));
+    tasks.spawn("watch on the quarantine", watch);
+}
