@@ -6,7 +6,13 @@ use super::{Finding, Rule, Source};
 const PAGE: &str = include_str!("../../docs/reference/LOGS.md");
 
 /// The folders of the code that runs in a server.
-const FOLDERS: [&str; 4] = ["src/", "raft/src/", "storage/src/", "support/src/"];
+const FOLDERS: [&str; 5] = [
+    "server/src/",
+    "src/",
+    "raft/src/",
+    "storage/src/",
+    "support/src/",
+];
 
 /// Checks one file.
 pub(crate) fn check(source: &Source, tokens: &[Token<'_>], findings: &mut Vec<Finding>) {

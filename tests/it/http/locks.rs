@@ -64,7 +64,7 @@ fn a_grant_is_renewed_listed_and_released(api: &str, _: &Server, key: &str) {
         listed["holders"],
         json!([{"token": grant["token"], "label": label}])
     );
-    let version = listed["version"].as_str().unwrap();
+    let version = listed["version"].as_str().expect("it is there");
     let poll = format!("/v1/holders?key={key}&after={version}&wait=");
     assert_eq!(ok(watcher.get(&format!("{poll}0"))), listed);
     watcher.send_get(&format!("{poll}200"));
@@ -140,7 +140,7 @@ fn a_forged_handle_frees_nothing(api: &str, _: &Server, key: &str) {
     let mut caller = Caller::connect(api);
     let grant = caller.hold(key);
     let bytes = URL_SAFE_NO_PAD
-        .decode(grant["handle"].as_str().unwrap())
+        .decode(grant["handle"].as_str().expect("it is there"))
         .unwrap();
     for index in 0..bytes.len() {
         let mut forged = bytes.clone();
@@ -167,7 +167,10 @@ fn the_lease_includes_the_wait_and_no_more(api: &str, leader: &Server, key: &str
     await_waiters(leader, 1);
     std::thread::sleep(Duration::from_millis(300));
     ok(holder.release(&grant));
-    let waited_ms = ok(waiter.answer())["lease_ms"].as_u64().unwrap() - 250_000;
+    let waited_ms = ok(waiter.answer())["lease_ms"]
+        .as_u64()
+        .expect("it is there")
+        - 250_000;
     let bounds = 299..=sent.elapsed().as_millis();
     assert!(bounds.contains(&waited_ms.into()), "{waited_ms} {bounds:?}");
 }
