@@ -211,6 +211,7 @@ mod tests {
             "deploy",
             "docs",
             "raft/src",
+            "server/src",
             "src",
             "storage/src",
         ] {
