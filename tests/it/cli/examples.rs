@@ -500,6 +500,7 @@ impl Setting {
             if node.has_ended() {
                 node.kill();
                 node.start();
+                crate::recovery::await_ready(node);
             }
         }
     }
@@ -552,7 +553,11 @@ fn every_example_of_the_command_line_does_what_it_says() {
         cluster: Cluster::start_with(3, &["--admin-token", ADMIN_TOKEN]),
         dir: tempfile::tempdir().expect("a temporary directory"),
     };
-    setting.cluster.settle();
+    setting
+        .cluster
+        .nodes
+        .iter()
+        .for_each(crate::recovery::await_ready);
     let dir = setting.dir.path().to_owned();
     std::fs::write(dir.join("admin-token"), ADMIN_TOKEN).expect("it can be written");
     for &(document, text) in DOCUMENTS {
