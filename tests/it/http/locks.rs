@@ -141,7 +141,7 @@ fn a_forged_handle_frees_nothing(api: &str, _: &Server, key: &str) {
     let grant = caller.hold(key);
     let bytes = URL_SAFE_NO_PAD
         .decode(grant["handle"].as_str().expect("it is there"))
-        .unwrap();
+        .expect("a handle is base64");
     for index in 0..bytes.len() {
         let mut forged = bytes.clone();
         forged[index] ^= 1;
