@@ -6,17 +6,22 @@
 
 import type { AcquireState } from "./acquire-state.js";
 import type { AcquireRequest, ReleaseOutcome } from "./backend.js";
-import type { TicketingError } from "./errors.js";
+import type { DisconnectReason, TicketingError } from "./errors.js";
 import { type QueryReply, WAIT_SECONDS_MAX } from "./frames.js";
 import type { Claim, Grant } from "./grant.js";
-import type { Session } from "./session.js";
 import type { ClockReading, Timer } from "./time.js";
+
+/** What a call needs of the connection on which it was sent. */
+export interface Carrier {
+  readonly roundTripMs: number;
+  end(reason: DisconnectReason): void;
+}
 
 /** One attempt of an acquire, without an answer. */
 export class AcquireCall {
   state: AcquireState = "unsent";
   /** The connection that has it, and the time at which its frame was made. */
-  sent: { readonly session: Session; readonly at: ClockReading } | undefined;
+  sent: { readonly session: Carrier; readonly at: ClockReading } | undefined;
   /** The time in ms at which the server's wait for it is over. */
   waitEnd = 0;
   /** True if a server that led had the request in its queue before it refused the connection. */
@@ -46,7 +51,7 @@ export class AcquireCall {
 /** A release without an answer. */
 export class ReleaseCall {
   /** The connection that has it. */
-  session: Session | undefined;
+  session: Carrier | undefined;
   /** True if an earlier try may have ended the grant. */
   wasTried = false;
   timer: Timer | undefined;
@@ -78,7 +83,7 @@ export interface Query {
 /** A query without an answer. */
 export class QueryCall {
   /** The connection that has it. */
-  session: Session | undefined;
+  session: Carrier | undefined;
   timer: Timer | undefined;
 
   constructor(readonly query: Query) {}
