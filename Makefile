@@ -17,7 +17,7 @@ fast: ## run the checks that start no server
 gate: ## run the whole gate; ARGS='PART...' picks parts
 	.ci/run $(ARGS)
 
-lint: ## lint new Python, Go and shell files
+lint: ## lint new Python, Go, TypeScript and shell files
 	.ci/run lint
 
 clients: ## test the clients; ARGS=LANGUAGE picks one

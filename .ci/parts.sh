@@ -22,10 +22,11 @@ part_style() {
     run "$target/tidy" --quiet
 }
 
-# Python, Go and shell files, wherever they are.
+# Python, Go, TypeScript and shell files, wherever they are.
 part_lint() {
     install go golang-go
     install shellcheck shellcheck
+    conda_tool biome biome=2.4.10 || true
     python_tools lint ruff==0.17.8 mypy==2.5.0 pytest==9.2.0
     run .ci/lint
 }

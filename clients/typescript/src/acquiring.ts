@@ -63,7 +63,8 @@ export function acquire<H extends Hold>(
       // The earlier keys need a leader that can renew them.
       let each: AcquireRequest = { ...request, key, renews: request.renews || key !== keys.at(-1) };
       if (grants.length > 0) {
-        const hold = (earlier = new Hold([...grants], backend, time));
+        const hold = new Hold([...grants], backend, time);
+        earlier = hold;
         if (hold.loss) return earlierLost();
         hold[startRenewing]({ ...plan, maxHoldMs: Infinity });
         hold.signal.addEventListener("abort", earlierLost);

@@ -37,6 +37,8 @@ export function connect(options: ClientOptions): Backend {
 
   const followedMax = followLeader ? FOLLOWED_MAX : 0;
   const dispatcher = new Dispatcher(addresses, systemTime, dialNow, { followedMax, logger });
-  addresses.forEach((_, index) => dialNow(index));
-  return new Remote(dispatcher, logger, () => connectors.forEach((connector) => connector.stop()));
+  for (const index of addresses.keys()) dialNow(index);
+  return new Remote(dispatcher, logger, () => {
+    for (const connector of connectors.values()) connector.stop();
+  });
 }

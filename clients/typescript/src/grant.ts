@@ -37,7 +37,8 @@ export class Claim {
   ) {}
 
   get secret(): Uint8Array {
-    return (this.#secret ??= randomBytes(CLAIM_BYTES));
+    this.#secret ??= randomBytes(CLAIM_BYTES);
+    return this.#secret;
   }
 
   /** The call has ended without a ticket: withdraws whatever may have been granted. */

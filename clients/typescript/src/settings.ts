@@ -77,7 +77,7 @@ export function optionsFromEnv(env: Environment = process.env): ClientOptions {
     const value = env[name];
     return value ? naming(`${name} is ${JSON.stringify(value)}`, () => parse(value)) : undefined;
   };
-  const token = env["TICKETING_AUTH_TOKEN"] ?? "";
+  const token = env.TICKETING_AUTH_TOKEN ?? "";
   const tokenInFile = read("TICKETING_AUTH_TOKEN_FILE", (path) => {
     if (token) throw new RangeError("TICKETING_AUTH_TOKEN is set too: give one of them");
     return readToken(path);

@@ -90,7 +90,9 @@ test("work whose lock was lost before its end is no success", async () => {
 test("a client comes back to a server that was away", async () => {
   let connections = 0;
   const service = new Service(false, ({ op }, socket) => {
-    if (op === "R" || (connections += 1) > 1) return false;
+    if (op === "R") return false;
+    connections += 1;
+    if (connections > 1) return false;
     socket.destroy();
     return true;
   });
@@ -104,7 +106,10 @@ test("a client comes back to a server that was away", async () => {
 test("a client that follows is ready at the leader that a node names", async () => {
   const leader = new Service(false);
   const address = await leader.listen();
-  const follower = new Service(false, (_, socket) => (socket.write(frame("M", [], address)), true));
+  const follower = new Service(false, (_, socket) => {
+    socket.write(frame("M", [], address));
+    return true;
+  });
   const options = { addresses: [await follower.listen()], authToken: "secret" };
   const log: string[] = [];
   const logger = { debug: (line: string) => log.push(line), warn: (line: string) => log.push(line) };

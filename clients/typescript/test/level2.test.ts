@@ -13,7 +13,9 @@ function start(nodes = 1): [Cluster, Peer, Peer] {
   const cluster = new Cluster(nodes, 2);
   const peers = Array.from({ length: nodes }, (_, index) => cluster.connect(index));
   for (const peer of peers) peer.say("L", [], "a:1");
-  return [cluster, peers[0]!, peers.at(-1)!];
+  const [first, last] = [peers[0], peers.at(-1)];
+  if (!first || !last) throw new RangeError("a cluster needs a node");
+  return [cluster, first, last];
 }
 
 /** Returns a renewed ticket with token 7 and a lease of 30 s, one second old, and its watch. */
@@ -95,7 +97,10 @@ test("a retry waits through a busy server, but not through a missing right", asy
   const busy = cluster.client.acquire("k", { waitMs: 3000, askAgain: true });
   let attempts = 0;
   for (let ms = 0; ms <= 3000; ms += 10) {
-    for (const request of peer.take()) peer.refuseFor(3, request), (attempts += 1);
+    for (const request of peer.take()) {
+      peer.refuseFor(3, request);
+      attempts += 1;
+    }
     cluster.time.pass(10);
   }
   await assert.rejects(busy, { code: "busy", message: /disk is full/ });
@@ -167,7 +172,7 @@ test("a connection that works through a backlog of renewals is kept, and a silen
   const [cluster, peer] = start();
   const options = { renew: true, shared: true, leaseMs: 90_000 };
   const calls = ["x", "y", "z"].map((key) => cluster.client.acquire(key, options));
-  peer.take().forEach((request, index) => peer.grant(BigInt(index + 1), request));
+  for (const [index, request] of peer.take().entries()) peer.grant(BigInt(index + 1), request);
   await Promise.all(calls);
   cluster.time.pass(30_000);
   for (const request of peer.take().slice(0, 2)) {
@@ -209,7 +214,7 @@ test("a watch that misses the token causes a renewal, which alone decides", asyn
 test("few of many tickets watch, and all are renewed", async () => {
   const [cluster, peer] = start();
   const calls = Array.from({ length: 300 }, (_, number) => cluster.client.acquire(`k${number}`, { renew: true }));
-  peer.take().forEach((request, index) => peer.grant(BigInt(index + 1), request));
+  for (const [index, request] of peer.take().entries()) peer.grant(BigInt(index + 1), request);
   await Promise.all(calls);
   cluster.time.pass(1000);
   assert.equal(peer.take().length, TICKET_WATCHES_MAX);

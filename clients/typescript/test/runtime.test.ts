@@ -66,7 +66,10 @@ test("a bad setting is thrown by the constructor", async () => {
 
 test("the name of the host is sent as the TLS server name", async () => {
   let name: unknown;
-  const service = new Service(true, (_, socket) => ((name = socket.servername), false));
+  const service = new Service(true, (_, socket) => {
+    name = socket.servername;
+    return false;
+  });
   const byName = (address: string) => ({
     addresses: [address.replace("127.0.0.1", "localhost")],
     tls: { ca: CERT },
