@@ -64,7 +64,8 @@ WORKDIR /manifests
 COPY . .
 RUN find . -type f ! -name Cargo.toml ! -name Cargo.lock ! -path '*/src/lib.rs' ! -name main.rs \
         ! -regex '\./\([^/]*/\)?\(tests\|benches\|examples\)/[^/]*\.rs' -delete \
-    && find . -name '*.rs' -exec sh -c 'for file; do echo "fn main() { }" >"$file"; done' - {} + \
+    && find . -name '*.rs' ! -path './raft/no-histograms/*' \
+        -exec sh -c 'for file; do echo "fn main() { }" >"$file"; done' - {} + \
     && find . -type d -empty -delete
 
 FROM ${BUILDER_BASE} AS build
@@ -75,7 +76,7 @@ RUN deploy/release/binary.sh /tmp/empty
 COPY . .
 ARG REVISION
 # The sources may be older than the empty ones that were compiled, and cargo goes by their times.
-RUN find . -path ./target -prune -o -name '*.rs' -exec touch {} + \
+RUN find . \( -path ./target -o -path ./raft/no-histograms \) -prune -o -name '*.rs' -exec touch {} + \
     && TICKETING_COMMIT=$REVISION deploy/release/binary.sh /out/usr/local/bin/ticketing \
     && deploy/release/notices.sh /out/usr/share/doc/ticketing \
     && chmod -R u=rwX,go=rX /out
