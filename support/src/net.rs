@@ -1,4 +1,4 @@
-//! TCP as tokio has it, or that of a simulation: see [`machine`].
+//! TCP as tokio has it, or that of a simulation: see [`machine`](crate::machine).
 
 use std::io::{self, IoSlice};
 use std::net::SocketAddr;
@@ -8,14 +8,17 @@ use std::task::{Context, Poll};
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
+#[cfg(feature = "simulation")]
 use crate::machine::{self, SimulatedListener, SimulatedStream};
 
 /// A connection.
 #[derive(Debug)]
+#[non_exhaustive]
 pub enum TcpStream {
     /// One of the operating system.
     System(tokio::net::TcpStream),
     /// One of a simulation.
+    #[cfg(feature = "simulation")]
     Simulated(Box<dyn SimulatedStream>),
 }
 
@@ -28,16 +31,18 @@ impl From<tokio::net::TcpStream> for TcpStream {
 impl TcpStream {
     /// Connects to `address`.
     pub async fn connect(address: SocketAddr) -> io::Result<Self> {
-        match machine::simulated() {
-            None => Ok(tokio::net::TcpStream::connect(address).await?.into()),
-            Some(machine) => machine.connect(address).await.map(Self::Simulated),
+        #[cfg(feature = "simulation")]
+        if let Some(machine) = machine::simulated() {
+            return machine.connect(address).await.map(Self::Simulated);
         }
+        Ok(tokio::net::TcpStream::connect(address).await?.into())
     }
 
     /// Returns the address of this end.
     pub fn local_addr(&self) -> io::Result<SocketAddr> {
         match self {
             Self::System(stream) => stream.local_addr(),
+            #[cfg(feature = "simulation")]
             Self::Simulated(stream) => Ok(stream.local_addr()),
         }
     }
@@ -46,6 +51,7 @@ impl TcpStream {
     pub fn peer_addr(&self) -> io::Result<SocketAddr> {
         match self {
             Self::System(stream) => stream.peer_addr(),
+            #[cfg(feature = "simulation")]
             Self::Simulated(stream) => Ok(stream.peer_addr()),
         }
     }
@@ -53,17 +59,21 @@ impl TcpStream {
     /// Has the kernel send small writes at once and probe a quiet peer. A simulated connection
     /// always does.
     pub fn set_options(&self, keepalive: &TcpKeepalive) -> io::Result<()> {
-        let Self::System(stream) = self else {
-            return Ok(());
-        };
-        stream.set_nodelay(true)?;
-        SockRef::from(stream).set_tcp_keepalive(keepalive)
+        match self {
+            Self::System(stream) => {
+                stream.set_nodelay(true)?;
+                SockRef::from(stream).set_tcp_keepalive(keepalive)
+            }
+            #[cfg(feature = "simulation")]
+            Self::Simulated(_) => Ok(()),
+        }
     }
 
     /// Reads what has arrived. Fails with [`io::ErrorKind::WouldBlock`] if nothing has.
     pub fn try_read(&self, buffer: &mut [u8]) -> io::Result<usize> {
         match self {
             Self::System(stream) => stream.try_read(buffer),
+            #[cfg(feature = "simulation")]
             Self::Simulated(stream) => stream.try_read(buffer),
         }
     }
@@ -77,6 +87,7 @@ impl AsyncRead for TcpStream {
     ) -> Poll<io::Result<()>> {
         match self.get_mut() {
             Self::System(stream) => Pin::new(stream).poll_read(cx, buffer),
+            #[cfg(feature = "simulation")]
             Self::Simulated(stream) => Pin::new(stream).poll_read(cx, buffer),
         }
     }
@@ -90,6 +101,7 @@ impl AsyncWrite for TcpStream {
     ) -> Poll<io::Result<usize>> {
         match self.get_mut() {
             Self::System(stream) => Pin::new(stream).poll_write(cx, bytes),
+            #[cfg(feature = "simulation")]
             Self::Simulated(stream) => Pin::new(stream).poll_write(cx, bytes),
         }
     }
@@ -101,6 +113,7 @@ impl AsyncWrite for TcpStream {
     ) -> Poll<io::Result<usize>> {
         match self.get_mut() {
             Self::System(stream) => Pin::new(stream).poll_write_vectored(cx, parts),
+            #[cfg(feature = "simulation")]
             Self::Simulated(stream) => Pin::new(stream).poll_write_vectored(cx, parts),
         }
     }
@@ -108,6 +121,7 @@ impl AsyncWrite for TcpStream {
     fn is_write_vectored(&self) -> bool {
         match self {
             Self::System(stream) => stream.is_write_vectored(),
+            #[cfg(feature = "simulation")]
             Self::Simulated(stream) => stream.is_write_vectored(),
         }
     }
@@ -115,6 +129,7 @@ impl AsyncWrite for TcpStream {
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self.get_mut() {
             Self::System(stream) => Pin::new(stream).poll_flush(cx),
+            #[cfg(feature = "simulation")]
             Self::Simulated(stream) => Pin::new(stream).poll_flush(cx),
         }
     }
@@ -122,6 +137,7 @@ impl AsyncWrite for TcpStream {
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self.get_mut() {
             Self::System(stream) => Pin::new(stream).poll_shutdown(cx),
+            #[cfg(feature = "simulation")]
             Self::Simulated(stream) => Pin::new(stream).poll_shutdown(cx),
         }
     }
@@ -129,10 +145,12 @@ impl AsyncWrite for TcpStream {
 
 /// A port that takes connections.
 #[derive(Debug)]
+#[non_exhaustive]
 pub enum TcpListener {
     /// One of the operating system.
     System(tokio::net::TcpListener),
     /// One of a simulation.
+    #[cfg(feature = "simulation")]
     Simulated(Box<dyn SimulatedListener>),
 }
 
@@ -147,6 +165,7 @@ impl TcpListener {
     pub fn local_addr(&self) -> io::Result<SocketAddr> {
         match self {
             Self::System(listener) => listener.local_addr(),
+            #[cfg(feature = "simulation")]
             Self::Simulated(listener) => Ok(listener.local_addr()),
         }
     }
@@ -158,6 +177,7 @@ impl TcpListener {
                 let (stream, from) = listener.accept().await?;
                 Ok((stream.into(), from))
             }
+            #[cfg(feature = "simulation")]
             Self::Simulated(listener) => {
                 let (stream, from) = std::future::poll_fn(|cx| listener.poll_accept(cx)).await;
                 Ok((TcpStream::Simulated(stream), from))
@@ -168,10 +188,12 @@ impl TcpListener {
 
 /// A port that is bound, and belongs to no runtime yet.
 #[derive(Debug)]
+#[non_exhaustive]
 pub enum BoundPort {
     /// One of the operating system.
     System(std::net::TcpListener),
     /// One of a simulation.
+    #[cfg(feature = "simulation")]
     Simulated(Box<dyn SimulatedListener>),
 }
 
@@ -189,6 +211,7 @@ impl BoundPort {
                 listener.set_nonblocking(true)?;
                 Ok(tokio::net::TcpListener::from_std(listener)?.into())
             }
+            #[cfg(feature = "simulation")]
             Self::Simulated(listener) => Ok(TcpListener::Simulated(listener)),
         }
     }
