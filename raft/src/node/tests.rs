@@ -1,16 +1,20 @@
 //! Whole nodes in one process, looked at from inside.
 
+#[path = "../../tests/support/config.rs"]
+mod test_config;
+
 use std::collections::BTreeSet;
 use std::net::TcpListener;
-use std::sync::{Arc, mpsc};
-use std::time::{Duration, Instant};
+use std::sync::mpsc;
+use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::join_all;
 use openraft::async_runtime::watch::WatchReceiver;
 use storage::{Options, Storage};
-use support::clock::MonotonicClock;
+use testkit::wait::until;
 
+use self::test_config::{config, credentials};
 use super::*;
 use crate::transport::PeerCredentials;
 use crate::type_config::Peer;
@@ -20,10 +24,6 @@ const PATIENCE: Duration = Duration::from_secs(30);
 
 /// The answers of a quorum that are awaited while the disk stands still.
 const HEARTBEATS: usize = 20;
-
-fn credentials() -> PeerCredentials {
-    PeerCredentials::of_secrets(&["for tests"])
-}
 
 /// Three nodes that form a cluster, with their feeds and data.
 async fn cluster() -> (Vec<Node>, Vec<impl Sized>, tempfile::TempDir) {
@@ -39,22 +39,8 @@ async fn cluster() -> (Vec<Node>, Vec<impl Sized>, tempfile::TempDir) {
     let (mut nodes, mut feeds) = (Vec::new(), Vec::new());
     for (listener, own) in listeners.into_iter().zip(&peers) {
         let data = directory.path().join(own.raft.replace(':', "-"));
-        let config = Config {
-            own: own.clone(),
-            peers: peers.clone(),
-            listener: listener.into(),
-            credentials: credentials(),
-            bootstrap: Bootstrap::Auto,
-            heartbeat_ms: 50,
-            election_timeout_ms: 500,
-            storage: Storage::open(&data, Options::default()).unwrap(),
-            snapshot_entries: 10_000,
-            downgrade_period: Duration::ZERO,
-            token_floor: Default::default(),
-            replace_after: Duration::ZERO,
-            scrub_period: Duration::from_secs(10),
-            clock: Arc::new(MonotonicClock),
-        };
+        let storage = Storage::open(&data, Options::default()).unwrap();
+        let config = config(own.clone(), peers.clone(), listener, storage);
         let (node, feed) = Node::start(config).await.unwrap();
         nodes.push(node);
         feeds.push(feed);
@@ -62,23 +48,12 @@ async fn cluster() -> (Vec<Node>, Vec<impl Sized>, tempfile::TempDir) {
     (nodes, feeds, directory)
 }
 
-async fn until<T>(what: &str, mut condition: impl FnMut() -> Option<T>) -> T {
-    let deadline = Instant::now() + PATIENCE;
-    loop {
-        if let Some(value) = condition() {
-            return value;
-        }
-        assert!(Instant::now() < deadline, "not in time: {what}");
-        tokio::time::sleep(Duration::from_millis(2)).await;
-    }
-}
-
 async fn leader(nodes: &[Node]) -> &Node {
     let leads = |node: &&Node| {
         let status = node.status().borrow().clone();
         status.leading && status.leader.is_some()
     };
-    until("a node leads", || nodes.iter().find(leads)).await
+    until("a node leads", PATIENCE, || nodes.iter().find(leads)).await
 }
 
 #[tokio::test]
@@ -133,7 +108,7 @@ async fn heartbeats_continue_while_a_value_waits_for_the_disk() {
     assert!((&mut waiting).now_or_never().is_none());
 
     let mut answered = BTreeSet::new();
-    until("a quorum answers again and again", || {
+    until("a quorum answers again and again", PATIENCE, || {
         let acked = leader
             .handles
             .raft

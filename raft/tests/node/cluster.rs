@@ -1,7 +1,11 @@
 //! Clusters of real nodes in this process: real storage in temporary directories, real connections
 //! on loopback, each node on its own thread. A node is killed by dropping it.
 
-use std::net::{SocketAddr, TcpListener, UdpSocket};
+#[path = "../support/config.rs"]
+pub(crate) mod test_config;
+
+use std::fmt;
+use std::net::{SocketAddr, TcpListener};
 use std::panic::Location;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -17,17 +21,16 @@ use raft::type_config::Peer;
 use storage::{Options, Storage};
 use support::clock::{Clock, MonotonicClock};
 use tempfile::TempDir;
+use testkit::ports::free_address;
+use testkit::wait::until;
 use tokio::sync::mpsc;
 use wire::{Key, Lease};
 
+use self::test_config::{ELECTION_TIMEOUT_MS, HEARTBEAT_MS, SNAPSHOT_ENTRIES, config};
 use crate::link::Link;
 
 /// How long anything may take before a test gives up. Generous: the machine may be busy.
 pub(crate) const TEST_TIMEOUT: Duration = Duration::from_secs(40);
-
-/// Ports are taken from below the range that outgoing connections use, so that none of them sits
-/// on a node's port while the node is down.
-const PORTS: std::ops::Range<u16> = 12_000..32_000;
 
 /// The settings that the nodes of a cluster have in common.
 #[derive(Clone, Debug)]
@@ -64,9 +67,9 @@ impl Clock for FaultyClock {
 impl Default for Settings {
     fn default() -> Self {
         Self {
-            heartbeat_ms: 50,
-            election_timeout_ms: 500,
-            snapshot_entries: 10_000,
+            heartbeat_ms: HEARTBEAT_MS,
+            election_timeout_ms: ELECTION_TIMEOUT_MS,
+            snapshot_entries: SNAPSHOT_ENTRIES,
             bootstrap: Bootstrap::Auto,
             clock: FaultyClock::default(),
         }
@@ -115,7 +118,7 @@ impl Cluster {
     pub(crate) fn stopped(size: usize, settings: Settings) -> Self {
         let directory = tempfile::tempdir().unwrap();
         let hosts = (0..size).map(|number| {
-            let raft = format!("127.0.0.1:{}", free_port());
+            let raft = free_address();
             Host {
                 listens: raft.clone(),
                 peer: Peer {
@@ -148,7 +151,7 @@ impl Cluster {
     pub(crate) async fn stopped_with_links(size: usize, settings: Settings) -> Self {
         let mut cluster = Self::stopped(size, settings);
         for host in &mut cluster.hosts {
-            host.listens = format!("127.0.0.1:{}", free_port());
+            host.listens = free_address();
             let near = host.peer.raft.parse().unwrap();
             host.link = Some(Link::open(near, host.listens.parse().unwrap()).await);
         }
@@ -171,7 +174,7 @@ impl Cluster {
         let number = self.hosts.len();
         self.hosts.push(Host {
             peer: self.hosts[of].peer.clone(),
-            listens: format!("127.0.0.1:{}", free_port()),
+            listens: free_address(),
             link: None,
             data: self.directory.path().join(format!("node-{number}")),
             node: None,
@@ -216,22 +219,15 @@ impl Cluster {
         bootstrap: Bootstrap,
     ) -> Result<(), Error> {
         let host = &mut self.hosts[number];
-        let opened = open(host.data.clone());
+        let listener = listen(&host.listens).await;
+        let storage = open(host.data.clone()).await?;
         let (node, feed) = Node::start(Config {
-            own: host.peer.clone(),
-            peers,
-            listener: listen(&host.listens).await.into(),
-            credentials: PeerCredentials::of_secrets(&["for tests"]),
             bootstrap,
             heartbeat_ms: self.settings.heartbeat_ms,
             election_timeout_ms: self.settings.election_timeout_ms,
-            storage: opened.await?,
             snapshot_entries: self.settings.snapshot_entries,
-            downgrade_period: Duration::ZERO,
-            token_floor: Default::default(),
-            replace_after: Duration::ZERO,
-            scrub_period: Duration::from_secs(10),
             clock: Arc::new(self.settings.clock.clone()),
+            ..config(host.peer.clone(), peers, listener, storage)
         })
         .await?;
         let coordinator = Arc::default();
@@ -285,18 +281,8 @@ impl Cluster {
         what: &str,
         condition: impl Fn(&Self) -> Option<T>,
     ) -> T {
-        let deadline = Instant::now() + patience;
-        loop {
-            if let Some(value) = condition(self) {
-                return value;
-            }
-            assert!(
-                Instant::now() < deadline,
-                "not within {patience:?}: {what}\n{}",
-                self.show()
-            );
-            tokio::time::sleep(Duration::from_millis(2)).await;
-        }
+        let what = fmt::from_fn(|f| write!(f, "{what}\n{}", self.show()));
+        until(what, patience, || condition(self)).await
     }
 
     /// Acquires `key`, which no other call asks for, on the node that serves, until it is granted.
@@ -456,29 +442,8 @@ pub(crate) async fn open(data: PathBuf) -> Result<Storage, storage::Error> {
     opened.await.unwrap()
 }
 
-/// Returns a port that no other test uses, in this process and in others. A UDP socket with the
-/// same number reserves it until this process ends.
-fn free_port() -> u16 {
-    loop {
-        let port = PORTS.start + (getrandom::u32().unwrap() % PORTS.len() as u32) as u16;
-        let Ok(reservation) = UdpSocket::bind(("127.0.0.1", port)) else {
-            continue;
-        };
-        if TcpListener::bind(("127.0.0.1", port)).is_ok() {
-            std::mem::forget(reservation);
-            return port;
-        }
-    }
-}
-
 /// Listens at `address`, as soon as the node that had it before has let it go.
 async fn listen(address: &str) -> TcpListener {
-    let deadline = Instant::now() + TEST_TIMEOUT;
-    loop {
-        match TcpListener::bind(address) {
-            Ok(listener) => return listener,
-            Err(error) => assert!(Instant::now() < deadline, "{address}: {error}"),
-        }
-        tokio::time::sleep(Duration::from_millis(1)).await;
-    }
+    let what = format!("{address} is free");
+    until(what, TEST_TIMEOUT, || TcpListener::bind(address).ok()).await
 }

@@ -5,13 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use engine::{Activation, Consensus, Feed, LeaderEpoch, Leadership, Status};
-use raft::node::{Bootstrap, Config, ELECTION_TIMEOUT_MS, HEARTBEAT_MS, SNAPSHOT_ENTRIES};
-use raft::transport::PeerCredentials;
+use raft::node::{Config, ELECTION_TIMEOUT_MS, HEARTBEAT_MS};
 use raft::type_config::Peer;
 use raft::{Node, Replica};
 use storage::{Options, Storage};
-use support::clock::MonotonicClock;
 use tokio::time::timeout;
+
+use crate::cluster::test_config::config;
 
 const OWN: &str = "own:1";
 
@@ -22,21 +22,12 @@ async fn alone(data: &std::path::Path) -> (Arc<Node>, Replica) {
         client: OWN.to_owned(),
         raft: listener.local_addr().unwrap().to_string(),
     };
+    let storage = Storage::open(data, Options::default()).unwrap();
     let (node, feed) = Node::start(Config {
-        own: own.clone(),
-        peers: vec![own],
-        listener: listener.into(),
-        credentials: PeerCredentials::of_secrets(&["for tests"]),
-        bootstrap: Bootstrap::Auto,
         heartbeat_ms: HEARTBEAT_MS,
         election_timeout_ms: ELECTION_TIMEOUT_MS,
-        storage: Storage::open(data, Options::default()).unwrap(),
-        snapshot_entries: SNAPSHOT_ENTRIES,
         downgrade_period: Duration::from_secs(3600),
-        token_floor: Default::default(),
-        replace_after: Duration::ZERO,
-        scrub_period: Duration::from_secs(10),
-        clock: Arc::new(MonotonicClock),
+        ..config(own.clone(), vec![own], listener, storage)
     })
     .await
     .unwrap();

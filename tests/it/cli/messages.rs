@@ -1,15 +1,12 @@
 //! The messages of a client that no server serves: each fault in its own words, with the address.
 
-use std::fs;
 use std::net::TcpListener;
-use std::path::Path;
 use std::sync::Arc;
 
-use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair, date_time_ymd};
 use rustix::process::Signal;
-use tempfile::TempDir;
 
 use super::{Running, client, code, code_of, lock};
+use crate::harness::certificates::{Authority, TlsFiles, VALID};
 use crate::harness::ports::Ports;
 use crate::harness::process::{detached, output};
 use crate::harness::{Cluster, PATIENCE, Raw, SETTLE, Server, acquire, eventually};
@@ -73,79 +70,39 @@ fn a_server_without_room_is_said_to_be_full() {
     unserved(&server.address, &[], "the server is full");
 }
 
-/// An authority, and certificates that it signs.
-struct Authority {
-    dir: TempDir,
-    key: KeyPair,
-    params: CertificateParams,
+/// Starts a server with a certificate for `host`.
+fn serve(authority: &Authority, host: &str) -> (Server, TlsFiles) {
+    let files = TlsFiles::new(authority);
+    files.write(&authority.sign(&[host], VALID));
+    (Server::single(&files.for_clients()), files)
 }
 
-impl Authority {
-    fn new() -> Self {
-        let key = KeyPair::generate().expect("a key");
-        let mut params = CertificateParams::new(Vec::new()).expect("valid names");
-        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        let dir = TempDir::new().expect("a temporary directory");
-        let certificate = params.self_signed(&key).expect("a certificate");
-        fs::write(dir.path().join("ca.pem"), certificate.pem()).expect("it can be written");
-        Self { dir, key, params }
-    }
-
-    fn file(&self, name: &str) -> String {
-        Path::new(self.dir.path()).join(name).display().to_string()
-    }
-
-    /// Starts a server with a certificate for `name` that is valid until that year.
-    fn serve(&self, name: &str, year: i32) -> Server {
-        let key = KeyPair::generate().expect("a key");
-        let mut params = CertificateParams::new(vec![name.to_owned()]).expect("a valid name");
-        params.not_after = date_time_ymd(year, 1, 1);
-        let issuer = Issuer::from_params(&self.params, &self.key);
-        let certificate = params.signed_by(&key, &issuer).expect("a certificate");
-        let (cert_file, key_file) = (self.file("cert.pem"), self.file("key.pem"));
-        fs::write(&cert_file, certificate.pem()).expect("it can be written");
-        support::secret::write(&key_file, key.serialize_pem()).expect("it can be written");
-        Server::single(&["--tls-cert", &cert_file, "--tls-key", &key_file])
-    }
-
-    /// Shows a certificate for another year, with which no server would start. Returns the address.
-    fn show_valid_in(&self, year: i32) -> String {
-        let key = KeyPair::generate().expect("a key");
-        let mut params = CertificateParams::new(["127.0.0.1".to_owned()]).expect("a valid name");
-        params.not_before = date_time_ymd(year, 1, 1);
-        params.not_after = date_time_ymd(year + 1, 1, 1);
-        let issuer = Issuer::from_params(&self.params, &self.key);
-        let certificate = params.signed_by(&key, &issuer).expect("a certificate");
-        let config = rustls::ServerConfig::builder_with_provider(support::tls::crypto_provider())
-            .with_safe_default_protocol_versions()
-            .expect("the provider has them")
-            .with_no_client_auth()
-            .with_single_cert(vec![certificate.into()], key.into());
-        let config = Arc::new(config.expect("the key fits"));
-        let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
-        let address = listener.local_addr().expect("it is bound").to_string();
-        std::thread::spawn(move || {
-            for mut stream in listener.incoming().flatten() {
-                let mut tls = rustls::ServerConnection::new(Arc::clone(&config)).expect("valid");
-                // The client refuses the certificate.
-                std::thread::spawn(move || tls.complete_io(&mut stream));
-            }
-        });
-        address
-    }
+/// Shows a certificate for another year, with which no server would start. Returns the address.
+fn show_valid_in(authority: &Authority, year: i32) -> String {
+    let config = Arc::new(authority.sign(&["127.0.0.1"], year..year + 1).into_server());
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
+    let address = listener.local_addr().expect("it is bound").to_string();
+    std::thread::spawn(move || {
+        for mut stream in listener.incoming().flatten() {
+            let mut tls = rustls::ServerConnection::new(Arc::clone(&config)).expect("valid");
+            // The client refuses the certificate.
+            std::thread::spawn(move || tls.complete_io(&mut stream));
+        }
+    });
+    address
 }
 
 #[test]
 fn each_fault_of_tls_has_its_own_words() {
-    let (ours, theirs) = (Authority::new(), Authority::new());
-    let (ca, other_ca) = (ours.file("ca.pem"), theirs.file("ca.pem"));
-    let right = ours.serve("127.0.0.1", 4000);
+    let (ours, theirs) = (Authority::new(), TlsFiles::new(&Authority::new()));
+    let (right, files) = serve(&ours, "127.0.0.1");
+    let (ca, other_ca) = (files.ca.clone(), theirs.ca.clone());
     unserved(&right.address, &[], "the server speaks TLS");
     unserved(&right.address, &["--ca", &other_ca], "another authority");
-    let wrong_name = ours.serve("db1.example", 4000);
+    let (wrong_name, _files) = serve(&ours, "db1.example");
     unserved(&wrong_name.address, &["--ca", &ca], "db1.example");
-    unserved(&ours.show_valid_in(2000), &["--ca", &ca], "expired");
-    unserved(&ours.show_valid_in(3000), &["--ca", &ca], "not valid yet");
+    unserved(&show_valid_in(&ours, 2000), &["--ca", &ca], "expired");
+    unserved(&show_valid_in(&ours, 3000), &["--ca", &ca], "not valid yet");
     let plain = Server::single(&[]);
     unserved(&plain.address, &["--ca", &ca], "does not speak TLS");
 }

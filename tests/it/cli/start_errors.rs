@@ -4,6 +4,7 @@ use std::fs;
 use std::net::TcpListener;
 use std::process::Output;
 
+use crate::harness::certificates::{Authority, TlsFiles};
 use crate::harness::ports::Ports;
 use crate::harness::process::{binary, output};
 use crate::harness::{Cluster, Frame, PATIENCE, SETTLE, acquire, gate, release};
@@ -236,12 +237,9 @@ fn a_certificate_that_cannot_be_used_is_named() {
         support::secret::write(&path, content).expect("the directory is writable");
         path.display().to_string()
     };
-    let certified = rcgen::generate_simple_self_signed(["localhost".to_owned()]).expect("a key");
-    let cert = write("cert.pem", &certified.cert.pem());
-    let key = write("key.pem", &certified.signing_key.serialize_pem());
+    let [own, other] = [(); 2].map(|()| TlsFiles::new(&Authority::new()));
+    let (cert, key, other) = (own.cert.clone(), own.key.clone(), other.key.clone());
     let nonsense = write("nonsense.pem", "no certificate in here\n");
-    let other = rcgen::generate_simple_self_signed(["localhost".to_owned()]).expect("a key");
-    let other = write("other.pem", &other.signing_key.serialize_pem());
 
     let mut ports = Ports::reserve(1);
     let port = ports.next().to_string();

@@ -2,8 +2,6 @@
 
 use std::fs;
 
-use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair, date_time_ymd};
-
 use super::{NODE, check};
 use crate::harness::certificates::{Authority, TlsFiles};
 use crate::harness::process::{detached, output};
@@ -25,20 +23,11 @@ fn lock(server: &Server, files: &TlsFiles) -> String {
     String::from_utf8_lossy(&output(command, SETTLE).stderr).into_owned()
 }
 
-/// Returns the parameters of an authority that expires when `year` begins.
-fn authority_until(year: i32) -> CertificateParams {
-    let mut params = CertificateParams::new(["127.0.0.1".to_owned()]).expect("a valid name");
-    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    params.not_after = date_time_ymd(year, 1, 1);
-    params
-}
-
 #[test]
 fn an_expired_authority_gets_a_warning_unless_the_node_needs_it() {
     let files = TlsFiles::new(&Authority::new());
-    let (params, key) = (authority_until(2000), KeyPair::generate().unwrap());
-    let expired = params.self_signed(&key).unwrap().pem();
-    fs::write(&files.ca, format!("{expired}{}", read(&files.ca))).unwrap();
+    let expired = Authority::until(2000);
+    fs::write(&files.ca, expired.pem() + &read(&files.ca)).unwrap();
     let line = "the certificate in line 1 expired at 2000-01-01T00:00:00Z";
     let said = as_peer(&files).unwrap();
     assert!(
@@ -46,10 +35,7 @@ fn an_expired_authority_gets_a_warning_unless_the_node_needs_it() {
         "{said}"
     );
 
-    let own_key = KeyPair::from_pem(&read(&files.key)).unwrap();
-    let own = CertificateParams::new(["127.0.0.1".to_owned()]).unwrap();
-    let own = own.signed_by(&own_key, &rcgen::Issuer::new(params, key));
-    fs::write(&files.cert, own.unwrap().pem()).unwrap();
+    files.issue(&expired, 4000);
     let said = as_peer(&files).unwrap_err();
     assert!(said.contains(line), "{said}");
 }
@@ -82,15 +68,12 @@ fn a_chain_in_the_wrong_order_and_a_foreign_key_are_told_apart() {
 
 #[test]
 fn an_authority_that_serves_as_its_own_certificate_is_explained_at_both_ends() {
-    let (files, key) = (
-        TlsFiles::new(&Authority::new()),
-        KeyPair::generate().unwrap(),
-    );
-    let pem = authority_until(4000).self_signed(&key).unwrap().pem();
+    let (files, authority) = (TlsFiles::new(&Authority::new()), Authority::until(4000));
+    let pem = authority.pem();
     for (path, content) in [
         (&files.cert, &pem),
         (&files.ca, &pem),
-        (&files.key, &key.serialize_pem()),
+        (&files.key, &authority.key_pem()),
     ] {
         fs::write(path, content).unwrap();
     }

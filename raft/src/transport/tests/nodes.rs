@@ -17,6 +17,7 @@ use openraft::type_config::alias::{SnapshotOf, StoredMembershipOf};
 use openraft::vote::RaftLeaderId;
 use openraft::{Config, EntryPayload, OptionalSend, Raft, RaftSnapshotBuilder};
 use storage::memory::LogStore;
+use testkit::wait::until;
 use tokio::sync::mpsc;
 
 use crate::transport::{
@@ -32,12 +33,7 @@ pub(super) const SOON: Duration = Duration::from_secs(20);
 
 /// Waits until the condition holds.
 pub(super) async fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
-    let waited = tokio::time::timeout(SOON, async {
-        while !holds() {
-            tokio::time::sleep(Duration::from_millis(2)).await;
-        }
-    });
-    assert!(waited.await.is_ok(), "not within {SOON:?}: {what}");
+    until(what, SOON, || holds().then_some(())).await;
 }
 
 /// The state of a [`TestStateMachine`].

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
+use testkit::certificates::{Authority, VALID};
 use tokio::io::{AsyncReadExt, copy_bidirectional};
 use tokio::net::{TcpListener, TcpStream};
 
@@ -16,21 +16,11 @@ use crate::transport::{Dialer, Error, Identity, PeerCredentials, PeerTls, Refusa
 /// The host of all members.
 const MEMBER: &str = "127.0.0.1";
 
-type Authority = CertifiedIssuer<'static, KeyPair>;
-
-fn authority() -> Authority {
-    let mut params = CertificateParams::default();
-    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    Authority::self_signed(params, KeyPair::generate().unwrap()).unwrap()
-}
-
 /// Trusts all `authorities`, with a certificate that the first one signed.
 fn tls(mode: TlsMode, host: &str, authorities: &[&Authority]) -> PeerTls {
-    let key = KeyPair::generate().unwrap();
-    let params = CertificateParams::new([host.to_owned()]).unwrap();
-    let chain = vec![params.signed_by(&key, authorities[0]).unwrap().into()];
-    let trusted = authorities.iter().map(|one| one.der().clone()).collect();
-    PeerTls::new(mode, &format!("{host}:1"), chain, key.into(), trusted).unwrap()
+    let (chain, key) = authorities[0].sign(&[host], VALID).into_der();
+    let trusted = authorities.iter().map(|one| one.der()).collect();
+    PeerTls::new(mode, &format!("{host}:1"), chain, key, trusted).unwrap()
 }
 
 fn node(id: u64, tls: Option<PeerTls>) -> Arc<Identity> {
@@ -68,7 +58,7 @@ async fn meet(dialer: Option<PeerTls>, acceptor: Option<PeerTls>) -> Result<bool
 
 #[tokio::test]
 async fn neighbouring_modes_work_together_and_use_tls_where_both_can() {
-    let ours = authority();
+    let ours = Authority::new();
     let modes = [None, Some(Allow), Some(Require)];
     let expected = [
         [Some(false), Some(false), None],
@@ -86,7 +76,7 @@ async fn neighbouring_modes_work_together_and_use_tls_where_both_can() {
 
 #[tokio::test]
 async fn both_ends_refuse_another_authority_and_another_host_despite_the_secret() {
-    let (ours, theirs) = (authority(), authority());
+    let (ours, theirs) = (Authority::new(), Authority::new());
     let member = || Some(tls(Require, MEMBER, &[&ours]));
     let foreign = || Some(tls(Require, MEMBER, &[&theirs, &ours]));
     let elsewhere = || Some(tls(Require, "other.example", &[&ours]));
@@ -109,7 +99,7 @@ async fn both_ends_refuse_another_authority_and_another_host_despite_the_secret(
 
 #[tokio::test]
 async fn a_proxy_with_a_valid_certificate_cannot_pass_the_proof_on() {
-    let ours = authority();
+    let ours = Authority::new();
     let member = || tls(Require, MEMBER, &[&ours]);
     let server = server(&node(2, Some(member())));
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -140,7 +130,7 @@ async fn a_proxy_with_a_valid_certificate_cannot_pass_the_proof_on() {
 
 #[tokio::test]
 async fn the_largest_frame_arrives_whole() {
-    let tls = tls(Require, MEMBER, &[&authority()]);
+    let tls = tls(Require, MEMBER, &[&Authority::new()]);
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let frame = vec![7; FRAME_BYTES_MAX];

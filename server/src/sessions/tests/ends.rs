@@ -4,6 +4,7 @@ use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
+use testkit::wait::until;
 use tokio::io::ReadBuf;
 
 use super::*;
@@ -121,11 +122,8 @@ async fn grants_that_a_client_does_not_take_are_released() {
         .collect();
     // Its first grants fit into the pipe, the rest does not.
     stuck.send(frames).await;
-    let start = Instant::now();
-    while server.metrics().slow.get() == 0 {
-        tokio::time::sleep(Duration::from_millis(10)).await;
-        assert!(start.elapsed() < Duration::from_millis(1_100));
-    }
+    let is_cut = || (server.metrics().slow.get() > 0).then_some(());
+    until("the client is cut", Duration::from_millis(1_100), is_cut).await;
     let mut other = server.client(LARGE_PIPE).await;
     other.settle().await;
     let mut free = 0;

@@ -1,8 +1,8 @@
 //! The whole stream as TLS.
 
-use rustls::RootCertStore;
 use rustls_pki_types::ServerName;
-use support::tls::crypto_provider;
+use testkit::certificates::{Authority, VALID};
+use testkit::wait::until;
 use tokio::time::sleep;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
@@ -11,22 +11,9 @@ use super::*;
 
 /// A server's acceptor, and a connector that trusts it.
 fn pair() -> (rustls::ServerConfig, TlsConnector) {
-    let own = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
-    let acceptor = rustls::ServerConfig::builder_with_provider(crypto_provider())
-        .with_safe_default_protocol_versions()
-        .unwrap()
-        .with_no_client_auth()
-        .with_single_cert(vec![own.cert.der().clone()], own.signing_key.into())
-        .unwrap();
-
-    let mut roots = RootCertStore::empty();
-    roots.add(own.cert.der().clone()).unwrap();
-    let config = rustls::ClientConfig::builder_with_provider(crypto_provider())
-        .with_safe_default_protocol_versions()
-        .unwrap()
-        .with_root_certificates(roots)
-        .with_no_client_auth();
-    (acceptor, TlsConnector::from(Arc::new(config)))
+    let authority = Authority::new();
+    let acceptor = authority.sign(&["localhost"], VALID).into_server();
+    (acceptor, authority.client().into())
 }
 
 async fn secure<S: AsyncRead + AsyncWrite + Unpin>(
@@ -108,11 +95,8 @@ async fn grants_in_a_record_that_was_not_taken_whole_are_released() {
         .flat_map(|number| acquire(&format!("key-{number:03}"), 0, 250, 1))
         .collect();
     stuck.send(frames).await;
-    let start = Instant::now();
-    while server.metrics().slow.get() == 0 {
-        sleep(Duration::from_millis(10)).await;
-        assert!(start.elapsed() < Duration::from_millis(1_500));
-    }
+    let is_cut = || (server.metrics().slow.get() > 0).then_some(());
+    until("the client is cut", Duration::from_millis(1_500), is_cut).await;
     // The pipe took less than one record, so the client has got nothing.
     let mut other = secure(&connector, server.connect(LARGE_PIPE)).await;
     other.authenticate(TOKEN).await;

@@ -16,7 +16,7 @@ const COUNT: u32 = 22_000;
 
 /// Ports of one test, reserved until this is dropped.
 #[derive(Debug)]
-pub(crate) struct Ports {
+pub struct Ports {
     next: u16,
     reservations: Vec<UdpSocket>,
 }
@@ -40,22 +40,31 @@ impl Ports {
     }
 
     /// `count` ports, to be taken with [`next`](Self::next).
-    pub(crate) fn reserve(count: u16) -> Self {
+    pub fn reserve(count: u16) -> Self {
         Self::block(count, &[])
     }
 
     /// `count` client ports, the same number of peer ports 1,000 above them, and of admin and HTTP
     /// ports, each another 1,000 above.
-    pub(crate) fn with_default_offsets(count: u16) -> Self {
+    pub fn with_default_offsets(count: u16) -> Self {
         Self::block(count, &[1_000, 2_000, 3_000])
     }
 
     /// The next port of the block.
-    pub(crate) fn next(&mut self) -> u16 {
+    #[expect(clippy::should_implement_trait, reason = "there is no end to report")]
+    pub fn next(&mut self) -> u16 {
         assert!(!self.reservations.is_empty());
         self.next += 1;
         self.next - 1
     }
+}
+
+/// Returns a free address on loopback, whose port stays reserved until this process ends.
+pub fn free_address() -> String {
+    let mut ports = Ports::reserve(1);
+    let address = format!("127.0.0.1:{}", ports.next());
+    std::mem::forget(ports);
+    address
 }
 
 /// Where to look next: each process begins somewhere else and goes on from there.

@@ -1,0 +1,40 @@
+//! Waiting for a condition, in place of a sleep that is either too long or too short.
+
+use std::fmt::Display;
+use std::time::Duration;
+
+/// Pause between two checks in a thread. These are often requests to another process.
+const THREAD_POLL: Duration = Duration::from_millis(5);
+
+/// Pause between two checks in a task.
+const TASK_POLL: Duration = Duration::from_millis(2);
+
+/// Blocks until `check` returns a value, and returns it. Panics with `what` after `within`.
+#[track_caller]
+pub fn eventually<T>(what: &str, within: Duration, mut check: impl FnMut() -> Option<T>) -> T {
+    let start = std::time::Instant::now();
+    loop {
+        if let Some(value) = check() {
+            return value;
+        }
+        assert!(start.elapsed() < within, "not within {within:?}: {what}");
+        std::thread::sleep(THREAD_POLL);
+    }
+}
+
+/// Like [`eventually`], on tokio's clock. `what` is formatted only on failure, so it can show the
+/// state at that time.
+pub async fn until<T>(
+    what: impl Display,
+    within: Duration,
+    mut check: impl FnMut() -> Option<T>,
+) -> T {
+    let start = tokio::time::Instant::now();
+    loop {
+        if let Some(value) = check() {
+            return value;
+        }
+        assert!(start.elapsed() < within, "not within {within:?}: {what}");
+        tokio::time::sleep(TASK_POLL).await;
+    }
+}
