@@ -26,14 +26,6 @@ fn handshake_rows(address: &str) {
     for token in ["secret", "pässwörd"] {
         assert_let_in(&mut Raw::connect_with(address, token));
     }
-    // The digest and the first frames may come in one packet.
-    let mut raw = Raw::open(address).expect("the server listens");
-    let nonce = raw.nonce();
-    let mut bytes = digest("secret", &nonce).into_bytes();
-    bytes.push(b'\n');
-    bytes.extend(release("fence", 0));
-    raw.send(bytes);
-    assert!(!matches!(raw.reply(), Frame::Error(_)));
 
     for token in [
         "",

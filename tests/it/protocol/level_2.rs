@@ -60,13 +60,3 @@ fn a_malformed_frame_ends_its_session_and_costs_others_nothing() {
     }
     assert!(holder.renew(&ticket));
 }
-
-#[test]
-fn a_session_without_a_hello_knows_no_op_of_level_2() {
-    let server = Server::single(&[]);
-    for op in ["a", "r", "w", "o"] {
-        let mut session = Raw::connect(&server.address);
-        assert_eq!(session.ask(op), Frame::error("bad_op"));
-        session.expect_end();
-    }
-}

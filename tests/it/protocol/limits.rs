@@ -6,7 +6,6 @@ use std::time::{Duration, Instant};
 
 use socket2::{Domain, Socket, Type};
 
-use crate::harness::raw::Received;
 use crate::harness::{Cluster, Frame, PATIENCE, Raw, Server, acquire, eventually, release};
 
 #[test]
@@ -100,30 +99,6 @@ fn waiters_in_all_close_at_nine_tenths_and_open_below_three_quarters() {
     );
 }
 
-#[test]
-fn one_connection_too_many_is_closed_before_any_byte() {
-    let server = Server::single(&["--max-connections", "4"]);
-    let mut sessions: Vec<_> = (0..4).map(|_| Raw::connect(&server.address)).collect();
-    for session in &mut sessions {
-        session.expect_nothing_pending();
-    }
-    for _ in 0..10 {
-        let mut late = Raw::open(&server.address).expect("the server listens");
-        assert_eq!(late.receive(Duration::from_secs(2)), Received::End);
-    }
-    for session in &mut sessions {
-        session.expect_nothing_pending();
-    }
-    drop(sessions.pop());
-    let mut fourth = eventually("a slot", PATIENCE, || {
-        let mut raw = Raw::try_connect(&server.address, b"").ok()?;
-        raw.try_send(release("fence", 0)).ok()?;
-        let reply = raw.receive(PATIENCE);
-        (reply == Received::Frame(Frame::not_released(0, "fence"))).then_some(raw)
-    });
-    fourth.expect_nothing_pending();
-}
-
 /// A client whose kernel takes little on its behalf.
 fn narrow_session(address: &str) -> Raw {
     let socket = Socket::new(Domain::IPV4, Type::STREAM, None).expect("a socket");
@@ -208,30 +183,9 @@ fn pipeline(address: &str, count: u64) {
 
 #[test]
 fn a_client_that_pipelines_ten_thousand_and_reads_is_never_cut_off() {
-    let server = Server::single(&[]);
-    pipeline(&server.address, 10_000);
     let mut cluster = Cluster::start(3);
     let leader = cluster.leader();
     pipeline(&cluster.nodes[leader].address, 10_000);
-}
-
-#[test]
-fn releases_beyond_their_lane_are_delayed_and_never_refused() {
-    let server = Server::single(&[]);
-    let mut raw = Raw::connect(&server.address);
-    let mut writer = raw.writer();
-    std::thread::scope(|scope| {
-        scope.spawn(move || {
-            let bytes: Vec<u8> = (0..10_000).flat_map(|token| release("k", token)).collect();
-            writer
-                .write_all(&bytes)
-                .expect("the server takes all of it");
-        });
-        // In the order in which they were sent.
-        for token in 0..10_000 {
-            assert_eq!(raw.frame(), Frame::not_released(token, "k"));
-        }
-    });
 }
 
 /// Sends a request for each number and expects the same kind of reply to each.

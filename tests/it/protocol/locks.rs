@@ -232,11 +232,22 @@ fn queues_are_first_in_first_out(address: &str) {
 
 fn frames_in_pieces_and_in_one_packet(address: &str) {
     let mut raw = Raw::connect(address);
-    // Byte by byte, with keep-alives before and after.
-    for byte in [b"\n\n".to_vec(), acquire("bytes", 0, 30, 1), b"\n".to_vec()].concat() {
+    // Byte by byte, with keep-alives between, and with newlines in the headers.
+    let (newlines, key) = (0x0A0A_0A0A_0A0A_0A0A, "在庫\t\r");
+    let frames = [
+        b"\n\n".to_vec(),
+        acquire("bytes", 10, 10, newlines),
+        b"\n".to_vec(),
+        release(key, newlines),
+        b"\n".to_vec(),
+    ];
+    for byte in frames.concat() {
         raw.send([byte]);
     }
-    let token = raw.reply().token();
+    let granted = raw.reply();
+    let token = granted.token();
+    assert_eq!(granted, Frame::granted(token, newlines, "bytes"));
+    assert_eq!(raw.reply(), Frame::not_released(newlines, key));
     for byte in release("bytes", token) {
         raw.send([byte]);
     }
@@ -272,7 +283,8 @@ fn ends_of_sessions(address: &str) {
     // A grant that was delivered outlives its session.
     let mut gone = Raw::connect(address);
     let left_behind = gone.ask(acquire("left", 0, 30, 1)).token();
-    drop(gone);
+    gone.shut_down();
+    gone.expect_end();
     assert_eq!(
         holder.ask(acquire("left", 0, 30, 1)),
         Frame::wait_over(1, "left")
@@ -284,9 +296,17 @@ fn ends_of_sessions(address: &str) {
 
     // A half-closed session: what is decided is still told, its waiter is gone, then the end.
     let mut half = Raw::connect(address);
-    half.send([acquire("end", 30, 30, 2), release("none", 77)].concat());
+    half.send(
+        [
+            acquire("end", 30, 30, 2),
+            release("none", 77),
+            release("none", 78),
+        ]
+        .concat(),
+    );
     half.shut_down();
     assert_eq!(half.reply(), Frame::not_released(77, "none"));
+    assert_eq!(half.reply(), Frame::not_released(78, "none"));
     half.expect_end();
 
     // Likewise when the connection is dropped. Both ended before the third one's turn.

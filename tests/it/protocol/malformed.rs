@@ -1,8 +1,5 @@
 //! Sections 3 and 4: what a frame may be, and what is said to one that is none.
 
-use std::time::{Duration, Instant};
-
-use crate::harness::raw::Received;
 use crate::harness::{Cluster, Frame, Raw, Server, acquire, release};
 
 /// Sends bytes on a fresh session and expects a reason and the end.
@@ -43,11 +40,12 @@ fn malformed_rows(address: &str) {
 
 fn bad_ops(address: &str) {
     // Decided on the op byte alone: nothing else is sent.
-    for op in [
-        b"X", b"\0", b"\xff", b"a", b"r", b"\r", b" ", b"T", b"N", b"M", b"L", b"E", b"B",
-    ] {
-        assert_refused(address, op, "bad_op");
+    // Without a hello, that includes the ops of level 2.
+    for op in b"X\0\xff\r TNMLEBarwo" {
+        assert_refused(address, &[*op], "bad_op");
     }
+    assert_refused(address, b"\n\nT", "bad_op");
+    assert_refused(address, b"\r\n", "bad_op");
 }
 
 fn bad_leases(address: &str) {
@@ -94,6 +92,7 @@ fn long_lines(address: &str) {
         &release(" ".repeat(184), 1)[..193],
         "line_too_long",
     );
+    assert_refused(address, &release("k".repeat(200), 1), "line_too_long");
     assert_refused(
         address,
         &acquire("k".repeat(10_000), 0, 30, 1),
@@ -128,36 +127,6 @@ fn malformed_frames_get_their_reason_and_the_end_on_any_node() {
 }
 
 #[test]
-fn requests_before_a_malformed_frame_are_answered_and_queued_ones_dropped() {
-    let server = Server::single(&[]);
-    let mut holder = Raw::connect(&server.address);
-    let held = holder.ask(acquire("held", 0, 30, 1)).token();
-
-    let mut raw = Raw::connect(&server.address);
-    let queued = acquire("held", 30, 30, 2);
-    let pipelined = [
-        acquire("free", 0, 30, 3),
-        queued,
-        release("free", 999),
-        b"X".to_vec(),
-    ]
-    .concat();
-    raw.send(pipelined);
-    let granted = raw.frame();
-    assert_eq!(granted, Frame::granted(granted.token(), 3, "free"));
-    assert_eq!(raw.frame(), Frame::not_released(999, "free"));
-    assert_eq!(raw.frame(), Frame::error("bad_op"));
-    raw.expect_end();
-
-    // The queued one is gone: the key is free after its holder's release.
-    assert_eq!(
-        holder.ask(release("held", held)),
-        Frame::released(held, "held")
-    );
-    assert!(holder.ask(acquire("held", 0, 30, 4)).token() > held);
-}
-
-#[test]
 fn nothing_after_a_malformed_frame_is_read() {
     let server = Server::single(&[]);
     let mut raw = Raw::connect(&server.address);
@@ -166,51 +135,4 @@ fn nothing_after_a_malformed_frame_is_read() {
     raw.expect_end();
     let mut other = Raw::connect(&server.address);
     assert_eq!(other.ask(acquire("k", 0, 30, 3)), Frame::granted(1, 3, "k"));
-}
-
-#[test]
-fn a_frame_has_five_seconds_from_its_op_byte() {
-    let server = Server::single(&[]);
-    std::thread::scope(|scope| {
-        scope.spawn(|| {
-            let mut raw = Raw::connect(&server.address);
-            // Time between frames does not count: this session is older than its frame.
-            raw.expect_nothing_pending();
-            raw.send(b"\n\n");
-            let start = Instant::now();
-            raw.send(b"A");
-            assert_late(start, raw.frame());
-            raw.expect_end();
-        });
-        scope.spawn(|| {
-            // A byte now and then does not help: the time counts from the op byte.
-            let mut raw = Raw::connect(&server.address);
-            let start = Instant::now();
-            let mut bytes = acquire("k".repeat(128), 0, 30, 1).into_iter();
-            loop {
-                if raw
-                    .try_send([bytes.next().expect("time ends before the frame")])
-                    .is_err()
-                {
-                    break;
-                }
-                match raw.receive(Duration::from_millis(300)) {
-                    Received::Nothing => {}
-                    Received::Frame(frame) => {
-                        assert_late(start, frame);
-                        break;
-                    }
-                    other => panic!("expected bad_request, got {other:?}"),
-                }
-            }
-            raw.expect_end();
-        });
-    });
-}
-
-fn assert_late(start: Instant, frame: Frame) {
-    assert_eq!(frame, Frame::error("bad_request"));
-    let took = start.elapsed();
-    let expected = Duration::from_millis(4_900)..Duration::from_millis(7_000);
-    assert!(expected.contains(&took), "{took:?}");
 }

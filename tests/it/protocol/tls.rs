@@ -4,7 +4,6 @@ use std::time::{Duration, Instant};
 
 use crate::harness::certificates::{Authority, TlsFiles};
 use crate::harness::process::{binary, output};
-use crate::harness::raw::Received;
 use crate::harness::{Frame, PATIENCE, Raw, Server, acquire, release};
 
 #[test]
@@ -66,35 +65,4 @@ fn plain_is_disconnected(plain: &mut Raw) {
     let start = Instant::now();
     let ended = plain.discard_until_end(Duration::from_secs(5), b"SHA-256 ");
     assert!(ended, "still connected after {:?}", start.elapsed());
-}
-
-#[test]
-fn a_tls_negotiation_counts_into_the_ten_seconds() {
-    let authority = Authority::new();
-    let files = TlsFiles::new(&authority);
-    let server = Server::single(&["--tls-cert", &files.cert, "--tls-key", &files.key]);
-    let start = Instant::now();
-    std::thread::scope(|scope| {
-        // One says nothing at all, one goes through TLS and then says nothing.
-        scope.spawn(|| {
-            let mut silent = Raw::open(&server.address).expect("the server listens");
-            assert!(silent.discard_until_end(Duration::from_secs(12), b"SHA-256 "));
-            assert!(
-                start.elapsed() > Duration::from_millis(9_900),
-                "{:?}",
-                start.elapsed()
-            );
-        });
-        scope.spawn(|| {
-            let trusted = authority.client();
-            let mut silent = Raw::open_tls(&server.address, trusted).expect("TLS works");
-            silent.nonce();
-            assert_eq!(silent.receive(Duration::from_secs(12)), Received::End);
-            assert!(
-                start.elapsed() > Duration::from_millis(9_900),
-                "{:?}",
-                start.elapsed()
-            );
-        });
-    });
 }

@@ -46,33 +46,6 @@ async fn a_connection_that_breaks_leaves_no_waiter_behind() {
 }
 
 #[tokio::test]
-async fn what_was_asked_before_the_end_of_input_is_answered() {
-    let server = serve().await;
-    let mut client = TestClient::authenticated(&server).await;
-    client
-        .send([release("job", 1), release("job", 2)].concat())
-        .await;
-    client.finish().await;
-    client
-        .expect_last([numbered(b'N', 1, "job"), numbered(b'N', 2, "job")].concat())
-        .await;
-}
-
-#[tokio::test]
-async fn a_grant_outlives_the_session_that_got_it() {
-    let server = serve().await;
-    let mut holder = TestClient::authenticated(&server).await;
-    let token = holder.acquire("job").await;
-    holder.finish().await;
-    holder.expect_last("").await;
-    let mut other = TestClient::authenticated(&server).await;
-    other.send(acquire("job", 0, 30, 1)).await;
-    other.expect(numbered(b'T', 1, "job")).await;
-    other.send(release("job", token)).await;
-    other.expect(numbered(b'R', token, "job")).await;
-}
-
-#[tokio::test]
 async fn requests_before_a_malformed_frame_are_answered_and_waiters_are_dropped() {
     let server = serve().await;
     let mut holder = TestClient::authenticated(&server).await;

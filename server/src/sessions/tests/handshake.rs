@@ -1,18 +1,31 @@
-//! The handshake: which clients are let in, and its time limit.
+//! The handshake: its counters, and its time limit.
 
 use tokio::time::sleep;
 
 use super::*;
-use crate::identities::Identities;
 
 #[tokio::test]
-async fn the_right_digest_gets_no_reply_and_then_frames_follow() {
+async fn each_outcome_of_a_handshake_is_counted() {
     let server = serve().await;
-    let mut client = TestClient::connect(&server).await;
-    let nonce = client.challenge().await;
-    client.send(format!("{}\n", digest(TOKEN, &nonce))).await;
+    for (line, reason) in [
+        (format!("{}\n", "x".repeat(43)), "auth_failed"),
+        ("\n".to_owned(), "auth_failed"),
+        ("x".repeat(257), "line_too_long"),
+    ] {
+        let mut client = TestClient::connect(&server).await;
+        client.challenge().await;
+        client.send(line).await;
+        client.expect_last(format!("E{reason}\n")).await;
+    }
+    let view = server.view();
+    let metrics = view.metrics();
+    assert_eq!(metrics.failed_auth.get(), 2);
+    assert_eq!(metrics.failed_line.get(), 1);
+    assert_eq!(metrics.sessions.get(), 0);
+
+    let mut client = TestClient::authenticated(&server).await;
     client.settle().await;
-    assert_eq!(server.view().metrics().sessions.get(), 1);
+    assert_eq!(metrics.sessions.get(), 1);
 }
 
 #[tokio::test]
@@ -27,76 +40,6 @@ async fn frames_may_come_right_behind_the_digest() {
     client.expect(numbered(b'N', 1, "job")).await;
     client.send(&release("job", 2)[1..]).await;
     client.expect(numbered(b'N', 2, "job")).await;
-}
-
-#[tokio::test]
-async fn each_connection_has_its_own_nonce() {
-    let server = serve().await;
-    let first = TestClient::connect(&server).await.challenge().await;
-    let second = TestClient::connect(&server).await.challenge().await;
-    assert_ne!(first, second);
-}
-
-#[tokio::test]
-async fn other_digests_are_refused() {
-    let server = serve().await;
-    let stale = TestClient::connect(&server).await.challenge().await;
-    for line in [
-        digest(TOKEN, &stale),
-        String::new(),
-        "x".repeat(43),
-        "x".repeat(256),
-    ] {
-        let mut client = TestClient::connect(&server).await;
-        client.challenge().await;
-        client.send(format!("{line}\n")).await;
-        client.expect_last("Eauth_failed\n").await;
-    }
-    let mut client = TestClient::connect(&server).await;
-    let nonce = client.challenge().await;
-    client.send(format!("{}\r\n", digest(TOKEN, &nonce))).await;
-    client.expect_last("Eauth_failed\n").await;
-    assert_eq!(server.view().metrics().failed_auth.get(), 5);
-    assert_eq!(server.view().metrics().sessions.get(), 0);
-}
-
-#[tokio::test]
-async fn a_long_line_is_refused_before_its_end() {
-    let server = serve().await;
-    let mut client = TestClient::connect(&server).await;
-    client.challenge().await;
-    client.send("x".repeat(257)).await;
-    client.expect_last("Eline_too_long\n").await;
-    assert_eq!(server.view().metrics().failed_line.get(), 1);
-}
-
-#[tokio::test]
-async fn either_of_two_tokens_is_accepted() {
-    let identities = Identities::unnamed(["old", "new"].map(AuthToken::new)).into();
-    let server = TestServer::single_with(ServerConfig {
-        identities,
-        ..config(9, None)
-    });
-    for token in ["old", "new"] {
-        let mut client = server.connect(LARGE_PIPE);
-        client.authenticate(token).await;
-        client.settle().await;
-    }
-    let mut client = server.connect(LARGE_PIPE);
-    client.authenticate("").await;
-    client.expect_last("Eauth_failed\n").await;
-}
-
-#[tokio::test]
-async fn without_a_token_the_empty_one_is_asked_for() {
-    let identities = Identities::unnamed([AuthToken::default()]).into();
-    let server = TestServer::single_with(ServerConfig {
-        identities,
-        ..config(9, None)
-    });
-    let mut client = server.connect(LARGE_PIPE);
-    client.authenticate("").await;
-    client.settle().await;
 }
 
 #[tokio::test(start_paused = true)]

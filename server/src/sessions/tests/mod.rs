@@ -3,6 +3,9 @@
 //!
 //! Where time matters, clients connect through in-memory pipes and tokio's clock is paused: it
 //! jumps to the next deadline when no task can go on. The other tests use loopback.
+//!
+//! A case belongs here if it needs that clock, a scripted log, a pipe of known size or the server's
+//! counters. The others are in `tests/it/protocol`.
 
 mod cluster;
 mod ends;

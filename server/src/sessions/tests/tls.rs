@@ -26,24 +26,6 @@ async fn secure<S: AsyncRead + AsyncWrite + Unpin>(
 }
 
 #[tokio::test]
-async fn a_session_works_over_tls_and_ends_with_tls() {
-    let (acceptor, connector) = pair();
-    let server = serve_with(config(9, Some(acceptor))).await;
-    let mut client = secure(&connector, TestClient::connect(&server).await).await;
-    client.authenticate(TOKEN).await;
-    let token = client.acquire("job").await;
-    client.send(release("job", token)).await;
-    client.expect(numbered(b'R', token, "job")).await;
-    client.send("X").await;
-    // The last reply arrives, and so does TLS's end of the stream: without it, reading would fail.
-    client.expect_last("Ebad_op\n").await;
-
-    let mut client = secure(&connector, TestClient::connect(&server).await).await;
-    client.authenticate("wrong").await;
-    client.expect_last("Eauth_failed\n").await;
-}
-
-#[tokio::test]
 async fn plaintext_is_disconnected() {
     let (acceptor, _) = pair();
     let server = serve_with(config(9, Some(acceptor))).await;
