@@ -13,6 +13,5 @@ mod operators;
 mod renewal_rights;
 mod stalled_log;
 mod status;
-mod truth;
 mod warnings;
 mod web_page;

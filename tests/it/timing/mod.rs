@@ -5,3 +5,4 @@ mod admission;
 mod failover;
 mod leases;
 mod slow_disks;
+mod truth;
