@@ -1,4 +1,4 @@
-//! Whole nodes, in one process.
+//! Whole nodes in one process, and their stores.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -12,3 +12,4 @@ mod membership;
 mod replica;
 mod serving;
 mod stopping;
+mod store_contract;
