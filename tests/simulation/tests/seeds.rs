@@ -2,38 +2,50 @@
 
 use std::process::{Command, Output};
 
-/// The arguments of runs that take seconds. Those that showed a defect stay here.
-const RUNS: &[&str] = &[
-    "--seed=16",
-    "--seed=17",
-    // An old copy passed after a short cut.
-    "--seed=11 --faults=old-copy --workload=expiry",
-    // With snapshots written in place, one passed for another.
-    "--seed=38 --faults=kill-at-call,failed-call --workload=mutex",
-    // Entries came faster than the log on a full disk was purged.
-    "--seed=2 --faults=all-disks-full --workload=mutex",
-    // A leader that had been suspended let two nodes of three give their data up.
-    "--seed=105 --faults=several-damaged,suspend --workload=mutex",
-];
+/// Makes a test of each run, so that they spread over all cores.
+macro_rules! clean_runs {
+    ($($name:ident: $arguments:literal,)*) => {
+        $(
+            #[test]
+            fn $name() {
+                assert_clean($arguments);
+            }
+        )*
+    };
+}
 
-/// Runs with mistakes of operators and with hangs. The names are those of the patches in
-/// `jepsen/bugs` that they found.
-const OUTAGES: &[&str] = &[
+// Runs that take seconds. Those that showed a defect stay here.
+clean_runs! {
+    faults_of_seed_16: "--seed=16",
+    faults_of_seed_17: "--seed=17",
+    // An old copy passed after a short cut.
+    old_copy: "--seed=11 --faults=old-copy --workload=expiry",
+    // With snapshots written in place, one passed for another.
+    interrupted_snapshot: "--seed=38 --faults=kill-at-call,failed-call --workload=mutex",
+    // Entries came faster than the log on a full disk was purged.
+    full_disks: "--seed=2 --faults=all-disks-full --workload=mutex",
+    // A leader that had been suspended let two nodes of three give their data up.
+    suspended_leader: "--seed=105 --faults=several-damaged,suspend --workload=mutex",
+}
+
+// Runs with mistakes of operators and with hangs. The names in comments are those of the patches in
+// `jepsen/bugs` that they found.
+clean_runs! {
     // `rivals-ignored`
-    "--seed=21 --faults=recover-beside --workload=expiry",
+    rival_cluster: "--seed=21 --faults=recover-beside --workload=expiry",
     // `no-quarantine` and `news-of-lost-cluster`
-    "--seed=5 --faults=recover --workload=expiry",
+    recovery: "--seed=5 --faults=recover --workload=expiry",
     // `dead-learner-promoted`
-    "--seed=5 --faults=members-down --workload=expiry",
+    members_down: "--seed=5 --faults=members-down --workload=expiry",
     // `stalled-leader-stays`
-    "--seed=1 --faults=hung-disk --workload=expiry",
+    hung_disk: "--seed=1 --faults=hung-disk --workload=expiry",
     // A stalled leader that could open no connection found no successor.
-    "--seed=160 --faults=hung-log,connections-refused --workload=expiry",
+    hung_log: "--seed=160 --faults=hung-log,connections-refused --workload=expiry",
     // Voters were added while the recovered node waited for a rival's leases, and were ready.
-    "--seed=302 --faults=recover --workload=stale-tokens",
+    voters_during_quarantine: "--seed=302 --faults=recover --workload=stale-tokens",
     // `minority-keeps-leader`
-    "--seed=3 --faults=stranded-leader --workload=expiry",
-];
+    stranded_leader: "--seed=3 --faults=stranded-leader --workload=expiry",
+}
 
 fn simulate(arguments: &[&str]) -> Output {
     let mut command = Command::new(env!("CARGO_BIN_EXE_simulation"));
@@ -41,23 +53,11 @@ fn simulate(arguments: &[&str]) -> Output {
     output.expect("the program was built with this test")
 }
 
-fn assert_clean(runs: &[&str]) {
-    for run in runs {
-        let output = simulate(&run.split(' ').collect::<Vec<_>>());
-        let said = String::from_utf8_lossy(&output.stdout);
-        println!("{said}");
-        assert!(output.status.success(), "{run}: {said}");
-    }
-}
-
-#[test]
-fn clusters_keep_their_promises_under_faults() {
-    assert_clean(RUNS);
-}
-
-#[test]
-fn mistakes_and_hangs_cause_no_second_holder_and_no_outage() {
-    assert_clean(OUTAGES);
+fn assert_clean(run: &str) {
+    let output = simulate(&run.split(' ').collect::<Vec<_>>());
+    let said = String::from_utf8_lossy(&output.stdout);
+    println!("{said}");
+    assert!(output.status.success(), "{run}: {said}");
 }
 
 #[test]
