@@ -53,7 +53,8 @@ async fn the_stores_on_disk_keep_the_contract() {
     Suite::test_all(OnDisk).await.unwrap();
 }
 
-#[tokio::test]
+// The suite sleeps a second after each purge, for background work that these stores do not have.
+#[tokio::test(start_paused = true)]
 async fn the_stores_in_memory_keep_the_contract() {
     Suite::test_all(InMemory).await.unwrap();
 }
