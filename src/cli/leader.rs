@@ -1,13 +1,12 @@
 //! `ticketing leader transfer`: has another node lead, before planned work on the one that does.
 
 use clap::{Args, Subcommand};
-use serde::Deserialize;
 
 use super::admin_client::{AdminArgs, AdminClient};
 use super::answering_nodes::AnsweringNodes;
 use super::change::{ConfirmArgs, Failure};
 use super::run::{block_on, or_usage};
-use crate::admin::Mode;
+use crate::admin::{Mode, Transferred};
 
 /// The subcommands of `leader`.
 #[derive(Subcommand, Debug)]
@@ -27,12 +26,6 @@ pub struct TransferArgs {
     /// up to date
     #[arg(long, value_name = "NODE")]
     to: Option<String>,
-}
-
-/// The endpoint's answer.
-#[derive(Deserialize)]
-struct Transferred {
-    leader: String,
 }
 
 /// Transfers the lead; returns the exit code.

@@ -1,122 +1,14 @@
-//! The answer of `GET /v1/locks`: one row for each grant, so a shared key has several.
-//!
-//! Claims are secrets. These types have no field for one, and everything that the endpoint shows
-//! about a grant is made from them.
-
-use std::fmt;
-use std::net::SocketAddr;
+//! Builds the response of `GET /v1/locks`: one row for each grant, so a shared key has several.
 
 use engine::coordinator::{InspectedWaiter, Inspection};
 use engine::identity::Requester;
 use engine::lock_table::{Applicant, Listed, Listing};
-use serde::{Deserialize, Serialize};
-use wire::level2::Limit;
+use serde::Serialize;
 
+use super::api::{ListedClient, ListedLock, ListedTerms, ListedWaiter, Locks};
 use crate::escape;
 
-/// Number of locks that are listed unless the request says otherwise.
-pub const LOCKS_DEFAULT: usize = 100;
-
-/// Most locks that are listed.
-pub const LOCKS_MAX: usize = 1000;
-
 const NANOS_PER_MS: u64 = 1_000_000;
-
-/// Some of the held locks, in order of key and token.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Locks {
-    /// The locks.
-    pub locks: Vec<ListedLock>,
-    /// True if more locks have the same prefix.
-    pub more: bool,
-}
-
-/// A grant.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ListedLock {
-    /// The name of the lock.
-    pub key: String,
-    /// The grant's token. Readers of JSON that keep numbers as floating point round it above 2^53.
-    pub token: u64,
-    /// The lease of the acquire or renewal that set the deadline, in seconds.
-    pub lease_seconds: u64,
-    /// Time since the holder got the key, over all renewals, in milliseconds.
-    pub held_ms: u64,
-    /// Time until the grant ends, in milliseconds, as far as this node knows.
-    pub remaining_ms: u64,
-    /// Number of acquires that queue for the key on this node; only the leader has any.
-    pub waiters: u64,
-    /// The client that got the grant; null unless this node made it and has led ever since.
-    pub holder: Option<ListedClient>,
-    /// The first waiters, in the order in which they are served; only in the key's first row.
-    pub queue: Vec<ListedWaiter>,
-    /// The name of the holder's identity. Every node knows it, unless the grant was made before the
-    /// switch to format version 2.
-    pub identity: Option<String>,
-    /// The holder's label and limit.
-    #[serde(flatten)]
-    pub terms: ListedTerms,
-}
-
-/// The label and limit of an acquire. The defaults stand for level 1, and for older servers.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct ListedTerms {
-    /// Its description of itself, which may be empty.
-    pub label: String,
-    /// The number of holders that it accepts: 1 is exclusive, and 1,024 shared.
-    pub limit: u16,
-}
-
-/// A client that holds a lock or waits for one.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ListedClient {
-    /// The name of its identity.
-    pub identity: String,
-    /// Its end of the connection on which it asked.
-    pub address: SocketAddr,
-}
-
-/// An acquire in the queue of a lock.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ListedWaiter {
-    /// The client that waits.
-    #[serde(flatten)]
-    pub client: ListedClient,
-    /// Its label and limit.
-    #[serde(flatten)]
-    pub terms: ListedTerms,
-    /// Time since it asked, in milliseconds.
-    pub waited_ms: u64,
-    /// Time until its wait is over, in milliseconds.
-    pub remaining_ms: u64,
-}
-
-impl fmt::Display for ListedClient {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} at {}", self.identity.escape_debug(), self.address)
-    }
-}
-
-impl Default for ListedTerms {
-    fn default() -> Self {
-        Self {
-            label: String::new(),
-            limit: Limit::EXCLUSIVE.get(),
-        }
-    }
-}
-
-impl ListedTerms {
-    /// Returns the limit in words.
-    pub fn mode(&self) -> String {
-        match self.limit {
-            limit if limit == Limit::EXCLUSIVE.get() => "exclusive".to_owned(),
-            limit if limit == Limit::SHARED.get() => "shared".to_owned(),
-            limit => format!("1 of {limit}"),
-        }
-    }
-}
 
 impl Locks {
     /// Drops waiters and rows from the end until the JSON has at most `bytes_max` bytes. Queues get

@@ -27,6 +27,7 @@
 //! reach), and anything that changes settings.
 
 mod access;
+mod api;
 mod health;
 mod hosts;
 mod listener;
@@ -47,12 +48,11 @@ use raft::Node;
 use support::reloadable::Reloadable;
 use tokio::sync::oneshot;
 
-pub use locks::{
-    LOCKS_DEFAULT, LOCKS_MAX, ListedClient, ListedLock, ListedTerms, ListedWaiter, Locks,
+pub use api::{
+    LEADER_PREFIX, LOCKS_DEFAULT, LOCKS_MAX, ListedClient, ListedLock, ListedTerms, ListedWaiter,
+    Locks, MemberKind, MemberStatus, Mode, NodeRole, NodeStatus, Panel, SILENT_MS, Top,
+    Transferred,
 };
-pub use relay::LEADER_PREFIX;
-pub use status::{MemberKind, MemberStatus, Mode, NodeRole, NodeStatus, SILENT_MS};
-pub use top::{Panel, Top};
 
 use crate::config::Secret;
 use crate::http::HttpMetrics;

@@ -26,9 +26,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
 use super::access::{ClientAddress, Permission, REMOTE_CLIENT};
-
-/// The beginning of a path that is meant for the leader.
-pub const LEADER_PREFIX: &str = "/leader";
+use super::api::LEADER_PREFIX;
 
 /// Most requests of other nodes that are answered at the same time.
 const ANSWERS_MAX: usize = 16;

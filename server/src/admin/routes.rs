@@ -17,12 +17,12 @@ use tokio::sync::Semaphore;
 use wire::{Key, Token};
 
 use super::access::{AccessDenied, AccessPolicy, ClientAddress, Permission};
+use super::api::{LEADER_PREFIX, LOCKS_DEFAULT, LOCKS_MAX, Transferred};
 use super::health::{self, Check};
-use super::locks::{self, LOCKS_DEFAULT, LOCKS_MAX};
-use super::relay::{self, LEADER_PREFIX, Relayed};
+use super::relay::{self, Relayed};
 use super::report::NodeView;
 use super::top::{self, Samples, web_page};
-use super::{hosts, metrics, status};
+use super::{hosts, locks, metrics, status};
 use crate::escape;
 
 /// The state that the handlers share.
@@ -400,13 +400,6 @@ async fn change_member(
         Ok(()) => sentence(StatusCode::ACCEPTED, "the change is under way"),
         Err(refusal) => refuse(&refusal),
     }
-}
-
-/// The answer to a transfer that has succeeded.
-#[derive(Serialize)]
-struct Transferred {
-    /// Client address of the new leader.
-    leader: String,
 }
 
 impl Endpoint {

@@ -7,8 +7,9 @@ use engine::lock_table::Summary;
 use raft::node::{Member, Metrics, Notice, Overview};
 
 use super::page::{Page, Unit};
+use crate::admin::api::NodeRole;
 use crate::admin::report::RaftReport;
-use crate::admin::status::{NodeRole, known_leader, role};
+use crate::admin::status::{known_leader, role};
 
 /// Every role with its name on the page.
 const ROLES: [(NodeRole, &str); 6] = [

@@ -8,32 +8,12 @@ mod panels;
 mod samples;
 pub(super) mod web_page;
 
-use serde::{Deserialize, Serialize};
-
+use super::api::{MemberStatus, Mode, NodeStatus, SILENT_MS, Top};
 use super::locks::locks;
 use super::report::NodeView;
-use super::status::{self, MemberStatus, Mode, NodeStatus, SILENT_MS};
-pub use panels::Panel;
+use super::status;
 use samples::Sample;
 pub(super) use samples::Samples;
-
-/// One node's picture of the service, for people. Programs read `/v1/status` and `/metrics`.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Top {
-    /// One sentence that names the leader.
-    pub heading: String,
-    /// True if the node decides on requests. Other nodes have no rates, keys and queues.
-    pub active: bool,
-    /// The current term; null in single mode.
-    pub term: Option<u64>,
-    /// Grants in each second of the last two minutes, oldest first.
-    pub grants_per_second: Vec<u64>,
-    /// Sentences about what needs attention: silent members, and the node's notices.
-    #[serde(default)]
-    pub warnings: Vec<String>,
-    /// The tables.
-    pub panels: Vec<Panel>,
-}
 
 /// Makes the answer. Returns `None` if the coordinator's task does not answer in time.
 pub(super) async fn top(view: &NodeView, samples: &Samples) -> Option<Top> {

@@ -5,30 +5,17 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use raft::node::LeaderChange;
-use serde::{Deserialize, Serialize};
 use support::metrics::Histogram;
 use wire::Key;
 
 use super::samples::{Sample, Window};
-use crate::admin::locks::ListedLock;
-use crate::admin::status::{MemberKind, NodeStatus};
+use crate::admin::api::{ListedLock, MemberKind, NodeStatus, Panel};
 
 /// Most rows of a table of keys.
 pub(super) const KEYS_MAX: usize = 10;
 
 /// The cell for a value that is not known.
 const UNKNOWN: &str = "-";
-
-/// A table. Its first column names the row.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Panel {
-    /// The name of the table.
-    pub title: String,
-    /// The names of the columns.
-    pub columns: Vec<String>,
-    /// The rows, with one cell for each column.
-    pub rows: Vec<Vec<String>>,
-}
 
 fn panel<const N: usize>(
     title: &str,
