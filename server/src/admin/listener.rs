@@ -39,7 +39,7 @@ use tokio::task::yield_now;
 use tokio::time::timeout;
 
 use super::access::ClientAddress;
-use super::routes;
+use super::{responses, routes};
 use crate::http::request_head::{self, HEAD_BYTES_MAX, HEAD_FIELDS_MAX};
 
 /// Most requests that are answered at the same time.
@@ -144,7 +144,7 @@ async fn answer(
         async {
             match answer {
                 Some(answer) => answer.await,
-                None => Ok::<Response, Infallible>(routes::busy()),
+                None => Ok::<Response, Infallible>(responses::busy()),
             }
         }
     });

@@ -18,7 +18,8 @@
 //!   given for this very request, never from earlier ones (`report`), and the conditions of "ready"
 //!   are listed in one pure function (`health`).
 //! - *Clients without permission.* One function decides what a request may read and change
-//!   (`access`), another one keeps web pages out (`hosts`).
+//!   (`access`), which handlers call through an extractor (`authorized`). Another one keeps web
+//!   pages out (`hosts`).
 //!
 //! Liveness asks one thing only: does the coordinator's task answer? Nothing about the cluster
 //! makes it fail, because restarting a node would not mend that.
@@ -28,6 +29,7 @@
 
 mod access;
 mod api;
+mod authorized;
 mod health;
 mod hosts;
 mod listener;
@@ -35,6 +37,7 @@ mod locks;
 mod metrics;
 mod relay;
 mod report;
+mod responses;
 mod routes;
 mod status;
 mod top;

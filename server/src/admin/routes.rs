@@ -3,27 +3,30 @@
 use std::sync::Arc;
 use std::time::UNIX_EPOCH;
 
-use axum::extract::{Path, Query, RawQuery, Request, State};
+use axum::extract::{Path, RawQuery, Request, State};
 use axum::http::request::Parts;
-use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
+use axum::http::{HeaderValue, StatusCode, header};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{any, get, post};
 use axum::{Extension, Router};
 use raft::Node;
 use raft::node::OperatorRefusal;
-use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 use wire::{Key, Token};
 
-use super::access::{AccessDenied, AccessPolicy, ClientAddress, Permission};
+use super::access::{AccessPolicy, ClientAddress, Permission};
 use super::api::{LEADER_PREFIX, LOCKS_DEFAULT, LOCKS_MAX, Transferred};
+use super::authorized::{
+    Authorized, ChangeMembers, ForceRelease, ListLocks, ReadStatus, ReadTop, RelayToLeader,
+    SaveBackup, TransferLeadership,
+};
 use super::health::{self, Check};
 use super::relay::{self, Relayed};
 use super::report::NodeView;
+use super::responses::{busy, deny, json, refuse, sentence};
 use super::top::{self, Samples, web_page};
 use super::{hosts, locks, metrics, status};
-use crate::escape;
 
 /// The state that the handlers share.
 struct Endpoint {
@@ -33,6 +36,12 @@ struct Endpoint {
     backup: Semaphore,
     view: Arc<NodeView>,
     samples: Arc<Samples>,
+}
+
+impl AsRef<AccessPolicy> for Endpoint {
+    fn as_ref(&self) -> &AccessPolicy {
+        &self.access
+    }
 }
 
 type EndpointState = State<Arc<Endpoint>>;
@@ -85,8 +94,8 @@ async fn refuse_web_pages(
     next: Next,
 ) -> Response {
     let headers = request.headers();
-    let any_host =
-        is_health(request.uri().path()) || endpoint.check(Permission::AnyHost, headers).is_ok();
+    let any_host = is_health(request.uri().path())
+        || endpoint.access.check(Permission::AnyHost, headers).is_ok();
     match hosts::check(headers, &endpoint.hosts, any_host) {
         Ok(()) => next.run(request).await,
         Err(denied) => deny(denied),
@@ -138,23 +147,16 @@ async fn metrics_page(State(endpoint): EndpointState) -> Response {
     ([(header::CONTENT_TYPE, kind)], text).into_response()
 }
 
-async fn v1_status(State(endpoint): EndpointState, headers: HeaderMap) -> Response {
-    if let Err(denied) = endpoint.check(Permission::Read, &headers) {
-        return deny(denied);
-    }
+async fn v1_status(State(endpoint): EndpointState, _: Authorized<ReadStatus>) -> Response {
     json(&status::status(&endpoint.view.report().await))
 }
 
 async fn to_leader(
     State(endpoint): EndpointState,
     Extension(ClientAddress(client)): Extension<ClientAddress>,
-    Query(query): Query<LocksQuery>,
+    _: Authorized<RelayToLeader>,
     head: Parts,
 ) -> Response {
-    let needed = relay::permission(&head, &query.prefix);
-    if let Err(denied) = endpoint.check(needed, &head.headers) {
-        return deny(denied);
-    }
     let Some(node) = &endpoint.view.node else {
         return sentence(StatusCode::CONFLICT, "in single mode there is no lead");
     };
@@ -162,10 +164,7 @@ async fn to_leader(
     answer.unwrap_or_else(|why| sentence(StatusCode::SERVICE_UNAVAILABLE, why))
 }
 
-async fn v1_snapshot(State(endpoint): EndpointState, headers: HeaderMap) -> Response {
-    if let Err(denied) = endpoint.check(Permission::Backup, &headers) {
-        return deny(denied);
-    }
+async fn v1_snapshot(State(endpoint): EndpointState, _: Authorized<SaveBackup>) -> Response {
     let Some(node) = &endpoint.view.node else {
         return sentence(StatusCode::CONFLICT, "in single mode nothing is kept");
     };
@@ -186,11 +185,7 @@ async fn v1_snapshot(State(endpoint): EndpointState, headers: HeaderMap) -> Resp
     }
 }
 
-async fn v1_top(State(endpoint): EndpointState, headers: HeaderMap) -> Response {
-    // The answer may name any key.
-    if let Err(denied) = endpoint.check(Permission::List(""), &headers) {
-        return deny(denied);
-    }
+async fn v1_top(State(endpoint): EndpointState, _: Authorized<ReadTop>) -> Response {
     match top::top(&endpoint.view, &endpoint.samples).await {
         Some(top) => json(&top),
         None => sentence(
@@ -200,25 +195,12 @@ async fn v1_top(State(endpoint): EndpointState, headers: HeaderMap) -> Response 
     }
 }
 
-/// The parameters of `/v1/locks`.
-#[derive(Deserialize)]
-struct LocksQuery {
-    #[serde(default)]
-    prefix: String,
-    limit: Option<String>,
-    after: Option<u64>,
-}
-
 async fn v1_locks(
     State(endpoint): EndpointState,
     relayed: Option<Extension<Relayed>>,
-    headers: HeaderMap,
-    Query(query): Query<LocksQuery>,
+    Authorized { action, .. }: Authorized<ListLocks>,
 ) -> Response {
-    if let Err(denied) = endpoint.check(Permission::List(&query.prefix), &headers) {
-        return deny(denied);
-    }
-    let limit = match query.limit {
+    let limit = match action.limit {
         None => LOCKS_DEFAULT,
         Some(text) => match text.parse::<usize>() {
             Ok(limit) if (1..=LOCKS_MAX).contains(&limit) => limit,
@@ -228,8 +210,9 @@ async fn v1_locks(
             }
         },
     };
-    let after = query.after.map(Token::new);
-    let Some((listing, inspections)) = endpoint.view.locks(query.prefix, after, limit).await else {
+    let after = action.after.map(Token::new);
+    let Some((listing, inspections)) = endpoint.view.locks(action.prefix, after, limit).await
+    else {
         return no_listing();
     };
     let mut locks = locks::locks(listing, &inspections);
@@ -244,28 +227,15 @@ fn no_listing() -> Response {
     sentence(StatusCode::SERVICE_UNAVAILABLE, line)
 }
 
-/// The parameters of `/v1/locks/release`.
-#[derive(Deserialize)]
-struct ReleaseQuery {
-    key: String,
-    token: u64,
-    reason: String,
-}
-
 /// Releases a lock without its holder. The token is asked for, so that a grant which was made
 /// meanwhile stays.
 async fn v1_lock_release(
     State(endpoint): EndpointState,
     Extension(ClientAddress(client)): Extension<ClientAddress>,
-    headers: HeaderMap,
-    Query(query): Query<ReleaseQuery>,
+    Authorized { action, identity }: Authorized<ForceRelease>,
 ) -> Response {
-    let identity = match endpoint.check(Permission::ForceRelease(&query.key), &headers) {
-        Ok(identity) => identity,
-        Err(denied) => return deny(denied),
-    };
     let identity = identity.as_deref();
-    let ReleaseQuery { key, token, reason } = query;
+    let ForceRelease { key, token, reason } = action;
     if reason.trim().is_empty() || reason.len() > REASON_BYTES_MAX {
         let line = format!("a reason of 1 to {REASON_BYTES_MAX} bytes is needed, for the log");
         return sentence(StatusCode::BAD_REQUEST, line);
@@ -299,29 +269,18 @@ async fn v1_lock_release(
     }
 }
 
-/// The parameters of `/v1/leader/transfer`.
-#[derive(Deserialize)]
-struct TransferQuery {
-    to: Option<String>,
-}
-
 async fn v1_leader_transfer(
     State(endpoint): EndpointState,
     Extension(ClientAddress(client)): Extension<ClientAddress>,
-    headers: HeaderMap,
-    Query(query): Query<TransferQuery>,
+    Authorized { action, identity }: Authorized<TransferLeadership>,
 ) -> Response {
-    let identity = match endpoint.check(Permission::Change, &headers) {
-        Ok(identity) => identity,
-        Err(denied) => return deny(denied),
-    };
     let identity = identity.as_deref();
     let Some(node) = &endpoint.view.node else {
         return sentence(StatusCode::CONFLICT, "in single mode there is no lead");
     };
-    let successor = query.to.as_deref().unwrap_or("any");
-    let to = query.to.as_deref().and_then(node_id);
-    if query.to.is_some() && to.is_none() {
+    let successor = action.to.as_deref().unwrap_or("any");
+    let to = action.to.as_deref().and_then(node_id);
+    if action.to.is_some() && to.is_none() {
         return no_node_id(successor);
     }
     tracing::info!(identity, %client, successor, "an operator asks for a transfer of the lead");
@@ -341,47 +300,33 @@ fn no_node_id(id: &str) -> Response {
     sentence(StatusCode::BAD_REQUEST, line)
 }
 
-/// Says why a request was not carried out; one whose reason will pass may be made again.
-fn refuse(refusal: &OperatorRefusal) -> Response {
-    let mut response = sentence(StatusCode::CONFLICT, refusal.to_string());
-    if refusal.will_pass() {
-        let seconds = HeaderValue::from_static("1");
-        response.headers_mut().insert(header::RETRY_AFTER, seconds);
-    }
-    response
-}
-
 async fn v1_member_promote(
     State(endpoint): EndpointState,
     Extension(client): Extension<ClientAddress>,
-    headers: HeaderMap,
     Path(id): Path<String>,
+    allowed: Authorized<ChangeMembers>,
 ) -> Response {
-    change_member(&endpoint, client, &headers, "promote", &id, Node::promote).await
+    change_member(&endpoint, client, allowed, "promote", &id, Node::promote).await
 }
 
 async fn v1_member_remove(
     State(endpoint): EndpointState,
     Extension(client): Extension<ClientAddress>,
-    headers: HeaderMap,
     Path(id): Path<String>,
+    allowed: Authorized<ChangeMembers>,
 ) -> Response {
-    change_member(&endpoint, client, &headers, "remove", &id, Node::remove).await
+    change_member(&endpoint, client, allowed, "remove", &id, Node::remove).await
 }
 
 /// Asks the node for a change of the membership, which goes on after the answer.
 async fn change_member(
     endpoint: &Endpoint,
     ClientAddress(client): ClientAddress,
-    headers: &HeaderMap,
+    Authorized { identity, .. }: Authorized<ChangeMembers>,
     what: &'static str,
     id: &str,
     change: impl AsyncFnOnce(&Node, u64) -> Result<(), OperatorRefusal>,
 ) -> Response {
-    let identity = match endpoint.check(Permission::Change, headers) {
-        Ok(identity) => identity,
-        Err(denied) => return deny(denied),
-    };
     let identity = identity.as_deref();
     let Some(node) = &endpoint.view.node else {
         return sentence(StatusCode::CONFLICT, "in single mode there are no members");
@@ -400,41 +345,4 @@ async fn change_member(
         Ok(()) => sentence(StatusCode::ACCEPTED, "the change is under way"),
         Err(refusal) => refuse(&refusal),
     }
-}
-
-impl Endpoint {
-    fn check(
-        &self,
-        needed: Permission,
-        headers: &HeaderMap,
-    ) -> Result<Option<Arc<str>>, AccessDenied> {
-        self.access.check(needed, headers)
-    }
-}
-
-fn deny((status, line): AccessDenied) -> Response {
-    let mut response = sentence(status, line);
-    if status == StatusCode::UNAUTHORIZED {
-        let scheme = HeaderValue::from_static("Bearer");
-        response
-            .headers_mut()
-            .insert(header::WWW_AUTHENTICATE, scheme);
-    }
-    response
-}
-
-/// Answers a request that comes while there are too many.
-pub(super) fn busy() -> Response {
-    let line = "too many requests at a time: ask again";
-    sentence(StatusCode::SERVICE_UNAVAILABLE, line)
-}
-
-fn sentence(status: StatusCode, line: impl Into<String>) -> Response {
-    (status, escape::lines(&line.into()) + "\n").into_response()
-}
-
-fn json(value: &impl Serialize) -> Response {
-    let text = serde_json::to_string(value).expect("plain data always encodes");
-    let json = HeaderValue::from_static("application/json");
-    ([(header::CONTENT_TYPE, json)], escape::lines(&text) + "\n").into_response()
 }

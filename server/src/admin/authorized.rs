@@ -1,0 +1,134 @@
+//! The extractor that checks rights, so that a handler's signature shows what it needs.
+//!
+//! An [`Action`] is parsed from the query string first, because a permission may depend on the key
+//! or the prefix. [`access`](super::access) then decides.
+
+use std::sync::Arc;
+
+use axum::extract::{FromRequestParts, Query};
+use axum::http::request::Parts;
+use axum::response::{IntoResponse, Response};
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+
+use super::access::{AccessPolicy, Permission};
+use super::relay;
+use super::responses::deny;
+
+/// A request that the client is allowed to make.
+pub(super) struct Authorized<A> {
+    pub(super) action: A,
+    /// The client's identity, for the audit log; `None` if the request needed no token.
+    pub(super) identity: Option<Arc<str>>,
+}
+
+/// The query parameters of a route, and the permission that they need.
+pub(super) trait Action: DeserializeOwned + Send {
+    fn permission(&self, head: &Parts) -> Permission<'_>;
+}
+
+impl<A: Action, S: AsRef<AccessPolicy> + Send + Sync> FromRequestParts<Arc<S>> for Authorized<A> {
+    type Rejection = Response;
+
+    async fn from_request_parts(head: &mut Parts, state: &Arc<S>) -> Result<Self, Response> {
+        let Query(action) =
+            Query::<A>::try_from_uri(&head.uri).map_err(IntoResponse::into_response)?;
+        let policy = S::as_ref(state);
+        let identity = policy
+            .check(action.permission(head), &head.headers)
+            .map_err(deny)?;
+        Ok(Self { action, identity })
+    }
+}
+
+/// `GET /v1/status`.
+#[derive(Deserialize)]
+pub(super) struct ReadStatus {}
+
+impl Action for ReadStatus {
+    fn permission(&self, _: &Parts) -> Permission<'_> {
+        Permission::Read
+    }
+}
+
+/// `GET /v1/top`, whose response may name any key.
+#[derive(Deserialize)]
+pub(super) struct ReadTop {}
+
+impl Action for ReadTop {
+    fn permission(&self, _: &Parts) -> Permission<'_> {
+        Permission::List("")
+    }
+}
+
+/// `GET /v1/snapshot`.
+#[derive(Deserialize)]
+pub(super) struct SaveBackup {}
+
+impl Action for SaveBackup {
+    fn permission(&self, _: &Parts) -> Permission<'_> {
+        Permission::Backup
+    }
+}
+
+/// `GET /v1/locks`.
+#[derive(Deserialize)]
+pub(super) struct ListLocks {
+    #[serde(default)]
+    pub(super) prefix: String,
+    pub(super) limit: Option<String>,
+    pub(super) after: Option<u64>,
+}
+
+impl Action for ListLocks {
+    fn permission(&self, _: &Parts) -> Permission<'_> {
+        Permission::List(&self.prefix)
+    }
+}
+
+/// `POST /v1/locks/release`.
+#[derive(Deserialize)]
+pub(super) struct ForceRelease {
+    pub(super) key: String,
+    pub(super) token: u64,
+    pub(super) reason: String,
+}
+
+impl Action for ForceRelease {
+    fn permission(&self, _: &Parts) -> Permission<'_> {
+        Permission::ForceRelease(&self.key)
+    }
+}
+
+/// `POST /v1/leader/transfer`.
+#[derive(Deserialize)]
+pub(super) struct TransferLeadership {
+    pub(super) to: Option<String>,
+}
+
+impl Action for TransferLeadership {
+    fn permission(&self, _: &Parts) -> Permission<'_> {
+        Permission::Change
+    }
+}
+
+/// `POST /v1/members/{id}/...`.
+#[derive(Deserialize)]
+pub(super) struct ChangeMembers {}
+
+impl Action for ChangeMembers {
+    fn permission(&self, _: &Parts) -> Permission<'_> {
+        Permission::Change
+    }
+}
+
+/// Any request under `/leader`. It may be a listing, so it has the parameters of one.
+#[derive(Deserialize)]
+#[serde(transparent)]
+pub(super) struct RelayToLeader(ListLocks);
+
+impl Action for RelayToLeader {
+    fn permission(&self, head: &Parts) -> Permission<'_> {
+        relay::permission(head, &self.0.prefix)
+    }
+}
