@@ -2,6 +2,7 @@
 //! every part.
 
 pub mod admin;
+mod conditions;
 pub mod config;
 pub mod driver;
 pub mod escape;
@@ -12,4 +13,3 @@ pub mod logging;
 pub mod reload;
 pub mod sessions;
 pub mod start;
-mod warnings;

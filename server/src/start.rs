@@ -203,8 +203,9 @@ pub async fn serve(
     let cluster = config.cluster.as_ref();
     let election_timeout = cluster.map(|c| Duration::from_millis(c.election_timeout_ms));
     let driver = server.view().driver().clone();
+    let conditions = crate::conditions::log(driver, node.clone().zip(election_timeout));
     tokio::select! {
-        never = crate::warnings::log(driver, node.clone().zip(election_timeout)) => match never {},
+        never = conditions => match never {},
         signal = stop_signal => tracing::info!(signal, "stopping"),
         error = failure(node.as_deref()) => return Err(error.into()),
         () = server.failed() => return Err(Error::Server),

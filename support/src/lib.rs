@@ -1,8 +1,8 @@
 //! Small parts that several crates need, each written once.
 //!
-//! `codec`, `format_version` and `metrics` are plain data. Everything else needs an operating
-//! system or tokio and is behind the feature `system`, so that the pure `engine` can use the former
-//! alone.
+//! `codec`, `condition`, `format_version` and `metrics` are plain data. Everything else needs an
+//! operating system or tokio and is behind the feature `system`, so that the pure `engine` can use
+//! the former alone.
 
 #[cfg(feature = "system")]
 pub mod accept;
@@ -11,6 +11,7 @@ pub mod admission;
 #[cfg(feature = "system")]
 pub mod clock;
 pub mod codec;
+pub mod condition;
 pub mod format_version;
 #[cfg(feature = "system")]
 pub mod log_limiter;

@@ -17,7 +17,7 @@ const DEFAULT: &str = "info,openraft=off";
 const TARGETS: [&str; 5] = ["ticketing_server", "raft", "storage", "support", "openraft"];
 
 /// The targets of the released versions, and what they are called now. The first match counts.
-const RENAMED_TARGETS: [(&str, &str); 7] = [
+const RENAMED_TARGETS: [(&str, &str); 8] = [
     (
         "raft::node::divergence",
         "raft::node::integrity::divergence",
@@ -30,6 +30,7 @@ const RENAMED_TARGETS: [(&str, &str); 7] = [
     ("raft::node::slow_disk", "raft::node::disk::step_down"),
     ("ticketing::server", "ticketing_server::sessions"),
     ("ticketing::node", "ticketing_server::start"),
+    ("ticketing::warnings", "ticketing_server::conditions"),
     ("ticketing::", "ticketing_server::"),
 ];
 
@@ -129,6 +130,11 @@ mod tests {
                 "raft::node::incarnations::rounds=off",
                 "raft::node::integrity::incarnations::rounds=off,\
                  raft::node::incarnations::rounds=off",
+                0,
+            ),
+            (
+                "ticketing::warnings::gates=off",
+                "ticketing_server::conditions::gates=off,ticketing::warnings::gates=off",
                 0,
             ),
             ("debgu", "info,openraft=off,debgu", 1),

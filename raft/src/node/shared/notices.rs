@@ -4,6 +4,8 @@
 
 use std::sync::{Mutex, PoisonError};
 
+use support::condition::{Condition, Transition};
+
 /// A kind of condition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Topic {
@@ -60,16 +62,13 @@ pub struct Notice {
     pub count: u64,
 }
 
-/// One notice for each topic.
-pub(crate) struct Notices(Mutex<[Notice; Topic::ALL.len()]>);
+/// The condition of each topic, with its current description.
+pub(crate) struct Notices(Mutex<[(Condition, Option<String>); Topic::ALL.len()]>);
 
 impl Default for Notices {
     fn default() -> Self {
-        Self(Mutex::new(Topic::ALL.map(|topic| Notice {
-            topic,
-            text: None,
-            count: 0,
-        })))
+        // The task that sets a notice is certain of it, so one observation is enough.
+        Self(Mutex::new(Topic::ALL.map(|_| (Condition::new(1, 1), None))))
     }
 }
 
@@ -77,22 +76,24 @@ impl Notices {
     /// Sets the description of a condition; `None` if it does not hold.
     pub(crate) fn set(&self, topic: Topic, text: Option<String>) {
         let mut notices = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let notice = &mut notices[topic as usize];
-        match (&notice.text, &text) {
-            (None, Some(text)) => {
-                notice.count += 1;
-                tracing::warn!(topic = topic.name(), "notice: {text}");
-            }
-            (Some(_), None) => tracing::info!(topic = topic.name(), "the notice is over"),
-            _ => {}
+        let (condition, current) = &mut notices[topic as usize];
+        *current = text;
+        let text = current.as_deref().unwrap_or_default();
+        match condition.observe(current.is_some()) {
+            Some(Transition::Began) => tracing::warn!(topic = topic.name(), "notice: {text}"),
+            Some(Transition::Ended) => tracing::info!(topic = topic.name(), "the notice is over"),
+            None => {}
         }
-        notice.text = text;
     }
 
     pub(crate) fn all(&self) -> Vec<Notice> {
-        self.0
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .to_vec()
+        let notices = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let topics = Topic::ALL.into_iter().zip(notices.iter());
+        let notices = topics.map(|(topic, (condition, text))| Notice {
+            topic,
+            text: text.clone(),
+            count: condition.count(),
+        });
+        notices.collect()
     }
 }

@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use raft::node::{Overview, Role};
+use support::condition::{Condition, Transition};
 use support::metrics::Histogram;
 
-use super::episode::{Episode, LOOK_INTERVAL, Transition};
+use super::interval::{POLL_INTERVAL, seconds};
 
 /// A sync that takes longer is slow, in milliseconds. It is one of the histogram's bounds.
 const SLOW_SYNC_MS: u64 = 100;
@@ -27,25 +28,25 @@ struct SyncTotals {
     nanos: u64,
 }
 
-/// The episodes of one node.
+/// The conditions of one node.
 pub(super) struct ClusterWarnings {
     election_timeout: Duration,
-    no_quorum: Episode,
+    no_quorum: Condition,
     /// One for each other member, by id, while this node leads.
-    silences: BTreeMap<u64, Episode>,
-    slow_syncs: Episode,
+    silences: BTreeMap<u64, Condition>,
+    slow_syncs: Condition,
     syncs: SyncTotals,
 }
 
 impl ClusterWarnings {
     pub(super) fn new(election_timeout: Duration) -> Self {
         // An election that works, even at its second attempt, is no reason for a warning.
-        let elections = (2 * election_timeout).div_duration_f64(LOOK_INTERVAL);
+        let elections = (2 * election_timeout).div_duration_f64(POLL_INTERVAL);
         Self {
             election_timeout,
-            no_quorum: Episode::new(elections.ceil() as u64 + 1, 1),
+            no_quorum: Condition::new(elections.ceil() as u64 + 1, 1),
             silences: BTreeMap::new(),
-            slow_syncs: Episode::new(1, FAST_LOOKS),
+            slow_syncs: Condition::new(1, FAST_LOOKS),
             syncs: SyncTotals::default(),
         }
     }
@@ -61,8 +62,8 @@ impl ClusterWarnings {
         let voters = overview.members.iter().filter(|m| m.voter).count();
         let leader = overview.heard_leader.as_ref().map(|l| l.client.as_str());
         // A node that belongs to no cluster yet logs by itself what it waits for.
-        let transition = self.no_quorum.look(leader.is_none() && voters > 0);
-        let (seconds, term) = (self.no_quorum.seconds(), overview.term);
+        let transition = self.no_quorum.observe(leader.is_none() && voters > 0);
+        let (seconds, term) = (seconds(&self.no_quorum), overview.term);
         match transition {
             Some(Transition::Began) => {
                 let needed = voters / 2 + 1;
@@ -80,7 +81,7 @@ impl ClusterWarnings {
         let others = overview.members.iter().filter(|m| m.id != overview.node_id);
         for member in others.filter(|_| leads) {
             let silence = self.silences.entry(member.id);
-            silence.or_insert_with(|| Episode::new(SILENT_LOOKS, 1));
+            silence.or_insert_with(|| Condition::new(SILENT_LOOKS, 1));
         }
         self.silences.retain(|id, silence| {
             let member = overview.members.iter().find(|member| member.id == *id);
@@ -92,7 +93,7 @@ impl ClusterWarnings {
                 Some(age) if age <= self.election_timeout => Some("it answers"),
                 _ => None,
             };
-            match silence.look(over.is_none()) {
+            match silence.observe(over.is_none()) {
                 Some(Transition::Began) => tracing::warn!(
                     node = format!("{id:016x}"),
                     address,
@@ -103,7 +104,7 @@ impl ClusterWarnings {
                 Some(Transition::Ended) => tracing::warn!(
                     node = format!("{id:016x}"),
                     address,
-                    seconds = silence.seconds(),
+                    seconds = seconds(silence),
                     reason = over,
                     "a member is no longer missed"
                 ),
@@ -123,7 +124,7 @@ impl ClusterWarnings {
             nanos: syncs.sum(),
         };
         let before = std::mem::replace(&mut self.syncs, now);
-        match self.slow_syncs.look(now.slow > before.slow) {
+        match self.slow_syncs.observe(now.slow > before.slow) {
             Some(Transition::Began) => tracing::warn!(
                 slow = now.slow - before.slow,
                 over_ms = SLOW_SYNC_MS,
@@ -132,7 +133,7 @@ impl ClusterWarnings {
                 "syncs of the log are slow"
             ),
             Some(Transition::Ended) => {
-                let seconds = self.slow_syncs.seconds();
+                let seconds = seconds(&self.slow_syncs);
                 tracing::warn!(seconds, "syncs of the log are no longer slow");
             }
             None => {}

@@ -1,8 +1,9 @@
 //! Warnings about the limits at which the coordinator answers `B`.
 
 use engine::coordinator::{BusyByGate, CoordinatorGauges};
+use support::condition::{Condition, Transition};
 
-use super::episode::{Episode, Transition};
+use super::interval::seconds;
 
 /// Looks at an open gate after which it counts as open again.
 const OPEN_LOOKS: u64 = 3;
@@ -10,12 +11,12 @@ const OPEN_LOOKS: u64 = 3;
 /// The gates, named as in the metric `ticketing_admission_closed`.
 const GATES: [&str; 4] = ["acquires", "waiters", "keys", "disk"];
 
-/// For each of [`GATES`]: its episode, and its count of `B` at the last look.
-pub(super) struct GateWarnings([(Episode, u64); GATES.len()]);
+/// For each of [`GATES`]: its condition, and its count of `B` at the last look.
+pub(super) struct GateWarnings([(Condition, u64); GATES.len()]);
 
 impl GateWarnings {
     pub(super) fn new() -> Self {
-        Self(GATES.map(|_| (Episode::new(1, OPEN_LOOKS), 0)))
+        Self(GATES.map(|_| (Condition::new(1, OPEN_LOOKS), 0)))
     }
 
     /// Takes in one look, and logs what has changed.
@@ -27,9 +28,9 @@ impl GateWarnings {
             (gauges.closed.disk, 0),
         ];
         let gates = GATES.into_iter().zip(&mut self.0).zip(seen);
-        for ((gate, (episode, busy_before)), (is_closed, busy)) in gates {
+        for ((gate, (condition, busy_before)), (is_closed, busy)) in gates {
             let was_closed = busy > std::mem::replace(busy_before, busy);
-            match episode.look(is_closed || was_closed) {
+            match condition.observe(is_closed || was_closed) {
                 Some(Transition::Began) => tracing::warn!(
                     gate,
                     acquires = gauges.acquires_in_flight,
@@ -38,7 +39,7 @@ impl GateWarnings {
                     "a gate is closed: acquires are answered busy"
                 ),
                 Some(Transition::Ended) => {
-                    tracing::warn!(gate, seconds = episode.seconds(), "a gate is open again");
+                    tracing::warn!(gate, seconds = seconds(condition), "a gate is open again");
                 }
                 None => {}
             }
