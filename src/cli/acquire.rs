@@ -13,8 +13,9 @@ use client::Token;
 use super::claim_file::ClaimFile;
 use super::connect::ConnectArgs;
 use super::environment::path_parser;
+use super::error::CliError;
 use super::lock_request::{LockRequest, LockRequestArgs, parse_keys};
-use super::run::{block_on, or_usage};
+use super::runtime::block_on;
 use super::signals::Signals;
 use crate::escape;
 
@@ -48,21 +49,19 @@ pub struct AcquireArgs {
     key: String,
 }
 
-/// Takes the lock and prints its token; returns the exit code.
-pub fn run(args: &AcquireArgs) -> u8 {
+/// Takes the lock and prints its token.
+pub fn run(args: &AcquireArgs) -> Result<(), CliError> {
     block_on(acquire(args))
 }
 
-async fn acquire(args: &AcquireArgs) -> io::Result<u8> {
-    let prepared = parse_keys(&args.key, &[]).and_then(|keys| {
-        let client = args.connect.client()?;
-        let claim_file = args.claim_file.as_deref().map(ClaimFile::open);
-        Ok((keys, client, claim_file.transpose()?))
-    });
-    let (keys, client, claim_file) = match or_usage(prepared) {
-        Ok(prepared) => prepared,
-        Err(code) => return Ok(code),
-    };
+async fn acquire(args: &AcquireArgs) -> Result<(), CliError> {
+    let keys = parse_keys(&args.key, &[])?;
+    let client = args.connect.client()?;
+    let claim_file = args
+        .claim_file
+        .as_deref()
+        .map(ClaimFile::open)
+        .transpose()?;
     let mut signals = Signals::listen()?;
     let request = LockRequest {
         flags: &args.request,
@@ -78,10 +77,7 @@ async fn acquire(args: &AcquireArgs) -> io::Result<u8> {
         max_hold: None,
         held_by_parent: None,
     };
-    let tickets = match request.acquire(&mut signals).await {
-        Ok(tickets) => tickets,
-        Err(code) => return Ok(code),
-    };
+    let tickets = request.acquire(&mut signals).await?;
     let ticket = tickets.iter().next().expect("there is one key");
     let saved = claim_file.zip(ticket.claim());
     let printed = saved
@@ -104,7 +100,7 @@ async fn acquire(args: &AcquireArgs) -> io::Result<u8> {
         Err(_) => drop(tickets.release().await),
     }
     client.close().await;
-    printed.map(|()| 0)
+    Ok(printed?)
 }
 
 /// Prints a grant of which `remaining` is left.

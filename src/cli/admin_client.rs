@@ -16,6 +16,8 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use super::environment::{file, secret, variable};
+use super::error::CliError;
+use super::exit::{EXIT_AUTH, EXIT_FAILURE, EXIT_UNAVAILABLE};
 use crate::input::value;
 
 /// Where the nodes of `ticketing dev` have their endpoints unless told otherwise.
@@ -91,7 +93,7 @@ impl AdminArgs {
     }
 
     /// Returns the client, or one line about the argument that is wrong.
-    pub(super) fn client(&self) -> Result<AdminClient, String> {
+    pub(super) fn client(&self) -> Result<AdminClient, CliError> {
         Ok(AdminClient {
             addresses: self.addresses()?,
             token: self.token()?,
@@ -99,12 +101,13 @@ impl AdminArgs {
         })
     }
 
-    fn addresses(&self) -> Result<Vec<String>, String> {
+    fn addresses(&self) -> Result<Vec<String>, CliError> {
         let (source, list) = match variable(ADDRESSES_VARIABLE) {
             _ if !self.admin.is_empty() => ("--admin", self.admin.join(",")),
             Some(list) => {
                 let list = list.into_string();
-                let list = list.map_err(|_| format!("{ADDRESSES_VARIABLE} is not UTF-8"))?;
+                let list = list
+                    .map_err(|_| CliError::usage(format!("{ADDRESSES_VARIABLE} is not UTF-8")))?;
                 (ADDRESSES_VARIABLE, list)
             }
             None => ("", DEV_ADDRESSES.to_owned()),
@@ -119,31 +122,33 @@ impl AdminArgs {
         };
         let addresses: Vec<String> = value::list(&list).map(bare).collect();
         if addresses.is_empty() || addresses.iter().any(String::is_empty) {
-            return Err(format!("{source} is {list:?}: an address is empty"));
+            return Err(CliError::usage(format!(
+                "{source} is {list:?}: an address is empty"
+            )));
         }
         let count = addresses.len();
         if count > NODES_MAX {
-            return Err(format!(
+            return Err(CliError::usage(format!(
                 "{source} has {count} addresses: at most {NODES_MAX} are asked"
-            ));
+            )));
         }
         Ok(addresses)
     }
 
-    fn token(&self) -> Result<Option<String>, String> {
+    fn token(&self) -> Result<Option<String>, CliError> {
         let path = self.admin_token_file.as_ref();
         let token_file = file("--admin-token-file", path, TOKEN_FILE_VARIABLE)?;
         let token = secret(ADMIN_TOKEN_VARIABLE, token_file)?;
         let text = token.map(|token| String::from_utf8(token.0)).transpose();
         // The error would show the token.
-        text.map_err(|_| "the admin token is not UTF-8".to_owned())
+        text.map_err(|_| CliError::usage("the admin token is not UTF-8"))
     }
 }
 
 impl AdminClient {
     /// Returns a client for a subcommand without these arguments, if the environment names the
     /// endpoints. With `is_dev`, those of `ticketing dev` are the default.
-    pub(super) fn from_environment(is_dev: bool) -> Option<Result<Self, String>> {
+    pub(super) fn from_environment(is_dev: bool) -> Option<Result<Self, CliError>> {
         let args = AdminArgs {
             admin: Vec::new(),
             admin_token_file: None,
@@ -180,20 +185,17 @@ impl AdminClient {
     }
 
     /// Has one node change something, and returns its answer, whatever it is.
-    pub(super) async fn change(&self, address: &str, path: &str) -> Result<HttpAnswer, String> {
+    pub(super) async fn change(&self, address: &str, path: &str) -> Result<HttpAnswer, CliError> {
         let (token, time) = (self.token.as_deref(), self.timeout.max(CHANGE_TIMEOUT));
-        request(Method::POST, address, path, token, time).await
+        let answer = request(Method::POST, address, path, token, time).await;
+        answer.map_err(|error| CliError::unavailable(error).context(address))
     }
 
     /// Asks one node for a large answer, and returns it, whatever it is.
-    pub(super) async fn download(&self, address: &str, path: &str) -> Result<HttpAnswer, String> {
-        get(
-            address,
-            path,
-            self.token.as_deref(),
-            self.timeout.max(CHANGE_TIMEOUT),
-        )
-        .await
+    pub(super) async fn download(&self, address: &str, path: &str) -> Result<HttpAnswer, CliError> {
+        let (token, time) = (self.token.as_deref(), self.timeout.max(CHANGE_TIMEOUT));
+        let answer = get(address, path, token, time).await;
+        answer.map_err(|error| CliError::unavailable(error).context(address))
     }
 
     /// Asks one node for `path`.
@@ -227,6 +229,24 @@ pub(super) struct HttpAnswer {
 }
 
 impl HttpAnswer {
+    /// Returns this response of `address` if it is a success.
+    pub(super) fn success(self, address: &str) -> Result<Self, CliError> {
+        match self.status.is_success() {
+            true => Ok(self),
+            false => Err(self.error(address)),
+        }
+    }
+
+    /// Returns the error that this response of `address` stands for.
+    pub(super) fn error(&self, address: &str) -> CliError {
+        let code = match self.status.as_u16() {
+            401 | 403 => EXIT_AUTH,
+            503 => EXIT_UNAVAILABLE,
+            _ => EXIT_FAILURE,
+        };
+        CliError::new(code, self.line()).context(address)
+    }
+
     /// Returns the first line, which says why something was refused.
     pub(super) fn line(&self) -> &str {
         self.text.lines().next().unwrap_or_default()

@@ -9,6 +9,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 use super::admin_client::AdminClient;
+use super::error::CliError;
 use crate::admin::{LEADER_PREFIX, NodeStatus};
 
 /// How long a change waits for a leader.
@@ -35,11 +36,11 @@ impl AnsweringNode {
     }
 
     /// Asks the leader through this node; `None` if it does not serve.
-    async fn relayed_leader(&self, client: &AdminClient) -> Result<Option<Self>, String> {
+    async fn relayed_leader(&self, client: &AdminClient) -> Result<Option<Self>, CliError> {
         let admin = format!("{}{LEADER_PREFIX}", self.admin);
         match client.ask::<NodeStatus>(&admin, "/v1/status").await {
             Ok(status) => Ok(status.active.then_some(Self { admin, status })),
-            Err(error) => Err(format!("{admin}: {error}")),
+            Err(error) => Err(CliError::unavailable(error).context(&admin)),
         }
     }
 }
@@ -50,7 +51,7 @@ pub(super) struct AnsweringNodes(Vec<AnsweringNode>);
 
 impl AnsweringNodes {
     /// Asks every node; an error says why none has answered.
-    pub(super) async fn ask(client: &AdminClient) -> Result<Self, String> {
+    pub(super) async fn ask(client: &AdminClient) -> Result<Self, CliError> {
         let answers = client.ask_all::<NodeStatus>("/v1/status").await;
         let (mut nodes, mut errors) = (Vec::new(), Vec::new());
         for (admin, answer) in answers {
@@ -60,7 +61,10 @@ impl AnsweringNodes {
             }
         }
         if nodes.is_empty() {
-            return Err(format!("no node answers: {}", errors.join("; ")));
+            return Err(CliError::unavailable(format!(
+                "no node answers: {}",
+                errors.join("; ")
+            )));
         }
         // A leader that was cut off may not have noticed yet.
         nodes.sort_by_key(|node| Reverse(node.status.active.then_some(node.status.term)));
@@ -74,14 +78,16 @@ impl AnsweringNodes {
 
     /// Asks for the leader. While there is none, or it does not serve yet, asks again for a while:
     /// an election takes about a second.
-    pub(super) async fn leader(client: &AdminClient) -> Result<AnsweringNode, String> {
+    pub(super) async fn leader(client: &AdminClient) -> Result<AnsweringNode, CliError> {
         let deadline = Instant::now() + LEADER_TIMEOUT;
         loop {
             let mut nodes = Self::ask(client).await?;
             if nodes.best().status.active {
                 return Ok(nodes.0.swap_remove(0));
             }
-            let mut why = "no node leads: `ticketing status` shows which ones are there".to_owned();
+            let mut why = CliError::unavailable(
+                "no node leads: `ticketing status` shows which ones are there",
+            );
             if let Some(follower) = nodes.0.iter().find(|node| node.status.leader.is_some()) {
                 match follower.relayed_leader(client).await {
                     Ok(Some(leader)) => return Ok(leader),
@@ -98,7 +104,7 @@ impl AnsweringNodes {
 
     /// Asks for a node whose locks are the cluster's: the leader, or else a node that hears it and
     /// has caught up. A node without a quorum may show an old state, or none after its start.
-    pub(super) async fn up_to_date(client: &AdminClient) -> Result<AnsweringNode, String> {
+    pub(super) async fn up_to_date(client: &AdminClient) -> Result<AnsweringNode, CliError> {
         let deadline = Instant::now() + LEADER_TIMEOUT;
         loop {
             let mut nodes = Self::ask(client).await?.0.into_iter();
@@ -108,7 +114,7 @@ impl AnsweringNodes {
             if Instant::now() >= deadline {
                 let line = "it is not known which keys are held: no node that was asked has a \
                             quorum and is ready. `ticketing status` shows which ones are there";
-                return Err(line.into());
+                return Err(CliError::unavailable(line));
             }
             sleep(LEADER_CHECK_INTERVAL).await;
         }

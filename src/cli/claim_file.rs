@@ -9,6 +9,7 @@ use std::path::Path;
 
 use client::Claim;
 
+use super::error::CliError;
 use crate::input::text;
 
 /// More than a claim with any blanks around it has.
@@ -20,7 +21,7 @@ pub(super) struct ClaimFile(File);
 impl ClaimFile {
     /// Opens the file, which only its owner can then read. What it holds is kept until
     /// [`Self::write`]: that may be the claim of the current holder.
-    pub(super) fn open(path: &Path) -> Result<Self, String> {
+    pub(super) fn open(path: &Path) -> Result<Self, CliError> {
         let open = || {
             let mut options = File::options();
             let file = options
@@ -46,7 +47,7 @@ impl ClaimFile {
     }
 }
 
-pub(super) fn read(path: &Path) -> Result<Claim, String> {
+pub(super) fn read(path: &Path) -> Result<Claim, CliError> {
     let mut bytes = Vec::new();
     let read = File::open(path).and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut bytes));
     read.map_err(|error| about(path, &error))?;
@@ -62,6 +63,7 @@ pub(super) fn read(path: &Path) -> Result<Claim, String> {
     })
 }
 
-fn about(path: &Path, fault: &dyn std::fmt::Display) -> String {
-    format!("--claim-file is {:?}: {fault}", path.display().to_string())
+fn about(path: &Path, fault: &dyn std::fmt::Display) -> CliError {
+    let path = path.display().to_string();
+    CliError::usage(format!("--claim-file is {path:?}: {fault}"))
 }

@@ -3,6 +3,7 @@
 use clap::error::ErrorKind;
 use clap::{CommandFactory as _, Parser, Subcommand};
 
+use super::error::{CliError, exit_with};
 use super::exit::EXIT_USAGE;
 #[cfg(target_os = "linux")]
 use super::lock::{launch, supervisor};
@@ -86,6 +87,10 @@ enum Internal {
 
 /// Parses the command line and runs one subcommand; returns the exit code.
 pub fn run() -> u8 {
+    parse_and_dispatch().map_or_else(CliError::report, |()| 0)
+}
+
+fn parse_and_dispatch() -> Result<(), CliError> {
     #[cfg(target_os = "linux")]
     if let Some(name) = std::env::args_os().nth(1)
         && (name == supervisor::NAME || name == launch::NAME)
@@ -102,7 +107,7 @@ pub fn run() -> u8 {
     }
 }
 
-fn dispatch(command: Subcommands) -> u8 {
+fn dispatch(command: Subcommands) -> Result<(), CliError> {
     match command {
         Subcommands::Serve(args) => serve::run(&args),
         Subcommands::Config(command) => config::run(&command),
@@ -134,20 +139,17 @@ fn definition() -> clap::Command {
     CommandLine::command()
 }
 
-/// Prints help and version, or one line about an error; returns the exit code.
-fn refuse(error: &clap::Error) -> u8 {
+/// Prints the help or the version, or returns the parser's error as one line.
+fn refuse(error: &clap::Error) -> Result<(), CliError> {
     match error.kind() {
         ErrorKind::DisplayHelp
         | ErrorKind::DisplayVersion
         | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => {
             // A closed standard output is the reader's choice, not an error.
             let _ = error.print();
-            if error.use_stderr() { EXIT_USAGE } else { 0 }
+            exit_with(if error.use_stderr() { EXIT_USAGE } else { 0 })
         }
-        _ => {
-            complain!("{}", in_one_line(&error.to_string()));
-            EXIT_USAGE
-        }
+        _ => Err(CliError::usage(in_one_line(&error.to_string()))),
     }
 }
 

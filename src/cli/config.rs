@@ -4,7 +4,7 @@
 //! tried by writing `config check` for `serve`. They open no port and leave the data directory
 //! alone, so they can be used beside a running server.
 
-use super::exit::EXIT_USAGE;
+use super::error::CliError;
 use super::server_settings::ServerSettings;
 use super::text_table::{Align, TextTable};
 use crate::config::ShownSetting;
@@ -18,8 +18,8 @@ pub enum ConfigCommand {
     Show(ServerSettings),
 }
 
-/// Checks or shows; returns the exit code.
-pub fn run(command: &ConfigCommand) -> u8 {
+/// Checks or shows.
+pub fn run(command: &ConfigCommand) -> Result<(), CliError> {
     let settings = match command {
         ConfigCommand::Check(settings) => settings,
         ConfigCommand::Show(settings) => {
@@ -29,19 +29,12 @@ pub fn run(command: &ConfigCommand) -> u8 {
             settings
         }
     };
-    match settings.resolve() {
-        Ok(config) => {
-            say!("{config}");
-            for warning in &config.warnings {
-                say!("warning: {warning}");
-            }
-            0
-        }
-        Err(line) => {
-            complain!("{line}");
-            EXIT_USAGE
-        }
+    let config = settings.resolve()?;
+    say!("{config}");
+    for warning in &config.warnings {
+        say!("warning: {warning}");
     }
+    Ok(())
 }
 
 fn lines(settings: &[ShownSetting]) -> Vec<String> {

@@ -6,8 +6,9 @@ use std::ffi::OsString;
 use serde_json::json;
 
 use super::connect::ConnectArgs;
+use super::error::{CliError, exit_with};
 use super::exit::EXIT_FAILURE;
-use super::run::{block_on, or_usage};
+use super::runtime::block_on;
 use crate::conformance::result::{CaseResult, Verdict};
 use crate::conformance::{client, server};
 
@@ -64,19 +65,18 @@ struct Selection {
     list: bool,
 }
 
-/// Runs the cases and prints their results; returns the exit code.
-pub fn run(args: &ConformanceArgs) -> u8 {
+/// Runs the cases and prints their results.
+pub fn run(args: &ConformanceArgs) -> Result<(), CliError> {
     match &args.tested {
         Tested::Client(args) => check_client(args),
         Tested::Server(args) => check_server(args),
     }
-    .unwrap_or_else(|code| code)
 }
 
-fn check_client(args: &ClientArgs) -> Result<u8, u8> {
+fn check_client(args: &ClientArgs) -> Result<(), CliError> {
     for instruction in &args.without {
         if !client::CASES.iter().any(|case| case.uses(instruction)) {
-            return or_usage(Err(format!(
+            return Err(CliError::usage(format!(
                 "--without is {instruction:?}: no case uses it"
             )));
         }
@@ -87,45 +87,45 @@ fn check_client(args: &ClientArgs) -> Result<u8, u8> {
         .selection
         .pick(all.map(|case| (case, case.name, case.duty)))?
     else {
-        return Ok(0);
+        return Ok(());
     };
-    Ok(block_on(async {
+    block_on(async {
         let mut results = Results::new(&args.selection);
         client::run_cases(cases, args.command.clone(), |result| results.print(result)).await?;
-        Ok(results.end())
-    }))
+        results.end()
+    })
 }
 
-fn check_server(args: &ServerArgs) -> Result<u8, u8> {
+fn check_server(args: &ServerArgs) -> Result<(), CliError> {
     let all = server::CASES.iter();
     let Some(cases) = args
         .selection
         .pick(all.map(|case| (case, case.name, case.duty)))?
     else {
-        return Ok(0);
+        return Ok(());
     };
-    let (addresses, auth_token) = or_usage(args.connect.plain())?;
+    let (addresses, auth_token) = args.connect.plain()?;
     let server = server::Server {
         addresses,
         auth_token,
     };
-    Ok(block_on(async {
+    block_on(async {
         let mut results = Results::new(&args.selection);
         server::run_cases(cases, &server, |result| results.print(result)).await?;
-        Ok(results.end())
-    }))
+        results.end()
+    })
 }
 
 impl Selection {
     /// Returns the chosen ones of `all` cases, which stand before their names and duties. Returns
-    /// nothing if they were to be listed, which is done then. The error is an exit code.
+    /// nothing if they were to be listed, which is done then.
     fn pick<C>(
         &self,
         all: impl Iterator<Item = (C, &'static str, &'static str)> + Clone,
-    ) -> Result<Option<Vec<C>>, u8> {
+    ) -> Result<Option<Vec<C>>, CliError> {
         for name in &self.cases {
             if !all.clone().any(|(_, known, _)| known == name) {
-                return or_usage(Err(format!("--case is {name:?}: see --list")));
+                return Err(CliError::usage(format!("--case is {name:?}: see --list")));
             }
         }
         let is_chosen =
@@ -177,12 +177,12 @@ impl Results {
         }
     }
 
-    /// Prints the number of cases, and returns the exit code.
-    fn end(&self) -> u8 {
+    /// Prints the number of cases, and fails if any case did.
+    fn end(&self) -> Result<(), CliError> {
         if !self.as_json {
             say!("{} cases, {} failed", self.count, self.failed);
         }
-        if self.failed == 0 { 0 } else { EXIT_FAILURE }
+        exit_with(if self.failed == 0 { 0 } else { EXIT_FAILURE })
     }
 }
 

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use client::{Client, Tls};
 
 use super::environment::{NamedFile, about, file, secret, variable};
+use super::error::CliError;
 use crate::input::pem::PemFile;
 use crate::input::value;
 
@@ -46,32 +47,35 @@ pub struct ConnectArgs {
 
 impl ConnectArgs {
     /// Returns a client for these servers, or one line about the argument that is wrong.
-    pub fn client(&self) -> Result<Client, String> {
+    pub fn client(&self) -> Result<Client, CliError> {
         let (addresses, auth_token) = (self.addresses()?, self.auth_token()?);
         let mut builder = Client::builder().addresses(addresses).token(auth_token);
         builder = builder.follow_leader(self.follows()?);
         if let Some(file) = self.authorities()? {
-            builder = builder.tls(trust(&file).map_err(|error| about(&file, &error))?);
+            builder = builder.tls(trust(&file)?);
         }
-        builder.build().map_err(|error| error.to_string())
+        builder.build().map_err(CliError::usage)
     }
 
     /// Returns the addresses and the auth token for connections without TLS, or one line about the
     /// argument that is wrong.
-    pub(super) fn plain(&self) -> Result<(Vec<String>, Vec<u8>), String> {
+    pub(super) fn plain(&self) -> Result<(Vec<String>, Vec<u8>), CliError> {
         match self.authorities()? {
-            Some((name, _)) => Err(format!("{name} is set: this speaks no TLS")),
+            Some((name, _)) => Err(CliError::usage(format!(
+                "{name} is set: this speaks no TLS"
+            ))),
             None => Ok((self.addresses()?, self.auth_token()?)),
         }
     }
 
     /// Returns true if the leader's address is dialled even when it is not listed.
-    pub(super) fn follows(&self) -> Result<bool, String> {
+    pub(super) fn follows(&self) -> Result<bool, CliError> {
         let Some(value) = variable(FOLLOW_VARIABLE).filter(|_| !self.follow) else {
             return Ok(self.follow);
         };
-        value::switch(&value.to_string_lossy())
-            .map_err(|allowed| format!("{FOLLOW_VARIABLE} is {value:?}: {allowed}"))
+        value::switch(&value.to_string_lossy()).map_err(|allowed| {
+            CliError::usage(format!("{FOLLOW_VARIABLE} is {value:?}: {allowed}"))
+        })
     }
 
     /// Returns true if the servers are where `ticketing dev` listens.
@@ -80,7 +84,7 @@ impl ConnectArgs {
         self.addresses().is_ok_and(|all| all.iter().all(is_dev))
     }
 
-    fn auth_token(&self) -> Result<Vec<u8>, String> {
+    fn auth_token(&self) -> Result<Vec<u8>, CliError> {
         let path = self.auth_token_file.as_ref();
         let token_file = file("--auth-token-file", path, AUTH_TOKEN_FILE_VARIABLE)?;
         let token = secret(AUTH_TOKEN_VARIABLE, token_file)?;
@@ -88,42 +92,48 @@ impl ConnectArgs {
     }
 
     /// Returns the file of the certificate authorities, if TLS is on.
-    pub(super) fn authorities(&self) -> Result<Option<NamedFile>, String> {
+    pub(super) fn authorities(&self) -> Result<Option<NamedFile>, CliError> {
         file("--ca", self.ca.as_ref(), CA_VARIABLE)
     }
 
     /// Returns the addresses of the servers.
-    pub(super) fn addresses(&self) -> Result<Vec<String>, String> {
+    pub(super) fn addresses(&self) -> Result<Vec<String>, CliError> {
         let (name, list) = match (&self.addrs, variable(ADDRESSES_VARIABLE)) {
             (Some(list), _) => ("--addrs", list.clone()),
             (None, Some(list)) => {
                 let list = list.into_string();
-                let list = list.map_err(|l| format!("{ADDRESSES_VARIABLE} is {l:?}: not UTF-8"))?;
+                let list = list.map_err(|list| {
+                    CliError::usage(format!("{ADDRESSES_VARIABLE} is {list:?}: not UTF-8"))
+                })?;
                 (ADDRESSES_VARIABLE, list)
             }
             (None, None) => ("", DEV_ADDRESSES.to_owned()),
         };
         if list.contains("://") {
-            return Err(format!(
+            return Err(CliError::usage(format!(
                 "{name} is {list:?}: an address is host:port, without http:// or the like"
-            ));
+            )));
         }
         let addresses: Vec<String> = value::list(&list).map(str::to_owned).collect();
         if addresses.is_empty() {
-            return Err(format!("{name} is {list:?}: it has no host:port"));
+            return Err(CliError::usage(format!(
+                "{name} is {list:?}: it has no host:port"
+            )));
         }
         Ok(addresses)
     }
 }
 
 /// Returns settings of TLS that trust the authorities in this file.
-fn trust(file: &NamedFile) -> Result<Tls, String> {
-    let (certificates, warnings) = PemFile::read(&file.1)?.certificates()?;
+fn trust(file: &NamedFile) -> Result<Tls, CliError> {
+    let invalid = |error: String| CliError::usage(about(file, &error));
+    let read = PemFile::read(&file.1).and_then(|pem| pem.certificates());
+    let (certificates, warnings) = read.map_err(invalid)?;
     for warning in &warnings {
         complain!("warning: {}", about(file, warning));
     }
     let pem: String = certificates.into_iter().map(|one| one.pem).collect();
-    Tls::from_pem(pem).map_err(|error| error.to_string())
+    Tls::from_pem(pem).map_err(|error| invalid(error.to_string()))
 }
 
 /// Returns a line about the leader if the nodes point to one whose address was not given.

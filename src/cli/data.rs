@@ -5,10 +5,11 @@ use std::path::{Path, PathBuf};
 use clap::{Args, Subcommand};
 
 use super::admin_client::OutputFormat;
-use super::change::{ConfirmArgs, Failure};
+use super::change::ConfirmArgs;
 use super::environment::path_parser;
+use super::error::CliError;
 use super::facts;
-use super::run::block_on;
+use super::runtime::block_on;
 use super::stopped_node::StoppedNode;
 
 /// The subcommands of `data`.
@@ -37,27 +38,24 @@ pub struct LiftVerdictArgs {
     confirm: ConfirmArgs,
 }
 
-/// Runs one subcommand; returns the exit code.
-pub fn run(command: &DataCommand) -> u8 {
-    block_on(async {
-        let done = match command {
-            DataCommand::Inspect { dir, json } => inspect(dir, *json).await,
-            DataCommand::LiftVerdict(args) => lift_verdict(args).await,
-        };
-        Ok(done.unwrap_or_else(|failure| failure.report()))
-    })
+/// Runs one subcommand.
+pub fn run(command: &DataCommand) -> Result<(), CliError> {
+    match command {
+        DataCommand::Inspect { dir, json } => block_on(inspect(dir, *json)),
+        DataCommand::LiftVerdict(args) => block_on(lift_verdict(args)),
+    }
 }
 
-async fn open(dir: &Path) -> Result<StoppedNode, Failure> {
-    let missing = || Failure::refused(format!("{} is no data directory", dir.display()));
+async fn open(dir: &Path) -> Result<StoppedNode, CliError> {
+    let missing = || CliError::failure(format!("{} is no data directory", dir.display()));
     StoppedNode::find(dir).await?.ok_or_else(missing)
 }
 
-async fn lift_verdict(args: &LiftVerdictArgs) -> Result<u8, Failure> {
+async fn lift_verdict(args: &LiftVerdictArgs) -> Result<(), CliError> {
     let (node, dir) = (open(&args.dir).await?, args.dir.display());
     if node.verdicts.is_empty() {
         say!("{dir} has no verdict");
-        return Ok(0);
+        return Ok(());
     }
     let mut plan = format!(
         "The node of {dir} may start again. If a majority of the others is ready, replace the \
@@ -69,17 +67,16 @@ async fn lift_verdict(args: &LiftVerdictArgs) -> Result<u8, Failure> {
     let lift = async {
         for verdict in &node.verdicts {
             let lifted = verdict.lift(&node.storage);
-            lifted.map_err(|error| Failure::refused(error.to_string()))?;
+            lifted.map_err(CliError::failure)?;
         }
         Ok("the verdict is lifted: start the node".to_owned())
     };
-    Ok(args
-        .confirm
+    args.confirm
         .carry_out(OutputFormat::Table, &plan, lift)
-        .await)
+        .await
 }
 
-async fn inspect(dir: &Path, json: bool) -> Result<u8, Failure> {
+async fn inspect(dir: &Path, json: bool) -> Result<(), CliError> {
     let StoppedNode {
         storage,
         state,
@@ -106,5 +103,5 @@ async fn inspect(dir: &Path, json: bool) -> Result<u8, Failure> {
         ("verdicts", verdicts.into()),
     ];
     facts::print(&found, json);
-    Ok(0)
+    Ok(())
 }

@@ -22,6 +22,8 @@ use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
 use super::connect::{ConnectArgs, unlisted_leader};
+use super::error::CliError;
+use super::exit::error_code;
 use crate::input::pem::PemFile;
 
 /// How long a name may take to be resolved, a connection to be made, and a server to say something.
@@ -82,9 +84,14 @@ enum Finding {
     Answers,
 }
 
+/// Converts the error of a call to that of a subcommand, with its exit code and its diagnosis.
+pub(super) async fn diagnose(args: &ConnectArgs, client: &Client, error: &Error) -> CliError {
+    CliError::new(error_code(error), explain(args, client, error).await)
+}
+
 /// Returns a line about an error of a call. If that says that no server serves, the line has what
 /// is wrong with each address.
-pub(super) async fn explain(args: &ConnectArgs, client: &Client, error: &Error) -> String {
+async fn explain(args: &ConnectArgs, client: &Client, error: &Error) -> String {
     let follows = args.follows() == Ok(true);
     match (error, unlisted_leader(client).filter(|_| !follows)) {
         (Error::NotConnected | Error::NoLeader, Some(leader)) => return leader,

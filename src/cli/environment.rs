@@ -8,6 +8,7 @@ use std::path::PathBuf;
 use clap::builder::{PathBufValueParser, TypedValueParser};
 use support::secret::{self, Secret};
 
+use super::error::CliError;
 use crate::input::{secrets, text, value};
 
 /// A file that was given, behind the name of the flag or variable that names it.
@@ -28,13 +29,13 @@ pub(super) fn file(
     flag: &'static str,
     given: Option<&PathBuf>,
     variable_name: &'static str,
-) -> Result<Option<NamedFile>, String> {
+) -> Result<Option<NamedFile>, CliError> {
     let file = match (given, variable(variable_name)) {
         (Some(path), _) => (flag, path.clone()),
         (None, Some(path)) => (variable_name, path.into()),
         (None, None) => return Ok(None),
     };
-    value::path(file.1.clone()).map_err(|fault| about(&file, &fault))?;
+    value::path(file.1.clone()).map_err(|fault| CliError::usage(about(&file, &fault)))?;
     Ok(Some(file))
 }
 
@@ -48,7 +49,7 @@ pub(super) fn about((name, path): &NamedFile, what: &str) -> String {
 pub(super) fn secret(
     variable_name: &'static str,
     file: Option<NamedFile>,
-) -> Result<Option<Secret>, String> {
+) -> Result<Option<Secret>, CliError> {
     let direct = variable(variable_name).map(OsString::into_encoded_bytes);
     if direct.is_some() || file.is_some() {
         protect_secrets();
@@ -59,7 +60,7 @@ pub(super) fn secret(
     };
     let direct = direct.as_deref().map(|value| (variable_name, value));
     let path = file.as_ref().map(|(_, path)| path.as_path());
-    let read = secrets::read(direct, path).map_err(|error| named(&error))?;
+    let read = secrets::read(direct, path).map_err(|error| CliError::usage(named(&error)))?;
     for warning in &read.warnings {
         complain!("warning: {}", named(warning));
     }

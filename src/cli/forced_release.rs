@@ -11,11 +11,12 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
 use super::admin_client::{AdminArgs, AdminClient};
 use super::answering_nodes::{AnsweringNode, AnsweringNodes};
-use super::change::{ConfirmArgs, Failure};
+use super::change::ConfirmArgs;
+use super::error::CliError;
 use super::exit::{EXIT_AUTH, EXIT_NOT_CURRENT};
 use super::inspect::{HeldKey, find, holders};
 use super::locks::list;
-use super::run::{block_on, or_usage};
+use super::runtime::block_on;
 use super::text_table::grouped;
 
 /// The arguments of a forced release.
@@ -38,16 +39,9 @@ pub(super) struct ForcedReleaseArgs {
     admin: AdminArgs,
 }
 
-/// Releases `key` without its holder, or only its grant `token`; returns the exit code.
-pub(super) fn run(args: &ForcedReleaseArgs, key: &str, token: Option<u64>) -> u8 {
-    let client = match or_usage(args.admin.client()) {
-        Ok(client) => client,
-        Err(code) => return code,
-    };
-    block_on(async {
-        let done = release(&client, args, key, token).await;
-        Ok(done.unwrap_or_else(|failure| failure.report()))
-    })
+/// Releases `key` without its holder, or only its grant `token`.
+pub(super) fn run(args: &ForcedReleaseArgs, key: &str, token: Option<u64>) -> Result<(), CliError> {
+    block_on(release(&args.admin.client()?, args, key, token))
 }
 
 impl ForcedReleaseArgs {
@@ -61,18 +55,18 @@ impl ForcedReleaseArgs {
         held: &HeldKey,
         key: &str,
         token: Option<u64>,
-    ) -> Result<(Vec<u64>, String), Failure> {
+    ) -> Result<(Vec<u64>, String), CliError> {
         let tokens: Vec<u64> = held.grants().iter().map(|lock| lock.token).collect();
         let count = grouped(tokens.len() as u64);
         match token {
-            Some(token) if !tokens.contains(&token) => Err(Failure {
-                code: EXIT_NOT_CURRENT,
-                line: format!("{key:?} is not held under token {token}"),
-            }),
+            Some(token) if !tokens.contains(&token) => Err(CliError::new(
+                EXIT_NOT_CURRENT,
+                format!("{key:?} is not held under token {token}"),
+            )),
             _ if tokens.len() == 1 => Ok((tokens, "the grant".to_owned())),
             Some(token) => Ok((vec![token], format!("only the grant under token {token}"))),
             None if self.all => Ok((tokens, format!("all {count} grants"))),
-            None => Err(Failure::usage(format!(
+            None => Err(CliError::usage(format!(
                 "{key:?} has {count} holders, and nothing was changed: add the token of one \
                  (`ticketing inspect` lists them), or --all"
             ))),
@@ -85,16 +79,11 @@ async fn release(
     args: &ForcedReleaseArgs,
     key: &str,
     token: Option<u64>,
-) -> Result<u8, Failure> {
-    let leader = AnsweringNodes::leader(client).await;
-    let leader = leader.map_err(Failure::unavailable)?;
-    let held = find(client, &leader, key)
-        .await
-        .map_err(Failure::unavailable)?;
-    let held = held.ok_or_else(|| Failure {
-        code: EXIT_NOT_CURRENT,
-        line: format!("{key:?} is not held"),
-    })?;
+) -> Result<(), CliError> {
+    let leader = AnsweringNodes::leader(client).await?;
+    let held = find(client, &leader, key).await?;
+    let held =
+        held.ok_or_else(|| CliError::new(EXIT_NOT_CURRENT, format!("{key:?} is not held")))?;
     let (tokens, chosen) = args.choose(&held, key, token)?;
     let plan = format!(
         "{}\nThis ends {chosen}. A holder finds out only when it renews or releases: if it still \
@@ -113,10 +102,9 @@ async fn release(
         end_grants(client, &leader, key, &tokens, reason).await?;
         Ok(format!("{chosen} of {key:?} have ended"))
     };
-    Ok(args
-        .confirm
+    args.confirm
         .carry_out(args.admin.output(), &plan, change)
-        .await)
+        .await
 }
 
 /// Ends the grants `tokens` one by one. Holders that got the key in the meantime keep it.
@@ -126,14 +114,14 @@ async fn end_grants(
     key: &str,
     tokens: &[u64],
     reason: &str,
-) -> Result<(), Failure> {
+) -> Result<(), CliError> {
     for (ended, &token) in tokens.iter().enumerate() {
         // On a busy key, some holders release by themselves before their turn comes.
-        if let Err(mut failure) = end_grant(client, leader, key, token, reason).await
-            && (failure.code == EXIT_AUTH || !has_ended(client, leader, key, token).await)
+        if let Err(error) = end_grant(client, leader, key, token, reason).await
+            && (error.code() == EXIT_AUTH || !has_ended(client, leader, key, token).await)
         {
-            failure.line += &format!(" ({ended} of {} grants have ended)", tokens.len());
-            return Err(failure);
+            let message = format!("{error} ({ended} of {} grants have ended)", tokens.len());
+            return Err(CliError::new(error.code(), message));
         }
     }
     Ok(())
@@ -151,12 +139,9 @@ async fn end_grant(
     key: &str,
     token: u64,
     reason: &str,
-) -> Result<(), Failure> {
+) -> Result<(), CliError> {
     let [key, reason] = [key, reason].map(|text| utf8_percent_encode(text, NON_ALPHANUMERIC));
     let path = format!("/v1/locks/release?key={key}&token={token}&reason={reason}");
-    match client.change(&leader.admin, &path).await {
-        Ok(answer) if answer.status.is_success() => Ok(()),
-        Ok(answer) => Err(Failure::of(&leader.admin, &answer)),
-        Err(error) => Err(Failure::unavailable(format!("{}: {error}", leader.admin))),
-    }
+    let answer = client.change(&leader.admin, &path).await?;
+    answer.success(&leader.admin).map(drop)
 }

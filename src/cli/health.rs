@@ -11,8 +11,9 @@ use std::time::Duration;
 use clap::Args;
 
 use super::admin_client;
+use super::error::CliError;
 use super::exit::EXIT_FAILURE;
-use super::run::{block_on, or_usage};
+use super::runtime::block_on;
 use crate::config::{ADMIN_BIND, PORT, Setting, admin_address, from_environment};
 use crate::input::text;
 
@@ -34,15 +35,13 @@ pub struct HealthArgs {
     timeout_ms: u64,
 }
 
-/// Asks, prints the answer, and returns 0 if the node is well, else 1.
-pub fn run(args: &HealthArgs) -> u8 {
+/// Asks, prints the answer, and fails with exit code 1 unless the node is healthy.
+pub fn run(args: &HealthArgs) -> Result<(), CliError> {
     let address = match &args.admin {
-        Some(address) => Ok(address.clone()),
-        None => own_address(&|setting| Some(text::clean(&from_environment(setting)?.1).to_owned())),
-    };
-    let address = match or_usage(address) {
-        Ok(address) => address,
-        Err(code) => return code,
+        Some(address) => address.clone(),
+        None => {
+            own_address(&|setting| Some(text::clean(&from_environment(setting)?.1).to_owned()))?
+        }
     };
     let path = if args.live {
         "/livez"
@@ -51,42 +50,37 @@ pub fn run(args: &HealthArgs) -> u8 {
     };
     let timeout = Duration::from_millis(args.timeout_ms);
     block_on(async {
-        Ok(
-            match admin_client::get(&address, path, None, timeout).await {
-                Ok(answer) => {
-                    say!("{}", answer.text.trim_end());
-                    if answer.status.is_success() {
-                        0
-                    } else {
-                        EXIT_FAILURE
-                    }
-                }
-                Err(error) => {
-                    complain!("the admin endpoint at {address}: {error}");
-                    EXIT_FAILURE
-                }
-            },
-        )
+        let answer = admin_client::get(&address, path, None, timeout).await;
+        let answer = answer.map_err(|error| {
+            CliError::failure(format!("the admin endpoint at {address}: {error}"))
+        })?;
+        say!("{}", answer.text.trim_end());
+        match answer.status.is_success() {
+            true => Ok(()),
+            false => Err(CliError::silent(EXIT_FAILURE)),
+        }
     })
 }
 
 /// Returns the admin address of the server with these settings.
-fn own_address(variable: &dyn Fn(&Setting) -> Option<String>) -> Result<String, String> {
+fn own_address(variable: &dyn Fn(&Setting) -> Option<String>) -> Result<String, CliError> {
     if let Some(bind) = variable(ADMIN_BIND) {
         let address: SocketAddr = bind.parse().map_err(|_| {
-            format!("ADMIN_BIND is {bind:?}: there is no endpoint to ask; give --admin HOST:PORT")
+            CliError::usage(format!(
+                "ADMIN_BIND is {bind:?}: there is no endpoint to ask; give --admin HOST:PORT"
+            ))
         })?;
         return Ok(SocketAddr::new(reachable(address.ip()), address.port()).to_string());
     }
     let text = variable(PORT).unwrap_or_else(|| PORT.default.to_owned());
     let port = text
         .parse()
-        .map_err(|_| format!("SERVER_PORT is {text:?}: it must be 1 to 65535"))?;
+        .map_err(|_| CliError::usage(format!("SERVER_PORT is {text:?}: it must be 1 to 65535")))?;
     match admin_address(port) {
         Some(address) => Ok(address.to_string()),
-        None => Err(format!(
+        None => Err(CliError::usage(format!(
             "SERVER_PORT is {port}: it has no admin port beside it; give --admin HOST:PORT"
-        )),
+        ))),
     }
 }
 
@@ -103,7 +97,7 @@ fn reachable(bound: IpAddr) -> IpAddr {
 mod tests {
     use super::*;
 
-    fn own(settings: &[(&str, &str)]) -> Result<String, String> {
+    fn own(settings: &[(&str, &str)]) -> Result<String, CliError> {
         own_address(&|setting| {
             let found = settings.iter().find(|(known, _)| *known == setting.env);
             found.map(|(_, value)| (*value).to_owned())
@@ -132,7 +126,10 @@ mod tests {
     #[test]
     fn without_an_endpoint_it_says_so() {
         let off = own(&[("ADMIN_BIND", "off")]).expect_err("nothing to ask");
-        assert!(off.starts_with("ADMIN_BIND is \"off\""), "{off}");
+        assert!(
+            off.to_string().starts_with("ADMIN_BIND is \"off\""),
+            "{off}"
+        );
         assert!(own(&[("SERVER_PORT", "x")]).is_err());
         assert!(own(&[("SERVER_PORT", "64000")]).is_err());
     }

@@ -11,6 +11,7 @@ use wire::level2::LABEL_BYTES_MAX;
 use super::admin_client::AdminClient;
 use super::answering_nodes::AnsweringNodes;
 use super::connect::ConnectArgs;
+use super::error::CliError;
 use super::inspect::{describe, find};
 
 /// The maximum number of holders that a waiting command names.
@@ -85,9 +86,9 @@ pub(super) async fn lines(
     lines
 }
 
-async fn from_admin(connect: &ConnectArgs, key: &str) -> Result<Option<String>, String> {
+async fn from_admin(connect: &ConnectArgs, key: &str) -> Result<Option<String>, CliError> {
     let client = AdminClient::from_environment(connect.is_dev());
-    let client = client.ok_or("TICKETING_ADMIN_ADDRS is not set")??;
+    let client = client.ok_or_else(|| CliError::usage("TICKETING_ADMIN_ADDRS is not set"))??;
     let node = AnsweringNodes::up_to_date(&client).await?;
     let lock = find(&client, &node.or_its_leader(&client).await, key).await?;
     Ok(lock.as_ref().map(describe))

@@ -8,9 +8,9 @@ use wire::level2::HOLDERS_MAX;
 
 use super::admin_client::{AdminArgs, AdminClient, OutputFormat};
 use super::answering_nodes::{AnsweringNode, AnsweringNodes};
-use super::exit::EXIT_UNAVAILABLE;
+use super::error::CliError;
 use super::locks::{holder, identity, list, warn_unless_leader};
-use super::run::{block_on, or_usage};
+use super::runtime::block_on;
 use super::text_table::{brief, elapsed, grouped};
 use crate::admin::{LOCKS_MAX, ListedLock, ListedTerms};
 
@@ -74,28 +74,15 @@ impl<'a> From<&'a ListedLock> for InspectedHolder<'a> {
 }
 
 /// Asks and shows; the exit code is 0 if a node with a quorum answered, else 69.
-pub fn run(args: &InspectArgs) -> u8 {
-    let client = match or_usage(args.admin.client()) {
-        Ok(client) => client,
-        Err(code) => return code,
-    };
+pub fn run(args: &InspectArgs) -> Result<(), CliError> {
+    let client = args.admin.client()?;
     block_on(async {
-        let found = async {
-            let node = AnsweringNodes::up_to_date(&client).await?;
-            let node = node.or_its_leader(&client).await;
-            warn_unless_leader(&node);
-            find(&client, &node, &args.key).await
-        };
-        Ok(match found.await {
-            Ok(lock) => {
-                show(&args.key, lock.as_ref(), args.admin.output());
-                0
-            }
-            Err(line) => {
-                complain!("{line}");
-                EXIT_UNAVAILABLE
-            }
-        })
+        let node = AnsweringNodes::up_to_date(&client).await?;
+        let node = node.or_its_leader(&client).await;
+        warn_unless_leader(&node);
+        let held = find(&client, &node, &args.key).await?;
+        show(&args.key, held.as_ref(), args.admin.output());
+        Ok(())
     })
 }
 
@@ -105,7 +92,7 @@ pub(super) async fn find(
     client: &AdminClient,
     node: &AnsweringNode,
     key: &str,
-) -> Result<Option<HeldKey>, String> {
+) -> Result<Option<HeldKey>, CliError> {
     let mut grants: Vec<ListedLock> = Vec::new();
     // A steady stream of new holders must not keep this going.
     while grants.len() < HOLDERS_MAX.into() {

@@ -4,8 +4,9 @@ use clap::{Args, Subcommand};
 
 use super::admin_client::{AdminArgs, AdminClient};
 use super::answering_nodes::AnsweringNodes;
-use super::change::{ConfirmArgs, Failure};
-use super::run::{block_on, or_usage};
+use super::change::ConfirmArgs;
+use super::error::CliError;
+use super::runtime::block_on;
 use crate::admin::{Mode, Transferred};
 
 /// The subcommands of `leader`.
@@ -28,24 +29,16 @@ pub struct TransferArgs {
     to: Option<String>,
 }
 
-/// Transfers the lead; returns the exit code.
-pub fn run(command: &LeaderCommand) -> u8 {
+/// Transfers the lead.
+pub fn run(command: &LeaderCommand) -> Result<(), CliError> {
     let LeaderCommand::Transfer(args) = command;
-    let client = match or_usage(args.admin.client()) {
-        Ok(client) => client,
-        Err(code) => return code,
-    };
-    block_on(async {
-        let done = transfer(&client, args).await;
-        Ok(done.unwrap_or_else(|failure| failure.report()))
-    })
+    block_on(transfer(&args.admin.client()?, args))
 }
 
-async fn transfer(client: &AdminClient, args: &TransferArgs) -> Result<u8, Failure> {
-    let leader = AnsweringNodes::leader(client).await;
-    let leader = leader.map_err(Failure::unavailable)?;
+async fn transfer(client: &AdminClient, args: &TransferArgs) -> Result<(), CliError> {
+    let leader = AnsweringNodes::leader(client).await?;
     if leader.status.mode == Mode::Single {
-        return Err(Failure::refused("in single mode there is no lead"));
+        return Err(CliError::failure("in single mode there is no lead"));
     }
     let members = leader.status.members.as_deref().unwrap_or_default();
     let (query, successor) = match &args.to {
@@ -55,7 +48,7 @@ async fn transfer(client: &AdminClient, args: &TransferArgs) -> Result<u8, Failu
                 .iter()
                 .find(|member| member.address == *node || member.node_id == *node);
             let member = member.ok_or_else(|| {
-                Failure::refused(format!(
+                CliError::failure(format!(
                     "{node} is not a member; `ticketing members` lists them"
                 ))
             })?;
@@ -65,18 +58,13 @@ async fn transfer(client: &AdminClient, args: &TransferArgs) -> Result<u8, Failu
     let plan = format!("{} gives the lead to {successor}", leader.status.address);
     let path = format!("/v1/leader/transfer{query}");
     let change = async {
-        let answer = client.change(&leader.admin, &path).await;
-        let answer =
-            answer.map_err(|error| Failure::unavailable(format!("{}: {error}", leader.admin)))?;
-        if !answer.status.is_success() {
-            return Err(Failure::of(&leader.admin, &answer));
-        }
+        let answer = client.change(&leader.admin, &path).await?;
+        let answer = answer.success(&leader.admin)?;
         let transferred: Transferred = serde_json::from_str(&answer.text)
-            .map_err(|error| Failure::refused(format!("{}: {error}", leader.admin)))?;
+            .map_err(|error| CliError::failure(format!("{}: {error}", leader.admin)))?;
         Ok(format!("{} leads", transferred.leader))
     };
-    Ok(args
-        .confirm
+    args.confirm
         .carry_out(args.admin.output(), &plan, change)
-        .await)
+        .await
 }

@@ -5,7 +5,7 @@
 
 use std::ffi::OsString;
 
-use super::exit::EXIT_USAGE;
+use super::error::CliError;
 
 /// The arguments of `lock`, which needs Linux.
 #[derive(clap::Args, Clone, Debug)]
@@ -15,12 +15,11 @@ pub struct LockArgs {
     arguments: Vec<OsString>,
 }
 
-/// Explains the refusal; returns the exit code.
-pub fn run(_args: &LockArgs) -> u8 {
-    complain!(
+/// Explains the refusal.
+pub fn run(_args: &LockArgs) -> Result<(), CliError> {
+    Err(CliError::usage(format!(
         "`lock` needs Linux: on {} it could not guarantee that the command stops before its lease \
          ends. Nothing was run. Use `ticketing acquire` and `ticketing release`, or a library",
         std::env::consts::OS
-    );
-    EXIT_USAGE
+    )))
 }

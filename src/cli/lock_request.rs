@@ -14,8 +14,9 @@ use wire::LEASE_SECONDS_MAX;
 use wire::level2::{HOLDERS_MAX, Limit};
 
 use super::connect::ConnectArgs;
-use super::diagnosis::explain;
-use super::exit::{EXIT_NOT_ACQUIRED, EXIT_USAGE, error_code, signal_code};
+use super::diagnosis::diagnose;
+use super::error::CliError;
+use super::exit::{EXIT_NOT_ACQUIRED, error_code, signal_code};
 use super::holder;
 use super::signals::Signals;
 
@@ -99,12 +100,12 @@ pub(super) struct LockRequest<'a> {
 }
 
 impl LockRequest<'_> {
-    /// Waits for the locks. Without them, returns the exit code and leaves nothing queued. A signal
-    /// ends the wait.
-    pub(super) async fn acquire(&self, signals: &mut Signals) -> Result<Tickets, u8> {
+    /// Waits for the locks. Without them, leaves nothing queued. A signal ends the wait.
+    pub(super) async fn acquire(&self, signals: &mut Signals) -> Result<Tickets, CliError> {
         if self.flags.once && self.flags.wait > Duration::from_secs(u8::MAX.into()) {
-            complain!("--wait must be 0 to 255 seconds with --once: a longer wait needs retries");
-            return Err(EXIT_USAGE);
+            return Err(CliError::usage(
+                "--wait must be 0 to 255 seconds with --once: a longer wait needs retries",
+            ));
         }
         let outcome = tokio::select! {
             biased;
@@ -112,7 +113,8 @@ impl LockRequest<'_> {
             outcome = async {
                 match self.ask().await {
                     Ok(tickets) => Ok(tickets),
-                    Err(error) => Err(self.refused(&error).await),
+                    // Printed now, because withdrawing the request below may take a while.
+                    Err(error) => Err(self.refused(&error).await.report()),
                 }
             } => outcome,
         };
@@ -128,7 +130,7 @@ impl LockRequest<'_> {
                 _ = signals.next() => {}
             }
         }
-        outcome
+        outcome.map_err(CliError::silent)
     }
 
     /// Asks for the locks, and reports when that takes a while.
@@ -200,7 +202,7 @@ impl LockRequest<'_> {
         format!("the lock{plural} {}", keys.join(", "))
     }
 
-    async fn refused(&self, error: &Error) -> u8 {
+    async fn refused(&self, error: &Error) -> CliError {
         let code = error_code(error);
         let is_conflict = matches!(error, Error::Timeout);
         let exit_code = self
@@ -209,16 +211,16 @@ impl LockRequest<'_> {
             .filter(|_| is_conflict)
             .unwrap_or(code);
         if let Some(key) = self.held_by_parent.filter(|_| is_conflict) {
-            complain!(
+            let message = format!(
                 "the lock {key:?} is held by the `ticketing lock` that runs this command: locks \
                  are not reentrant, so it would wait for itself"
             );
-            return exit_code;
+            return CliError::new(exit_code, message);
         }
         if is_conflict && self.flags.quiet {
-            return exit_code;
+            return CliError::silent(exit_code);
         }
-        let reason = explain(self.connect, self.client, error).await;
+        let reason = diagnose(self.connect, self.client, error).await;
         let cause = match (error, self.client.busy_cause()) {
             (Error::Timeout, _) => ", and others held it".to_owned(),
             (Error::Busy, Some(cause)) => format!(": {cause}"),
@@ -227,25 +229,31 @@ impl LockRequest<'_> {
         };
         if code == EXIT_NOT_ACQUIRED || matches!(error, Error::Forbidden | Error::Unsupported) {
             let verb = if self.keys.len() > 1 { "were" } else { "was" };
-            complain!("{} {verb} not acquired: {reason}{cause}", self.subject());
+            let subject = self.subject();
+            CliError::new(
+                exit_code,
+                format!("{subject} {verb} not acquired: {reason}{cause}"),
+            )
         } else {
-            complain!("{reason}");
+            CliError::new(exit_code, reason)
         }
-        exit_code
     }
 }
 
 /// Returns `key` and `others` in the order given. One that is named twice is acquired once.
-pub(super) fn parse_keys(key: &str, others: &[String]) -> Result<Vec<Key>, String> {
+pub(super) fn parse_keys(key: &str, others: &[String]) -> Result<Vec<Key>, CliError> {
     if others.len() >= KEYS_MAX {
-        return Err(format!(
+        return Err(CliError::usage(format!(
             "--also is given {} times: at most {KEYS_MAX} keys can be locked together",
             others.len()
-        ));
+        )));
     }
-    let mut keys = vec![Key::try_from(key).map_err(|error| error.to_string())?];
+    let mut keys = vec![Key::try_from(key).map_err(CliError::usage)?];
     for other in others {
-        keys.push(Key::try_from(other).map_err(|error| format!("--also is {other:?}: {error}"))?);
+        keys.push(
+            Key::try_from(other)
+                .map_err(|error| CliError::usage(format!("--also is {other:?}: {error}")))?,
+        );
     }
     Ok(keys)
 }

@@ -8,8 +8,8 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
 use super::admin_client::{AdminArgs, AdminClient, OutputFormat};
 use super::answering_nodes::{AnsweringNode, AnsweringNodes};
-use super::exit::EXIT_UNAVAILABLE;
-use super::run::{block_on, or_usage};
+use super::error::CliError;
+use super::runtime::block_on;
 use super::text_table::{Align, TextTable, brief, elapsed, grouped};
 use crate::admin::{LOCKS_DEFAULT, LOCKS_MAX, ListedLock, Locks};
 
@@ -28,30 +28,16 @@ pub struct LocksArgs {
 }
 
 /// Asks and shows; the exit code is 0 if a node with a quorum answered, else 69.
-pub fn run(args: &LocksArgs) -> u8 {
-    let client = match or_usage(args.admin.client()) {
-        Ok(client) => client,
-        Err(code) => return code,
-    };
+pub fn run(args: &LocksArgs) -> Result<(), CliError> {
+    let client = args.admin.client()?;
     block_on(async {
-        Ok(match ask(&client, args).await {
-            Ok(locks) => {
-                show(&locks, args.admin.output());
-                0
-            }
-            Err(line) => {
-                complain!("{line}");
-                EXIT_UNAVAILABLE
-            }
-        })
+        // A list may be too long for a follower to pass on from the leader.
+        let node = AnsweringNodes::up_to_date(&client).await?;
+        warn_unless_leader(&node);
+        let locks = list(&client, &node, &args.prefix, None, args.limit).await?;
+        show(&locks, args.admin.output());
+        Ok(())
     })
-}
-
-async fn ask(client: &AdminClient, args: &LocksArgs) -> Result<Locks, String> {
-    // A list may be too long for a follower to pass on from the leader.
-    let node = AnsweringNodes::up_to_date(client).await?;
-    warn_unless_leader(&node);
-    list(client, &node, &args.prefix, None, args.limit).await
 }
 
 /// Says what is missing from the answers of `node` if it does not lead.
@@ -73,12 +59,12 @@ pub(super) async fn list(
     prefix: &str,
     after: Option<u64>,
     limit: u64,
-) -> Result<Locks, String> {
+) -> Result<Locks, CliError> {
     let prefix = utf8_percent_encode(prefix, NON_ALPHANUMERIC);
     let after = after.map_or(String::new(), |token| format!("&after={token}"));
     let path = format!("/v1/locks?limit={limit}&prefix={prefix}{after}");
     let locks = client.ask(&node.admin, &path).await;
-    locks.map_err(|error| format!("{}: {error}", node.admin))
+    locks.map_err(|error| CliError::unavailable(error).context(&node.admin))
 }
 
 /// Returns the holder's identity, which older servers report only together with its address.

@@ -11,8 +11,9 @@ use tokio::time::{Instant, sleep};
 
 use super::admin_client::{AdminArgs, AdminClient, OutputFormat};
 use super::answering_nodes::{AnsweringNode, AnsweringNodes};
-use super::change::{ConfirmArgs, Failure};
-use super::run::{block_on, or_usage};
+use super::change::ConfirmArgs;
+use super::error::CliError;
+use super::runtime::block_on;
 use super::text_table::{Align, TextTable, brief, grouped};
 use crate::admin::{MemberKind, MemberStatus, NodeStatus};
 
@@ -62,39 +63,32 @@ enum MemberChange {
     Remove,
 }
 
-/// Lists or changes; returns the exit code.
-pub fn run(args: &MembersArgs) -> u8 {
+/// Lists or changes.
+pub fn run(args: &MembersArgs) -> Result<(), CliError> {
     let (admin, change) = match &args.change {
         None => (&args.admin, None),
         Some(MembersCommand::Add(of)) => (&of.admin, Some((MemberChange::Promote, of))),
         Some(MembersCommand::Remove(of)) => (&of.admin, Some((MemberChange::Remove, of))),
     };
-    let client = match or_usage(admin.client()) {
-        Ok(client) => client,
-        Err(code) => return code,
-    };
-    block_on(async {
-        let done = match change {
-            None => list(&client, admin.output()).await.map(|()| 0),
-            Some((change, args)) => carry_out(&client, change, args).await,
-        };
-        Ok(done.unwrap_or_else(|failure| failure.report()))
-    })
+    let client = admin.client()?;
+    match change {
+        None => block_on(list(&client, admin.output())),
+        Some((change, args)) => block_on(carry_out(&client, change, args)),
+    }
 }
 
 /// Returns the members that the leader knows, with its status.
 async fn members_of_leader(
     client: &AdminClient,
-) -> Result<(AnsweringNode, Vec<MemberStatus>), Failure> {
-    let leader = AnsweringNodes::leader(client).await;
-    let mut leader = leader.map_err(Failure::unavailable)?;
+) -> Result<(AnsweringNode, Vec<MemberStatus>), CliError> {
+    let mut leader = AnsweringNodes::leader(client).await?;
     match leader.status.members.take() {
         Some(members) => Ok((leader, members)),
-        None => Err(Failure::refused("in single mode there are no members")),
+        None => Err(CliError::failure("in single mode there are no members")),
     }
 }
 
-async fn list(client: &AdminClient, output: OutputFormat) -> Result<(), Failure> {
+async fn list(client: &AdminClient, output: OutputFormat) -> Result<(), CliError> {
     let (leader, members) = members_of_leader(client).await?;
     if output == OutputFormat::Json {
         let text = serde_json::to_string_pretty(&members);
@@ -146,11 +140,11 @@ async fn carry_out(
     client: &AdminClient,
     change: MemberChange,
     args: &MemberChangeArgs,
-) -> Result<u8, Failure> {
+) -> Result<(), CliError> {
     let (leader, members) = members_of_leader(client).await?;
-    let member = find(&members, &args.node, change).map_err(Failure::refused)?;
+    let member = find(&members, &args.node, change)?;
     if change == MemberChange::Remove && leader.status.node_id.as_ref() == Some(&member.node_id) {
-        return Err(Failure::refused(format!(
+        return Err(CliError::failure(format!(
             "{} leads: have another node lead first (`ticketing leader transfer`)",
             member.address
         )));
@@ -158,7 +152,7 @@ async fn carry_out(
     let plan = plan(change, member, &members);
     let output = args.admin.output();
     let changed = ask_until_done(client, change, member);
-    Ok(args.confirm.carry_out(output, &plan, changed).await)
+    args.confirm.carry_out(output, &plan, changed).await
 }
 
 /// Returns the member that is meant by an address or an id.
@@ -166,7 +160,7 @@ fn find<'a>(
     members: &'a [MemberStatus],
     node: &str,
     change: MemberChange,
-) -> Result<&'a MemberStatus, String> {
+) -> Result<&'a MemberStatus, CliError> {
     let is_meant = |member: &&MemberStatus| member.address == node || member.node_id == node;
     let mut meant: Vec<_> = members.iter().filter(is_meant).collect();
     if change == MemberChange::Promote && meant.len() > 1 {
@@ -175,20 +169,20 @@ fn find<'a>(
     }
     match meant[..] {
         [member] => Ok(member),
-        [] if change == MemberChange::Promote => Err(format!(
+        [] if change == MemberChange::Promote => Err(CliError::failure(format!(
             "{node} is not a member: start a node there with the settings of this cluster, and it \
              joins as a learner"
-        )),
-        [] => Err(format!(
+        ))),
+        [] => Err(CliError::failure(format!(
             "{node} is not a member; `ticketing members` lists them"
-        )),
+        ))),
         _ => {
             let ids = meant.iter().map(|m| format!("{} ({})", m.node_id, kind(m)));
             let ids: Vec<_> = ids.collect();
-            Err(format!(
+            Err(CliError::failure(format!(
                 "several members are at {node}: name one by its id: {}",
                 ids.join(", ")
-            ))
+            )))
         }
     }
 }
@@ -243,7 +237,7 @@ async fn ask_until_done(
     client: &AdminClient,
     change: MemberChange,
     member: &MemberStatus,
-) -> Result<String, Failure> {
+) -> Result<String, CliError> {
     let (id, address) = (&member.node_id, &member.address);
     let (name, done) = match change {
         MemberChange::Promote => ("promote", "is a voter"),
@@ -266,12 +260,12 @@ async fn ask_until_done(
                 }
                 // Once it was asked, a refusal may come from a membership that has just changed.
                 Ok(answer) if !answer.will_pass && asked_in_term.is_none() => {
-                    return Err(Failure::of(&leader.admin, &answer));
+                    return Err(answer.error(&leader.admin));
                 }
                 Ok(answer) => Some(answer.line().to_owned()),
-                Err(error) => Some(format!("{}: {error}", leader.admin)),
+                Err(error) => Some(error.to_string()),
             },
-            Err(failure) => Some(failure.line),
+            Err(error) => Some(error.to_string()),
         };
         if let Some(delay) = delay.filter(|delay| reason.as_ref() != Some(delay)) {
             complain!("not yet: {delay}");
@@ -281,7 +275,7 @@ async fn ask_until_done(
     }
     let reason = reason.unwrap_or_else(|| "the change is under way".to_owned());
     let seconds = CHANGE_TIMEOUT.as_secs();
-    Err(Failure::unavailable(format!(
+    Err(CliError::unavailable(format!(
         "not done after {seconds} s: {reason}"
     )))
 }
@@ -327,13 +321,15 @@ mod tests {
         assert_eq!(find("c:1", MemberChange::Promote), Ok("1c"));
         assert_eq!(
             find("c:1", MemberChange::Remove),
-            Err(
+            Err(CliError::failure(
                 "several members are at c:1: name one by its id: 0c (voter), 1c (learner)"
-                    .to_owned()
-            )
+            ))
         );
         let unknown = find("d:1", MemberChange::Promote).expect_err("it never joined");
-        assert!(unknown.contains("start a node there"), "{unknown}");
+        assert!(
+            unknown.to_string().contains("start a node there"),
+            "{unknown}"
+        );
     }
 
     #[test]

@@ -1,13 +1,14 @@
 //! The command line: one file a subcommand, and the parts that several of them share.
 //!
-//! `command_line` parses and dispatches, `exit` has all exit codes. Subcommands that use locks
-//! reach the servers through `connect`, those for operators through `admin_client`.
+//! `command_line` parses and dispatches, and prints the `error` of a subcommand; `exit` has all
+//! exit codes. Subcommands that use locks reach the servers through `connect`, those for operators
+//! through `admin_client`.
 
 // Some shared parts are used by `lock` alone.
 #![cfg_attr(not(target_os = "linux"), allow(dead_code))]
 
 #[macro_use]
-mod run;
+mod output;
 
 pub mod acquire;
 mod admin_client;
@@ -23,6 +24,7 @@ pub mod data;
 pub mod dev;
 mod diagnosis;
 mod environment;
+pub mod error;
 pub mod exit;
 mod facts;
 mod forced_release;
@@ -43,6 +45,7 @@ pub mod recover;
 pub mod reference;
 pub mod release;
 pub mod renew;
+mod runtime;
 pub mod serve;
 mod server_settings;
 mod signals;

@@ -6,7 +6,8 @@ use engine::lock_table::{LockTable, TOKEN_FLOOR_MAX, TokenFloor};
 use wire::LEASE_SECONDS_MAX;
 
 use super::admin_client::OutputFormat;
-use super::change::{ConfirmArgs, Failure};
+use super::change::ConfirmArgs;
+use super::error::CliError;
 use super::server_settings::ServerSettings;
 use super::stopped_node::StoppedNode;
 use crate::config::Cluster;
@@ -38,29 +39,26 @@ pub(super) struct NewClusterArgs {
 
 impl NewClusterArgs {
     /// Returns the settings of the node.
-    pub(super) fn cluster(&self) -> Result<Cluster, Failure> {
-        let config = self
-            .settings
-            .resolve()
-            .map_err(|error| Failure::usage(error.to_string()))?;
+    pub(super) fn cluster(&self) -> Result<Cluster, CliError> {
+        let config = self.settings.resolve()?;
         config.cluster.ok_or_else(|| {
-            Failure::usage("give the node's settings: DATA_DIR, CLUSTER_SELF and CLUSTER_PEERS")
+            CliError::usage("give the node's settings: DATA_DIR, CLUSTER_SELF and CLUSTER_PEERS")
         })
     }
 
     /// Shows the plan for a cluster that goes on from `table`, and carries it out if that was
-    /// confirmed. `node` is `None` if there is no data directory yet. Returns the exit code.
+    /// confirmed. `node` is `None` if there is no data directory yet.
     pub(super) async fn begin(
         &self,
         cluster: &Cluster,
         node: Option<StoppedNode>,
         known: Option<(LockTable, u8)>,
-    ) -> Result<u8, Failure> {
+    ) -> Result<(), CliError> {
         let (table, format_version) = known.unzip();
         let known = table.as_ref().map(LockTable::tokens_granted);
         let ahead = known.map(|known| known.saturating_add(self.tokens_ahead));
         let Some(token) = ahead.max(self.tokens_from) else {
-            return Err(Failure::usage(format!(
+            return Err(CliError::usage(format!(
                 "{} has no data: --tokens-from must name a token above all that were granted",
                 cluster.data_dir.display()
             )));
@@ -84,7 +82,7 @@ impl NewClusterArgs {
             state.format_version = state.format_version.max(format_version.unwrap_or_default());
             state.table.raise(floor);
             let id = state.begin_cluster(&storage, peer(&cluster.own)).await;
-            let id = id.map_err(|error| Failure::refused(error.to_string()))?;
+            let id = id.map_err(CliError::failure)?;
             Ok(format!(
                 "cluster {id:032x} is ready. Start this node, then the others with empty data \
                  directories, and give each its vote with `ticketing members add`"
@@ -95,7 +93,7 @@ impl NewClusterArgs {
         } else {
             OutputFormat::Table
         };
-        Ok(self.confirm.carry_out(output, &plan, change).await)
+        self.confirm.carry_out(output, &plan, change).await
     }
 }
 

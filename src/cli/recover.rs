@@ -2,9 +2,9 @@
 
 use clap::Args;
 
-use super::change::Failure;
+use super::error::CliError;
 use super::new_cluster::NewClusterArgs;
-use super::run::block_on;
+use super::runtime::block_on;
 use super::stopped_node::StoppedNode;
 
 /// The arguments of `recover`.
@@ -14,16 +14,12 @@ pub struct RecoverArgs {
     new: NewClusterArgs,
 }
 
-/// Recovers; returns the exit code.
-pub fn run(args: &RecoverArgs) -> u8 {
-    block_on(async {
-        Ok(recover(&args.new)
-            .await
-            .unwrap_or_else(|failure| failure.report()))
-    })
+/// Recovers.
+pub fn run(args: &RecoverArgs) -> Result<(), CliError> {
+    block_on(recover(&args.new))
 }
 
-async fn recover(new: &NewClusterArgs) -> Result<u8, Failure> {
+async fn recover(new: &NewClusterArgs) -> Result<(), CliError> {
     let cluster = new.cluster()?;
     let node = StoppedNode::find(&cluster.data_dir).await?;
     // A node that never had an entry knows nothing about the tokens.

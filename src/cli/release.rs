@@ -1,15 +1,14 @@
 //! `ticketing release`: ends a grant with its token, on any host. An operator can do it without the
 //! token: see `forced_release.rs`.
 
-use std::io;
-
 use client::{ReleaseOutcome, Token};
 
 use super::connect::ConnectArgs;
-use super::diagnosis::explain;
-use super::exit::{EXIT_NOT_CURRENT, EXIT_UNAVAILABLE, error_code};
+use super::diagnosis::diagnose;
+use super::error::CliError;
+use super::exit::EXIT_NOT_CURRENT;
 use super::forced_release::{self, ForcedReleaseArgs};
-use super::run::{block_on, or_usage};
+use super::runtime::block_on;
 
 /// The arguments of `release`.
 #[derive(clap::Args, Clone, Debug)]
@@ -26,40 +25,31 @@ pub struct ReleaseArgs {
     forced: ForcedReleaseArgs,
 }
 
-/// Releases; returns the exit code.
-pub fn run(args: &ReleaseArgs) -> u8 {
+/// Releases.
+pub fn run(args: &ReleaseArgs) -> Result<(), CliError> {
     match args.token {
         Some(token) if !args.forced.is_forced() => block_on(release(args, token)),
         token => forced_release::run(&args.forced, &args.key, token),
     }
 }
 
-async fn release(args: &ReleaseArgs, token: u64) -> io::Result<u8> {
-    let client = match or_usage(args.connect.client()) {
-        Ok(client) => client,
-        Err(code) => return Ok(code),
-    };
+async fn release(args: &ReleaseArgs, token: u64) -> Result<(), CliError> {
+    let client = args.connect.client()?;
     // A signal just ends this process: nothing is left behind by that.
-    Ok(match client.release(&args.key, Token::new(token)).await {
-        Ok(ReleaseOutcome::Released) => 0,
-        Ok(ReleaseOutcome::NotCurrent) => {
-            complain!(
-                "{token} is not the current token of {:?}, or this identity may not release it",
-                args.key
-            );
-            EXIT_NOT_CURRENT
-        }
-        Ok(ReleaseOutcome::Over) => {
-            complain!(
-                "the grant {token} of {:?} is over; an answer was lost, so it is unknown since \
-                 when",
-                args.key
-            );
-            EXIT_UNAVAILABLE
-        }
-        Err(error) => {
-            complain!("release: {}", explain(&args.connect, &client, &error).await);
-            error_code(&error)
-        }
-    })
+    let key = &args.key;
+    match client.release(key, Token::new(token)).await {
+        Ok(ReleaseOutcome::Released) => Ok(()),
+        Ok(ReleaseOutcome::NotCurrent) => Err(CliError::new(
+            EXIT_NOT_CURRENT,
+            format!(
+                "{token} is not the current token of {key:?}, or this identity may not release it"
+            ),
+        )),
+        Ok(ReleaseOutcome::Over) => Err(CliError::unavailable(format!(
+            "the grant {token} of {key:?} is over; an answer was lost, so it is unknown since when"
+        ))),
+        Err(error) => Err(diagnose(&args.connect, &client, &error)
+            .await
+            .context("release")),
+    }
 }

@@ -1,6 +1,5 @@
 //! `ticketing renew`: extends the lease of a grant that `ticketing acquire --claim-file` took.
 
-use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -9,11 +8,12 @@ use client::{Error, Token};
 use super::acquire::{GrantFormat, print_grant};
 use super::claim_file;
 use super::connect::ConnectArgs;
-use super::diagnosis::explain;
+use super::diagnosis::diagnose;
 use super::environment::path_parser;
-use super::exit::{EXIT_NOT_CURRENT, error_code};
+use super::error::CliError;
+use super::exit::EXIT_NOT_CURRENT;
 use super::lock_request::parse_lease;
-use super::run::{block_on, or_usage};
+use super::runtime::block_on;
 
 /// The arguments of `renew`.
 #[derive(clap::Args, Clone, Debug)]
@@ -37,29 +37,24 @@ pub struct RenewArgs {
     token: u64,
 }
 
-/// Renews the grant and prints it; returns the exit code.
-pub fn run(args: &RenewArgs) -> u8 {
+/// Renews the grant and prints it.
+pub fn run(args: &RenewArgs) -> Result<(), CliError> {
     block_on(renew(args))
 }
 
-async fn renew(args: &RenewArgs) -> io::Result<u8> {
-    let prepared = claim_file::read(&args.claim_file);
-    let prepared = prepared.and_then(|claim| Ok((claim, args.connect.client()?)));
-    let (claim, client) = match or_usage(prepared) {
-        Ok(prepared) => prepared,
-        Err(code) => return Ok(code),
-    };
+async fn renew(args: &RenewArgs) -> Result<(), CliError> {
+    let claim = claim_file::read(&args.claim_file)?;
+    let client = args.connect.client()?;
     let (key, token) = (&args.key, Token::new(args.token));
     let lease = Duration::from_secs(args.lease.into());
     match client.renew(key, token, claim, lease).await {
-        Ok(remaining) => print_grant(key, token, lease, remaining, args.output).map(|()| 0),
-        Err(Error::LockLost) => {
-            complain!("the grant {token} of {key:?} has ended, or --claim-file belongs to another");
-            Ok(EXIT_NOT_CURRENT)
-        }
-        Err(error) => {
-            complain!("renew: {}", explain(&args.connect, &client, &error).await);
-            Ok(error_code(&error))
-        }
+        Ok(remaining) => Ok(print_grant(key, token, lease, remaining, args.output)?),
+        Err(Error::LockLost) => Err(CliError::new(
+            EXIT_NOT_CURRENT,
+            format!("the grant {token} of {key:?} has ended, or --claim-file belongs to another"),
+        )),
+        Err(error) => Err(diagnose(&args.connect, &client, &error)
+            .await
+            .context("renew")),
     }
 }

@@ -2,7 +2,8 @@
 
 use std::net::IpAddr;
 
-use super::exit::{EXIT_FAILURE, EXIT_USAGE};
+use super::error::CliError;
+use super::exit::EXIT_FAILURE;
 use super::server_settings::ServerSettings;
 use crate::config::{Config, ShownSetting};
 use crate::logging::{Log, LogFilter};
@@ -18,32 +19,20 @@ pub struct ServeArgs {
     parent: Option<u32>,
 }
 
-/// Runs a node until it is told to stop; returns the exit code.
-pub fn run(args: &ServeArgs) -> u8 {
-    let config = match args.settings.resolve() {
-        Ok(config) => config,
-        Err(error) => {
-            complain!("{error}");
-            return EXIT_USAGE;
-        }
-    };
+/// Runs a node until it is told to stop.
+pub fn run(args: &ServeArgs) -> Result<(), CliError> {
+    let config = args.settings.resolve()?;
     let peer_port = config.cluster.as_ref().map(|cluster| cluster.bind);
     if let Some(line) = refusal_on(std::env::consts::OS, peer_port) {
-        complain!("{line}");
-        return EXIT_USAGE;
+        return Err(CliError::usage(line));
     }
     if let Some(parent) = args.parent
         && !follow_parent(parent)
     {
-        return EXIT_FAILURE;
+        return Err(CliError::silent(EXIT_FAILURE));
     }
-    let log = match Log::start(config.log_format, LogFilter::from_environment()) {
-        Ok(log) => log,
-        Err(error) => {
-            complain!("the log could not start: {error}");
-            return EXIT_FAILURE;
-        }
-    };
+    let log = Log::start(config.log_format, LogFilter::from_environment())
+        .map_err(|error| CliError::failure(format!("the log could not start: {error}")))?;
     log_start(&config, &args.settings);
     raise_file_limit();
     // Sessions and the driver share one thread: waking a second one costs more than a request does.
@@ -55,13 +44,11 @@ pub fn run(args: &ServeArgs) -> u8 {
         Ok(runtime) => runtime.block_on(node::run(config)),
         Err(error) => Err(node::Error::Runtime(error)),
     };
-    match outcome {
-        Ok(()) => 0,
-        Err(error) => {
-            log.fail(error);
-            EXIT_FAILURE
-        }
-    }
+    outcome.map_err(|error| {
+        // Through the log's queue, so that it is the last line.
+        log.fail(error);
+        CliError::silent(EXIT_FAILURE)
+    })
 }
 
 /// Returns why a node whose peer port is bound to `peer_bind` must not start on `system`.

@@ -13,11 +13,11 @@ use raft::backup::Backup;
 
 use super::admin_client::{ANSWER_BYTES_MAX, AdminArgs, OutputFormat};
 use super::answering_nodes::AnsweringNodes;
-use super::change::Failure;
 use super::environment::path_parser;
+use super::error::CliError;
 use super::facts;
 use super::new_cluster::NewClusterArgs;
-use super::run::block_on;
+use super::runtime::block_on;
 use super::stopped_node::StoppedNode;
 
 /// The last second of the year 9999, which is the last that can be printed.
@@ -64,38 +64,28 @@ pub struct RestoreArgs {
     new: NewClusterArgs,
 }
 
-/// Runs one subcommand; returns the exit code.
-pub fn run(command: &SnapshotCommand) -> u8 {
-    block_on(async {
-        let done = match command {
-            SnapshotCommand::Save(args) => save(args).await.map(|()| 0),
-            SnapshotCommand::Inspect { file, json } => {
-                read(file).map(|backup| show(backup, *json)).map(|()| 0)
-            }
-            SnapshotCommand::Restore(args) => restore(args).await,
-        };
-        Ok(done.unwrap_or_else(|failure| failure.report()))
-    })
+/// Runs one subcommand.
+pub fn run(command: &SnapshotCommand) -> Result<(), CliError> {
+    match command {
+        SnapshotCommand::Save(args) => block_on(save(args)),
+        SnapshotCommand::Inspect { file, json } => read(file).map(|backup| show(backup, *json)),
+        SnapshotCommand::Restore(args) => block_on(restore(args)),
+    }
 }
 
-async fn save(args: &SaveArgs) -> Result<(), Failure> {
+async fn save(args: &SaveArgs) -> Result<(), CliError> {
     let is_stream = args.file.as_os_str() == STANDARD_STREAM;
     if is_stream && io::stdout().is_terminal() {
-        return Err(Failure::usage(
+        return Err(CliError::usage(
             "a backup is binary: redirect standard output",
         ));
     }
-    let client = args.admin.client().map_err(Failure::usage)?;
+    let client = args.admin.client()?;
     // A node that was cut off would replace a good backup by an old state with a new date.
-    let node = AnsweringNodes::up_to_date(&client)
-        .await
-        .map_err(Failure::unavailable)?;
+    let node = AnsweringNodes::up_to_date(&client).await?;
     let address = &node.admin;
-    let answer = client.download(address, "/v1/snapshot").await;
-    let answer = answer.map_err(|error| Failure::unavailable(format!("{address}: {error}")))?;
-    if !answer.status.is_success() {
-        return Err(Failure::of(address, &answer));
-    }
+    let answer = client.download(address, "/v1/snapshot").await?;
+    let answer = answer.success(address)?;
     let backup = Backup::decode(&answer.body).map_err(|error| failure(address, error))?;
     if is_stream {
         let mut out = io::stdout().lock();
@@ -132,7 +122,7 @@ fn write(path: &Path, bytes: &[u8]) -> io::Result<()> {
     File::open(path.parent().unwrap_or(&path))?.sync_all()
 }
 
-fn read(path: &Path) -> Result<Backup, Failure> {
+fn read(path: &Path) -> Result<Backup, CliError> {
     let mut bytes = Vec::new();
     let source: io::Result<Box<dyn Read>> = match path.as_os_str() == STANDARD_STREAM {
         true => Ok(Box::new(io::stdin())),
@@ -163,7 +153,7 @@ fn show(backup: Backup, json: bool) {
     facts::print(&found, json);
 }
 
-async fn restore(args: &RestoreArgs) -> Result<u8, Failure> {
+async fn restore(args: &RestoreArgs) -> Result<(), CliError> {
     let cluster = args.new.cluster()?;
     let backup = read(&args.file)?;
     let node = StoppedNode::find(&cluster.data_dir).await?;
@@ -177,6 +167,6 @@ async fn restore(args: &RestoreArgs) -> Result<u8, Failure> {
         .await
 }
 
-fn failure(subject: impl Display, error: impl Display) -> Failure {
-    Failure::refused(format!("{subject}: {error}"))
+fn failure(subject: impl Display, error: impl Display) -> CliError {
+    CliError::failure(format!("{subject}: {error}"))
 }

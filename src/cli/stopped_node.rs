@@ -9,7 +9,7 @@ use raft::node::Verdict;
 use raft::recovery::StoredState;
 use storage::{Options, Storage};
 
-use super::change::Failure;
+use super::error::CliError;
 
 /// An open data directory and its content. No server can start on it meanwhile.
 pub(super) struct StoppedNode {
@@ -21,8 +21,8 @@ pub(super) struct StoppedNode {
 
 impl StoppedNode {
     /// Opens a data directory as a start does; `None` if no node has used `dir`.
-    pub(super) async fn find(dir: &Path) -> Result<Option<Self>, Failure> {
-        let refused = |why| Err(Failure::refused(format!("{}: {why}", dir.display())));
+    pub(super) async fn find(dir: &Path) -> Result<Option<Self>, CliError> {
+        let refused = |why| Err(CliError::failure(format!("{}: {why}", dir.display())));
         match dir.join("format").metadata() {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             Err(error) => refused(error.to_string()),
@@ -36,21 +36,21 @@ impl StoppedNode {
     }
 
     /// Opens a data directory, or makes it.
-    pub(super) async fn open(dir: &Path) -> Result<Self, Failure> {
+    pub(super) async fn open(dir: &Path) -> Result<Self, CliError> {
         let options = Options {
             lock_timeout: Duration::ZERO,
             ..Options::default()
         };
         let storage = Storage::open(dir, options).map_err(|error| {
-            Failure::refused(match error {
+            CliError::failure(match error {
                 storage::Error::Locked { .. } => format!("{error}: stop the node first"),
                 _ => error.to_string(),
             })
         })?;
         let state = StoredState::read(&storage).await;
-        let state = state.map_err(|error| Failure::refused(error.to_string()))?;
+        let state = state.map_err(CliError::failure)?;
         let verdicts = Verdict::stored(&storage);
-        let verdicts = verdicts.map_err(|error| Failure::refused(error.to_string()))?;
+        let verdicts = verdicts.map_err(CliError::failure)?;
         Ok(Self {
             storage,
             state,

@@ -6,10 +6,10 @@ use client::{Client, Error, Holder};
 use serde_json::json;
 
 use super::connect::ConnectArgs;
-use super::diagnosis::explain;
-use super::exit::error_code;
+use super::diagnosis::diagnose;
+use super::error::CliError;
 use super::holder::describe_holders;
-use super::run::{block_on, or_usage};
+use super::runtime::block_on;
 use crate::escape;
 
 /// The arguments of `watch`.
@@ -28,19 +28,15 @@ pub struct WatchArgs {
     key: String,
 }
 
-/// Prints until it is interrupted or its output is closed; returns the exit code.
-pub fn run(args: &WatchArgs) -> u8 {
+/// Prints until it is interrupted or its output is closed.
+pub fn run(args: &WatchArgs) -> Result<(), CliError> {
     block_on(async {
-        let client = match or_usage(args.connect.client()) {
-            Ok(client) => client,
-            Err(code) => return Ok(code),
-        };
+        let client = args.connect.client()?;
         match follow(args, &client).await {
-            Ok(error) => error.map_or(Ok(0), Err),
-            Err(error) => {
-                complain!("watch: {}", explain(&args.connect, &client, &error).await);
-                Ok(error_code(&error))
-            }
+            Ok(error) => error.map_or(Ok(()), |error| Err(error.into())),
+            Err(error) => Err(diagnose(&args.connect, &client, &error)
+                .await
+                .context("watch")),
         }
     })
 }

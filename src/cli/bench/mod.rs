@@ -7,7 +7,6 @@ mod renewals;
 mod report;
 mod workload;
 
-use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -16,9 +15,10 @@ use client::Client;
 use wire::level2::LABEL_BYTES_MAX;
 
 use super::connect::ConnectArgs;
-use super::diagnosis::explain;
-use super::exit::{EXIT_FAILURE, error_code};
-use super::run::{block_on, or_usage};
+use super::diagnosis::diagnose;
+use super::error::{CliError, exit_with};
+use super::exit::EXIT_FAILURE;
+use super::runtime::block_on;
 use report::BenchReport;
 use workload::Workload;
 
@@ -73,13 +73,13 @@ pub struct BenchArgs {
     json: bool,
 }
 
-/// Runs the workload and prints what it measured; returns the exit code.
-pub fn run(args: &BenchArgs) -> u8 {
+/// Runs the workload and prints what it measured.
+pub fn run(args: &BenchArgs) -> Result<(), CliError> {
     // On one thread: the tasks do next to nothing, and the servers need the other cores.
     block_on(bench(args))
 }
 
-async fn bench(args: &BenchArgs) -> io::Result<u8> {
+async fn bench(args: &BenchArgs) -> Result<(), CliError> {
     let (operations, time) = match args.seconds {
         Some(seconds) => (OPERATIONS_MAX, Duration::from_secs(seconds)),
         None => (args.operations, Duration::MAX),
@@ -91,13 +91,9 @@ async fn bench(args: &BenchArgs) -> io::Result<u8> {
     let mut clients = Vec::new();
     // One after the other: a server limits the handshakes that are under way.
     for _ in 0..args.connections {
-        let client = match or_usage(args.connect.client()) {
-            Ok(client) => client,
-            Err(code) => return Ok(code),
-        };
+        let client = args.connect.client()?;
         if let Err(error) = workload.connect(&client).await {
-            complain!("{}", explain(&args.connect, &client, &error).await);
-            return Ok(error_code(&error));
+            return Err(diagnose(&args.connect, &client, &error).await);
         }
         clients.push(client);
     }
@@ -116,7 +112,7 @@ async fn bench(args: &BenchArgs) -> io::Result<u8> {
     } else {
         report.print(&format!("{} keys, {} tasks", args.keys, args.tasks));
     }
-    Ok(report.exit_code)
+    exit_with(report.exit_code)
 }
 
 async fn hold_and_renew(
@@ -124,21 +120,18 @@ async fn hold_and_renew(
     workload: &Workload,
     clients: &[Client],
     time: Duration,
-) -> io::Result<u8> {
+) -> Result<(), CliError> {
     let keys = (0..args.keys as usize).zip(clients.iter().cycle());
     let requests = keys.map(|(key, client)| workload.request(client, key, Duration::ZERO));
     let warm_up = Duration::from_secs(args.warm_up);
     let report = match renewals::run(requests, args.tasks.into(), warm_up, time).await {
         Ok(report) => report,
-        Err(error) => {
-            complain!("{}", explain(&args.connect, &clients[0], &error).await);
-            return Ok(error_code(&error));
-        }
+        Err(error) => return Err(diagnose(&args.connect, &clients[0], &error).await),
     };
     if args.json {
         say!("{}", serde_json::to_string_pretty(&report)?);
     } else {
         report.print();
     }
-    Ok(if report.lost == 0 { 0 } else { EXIT_FAILURE })
+    exit_with(if report.lost == 0 { 0 } else { EXIT_FAILURE })
 }

@@ -19,8 +19,8 @@ use tokio::sync::mpsc;
 
 use self::admin_token::AdminToken;
 use super::environment::path_parser;
-use super::exit::EXIT_USAGE;
-use super::run::block_on;
+use super::error::CliError;
+use super::runtime::block_on;
 use super::signals::{Signals, stop_ignoring_children};
 use crate::config::{
     ADMIN_PORT_OFFSET, HTTP_PORT_OFFSET, PEER_PORT_OFFSET, admin_address, is_own_variable,
@@ -54,11 +54,13 @@ pub struct DevArgs {
     data_dir: Option<PathBuf>,
 }
 
-/// Runs the local cluster until Ctrl-C; returns the exit code.
-pub fn run(args: &DevArgs) -> u8 {
+/// Runs the local cluster until Ctrl-C.
+pub fn run(args: &DevArgs) -> Result<(), CliError> {
     if !matches!(args.nodes, 1 | 3 | 5 | 7) {
-        complain!("--nodes is \"{}\": it must be 1, 3, 5 or 7", args.nodes);
-        return EXIT_USAGE;
+        return Err(CliError::usage(format!(
+            "--nodes is \"{}\": it must be 1, 3, 5 or 7",
+            args.nodes
+        )));
     }
     let last = args.port.checked_add(args.nodes - 1);
     if args.port == 0
@@ -66,15 +68,14 @@ pub fn run(args: &DevArgs) -> u8 {
             .and_then(|port| port.checked_add(ADMIN_PORT_OFFSET))
             .is_none()
     {
-        complain!(
+        return Err(CliError::usage(format!(
             "--port is \"{}\": it must be 1 to {}",
             args.port,
             u16::MAX - ADMIN_PORT_OFFSET - (args.nodes - 1)
-        );
-        return EXIT_USAGE;
+        )));
     }
     // One thread: the kernel ends the nodes when the thread that started them ends.
-    block_on(async { cluster(args).await.map(|()| 0) })
+    block_on(async { Ok(cluster(args).await?) })
 }
 
 /// The end of a node's process.

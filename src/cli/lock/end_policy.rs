@@ -10,6 +10,8 @@ use std::time::Duration;
 
 use wire::LEASE_SECONDS_MAX;
 
+use crate::cli::error::CliError;
+
 /// How long killed processes may take to be gone. They free their memory first, and on a busy
 /// machine they are not scheduled at once.
 pub(super) const KILL_TIME_MAX: Duration = Duration::from_millis(500);
@@ -83,24 +85,24 @@ impl EndPolicy {
         &self,
         lease: Duration,
         work_budget: Option<Duration>,
-    ) -> Result<Duration, String> {
+    ) -> Result<Duration, CliError> {
         let end = self.end_duration();
         let Some(usable) = lease.checked_sub(end).filter(|time| !time.is_zero()) else {
-            return Err(format!(
+            return Err(CliError::usage(format!(
                 "--lease is \"{}\": it must be more than {}, which is --kill-after and {} for the \
                  end",
                 lease.as_secs_f64(),
                 seconds(end),
                 seconds(KILL_TIME_MAX)
-            ));
+            )));
         };
         let work = work_budget.unwrap_or(usable / 2);
         if work > usable {
-            return Err(format!(
+            return Err(CliError::usage(format!(
                 "--work-budget is \"{}\": --lease and --kill-after leave {} for the work",
                 work.as_secs_f64(),
                 seconds(usable)
-            ));
+            )));
         }
         Ok(work + end)
     }
@@ -110,17 +112,17 @@ impl EndPolicy {
         &self,
         max_hold: Duration,
         needed: Duration,
-    ) -> Result<(), String> {
+    ) -> Result<(), CliError> {
         let least = self.end_duration() + needed;
         if max_hold > least {
             return Ok(());
         }
-        Err(format!(
+        Err(CliError::usage(format!(
             "--max-hold is {}: it must be more than {}, for stopping the command and for any \
              --work-budget or --hold-at-least",
             seconds(max_hold),
             seconds(least)
-        ))
+        )))
     }
 
     /// Returns the schedule of a command whose lease has `remaining` left; `None` if the command
@@ -135,18 +137,18 @@ impl EndPolicy {
 
 /// Returns how much of the lease must be left when the grant arrives for a lock that is kept for
 /// `hold` after it, whatever the command does.
-pub(super) fn hold_budget(lease: Duration, hold: Duration) -> Result<Duration, String> {
+pub(super) fn hold_budget(lease: Duration, hold: Duration) -> Result<Duration, CliError> {
     let budget = hold + RELEASE_TIME_MAX;
     if hold.is_zero() {
         Ok(hold)
     } else if budget <= lease {
         Ok(budget)
     } else {
-        Err(format!(
+        Err(CliError::usage(format!(
             "--hold-at-least is \"{}\": --lease leaves {} for it",
             hold.as_secs_f64(),
             seconds(lease.saturating_sub(RELEASE_TIME_MAX))
-        ))
+        )))
     }
 }
 
@@ -227,18 +229,16 @@ mod tests {
         let five = policy(OnLeaseEnd::Term, ms(5_000));
         assert_eq!(
             five.budget(ms(5_000), None),
-            Err(
+            Err(CliError::usage(
                 "--lease is \"5\": it must be more than 5.5 s, which is --kill-after and 0.5 s \
                  for the end"
-                    .to_owned()
-            )
+            ))
         );
         assert_eq!(
             five.budget(ms(30_000), Some(ms(24_501))),
-            Err(
+            Err(CliError::usage(
                 "--work-budget is \"24.501\": --lease and --kill-after leave 24.5 s for the work"
-                    .to_owned()
-            )
+            ))
         );
         // A lease that is just used up by the end leaves nothing either.
         assert!(
@@ -269,7 +269,9 @@ mod tests {
         assert_eq!(hold_budget(ms(30_000), ms(29_000)), Ok(ms(30_000)));
         assert_eq!(
             hold_budget(ms(30_000), ms(30_000)),
-            Err("--hold-at-least is \"30\": --lease leaves 29 s for it".to_owned())
+            Err(CliError::usage(
+                "--hold-at-least is \"30\": --lease leaves 29 s for it"
+            ))
         );
     }
 

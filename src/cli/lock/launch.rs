@@ -17,6 +17,7 @@ use rustix::process::{Signal, getpid, getppid, set_parent_process_death_signal};
 
 use super::clock::SharedInstant;
 use super::end_policy::{EndPolicy, parse_seconds};
+use crate::cli::error::CliError;
 use crate::cli::exit::{EXIT_CANNOT_EXECUTE, EXIT_FAILURE, EXIT_LEASE_OVER, EXIT_NOT_FOUND};
 
 /// The subcommand's name.
@@ -75,21 +76,24 @@ impl LaunchArgs {
     }
 }
 
-/// Becomes the command; an exit code if it can't.
-pub(crate) fn run(args: &LaunchArgs) -> u8 {
+/// Becomes the command; returns only if it can't.
+pub(crate) fn run(args: &LaunchArgs) -> Result<(), CliError> {
     let asked = set_parent_process_death_signal(Some(Signal::KILL));
     // The supervisor may have ended before the kernel was asked.
     let parent = getppid().map(|parent| parent.as_raw_nonzero().get());
     if asked.is_err() || parent != Some(args.parent) {
-        return EXIT_FAILURE;
+        return Err(CliError::silent(EXIT_FAILURE));
     }
     let [program, arguments @ ..] = args.command.command.as_slice() else {
-        return EXIT_FAILURE;
+        return Err(CliError::silent(EXIT_FAILURE));
     };
     if args.lease_end.remaining() <= args.end_duration {
-        return EXIT_LEASE_OVER;
+        return Err(CliError::silent(EXIT_LEASE_OVER));
     }
-    refused(program, &Command::new(program).args(arguments).exec())
+    Err(refused(
+        program,
+        &Command::new(program).args(arguments).exec(),
+    ))
 }
 
 /// Returns this program as a process to start, even if its file was replaced meanwhile.
@@ -99,10 +103,10 @@ pub(super) fn own_binary(name: &str) -> Command {
     process
 }
 
-fn refused(program: &OsString, error: &io::Error) -> u8 {
-    complain!("{}: {error}", program.display());
-    match error.kind() {
+fn refused(program: &OsString, error: &io::Error) -> CliError {
+    let code = match error.kind() {
         io::ErrorKind::NotFound => EXIT_NOT_FOUND,
         _ => EXIT_CANNOT_EXECUTE,
-    }
+    };
+    CliError::new(code, format!("{}: {error}", program.display()))
 }

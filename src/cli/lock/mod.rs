@@ -29,7 +29,6 @@ mod process_tree;
 mod supervised;
 pub(super) mod supervisor;
 
-use std::io;
 use std::time::Duration;
 
 use client::{Key, Loss, Tickets};
@@ -43,9 +42,10 @@ use self::nesting::{HELD_VARIABLE, WantedLocks};
 use self::supervised::SupervisedCommand;
 use super::admin_client::ADMIN_TOKEN_VARIABLE;
 use super::connect::{AUTH_TOKEN_VARIABLE, ConnectArgs};
+use super::error::{CliError, exit_with};
 use super::exit::{EXIT_CANNOT_EXECUTE, EXIT_LEASE_OVER, EXIT_NOT_FOUND};
 use super::lock_request::{LockRequest, LockRequestArgs, parse_keys};
-use super::run::{block_on, or_usage};
+use super::runtime::block_on;
 use super::signals::Signals;
 
 /// Longest time between two readings of the clock while a lock is kept after its command.
@@ -108,7 +108,7 @@ impl LockArgs {
     }
 
     /// Returns how much of the lease must be left when the grant arrives.
-    fn budget(&self) -> Result<Duration, String> {
+    fn budget(&self) -> Result<Duration, CliError> {
         let (lease, policy) = (self.request.lease(), self.policy());
         if !self.renews() {
             let work = policy.budget(lease, self.work_budget)?;
@@ -135,27 +135,24 @@ impl LockArgs {
     }
 }
 
-/// Takes the lock, runs the command, releases; returns the exit code.
-pub fn run(args: &LockArgs) -> u8 {
-    let keys = parse_keys(&args.key, &args.also);
-    match or_usage(keys.and_then(|keys| Ok((keys, args.budget()?, args.connect.addresses()?)))) {
-        Ok((keys, budget, addresses)) => {
-            let wanted = WantedLocks {
-                keys: &keys,
-                limit: args.request.limit(),
-                addresses,
-            };
-            block_on(run_locked(args, &wanted, budget))
-        }
-        Err(code) => code,
-    }
+/// Takes the lock, runs the command, releases.
+pub fn run(args: &LockArgs) -> Result<(), CliError> {
+    let keys = parse_keys(&args.key, &args.also)?;
+    let budget = args.budget()?;
+    let wanted = WantedLocks {
+        keys: &keys,
+        limit: args.request.limit(),
+        addresses: args.connect.addresses()?,
+    };
+    block_on(run_locked(args, &wanted, budget))
 }
 
-async fn run_locked(args: &LockArgs, wanted: &WantedLocks<'_>, budget: Duration) -> io::Result<u8> {
-    let client = match or_usage(args.connect.client()) {
-        Ok(client) => client,
-        Err(code) => return Ok(code),
-    };
+async fn run_locked(
+    args: &LockArgs,
+    wanted: &WantedLocks<'_>,
+    budget: Duration,
+) -> Result<(), CliError> {
+    let client = args.connect.client()?;
     let mut signals = Signals::listen()?;
     let request = LockRequest {
         flags: &args.request,
@@ -168,10 +165,7 @@ async fn run_locked(args: &LockArgs, wanted: &WantedLocks<'_>, budget: Duration)
         max_hold: args.max_hold,
         held_by_parent: wanted.held_by_parent(),
     };
-    let tickets = match request.acquire(&mut signals).await {
-        Ok(tickets) => tickets,
-        Err(code) => return Ok(code),
-    };
+    let tickets = request.acquire(&mut signals).await?;
     let granted = SharedInstant::now();
     let mut command =
         SupervisedCommand::new(&tickets, args.policy(), args.renews(), &args.command)?;
@@ -188,14 +182,14 @@ async fn run_locked(args: &LockArgs, wanted: &WantedLocks<'_>, budget: Duration)
     let is_kept = was_started(end.code) && end.cause != StopCause::Refused;
     if is_kept && !keep(until, &tickets, ran.is_stopping, &mut signals).await {
         let _ = tickets.detach();
-        return Ok(end.code);
+        return exit_with(end.code);
     }
     let released = tickets.release().await;
     let (code, line) = exit_code(&args.key, end, &released);
     if let Some(line) = line {
         complain!("{line}");
     }
-    Ok(code)
+    exit_with(code)
 }
 
 fn set_environment(

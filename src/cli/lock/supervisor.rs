@@ -32,7 +32,7 @@ use super::launch::{CommandArgs, LaunchArgs, own_binary};
 use super::lease_channel::LeaseReceiver;
 use super::lifecycle::{CommandEffect, CommandEvent, Lifecycle};
 use super::process_tree::{self, ProcessTree};
-use crate::cli::exit::EXIT_FAILURE;
+use crate::cli::error::{CliError, exit_with};
 use crate::cli::signals::{QUEUED_MAX, REQUESTS, Received, listen};
 
 /// The subcommand's name.
@@ -114,8 +114,8 @@ impl SupervisorArgs {
     }
 }
 
-/// Starts the command and supervises it to its end; returns the exit code.
-pub(crate) fn run(args: &SupervisorArgs) -> u8 {
+/// Starts the command and supervises it to its end.
+pub(crate) fn run(args: &SupervisorArgs) -> Result<(), CliError> {
     // A supervisor that fails must end as if it had been killed: then its parent ends the command.
     // The exit code of a panic could as well be the command's.
     let report = std::panic::take_hook();
@@ -123,13 +123,9 @@ pub(crate) fn run(args: &SupervisorArgs) -> u8 {
         report(panic);
         std::process::abort();
     }));
-    match Supervisor::start(args) {
-        Ok(mut supervisor) => supervisor.supervise(),
-        Err(error) => {
-            complain!("the command can't be supervised: {error}");
-            EXIT_FAILURE
-        }
-    }
+    let mut supervisor = Supervisor::start(args)
+        .map_err(|error| CliError::failure(format!("the command can't be supervised: {error}")))?;
+    exit_with(supervisor.supervise())
 }
 
 struct Supervisor {

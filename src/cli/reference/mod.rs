@@ -11,7 +11,7 @@ use clap::Command;
 use clap_complete::Shell;
 
 use super::environment::path_parser;
-use super::exit::EXIT_FAILURE;
+use super::error::CliError;
 
 /// The arguments of `completions`.
 #[derive(clap::Args, Clone, Debug)]
@@ -29,26 +29,23 @@ pub struct ManArgs {
     out: Option<PathBuf>,
 }
 
-/// Prints the completions for a shell; returns the exit code.
-pub fn completions(args: &CompletionsArgs, mut definition: Command) -> u8 {
+/// Prints the completions for a shell.
+pub fn completions(args: &CompletionsArgs, mut definition: Command) -> Result<(), CliError> {
     let mut text = Vec::new();
     clap_complete::generate(args.shell, &mut definition, "ticketing", &mut text);
-    exit_code(io::stdout().write_all(&text))
+    printed(io::stdout().write_all(&text))
 }
 
-/// Prints the man page, or writes all of them; returns the exit code.
-pub fn man(args: &ManArgs, mut definition: Command) -> u8 {
+/// Prints the man page, or writes all of them.
+pub fn man(args: &ManArgs, mut definition: Command) -> Result<(), CliError> {
     definition.build();
     let Some(dir) = &args.out else {
-        return exit_code(man_page::write(&definition, &definition, &mut io::stdout()));
+        return printed(man_page::write(&definition, &definition, &mut io::stdout()));
     };
-    match write_pages(&definition, &definition, dir) {
-        Ok(()) => 0,
-        Err(error) => {
-            complain!("--out is {:?}: {error}", dir.display().to_string());
-            EXIT_FAILURE
-        }
-    }
+    write_pages(&definition, &definition, dir).map_err(|error| {
+        let dir = dir.display().to_string();
+        CliError::failure(format!("--out is {dir:?}: {error}"))
+    })
 }
 
 /// Writes the pages of a command and of all commands below it.
@@ -61,12 +58,6 @@ fn write_pages(program: &Command, command: &Command, dir: &Path) -> io::Result<(
         .try_for_each(|below| write_pages(program, below, dir))
 }
 
-fn exit_code(written: io::Result<()>) -> u8 {
-    match written {
-        Ok(()) => 0,
-        Err(error) => {
-            complain!("standard output: {error}");
-            EXIT_FAILURE
-        }
-    }
+fn printed(written: io::Result<()>) -> Result<(), CliError> {
+    written.map_err(|error| CliError::failure(error).context("standard output"))
 }

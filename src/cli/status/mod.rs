@@ -19,8 +19,10 @@ use ratatui::termion::{clear, cursor};
 use serde::Serialize;
 
 use super::admin_client::{AdminArgs, AdminClient, OutputFormat};
+use super::error::{CliError, exit_with};
 use super::exit::EXIT_FAILURE;
-use super::run::{block_on, has_colours, or_usage, say_unescaped};
+use super::output::{has_colours, say_unescaped};
+use super::runtime::block_on;
 use crate::admin::{LEADER_PREFIX, NodeStatus};
 use crate::escape;
 use report::NodeAnswer;
@@ -46,11 +48,8 @@ struct Nodes<'a> {
 
 /// Asks and shows. The exit code is 0 if every node answered and is ready, and all belong to one
 /// cluster; else 1.
-pub fn run(args: &StatusArgs) -> u8 {
-    let client = match or_usage(args.admin.client()) {
-        Ok(client) => client,
-        Err(code) => return code,
-    };
+pub fn run(args: &StatusArgs) -> Result<(), CliError> {
+    let client = args.admin.client()?;
     block_on(async {
         if args.watch {
             return watch(&client, args.admin.output()).await;
@@ -69,7 +68,7 @@ pub fn run(args: &StatusArgs) -> u8 {
             .filter_map(|node| node.status.as_ref())
             .collect();
         let is_one_cluster = inconsistencies::cluster_ids(&known).len() <= 1;
-        Ok(if nodes.iter().all(is_ready) && is_one_cluster {
+        exit_with(if nodes.iter().all(is_ready) && is_one_cluster {
             0
         } else {
             EXIT_FAILURE
@@ -124,7 +123,7 @@ fn table(nodes: &[NodeAnswer]) -> String {
 }
 
 /// Asks and shows until a signal ends the process, or standard output has no reader.
-async fn watch(client: &AdminClient, output: OutputFormat) -> io::Result<u8> {
+async fn watch(client: &AdminClient, output: OutputFormat) -> Result<(), CliError> {
     loop {
         let nodes = ask(client).await;
         let text = match output {
@@ -138,7 +137,7 @@ async fn watch(client: &AdminClient, output: OutputFormat) -> io::Result<u8> {
             }
         };
         match writeln!(io::stdout(), "{text}") {
-            Err(error) if error.kind() == io::ErrorKind::BrokenPipe => return Ok(0),
+            Err(error) if error.kind() == io::ErrorKind::BrokenPipe => return Ok(()),
             written => written?,
         }
         tokio::time::sleep(WATCH_INTERVAL).await;

@@ -13,8 +13,10 @@ use ratatui::termion::screen::IntoAlternateScreen as _;
 use tokio::sync::oneshot;
 
 use super::admin_client::{AdminArgs, AdminClient, OutputFormat};
+use super::error::CliError;
 use super::exit::EXIT_UNAVAILABLE;
-use super::run::{block_on, has_colours, or_usage};
+use super::output::has_colours;
+use super::runtime::block_on;
 use super::signals::Signals;
 use picture::Picture;
 
@@ -31,12 +33,9 @@ pub struct TopArgs {
     admin: AdminArgs,
 }
 
-/// Shows the picture until it is told to end or, without a terminal, once. Returns the exit code.
-pub fn run(args: &TopArgs) -> u8 {
-    let client = match or_usage(args.admin.client()) {
-        Ok(client) => client,
-        Err(code) => return code,
-    };
+/// Shows the picture until it is told to end or, without a terminal, once.
+pub fn run(args: &TopArgs) -> Result<(), CliError> {
+    let client = args.admin.client()?;
     let output = args.admin.output();
     if output == OutputFormat::Table && io::stdin().is_terminal() && io::stdout().is_terminal() {
         block_on(watch(&client))
@@ -45,13 +44,13 @@ pub fn run(args: &TopArgs) -> u8 {
     }
 }
 
-async fn print_once(client: &AdminClient, output: OutputFormat) -> io::Result<u8> {
+async fn print_once(client: &AdminClient, output: OutputFormat) -> Result<(), CliError> {
     let Picture { top, problems } = Picture::ask(client).await;
     for problem in problems {
         complain!("{problem}");
     }
     let Some(top) = top else {
-        return Ok(EXIT_UNAVAILABLE);
+        return Err(CliError::silent(EXIT_UNAVAILABLE));
     };
     match output {
         OutputFormat::Json => say!("{}", serde_json::to_string_pretty(&top)?),
@@ -61,10 +60,10 @@ async fn print_once(client: &AdminClient, output: OutputFormat) -> io::Result<u8
             }
         }
     }
-    Ok(0)
+    Ok(())
 }
 
-async fn watch(client: &AdminClient) -> io::Result<u8> {
+async fn watch(client: &AdminClient) -> Result<(), CliError> {
     // Signals are caught because only the drop of `terminal` restores the terminal.
     let mut signals = Signals::listen()?;
     let output = io::stdout().into_raw_mode()?.into_alternate_screen()?;
@@ -79,8 +78,8 @@ async fn watch(client: &AdminClient) -> io::Result<u8> {
     };
     tokio::select! {
         failed = refresh => failed,
-        _ = quit => Ok(0),
-        _ = signals.next() => Ok(0),
+        _ = quit => Ok(()),
+        _ = signals.next() => Ok(()),
     }
 }
 

@@ -1,0 +1,39 @@
+//! Prints lines on standard output and standard error, with control characters escaped.
+
+use std::fmt::Arguments;
+use std::io::{self, IsTerminal as _, Write as _};
+
+use crate::escape;
+
+/// `println!` that escapes what could steer a terminal, and survives a closed pipe
+/// (`ticketing dev | head`).
+macro_rules! say {
+    ($($argument:tt)*) => { $crate::cli::output::say(format_args!($($argument)*)) };
+}
+
+/// Prints one line about an error on standard error.
+macro_rules! complain {
+    ($($argument:tt)*) => { $crate::cli::output::complain(format_args!($($argument)*)) };
+}
+
+/// Writes one line to standard output. A closed pipe is the reader's choice and no reason to stop:
+/// a local cluster goes on serving without a reader.
+pub(super) fn say(line: Arguments<'_>) {
+    say_unescaped(&escape::lines(&line.to_string()));
+}
+
+/// Likewise for a line with colours, whose text the caller has escaped.
+pub(super) fn say_unescaped(line: &str) {
+    let _ = writeln!(io::stdout().lock(), "{line}");
+}
+
+/// Writes one line to standard error; a closed one is no reason to panic.
+pub(super) fn complain(line: Arguments<'_>) {
+    let line = escape::lines(&line.to_string());
+    let _ = writeln!(io::stderr().lock(), "ticketing: {line}");
+}
+
+/// Returns true if standard output is a terminal, and `NO_COLOR` does not forbid colours.
+pub(super) fn has_colours() -> bool {
+    io::stdout().is_terminal() && std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty())
+}

@@ -1,0 +1,15 @@
+//! The async runtime of the client subcommands.
+
+use super::error::CliError;
+
+/// Runs a client subcommand to its end, on one thread: it waits more than it works.
+pub(super) fn block_on(work: impl Future<Output = Result<(), CliError>>) -> Result<(), CliError> {
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()?;
+    let ended = runtime.block_on(work);
+    // Without this a name that no server resolves would hold the process up, for up to a
+    // minute: the system's resolver can't be interrupted.
+    runtime.shutdown_background();
+    ended
+}
