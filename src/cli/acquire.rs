@@ -22,11 +22,11 @@ use crate::escape;
 /// How a grant is printed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(super) enum GrantFormat {
-    /// Lines of a name and a value
+    /// One name and value per line
     Text,
     /// One JSON object
     Json,
-    /// The token alone, for a script's variable
+    /// Only the token, for scripts
     Token,
 }
 
@@ -38,7 +38,7 @@ pub struct AcquireArgs {
     connect: ConnectArgs,
     #[command(flatten)]
     request: LockRequestArgs,
-    /// How the grant is printed
+    /// Output format
     #[arg(long, value_enum, ignore_case = true, value_name = "FORMAT",
           default_value_t = GrantFormat::Text)]
     output: GrantFormat,

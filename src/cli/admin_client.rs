@@ -54,14 +54,14 @@ pub(super) struct AdminArgs {
     /// itself in env TICKETING_ADMIN_TOKEN]
     #[arg(long, value_name = "FILE")]
     admin_token_file: Option<PathBuf>,
-    /// How long to wait for each node, in milliseconds, 1 to 60000
+    /// Timeout for each node, in milliseconds, 1 to 60000
     #[arg(long, value_name = "MS", default_value_t = TIMEOUT_MS_DEFAULT,
           value_parser = clap::value_parser!(u64).range(1..=60_000))]
     timeout_ms: u64,
-    /// A table for people, or JSON
+    /// Output format
     #[arg(long, value_enum, ignore_case = true, default_value_t = OutputFormat::Table)]
     output: OutputFormat,
-    /// The same as --output json
+    /// Shorthand for --output json
     #[arg(long, conflicts_with = "output")]
     json: bool,
 }
@@ -129,7 +129,7 @@ impl AdminArgs {
         let count = addresses.len();
         if count > NODES_MAX {
             return Err(CliError::usage(format!(
-                "{source} has {count} addresses: at most {NODES_MAX} are asked"
+                "{source} has {count} addresses: the maximum is {NODES_MAX}"
             )));
         }
         Ok(addresses)
@@ -214,7 +214,7 @@ fn decode<T: DeserializeOwned>(answer: HttpAnswer) -> Result<T, String> {
         return Err(format!("{}: {}", answer.status.as_u16(), answer.line()));
     }
     let decoded = serde_json::from_str(&answer.text);
-    decoded.map_err(|error| format!("its answer is not understood: {error}"))
+    decoded.map_err(|error| format!("invalid response: {error}"))
 }
 
 /// An answer of an endpoint.
@@ -273,7 +273,7 @@ async fn request(
 ) -> Result<HttpAnswer, String> {
     match timeout(time, exchange(method, address, path, token)).await {
         Ok(answer) => answer,
-        Err(_) => Err(format!("no answer within {time:?}")),
+        Err(_) => Err(format!("no response within {time:?}")),
     }
 }
 
@@ -320,7 +320,7 @@ async fn exchange(
 
 fn refused(error: hyper::Error) -> String {
     if error.is_parse() {
-        return "this is no admin endpoint, perhaps the port for clients".to_owned();
+        return "not an admin endpoint; is this the client port?".to_owned();
     }
     text(error)
 }

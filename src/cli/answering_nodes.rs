@@ -62,7 +62,7 @@ impl AnsweringNodes {
         }
         if nodes.is_empty() {
             return Err(CliError::unavailable(format!(
-                "no node answers: {}",
+                "no node responded: {}",
                 errors.join("; ")
             )));
         }
@@ -86,7 +86,7 @@ impl AnsweringNodes {
                 return Ok(nodes.0.swap_remove(0));
             }
             let mut why = CliError::unavailable(
-                "no node leads: `ticketing status` shows which ones are there",
+                "there is no leader: `ticketing status` shows which nodes are up",
             );
             if let Some(follower) = nodes.0.iter().find(|node| node.status.leader.is_some()) {
                 match follower.relayed_leader(client).await {
@@ -112,8 +112,8 @@ impl AnsweringNodes {
                 return Ok(node);
             }
             if Instant::now() >= deadline {
-                let line = "it is not known which keys are held: no node that was asked has a \
-                            quorum and is ready. `ticketing status` shows which ones are there";
+                let line = "cannot determine which keys are held: none of the queried nodes has \
+                            a quorum and is ready. `ticketing status` shows which nodes are up";
                 return Err(CliError::unavailable(line));
             }
             sleep(LEADER_CHECK_INTERVAL).await;

@@ -9,7 +9,7 @@ use super::error::CliError;
 /// The flag of every subcommand that changes a cluster.
 #[derive(Args, Clone, Debug)]
 pub(super) struct ConfirmArgs {
-    /// Do it. Without this the plan is shown, nothing changes, and the exit code is 64
+    /// Apply the change. Without this flag the command only prints its plan, and exits with 64
     #[arg(long)]
     yes: bool,
 }
@@ -36,7 +36,9 @@ impl ConfirmArgs {
         let outcome = if self.yes {
             change.await
         } else {
-            Err(CliError::usage("nothing was changed: add --yes to do it"))
+            Err(CliError::usage(
+                "nothing was changed: add --yes to apply the plan",
+            ))
         };
         let result = outcome.as_deref().ok();
         match (output, result) {

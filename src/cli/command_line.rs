@@ -25,51 +25,51 @@ struct CommandLine {
 enum Subcommands {
     /// Run one node: a single server, or a member of a cluster
     Serve(Box<serve::ServeArgs>),
-    /// Check or show the settings that a server would start with
+    /// Validate or show a server's settings without starting it
     #[command(subcommand)]
     Config(config::ConfigCommand),
     /// Run a local cluster of server processes on loopback
     Dev(dev::DevArgs),
     /// Run a command while holding a lock
     Lock(lock::LockArgs),
-    /// Take a lock and leave it held: prints the token that releases it
+    /// Acquire a lock, print its token, and exit without releasing it
     Acquire(acquire::AcquireArgs),
-    /// Extend the lease of a lock that `acquire` took
+    /// Extend the lease of a lock from `acquire`
     Renew(renew::RenewArgs),
-    /// Release a lock with the token that it was taken under
+    /// Release a lock by its token
     Release(release::ReleaseArgs),
-    /// Print who holds a lock, and a line whenever that changes
+    /// Print a lock's holders, and a new line whenever they change
     Watch(watch::WatchArgs),
-    /// Measure a server or cluster with the reference workload
+    /// Benchmark a server or cluster with the reference workload
     Bench(bench::BenchArgs),
-    /// Check a client or a server of any language against the protocol
+    /// Test a client or server in any language for protocol conformance
     Conformance(conformance::ConformanceArgs),
-    /// Show what the nodes of a cluster say of themselves
+    /// Show the status of each node
     Status(status::StatusArgs),
     /// Watch members, rates, latencies, busiest keys, queues and failovers
     Top(top::TopArgs),
-    /// List the locks that are held
+    /// List the held locks
     Locks(locks::LocksArgs),
-    /// Show one lock: its token, what is left of its lease, and how many wait for it
+    /// Show one lock's token, remaining lease and waiters
     Inspect(inspect::InspectArgs),
-    /// List the members of the cluster, or change who belongs to it
+    /// List, add or remove cluster members
     Members(members::MembersArgs),
-    /// Change which node leads
+    /// Manage cluster leadership
     #[command(subcommand)]
     Leader(leader::LeaderCommand),
-    /// Save the state of a cluster to a file, inspect such a file, or restore it
+    /// Save, inspect or restore a backup of the cluster
     #[command(subcommand)]
     Snapshot(snapshot::SnapshotCommand),
     /// Inspect the data directory of a stopped node, or lift a verdict against it
     #[command(subcommand)]
     Data(data::DataCommand),
-    /// Begin a new cluster on one stopped node, when a majority is lost for good
+    /// Create a new cluster from one stopped node after a permanent loss of quorum
     Recover(recover::RecoverArgs),
-    /// Ask one node whether it is ready, or live: exit code 0 or 1, for probes
+    /// Probe a node's readiness or liveness: exit code 0 or 1
     Health(health::HealthArgs),
-    /// Print the completions for a shell
+    /// Print shell completions
     Completions(reference::CompletionsArgs),
-    /// Print the man page, or write those of all subcommands to a folder
+    /// Print the man page, or write all man pages to a directory
     Man(reference::ManArgs),
 }
 

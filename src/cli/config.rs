@@ -12,9 +12,9 @@ use crate::config::ShownSetting;
 /// The subcommands of `config`.
 #[derive(clap::Subcommand, Debug)]
 pub enum ConfigCommand {
-    /// Check the settings that `serve` would start with: exit code 0 or 64
+    /// Validate the settings that `serve` would use: exit code 0 or 64
     Check(ServerSettings),
-    /// Show every setting with its value and where that came from; secrets are hidden
+    /// Show every setting with its value and source; secrets are hidden
     Show(ServerSettings),
 }
 

@@ -22,9 +22,9 @@ pub struct ConformanceArgs {
 /// The side of the protocol that is checked.
 #[derive(clap::Subcommand, Clone, Debug)]
 enum Tested {
-    /// Check the client that a command starts
+    /// Test the client that a command starts
     Client(ClientArgs),
-    /// Check a running server or cluster; its connections must be plain TCP
+    /// Test a running server or cluster, over plain TCP only
     Server(ServerArgs),
 }
 
@@ -32,7 +32,7 @@ enum Tested {
 struct ClientArgs {
     #[command(flatten)]
     selection: Selection,
-    /// Leave out the cases that send the adapter this instruction; can be repeated
+    /// Skip the cases that send the adapter this instruction; can be repeated
     #[arg(long, value_name = "INSTRUCTION")]
     without: Vec<String>,
     /// The command that starts the client, once for each case
@@ -51,7 +51,7 @@ struct ServerArgs {
 /// The cases that are run, and the form of their results.
 #[derive(clap::Args, Clone, Debug)]
 struct Selection {
-    /// Run this case alone; can be given again for more
+    /// Run only this case; can be repeated
     #[arg(long = "case", value_name = "NAME")]
     cases: Vec<String>,
     /// Print one JSON object for each case
@@ -60,7 +60,7 @@ struct Selection {
     /// Count a case that cannot be run as failed
     #[arg(long)]
     strict: bool,
-    /// List the cases, and run none
+    /// List the cases without running them
     #[arg(long)]
     list: bool,
 }

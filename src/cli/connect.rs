@@ -31,16 +31,15 @@ pub struct ConnectArgs {
     /// default 127.0.0.1:5225,127.0.0.1:5226,127.0.0.1:5227]
     #[arg(long, value_name = "HOST:PORT,...")]
     addrs: Option<String>,
-    /// Also connect to the leader that the nodes name, so that one node or the name of a service is
-    /// enough in --addrs [env TICKETING_FOLLOW=true]
+    /// Follow redirects to the leader, so that --addrs needs only one node or a service name [env
+    /// TICKETING_FOLLOW=true]
     #[arg(long)]
     follow: bool,
     /// File with the auth token [env TICKETING_AUTH_TOKEN_FILE, or the token itself
     /// in env TICKETING_AUTH_TOKEN]
     #[arg(long, value_name = "FILE")]
     auth_token_file: Option<PathBuf>,
-    /// Certificate authorities (PEM) that the nodes' certificates must come from; turns TLS on [env
-    /// TICKETING_CA]
+    /// CA certificates (PEM) for verifying the nodes; enables TLS [env TICKETING_CA]
     #[arg(long, value_name = "FILE")]
     ca: Option<PathBuf>,
 }
@@ -62,7 +61,7 @@ impl ConnectArgs {
     pub(super) fn plain(&self) -> Result<(Vec<String>, Vec<u8>), CliError> {
         match self.authorities()? {
             Some((name, _)) => Err(CliError::usage(format!(
-                "{name} is set: this speaks no TLS"
+                "{name} is set, but this command does not support TLS"
             ))),
             None => Ok((self.addresses()?, self.auth_token()?)),
         }
@@ -111,13 +110,13 @@ impl ConnectArgs {
         };
         if list.contains("://") {
             return Err(CliError::usage(format!(
-                "{name} is {list:?}: an address is host:port, without http:// or the like"
+                "{name} is {list:?}: expected host:port, without a scheme such as http://"
             )));
         }
         let addresses: Vec<String> = value::list(&list).map(str::to_owned).collect();
         if addresses.is_empty() {
             return Err(CliError::usage(format!(
-                "{name} is {list:?}: it has no host:port"
+                "{name} is {list:?}: expected at least one host:port"
             )));
         }
         Ok(addresses)
@@ -140,6 +139,6 @@ fn trust(file: &NamedFile) -> Result<Tls, CliError> {
 pub(super) fn unlisted_leader(client: &Client) -> Option<String> {
     let leader = client.unlisted_leader()?;
     Some(format!(
-        "the leader is at {leader}, which is not among --addrs: add it, or give --follow"
+        "the leader is at {leader}, which is not among --addrs: add it, or pass --follow"
     ))
 }

@@ -24,7 +24,7 @@ pub enum DataCommand {
         #[arg(long)]
         json: bool,
     },
-    /// Let a node start again that was stopped as an old copy or as diverged
+    /// Allow a node to restart after it was stopped as an old copy or as diverged
     LiftVerdict(LiftVerdictArgs),
 }
 
@@ -47,7 +47,7 @@ pub fn run(command: &DataCommand) -> Result<(), CliError> {
 }
 
 async fn open(dir: &Path) -> Result<StoppedNode, CliError> {
-    let missing = || CliError::failure(format!("{} is no data directory", dir.display()));
+    let missing = || CliError::failure(format!("{} is not a data directory", dir.display()));
     StoppedNode::find(dir).await?.ok_or_else(missing)
 }
 

@@ -43,30 +43,30 @@ const HTTP_REQUEST: &[u8] = b"GET /livez HTTP/1.1\r\nHost: ticketing\r\n\r\n";
 enum Finding {
     #[error("the host is unknown ({0})")]
     UnknownHost(String),
-    #[error("connection refused: no server listens there")]
+    #[error("connection refused: no server is listening")]
     Refused,
-    #[error("no answer: the host is down, or a firewall is in the way")]
+    #[error("connection timed out: the host is down, or a firewall blocks it")]
     NoAnswer,
     #[error("{0}")]
     Unreachable(String),
-    #[error("it closes the connection at once: the server is full (MAX_CONNECTIONS) or stops")]
+    #[error("connection closed immediately: the server is full (MAX_CONNECTIONS) or shutting down")]
     ClosesAtOnce,
-    #[error("the server speaks TLS: name its certificate authority with --ca")]
+    #[error("the server requires TLS: pass its CA certificate with --ca")]
     NeedsTls,
-    #[error("the server does not speak TLS: leave out --ca and TICKETING_CA")]
+    #[error("the server does not use TLS: remove --ca and TICKETING_CA")]
     NoTls,
-    #[error("its certificate comes from another authority than those in --ca")]
+    #[error("its certificate is not signed by any CA in --ca")]
     WrongAuthority,
     #[error("its certificate is for {0}, not for the name that was given")]
     WrongName(String),
     #[error(
-        "its certificate names no host: make it again with `-addext subjectAltName=DNS:HOST`, or \
+        "its certificate names no host: reissue it with `-addext subjectAltName=DNS:HOST`, or \
          IP:ADDRESS"
     )]
     NoNames,
     #[error(
-        "its certificate is an authority's (CA:TRUE), as `openssl req -x509` makes it by default: \
-         make it again with `-addext basicConstraints=CA:FALSE`"
+        "its certificate is a CA certificate (CA:TRUE), the default of `openssl req -x509`: \
+         reissue it with `-addext basicConstraints=CA:FALSE`"
     )]
     IsAuthority,
     #[error("its certificate has expired")]
@@ -75,9 +75,9 @@ enum Finding {
     NotValidYet,
     #[error("TLS: {0}")]
     Tls(String),
-    #[error("this is an HTTP port, perhaps the admin endpoint's: clients have a port of their own")]
+    #[error("this is an HTTP port, perhaps the admin endpoint: use the client port")]
     Http,
-    #[error("this is no port for clients, perhaps the one for peers")]
+    #[error("not a client port; is this the peer port?")]
     NotForClients,
     /// There is nothing wrong with it now.
     #[error("it answers")]
@@ -143,7 +143,7 @@ async fn examine(address: &str, tls: Option<&TlsConnector>) -> Finding {
             let reason = error.rsplit(": ").next().unwrap_or_default();
             return Finding::UnknownHost(reason.to_owned());
         }
-        Err(_) => return Finding::UnknownHost("no answer from the name server".to_owned()),
+        Err(_) => return Finding::UnknownHost("the DNS lookup timed out".to_owned()),
     };
     let mut tcp = match open(&resolved).await {
         Ok(tcp) => tcp,
@@ -161,7 +161,7 @@ async fn examine(address: &str, tls: Option<&TlsConnector>) -> Finding {
         .trim_end_matches(']')
         .to_owned();
     let Ok(name) = ServerName::try_from(host) else {
-        return Finding::Tls("a certificate can't be for this name".to_owned());
+        return Finding::Tls("the host is not a valid TLS server name".to_owned());
     };
     match timeout(STEP_TIMEOUT, tls.connect(name, tcp)).await {
         Ok(Ok(mut stream)) => identify(&mut stream).await,

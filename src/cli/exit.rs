@@ -41,11 +41,11 @@ pub const EXIT_SIGNAL: u8 = 128;
 /// Every code with what it means; the last one stands for all codes from it on.
 pub const CODES: [(u8, &str); 12] = [
     (0, "done"),
-    (EXIT_FAILURE, "failed in another way than those below"),
-    (EXIT_USAGE, "the command line or a setting is wrong"),
+    (EXIT_FAILURE, "any failure not listed below"),
+    (EXIT_USAGE, "invalid arguments or settings"),
     (
         EXIT_UNAVAILABLE,
-        "no server that leads answered, or what became of the request is unknown",
+        "no leader replied, or the outcome of the request is unknown",
     ),
     (
         EXIT_NOT_ACQUIRED,
@@ -53,11 +53,11 @@ pub const CODES: [(u8, &str); 12] = [
     ),
     (
         EXIT_LEASE_OVER,
-        "the command was stopped, or not started, because the lease ended",
+        "the command was stopped, or not started, because the lease expired",
     ),
     (
         EXIT_AUTH,
-        "the auth token or the admin token was refused, or the identity may not have this lock",
+        "the auth token or admin token was rejected, or the identity has no access to this lock",
     ),
     (
         EXIT_NOT_CURRENT,
@@ -65,11 +65,11 @@ pub const CODES: [(u8, &str); 12] = [
     ),
     (
         EXIT_LOCK_LOST,
-        "the lock was lost while the command ran: released from outside, or its lease was over",
+        "the lock was lost while the command ran: someone else released it, or its lease expired",
     ),
     (EXIT_CANNOT_EXECUTE, "the command could not be executed"),
     (EXIT_NOT_FOUND, "the command was not found"),
-    (EXIT_SIGNAL, "and more, 128 + n: ended by signal n"),
+    (EXIT_SIGNAL, "and above, 128 + n: terminated by signal n"),
 ];
 
 /// Returns the code of any call's error.

@@ -23,14 +23,14 @@ use super::text_table::grouped;
 #[derive(Args, Clone, Debug)]
 #[command(next_help_heading = "With --force")]
 pub(super) struct ForcedReleaseArgs {
-    /// Release the lock without its token, through the leader's admin endpoint: for a holder that
-    /// is gone. One that is not goes on with its work
+    /// Release a dead holder's lock without its token, through the leader's admin endpoint. This
+    /// does not stop a holder that is still running
     #[arg(long, requires = "reason")]
     force: bool,
     /// Release every holder of a shared key. To release one of them, give its TOKEN
     #[arg(long, requires = "force", conflicts_with = "token")]
     all: bool,
-    /// Why, for the server's log
+    /// Reason to record in the server's log
     #[arg(long, value_name = "TEXT", requires = "force")]
     reason: Option<String>,
     #[command(flatten)]

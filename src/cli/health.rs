@@ -20,16 +20,17 @@ use crate::input::text;
 /// The arguments of `health`.
 #[derive(Args, Debug)]
 pub struct HealthArgs {
-    /// Ask whether the process works, whatever the cluster does (/livez)
+    /// Check that the process responds, regardless of the cluster's state (/livez)
     #[arg(long, conflicts_with = "ready")]
     live: bool,
-    /// Ask whether the node can do its part (/readyz); the default
+    /// Check that the node is ready to serve (/readyz); the default
     #[arg(long)]
     ready: bool,
-    /// The node's admin address; without it, from ADMIN_BIND and SERVER_PORT like the server's own
+    /// The node's admin address; by default derived from ADMIN_BIND and SERVER_PORT, as in the
+    /// server
     #[arg(long, value_name = "HOST:PORT")]
     admin: Option<String>,
-    /// How long to wait for the answer, in milliseconds, 1 to 60000
+    /// Timeout in milliseconds, 1 to 60000
     #[arg(long, value_name = "MS", default_value_t = 2000,
           value_parser = clap::value_parser!(u64).range(1..=60_000))]
     timeout_ms: u64,
@@ -67,7 +68,7 @@ fn own_address(variable: &dyn Fn(&Setting) -> Option<String>) -> Result<String, 
     if let Some(bind) = variable(ADMIN_BIND) {
         let address: SocketAddr = bind.parse().map_err(|_| {
             CliError::usage(format!(
-                "ADMIN_BIND is {bind:?}: there is no endpoint to ask; give --admin HOST:PORT"
+                "ADMIN_BIND is {bind:?}: there is no endpoint to probe; pass --admin HOST:PORT"
             ))
         })?;
         return Ok(SocketAddr::new(reachable(address.ip()), address.port()).to_string());
@@ -79,7 +80,8 @@ fn own_address(variable: &dyn Fn(&Setting) -> Option<String>) -> Result<String, 
     match admin_address(port) {
         Some(address) => Ok(address.to_string()),
         None => Err(CliError::usage(format!(
-            "SERVER_PORT is {port}: it has no admin port beside it; give --admin HOST:PORT"
+            "SERVER_PORT is {port}: the default admin port would be out of range; pass --admin \
+             HOST:PORT"
         ))),
     }
 }

@@ -12,7 +12,7 @@ use crate::admin::{Mode, Transferred};
 /// The subcommands of `leader`.
 #[derive(Subcommand, Debug)]
 pub enum LeaderCommand {
-    /// Have another node lead: clients go on there, and no lock is lost
+    /// Transfer leadership to another node. Clients follow, and no lock is lost
     Transfer(TransferArgs),
 }
 
@@ -23,8 +23,7 @@ pub struct TransferArgs {
     admin: AdminArgs,
     #[command(flatten)]
     confirm: ConfirmArgs,
-    /// The client address or the id of the node that is to lead; without it the voter that is most
-    /// up to date
+    /// Client address or id of the new leader [default: the most up-to-date voter]
     #[arg(long, value_name = "NODE")]
     to: Option<String>,
 }
@@ -38,11 +37,11 @@ pub fn run(command: &LeaderCommand) -> Result<(), CliError> {
 async fn transfer(client: &AdminClient, args: &TransferArgs) -> Result<(), CliError> {
     let leader = AnsweringNodes::leader(client).await?;
     if leader.status.mode == Mode::Single {
-        return Err(CliError::failure("in single mode there is no lead"));
+        return Err(CliError::failure("there is no leader in single mode"));
     }
     let members = leader.status.members.as_deref().unwrap_or_default();
     let (query, successor) = match &args.to {
-        None => (String::new(), "the voter that is most up to date"),
+        None => (String::new(), "the most up-to-date voter"),
         Some(node) => {
             let member = members
                 .iter()
@@ -55,7 +54,10 @@ async fn transfer(client: &AdminClient, args: &TransferArgs) -> Result<(), CliEr
             (format!("?to={}", member.node_id), member.address.as_str())
         }
     };
-    let plan = format!("{} gives the lead to {successor}", leader.status.address);
+    let plan = format!(
+        "{} transfers leadership to {successor}",
+        leader.status.address
+    );
     let path = format!("/v1/leader/transfer{query}");
     let change = async {
         let answer = client.change(&leader.admin, &path).await?;

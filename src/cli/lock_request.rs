@@ -24,7 +24,7 @@ use super::signals::Signals;
 const NOTICE_AFTER: Duration = Duration::from_secs(2);
 
 /// The answer to a duration that is no number.
-const NO_SECONDS: &str = "a whole number of seconds is wanted, without a unit, such as 30";
+const NO_SECONDS: &str = "expected a whole number of seconds without a unit, such as 30";
 
 /// How long a single try may take to reach a server.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -33,30 +33,30 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 #[derive(clap::Args, Clone, Debug)]
 pub(super) struct LockRequestArgs {
     /// How long to wait for the lock, in seconds or `forever`, counted from when a server is
-    /// reached; 0: try once
+    /// reachable; 0: try once
     #[arg(long, value_name = "SECONDS", default_value = "10", value_parser = parse_wait)]
     wait: Duration,
-    /// How long the lock is held without a renewal, in seconds, 1 to 250
+    /// How long the lock is held unless it is renewed, in seconds, 1 to 250
     #[arg(long, value_name = "SECONDS", default_value_t = 30, value_parser = parse_lease)]
     lease: u8,
     /// Describes the holder to others, in up to 128 bytes [default: USER@HOST pid N]
     #[arg(long, value_name = "TEXT")]
     label: Option<Label>,
-    /// Take the lock as a reader: together with other readers, never with an exclusive holder
+    /// Acquire a read lock: shared with other readers, never with an exclusive holder
     #[arg(long, conflicts_with = "permits")]
     shared: bool,
-    /// Take one of N places, 1 to 1024: at most N holders have the lock at a time
+    /// Use the lock as a semaphore with at most N holders at a time, 1 to 1024
     #[arg(long, value_name = "N",
           value_parser = clap::value_parser!(u16).range(1..=i64::from(HOLDERS_MAX)))]
     permits: Option<u16>,
-    /// Don't retry: end with 69 when the connection is lost before the answer came, as when the
-    /// leader crashes, and with 75 when the server is busy
+    /// Don't retry: exit with 69 if the connection is lost before the reply, as in a leader crash,
+    /// and with 75 if the server is busy
     #[arg(long)]
     once: bool,
-    /// The exit code when others hold the lock until the wait is over, instead of 75
+    /// Exit code to use instead of 75 if the wait times out because the lock is held
     #[arg(long, visible_alias = "skip-code", value_name = "CODE")]
     conflict_exit_code: Option<u8>,
-    /// Print nothing about waiting, or about others holding the lock; errors are still printed
+    /// Suppress messages about waiting and contention; errors are still printed
     #[arg(long, short)]
     quiet: bool,
 }
@@ -189,7 +189,7 @@ impl LockRequest<'_> {
         }
         if !flags.once {
             let notice: fn() =
-                || complain!("the connection was lost before the answer came: asking again");
+                || complain!("the connection was lost before the reply arrived: retrying");
             request = request.ask_again(if flags.quiet { || {} } else { notice });
         }
         request.await
@@ -287,7 +287,7 @@ mod tests {
             (parse_lease("250"), parse_wait("0")),
             (Ok(250), Ok(Duration::ZERO))
         );
-        let unit = "a whole number of seconds is wanted, without a unit, such as 30";
+        let unit = "expected a whole number of seconds without a unit, such as 30";
         for text in ["30s", "1m", "", "-1", "0.5"] {
             assert_eq!(parse_lease(text), Err(unit.to_owned()), "{text:?}");
             assert_eq!(

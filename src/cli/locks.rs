@@ -18,10 +18,10 @@ use crate::admin::{LOCKS_DEFAULT, LOCKS_MAX, ListedLock, Locks};
 pub struct LocksArgs {
     #[command(flatten)]
     admin: AdminArgs,
-    /// Only keys that begin with this
+    /// Only list keys with this prefix
     #[arg(long, default_value = "")]
     prefix: String,
-    /// How many locks to show, 1 to 1000
+    /// Maximum number of locks to show, 1 to 1000
     #[arg(long, value_name = "N", default_value_t = LOCKS_DEFAULT as u64,
           value_parser = clap::value_parser!(u64).range(1..=LOCKS_MAX as u64))]
     limit: u64,
@@ -44,8 +44,8 @@ pub fn run(args: &LocksArgs) -> Result<(), CliError> {
 pub(super) fn warn_unless_leader(node: &AnsweringNode) {
     if !node.status.active {
         complain!(
-            "no node that was asked leads: this is what {} knows, and it knows neither the \
-             holders' addresses nor the waiters",
+            "none of the queried nodes is the leader: showing the view of {}, which lacks the \
+             holders' addresses and the waiters",
             node.status.address
         );
     }

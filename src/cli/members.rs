@@ -38,11 +38,10 @@ pub struct MembersArgs {
 
 #[derive(Subcommand, Debug)]
 enum MembersCommand {
-    /// Give a node its vote, once it has joined as a learner and has caught up; it replaces a
-    /// voter with the same address
+    /// Promote a learner to voter once it has caught up; it replaces a voter with the same address
     #[command(visible_alias = "promote")]
     Add(MemberChangeArgs),
-    /// Take a node out of the cluster; stop its process first
+    /// Remove a node from the cluster; stop its process first
     Remove(MemberChangeArgs),
 }
 
@@ -84,7 +83,7 @@ async fn members_of_leader(
     let mut leader = AnsweringNodes::leader(client).await?;
     match leader.status.members.take() {
         Some(members) => Ok((leader, members)),
-        None => Err(CliError::failure("in single mode there are no members")),
+        None => Err(CliError::failure("there are no members in single mode")),
     }
 }
 
@@ -145,7 +144,7 @@ async fn carry_out(
     let member = find(&members, &args.node, change)?;
     if change == MemberChange::Remove && leader.status.node_id.as_ref() == Some(&member.node_id) {
         return Err(CliError::failure(format!(
-            "{} leads: have another node lead first (`ticketing leader transfer`)",
+            "{} is the leader: transfer leadership first (`ticketing leader transfer`)",
             member.address
         )));
     }
@@ -180,7 +179,7 @@ fn find<'a>(
             let ids = meant.iter().map(|m| format!("{} ({})", m.node_id, kind(m)));
             let ids: Vec<_> = ids.collect();
             Err(CliError::failure(format!(
-                "several members are at {node}: name one by its id: {}",
+                "several members are at {node}: choose one by id: {}",
                 ids.join(", ")
             )))
         }
@@ -273,10 +272,10 @@ async fn ask_until_done(
         }
         sleep(CHECK_INTERVAL).await;
     }
-    let reason = reason.unwrap_or_else(|| "the change is under way".to_owned());
+    let reason = reason.unwrap_or_else(|| "the change is in progress".to_owned());
     let seconds = CHANGE_TIMEOUT.as_secs();
     Err(CliError::unavailable(format!(
-        "not done after {seconds} s: {reason}"
+        "timed out after {seconds} s: {reason}"
     )))
 }
 
@@ -322,7 +321,7 @@ mod tests {
         assert_eq!(
             find("c:1", MemberChange::Remove),
             Err(CliError::failure(
-                "several members are at c:1: name one by its id: 0c (voter), 1c (learner)"
+                "several members are at c:1: choose one by id: 0c (voter), 1c (learner)"
             ))
         );
         let unknown = find("d:1", MemberChange::Promote).expect_err("it never joined");

@@ -16,14 +16,16 @@ use crate::node::peer;
 /// The arguments that describe the new cluster.
 #[derive(Args, Debug)]
 pub(super) struct NewClusterArgs {
-    /// How far the token counter is moved ahead: more than the old cluster can have granted since
+    /// How far to advance the token counter; must exceed the number of tokens that the old cluster
+    /// may have granted since
     #[arg(long, value_name = "N", default_value_t = 1_000_000,
           value_parser = value_parser!(u64).range(1..=TOKEN_FLOOR_MAX))]
     tokens_ahead: u64,
-    /// Every new token is greater than this one, too
+    /// Additional lower bound: every new token is greater than this
     #[arg(long, value_name = "TOKEN", value_parser = value_parser!(u64).range(1..=TOKEN_FLOOR_MAX))]
     tokens_from: Option<u64>,
-    /// How long the new cluster grants nothing: the longest lease that an old holder may have left
+    /// How long the new cluster waits before granting locks; must cover the longest remaining lease
+    /// in the old one
     #[arg(long, value_name = "SECONDS", default_value_t = LEASE_SECONDS_MAX,
           num_args = 0..=1, default_missing_value = "250",
           value_parser = value_parser!(u8).range(..=i64::from(LEASE_SECONDS_MAX)))]
@@ -42,7 +44,9 @@ impl NewClusterArgs {
     pub(super) fn cluster(&self) -> Result<Cluster, CliError> {
         let config = self.settings.resolve()?;
         config.cluster.ok_or_else(|| {
-            CliError::usage("give the node's settings: DATA_DIR, CLUSTER_SELF and CLUSTER_PEERS")
+            CliError::usage(
+                "the node's settings are required: DATA_DIR, CLUSTER_SELF and CLUSTER_PEERS",
+            )
         })
     }
 
@@ -59,7 +63,7 @@ impl NewClusterArgs {
         let ahead = known.map(|known| known.saturating_add(self.tokens_ahead));
         let Some(token) = ahead.max(self.tokens_from) else {
             return Err(CliError::usage(format!(
-                "{} has no data: --tokens-from must name a token above all that were granted",
+                "{} has no data: pass --tokens-from with a value above every token granted so far",
                 cluster.data_dir.display()
             )));
         };

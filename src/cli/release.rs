@@ -18,7 +18,7 @@ pub struct ReleaseArgs {
     connect: ConnectArgs,
     /// The lock's name
     key: String,
-    /// The token that the lock was taken under. With --force it picks one holder of a shared key
+    /// The grant's fencing token. With --force it picks one holder of a shared key
     #[arg(required_unless_present = "force")]
     token: Option<u64>,
     #[command(flatten)]
@@ -46,7 +46,7 @@ async fn release(args: &ReleaseArgs, token: u64) -> Result<(), CliError> {
             ),
         )),
         Ok(ReleaseOutcome::Over) => Err(CliError::unavailable(format!(
-            "the grant {token} of {key:?} is over; an answer was lost, so it is unknown since when"
+            "the grant {token} of {key:?} has ended, but a reply was lost, so it is unknown when"
         ))),
         Err(error) => Err(diagnose(&args.connect, &client, &error)
             .await

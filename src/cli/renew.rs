@@ -24,16 +24,16 @@ pub struct RenewArgs {
     /// The file that `ticketing acquire --claim-file` wrote
     #[arg(long, value_name = "FILE", value_parser = path_parser())]
     claim_file: PathBuf,
-    /// How long the lock is to be held from now, in seconds, 1 to 250
+    /// New lease, counted from now, in seconds, 1 to 250
     #[arg(long, value_name = "SECONDS", default_value_t = 30, value_parser = parse_lease)]
     lease: u8,
-    /// How the grant is printed
+    /// Output format
     #[arg(long, value_enum, ignore_case = true, value_name = "FORMAT",
           default_value_t = GrantFormat::Text)]
     output: GrantFormat,
     /// The lock's name
     key: String,
-    /// The token that the lock was taken under
+    /// The grant's fencing token
     token: u64,
 }
 
@@ -51,7 +51,9 @@ async fn renew(args: &RenewArgs) -> Result<(), CliError> {
         Ok(remaining) => Ok(print_grant(key, token, lease, remaining, args.output)?),
         Err(Error::LockLost) => Err(CliError::new(
             EXIT_NOT_CURRENT,
-            format!("the grant {token} of {key:?} has ended, or --claim-file belongs to another"),
+            format!(
+                "the grant {token} of {key:?} has ended, or --claim-file is for a different grant"
+            ),
         )),
         Err(error) => Err(diagnose(&args.connect, &client, &error)
             .await

@@ -31,7 +31,7 @@ const STANDARD_STREAM: &str = "-";
 pub enum SnapshotCommand {
     /// Save the token counter and the locks of a running cluster; needs the admin token
     Save(SaveArgs),
-    /// Verify a saved file and show what it has
+    /// Verify a backup and summarise its contents
     Inspect {
         /// The file, or - for standard input
         #[arg(value_parser = path_parser())]
@@ -40,14 +40,14 @@ pub enum SnapshotCommand {
         #[arg(long)]
         json: bool,
     },
-    /// Begin a new cluster from a saved file, in the empty data directory of one stopped node
+    /// Create a new cluster from a backup, in the empty data directory of one stopped node
     Restore(RestoreArgs),
 }
 
 /// The arguments of `snapshot save`.
 #[derive(Args, Debug)]
 pub struct SaveArgs {
-    /// The file, or - for standard output; one that exists is replaced when the new one is whole
+    /// The file, or - for standard output; an existing file is replaced atomically
     #[arg(value_parser = path_parser())]
     file: PathBuf,
     #[command(flatten)]
@@ -100,7 +100,7 @@ async fn save(args: &SaveArgs) -> Result<(), CliError> {
 /// Replaces a file durably. A crash leaves the old one or the new one.
 fn write(path: &Path, bytes: &[u8]) -> io::Result<()> {
     if path.metadata().is_ok_and(|found| !found.is_file()) {
-        return Err(io::Error::other("it is no regular file"));
+        return Err(io::Error::other("not a regular file"));
     }
     let path = std::path::absolute(path)?;
     let temporary = path.with_extension(format!("{:x}.tmp", getrandom::u64()?));
@@ -158,8 +158,8 @@ async fn restore(args: &RestoreArgs) -> Result<(), CliError> {
     let backup = read(&args.file)?;
     let node = StoppedNode::find(&cluster.data_dir).await?;
     if node.as_ref().is_some_and(|node| node.state.last.is_some()) {
-        let why = "it has data, which may be newer than the backup: go on from that with \
-                   `ticketing recover`, or restore into an empty directory";
+        let why = "it contains data that may be newer than the backup: continue from that data \
+                   with `ticketing recover`, or restore into an empty directory";
         return Err(failure(cluster.data_dir.display(), why));
     }
     args.new

@@ -108,7 +108,7 @@ impl AccessPolicy {
         if tokens.is_empty() && identities.named().is_empty() {
             let off = match only_reads {
                 true => "status and locks are shown beyond loopback only with a token",
-                false => "this is off without a token",
+                false => "this operation is disabled without a token",
             };
             let sentence = format!("{off}: set ADMIN_TOKEN or ADMIN_TOKEN_FILE on the server");
             return Err((StatusCode::FORBIDDEN, sentence));
@@ -117,7 +117,8 @@ impl AccessPolicy {
         let shown =
             authorization.and_then(|field| field.as_bytes().strip_prefix(SCHEME.as_bytes()));
         let Some(shown) = shown else {
-            let sentence = "this needs the server's admin token: Authorization: Bearer TOKEN";
+            let sentence =
+                "this request requires the server's admin token: Authorization: Bearer TOKEN";
             return Err((StatusCode::UNAUTHORIZED, sentence.to_owned()));
         };
         // All are compared, so the time does not tell which one is meant.
@@ -152,7 +153,7 @@ impl AccessPolicy {
             Denial::Prefix => {
                 format!("{identity} may do this only within the prefixes {prefixes:?}")
             }
-            _ => format!("{identity} does not have the right to do this"),
+            _ => format!("{identity} does not have permission to do this"),
         };
         (StatusCode::FORBIDDEN, sentence)
     }

@@ -83,7 +83,7 @@ pub(super) async fn ask(node: &Node, client: SocketAddr, head: &Parts) -> Result
     let answer = node
         .relay(codec::encode(&request).expect("plain data always encodes"))
         .await?;
-    response(&answer).ok_or_else(|| "the leader's answer is not understood".to_owned())
+    response(&answer).ok_or_else(|| "invalid response from the leader".to_owned())
 }
 
 fn response(bytes: &[u8]) -> Option<Response> {

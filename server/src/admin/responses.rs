@@ -21,7 +21,7 @@ pub(super) fn deny((status, line): AccessDenied) -> Response {
 
 /// Answers a request that comes while there are too many.
 pub(super) fn busy() -> Response {
-    let line = "too many requests at a time: ask again";
+    let line = "too many concurrent requests: retry later";
     sentence(StatusCode::SERVICE_UNAVAILABLE, line)
 }
 

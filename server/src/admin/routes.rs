@@ -82,7 +82,7 @@ pub(super) fn router(
         .route("/v1/members/{id}/remove", post(v1_member_remove))
         .route(&format!("{LEADER_PREFIX}/v1/{{*path}}"), any(to_leader))
         .merge(web_page::routes())
-        .fallback(async || sentence(StatusCode::NOT_FOUND, "there is nothing at this path"))
+        .fallback(async || sentence(StatusCode::NOT_FOUND, "not found"))
         .layer(from_fn_with_state(Arc::clone(&endpoint), refuse_web_pages))
         .with_state(endpoint)
 }
@@ -158,7 +158,7 @@ async fn to_leader(
     head: Parts,
 ) -> Response {
     let Some(node) = &endpoint.view.node else {
-        return sentence(StatusCode::CONFLICT, "in single mode there is no lead");
+        return sentence(StatusCode::CONFLICT, "there is no leader in single mode");
     };
     let answer = relay::ask(node, client, &head).await;
     answer.unwrap_or_else(|why| sentence(StatusCode::SERVICE_UNAVAILABLE, why))
@@ -166,7 +166,10 @@ async fn to_leader(
 
 async fn v1_snapshot(State(endpoint): EndpointState, _: Authorized<SaveBackup>) -> Response {
     let Some(node) = &endpoint.view.node else {
-        return sentence(StatusCode::CONFLICT, "in single mode nothing is kept");
+        return sentence(
+            StatusCode::CONFLICT,
+            "backups are not available in single mode",
+        );
     };
     let Ok(_one_at_a_time) = endpoint.backup.try_acquire() else {
         return busy();
@@ -223,7 +226,7 @@ async fn v1_locks(
 }
 
 fn no_listing() -> Response {
-    let line = "the locks can't be listed now: the coordinator or Raft does not answer";
+    let line = "cannot list locks: the coordinator or Raft is not responding";
     sentence(StatusCode::SERVICE_UNAVAILABLE, line)
 }
 
@@ -237,18 +240,24 @@ async fn v1_lock_release(
     let identity = identity.as_deref();
     let ForceRelease { key, token, reason } = action;
     if reason.trim().is_empty() || reason.len() > REASON_BYTES_MAX {
-        let line = format!("a reason of 1 to {REASON_BYTES_MAX} bytes is needed, for the log");
+        let line =
+            format!("a reason of 1 to {REASON_BYTES_MAX} bytes is required for the audit log");
         return sentence(StatusCode::BAD_REQUEST, line);
     }
     let Ok(name) = key.parse::<Key>() else {
-        return sentence(StatusCode::BAD_REQUEST, format!("{key:?} is no key"));
+        return sentence(
+            StatusCode::BAD_REQUEST,
+            format!("{key:?} is not a valid key"),
+        );
     };
     let report = endpoint.view.report().await;
     if !report.active() {
         let raft = report.raft.as_ref();
         let leader = raft.and_then(|raft| status::known_leader(&raft.overview, false));
-        let leader = leader.map_or("no leader is known".to_owned(), |l| format!("{l} does"));
-        let line = format!("this node does not lead: {leader}");
+        let leader = leader.map_or("no leader is known".to_owned(), |l| {
+            format!("the leader is {l}")
+        });
+        let line = format!("this node is not the leader: {leader}");
         return sentence(StatusCode::CONFLICT, line);
     }
     let Some(is_current) = endpoint.view.is_current(&name, Token::new(token)).await else {
@@ -264,7 +273,7 @@ async fn v1_lock_release(
     } else {
         sentence(
             StatusCode::SERVICE_UNAVAILABLE,
-            "it is not known whether the lock was released: look at it again",
+            "the release may or may not have succeeded: inspect the lock again",
         )
     }
 }
@@ -276,7 +285,7 @@ async fn v1_leader_transfer(
 ) -> Response {
     let identity = identity.as_deref();
     let Some(node) = &endpoint.view.node else {
-        return sentence(StatusCode::CONFLICT, "in single mode there is no lead");
+        return sentence(StatusCode::CONFLICT, "there is no leader in single mode");
     };
     let successor = action.to.as_deref().unwrap_or("any");
     let to = action.to.as_deref().and_then(node_id);
@@ -296,7 +305,7 @@ fn node_id(id: &str) -> Option<u64> {
 }
 
 fn no_node_id(id: &str) -> Response {
-    let line = format!("{id:?} is no node id: it must be hexadecimal, as in /v1/status");
+    let line = format!("{id:?} is not a node id: it must be hexadecimal, as in /v1/status");
     sentence(StatusCode::BAD_REQUEST, line)
 }
 
@@ -329,7 +338,7 @@ async fn change_member(
 ) -> Response {
     let identity = identity.as_deref();
     let Some(node) = &endpoint.view.node else {
-        return sentence(StatusCode::CONFLICT, "in single mode there are no members");
+        return sentence(StatusCode::CONFLICT, "there are no members in single mode");
     };
     let Some(number) = node_id(id) else {
         return no_node_id(id);
@@ -342,7 +351,7 @@ async fn change_member(
         "an operator asks for a change of the membership"
     );
     match change(node, number).await {
-        Ok(()) => sentence(StatusCode::ACCEPTED, "the change is under way"),
+        Ok(()) => sentence(StatusCode::ACCEPTED, "the change is in progress"),
         Err(refusal) => refuse(&refusal),
     }
 }

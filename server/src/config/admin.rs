@@ -50,7 +50,7 @@ pub(super) fn admin(reader: &Reader<'_>, client_port: u16) -> Result<Option<Admi
             })?,
         None => admin_address(client_port).ok_or_else(|| {
             let allowed = format_args!(
-                "its port + {ADMIN_PORT_OFFSET}, for the admin endpoint, is no port: set \
+                "its port + {ADMIN_PORT_OFFSET}, for the admin endpoint, is out of range: set \
                  --admin-bind"
             );
             reader.refuse(PORT, allowed)
@@ -115,7 +115,7 @@ mod tests {
     fn a_port_without_a_neighbour_needs_an_address_or_off() {
         refused(
             &[("port", "64000")],
-            "--port is \"64000\": its port + 2000, for the admin endpoint, is no port: set \
+            "--port is \"64000\": its port + 2000, for the admin endpoint, is out of range: set \
              --admin-bind",
         );
         for bind in ["off", "127.0.0.1:1"] {

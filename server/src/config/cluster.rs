@@ -85,8 +85,8 @@ pub(super) fn cluster(reader: &Reader<'_>, bind: IpAddr) -> Result<Option<Cluste
             return Ok(None);
         }
         let allowed = format_args!(
-            "a cluster needs it, and only a cluster has a use for {}; without any of them this is \
-             a single server, which keeps nothing",
+            "it is required for a cluster, and only a cluster uses {}; without any of them this \
+             is a single server, with its state in memory only",
             given.join(", ")
         );
         return Err(reader.refuse(CLUSTER_PEERS, allowed));
@@ -106,7 +106,8 @@ pub(super) fn cluster(reader: &Reader<'_>, bind: IpAddr) -> Result<Option<Cluste
         )
     })?;
     let data_dir = reader.path(DATA_DIR)?;
-    let data_dir = data_dir.ok_or_else(|| reader.refuse(DATA_DIR, "a cluster needs it"))?;
+    let data_dir =
+        data_dir.ok_or_else(|| reader.refuse(DATA_DIR, "it is required for a cluster"))?;
     let client_bind = bind;
     let bind = peer_bind(reader)?.unwrap_or(bind);
     warn_of_unreachable(reader, &own, &peers, client_bind, bind);
@@ -170,8 +171,8 @@ fn warn_of_unreachable(
             reader.warn(setting, doubt);
         } else if client_bind.is_loopback() {
             let doubt = format_args!(
-                "this node listens for clients on loopback ({client_bind}), where those of other \
-                 hosts can't reach it when it leads"
+                "this node listens for clients on loopback ({client_bind}), where remote clients \
+                 can't reach it when it is the leader"
             );
             reader.warn(BIND, doubt);
         }

@@ -12,8 +12,8 @@ pub const PEER_PORT_OFFSET: u16 = 1000;
 const HOST_BYTES_MAX: usize = 185;
 
 /// The fault of an address such as 0.0.0.0.
-pub(super) const UNSPECIFIED: &str = "is an address to listen on, which no other host can dial: \
-                                      write the node's own name or IP address";
+pub(super) const UNSPECIFIED: &str = "is a wildcard address, which other hosts can't connect \
+    to: use the node's own name or IP address";
 
 /// An initial member's two addresses, as configured.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -72,7 +72,9 @@ pub(super) fn parse_peers(list: &str) -> Result<Vec<PeerAddress>, String> {
             }
             None => {
                 let port = port.checked_add(PEER_PORT_OFFSET).ok_or_else(|| {
-                    format!("{client:?}: its port + {PEER_PORT_OFFSET} is no port; add =host:port")
+                    format!(
+                        "{client:?}: its port + {PEER_PORT_OFFSET} is out of range; add =host:port"
+                    )
                 })?;
                 format!("{host}:{port}")
             }
@@ -82,7 +84,7 @@ pub(super) fn parse_peers(list: &str) -> Result<Vec<PeerAddress>, String> {
                 return Err(format!("{address}: {fault}"));
             }
             if !seen.insert(address.to_ascii_lowercase()) {
-                return Err(format!("{address} stands in the list twice"));
+                return Err(format!("{address} is listed twice"));
             }
         }
         peers.push(PeerAddress {
@@ -110,12 +112,14 @@ fn host_fault(host: &str) -> Option<&'static str> {
     if let Some(inside) = host.strip_prefix('[') {
         let address = inside.split(['%', ']']).next().unwrap_or_default();
         let is_valid = address.parse::<Ipv6Addr>().is_ok();
-        return (!is_valid).then_some("only an IPv6 address stands in brackets");
+        return (!is_valid).then_some("only an IPv6 address may be in brackets");
     }
     // The resolver would read 10.0.1 as 10.0.0.1, and 010 as 8.
     if host.chars().all(|c| c.is_ascii_digit() || c == '.') {
         return match host.parse::<Ipv4Addr>() {
-            Ok(ip) if ip.is_multicast() || ip.is_broadcast() => Some("it is no single host"),
+            Ok(ip) if ip.is_multicast() || ip.is_broadcast() => {
+                Some("it is a multicast or broadcast address")
+            }
             Ok(_) => None,
             Err(_) => Some("an IPv4 address has four numbers from 0 to 255, without leading zeros"),
         };
@@ -165,25 +169,22 @@ mod tests {
             complaint("a:1,b:1"),
             "it must have 1, 3, 5 or 7 entries, not 2"
         );
-        assert_eq!(complaint("a:1,b:1,a:1"), "a:1 stands in the list twice");
-        assert_eq!(
-            complaint("a:1,b:1,c:1=a:1001"),
-            "a:1001 stands in the list twice"
-        );
+        assert_eq!(complaint("a:1,b:1,a:1"), "a:1 is listed twice");
+        assert_eq!(complaint("a:1,b:1,c:1=a:1001"), "a:1001 is listed twice");
         assert_eq!(complaint("a:1,b,c:1"), "\"b\" is not host:port");
         assert_eq!(complaint("a:0"), "\"a:0\" is not host:port");
         assert_eq!(
             complaint("a:65000"),
-            "\"a:65000\": its port + 1000 is no port; add =host:port"
+            "\"a:65000\": its port + 1000 is out of range; add =host:port"
         );
         assert_eq!(complaint(""), "it must have 1, 3, 5 or 7 entries, not 0");
         for (address, fault) in [
-            ("0.0.0.0:1", "address to listen on"),
-            ("[::]:1", "address to listen on"),
+            ("0.0.0.0:1", "wildcard address"),
+            ("[::]:1", "wildcard address"),
             ("10.0.0.300:1", "four numbers"),
             ("10.0.1:1", "four numbers"),
             ("10.0.0.010:1", "four numbers"),
-            ("224.0.0.1:1", "no single host"),
+            ("224.0.0.1:1", "multicast or broadcast"),
             ("[10.0.0.1]:1", "IPv6"),
             ("${HOST}:1", "host name"),
             ("a..example:1", "host name"),

@@ -133,8 +133,8 @@ fn check_pair(
         .key_provider
         .load_private_key(key.clone_key());
     let signer = signer.map_err(|_| {
-        let allowed = "the key is malformed, or none of RSA with 2048 to 4096 bits, ECDSA on P-256 \
-                       or P-384, and Ed25519";
+        let allowed = "the key is malformed or unsupported: use RSA with 2048 to 4096 bits, \
+                       ECDSA on P-256 or P-384, or Ed25519";
         reader.refuse(key_setting, allowed)
     })?;
     let matches =
@@ -144,8 +144,8 @@ fn check_pair(
     };
     if let Some(own) = chain.iter().find(|one| matches(one).is_ok()) {
         let why = format_args!(
-            "the chain is in the wrong order: move the certificate in line {}, which belongs to \
-             the key, to the top, and put its issuers behind it",
+            "the chain is in the wrong order: move the certificate in line {}, which matches the \
+             key, to the top, followed by its issuers",
             own.line
         );
         return Err(reader.refuse(chain_setting, why));
@@ -154,7 +154,8 @@ fn check_pair(
         rustls::Error::InconsistentKeys(_) => {
             let chain = reader.text(chain_setting);
             let why = format_args!(
-                "this key belongs to no certificate in {chain}: was only one of them replaced?"
+                "this key does not match any certificate in {chain}: was only one of them \
+                 replaced?"
             );
             reader.refuse(key_setting, why)
         }
@@ -169,14 +170,13 @@ fn check_pair(
 fn fault(own: CertificateFields) -> Option<&'static str> {
     if own.is_authority {
         Some(
-            "the certificate is an authority's (CA:TRUE), as `openssl req -x509` makes it by \
-             default: make it again with `-addext basicConstraints=CA:FALSE -addext \
-             subjectAltName=DNS:HOST`",
+            "the certificate is a CA certificate (CA:TRUE), the default of `openssl req -x509`: \
+             reissue it with `-addext basicConstraints=CA:FALSE -addext subjectAltName=DNS:HOST`",
         )
     } else if !own.has_names {
         Some(
-            "the certificate has no subjectAltName, and its common name does not count: make it \
-             again with `-addext subjectAltName=DNS:HOST`, or IP:ADDRESS",
+            "the certificate has no subjectAltName, and clients ignore its common name: reissue \
+             it with `-addext subjectAltName=DNS:HOST`, or IP:ADDRESS",
         )
     } else {
         None

@@ -80,40 +80,40 @@ settings! {
     PORT = "port", "SERVER_PORT", Number("PORT", 1..=65_535), "5225",
         "Port for clients";
     AUTH_TOKEN = "auth-token", "AUTH_TOKEN", Secret("TOKEN"), "",
-        "Token that clients prove to know; empty: none";
+        "Token that clients authenticate with; empty disables authentication";
     AUTH_TOKEN_FILE = "auth-token-file", "AUTH_TOKEN_FILE", Text("FILE"), "",
-        "File with the token, or with two valid ones on a line each";
+        "File with the token, or two during a rotation, one per line";
     IDENTITIES_FILE = "identities-file", "IDENTITIES_FILE", Text("FILE"), "",
         "File of named tokens with their prefixes, rights and limits, instead of one auth token";
     ALLOW_NO_AUTH = "allow-no-auth", "ALLOW_NO_AUTH", Switch, "false",
         "Listen beyond loopback without a token, or with one shorter than 16 bytes";
     ALLOW_READABLE_SECRETS = "allow-readable-secrets", "ALLOW_READABLE_SECRETS", Switch, "false",
-        "Take secrets and keys from files whose mode opens them to all users";
+        "Accept secret and key files that all users can access";
     TLS_CERT = "tls-cert", "TLS_CERT", Text("FILE"), "",
         "Certificate chain (PEM) for clients; needs --tls-key";
     TLS_KEY = "tls-key", "TLS_KEY", Text("FILE"), "",
         "Private key (PEM) of --tls-cert";
     DATA_DIR = "data-dir", "DATA_DIR", Text("DIR"), "",
-        "Where a cluster's node keeps its log, vote and snapshots";
+        "Directory for a cluster node's log, vote and snapshots";
     CLUSTER_SELF = "cluster-self", "CLUSTER_SELF", Text("HOST:PORT"), "",
         "This node's entry in --cluster-peers";
     CLUSTER_PEERS = "cluster-peers", "CLUSTER_PEERS", Text("LIST"), "",
         "Initial members, comma separated: client host:port, each optionally =peer-host:port \
          (else client port + 1000); 1, 3, 5 or 7 of them. Without it: single mode";
     CLUSTER_SECRET = "cluster-secret", "CLUSTER_SECRET", Secret("SECRET"), "",
-        "Secret that peers prove to know; needed when a peer is not on loopback";
+        "Secret that peers authenticate with; required unless all peers are on loopback";
     CLUSTER_SECRET_FILE = "cluster-secret-file", "CLUSTER_SECRET_FILE", Text("FILE"), "",
-        "File with the cluster secret, or with two valid ones on a line each";
+        "File with the cluster secret, or two during a rotation, one per line";
     PEER_BIND = "peer-bind", "CLUSTER_PEER_BIND", Text("HOST"), "",
-        "Address to listen on for peers, or a name that is resolved at the start";
+        "Address to listen on for peers, or a name to resolve at startup";
     PEER_TLS = "peer-tls", "CLUSTER_PEER_TLS", Choice("off|allow|require"), "off",
-        "Mutual TLS between nodes; with allow, a peer without it is served too";
+        "Mutual TLS between nodes; allow also accepts peers without TLS";
     PEER_TLS_CERT = "peer-tls-cert", "CLUSTER_PEER_TLS_CERT", Text("FILE"), "",
         "Certificate chain (PEM) for the host of this node's peer address, as server and client";
     PEER_TLS_KEY = "peer-tls-key", "CLUSTER_PEER_TLS_KEY", Text("FILE"), "",
         "Private key (PEM) of --peer-tls-cert";
     PEER_TLS_CA = "peer-tls-ca", "CLUSTER_PEER_TLS_CA", Text("FILE"), "",
-        "Authority (PEM) that signs the certificates of nodes; two while it is changed";
+        "CA certificate (PEM) that signs the nodes' certificates; two during a rotation";
     CLUSTER_BOOTSTRAP = "cluster-bootstrap", "CLUSTER_BOOTSTRAP", Choice("auto|never"), "auto",
         "With auto, empty nodes that all agree bootstrap a new cluster";
     CLUSTER_HEARTBEAT_MS = "cluster-heartbeat-ms", "CLUSTER_HEARTBEAT_MS",
@@ -122,39 +122,40 @@ settings! {
          between nodes; default 200, or a fifth of the election timeout if that is less";
     CLUSTER_ELECTION_TIMEOUT_MS = "cluster-election-timeout-ms", "CLUSTER_ELECTION_TIMEOUT_MS",
         Number("MS", 50..=60_000), "1000",
-        "Longest silence of a leader before an election, in milliseconds; elections start after \
-         half of it to all of it";
+        "Election timeout, in milliseconds; an election starts when the leader has been silent \
+         for 50 to 100 % of it";
     SNAPSHOT_ENTRIES = "snapshot-entries", "SNAPSHOT_ENTRIES", Number("N", 16..=1_000_000), "16384",
-        "Log entries between two snapshots of a cluster's node";
+        "Number of log entries between snapshots";
     CLUSTER_DOWNGRADE_MINUTES = "cluster-downgrade-minutes", "CLUSTER_DOWNGRADE_MINUTES",
         Number("MINUTES", 0..=10_080), "60",
-        "How long an update can be taken back: the formats of a new version are written when all \
-         members have run it for so long; 0: at once";
+        "Rollback window after an upgrade: the cluster switches to new formats once all members \
+         have run the new version this long; 0: immediately";
     CLUSTER_REPLACE_AFTER = "cluster-replace-after", "CLUSTER_REPLACE_AFTER",
         Number("SECONDS", 0..=604_800), "300",
-        "How long an empty node waits before it replaces the voter with its address, at most one \
-         in an hour; 0: at once, and any number of them";
+        "How long an empty node waits before it replaces the voter with its address, at most once \
+         an hour; 0: immediately, with no hourly limit";
     CLUSTER_REBUILD = "cluster-rebuild", "CLUSTER_REBUILD", Choice("auto|never"), "auto",
-        "With auto, a node that finds its data damaged at the start sets it aside and joins as an \
-         empty node, if the others serve without it";
+        "With auto, a node that finds corrupt data at startup moves it aside and rejoins empty, \
+         provided that the others are serving without it";
     CLUSTER_TOKEN_FLOOR = "cluster-token-floor", "CLUSTER_TOKEN_FLOOR",
         Number("TOKEN", 0..=TOKEN_FLOOR_MAX), "0",
-        "Every new token is greater than this: for a cluster that follows a lost one";
+        "Every new token is greater than this; for a cluster that replaces a lost one";
     CLUSTER_QUARANTINE_SECONDS = "cluster-quarantine-seconds", "CLUSTER_QUARANTINE_SECONDS",
         Number("SECONDS", 0..=250), "250",
-        "How long nothing is granted after --cluster-token-floor has moved the token counter";
+        "How long to wait before granting locks after --cluster-token-floor has advanced the \
+         token counter";
     CLUSTER_SCRUB_SECONDS = "cluster-scrub-seconds", "CLUSTER_SCRUB_SECONDS",
         Number("SECONDS", 1..=604_800), "600",
-        "Time in which a node reads its data directory once, to find and repair damage";
+        "Duration of one scan of the data directory, which finds and repairs corruption";
     MAX_WAITERS = "max-waiters", "MAX_WAITERS", Number("N", 1..=16_384), "2048",
-        "Waiters per key";
+        "Maximum number of waiters per key";
     MAX_TOTAL_WAITERS = "max-total-waiters", "MAX_TOTAL_WAITERS", Number("N", 1..=65_536), "16384",
-        "Waiters in all";
+        "Maximum number of waiters across all keys";
     MAX_CONNECTIONS = "max-connections", "MAX_CONNECTIONS", Number("N", 1..=8_192), "1024",
-        "Client connections, those of the HTTP API included";
+        "Maximum number of client connections, including those of the HTTP API";
     HTTP_BIND = "http-bind", "HTTP_BIND", Text("IP:PORT|off"), "off",
-        "Address of the HTTP API for locks, such as 127.0.0.1:8225; it has the TLS and the tokens \
-         of the client port";
+        "Address of the HTTP API for locks, such as 127.0.0.1:8225; it uses the client port's TLS \
+         settings and tokens";
     ADMIN_BIND = "admin-bind", "ADMIN_BIND", Text("IP:PORT|off"), "",
         "Address of the admin endpoint (health, status, metrics over HTTP); \
          default 127.0.0.1 with the client port + 2000";
@@ -162,10 +163,10 @@ settings! {
         "Host names of the admin endpoint and of an HTTP API without tokens, comma separated, \
          besides localhost, IP addresses and those in --cluster-peers";
     ADMIN_TOKEN = "admin-token", "ADMIN_TOKEN", Secret("TOKEN"), "",
-        "Bearer token of the admin endpoint: what changes something is off without one, and beyond \
-         loopback so are status and locks";
+        "Bearer token of the admin endpoint: required for changes and, beyond loopback, for \
+         status and locks";
     ADMIN_TOKEN_FILE = "admin-token-file", "ADMIN_TOKEN_FILE", Text("FILE"), "",
-        "File with the admin token, or with two valid ones on a line each";
+        "File with the admin token, or two during a rotation, one per line";
     LOG_FORMAT = "log-format", "LOG_FORMAT", Choice("text|json"), "text",
         "Format of the log on standard error; its level is set by RUST_LOG";
 }

@@ -81,7 +81,7 @@ fn a_cluster_needs_its_own_entry_a_directory_and_beyond_loopback_a_secret() {
     let own = ("cluster-self", "127.0.0.1:2");
     refused(
         &[peers, own],
-        "--data-dir (DATA_DIR) is not set: a cluster needs it",
+        "--data-dir (DATA_DIR) is not set: it is required for a cluster",
     );
     let config = resolve(&[peers, own, ("data-dir", "/tmp/x")]).expect("valid");
     let cluster = config.cluster.expect("cluster mode");
@@ -104,9 +104,9 @@ fn a_cluster_needs_its_own_entry_a_directory_and_beyond_loopback_a_secret() {
 fn without_peers_no_setting_of_a_cluster_is_ignored() {
     let line = |given: &str| {
         format!(
-            "--cluster-peers (CLUSTER_PEERS) is not set: a cluster needs it, and only a cluster \
-             has a use for {given}; without any of them this is a single server, which keeps \
-             nothing"
+            "--cluster-peers (CLUSTER_PEERS) is not set: it is required for a cluster, and only a \
+             cluster uses {given}; without any of them this is a single server, with its state in \
+             memory only"
         )
     };
     let own = ("cluster-self", "127.0.0.1:2");

@@ -48,7 +48,7 @@ pub(super) fn for_peers(
     let files = [PEER_TLS_CERT, PEER_TLS_KEY, PEER_TLS_CA];
     // Certificates that are given must not go unused by an oversight.
     if let (None, [file, ..]) = (reader.given(PEER_TLS), &reader.names_given(&files)[..]) {
-        let allowed = format_args!("with {file} it must say off, allow or require");
+        let allowed = format_args!("with {file} it must be off, allow or require");
         return Err(reader.refuse(PEER_TLS, allowed));
     }
     let mode = match reader.choice(PEER_TLS)? {

@@ -137,7 +137,7 @@ fn is_of_service(name: &str, value: &str) -> bool {
 fn unknown(name: &str) -> String {
     match nearest(name) {
         Some(nearest) => format!("{name} is not a setting: the nearest name is {nearest}"),
-        None => format!("{name} is not a setting: take it out of the server's environment"),
+        None => format!("{name} is not a setting: remove it from the server's environment"),
     }
 }
 
@@ -196,7 +196,7 @@ mod tests {
             let line = format!("{misspelt} is not a setting: the nearest name is {meant}");
             assert_eq!(check(&[(misspelt, "x")]), Err(line));
         }
-        let strange = "CLUSTER_NAME is not a setting: take it out of the server's environment";
+        let strange = "CLUSTER_NAME is not a setting: remove it from the server's environment";
         let both =
             format!("CLUSTER_ELF is not a setting: the nearest name is CLUSTER_SELF; {strange}");
         let given = [("CLUSTER_NAME", "blue"), ("CLUSTER_ELF", "a:1")];

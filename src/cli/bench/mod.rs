@@ -30,31 +30,31 @@ const OPERATIONS_MAX: u32 = 100_000_000;
 pub struct BenchArgs {
     #[command(flatten)]
     connect: ConnectArgs,
-    /// How many locks the operations are spread over
+    /// Number of locks to spread the operations over
     #[arg(long, default_value_t = 32, value_parser = value_parser!(u32).range(1..=65_536))]
     keys: u32,
-    /// How many tasks work at the same time
+    /// Number of concurrent tasks
     #[arg(long, default_value_t = 64, value_parser = value_parser!(u16).range(1..=10_000))]
     tasks: u16,
-    /// How many connections to each node the tasks are spread over
+    /// Number of connections to each node, shared by the tasks
     #[arg(long, default_value_t = 1, value_parser = value_parser!(u16).range(1..=8192))]
     connections: u16,
     /// How long each lock is held, in milliseconds
     #[arg(long, value_name = "MS", default_value_t = 0,
           value_parser = value_parser!(u64).range(..=10_000))]
     hold_ms: u64,
-    /// The share of acquires that do not wait for a lock that is held
+    /// Percentage of acquires that try once instead of waiting
     #[arg(long, value_name = "PERCENT", default_value_t = 0,
           value_parser = value_parser!(u32).range(..=100))]
     tries: u32,
-    /// How many acquires there are in all
+    /// Total number of acquires
     #[arg(long, default_value_t = 40_000,
           value_parser = value_parser!(u32).range(1..=i64::from(OPERATIONS_MAX)))]
     operations: u32,
-    /// Run for this time, not for a number of operations
+    /// Run for this many seconds instead of a fixed number of operations
     #[arg(long, conflicts_with = "operations", value_parser = value_parser!(u64).range(1..))]
     seconds: Option<u64>,
-    /// Run for this time before measuring
+    /// Warm-up time before measuring
     #[arg(long, value_name = "SECONDS", default_value_t = 0)]
     warm_up: u64,
     /// The lease of each lock, in seconds

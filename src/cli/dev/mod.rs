@@ -42,14 +42,14 @@ const PORTS: [(u16, &str); 3] = [
 /// The arguments of `dev`.
 #[derive(Args, Debug)]
 pub struct DevArgs {
-    /// How many nodes: 1, 3, 5 or 7
+    /// Number of nodes: 1, 3, 5 or 7
     #[arg(long, default_value_t = 3)]
     nodes: u16,
     /// Client port of the first node; the others follow it; peers use client port + 1000, the admin
     /// endpoint client port + 2000, the HTTP API client port + 3000 if that is free
     #[arg(long, default_value_t = 5225)]
     port: u16,
-    /// Where the nodes keep their data; without it a temporary directory that is removed at the end
+    /// Directory for the nodes' data [default: a temporary directory, removed on exit]
     #[arg(long, value_parser = path_parser())]
     data_dir: Option<PathBuf>,
 }

@@ -26,9 +26,9 @@ const KILL_AFTER_DEFAULT: Duration = Duration::from_secs(5);
 /// The treatment of a command that still runs when its lease is about to end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(super) enum OnLeaseEnd {
-    /// It is stopped in time: TERM, then KILL
+    /// Stop it in time: TERM, then KILL
     Term,
-    /// It goes on, with a warning: others may hold the lock then
+    /// Print a warning and let it continue, although others may acquire the lock
     Warn,
 }
 
@@ -89,8 +89,8 @@ impl EndPolicy {
         let end = self.end_duration();
         let Some(usable) = lease.checked_sub(end).filter(|time| !time.is_zero()) else {
             return Err(CliError::usage(format!(
-                "--lease is \"{}\": it must be more than {}, which is --kill-after and {} for the \
-                 end",
+                "--lease is \"{}\": it must be more than {}, which is --kill-after and {} to kill \
+                 the command",
                 lease.as_secs_f64(),
                 seconds(end),
                 seconds(KILL_TIME_MAX)
@@ -172,7 +172,7 @@ pub(super) fn parse_max_hold(text: &str) -> Result<Duration, String> {
         .ok()
         .and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
     let duration = plain.or_else(|| humantime::parse_duration(text).ok());
-    duration.ok_or_else(|| "a number of seconds is wanted, or a duration such as 10m or 2h".into())
+    duration.ok_or_else(|| "expected a number of seconds, or a duration such as 10m or 2h".into())
 }
 
 #[cfg(test)]
@@ -230,8 +230,8 @@ mod tests {
         assert_eq!(
             five.budget(ms(5_000), None),
             Err(CliError::usage(
-                "--lease is \"5\": it must be more than 5.5 s, which is --kill-after and 0.5 s \
-                 for the end"
+                "--lease is \"5\": it must be more than 5.5 s, which is --kill-after and 0.5 s to \
+                 kill the command"
             ))
         );
         assert_eq!(

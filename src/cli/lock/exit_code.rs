@@ -88,11 +88,11 @@ pub(super) fn exit_code(
 fn lost(key: &str, end: CommandEnd) -> String {
     let since = match end.lease_over {
         Some(over) => format!(
-            "its lease was over {} s before the command ended",
+            "its lease expired {} s before the command ended",
             tenths(over)
         ),
         None => format!(
-            "its token was released by another, at the latest {} s after the grant",
+            "someone else released its token, at the latest {} s after the grant",
             tenths(end.held)
         ),
     };

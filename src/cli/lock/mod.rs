@@ -62,27 +62,28 @@ pub struct LockArgs {
     /// Renew the lease for as long as the command runs, under the same token
     #[arg(long)]
     renew: bool,
-    /// Renew, but stop the command so that the lock is held for no longer than this: seconds, or
-    /// such as 10m or 2h
+    /// Renew, but stop the command in time to hold the lock for at most this long: seconds, or a
+    /// duration such as 10m or 2h
     #[arg(long, value_name = "DURATION", value_parser = parse_max_hold)]
     max_hold: Option<Duration>,
     /// Another lock to hold as well, up to 16 in all; the order does not matter
     #[arg(long, value_name = "KEY")]
     also: Vec<String>,
-    /// The treatment of a command that still runs when the lease is about to end
+    /// Action to take if the command is still running when the lease is about to expire
     #[arg(long, value_enum, ignore_case = true, value_name = "WHAT",
           default_value_t = OnLeaseEnd::Term)]
     on_lease_end: OnLeaseEnd,
-    /// How long a command that was told to end has until it is killed, in seconds [default: 5, or a
-    /// fifth of the lease if that is less]
+    /// Grace period between TERM and KILL, in seconds [default: 5, or a fifth of the lease if that
+    /// is less]
     #[arg(long, value_name = "SECONDS", value_parser = parse_seconds)]
     kill_after: Option<Duration>,
-    /// How long the lock is kept at the least, in seconds, however short the command is: the same
-    /// job on a host whose clock is late then finds it taken
+    /// Minimum time to hold the lock, in seconds, even if the command exits sooner. This keeps a
+    /// host with a slow clock from running the same job again
     #[arg(long, value_name = "SECONDS", value_parser = parse_seconds)]
     hold_at_least: Option<Duration>,
-    /// How long the command needs at the least, in seconds: a lock that comes too late for that is
-    /// given back, and the command is not started [default: half of what lease and end leave]
+    /// Minimum time that the command needs, in seconds. If less of the lease remains, the lock is
+    /// released and the command does not start [default: half of the lease that remains after the
+    /// time to stop the command]
     #[arg(long, value_name = "SECONDS", value_parser = parse_seconds)]
     work_budget: Option<Duration>,
     /// The lock's name

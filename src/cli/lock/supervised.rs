@@ -101,8 +101,8 @@ impl<'a> SupervisedCommand<'a> {
                         }
                         (OnLeaseEnd::Term, _) => last_resort.set(sleep(Duration::ZERO)),
                         (OnLeaseEnd::Warn, _) => complain!(
-                            "the lease of {key:?} is over and the command still runs: others may \
-                             hold the lock"
+                            "the lease of {key:?} has expired and the command is still running: \
+                             others may hold the lock"
                         ),
                     }
                 }

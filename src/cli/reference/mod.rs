@@ -24,7 +24,7 @@ pub struct CompletionsArgs {
 /// The arguments of `man`.
 #[derive(clap::Args, Clone, Debug)]
 pub struct ManArgs {
-    /// The folder that gets a page for each subcommand; without it the main page is printed
+    /// Write a page for each subcommand to this directory, instead of printing the main page
     #[arg(long, value_name = "DIR", value_parser = path_parser())]
     out: Option<PathBuf>,
 }

@@ -35,7 +35,7 @@ const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 pub struct StatusArgs {
     #[command(flatten)]
     admin: AdminArgs,
-    /// Ask again each second, until interrupted; with --json, print one line each time
+    /// Refresh every second until interrupted; with --json, print one line each time
     #[arg(long)]
     watch: bool,
 }

@@ -30,7 +30,7 @@ fn on_loopback_reading_is_free_and_changing_needs_the_token() {
     let single = transfer(&format!("Bearer {TOKEN}"));
     assert_eq!(
         (single.status, single.body.trim()),
-        (409, "in single mode there is no lead")
+        (409, "there is no leader in single mode")
     );
     assert_eq!(get(admin, "/v1/leader/transfer").status, 405);
     assert_eq!(get(admin, "/elsewhere").status, 404);

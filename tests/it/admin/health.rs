@@ -60,7 +60,7 @@ fn nobody_there_or_nobody_who_answers_is_not_well() {
     server.pause();
     let (code, said) = health(&["--admin", &server.admin, "--timeout-ms", "300"], &[]);
     assert_eq!(code, Some(1));
-    assert!(said.contains("no answer within 300ms"), "{said}");
+    assert!(said.contains("no response within 300ms"), "{said}");
     server.resume();
 
     assert_eq!(health(&[], &[("ADMIN_BIND", "off")]).0, Some(64));

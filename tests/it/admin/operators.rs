@@ -28,7 +28,7 @@ fn change(leader: &Server, path: &str) {
             return None;
         }
         let begun = (answer.status, answer.body.trim());
-        assert_eq!(begun, (202, "the change is under way"));
+        assert_eq!(begun, (202, "the change is in progress"));
         Some(())
     });
 }

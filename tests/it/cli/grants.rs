@@ -24,7 +24,7 @@ fn a_leader_that_was_not_given_is_named() {
         .collect();
     let leader = &cluster.nodes[leader].address;
     let expected = format!(
-        "the leader is at {leader}, which is not among --addrs: add it, or give --follow\n"
+        "the leader is at {leader}, which is not among --addrs: add it, or pass --follow\n"
     );
     let all = others.join(",");
     for (subcommand, given, rest) in [

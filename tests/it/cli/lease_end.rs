@@ -142,7 +142,7 @@ fn a_command_that_may_outlive_its_lease_is_warned_about() {
     assert_eq!(running.code(), code::LOCK_LOST);
     let log = running.process.log();
     assert!(log.contains(LOST), "{log}");
-    assert!(log.contains("its lease was over"), "{log}");
+    assert!(log.contains("its lease expired"), "{log}");
     assert!(log.contains("ended with 5"), "{log}");
 }
 
@@ -162,7 +162,7 @@ fn a_lock_that_another_released_is_no_success() {
     assert_eq!(running.code(), code::LOCK_LOST);
     let log = running.process.log();
     assert!(log.contains(LOST), "{log}");
-    assert!(log.contains("released by another"), "{log}");
+    assert!(log.contains("someone else released"), "{log}");
     assert!(log.contains("ended with 0"), "{log}");
 }
 

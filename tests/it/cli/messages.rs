@@ -48,14 +48,14 @@ fn an_address_that_is_none_of_a_server_for_clients_says_what_it_is() {
         "connection refused",
     );
     unserved("no-such-host.invalid:5225", &[], "the host is unknown");
-    let scheme = ["--addrs", "http://127.0.0.1:5225", "without http://"];
+    let scheme = ["--addrs", "http://127.0.0.1:5225", "without a scheme"];
     fails("http://127.0.0.1:5225", &[], code::USAGE, &scheme);
 
     let mut cluster = Cluster::start(1);
     cluster.settle();
     let node = &cluster.nodes[0];
     unserved(&node.admin, &[], "this is an HTTP port");
-    unserved(&node.peer_address, &[], "no port for clients");
+    unserved(&node.peer_address, &[], "not a client port");
 }
 
 #[test]
@@ -97,14 +97,14 @@ fn each_fault_of_tls_has_its_own_words() {
     let (ours, theirs) = (Authority::new(), TlsFiles::new(&Authority::new()));
     let (right, files) = serve(&ours, "127.0.0.1");
     let (ca, other_ca) = (files.ca.clone(), theirs.ca.clone());
-    unserved(&right.address, &[], "the server speaks TLS");
-    unserved(&right.address, &["--ca", &other_ca], "another authority");
+    unserved(&right.address, &[], "the server requires TLS");
+    unserved(&right.address, &["--ca", &other_ca], "not signed by any CA");
     let (wrong_name, _files) = serve(&ours, "db1.example");
     unserved(&wrong_name.address, &["--ca", &ca], "db1.example");
     unserved(&show_valid_in(&ours, 2000), &["--ca", &ca], "expired");
     unserved(&show_valid_in(&ours, 3000), &["--ca", &ca], "not valid yet");
     let plain = Server::single(&[]);
-    unserved(&plain.address, &["--ca", &ca], "does not speak TLS");
+    unserved(&plain.address, &["--ca", &ca], "does not use TLS");
 }
 
 #[test]

@@ -171,7 +171,7 @@ fn the_lead_is_given_to_the_node_that_is_named() {
     // A follower passes the requests on.
     let (code, shown, _) = operate(&cluster, &[heir], &transfer);
     let plan = format!(
-        "{} gives the lead to {address}",
+        "{} transfers leadership to {address}",
         cluster.nodes[leader].address
     );
     assert_eq!((code, shown.as_str()), (code::USAGE, plan.as_str()));

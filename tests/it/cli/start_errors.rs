@@ -99,7 +99,10 @@ fn a_bad_setting_is_named_with_its_value_and_what_is_allowed() {
             vec!["--cluster-self", "127.0.0.1:7001"],
             &["--cluster-self", "--cluster-peers"],
         ),
-        (cluster.to_vec(), &["--data-dir", "a cluster needs it"]),
+        (
+            cluster.to_vec(),
+            &["--data-dir", "it is required for a cluster"],
+        ),
         (
             vec!["--cluster-peers", peers, "--cluster-self", "127.0.0.1:7009"],
             &[

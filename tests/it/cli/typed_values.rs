@@ -57,7 +57,7 @@ fn a_value_that_cannot_work_is_named() {
         ("DATA_DIR", "~/data", code::USAGE, "`~`"),
         ("ADMIN_BIND", "7225", code::USAGE, "IP:PORT"),
         ("AUTH_TOKEN", "\"\"", code::USAGE, "only spaces or quotes"),
-        ("CLUSTER_PEERS", &any, code::USAGE, "to listen on"),
+        ("CLUSTER_PEERS", &any, code::USAGE, "wildcard address"),
         ("CLUSTER_PEERS", &large, code::USAGE, "0 to 255"),
         ("CLUSTER_PEERS", &local, 0, "would dial itself"),
         ("SOCKET_BIND", "127.0.0.1", 0, "10.0.0.2:6225 can't reach"),

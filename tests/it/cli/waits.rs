@@ -80,7 +80,7 @@ fn a_wait_goes_on_when_the_leader_is_killed_unless_told_otherwise() {
     assert_eq!(again.code(), 0);
     assert_eq!(again.count("mine"), 1);
     let log = again.process.log();
-    assert!(log.contains("asking again"), "{log}");
+    assert!(log.contains("retrying"), "{log}");
 }
 
 #[test]

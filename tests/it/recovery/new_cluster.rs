@@ -53,7 +53,7 @@ fn a_backup_is_restored_into_one_node_and_grown_to_three_and_no_token_comes_twic
         "3",
         "--yes",
     ];
-    run_on(&cluster, 1, &restore).assert_refused(1, "it has data");
+    run_on(&cluster, 1, &restore).assert_refused(1, "it contains data");
     cluster.nodes.iter().for_each(Server::wipe);
     let mut bytes = fs::read(cluster.dir().join("backup")).expect("it was saved");
     bytes[40] ^= 1;
@@ -157,7 +157,7 @@ fn a_grant_is_renewed_after_a_restart_but_not_after_a_recovery_or_a_restore() {
 #[test]
 fn without_any_data_a_cluster_begins_above_a_token_that_is_named() {
     let mut cluster = prepare(3, &[]);
-    inspect(&cluster, 0).assert_refused(1, "is no data directory");
+    inspect(&cluster, 0).assert_refused(1, "is not a data directory");
     run_on(&cluster, 0, &["recover", "--yes"]).assert_refused(64, "--tokens-from");
     let ended = run_on(
         &cluster,

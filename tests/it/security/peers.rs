@@ -125,7 +125,7 @@ fn settings_that_would_shut_a_node_out_or_leave_it_open_are_refused() {
         "beyond loopback needs a secret",
     );
     refused(&["--peer-bind", "127.0.0.1:6225"], "without a port");
-    refused(&flags[2..], "it must say off, allow or require");
+    refused(&flags[2..], "it must be off, allow or require");
     refused(&flags[..6], "(CLUSTER_PEER_TLS_CA) is not set");
     files.issue_for("other.example", &authority, 4000);
     refused(&flags, "not valid for name");

@@ -63,7 +63,7 @@ fn a_chain_in_the_wrong_order_and_a_foreign_key_are_told_apart() {
     assert!(line.contains("wrong order"), "{line}");
     fs::write(&files.key, read(&other.key)).unwrap();
     let line = check(&files.for_clients()).unwrap_err();
-    assert!(line.contains("belongs to no certificate"), "{line}");
+    assert!(line.contains("does not match any certificate"), "{line}");
 }
 
 #[test]
