@@ -18,6 +18,9 @@ use std::sync::Arc;
 /// Bytes that are read or written at a time where a file is long.
 pub(crate) const PART_BYTES: usize = 1 << 20;
 
+/// The unit of direct writes. It is a multiple of the sector size of nearly every disk.
+pub(crate) const BLOCK_BYTES: usize = 4096;
+
 /// A directory of files.
 pub(crate) trait Directory: Debug + Send + Sync {
     /// Returns the path of a file, for messages; that of the directory for an empty name.
@@ -28,6 +31,11 @@ pub(crate) trait Directory: Debug + Send + Sync {
     fn create(&self, name: &str) -> io::Result<Arc<dyn DiskFile>>;
     /// Opens a file to read and write.
     fn open(&self, name: &str) -> io::Result<Arc<dyn DiskFile>>;
+    /// Opens a file for writes that bypass the page cache. Their offsets, lengths and addresses must
+    /// be multiples of [`BLOCK_BYTES`]. Returns `None` if that is not possible.
+    fn open_direct(&self, _name: &str) -> Option<Arc<dyn DiskFile>> {
+        None
+    }
     /// Gives a file another name, replacing one of that name.
     fn rename(&self, from: &str, to: &str) -> io::Result<()>;
     /// Removes a file.
@@ -144,6 +152,19 @@ impl Directory for OsDirectory {
         let mut options = File::options();
         options.read(true).write(true);
         Ok(Arc::new(options.open(self.path(name))?))
+    }
+
+    #[cfg(target_os = "linux")]
+    fn open_direct(&self, name: &str) -> Option<Arc<dyn DiskFile>> {
+        use rustix::fs::{Mode, OFlags, open};
+        let flags = OFlags::RDWR | OFlags::DIRECT | OFlags::CLOEXEC;
+        let file = File::from(open(self.path(name), flags, Mode::empty()).ok()?);
+        // A file system may accept the flag and need larger blocks. A read finds that out.
+        let mut memory = vec![0; 2 * BLOCK_BYTES];
+        let start = memory.as_ptr().addr().wrapping_neg() % BLOCK_BYTES;
+        let block = &mut memory[start..][..BLOCK_BYTES];
+        file.read_exact_at(block, BLOCK_BYTES as u64).ok()?;
+        Some(Arc::new(file))
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {

@@ -1,4 +1,4 @@
-//! The write-ahead log: numbered segments of checksummed records, written by one thread.
+//! The write-ahead log: numbered segments of checksummed records, with one writer.
 //!
 //! It knows bytes and indices, not Raft: it does not compare votes or decode entries. Its promises:
 //!
@@ -18,8 +18,10 @@
 //! | [`segment_pool`] | prepares and recycles segments in the background |
 //! | [`loaded_segment`], [`unused_files`], [`recovery`] | opens a log: torn or damaged? |
 //! | [`layout_1`] | reads the log of the first release, for its migration |
-//! | [`queue`], [`recent_syncs`], [`writer`] | the one IO thread |
+//! | [`blocks`], [`queue`], [`recent_syncs`], [`writer`] | writes and syncs batches |
+//! | [`threads`] | which thread does that |
 
+mod blocks;
 mod disk_reserve;
 mod index;
 mod layout_1;
@@ -33,6 +35,7 @@ mod segment;
 mod segment_pool;
 #[cfg(test)]
 mod simulation;
+mod threads;
 mod unused_files;
 mod watermark;
 mod writer;
@@ -47,11 +50,13 @@ use support::machine;
 use crate::disk::Directory;
 use crate::error::Error;
 use crate::failure::Failure;
+use blocks::BlockWriter;
 use index::{Position, WalState};
 use loaded_segment::{Beginning, LoadedSegment};
 use queue::WriteQueue;
 use segment::Segment;
 use segment_pool::SegmentPool;
+use threads::SharedWriter;
 use writer::{LiveSegments, Writer};
 
 pub use disk_reserve::{DiskReserve, SPARE_SEGMENTS};
@@ -61,6 +66,7 @@ pub use recent_syncs::RecentSyncs;
 pub(crate) use record::{NumberedVote, Op, SMALL_BYTES_MAX};
 pub(crate) use recovery::{create, is_used};
 pub(crate) use segment::{SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN};
+pub use threads::InlineWriter;
 pub(crate) use watermark::WatermarkFile;
 pub use writer::LogMetrics;
 
@@ -75,9 +81,9 @@ pub(crate) struct Wal {
     metrics: Arc<LogMetrics>,
     reserve: Arc<DiskReserve>,
     recovered: WalState,
+    /// `None` in a simulation.
     thread: Option<JoinHandle<()>>,
-    /// The writer of a simulation, which has no thread for it.
-    writer: Option<Mutex<Writer>>,
+    writer: SharedWriter,
 }
 
 impl std::fmt::Debug for Wal {
@@ -110,6 +116,10 @@ impl Wal {
         let log = recovery::open(&*directory, store_id, segment_bytes)?;
         let newest = log.segments.last_key_value().expect("recovery found one").1;
         let segment = Arc::clone(newest);
+        let blocks = BlockWriter::open(&*directory, &segment, log.offset).map_err(|error| {
+            let path = directory.path(&segment::name(segment.number));
+            Error::io("read", &path, error)
+        })?;
         let recovered = log.index.state().clone();
         let threads_failed = |error| Error::io("start threads for", &directory.path(""), error);
         let pool = SegmentPool::start(
@@ -128,7 +138,7 @@ impl Wal {
         }));
         let watermark = Arc::new(Mutex::new(log.watermark));
         let metrics = Arc::new(LogMetrics::default());
-        let writer = Writer {
+        let writer = SharedWriter::new(Writer {
             directory: Arc::clone(&directory),
             store_id,
             version,
@@ -137,20 +147,19 @@ impl Wal {
             watermark: Arc::clone(&watermark),
             pool,
             segment,
+            blocks,
             synced: log.offset,
             sequence: log.sequence,
             buffer: Vec::new(),
             released: Vec::new(),
             metrics: Arc::clone(&metrics),
-        };
-        let (thread, writer) = if machine::is_simulated() {
-            (None, Some(Mutex::new(writer)))
+        });
+        let thread = if machine::is_simulated() {
+            None
         } else {
-            let thread = std::thread::Builder::new()
-                .name("wal".to_owned())
-                .spawn(move || writer.run())
-                .map_err(threads_failed)?;
-            (Some(thread), None)
+            let writer = writer.clone();
+            let thread = std::thread::Builder::new().name("wal".to_owned());
+            Some(thread.spawn(move || writer.run()).map_err(threads_failed)?)
         };
         Ok(Wal {
             store_id,
@@ -169,9 +178,14 @@ impl Wal {
 
     /// Writes what is in the queue, in a simulation.
     pub(crate) fn step(&self) {
-        if let Some(writer) = &self.writer {
-            writer.lock().unwrap_or_else(PoisonError::into_inner).step();
+        if self.thread.is_none() {
+            self.writer.step();
         }
+    }
+
+    /// Returns the handle for the one caller that writes on its own thread.
+    pub(crate) fn inline_writer(&self) -> InlineWriter {
+        self.writer.inline()
     }
 
     /// Returns the path of the log's directory, for messages.

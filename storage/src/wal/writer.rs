@@ -1,5 +1,4 @@
-//! The one IO thread: takes a batch from the queue, writes it at once, syncs once, and completes
-//! it.
+//! The one writer: takes a batch from the queue, writes it at once, syncs once, and completes it.
 //!
 //! Votes and entries go through the same queue, so none overtakes another. While one sync runs, the
 //! next batch gathers. A request is completed only when its bytes are durable *and* the watermark
@@ -9,11 +8,12 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use support::format_version::WrittenVersion;
 use support::metrics::{Counter, DurationHistogram};
 
+use super::blocks::BlockWriter;
 use super::index::Index;
 use super::queue::{WriteQueue, WriteRequest};
 use super::recent_syncs::RecentSyncs;
@@ -24,12 +24,16 @@ use super::watermark::WatermarkFile;
 use crate::disk::Directory;
 use crate::error::Error;
 
+/// After a batch that took longer, the log's own thread writes the next one. With such a disk the
+/// caller gains more from working during the sync than from saving two wake-ups.
+const FAST_BATCH_MAX: Duration = Duration::from_millis(1);
+
 /// Metrics of an open log.
 #[derive(Debug, Default)]
 pub struct LogMetrics {
     /// Time to write and sync a batch of the queue.
     pub appends: DurationHistogram,
-    /// Time of the sync alone.
+    /// Time that the disk took for the write and the sync.
     pub syncs: DurationHistogram,
     /// The times of the newest syncs.
     pub recent_syncs: RecentSyncs,
@@ -47,7 +51,7 @@ pub(crate) struct LiveSegments {
     pub(crate) abandoned: u64,
 }
 
-/// The state of the IO thread.
+/// The state of writing.
 pub(crate) struct Writer {
     pub(crate) directory: Arc<dyn Directory>,
     pub(crate) store_id: u128,
@@ -59,6 +63,8 @@ pub(crate) struct Writer {
     pub(crate) pool: SegmentPool,
     /// The segment that is written to.
     pub(crate) segment: Arc<Segment>,
+    /// The end of that segment.
+    pub(crate) blocks: BlockWriter,
     /// Everything before this offset of it is durable.
     pub(crate) synced: u32,
     /// The next record's number.
@@ -71,34 +77,16 @@ pub(crate) struct Writer {
 }
 
 impl Writer {
-    /// Writes until the queue is closed or a write fails.
-    pub(crate) fn run(mut self) {
-        // Even after a panic no caller may wait for ever, or believe that the store still works.
-        let _fail_on_panic = FailOnPanic(Arc::clone(&self.queue));
-        self.pool.prepare(self.segment.number + 1);
-        while let Some((batch, committed)) = self.queue.next_batch() {
-            if !self.write_and_complete(batch, committed) {
-                return;
-            }
-        }
-    }
-
-    /// Writes what is in the queue now, up to the greatest size of a batch. In a simulation this
-    /// stands for a turn of the thread.
-    pub(crate) fn step(&mut self) {
-        self.pool.step();
-        if self.queue.has_requests()
-            && let Some((batch, committed)) = self.queue.next_batch()
-        {
-            self.write_and_complete(batch, committed);
-        }
-    }
-
-    /// Returns false if the batch could not be written. No further one can be then.
-    fn write_and_complete(&mut self, batch: Vec<WriteRequest>, committed: Option<Vec<u8>>) -> bool {
+    /// Writes the next batch, if there is one. Returns false if it could not be written. No further
+    /// one may be then.
+    pub(crate) fn write_batch(&mut self) -> bool {
+        let Some((batch, committed)) = self.queue.next_batch() else {
+            return true;
+        };
         let begun = Instant::now();
         let written = self.write(&batch, committed);
         self.metrics.appends.observe(begun.elapsed());
+        self.queue.set_is_fast(begun.elapsed() <= FAST_BATCH_MAX);
         match &written {
             Ok(()) => self.queue.complete(batch),
             Err(error) => self.queue.fail(batch, &error.to_string()),
@@ -173,11 +161,12 @@ impl Writer {
             return Ok(());
         }
         let end = self.offset() as u32;
-        let file = &self.segment.file;
-        file.write_at(self.synced.into(), &self.buffer)
-            .map_err(|error| self.failed("write to", error))?;
+        // A direct write waits for the disk too, so it counts as a part of the sync.
         let begun = Instant::now();
-        file.sync().map_err(|error| self.failed("sync", error))?;
+        let written = self.blocks.append(&self.buffer);
+        written.map_err(|error| self.failed("write to", error))?;
+        let synced = self.blocks.sync();
+        synced.map_err(|error| self.failed("sync", error))?;
         let took = begun.elapsed();
         self.metrics.syncs.observe(took);
         self.metrics.recent_syncs.observe(took);
@@ -202,11 +191,12 @@ impl Writer {
         self.segment = segment;
         let head = Head::new(self.store_id, &self.segment, state);
         let head = head.record(self.version.get(), self.sequence);
-        self.segment
-            .file
-            .write_at(0, &head)
-            .and_then(|()| self.segment.file.sync())
-            .map_err(|error| self.failed("begin", error))?;
+        let begun = BlockWriter::open(&*self.directory, &self.segment, 0).and_then(|mut blocks| {
+            blocks.append(&head)?;
+            blocks.sync()?;
+            Ok(blocks)
+        });
+        self.blocks = begun.map_err(|error| self.failed("begin", error))?;
         self.sequence += 1;
         self.synced = head.len() as u32;
         // Synced too: from here on a directory without this segment is a damaged one.
@@ -236,17 +226,5 @@ impl Writer {
     fn failed(&self, action: &'static str, error: io::Error) -> Error {
         let name = segment::name(self.segment.number);
         Error::io(action, &self.directory.path(&name), error)
-    }
-}
-
-/// Refuses everything in the queue if the thread panics.
-struct FailOnPanic(Arc<WriteQueue>);
-
-impl Drop for FailOnPanic {
-    fn drop(&mut self) {
-        if std::thread::panicking() {
-            self.0
-                .fail(Vec::new(), "the thread that writes the log panicked");
-        }
     }
 }

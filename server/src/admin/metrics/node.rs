@@ -179,7 +179,7 @@ fn log(page: &mut Page, overview: &Overview, metrics: &Metrics) {
     );
     page.histogram(
         "ticketing_log_sync_duration_seconds",
-        "The sync (fdatasync) of each append alone.",
+        "The time that the disk took to write and sync each append.",
         &metrics.log_syncs,
         Unit::Nanos,
     );
