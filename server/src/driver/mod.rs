@@ -11,8 +11,8 @@
 //! # Rounds
 //!
 //! The task sleeps until there is an event, takes in all that there are (bounded), lets the
-//! coordinator handle them, proposes while fewer than `BATCHES_IN_FLIGHT_MAX` batches are in
-//! flight, and wakes the sessions that got replies, each once. So batches grow by themselves with
+//! coordinator handle them, proposes while the [`pipeline`] has room,
+//! and wakes the sessions that got replies, each once. So batches grow by themselves with
 //! the load: requests that come while the batches in flight are being synced go into the next one.
 //! No timer delays a batch, since tokio's timers are only exact to a millisecond; they only wake
 //! the task for waits and leases that end.
@@ -41,6 +41,7 @@ mod local_sessions;
 mod metrics;
 mod outbox;
 mod outboxes;
+mod pipeline;
 mod queries;
 mod recent_keys;
 mod requesters;
@@ -65,6 +66,7 @@ use wire::{Key, Token};
 
 use crate::identities::Identities;
 use outboxes::Outboxes;
+use pipeline::Pipeline;
 use queries::{INSPECTED_WAITERS_MAX, INSPECTED_WAITERS_PER_KEY_MAX, QUERIES_MAX, Query};
 use recent_keys::RecentKeys;
 use requesters::Requesters;
@@ -78,10 +80,6 @@ pub use queries::{DriverReport, KeyUsage, Queries};
 pub use requesters::IdentityReport;
 pub(crate) use requesters::ProvenClient;
 pub(crate) use task::DriverTask;
-
-/// Most batches that are proposed and not applied yet. Enough to keep network, disk and state
-/// machine busy at the same time; more would only make batches smaller.
-const BATCHES_IN_FLIGHT_MAX: usize = 4;
 
 /// Most commands in one batch: with the longest keys and labels about 190 KB in the log.
 const BATCH_COMMANDS_MAX: usize = 512;
@@ -126,6 +124,7 @@ pub(crate) fn start(
         consensus,
         release_lane: Arc::clone(&release_lane),
         outboxes: Outboxes::default(),
+        pipeline: Pipeline::default(),
         requesters: Requesters::new(identities),
         metrics: ReplyMetrics::default(),
         recent_keys: RecentKeys::default(),
@@ -151,6 +150,7 @@ struct Driver<C> {
     consensus: C,
     release_lane: Arc<Semaphore>,
     outboxes: Outboxes,
+    pipeline: Pipeline,
     requesters: Requesters,
     metrics: ReplyMetrics,
     recent_keys: RecentKeys,
@@ -256,7 +256,10 @@ impl<C: Consensus> Driver<C> {
     fn handle_feed(&mut self, now: u64, feed: Feed) {
         let event = match feed {
             Feed::Activated(activation) => Event::Activated(activation),
-            Feed::Applied { epoch, applied } => Event::Applied { epoch, applied },
+            Feed::Applied { epoch, applied } => {
+                self.pipeline.applied(now, applied.sequence);
+                Event::Applied { epoch, applied }
+            }
             Feed::Level(level) => Event::Level(level),
         };
         self.handle(now, event);
@@ -426,16 +429,19 @@ impl<C: Consensus> Driver<C> {
     }
 
     fn propose(&mut self) {
-        while self.phase == StopPhase::Serving
-            && self.coordinator.batches_in_flight() < BATCHES_IN_FLIGHT_MAX
-        {
-            let now = self.clock.now();
+        while self.phase == StopPhase::Serving {
+            let (now, gauges) = (self.clock.now(), self.coordinator.gauges());
+            let in_flight = gauges.batches_in_flight;
+            if !self.pipeline.has_room(now, in_flight, gauges.pending) {
+                break;
+            }
             let Some((epoch, batch)) = self.coordinator.take_batch(now, BATCH_COMMANDS_MAX) else {
                 break;
             };
             self.metrics
                 .batch_commands
                 .observe(batch.commands.len() as u64);
+            self.pipeline.proposed(now, batch.sequence, in_flight);
             self.consensus.propose(epoch, batch);
             // A single node has applied it already; in a cluster an earlier batch may be back.
             if let Some(feed) = self.consensus.feed() {
