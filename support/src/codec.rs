@@ -23,6 +23,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::format_version::{VERSION_MAX, VERSION_MIN};
+use crate::large_buffer;
 
 /// The reason why bytes cannot be read, or a value cannot be encoded.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -85,7 +86,7 @@ impl From<bincode::Error> for Error {
 
 /// Encodes a value into a buffer of its own.
 pub fn encode<T: Serialize + ?Sized>(value: &T) -> Result<Vec<u8>, Error> {
-    let mut bytes = Vec::new();
+    let mut bytes = buffer_for(value);
     encode_into(value, &mut bytes)?;
     Ok(bytes)
 }
@@ -112,6 +113,13 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8], bytes_max: usize) -> Result<T, 
     Ok(options.deserialize(bytes)?)
 }
 
+/// Returns a buffer with room for `value`, a version and a checksum.
+fn buffer_for<T: Serialize + ?Sized>(value: &T) -> Vec<u8> {
+    // A value without a size fails when it is encoded.
+    let bytes = options().serialized_size(value).unwrap_or(0);
+    large_buffer::with_capacity(bytes as usize + 5)
+}
+
 fn options() -> impl Options {
     bincode::DefaultOptions::new()
         .with_fixint_encoding()
@@ -128,7 +136,8 @@ pub struct Format {
 impl Format {
     /// Encodes the version and `value`.
     pub fn encode<T: Serialize>(self, version: u8, value: &T) -> Vec<u8> {
-        let mut bytes = vec![version];
+        let mut bytes = buffer_for(value);
+        bytes.push(version);
         encode_into(value, &mut bytes)
             .expect("memory takes all bytes, and our types have only sequences of known length");
         bytes

@@ -13,6 +13,7 @@ pub mod clock;
 pub mod codec;
 pub mod condition;
 pub mod format_version;
+pub mod large_buffer;
 #[cfg(feature = "system")]
 pub mod log_limiter;
 #[cfg(feature = "system")]

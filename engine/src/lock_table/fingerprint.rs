@@ -58,18 +58,30 @@ fn lock_hash(key: &Key, held: &Held) -> u64 {
         u64::from(applicant.limit.get()),
         u64::from(applicant.claim.is_some()),
         u64::from(applicant.attempt),
-        text_hash(applicant.label()),
-        text_hash(applicant.identity()),
+        long_text_hash(applicant.label()),
+        long_text_hash(applicant.identity()),
     ];
     rest.into_iter().fold(hash, chain)
 }
 
-/// Hashes a key, a label or a name.
+/// Hashes a key or a label.
 pub(crate) fn text_hash(text: &str) -> u64 {
     const FNV_OFFSET: u64 = 0xcbf2_9ce4_8422_2325;
     const FNV_PRIME: u64 = 0x0000_0100_0000_01b3;
     let step = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(FNV_PRIME);
     text.bytes().fold(FNV_OFFSET, step)
+}
+
+/// Hashes a label or a name eight bytes at a time.
+fn long_text_hash(text: &str) -> u64 {
+    let (words, rest) = text.as_bytes().as_chunks();
+    let last = rest
+        .iter()
+        .fold(0, |word, byte| word << 8 | u64::from(*byte));
+    let words = words.iter().map(|word| u64::from_le_bytes(*word));
+    let step =
+        |hash: u64, word: u64| (hash.rotate_left(23) ^ word).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    words.chain([last]).fold(text.len() as u64, step)
 }
 
 /// Mixes `value` into `hash`; the order of the values matters.

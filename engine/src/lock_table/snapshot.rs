@@ -93,7 +93,7 @@ impl Image {
 impl LockTable {
     /// The table as it is now, to be encoded while the table goes on.
     pub fn image(&self) -> Image {
-        let mut locks = Vec::with_capacity(self.grants.len());
+        let mut locks = support::large_buffer::with_capacity(self.grants.len());
         locks.extend(self.grants.with_prefix("").map(|(key, held)| {
             let lock = HeldKey {
                 key: key.clone(),

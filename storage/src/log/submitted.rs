@@ -13,7 +13,7 @@ use crate::raft_formats::{Formatted, HasFormat, LogTypes};
 use crate::wal::{EntryLocation, Op, Wal};
 
 /// Bytes of the newest entries, encoded, that stay in memory after they are durable.
-const CACHE_BYTES_MAX: usize = 16 << 20;
+const CACHE_BYTES_MAX: usize = 4 << 20;
 
 /// The log as Raft has asked for it.
 pub(crate) struct SubmittedLog<C: LogTypes> {
