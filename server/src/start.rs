@@ -155,12 +155,15 @@ pub async fn serve(
 ) -> Result<(), Error> {
     let mut stop_signal = pin!(stop_signal);
     let node = match &config.cluster {
-        Some(cluster) => tokio::select! {
-            storage = open_storage(cluster, host) => {
-                Some(start_node(cluster, storage?, host).await?)
+        Some(cluster) => {
+            let start =
+                async { start_node(cluster, open_storage(cluster, host).await?, host).await };
+            // Replaying a long log takes seconds, and a node may be given up at any step of it.
+            tokio::select! {
+                started = start => Some(started?),
+                _ = &mut stop_signal => return Ok(()),
             }
-            _ = &mut stop_signal => return Ok(()),
-        },
+        }
         None => None,
     };
     let address = SocketAddr::new(config.bind, config.port);
@@ -436,5 +439,60 @@ impl StopSignals {
             _ = self.terminate.recv() => "SIGTERM",
             _ = self.interrupt.recv() => "SIGINT",
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::sync::Notify;
+
+    use super::*;
+    use crate::config::{Setting, Source};
+
+    /// A machine on which the data directory opens, and the next step of a start never ends.
+    struct SlowStart(Notify);
+
+    impl Host for SlowStart {
+        async fn open_data(&self, dir: &Path) -> Result<Storage, Error> {
+            Ok(Storage::open(dir, Options::default())?)
+        }
+
+        async fn cluster_of_data(&self, dir: &Path) -> Result<Option<u128>, Error> {
+            System.cluster_of_data(dir).await
+        }
+
+        async fn set_data_aside(&self, dir: &Path) -> Result<PathBuf, Error> {
+            System.set_data_aside(dir).await
+        }
+
+        async fn bind(&self, _address: SocketAddr) -> io::Result<BoundPort> {
+            self.0.notify_one();
+            std::future::pending().await
+        }
+
+        fn clock(&self) -> Arc<dyn Clock> {
+            System.clock()
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_signal_ends_a_server_whose_node_is_still_starting() {
+        let dir = tempfile::tempdir().unwrap();
+        let lookup = |setting: &Setting| {
+            let value = match setting.flag {
+                "cluster-peers" | "cluster-self" => "127.0.0.1:5225",
+                "data-dir" => dir.path().to_str().unwrap(),
+                _ => return None,
+            };
+            Some((Source::Flag, value.to_owned()))
+        };
+        let config = Config::resolve(&lookup).unwrap();
+        let host = SlowStart(Notify::new());
+        let signal = async {
+            host.0.notified().await;
+            "SIGTERM"
+        };
+        let served = serve(config, ReloadStatus::default().into(), &host, signal);
+        timeout(STOP_TIMEOUT, served).await.unwrap().unwrap();
     }
 }
