@@ -101,11 +101,6 @@ pub(super) async fn run(
     }
 
     nemesis.cluster.start_all()?;
-    if plan.is_machine_shared {
-        // As if it had stood still all the time: nothing counts as quiet.
-        let late = recorder.now();
-        recorder.write(EventKind::Stalled { late });
-    }
     recorder.write(EventKind::Healed);
     acquire_every_key(&setup).await?;
     wait_for_equal_indexes(nodes, &recorder).await;
@@ -114,6 +109,11 @@ pub(super) async fn run(
         nemesis.record_snapshots(snapshots_taken(nodes, entries).await);
     }
     monitor.stop().await;
+    if plan.is_machine_shared {
+        // As if it had stood still all the time: nothing counts as quiet.
+        let late = recorder.now();
+        recorder.write(EventKind::Stalled { late });
+    }
     record_logs(&nemesis.cluster, &recorder);
     let flushed = recorder.flush();
     flushed.map_err(|error| Error::of("writing the history", error))?;

@@ -3,10 +3,12 @@
 //!
 //! The run's last client, number [`LAST_CLIENT`], asks for each of them as soon as all is healed;
 //! the time counts from its call. If it does not learn the outcome, because leadership changed once
-//! more, it asks again, and the lease of the lost grant counts as well.
+//! more, it asks again, and the lease of the lost grant counts as well. The time begins again after
+//! the machine has stood still, which can cost the leader its quorum and so prolong every lease.
 
 use std::collections::BTreeMap;
 
+use super::quiet::QuietPeriods;
 use super::violation::Violation;
 use crate::history::{Call, History, LAST_CLIENT, MS, Operation, Outcome, S};
 
@@ -18,6 +20,7 @@ pub(super) fn check(history: &History) -> Vec<Violation> {
         return Vec::new();
     };
     let election = history.info.election_ms * MS;
+    let unstalled = QuietPeriods::of_machine(history);
     // The longest lease that each key was asked for with, so far.
     let mut leases: BTreeMap<&str, u64> = BTreeMap::new();
     // The last client's newest call for each key, and when it has to be granted.
@@ -31,7 +34,7 @@ pub(super) fn check(history: &History) -> Vec<Violation> {
         };
         let lease = leases.entry(key).or_default();
         if operation.client == LAST_CLIENT && operation.called >= healed {
-            let latest = operation.called + *lease + election + MARGIN_NS;
+            let latest = unstalled.first_after(operation.called, *lease + election + MARGIN_NS);
             if let Some(before) = newest.insert(key, (operation, latest))
                 && !matches!(before.0.outcome, Outcome::Info(_))
             {
@@ -85,6 +88,18 @@ mod tests {
             .grant("k", 1, 1_000, 9_001, 2)
             .refused("j", 9, 1_000, 9_900, Refusal::TimedOut);
         assert_eq!(count(build), 2);
+    }
+
+    #[test]
+    fn a_machine_that_stood_still_excuses_a_late_grant_but_not_a_missing_one() {
+        let stalled = || {
+            let build = HistoryBuilder::default().grant("k", 5, 0, 5, 1);
+            build.healed(1_000).stalled(6_000, 4_000)
+        };
+        assert_eq!(count(stalled().grant("k", 1, 1_000, 15_000, 2)), 0);
+        assert_eq!(count(stalled().grant("k", 1, 1_000, 15_100, 2)), 1);
+        let refused = stalled().refused("k", 9, 1_000, 9_900, Refusal::TimedOut);
+        assert_eq!(count(refused), 1);
     }
 
     #[test]
