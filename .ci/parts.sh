@@ -8,6 +8,8 @@ part_format() {
 
 part_clippy() {
     run cargo clippy --workspace --all-targets --locked -- -D warnings
+    # As in a shipped server: without the hooks of the simulation.
+    run cargo clippy --package support --features system --locked -- -D warnings
 }
 
 part_tests_without_servers() {
