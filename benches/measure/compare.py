@@ -5,6 +5,7 @@ import contextlib
 import statistics
 
 from . import probes, report
+from .floor import Floor
 from .others import Etcd, Redis, ZooKeeper
 from .processes import figures, program
 from .ticketing import Cluster, Single
@@ -27,6 +28,7 @@ CASES = {
 CLUSTER, SINGLE = "Ticketing, 3 nodes", "Ticketing, single mode"
 DURABLE, VOLATILE = "Redis, 1 node, appendfsync always", "Redis, 1 node, no persistence"
 ETCD, ZOOKEEPER = "etcd, 3 nodes", "ZooKeeper, 3 nodes"
+FLOOR = "the floor, 3 nodes"
 
 
 def measure(servers, case):
@@ -42,11 +44,13 @@ def measure(servers, case):
 
 def run():
     program("load")
+    program("floor")
     services = {
         CLUSTER: Cluster(),
         ETCD: Etcd(3),
         ZOOKEEPER: ZooKeeper(3),
         DURABLE: Redis("--appendonly", "yes", "--appendfsync", "always"),
+        FLOOR: Floor(),
         SINGLE: Single(),
         VOLATILE: Redis(),
     }
@@ -73,7 +77,7 @@ def write(names, median):
         return [f"{ours} / {other}", *(median(ours, case, "rate") / median(other, case, "rate") for case in CASES)]
 
     short = [CONTENDED, "contended, 64 connections", ALONE]
-    pairs = [(CLUSTER, ETCD), (CLUSTER, ZOOKEEPER), (CLUSTER, DURABLE), (SINGLE, VOLATILE)]
+    pairs = [(CLUSTER, ETCD), (CLUSTER, ZOOKEEPER), (CLUSTER, DURABLE), (CLUSTER, FLOOR), (SINGLE, VOLATILE)]
     report.table("short", ["locks a second", *short], rows("rate", names[:4], short))
     report.table("rates", ["operations a second", *CASES], rows("rate"))
     report.table("ratios", ["ratio", *CASES], [ratios(*pair) for pair in pairs])

@@ -1,0 +1,54 @@
+"""Three nodes beside the floor (benches/floor), which does the same syncs and round trips and nothing else."""
+
+import socket
+import statistics
+
+from . import report
+from .processes import Servers, figures, program
+from .ticketing import Cluster
+
+ROUNDS = 15
+
+CASES = {
+    "32 keys, one connection": [],
+    "32 keys, 64 connections": ["--connections=64"],
+    "one key": ["--keys=1"],
+    "one task": ["--keys=1", "--tasks=1"],
+}
+
+
+class Floor(Servers):
+    clients = ["ticketing"]
+
+    def __init__(self) -> None:
+        super().__init__(3)
+
+    def command(self, index: int) -> list[str]:
+        role, ports = ("follower", [self.ports[index]]) if index else ("leader", self.ports)
+        return [str(program("floor")), role, f"{index}.records", *map(str, ports)]
+
+    def leads(self, index: int) -> bool:
+        if index:
+            return False
+        with socket.create_connection(("127.0.0.1", self.ports[0]), timeout=5) as stream:
+            return bool(stream.recv(1))
+
+
+def measure(servers: Servers, flags: list[str]) -> tuple[float, float]:
+    """Returns the operations a second, and the servers' microseconds of CPU for each."""
+    address, before = servers.address(), servers.cpu_seconds()
+    result = figures(program("ticketing"), "bench", "--json", "--seconds=1", f"--addrs={address}", *flags)
+    assert not result["violations"] and not result["failures"], result
+    return result["operations_per_second"], 1e6 * (servers.cpu_seconds() - before) / result["operations"]
+
+
+def run() -> None:
+    program("floor")
+    rows = []
+    with Cluster() as cluster, Floor() as floor:
+        cluster.settle()
+        for case, flags in CASES.items():
+            pairs = [(measure(cluster, flags), measure(floor, flags)) for _ in range(ROUNDS)]
+            ratios = (statistics.median(ours[what] / least[what] for ours, least in pairs) for what in (0, 1))
+            rows.append([case, *ratios])
+    report.table("floor", ["relative to the floor", "rate", "CPU of all servers"], rows)
