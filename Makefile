@@ -6,7 +6,7 @@ help: ## list the tasks
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-18s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 dev: ## run a local three-node cluster
-	cargo run --release -- dev $(ARGS)
+	cargo run -- dev $(ARGS)
 
 test: ## run the Rust tests; ARGS=NAME picks some
 	cargo test --workspace $(ARGS)

@@ -76,12 +76,12 @@ enum Word {
 const EXAMPLES: &[(&str, &str, Trial)] = &[
     (
         "README.md",
-        "cargo run --release -- dev",
+        "cargo run -- dev",
         Trial::Elsewhere("cli::dev"),
     ),
     (
         "README.md",
-        "cargo run --release -- lock demo",
+        "cargo run -- lock demo",
         Trial::Run {
             replaced: &[],
             says: "I hold the lock under token ",
@@ -90,7 +90,7 @@ const EXAMPLES: &[(&str, &str, Trial)] = &[
     ),
     (
         "README.md",
-        "cargo run --release -- lock --lease 60 demo",
+        "cargo run -- lock --lease 60 demo",
         Trial::Run {
             replaced: &[
                 (
