@@ -31,8 +31,8 @@ pub(crate) trait Directory: Debug + Send + Sync {
     fn create(&self, name: &str) -> io::Result<Arc<dyn DiskFile>>;
     /// Opens a file to read and write.
     fn open(&self, name: &str) -> io::Result<Arc<dyn DiskFile>>;
-    /// Opens a file for writes that bypass the page cache. Their offsets, lengths and addresses must
-    /// be multiples of [`BLOCK_BYTES`]. Returns `None` if that is not possible.
+    /// Opens a file for writes that bypass the page cache. Their offsets, lengths and addresses
+    /// must be multiples of [`BLOCK_BYTES`]. Returns `None` if that is not possible.
     fn open_direct(&self, _name: &str) -> Option<Arc<dyn DiskFile>> {
         None
     }

@@ -1,8 +1,8 @@
 //! Vectors whose memory goes back to the system when they are dropped, as those of a snapshot must.
 //!
 //! glibc maps a large allocation by itself only until one was freed. It then raises its threshold,
-//! up to 32 MiB (`mallopt(3)`), and keeps such memory in the arena of each thread that used it. So a
-//! node grew with each snapshot that another thread made. An allocation above that limit is always
+//! up to 32 MiB (`mallopt(3)`), and keeps such memory in the arena of each thread that used it. A
+//! node would grow with each thread that makes a snapshot. An allocation above that limit is always
 //! mapped, and the pages that are not touched cost nothing.
 
 /// Smaller buffers are not worth a mapping.

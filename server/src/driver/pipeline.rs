@@ -17,7 +17,7 @@ const QUICK_PERIOD_NS: u64 = 1_000_000_000;
 /// So many pending requests are worth a commit of their own.
 const LARGE_BATCH_MIN: usize = 128;
 
-/// What is known about the duration of commits. Times are monotonic nanoseconds.
+/// The duration of recent commits. Times are monotonic nanoseconds.
 #[derive(Debug, Default)]
 pub(super) struct Pipeline {
     /// The sequence number of the batch that is being timed, and when it was proposed.
