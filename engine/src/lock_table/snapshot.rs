@@ -337,7 +337,7 @@ mod tests {
         without_cap.state.active_keys_max = None;
         without_cap.locks.clear();
         assert_eq!(hash(without_cap), 0x25c2_a5de_475d_406a);
-        assert_eq!(hash(shared_image()), 0x810c_57f7_6ab9_e4e7);
+        assert_eq!(hash(shared_image()), 0xcbc9_5a59_7503_68ef);
     }
 
     #[test]

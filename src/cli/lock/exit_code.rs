@@ -158,7 +158,7 @@ mod tests {
             assert_eq!(exit, EXIT_LOCK_LOST);
             let said = said.expect("it is said");
             assert!(
-                said.contains("over 1.1 s before the command ended"),
+                said.contains("expired 1.1 s before the command ended"),
                 "{said}"
             );
         }

@@ -4,6 +4,9 @@
 //! ends the log, in the second life of a file, exactly where a forged record with the expected
 //! sequence number begins, and does so at many places. The log must then have exactly what was
 //! written to it.
+//!
+//! A write fills its last block with zeros, so the test puts the forged record back. It would stay
+//! behind a write that ends with a block, and in the log of an earlier release.
 
 use support::format_version::VERSION_MIN;
 
@@ -88,9 +91,13 @@ fn records_that_a_client_forged_are_never_believed() {
             record::write_op(&mut record, header, &op(end));
             (*end, record)
         });
-        let contents = contents(&forged.collect::<Vec<_>>());
-        for (entries, end) in (0..).zip(&ends) {
-            let mut log = recycle(&contents, entries).reopen();
+        let forged: Vec<_> = forged.collect();
+        let contents = contents(&forged);
+        for (entries, (end, record)) in (0..).zip(&forged) {
+            let log = recycle(&contents, entries);
+            let file = log.disk.open(&segment::name(end.segment)).unwrap();
+            file.write_at(end.offset as u64, record).unwrap();
+            let mut log = log.reopen();
             let found = Model::of(&log.wal);
             assert!(
                 found == log.model,
