@@ -58,6 +58,7 @@ fn corrupt_the_others(cluster: &mut Cluster, key: &str) {
     kill_all(cluster);
     cluster.nodes[1..].iter_mut().for_each(Server::spawn);
     cluster.nodes[1..].iter().for_each(await_ready);
+    leave_last_block(cluster);
     // Afterwards both have applied the entry: a node that has not would have to stop.
     let (_, token) = grant(cluster, "applied");
     for node in &cluster.nodes[1..] {

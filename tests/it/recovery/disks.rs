@@ -129,6 +129,7 @@ fn damage(path: &Path, offset: u64) {
 fn damage_on_all_nodes_is_repaired_before_they_restart() {
     let mut cluster = start(&["--cluster-scrub-seconds", "1"]);
     let (key, token) = grant(&mut cluster, "held");
+    leave_last_block(&mut cluster);
     let found =
         |node: &Server| Page::of(&node.admin).get("ticketing_notices_total{topic=\"damage\"}");
     // The first repair makes the snapshot.
