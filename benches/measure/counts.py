@@ -17,10 +17,16 @@ from .ticketing import Cluster
 
 COMMITS = 4000
 
-# valgrind makes a commit about 30 times slower.
+# valgrind makes a commit about ten times slower.
 COMMITS_UNDER_VALGRIND = 600
 
 SECTOR_BYTES = 512
+
+# rustix asks the kernel for the address of the vDSO, which valgrind has unmapped. After an error it asks valgrind.
+WITHOUT_VDSO = ["strace", "-D", "-f", "--seccomp-bpf", "-o/dev/null", "-etrace=prctl", "-einject=prctl:error=EINVAL"]
+
+# So that heartbeats are about as rare among the commits as without valgrind.
+SLOW_TIMERS = ["--cluster-heartbeat-ms=1000", "--cluster-election-timeout-ms=5000"]
 
 
 def bench(address: str, commits: int) -> list[str]:
@@ -67,7 +73,7 @@ def in_process(servers: Servers) -> list[float]:
     """Returns the instructions and allocations of a commit, from callgrind."""
     command = servers.command
     valgrind = ["valgrind", "--tool=callgrind", "--compress-strings=no", "--callgrind-out-file=callgrind.%p"]
-    servers.command = lambda index: [*valgrind, *command(index)]  # type: ignore[method-assign]
+    servers.command = lambda index: [*WITHOUT_VDSO, *valgrind, *command(index)]  # type: ignore[method-assign]
 
     def control(action: str) -> None:
         for pid in pids(servers):
@@ -87,7 +93,9 @@ def in_process(servers: Servers) -> list[float]:
 
 def run() -> None:
     kinds = {RELEASE: ReleasedCluster, "Ticketing": Cluster}
-    columns: dict[str, list[object]] = {name: [*in_kernel(kind()), *in_process(kind())] for name, kind in kinds.items()}
+    columns: dict[str, list[object]] = {}
+    for name, kind in kinds.items():
+        columns[name] = [*in_kernel(kind()), *in_process(kind(*SLOW_TIMERS))]
     columns["the floor"] = [*in_kernel(Floor()), "", ""]
     names = ["thread wake-ups", "system calls", "KiB charged in `/proc/PID/io`", "KiB written by the device"]
     names += ["instructions outside the kernel", "allocations"]

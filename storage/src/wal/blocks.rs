@@ -5,7 +5,8 @@
 //!
 //! Each write begins with the records that are already in its first block, and ends with zeros. The
 //! page cache writes whole blocks too, so a power cut can do no new harm: a sector has its old or
-//! its new content, and both have the same acknowledged records.
+//! its new content, and both have the same acknowledged records. Those come from memory, so a write
+//! also repairs any corruption in its first block.
 
 use std::io;
 use std::sync::Arc;
