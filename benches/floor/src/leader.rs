@@ -34,6 +34,7 @@ struct Follower {
 }
 
 struct Leader {
+    announcement: Reply,
     log: Log,
     followers: Vec<Follower>,
     locks: Locks,
@@ -46,6 +47,7 @@ struct Leader {
 
 pub fn run(log: Log, listener: TcpListener, followers: &[u16]) -> io::Result<()> {
     let mut leader = Leader {
+        announcement: Reply::Leader(listener.local_addr()?.to_string()),
         log,
         followers: followers.iter().map(connect).collect::<Result<_, _>>()?,
         locks: Locks::default(),
@@ -94,11 +96,9 @@ fn connect(port: &u16) -> io::Result<Follower> {
 impl Leader {
     fn greet(&mut self, mut socket: TcpStream) -> io::Result<()> {
         socket.set_nodelay(true)?;
-        let mut greeting = Nonce::from_random([0; NONCE_RANDOM_BYTES]).challenge();
-        let own = Reply::Leader(socket.local_addr()?.to_string());
-        encode_reply(&own, &mut greeting);
+        let challenge = Nonce::from_random([0; NONCE_RANDOM_BYTES]).challenge();
         // A client that is gone already shows at the next read.
-        let _ = socket.write_all(&greeting);
+        let _ = socket.write_all(&challenge);
         self.sessions.push(Session {
             socket: Some(socket),
             has_answered_challenge: false,
@@ -122,6 +122,8 @@ impl Leader {
         {
             session.has_answered_challenge = true;
             rest = &rest[length..];
+            encode_reply(&self.announcement, &mut session.output);
+            self.answered.push(number);
         }
         while let Decode::Complete(request, length) = decode_request(rest) {
             self.batch.extend_from_slice(&rest[..length]);
