@@ -14,8 +14,9 @@ const QUICK_COMMIT_NS: u64 = 2_000_000;
 /// For how long after a quick commit small batches do not overlap, in nanoseconds.
 const QUICK_PERIOD_NS: u64 = 1_000_000_000;
 
-/// So many pending requests are worth a commit of their own.
-const LARGE_BATCH_MIN: usize = 128;
+/// So many pending requests are worth a commit of their own. With a higher limit, the nodes and a
+/// busy client wait for each other in turn.
+const LARGE_BATCH_MIN: usize = 16;
 
 /// The duration of recent commits. Times are monotonic nanoseconds.
 #[derive(Debug, Default)]
