@@ -39,7 +39,8 @@ def pids(servers: Servers) -> list[int]:
 
 
 def total(paths: list[Path], field: str) -> int:
-    return sum(int(value) for path in paths for value in re.findall(rf"^{field}:\s*(\d+)", path.read_text(), re.M))
+    text = "".join(path.read_text() for path in paths)
+    return sum(map(int, re.findall(rf"^{field}:\s*(\d+)", text, re.MULTILINE)))
 
 
 def kernel_counts(servers: Servers) -> list[int]:
@@ -69,7 +70,7 @@ def in_kernel(servers: Servers) -> list[float]:
         return [sleeps, system_calls(servers), charged / 1024, written / 1024]
 
 
-def in_process(servers: Servers) -> list[float]:
+def in_process(servers: Cluster) -> list[float]:
     """Returns the instructions and allocations of a commit, from callgrind."""
     command = servers.command
     valgrind = ["valgrind", "--tool=callgrind", "--compress-strings=no", "--callgrind-out-file=callgrind.%p"]
@@ -86,8 +87,8 @@ def in_process(servers: Servers) -> list[float]:
         control("--dump")
         time.sleep(1)
         profile = "".join(path.read_text() for path in servers.folder.glob("callgrind.*.1"))
-    instructions = re.findall(r"^totals: (\d+)", profile, re.M)
-    allocations = re.findall(r"^cfn=(?:malloc|calloc|realloc|posix_memalign)\ncalls=(\d+)", profile, re.M)
+    instructions = re.findall(r"^totals: (\d+)", profile, re.MULTILINE)
+    allocations = re.findall(r"^cfn=(?:malloc|calloc|realloc|posix_memalign)\ncalls=(\d+)", profile, re.MULTILINE)
     return [sum(map(int, found)) / COMMITS_UNDER_VALGRIND for found in (instructions, allocations)]
 
 

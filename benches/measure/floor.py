@@ -18,7 +18,7 @@ CASES = {
 
 
 class Floor(Servers):
-    clients = ["ticketing"]
+    clients = ("ticketing",)
 
     def __init__(self) -> None:
         super().__init__(3)
