@@ -11,11 +11,10 @@
 //! # Rounds
 //!
 //! The task sleeps until there is an event, takes in all that there are (bounded), lets the
-//! coordinator handle them, proposes while the [`pipeline`] has room,
-//! and wakes the sessions that got replies, each once. So batches grow by themselves with
-//! the load: requests that come while the batches in flight are being synced go into the next one.
-//! No timer delays a batch, since tokio's timers are only exact to a millisecond; they only wake
-//! the task for waits and leases that end.
+//! coordinator handle them, proposes while the pipeline has room, and wakes the sessions that got
+//! replies, each once. So batches grow by themselves with the load: requests that come while the
+//! batches in flight are being synced go into the next one. No timer delays a batch, since tokio's
+//! timers are only exact to a millisecond; they only wake the task for waits and leases that end.
 //!
 //! # Why it is safe
 //!
