@@ -4,8 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"runtime"
 	"runtime/pprof"
+	"sync/atomic"
 	"testing"
 	"time"
 )
@@ -147,8 +149,10 @@ func TestOnlyARefusedRenewalConfirmsWhatAWatchSays(t *testing.T) {
 func TestManyRenewedTicketsNeedFewThreadsAndFewWatches(t *testing.T) {
 	const count = 10_000
 	node, client := scripted(t)
-	watches := make(chan received, count)
+	// The limit is per connection, and the client replaces a connection whose watches stay unanswered for seconds.
+	var mostWatches int32
 	go func() {
+		watches := map[net.Conn]int32{}
 		for r := range node.requests {
 			switch r.op {
 			case 'a':
@@ -156,7 +160,9 @@ func TestManyRenewedTicketsNeedFewThreadsAndFewWatches(t *testing.T) {
 			case 'r':
 				r.renewed(longLease)
 			case 'o':
-				watches <- r
+				if watches[r.conn]++; watches[r.conn] > atomic.LoadInt32(&mostWatches) {
+					atomic.StoreInt32(&mostWatches, watches[r.conn])
+				}
 			}
 		}
 	}()
@@ -174,9 +180,9 @@ func TestManyRenewedTicketsNeedFewThreadsAndFewWatches(t *testing.T) {
 	for number := 0; number < count; number++ {
 		awaitRenewed(t, await(t, tickets))
 	}
-	eventually(t, "tickets watch", func() bool { return len(watches) >= ticketWatchesMax })
-	threads := pprof.Lookup("threadcreate").Count()
-	if threads > 100+2*runtime.GOMAXPROCS(0) || len(watches) > ticketWatchesMax {
-		t.Errorf("%d threads and %d watches were started", threads, len(watches))
+	eventually(t, "tickets watch", func() bool { return atomic.LoadInt32(&mostWatches) >= ticketWatchesMax })
+	threads, watches := pprof.Lookup("threadcreate").Count(), atomic.LoadInt32(&mostWatches)
+	if threads > 100+2*runtime.GOMAXPROCS(0) || watches > ticketWatchesMax {
+		t.Errorf("%d threads were started, and %d watches on one connection", threads, watches)
 	}
 }
