@@ -113,6 +113,7 @@ fn a_node_without_room_that_wins_an_election_steps_down_when_another_voter_can_s
 }
 
 #[test]
+#[ignore = "needs strace"]
 fn leadership_stays_where_it_is_while_no_voter_has_room() {
     let mut cluster = start(&[]);
     cluster.nodes.iter().for_each(await_ready);
