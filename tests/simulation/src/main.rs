@@ -45,6 +45,7 @@ use std::fs;
 use std::ops::Range;
 use std::path::PathBuf;
 use std::process::{Command, ExitCode, Stdio};
+use std::sync::{Mutex, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -218,7 +219,7 @@ fn print(report: &Report) {
     }
 }
 
-/// Runs seeds one after the other, each in a process. Returns false if one of them failed.
+/// Runs seeds, one per core at a time. Returns false if one of them failed.
 fn run_seeds(args: &Args) -> bool {
     let began = Instant::now();
     let time = args
@@ -228,31 +229,59 @@ fn run_seeds(args: &Args) -> bool {
         let first = fastrand::u64(..1 << 32);
         first..first + if time.is_some() { 1 << 32 } else { 1 }
     });
-    let mut failed = Vec::new();
-    let mut count = 0;
-    for seed in seeds {
-        if time.is_some_and(|time| began.elapsed() >= time) {
-            break;
+    let progress = Mutex::new(Progress {
+        left: seeds,
+        finished: 0,
+        failed: Vec::new(),
+    });
+    let progress = || progress.lock().unwrap_or_else(PoisonError::into_inner);
+    let next_seed = || {
+        let mut progress = progress();
+        let is_over = time.is_some_and(|time| began.elapsed() >= time)
+            || (args.fail_fast && !progress.failed.is_empty());
+        if is_over { None } else { progress.left.next() }
+    };
+    thread::scope(|scope| {
+        for _ in 0..thread::available_parallelism().map_or(1, usize::from) {
+            scope.spawn(|| {
+                while let Some(seed) = next_seed() {
+                    let is_clean = run_in_process(seed, args);
+                    let mut progress = progress();
+                    progress.finished += 1;
+                    progress.failed.extend((!is_clean).then_some(seed));
+                }
+            });
         }
-        let program = env::current_exe().expect("a running program has a file");
-        let mut command = Command::new(program);
-        command.args(args.of_seed(seed));
-        let output = command.stderr(Stdio::inherit()).output();
-        let output = output.expect("this program can be started");
-        count += 1;
-        print!("{}", String::from_utf8_lossy(&output.stdout));
-        if !output.status.success() {
-            println!("  repeat with {} ({})", repeat(seed, args), output.status);
-            failed.push(seed);
-            if args.fail_fast {
-                break;
-            }
-        }
-    }
+    });
+    let Progress {
+        finished, failed, ..
+    } = &*progress();
     let seconds = began.elapsed().as_secs();
     println!(
-        "{count} seeds in {seconds} s, {} failed: {failed:?}",
+        "{finished} seeds in {seconds} s, {} failed: {failed:?}",
         failed.len()
     );
     failed.is_empty()
+}
+
+/// The state of a run of several seeds.
+struct Progress {
+    left: Range<u64>,
+    finished: u64,
+    failed: Vec<u64>,
+}
+
+/// Runs one seed in a new process, and prints its output in one piece. Returns false if it failed.
+fn run_in_process(seed: u64, args: &Args) -> bool {
+    let program = env::current_exe().expect("a running program has a file");
+    let mut command = Command::new(program);
+    command.args(args.of_seed(seed));
+    let output = command.stderr(Stdio::inherit()).output();
+    let output = output.expect("this program can be started");
+    let mut text = String::from_utf8_lossy(&output.stdout).into_owned();
+    if !output.status.success() {
+        text += &format!("  repeat with {} ({})\n", repeat(seed, args), output.status);
+    }
+    print!("{text}");
+    output.status.success()
 }
