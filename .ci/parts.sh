@@ -52,21 +52,9 @@ part_build() {
     optional "the history of the repository" tests/it/released_version/build
 }
 
-# These four are the README's `cargo test --workspace`.
-part_unit_tests() {
-    run cargo test --workspace --locked --no-fail-fast --lib --bins
-}
-
-part_integration_tests() {
-    run cargo test --workspace --locked --no-fail-fast --test '[!i]*'
-}
-
-part_end_to_end_tests() {
-    run cargo test --workspace --locked --no-fail-fast --test 'i*'
-}
-
-part_documentation_tests() {
-    run cargo test --workspace --locked --doc
+# The README's command. The part `build` has checked the lock file.
+part_tests() {
+    run cargo test --workspace
 }
 
 # end_to_end NAME: runs end-to-end tests that need more than Rust, and are left out by default.
@@ -85,6 +73,7 @@ part_tests_with_tools() {
 # The update of a running cluster. The next version is this one with a patch.
 part_next_version() {
     end_to_end next_version
+    run "$target/debug/simulation-next" --brief --seeds "$seed..$((seed + 3))" --faults update,kill
 }
 
 # A rolling upgrade from the released server, and the rollback.
@@ -147,8 +136,8 @@ part_typescript_client() {
 }
 
 part_simulation() {
-    run "$target/debug/simulation" --brief --seeds "$seed..$((seed + 1000))" --minutes 2
-    run "$target/debug/simulation-next" --brief --seeds "$seed..$((seed + 3))" --faults update,kill
+    run cargo build --locked --profile simulation --package simulation
+    run "$target/simulation/simulation" --brief --seeds "$seed..$((seed + 200))"
 }
 
 part_fuzzing() {

@@ -313,7 +313,7 @@ const EXAMPLES: &[(&str, &str, Trial)] = &[
     ),
     (
         "docs/internals/TESTING.md",
-        "cargo run --release -p simulation",
+        "cargo run --profile simulation -p simulation",
         Trial::Elsewhere("its own tests run some seeds"),
     ),
     (
