@@ -52,7 +52,7 @@ impl Backup {
     pub fn decode(bytes: &[u8]) -> Result<Self, codec::Error> {
         let (sealed, checksum) = bytes.split_at(bytes.len().saturating_sub(CHECKSUM_BYTES));
         let Some(versioned) = sealed.strip_prefix(MAGIC) else {
-            return Err(FORMAT.damaged("it does not begin as a file of `snapshot save` does"));
+            return Err(FORMAT.damaged("it was not written by `snapshot save`"));
         };
         if Sha256::digest(sealed)[..] != *checksum {
             return Err(FORMAT.damaged("its checksum does not match"));

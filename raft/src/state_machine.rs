@@ -189,7 +189,7 @@ impl StateMachine {
             }
             EntryContent::FormatVersion(version) if version > VERSION_MAX => {
                 Err(failed(&format_args!(
-                    "the cluster writes format version {version} from here on, and {}",
+                    "the cluster writes format version {version} from now on, and {}",
                     Advice(version)
                 )))
             }

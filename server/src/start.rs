@@ -244,7 +244,7 @@ async fn stop(server: Server, http: Http, node: Option<Arc<Node>>) {
     if let Some(node) = &node
         && !node.hand_over().await
     {
-        tracing::info!("no other node took the lead over in time");
+        tracing::info!("no other node took over leadership in time");
     }
     drop(http);
     server.stop().await;

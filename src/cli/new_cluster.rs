@@ -17,7 +17,7 @@ use crate::node::peer;
 #[derive(Args, Debug)]
 pub(super) struct NewClusterArgs {
     /// How far to advance the token counter; must exceed the number of tokens that the old cluster
-    /// may have granted since
+    /// may have granted after this data was written
     #[arg(long, value_name = "N", default_value_t = 1_000_000,
           value_parser = value_parser!(u64).range(1..=TOKEN_FLOOR_MAX))]
     tokens_ahead: u64,
@@ -108,11 +108,11 @@ fn plan(cluster: &Cluster, known: Option<u64>, floor: TokenFloor) -> String {
     format!(
         "{own} ({dir}) becomes the only member of a new cluster. This can't be undone.\n\
          Run this on one node only: the others join it with empty data directories.\n\
-         Its tokens are greater than {token} (newest known token: {known}).\n\
+         New tokens are greater than {token} (newest known token: {known}).\n\
          It grants nothing for {seconds} s after its start.\n\
          Risks:\n\
-         - If a majority of the old cluster is out of reach or returns later, both grant the \
-         same locks.\n\
+         - If a majority of the old cluster is still running, or is started later, both clusters \
+         grant the same locks.\n\
          - If the old cluster granted a token above {token}, tokens are granted twice.\n\
          - If an old holder has more than {seconds} s of lease left, a lock can get two holders."
     )

@@ -77,7 +77,7 @@ pub(super) const CASES: &[Case] = &[
     },
     Case {
         name: "busy",
-        duty: "`B` means that the server is at a limit, and the connection goes on.",
+        duty: "`B` means that the server is at a limit, and the connection stays open.",
         nodes: &[Single],
         steps: &[
             acquire("a", 60, 30),
@@ -172,7 +172,7 @@ pub(super) const CASES: &[Case] = &[
     },
     Case {
         name: "one-key-twice",
-        duty: "Two requests for one key are told apart by their owners.",
+        duty: "Two requests for one key are distinguished by their owners.",
         nodes: &[Single],
         steps: &[
             acquire_key("a", "k", 60, 30),
@@ -203,7 +203,7 @@ pub(super) const CASES: &[Case] = &[
     },
     Case {
         name: "lost-lease",
-        duty: "The holder is told when the lease is over.",
+        duty: "The holder is notified when the lease expires.",
         nodes: &[Single],
         steps: &[
             acquire("a", 60, 2),
@@ -245,7 +245,7 @@ pub(super) const CASES: &[Case] = &[
     },
     Case {
         name: "late-connection",
-        duty: "The wait begins with the call: a late connection does not start it anew.",
+        duty: "The wait starts with the call: a late connection does not restart it.",
         nodes: &[Silent],
         steps: &[
             acquire("a", 60, 30),
@@ -265,7 +265,7 @@ pub(super) const CASES: &[Case] = &[
     },
     Case {
         name: "timeout-after-late-connection",
-        duty: "A call that awaits its answer takes the `T` that a rounded-up wait delays.",
+        duty: "A call that awaits its answer accepts a `T` that is late because waits round up.",
         nodes: &[Silent],
         steps: &[
             // This shows that the adapter has started, so the pauses count from the next call.
@@ -297,7 +297,7 @@ pub(super) const CASES: &[Case] = &[
     },
     Case {
         name: "late-grant",
-        duty: "A grant that comes after the end of its call is given back.",
+        duty: "A grant that arrives after its call has ended is released.",
         nodes: &[Single],
         steps: &[
             // The connection is made before the short wait begins.
@@ -314,7 +314,7 @@ pub(super) const CASES: &[Case] = &[
     },
     Case {
         name: "withdrawn-call",
-        duty: "The grant of a call that its caller withdrew is given back.",
+        duty: "The grant of a withdrawn call is released.",
         nodes: &[Single],
         steps: &[
             acquire("a", 60, 30),
@@ -327,7 +327,7 @@ pub(super) const CASES: &[Case] = &[
     },
     Case {
         name: "withdrawn-beside-another",
-        duty: "A call that its caller withdrew costs no other call its connection.",
+        duty: "Withdrawing a call does not close the connection of other calls.",
         nodes: &[Single],
         steps: &[
             acquire("a", 60, 30),
@@ -381,7 +381,7 @@ pub(super) const CASES: &[Case] = &[
     },
     Case {
         name: "no-leader-until-the-end",
-        duty: "A wait in which no server served is no timeout: nothing is known of the lock.",
+        duty: "A wait without a leader is not reported as a timeout: the lock's state is unknown.",
         nodes: &[Leaderless, Leaderless],
         steps: &[acquire("a", 1, 30), says("a", &[Refused])],
     },
@@ -412,7 +412,7 @@ pub(super) const CASES: &[Case] = &[
     },
     Case {
         name: "unknown-reason",
-        duty: "The user is told a reason that the client does not know; the outcome is unknown.",
+        duty: "An unknown error reason is passed to the user, and the outcome is unknown.",
         nodes: &[Single],
         steps: &[
             acquire("a", 60, 30),
@@ -428,7 +428,7 @@ pub(super) const CASES: &[Case] = &[
     },
     Case {
         name: "unknown-frame",
-        duty: "An unknown frame ends the connection, and what follows it is not believed.",
+        duty: "An unknown frame ends the connection, and everything after it is ignored.",
         nodes: &[Single],
         steps: &[
             acquire("a", 60, 30),
@@ -454,7 +454,7 @@ pub(super) const CASES: &[Case] = &[
     },
     Case {
         name: "wrong-news",
-        duty: "A node may announce a leader that is gone: the right one is found.",
+        duty: "If a node announces a leader that is gone, the client finds the current one.",
         nodes: &[Follows(2), Dead, Leads],
         steps: &[
             acquire("a", 60, 30),
@@ -465,7 +465,7 @@ pub(super) const CASES: &[Case] = &[
     },
     Case {
         name: "news-while-waiting",
-        duty: "`L` is news, and no answer: the request before it is still answered.",
+        duty: "`L` is a notification, not a reply: the request before it is still answered.",
         nodes: &[Leads, Follows(1)],
         steps: &[
             acquire("a", 60, 30),
@@ -476,7 +476,7 @@ pub(super) const CASES: &[Case] = &[
     },
     Case {
         name: "moved",
-        duty: "After `M` all that is unanswered on the connection is asked for at the new leader.",
+        duty: "After `M`, all unanswered requests of the connection are sent to the new leader.",
         nodes: &[Leads, Follows(1), Follows(1)],
         steps: &[
             acquire("a", 60, 30),
@@ -501,7 +501,7 @@ pub(super) const CASES: &[Case] = &[
     },
     Case {
         name: "no-leader-for-a-while",
-        duty: "After `E no_leader` the client asks again on a new connection.",
+        duty: "After `E no_leader` the client retries on a new connection.",
         nodes: &[Leads, Follows(1)],
         steps: &[
             acquire("a", 60, 30),
@@ -517,7 +517,7 @@ pub(super) const CASES: &[Case] = &[
     },
     Case {
         name: "not-active-for-a-while",
-        duty: "After `E not_active` the client asks again on a new connection, also the same node.",
+        duty: "After `E not_active` the client retries on a new connection, also to the same node.",
         nodes: &[Single],
         steps: &[
             acquire("a", 60, 30),
@@ -531,7 +531,7 @@ pub(super) const CASES: &[Case] = &[
     },
     Case {
         name: "node-that-stops",
-        duty: "`E not_active` may come behind the challenge, or as the last word of a connection.",
+        duty: "`E not_active` may follow the challenge, or be the last frame of a connection.",
         nodes: &[Stopping, Leads],
         steps: &[
             acquire("a", 60, 30),

@@ -58,7 +58,7 @@ pub(super) const CASES: &[Case] = &[
     },
     Case {
         name: "wait-over",
-        duty: "A wait ends in time, not early, and leaves nothing in the queue.",
+        duty: "A wait times out, but not early, and leaves nothing in the queue.",
         steps: &[
             acquire("a", 1, "k", 0, 30),
             Granted("a"),
@@ -74,7 +74,7 @@ pub(super) const CASES: &[Case] = &[
     },
     Case {
         name: "hand-over",
-        duty: "A release grants the lock to one that waits, under a greater token.",
+        duty: "A release grants the lock to a waiter, under a greater token.",
         steps: &[
             acquire("a", 1, "k", 0, 30),
             Granted("a"),
@@ -88,7 +88,7 @@ pub(super) const CASES: &[Case] = &[
     },
     Case {
         name: "lease-over",
-        duty: "A lease ends by itself, not early, and the lock goes to one that waits.",
+        duty: "A lease expires, but not early, and the lock goes to a waiter.",
         steps: &[
             acquire("a", 1, "k", 0, 2),
             Granted("a"),

@@ -92,8 +92,8 @@ pub enum Error {
     },
     /// A majority of the voters has another lock table after the same entries.
     #[error(
-        "this node has diverged: most nodes have another lock table after the same entries. Keep a \
-         copy of its data directory for a report, and test the machine's memory. {}",
+        "this node has diverged: most nodes have a different lock table after the same entries. \
+         Keep a copy of its data directory for a report, and test the machine's memory. {}",
         storage::REBUILD_ADVICE
     )]
     Diverged,

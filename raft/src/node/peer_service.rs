@@ -55,7 +55,7 @@ impl PeerHandler for PeerService {
             let answer = match (node, Request::decode(&request)) {
                 (Some(node), Some(request)) => node.answer(from, request).await,
                 (None, _) => Answer::Refused("starting".into()),
-                (_, None) => Answer::Refused("this request is not known here".into()),
+                (_, None) => Answer::Refused("unknown request".into()),
             };
             answer.encode()
         }

@@ -43,7 +43,7 @@ pub(super) async fn ask(connection: &mut Connection, request: Vec<u8>) -> Result
     let request = Bytes::from(request);
     let answer: Bytes = messages::ask(connection, MessageKind::Control, &request).await?;
     if answer.len() > CONTROL_BYTES_MAX {
-        return Err(Error::Malformed("a control answer above the greatest size"));
+        return Err(Error::Malformed("a control reply above the maximum size"));
     }
     Ok(answer.into())
 }

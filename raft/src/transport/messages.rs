@@ -107,7 +107,7 @@ pub(super) fn decode_answer<T: DeserializeOwned>(
 ) -> Result<T, Error> {
     let (answered, content) = split(frame)?;
     if answered != kind {
-        return Err(Error::Malformed("an answer to another question"));
+        return Err(Error::Malformed("a reply to a different request"));
     }
     Ok(decode::<Answer<T>>(&content)??)
 }
@@ -161,7 +161,7 @@ pub(super) fn decode_snapshot_begin(from: u64, content: &[u8]) -> Result<Snapsho
     let begin: SnapshotBegin = decode(content)?;
     check_leader_vote(from, &begin.vote)?;
     if begin.bytes > SNAPSHOT_BYTES_MAX {
-        return Err(Error::Malformed("a snapshot above the greatest size"));
+        return Err(Error::Malformed("a snapshot above the maximum size"));
     }
     Ok(begin)
 }

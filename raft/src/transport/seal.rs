@@ -70,7 +70,7 @@ impl Seal {
     }
 }
 
-const ALTERED: Error = Error::Untrusted("a frame was changed on its way");
+const ALTERED: Error = Error::Untrusted("a frame was modified in transit");
 
 /// One direction of a connection.
 #[derive(Debug)]

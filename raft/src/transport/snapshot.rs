@@ -55,7 +55,7 @@ pub(super) async fn send(
     let data = &snapshot.snapshot;
     let bytes = data.len() as u64;
     if bytes > SNAPSHOT_BYTES_MAX {
-        return Err(Error::Malformed("the snapshot is above the greatest size"));
+        return Err(Error::Malformed("the snapshot is above the maximum size"));
     }
     let begin = SnapshotBegin {
         vote,
@@ -86,7 +86,7 @@ pub(super) async fn send(
         match answer {
             Some(vote) if is_last => return Ok(SnapshotResponse::new(vote)),
             None if !is_last => start = end,
-            _ => return Err(Error::Malformed("an answer to another chunk")),
+            _ => return Err(Error::Malformed("a reply to a different chunk")),
         }
     }
 }
@@ -159,7 +159,7 @@ async fn receive(connection: &mut Connection, bytes: u64) -> Result<Bytes, Error
         let received = (data.len() + chunk.data.len()) as u64;
         if received > bytes || (chunk.data.is_empty() && received < bytes) {
             return Err(Error::Malformed(
-                "a snapshot of another size than announced",
+                "a snapshot whose size is not as announced",
             ));
         }
         data.extend_from_slice(&chunk.data);

@@ -292,7 +292,7 @@ async fn v1_leader_transfer(
     if action.to.is_some() && to.is_none() {
         return no_node_id(successor);
     }
-    tracing::info!(identity, %client, successor, "an operator asks for a transfer of the lead");
+    tracing::info!(identity, %client, successor, "an operator requests a leadership transfer");
     match node.transfer(to).await {
         Ok(leader) => json(&Transferred { leader }),
         Err(refusal) => refuse(&refusal),

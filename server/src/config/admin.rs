@@ -152,7 +152,9 @@ mod tests {
         assert_eq!(*admin.expect("on").tokens.get(), expected);
         refused(
             &[("admin-token", "x"), ("ADMIN_TOKEN_FILE", file)],
-            &format!("ADMIN_TOKEN_FILE is {file:?}: --admin-token is set too: give one of them"),
+            &format!(
+                "ADMIN_TOKEN_FILE is {file:?}: --admin-token is also set: set only one of them"
+            ),
         );
     }
 }

@@ -157,7 +157,9 @@ fn identities(reader: &Reader<'_>, exposure: Option<&str>) -> Result<Identities,
         return tokens(reader, exposure).map(Identities::unnamed);
     };
     let read = match reader.names_given(&[AUTH_TOKEN, AUTH_TOKEN_FILE]).first() {
-        Some(other) => Err(format!("{other} is set too: move that token into the file")),
+        Some(other) => Err(format!(
+            "{other} is also set: move that token into the file"
+        )),
         None => text::read_file(&path, secrets::FILE_BYTES_MAX),
     };
     let identities = read.and_then(|bytes| Identities::parse(&bytes));

@@ -56,7 +56,9 @@ impl PemFile {
                 let line = text::line_at(text.as_bytes(), at);
                 let section = Section::parse(&text[at + BEGIN.len()..], line);
                 sections.push(section.ok_or_else(|| {
-                    format!("the PEM section in line {line} has no END line: is the file cut off?")
+                    format!(
+                        "the PEM section in line {line} has no END line: is the file truncated?"
+                    )
                 })?);
             }
         }
@@ -81,7 +83,7 @@ impl PemFile {
         }
         if certificates.is_empty() {
             let why = skipped.pop().unwrap_or_else(|| self.instead());
-            return Err(format!("it holds no certificate: {why}"));
+            return Err(format!("it contains no certificate: {why}"));
         }
         Ok((certificates, skipped))
     }
@@ -99,14 +101,14 @@ impl PemFile {
              key.pem`"
                 .to_owned()
         } else {
-            format!("it holds no private key for TLS: {}", self.instead())
+            format!("it contains no private key for TLS: {}", self.instead())
         })
     }
 
     /// Names what the file holds instead of what was expected.
     fn instead(&self) -> String {
         let Section { line, label, .. } = &self.0[0];
-        format!("line {line} begins a section of the kind {label}; are two files swapped?")
+        format!("line {line} begins a section of type {label}; are two files swapped?")
     }
 }
 

@@ -19,7 +19,7 @@ pub(super) fn find(known: &[&NodeStatus]) -> Vec<String> {
     if leaders.len() > 1 && ids.len() <= 1 {
         // Asked one after the other, they may both have been right.
         lines.push(format!(
-            "the lead was passed on meanwhile: {}",
+            "leadership moved meanwhile: {}",
             leaders.join(", ")
         ));
     }

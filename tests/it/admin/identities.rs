@@ -308,7 +308,7 @@ fn an_auth_token_beside_the_file_is_an_error() {
     let said = output(check, SETTLE);
     let errors = String::from_utf8_lossy(&said.stderr);
     assert!(
-        !said.status.success() && errors.contains("AUTH_TOKEN is set too"),
+        !said.status.success() && errors.contains("AUTH_TOKEN is also set"),
         "{said:?}"
     );
 }

@@ -86,7 +86,7 @@ fn a_lead_that_its_heir_does_not_take_is_taken_up_again_and_no_lock_is_lost() {
             cluster.nodes[other].resume();
         }
         assert_eq!(answer.status, 409, "{answer:?}");
-        (answer.body.trim() == "no voter took over the lead in time; there is a new election")
+        (answer.body.trim() == "no voter took over leadership in time; there is a new election")
             .then_some(())
     });
     let all = [0, 1, 2];
@@ -122,7 +122,7 @@ fn a_lead_is_not_given_up_when_nobody_is_there_to_take_it() {
         (answer.status, answer.body.trim()),
         (
             409,
-            "this node has not heard from a majority of the voters lately, so it can't act as \
+            "this node has not reached a majority of the voters recently, so it can't act as \
              leader"
         )
     );

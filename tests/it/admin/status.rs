@@ -151,7 +151,7 @@ fn flags_win_over_variables_and_empty_variables_count_as_not_set() {
     for (variable, value, words) in [
         (ADDRS, ",", [ADDRS, "an address is empty"]),
         (FILE, "/nowhere", [FILE, "cannot read it"]),
-        (FILE, &empty, [FILE, "it holds no token"]),
+        (FILE, &empty, [FILE, "it contains no token"]),
     ] {
         let (code, text) = run(&["status"], &[(variable, value)]);
         assert_eq!(code, Some(64), "{text}");
@@ -160,7 +160,7 @@ fn flags_win_over_variables_and_empty_variables_count_as_not_set() {
     let both = [(TOKEN, "sixteen bytes ok"), (FILE, right.as_str())];
     let (code, text) = run(&["status"], &both);
     assert_eq!(code, Some(64), "{text}");
-    assert!(text.contains("give one of them"), "{text}");
+    assert!(text.contains("set only one of them"), "{text}");
 }
 
 #[test]

@@ -208,7 +208,7 @@ fn a_learner_that_has_just_died_gets_no_vote() {
     grant(&mut cluster, "first");
     cluster.nodes[1].kill();
     let learner = &cluster.nodes[1].address;
-    run(&cluster, &["members", "add", learner, "--yes"]).assert_refused(1, "was not heard from");
+    run(&cluster, &["members", "add", learner, "--yes"]).assert_refused(1, "has not responded");
     grant(&mut cluster, "after");
 }
 

@@ -25,7 +25,7 @@ fn grow(cluster: &mut Cluster, first: usize) {
 
 fn assert_quarantined(cluster: &mut Cluster) {
     assert_eq!(cluster.ask(&acquire("k", 5, 1, 1)), Frame::busy(1, "k"));
-    await_status(cluster, "until the leases of the earlier cluster are over");
+    await_status(cluster, "until the leases of the earlier cluster expire");
     let leader = cluster.leader();
     await_not_ready(&cluster.nodes[leader], "until the leases");
 }

@@ -51,7 +51,7 @@ fn a_comment_or_a_blank_line_is_never_a_token() {
         );
     }
     let refused = check(&[&NODE[..], &["--cluster-secret-file", &path]].concat());
-    assert!(refused.unwrap_err().contains("holds no token or secret"));
+    assert!(refused.unwrap_err().contains("contains no token or secret"));
 }
 
 #[test]

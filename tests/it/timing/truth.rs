@@ -184,8 +184,8 @@ fn a_healthy_cluster_and_a_change_of_leader_are_told() {
     for (path, status, word) in [
         ("0123/promote".to_owned(), 409, "not a member"),
         ("x/promote".to_owned(), 400, "hexadecimal"),
-        (format!("{own}/promote"), 409, "is a voter already"),
-        (format!("{own}/remove"), 409, "transfer the lead"),
+        (format!("{own}/promote"), 409, "is already a voter"),
+        (format!("{own}/remove"), 409, "transfer leadership"),
     ] {
         let answer = change(&path);
         assert_eq!(answer.status, status, "{path}: {answer:?}");

@@ -221,7 +221,7 @@ pub(super) const CASES: &[Case] = &[
     },
     Case {
         name: "2/retry-after-refusals",
-        duty: "A call that retries waits through the causes 1 to 3.",
+        duty: "A call with retries keeps waiting after the causes 1 to 3.",
         nodes: &[Single],
         steps: &[
             retry_for("a", Some(60)),
@@ -238,7 +238,7 @@ pub(super) const CASES: &[Case] = &[
     },
     Case {
         name: "2/busy-until-the-end",
-        duty: "Retries pause, and end with the wait.",
+        duty: "Retries back off, and stop when the wait expires.",
         nodes: &[Single],
         steps: &[
             // The connection is made before the short wait begins.
@@ -268,7 +268,7 @@ pub(super) const CASES: &[Case] = &[
     },
     Case {
         name: "2/long-waits",
-        duty: "A wait above 255 s, or without end, outlasts the wait in one frame.",
+        duty: "A wait above 255 s, or without a limit, is continued in further frames.",
         nodes: &[Single],
         steps: &[
             retry_for("a", Some(512)),

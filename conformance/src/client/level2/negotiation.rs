@@ -14,7 +14,7 @@ use crate::client::case::{Case, Op};
 pub(super) const CASES: &[Case] = &[
     Case {
         name: "2/slow-hello",
-        duty: "No op of level 2 is sent before `H`, and no `A` in its place.",
+        duty: "Before `H`, the client sends no op of level 2, and does not fall back to `A`.",
         nodes: &[Single],
         steps: &[
             Hold(Op::Hello),
@@ -63,7 +63,7 @@ pub(super) const CASES: &[Case] = &[
     },
     Case {
         name: "2/old-followers",
-        duty: "An old node that refused a hello gets no other until it leads.",
+        duty: "An old node that refused a hello is not sent another until it leads.",
         nodes: &[Leads, Follows(1), Leaderless, Inactive],
         steps: &[
             Runs(1, Old),
@@ -86,7 +86,7 @@ pub(super) const CASES: &[Case] = &[
     },
     Case {
         name: "2/upgraded-follower",
-        duty: "A node that refused a hello is asked again when it leads.",
+        duty: "A node that refused a hello is sent a new one when it leads.",
         nodes: &[Leads, Follows(1)],
         steps: &[
             Runs(1, Old),

@@ -77,7 +77,8 @@ pub(super) const CASES: &[Case] = &[
     },
     Case {
         name: "2/short-renewal",
-        duty: "A short `lease_ms` is all that is left, and the lock is held until then.",
+        duty: "A short `lease_ms` is the whole remaining lease, and the lock is held until it \
+               ends.",
         nodes: &[Single],
         steps: &[
             acquire("a", 60, 30),
@@ -248,7 +249,7 @@ pub(super) const CASES: &[Case] = &[
     },
     Case {
         name: "2/outdated-watch",
-        duty: "A ticket that misses its token in an `h` is not lost while renewals succeed.",
+        duty: "A ticket whose token is missing from an `h` is not lost while renewals succeed.",
         nodes: &[Single],
         steps: &[
             holders("a", 1, 0),
@@ -264,7 +265,7 @@ pub(super) const CASES: &[Case] = &[
     },
     Case {
         name: "2/ticket-without-a-watch",
-        duty: "A ticket whose watch is refused does without.",
+        duty: "A ticket whose watch is refused keeps working without one.",
         nodes: &[Single],
         steps: &[
             Deny(Op::Watch, Cause::Forbidden),

@@ -79,7 +79,7 @@ pub(crate) async fn confirm(context: &NodeContext, cluster: NewCluster) -> Resul
 
 fn refusal(has_no_cluster: bool) -> Answer {
     let why = if has_no_cluster {
-        "it has promised itself to another attempt"
+        "it has agreed to another attempt"
     } else {
         "it belongs to a cluster"
     };

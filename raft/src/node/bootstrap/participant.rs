@@ -96,7 +96,7 @@ pub(crate) async fn begin_log(context: &NodeContext) -> Result<bool, Error> {
     context.identity.taking_part().await;
     let begun = context.raft.initialize(cluster.members).await;
     if let Err(error) = &begun {
-        tracing::debug!(%error, "the log has begun already");
+        tracing::debug!(%error, "the log is already initialised");
     }
     Ok(begun.is_ok())
 }

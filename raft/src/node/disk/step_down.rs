@@ -133,7 +133,7 @@ pub(crate) async fn watch(context: Arc<NodeContext>) {
             successor.inspect(|_| {
                 tracing::warn!(
                     sync_ms = own.as_millis(),
-                    "this node's disk is slow: it gives the lead to a node with a faster one"
+                    "this node's disk is slow: transferring leadership to a faster node"
                 );
             })
         } else {
@@ -141,7 +141,7 @@ pub(crate) async fn watch(context: Arc<NodeContext>) {
         };
         if successor.is_some() {
             if let Err(refusal) = transfer_lead(&context, successor).await {
-                tracing::info!(%refusal, "the lead was not transferred");
+                tracing::info!(%refusal, "leadership was not transferred");
             }
             periods_to_skip = PAUSE_TIMEOUTS * SAMPLES_PER_TIMEOUT;
         }

@@ -118,7 +118,7 @@ fn report(context: &NodeContext, other: u64, index: u64) {
     tracing::error!(
         node,
         index,
-        "another node has another lock table after the same entry"
+        "another node has a different lock table after the same entry"
     );
 }
 

@@ -136,7 +136,7 @@ impl Failover {
         if !quorum::is_majority(&state.configs, &agreeing) {
             tracing::info!(
                 leader = format!("{lost:016x}"),
-                "the leader refuses, but others still hear from it"
+                "the leader refuses, but others still reach it"
             );
             return Ok(true);
         }

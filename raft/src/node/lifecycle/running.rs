@@ -36,9 +36,10 @@ impl RunningNode {
                 let failed = self.context.values.failed().borrow().clone();
                 failed.map_or(error, Error::StorageFailed)
             }
-            TaskEnd::Ended(name) => self.why_raft_stopped().await.unwrap_or_else(|| {
-                Error::Consensus(format!("its {name} ended without saying why"))
-            }),
+            TaskEnd::Ended(name) => self
+                .why_raft_stopped()
+                .await
+                .unwrap_or_else(|| Error::Consensus(format!("its {name} ended unexpectedly"))),
         }
     }
 
@@ -56,7 +57,7 @@ impl RunningNode {
             return Some(Error::Consensus(fatal.to_string()));
         }
         let stopped = raft.with_raft_state(|_| ()).await.is_err();
-        stopped.then(|| Error::Consensus("it ended without saying why".into()))
+        stopped.then(|| Error::Consensus("it ended unexpectedly".into()))
     }
 
     /// Hands the reason to the node's owner, which reports it, and ends the leader epoch for good.

@@ -53,9 +53,9 @@ pub(crate) async fn admit(
         return JoinAnswer::Wait("its address does not reach it".into());
     }
     if change::begin(context, change) {
-        JoinAnswer::Wait("the change is under way".into())
+        JoinAnswer::Wait("the change is in progress".into())
     } else {
-        JoinAnswer::Wait("another change is under way".into())
+        JoinAnswer::Wait("another change is in progress".into())
     }
 }
 
@@ -99,7 +99,7 @@ fn decide(
         return answer(JoinAnswer::NotLeader(leader));
     }
     if is_membership_changing(metrics) {
-        return wait("a membership change is under way");
+        return wait("a membership change is in progress");
     }
     let voters: BTreeSet<u64> = membership.voter_ids().collect();
     if voters.contains(&id) {
@@ -120,12 +120,12 @@ fn decide(
     let is_silent =
         |old: &u64| silent_for(metrics, *old, led_for) >= replaceable_after(election_timeout);
     if !replaced.iter().all(is_silent) {
-        return wait("the voter with this address was heard from");
+        return wait("the voter with this address still responds");
     }
     if !known {
         let stale = at_address(false);
         if membership.learner_ids().count() >= LEARNERS_MAX + stale.len() {
-            return wait("the cluster has as many learners as it takes");
+            return wait("the cluster has the maximum number of learners");
         }
         // An earlier learner at this address is gone: the address reaches the new one.
         return JoinDecision::Change(ChangeMembers::Batch(vec![

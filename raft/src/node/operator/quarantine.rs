@@ -20,7 +20,7 @@ pub(crate) async fn watch(context: Arc<NodeContext>) {
         let text = (!left.is_zero()).then(|| {
             format!(
                 "acquires are answered \"busy\" for {:.0} s more, until the leases of the earlier \
-                 cluster are over",
+                 cluster expire",
                 left.as_secs_f64().ceil()
             )
         });

@@ -42,7 +42,7 @@ pub(crate) async fn send(context: &NodeContext, bytes: Vec<u8>) -> Result<Vec<u8
     let why = match answer.await.map(|bytes| Answer::decode(&bytes)) {
         Ok(Some(Answer::Relay(bytes))) => return Ok(bytes),
         Ok(Some(Answer::Refused(why))) => why,
-        Ok(_) => "its answer is not understood".to_owned(),
+        Ok(_) => "its reply is invalid".to_owned(),
         Err(error) => format!("{error}; the outcome is not known"),
     };
     Err(format!(
@@ -59,10 +59,10 @@ pub(crate) async fn answer(context: &NodeContext, bytes: Vec<u8>) -> Answer {
     };
     let (answer, answered) = oneshot::channel();
     if queue.try_send(RelayedRequest { bytes, answer }).is_err() {
-        return refused("it has too many requests at a time");
+        return refused("it has too many requests in flight");
     }
     match answered.await {
         Ok(bytes) if bytes.len() <= RELAYED_BYTES_MAX => Answer::Relay(bytes),
-        _ => refused("its answer can't be passed on: ask its own admin endpoint"),
+        _ => refused("its reply can't be relayed: use its own admin endpoint"),
     }
 }

@@ -51,11 +51,11 @@ pub enum OperatorRefusal {
     NotLeading,
     /// This leader may have been deposed already.
     #[error(
-        "this node has not heard from a majority of the voters lately, so it can't act as leader"
+        "this node has not reached a majority of the voters recently, so it can't act as leader"
     )]
     NoQuorum,
     /// No voter can take the lead.
-    #[error("no other voter that can serve was heard from lately")]
+    #[error("no other voter that can serve has responded recently")]
     NoSuccessor,
     /// The node that is to lead has no vote.
     #[error("{0:016x} is not a voter")]
@@ -67,13 +67,13 @@ pub enum OperatorRefusal {
     #[error("{0:016x} can't serve: {1}")]
     CannotServe(u64, String),
     /// The node that is to lead or to vote may be gone.
-    #[error("{0:016x} was not heard from lately")]
+    #[error("{0:016x} has not responded recently")]
     Silent(u64),
     /// No voter took over the lead in time.
-    #[error("no voter took over the lead in time; there is a new election")]
+    #[error("no voter took over leadership in time; there is a new election")]
     NotTakenOver,
     /// The membership is being changed already.
-    #[error("another change of the membership is under way")]
+    #[error("another membership change is in progress")]
     Changing,
     /// This restored or recovered node has not passed its check for other clusters.
     #[error("this node waits until no other cluster has a leader: see `ticketing status`")]
@@ -82,22 +82,22 @@ pub enum OperatorRefusal {
     #[error("{0:016x} is not a member")]
     NoMember(u64),
     /// It has its vote already.
-    #[error("{0:016x} is a voter already")]
+    #[error("{0:016x} is already a voter")]
     Voter(u64),
     /// It does not have the log yet.
     #[error("{0:016x} has not caught up yet")]
     Behind(u64),
     /// The voter that a learner would replace is not lost.
-    #[error("voter {0:016x} has the same address, and runs")]
+    #[error("voter {0:016x} has the same address, and is running")]
     Runs(u64),
     /// A leader does not remove itself.
-    #[error("this node leads: transfer the lead, and ask the new leader to remove it")]
+    #[error("this node leads: transfer leadership, and ask the new leader to remove it")]
     Own,
     /// The voters that remain could not go on without it.
-    #[error("without {0:016x} no majority of the voters that remain was heard from lately")]
+    #[error("without {0:016x} no majority of the remaining voters has responded recently")]
     Needed(u64),
     /// Too few voters answer for the larger quorum.
-    #[error("with {0:016x} as a voter, no majority of the voters was heard from lately")]
+    #[error("with {0:016x} as a voter, no majority of the voters has responded recently")]
     NoMajority(u64),
 }
 
@@ -131,7 +131,7 @@ pub(crate) async fn transfer_lead(
     tracing::info!(
         term,
         successor = format!("{successor:016x}"),
-        "transferring the lead"
+        "transferring leadership"
     );
     let asked = raft.trigger().transfer_leader(successor).await;
     asked.map_err(|_| OperatorRefusal::NotTakenOver)?;
@@ -140,7 +140,7 @@ pub(crate) async fn transfer_lead(
     let is_other = move |leader: Option<u64>| leader.is_some_and(|leader| leader != own);
     let seen = raft
         .wait(Some(election_timeout * TRANSFER_TIMEOUTS))
-        .metrics(move |m| is_other(m.current_leader), "transfer of the lead")
+        .metrics(move |m| is_other(m.current_leader), "leadership transfer")
         .await;
     let leader = seen.ok().and_then(|seen| seen.current_leader);
     leader.ok_or(OperatorRefusal::NotTakenOver)

@@ -66,7 +66,7 @@ impl Tasks {
         let joined = tokio::select! {
             joined = self.running.join_next_with_id() => joined,
             () = runtime::panicked() => {
-                return TaskEnd::Failed(Error::Consensus("a task of it panicked".into()));
+                return TaskEnd::Failed(Error::Consensus("one of its tasks panicked".into()));
             }
         };
         match joined {
@@ -134,7 +134,7 @@ mod tests {
         tasks.spawn("quiet task", pending());
         let own = Runtime::spawn(async { panic!("as in apply") });
         let said = failure(&mut tasks).await;
-        assert!(said.contains("a task of it panicked"), "{said}");
+        assert!(said.contains("one of its tasks panicked"), "{said}");
         assert!(
             own.await
                 .is_err_and(|error: tokio::task::JoinError| error.is_panic())

@@ -29,7 +29,7 @@ pub(crate) async fn watch(context: Arc<NodeContext>, tolerated: Duration) {
         let lasted = since.map(|since| since.elapsed());
         let text = lasted.filter(|lasted| *lasted >= tolerated).map(|lasted| {
             format!(
-                "versions have differed for {} min: {} runs {}, {}. Finish the update, or take it \
+                "versions have differed for {} min: {} runs {}, {}. Finish the upgrade, or roll it \
                  back",
                 lasted.as_secs() / 60,
                 context.own.client,

@@ -177,7 +177,7 @@ where
             }
             let answer = messages::decode_answer(MessageKind::Append, &frame)?;
             let request = self.in_flight.pop_front();
-            let request = request.ok_or(Error::Malformed("an answer without a request"))?;
+            let request = request.ok_or(Error::Malformed("a reply without a request"))?;
             self.metrics.round_trips.observe(request.sent.elapsed());
             return Poll::Ready(Ok(Some(self.result(answer, &request)?)));
         }

@@ -137,7 +137,7 @@ impl PeerClient {
         };
         self.dial = None;
         let connection = dialled
-            .map_err(|_| Error::unexpected_end("the dial was given up"))
+            .map_err(|_| Error::unexpected_end("the connection attempt was cancelled"))
             .flatten();
         self.failed_dials = match connection {
             Ok(_) => 0,

@@ -140,7 +140,7 @@ fn requests(page: &mut Page, replies: &ReplyMetrics) {
     );
     page.counter(
         "ticketing_indeterminate_sessions_total",
-        "Sessions that were closed because the lead was lost with a request of theirs under way.",
+        "Sessions that were closed because leadership was lost while they had a request in flight.",
         replies.indeterminate,
     );
 }

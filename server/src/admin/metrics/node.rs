@@ -214,7 +214,7 @@ fn peers(page: &mut Page, metrics: &Metrics) {
     );
     page.counter(
         "ticketing_state_mismatches_total",
-        "Comparisons in which another node had another lock table after the same entry.",
+        "Comparisons in which another node had a different lock table after the same entry.",
         metrics.state_mismatches,
     );
     page.labelled_counter(

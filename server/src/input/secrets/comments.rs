@@ -8,7 +8,7 @@
 use super::text;
 
 /// The end of a warning about a line that could be either.
-pub(super) const ADVICE: &str = "put a space behind the # of a comment, or a secret in quotes";
+pub(super) const ADVICE: &str = "put a space after the # of a comment, or a secret in quotes";
 
 /// Shortest line that looks generated, in bytes: what a server requires beyond loopback.
 const GENERATED_BYTES_MIN: usize = 16;

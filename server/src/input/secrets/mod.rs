@@ -63,7 +63,7 @@ pub struct Secrets {
 /// neither was given. `direct` stands behind the name of the flag or variable that it came from.
 pub fn read(direct: Option<(&str, &[u8])>, file: Option<&Path>) -> Result<Secrets, String> {
     match (direct, file) {
-        (Some((name, _)), Some(_)) => Err(format!("{name} is set too: give one of them")),
+        (Some((name, _)), Some(_)) => Err(format!("{name} is also set: set only one of them")),
         (Some((_, value)), None) => from_value(value),
         (None, Some(path)) => from_file(&text::read_file(path, FILE_BYTES_MAX)?),
         (None, None) => Ok(Secrets::default()),
@@ -75,7 +75,7 @@ fn from_value(value: &[u8]) -> Result<Secrets, String> {
     let clean = str::from_utf8(value).map(text::clean);
     // Taking it for no secret would turn authentication off.
     if clean == Ok("") && !value.is_empty() {
-        return Err("it holds only spaces or quotes: set a secret, or unset it".to_owned());
+        return Err("it contains only spaces or quotes: set a secret, or unset it".to_owned());
     }
     if let Some(doubt) = clean.ok().and_then(doubt) {
         secrets.warnings.push(format!("it {doubt}"));
@@ -104,7 +104,7 @@ fn from_file(bytes: &[u8]) -> Result<Secrets, String> {
         .find_map(|text| text.lines().position(has_colour_code))
     {
         return Err(format!(
-            "line {} has colour codes of a terminal: remove them",
+            "line {} has terminal colour codes: remove them",
             index + 1
         ));
     }
@@ -115,11 +115,11 @@ fn from_file(bytes: &[u8]) -> Result<Secrets, String> {
         match kind {
             LineKind::Comment => continue,
             LineKind::ProbablyComment => {
-                warn(&format!("is taken for a comment: {}", comments::ADVICE));
+                warn(&format!("is treated as a comment: {}", comments::ADVICE));
                 continue;
             }
             LineKind::ProbablySecret => {
-                warn(&format!("is taken for a secret: {}", comments::ADVICE));
+                warn(&format!("is treated as a secret: {}", comments::ADVICE));
             }
             LineKind::Secret => {}
         }
@@ -135,7 +135,7 @@ fn from_file(bytes: &[u8]) -> Result<Secrets, String> {
             .push(WrittenSecret::new(clean, literal, number));
     }
     if secrets.found.is_empty() {
-        let why = "it holds no token or secret: comments and blank lines do not count (put a \
+        let why = "it contains no token or secret: comments and blank lines do not count (put a \
                    secret that begins with # in quotes)";
         return Err(why.to_owned());
     }
@@ -152,7 +152,7 @@ fn doubt(secret: &str) -> Option<&'static str> {
     if secret.contains(|c| c != ' ' && c != '\t' && text::is_blank(c)) {
         Some("has a line break or an invisible character inside, which is part of the secret")
     } else if secret.contains(" #") || secret.contains("\t#") {
-        Some("has a # behind a space, which is part of the secret: a comment needs its own line")
+        Some("has a # after a space, which is part of the secret: a comment needs its own line")
     } else if name.ends_with("_TOKEN") || name.ends_with("_SECRET") {
         Some("begins with the name of a variable and =, which is part of the secret")
     } else {

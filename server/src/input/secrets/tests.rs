@@ -56,13 +56,17 @@ fn a_line_that_could_be_either_is_named_unless_it_is_the_only_one() {
         (
             format!("a\n{generated}"),
             &["a", generated],
-            "line 2 is taken for a secret",
+            "line 2 is treated as a secret",
         ),
-        (format!("{hex}\na"), &["a"], "line 1 is taken for a comment"),
+        (
+            format!("{hex}\na"),
+            &["a"],
+            "line 1 is treated as a comment",
+        ),
         (
             "\na # new".to_owned(),
             &["a # new"],
-            "line 2 has a # behind a space",
+            "line 2 has a # after a space",
         ),
         (
             "a\u{200b}b".to_owned(),
@@ -110,7 +114,10 @@ fn a_secret_is_what_its_author_sees_and_its_bytes_stay_valid() {
 #[test]
 fn a_comment_in_colour_is_refused() {
     let error = from_file(b"token\n\x1b[32m# a comment\x1b[0m\n").unwrap_err();
-    assert!(error.starts_with("line 2 has colour codes"), "{error}");
+    assert!(
+        error.starts_with("line 2 has terminal colour codes"),
+        "{error}"
+    );
 }
 
 #[test]

@@ -167,7 +167,7 @@ impl Incarnations {
             if rounds == SILENT_ROUNDS {
                 tracing::info!(
                     "waiting until a majority of the nodes has confirmed that this node's data is \
-                     no old copy"
+                     not an old copy"
                 );
             }
             let _ = timeout(pause, self.hurry.notified()).await;
@@ -244,7 +244,7 @@ impl Incarnations {
                         tracing::error!(
                             node = format!("{id:016x}"),
                             "a follower lacks entries that it has acknowledged: its data directory \
-                             is an old copy. It is shut out"
+                             is an old copy. It is rejected"
                         );
                         // So that it hears of it now.
                         self.hurry.notify_one();
