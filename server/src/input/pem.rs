@@ -241,7 +241,7 @@ mod tests {
     fn a_file_without_a_usable_certificate_says_what_it_is() {
         let whole = section("CERTIFICATE", "AQ==");
         for (bytes, expected) in [
-            (section("PRIVATE KEY", "AQ==").into(), "kind PRIVATE KEY"),
+            (section("PRIVATE KEY", "AQ==").into(), "type PRIVATE KEY"),
             (section("CERTIFICATE REQUEST", "AQ==").into(), "request"),
             (section("PKCS7", "AQ==").into(), "openssl pkcs7"),
             (section("CERTIFICATE", "A!").into(), "line 1 is not valid"),
