@@ -62,12 +62,16 @@ end_to_end() {
     run cargo test --workspace --test it --locked -- --ignored "$@"
 }
 
-# Tests that count or break system calls with strace, and one that needs Python.
+# All tests that are ignored by default, except for those of other parts and those that are only helpers.
 part_tests_with_tools() {
     install strace strace
     install python3 python3
-    run cargo test --workspace --test it --locked --no-fail-fast -- --ignored --skip child_that --skip on_xfs \
-        syscalls:: recovery::disks:: recovery::stalls:: timing::slow_disks:: released::migration:: cli::conformance::
+    install curl curl
+    install openssl openssl
+    install ip iproute2
+    run cargo test --workspace --tests --locked --no-fail-fast -- --ignored \
+        --skip next_version --skip released_version --skip web_page --skip containers --skip on_xfs \
+        --skip child_that --skip write_fixture --skip record_release
 }
 
 # The update of a running cluster. The next version is this one with a patch.

@@ -333,6 +333,7 @@ sys.stdin.read()
 "#;
 
 #[tokio::test]
+#[ignore = "needs python3"]
 async fn two_processes_must_not_draw_the_same_claim() {
     let case = CASES.iter().find(|case| case.name == "2/try").unwrap();
     let command = ["python3", "-c", ADAPTER_WITH_ONE_CLAIM].map(Into::into);

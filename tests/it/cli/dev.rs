@@ -134,6 +134,7 @@ fn it_starts_three_nodes_reports_an_end_and_stops_all_on_interrupt() {
 }
 
 #[test]
+#[ignore = "needs curl"]
 fn it_serves_http_where_the_port_is_free_and_starts_anyway() {
     let mut ports = Ports::with_default_offsets(3);
     let port = ports.next();

@@ -548,6 +548,7 @@ fn every_example_has_a_trial_and_every_trial_an_example() {
 }
 
 #[test]
+#[ignore = "needs curl"]
 fn every_example_of_the_command_line_does_what_it_says() {
     let mut setting = Setting {
         cluster: Cluster::start_with(3, &["--admin-token", ADMIN_TOKEN]),

@@ -12,6 +12,7 @@ use crate::recovery::{await_ready, grant, prepare};
 const RESOLV_CONF: &str = "nameserver 127.0.0.2\nnameserver 127.0.0.3\noptions timeout:2\n";
 
 #[test]
+#[ignore = "needs iproute2 and namespaces"]
 fn silent_name_servers_stop_neither_a_start_nor_a_failover() {
     const TEST: &str =
         "deploy::name_servers::silent_name_servers_stop_neither_a_start_nor_a_failover";

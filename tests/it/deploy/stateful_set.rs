@@ -9,6 +9,7 @@ use crate::harness::process::next_version;
 use crate::harness::{SETTLE, eventually, gate};
 
 #[test]
+#[ignore = "needs iproute2 and namespaces"]
 fn pods_whose_addresses_change_at_every_start_lose_no_lock_and_are_ready_only_when_they_are() {
     const TEST: &str = "deploy::stateful_set::pods_whose_addresses_change_at_every_start_lose_no_lock_and_are_ready_only_when_they_are";
     on_own_machine(TEST, &pods::names(), |hosts| {

@@ -194,6 +194,7 @@ fn a_grant_that_finds_its_caller_gone_is_given_back() {
 }
 
 #[test]
+#[ignore = "needs curl"]
 fn the_examples_of_the_manual_work() {
     let with = single(&[]);
     let manual = include_str!("../../../docs/reference/HTTP.md");

@@ -136,6 +136,7 @@ fn settings_that_would_shut_a_node_out_or_leave_it_open_are_refused() {
 }
 
 #[test]
+#[ignore = "needs openssl"]
 fn the_certificates_that_the_page_makes_are_accepted() {
     let page = include_str!("../../../docs/operations/ROTATION.md");
     let block = page.split("```").find_map(|part| part.strip_prefix("sh\n"));
