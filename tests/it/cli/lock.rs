@@ -204,6 +204,7 @@ fn the_end_of_a_command_is_seen_at_once() {
 }
 
 #[test]
+#[ignore = "needs user namespaces"]
 fn in_a_container_what_the_command_leaves_is_seen_as_well() {
     let server = Server::single(&[]);
     let dir = tempfile::tempdir().expect("a temporary directory");
