@@ -109,7 +109,7 @@ fn plan(cluster: &Cluster, known: Option<u64>, floor: TokenFloor) -> String {
         "{own} ({dir}) becomes the only member of a new cluster. This can't be undone.\n\
          Run this on one node only: the others join it with empty data directories.\n\
          New tokens are greater than {token} (newest known token: {known}).\n\
-         It grants nothing for {seconds} s after its start.\n\
+         The new cluster grants nothing for {seconds} s after its start.\n\
          Risks:\n\
          - If a majority of the old cluster is still running, or is started later, both clusters \
          grant the same locks.\n\

@@ -215,9 +215,9 @@ async fn attempt(
 fn may_be_decided(cluster: &NewCluster, missing: &[u64]) -> String {
     let missing: Vec<String> = missing.iter().map(|id| format!("{id:016x}")).collect();
     format!(
-        "cluster {:032x} may have been bootstrapped with node {}, which is missing: start it \
-         with its data directory. Only if that directory is lost, stop all nodes of CLUSTER_PEERS, \
-         delete their data directories, and start them again",
+        "cluster {:032x} may have been bootstrapped with node {}, but no peer has that id: start \
+         that node with its data directory. Only if that directory is lost, stop all nodes of \
+         CLUSTER_PEERS, delete their data directories, and start them again",
         cluster.id,
         missing.join(" and node ")
     )
