@@ -166,19 +166,27 @@ func TestManyRenewedTicketsNeedFewThreadsAndFewWatches(t *testing.T) {
 			}
 		}
 	}()
-	tickets := make(chan *Ticket, count)
+	// Renewal starts after the last grant, because an acquire would not survive the replacement of its connection.
+	granted := make(chan *Ticket, count)
 	for number := 0; number < count; number++ {
 		go func(key string) {
-			ticket, err := client.Acquire(context.Background(), key, renewing)
+			ticket, err := client.Acquire(context.Background(), key, Options{Wait: renewing.Wait, Lease: longLease})
 			if err != nil {
 				panic(err)
 			}
-			age(ticket, longLease/3)
-			tickets <- ticket
+			granted <- ticket
 		}(fmt.Sprint("k", number))
 	}
-	for number := 0; number < count; number++ {
-		awaitRenewed(t, await(t, tickets))
+	var tickets []*Ticket
+	for len(tickets) < count {
+		tickets = append(tickets, await(t, granted))
+	}
+	for _, ticket := range tickets {
+		age(ticket, longLease/3)
+		ticket.startRenewing(0)
+	}
+	for _, ticket := range tickets {
+		awaitRenewed(t, ticket)
 	}
 	eventually(t, "tickets watch", func() bool { return atomic.LoadInt32(&mostWatches) >= ticketWatchesMax })
 	threads, watches := pprof.Lookup("threadcreate").Count(), atomic.LoadInt32(&mostWatches)

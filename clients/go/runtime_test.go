@@ -189,24 +189,31 @@ func TestTheWorkMayReleaseItsTicket(t *testing.T) {
 }
 
 func TestManyCallsAtOnceNeedFewThreads(t *testing.T) {
-	const calls = 10_000
+	const calls, batch = 10_000, 250
 	granting := make(chan struct{})
 	server := newServer(t, granting)
 	client := newClient(t, Config{Addresses: []string{server.address}})
 	results := make(chan error, calls)
-	for number := 0; number < calls; number++ {
-		go func(key string) {
-			_, err := client.Acquire(context.Background(), key, Options{Wait: 250 * time.Second, Lease: 250 * time.Second})
-			results <- err
-		}(fmt.Sprint("k", number))
+	// In batches: on a busy machine, a probe behind all requests or all grants would time out.
+	for first := 0; first < calls; first += batch {
+		for number := first; number < first+batch; number++ {
+			go func(key string) {
+				_, err := client.Acquire(context.Background(), key, Options{Wait: 250 * time.Second, Lease: 250 * time.Second})
+				results <- err
+			}(fmt.Sprint("k", number))
+		}
+		for number := 0; number < batch; number++ {
+			<-server.asked
+		}
 	}
-	for number := 0; number < calls; number++ {
-		<-server.asked
-	}
-	close(granting)
-	for number := 0; number < calls; number++ {
-		if err := <-results; err != nil {
-			t.Fatal(err)
+	for first := 0; first < calls; first += batch {
+		for number := 0; number < batch; number++ {
+			granting <- struct{}{}
+		}
+		for number := 0; number < batch; number++ {
+			if err := <-results; err != nil {
+				t.Fatal(err)
+			}
 		}
 	}
 	if threads := pprof.Lookup("threadcreate").Count(); threads > 100+2*runtime.GOMAXPROCS(0) {

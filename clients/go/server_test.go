@@ -88,7 +88,7 @@ type server struct {
 	held   map[uint64]bool
 }
 
-// newServer starts a server. Unless granting is nil, it keeps grants back until that is closed.
+// newServer starts a server. Unless granting is nil, each grant waits to receive from it.
 func newServer(t *testing.T, granting chan struct{}) *server {
 	s := &server{asked: make(chan frame, 10_000), released: make(chan string, 10_000), held: map[uint64]bool{}}
 	s.address = listen(t, func(conn net.Conn) {
