@@ -4,6 +4,7 @@ use std::io::{self, IoSlice};
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -66,6 +67,34 @@ impl TcpStream {
             }
             #[cfg(feature = "simulation")]
             Self::Simulated(_) => Ok(()),
+        }
+    }
+
+    /// Changes when the kernel probes a quiet peer. If the peer has been quiet for the idle time
+    /// already, Linux probes it at once.
+    pub fn set_keepalive(&self, keepalive: &TcpKeepalive) -> io::Result<()> {
+        match self {
+            Self::System(stream) => SockRef::from(stream).set_tcp_keepalive(keepalive),
+            #[cfg(feature = "simulation")]
+            Self::Simulated(_) => Ok(()),
+        }
+    }
+
+    /// Makes the connection fail once the peer's host has acknowledged neither probes nor data for
+    /// `timeout` (`TCP_USER_TIMEOUT`). `None` restores the system's default, and is the only
+    /// behaviour outside Linux.
+    #[cfg_attr(not(target_os = "linux"), allow(unused_variables))]
+    pub fn set_dead_peer_timeout(&self, timeout: Option<Duration>) -> io::Result<()> {
+        match self {
+            #[cfg(target_os = "linux")]
+            Self::System(stream) => SockRef::from(stream).set_tcp_user_timeout(timeout),
+            #[cfg(not(target_os = "linux"))]
+            Self::System(_) => Ok(()),
+            #[cfg(feature = "simulation")]
+            Self::Simulated(stream) => {
+                stream.set_dead_peer_timeout(timeout);
+                Ok(())
+            }
         }
     }
 
