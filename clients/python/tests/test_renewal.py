@@ -7,9 +7,9 @@ from unittest import mock
 
 import ticketing
 import ticketing.blocking
-from ticketing import _clock
-from ticketing._grant import Grant
-from ticketing._remote import TICKET_WATCHES_MAX
+from ticketing._call.remote import TICKET_WATCHES_MAX
+from ticketing._lease import clock as _clock
+from ticketing._lease.grant import Grant
 
 from .server import Server, until
 from .test_runtime import finish, in_thread, start

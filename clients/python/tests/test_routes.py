@@ -3,7 +3,7 @@
 import random
 import unittest
 
-from ticketing._routes import ANNOUNCEMENT_TIMEOUT, LEADER_TIMEOUT, Routes
+from ticketing._connection.routes import ANNOUNCEMENT_TIMEOUT, LEADER_TIMEOUT, Routes
 
 
 def connected(addresses="abc"):

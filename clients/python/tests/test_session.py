@@ -4,8 +4,9 @@ import asyncio
 import unittest
 from unittest import mock
 
-from ticketing import _queries, _request
-from ticketing._session import Session
+from ticketing._call import request as _request
+from ticketing._connection import queries as _queries
+from ticketing._connection.session import Session
 
 
 class Owner:

@@ -5,7 +5,7 @@ import tempfile
 import unittest
 from pathlib import Path
 
-from ticketing._settings import DEV_ADDRESSES, from_environment
+from ticketing._api.settings import DEV_ADDRESSES, from_environment
 
 from .server import CERTIFICATE
 

@@ -2,7 +2,7 @@
 
 import unittest
 
-from ticketing import _wire
+from ticketing._connection import wire as _wire
 
 
 class Frames(unittest.TestCase):

@@ -1,8 +1,8 @@
 /** The interface between a client and the source of its locks: real servers, or a table in memory. */
 
 import { TicketingError } from "./errors.js";
-import type { Grant } from "./grant.js";
-import type { Logger } from "./settings.js";
+import type { Grant } from "./lease/grant.js";
+import type { Logger } from "./api/settings.js";
 
 /** One holder of a lock. */
 export interface Holder {

@@ -11,14 +11,14 @@
  */
 
 export type { Holder, ReleaseOutcome } from "./backend.js";
-export { Client, type ElectOptions, type Locker, type WatchOptions } from "./client.js";
+export { Client, type ElectOptions, type Locker, type WatchOptions } from "./api/client.js";
 export { type ErrorCode, ForbiddenError, TicketingError } from "./errors.js";
-export type { Loss } from "./grant.js";
-export { MemoryClient } from "./memory.js";
-export type { AcquireOptions } from "./options.js";
-export { type ClientOptions, type Logger, type TlsOptions, optionsFromEnv } from "./settings.js";
-export type { Leadership, MultiTicket, Ticket } from "./ticket.js";
+export type { Loss } from "./lease/grant.js";
+export { MemoryClient } from "./api/memory.js";
+export type { AcquireOptions } from "./api/options.js";
+export { type ClientOptions, type Logger, type TlsOptions, optionsFromEnv } from "./api/settings.js";
+export type { Leadership, MultiTicket, Ticket } from "./api/ticket.js";
 
 // The former names.
-export { Client as Broker } from "./client.js";
-export type { ClientOptions as BrokerOptions } from "./settings.js";
+export { Client as Broker } from "./api/client.js";
+export type { ClientOptions as BrokerOptions } from "./api/settings.js";

@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import test from "node:test";
 
-import { type AcquireAction, type AcquireEvent, react } from "../src/acquire-state.js";
+import { type AcquireAction, type AcquireEvent, react } from "../src/call/acquire-state.js";
 
 const SENT = ["sent", "late", "cancelled"] as const;
 const EVENTS: readonly AcquireEvent[] = [

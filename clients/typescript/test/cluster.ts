@@ -6,14 +6,14 @@
 import assert from "node:assert/strict";
 
 import type { AcquireRequest, Cancel, ReleaseOutcome } from "../src/backend.js";
-import { BaseClient } from "../src/client.js";
-import { Dispatcher } from "../src/dispatcher.js";
+import { BaseClient } from "../src/api/client.js";
+import { Dispatcher } from "../src/call/dispatcher.js";
 import { TicketingError } from "../src/errors.js";
-import { HELLO_KEY } from "../src/frames.js";
-import type { Grant } from "../src/grant.js";
-import { Remote } from "../src/remote.js";
-import type { Link, Session } from "../src/session.js";
-import type { Time, Timer } from "../src/time.js";
+import { HELLO_KEY } from "../src/connection/frames.js";
+import type { Grant } from "../src/lease/grant.js";
+import { Remote } from "../src/call/remote.js";
+import type { Link, Session } from "../src/connection/session.js";
+import type { Time, Timer } from "../src/lease/time.js";
 
 class ManualTime implements Time {
   private ms = 0;

@@ -4,9 +4,9 @@ import assert from "node:assert/strict";
 import test from "node:test";
 
 import type { TicketingError } from "../src/errors.js";
-import type { Grant } from "../src/grant.js";
-import { Routes } from "../src/routes.js";
-import { elapsed } from "../src/time.js";
+import type { Grant } from "../src/lease/grant.js";
+import { Routes } from "../src/connection/routes.js";
+import { elapsed } from "../src/lease/time.js";
 import { type Asked, Cluster, requestOf, tokenOf } from "./cluster.js";
 
 /** Returns the ms that are left of the lease of a call that must have its grant. */

@@ -5,7 +5,7 @@ import test from "node:test";
 import { inspect } from "node:util";
 
 import { type AcquireOptions, ForbiddenError } from "../src/index.js";
-import { TICKET_WATCHES_MAX } from "../src/remote.js";
+import { TICKET_WATCHES_MAX } from "../src/call/remote.js";
 import { Cluster, type Peer, tokenOf } from "./cluster.js";
 
 /** Returns nodes at level 2, of which the first leads. */

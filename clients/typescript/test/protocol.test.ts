@@ -14,8 +14,8 @@ import {
   renewFrame,
   watchFrame,
   withdrawFrame,
-} from "../src/frames.js";
-import { proof, readChallenge } from "../src/handshake.js";
+} from "../src/connection/frames.js";
+import { proof, readChallenge } from "../src/connection/handshake.js";
 import { frame, requestOf } from "./cluster.js";
 
 function decode(...pieces: Buffer[]): Reply[] {

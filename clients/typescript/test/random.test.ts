@@ -6,7 +6,7 @@
 import assert from "node:assert/strict";
 import test from "node:test";
 
-import type { Grant } from "../src/grant.js";
+import type { Grant } from "../src/lease/grant.js";
 import { type Asked, Cluster, type Peer, type Request } from "./cluster.js";
 
 const SEEDS = 300;

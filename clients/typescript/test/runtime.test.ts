@@ -8,7 +8,7 @@ import test from "node:test";
 import { fileURLToPath } from "node:url";
 
 import { Broker, type BrokerOptions } from "../src/index.js";
-import { HELLO_KEY } from "../src/frames.js";
+import { HELLO_KEY } from "../src/connection/frames.js";
 import { type Request, fourBytes, frame } from "./cluster.js";
 import { CERT, LONG, Service } from "./loopback.js";
 

@@ -11,8 +11,10 @@ For programs that use asyncio::
 An outcome is never guessed: :attr:`Error.is_definitive` says whether it is certain that nothing is held.
 """
 
+from ._api.client import Client, current_ticket
+from ._api.ticket import Leadership, MultiTicket, Ticket
 from ._backend import Holder, ReleaseOutcome
-from ._client import Client, current_ticket
+from ._call.request import Options
 from ._errors import (
     AuthRefused,
     Busy,
@@ -31,9 +33,7 @@ from ._errors import (
     UnknownReason,
     Unsupported,
 )
-from ._grant import Loss
-from ._request import Options
-from ._ticket import Leadership, MultiTicket, Ticket
+from ._lease.grant import Loss
 
 #: The former name of :class:`Client`.
 Broker = Client

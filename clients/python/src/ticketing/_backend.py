@@ -7,8 +7,8 @@ import contextlib
 import enum
 from typing import NamedTuple, Protocol
 
-from ._grant import Grant
-from ._request import Request
+from ._call.request import Request
+from ._lease.grant import Grant
 
 #: Seconds for which the server holds one poll of a watch.
 WATCH_WAIT = 30

@@ -22,7 +22,7 @@ import weakref
 from collections.abc import Callable, Coroutine
 from typing import Any, Generic, TypeVar
 
-from ._client import Client
+from ._api.client import Client
 from ._errors import Closed
 
 Result = TypeVar("Result")

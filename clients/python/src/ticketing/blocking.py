@@ -23,11 +23,13 @@ import ssl
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Iterator, Mapping
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 
-from . import _client, _settings, _ticket
+from ._api import client as _client
+from ._api import settings as _settings
+from ._api import ticket as _ticket
 from ._backend import Holder, ReleaseOutcome
+from ._call.request import Options
 from ._errors import Closed, LockLost, LockTimeout
-from ._grant import Loss
-from ._request import Options
+from ._lease.grant import Loss
 from ._runner import Call, Runner
 
 if TYPE_CHECKING:

@@ -12,12 +12,13 @@ import math
 from collections import deque
 from typing import NamedTuple
 
-from . import _clock, blocking
+from . import blocking
+from ._api.client import Client
 from ._backend import Holder, ReleaseOutcome, State
-from ._client import Client
+from ._call.request import Request
 from ._errors import Closed, LockTimeout
-from ._grant import Grant, Loss
-from ._request import Request
+from ._lease import clock as _clock
+from ._lease.grant import Grant, Loss
 from ._runner import Runner
 
 __all__ = ["BlockingMemoryClient", "MemoryClient"]

@@ -1,0 +1,138 @@
+"""The options of an acquire, and the checks that every argument passes before anything is sent."""
+
+from __future__ import annotations
+
+import math
+import operator
+from collections.abc import Iterable
+from typing import NamedTuple, TypedDict
+
+from .._connection import wire as _wire
+
+#: The maximum number of keys in one call.
+KEYS_MAX = 16
+
+#: Seconds that the answer to an immediate try may take.
+TRY_TIMEOUT = 5.0
+
+
+class Options(TypedDict, total=False):
+    """The further keyword arguments of every call that acquires."""
+
+    #: Shown to everyone who lists or watches the holders: up to 128 bytes without a newline.
+    label: str
+    #: Renews the lease in the background until the ticket is released or garbage collected.
+    renew: bool
+    #: Seconds after which a renewed lock is lost, to bound a holder that hangs.
+    max_hold: float | None
+    #: Shares the lock with other callers that set this, as readers do.
+    shared: bool
+    #: Takes one of this many permits: 1 to 1,024.
+    permits: int | None
+    #: Retries within the wait after a failover and while the server is busy. Allows a wait of any length.
+    retry: bool
+
+
+class Request(NamedTuple):
+    """An acquire whose options are checked."""
+
+    #: The end of the call by the event loop's clock. It may be infinite.
+    deadline: float
+    #: True for one immediate try.
+    is_immediate: bool
+    lease_s: int
+    work_budget: float
+    label: bytes
+    limit: int
+    renew: bool
+    max_hold: float
+    retry: bool
+
+
+def check(now: float, wait: float | None, lease: float, work_budget: float, options: Options) -> Request:
+    unknown = options.keys() - Options.__annotations__.keys()
+    if unknown:
+        raise TypeError(f"unexpected keyword argument {min(unknown)!r}")
+    renew, retry, max_hold = options.get("renew", False), options.get("retry", False), options.get("max_hold")
+    wait_s = _check_wait(math.inf if wait is None else wait, retry)
+    if not 0 < lease <= _wire.LEASE_SECONDS_MAX:
+        raise ValueError(f"lease must be 1 to {_wire.LEASE_SECONDS_MAX} seconds, not {lease}")
+    if work_budget > math.ceil(lease):
+        raise ValueError("the lease does not cover the work budget")
+    if max_hold is not None and not renew:
+        raise ValueError("max_hold needs renew=True")
+    if max_hold is not None and not max_hold > 0:
+        raise ValueError(f"max_hold must be a positive number of seconds, not {max_hold}")
+    return Request(
+        deadline=now + (wait_s or TRY_TIMEOUT),
+        is_immediate=wait_s == 0,
+        lease_s=math.ceil(lease),
+        work_budget=work_budget,
+        label=_check_label(options.get("label", "")),
+        limit=_check_limit(options.get("shared", False), options.get("permits")),
+        renew=renew,
+        max_hold=max_hold or math.inf,
+        retry=retry,
+    )
+
+
+def check_key(key: str) -> bytes:
+    if not isinstance(key, str):
+        raise TypeError(f"a key is a str, not {type(key).__name__}")
+    name = key.encode()
+    if not 1 <= len(name) <= _wire.KEY_BYTES_MAX or any(byte in b" \r\n" for byte in name):
+        raise ValueError(f"a key has 1 to {_wire.KEY_BYTES_MAX} bytes and no space or line end: {key!r}")
+    return name
+
+
+def check_keys(keys: Iterable[str]) -> list[bytes]:
+    """Returns the distinct keys in the order in which every client acquires them, which rules out a deadlock."""
+    if isinstance(keys, str):
+        raise TypeError(f"keys must be a list, such as [{keys!r}]")
+    names = sorted(set(map(check_key, keys)))
+    if not 1 <= len(names) <= KEYS_MAX:
+        raise ValueError(f"1 to {KEYS_MAX} keys are needed, not {len(names)}")
+    return names
+
+
+def check_token(token: int) -> int:
+    try:
+        number = operator.index(token)
+    except TypeError:
+        raise TypeError(f"a token is an int, not {type(token).__name__}") from None
+    if not 0 <= number < 2**64:
+        raise ValueError(f"a token is an unsigned 64-bit number, not {number}")
+    return number
+
+
+def check_timeout(timeout: float) -> float:
+    if not 0 < timeout < math.inf:
+        raise ValueError(f"timeout must be a positive number of seconds, not {timeout}")
+    return timeout
+
+
+def _check_wait(wait: float, retry: bool) -> float:
+    if not 0 <= wait <= (math.inf if retry else _wire.WAIT_SECONDS_MAX):
+        raise ValueError(f"wait must be 0 to {_wire.WAIT_SECONDS_MAX} seconds, or more with retry=True, not {wait}")
+    return wait if wait == math.inf else math.ceil(wait)
+
+
+def _check_label(label: str) -> bytes:
+    if not isinstance(label, str):
+        raise TypeError(f"a label is a str, not {type(label).__name__}")
+    text = label.encode()
+    if len(text) > _wire.LABEL_BYTES_MAX or b"\n" in text:
+        raise ValueError(f"a label has at most {_wire.LABEL_BYTES_MAX} bytes and no newline: {label!r}")
+    return text
+
+
+def _check_limit(shared: bool, permits: int | None) -> int:
+    if permits is None:
+        return _wire.HOLDERS_MAX if shared else 1
+    if shared:
+        raise ValueError("shared and permits exclude each other")
+    if not isinstance(permits, int) or isinstance(permits, bool):
+        raise TypeError(f"permits is an int, not {type(permits).__name__}")
+    if not 1 <= permits <= _wire.HOLDERS_MAX:
+        raise ValueError(f"permits must be 1 to {_wire.HOLDERS_MAX}, not {permits}")
+    return permits

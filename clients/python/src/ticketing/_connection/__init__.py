@@ -1,0 +1,1 @@
+"""Dialling, the choice of a node, and the frames on one connection."""

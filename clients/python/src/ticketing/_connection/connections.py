@@ -1,0 +1,331 @@
+"""The connections to the nodes of one server or cluster, and the choice among them."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import copy
+import enum
+import logging
+import math
+import random
+import socket
+import ssl
+from collections.abc import Callable
+from typing import Any
+
+from .._api import settings as _settings
+from .._errors import AuthRefused, Closed, Error, NoLeader, NotConnected, ProtocolError, TlsError, UnknownReason
+from . import sockets as _sockets
+from .routes import Routes
+from .session import EndReason, Session
+
+#: The maximum number of leaders' addresses that a client keeps beside the configured ones.
+FOLLOWED_MAX = 8
+
+#: Seconds that connecting may take, TLS and the handshake included.
+CONNECT_TIMEOUT = 5.0
+
+#: The longest pause before a new dial after a connection that worked, and after a dial that failed.
+PAUSE_FIRST = 0.1
+
+#: The longest pause before a new dial, in seconds.
+PAUSE_MAX = 3.2
+
+#: Seconds after which a connection counts as one that worked, even if nothing was asked on it.
+WORKING_AFTER = 5.0
+
+_NO_LEADER = "no server that leads took the request"
+
+_log = logging.getLogger("ticketing")
+_log.addHandler(logging.NullHandler())
+
+
+class Purpose(enum.Enum):
+    """The kind of request that a connection is needed for."""
+
+    #: It needs a known level, and ends when the client starts to close.
+    CALL = enum.auto()
+    #: It works at any level, and is still sent while the client closes.
+    RELEASE = enum.auto()
+    #: It needs a known level, and is still sent while the client closes. No caller could retry it, so it waits for a
+    #: new connection even after a protocol error, which may be what made it necessary.
+    WITHDRAWAL = enum.auto()
+
+
+class _Connector:
+    """The state of the task that keeps one address connected."""
+
+    def __init__(self, task: asyncio.Task[None]) -> None:
+        self.task = task
+        self.dial_now = asyncio.Event()
+        self.socket: socket.socket | None = None
+        #: The reason why the address is not connected; None while it is, or was not tried yet.
+        self.failure: Error | None = None
+
+
+class Connections:
+    """Keeps all addresses connected. ``release`` gets the grants that arrive for no call."""
+
+    def __init__(self, settings: _settings.Settings, release: Callable[[bytes, int], object]) -> None:
+        self._settings = settings
+        self._release = release
+        self._loop = asyncio.get_running_loop()
+        self._routes: Routes[Session] = Routes(settings["addresses"], FOLLOWED_MAX if settings["follow_leader"] else 0)
+        self._connectors: dict[int, _Connector] = {}
+        self._sessions: set[Session] = set()
+        #: The address to which a node last referred a request, until a leader serves.
+        self._referred_to: str | None = None
+        self._changed: asyncio.Future[None] | None = None
+        #: Done once only releases and withdrawals are sent.
+        self._closing: asyncio.Future[None] = self._loop.create_future()
+        self._is_closed = False
+        for index in range(len(settings["addresses"])):
+            self._start_connector(index)
+
+    # Closing.
+
+    def end_calls(self) -> None:
+        """Ends all calls but releases and withdrawals."""
+        self._closing.set_result(None)
+        for session in self._sessions:
+            session.end_calls()
+        self.notify()
+
+    def has_withdrawn(self) -> bool:
+        return any(session.has_withdrawn() for session in self._sessions)
+
+    async def close(self) -> None:
+        self._is_closed = True
+        connectors = [connector.task for connector in self._connectors.values()]
+        for task in connectors:
+            task.cancel()
+        for session in list(self._sessions):
+            session.end(EndReason.CLOSED)
+        self.notify()
+        await asyncio.gather(*connectors, return_exceptions=True)
+
+    def abandon(self) -> None:
+        for connector in self._connectors.values():
+            if connector.socket is not None:
+                with contextlib.suppress(OSError):
+                    connector.socket.close()
+
+    # Choosing a connection.
+
+    async def route(self, deadline: float, purpose: Purpose) -> Session:
+        """Returns the connection for the next request."""
+        while True:
+            if self._is_closed or (self._closing.done() and purpose is Purpose.CALL):
+                raise Closed("the client is closed")
+            now = self._loop.time()
+            session, until = self._routes.choose(now)
+            if session is not None:
+                if session.level or purpose is Purpose.RELEASE:
+                    return session
+                # Only now: an older node that does not lead would refuse the hello on every new connection.
+                session.negotiate()
+            lasting = self._lasting_failure()
+            if lasting is not None and (purpose is not Purpose.WITHDRAWAL or now >= deadline):
+                raise lasting
+            if now >= deadline:
+                raise self._unserved()
+            await self.wait_for_change(deadline if until is None else min(deadline, until))
+
+    async def wait_for_change(self, until: float) -> None:
+        if self._changed is None or self._changed.done():
+            self._changed = self._loop.create_future()
+        await self.wait(self._changed, until)
+
+    async def wait(self, future: asyncio.Future[Any], until: float) -> None:
+        """Returns when the future is done, or at the time ``until``, which may be infinite."""
+        await asyncio.wait([future], timeout=None if until == math.inf else until - self._loop.time())
+
+    async def pause(self, seconds: float) -> None:
+        """Sleeps, unless the client closes."""
+        await self.wait(self._closing, self._loop.time() + seconds)
+
+    def notify(self) -> None:
+        """Wakes everything that waits for a change."""
+        if self._changed is not None and not self._changed.done():
+            self._changed.set_result(None)
+
+    def _failures(self, kind: type[Error]) -> list[Error]:
+        return [each.failure for each in self._connectors.values() if isinstance(each.failure, kind)]
+
+    def _lasting_failure(self) -> Error | None:
+        """Returns the reason why no address will serve: each was tried, none is connected, and at least one
+        failed in a way that waiting does not fix."""
+        if len(self._failures(Error)) < len(self._connectors):
+            return None
+        lasting = self._failures(AuthRefused) or self._failures(ProtocolError)
+        return copy.copy(lasting[0]) if lasting else None
+
+    def _unserved(self) -> Error:
+        """Returns the error of a call that timed out before it could be sent."""
+        # A refusal ends the connection, but that node was reached.
+        if self._routes.is_connected() or self._failures(NoLeader):
+            return self.no_leader()
+        unknown = self._failures(UnknownReason)
+        if unknown:
+            return copy.copy(unknown[0])
+        causes = "; ".join(map(str, self._failures(Error))) or "no answer"
+        return NotConnected(f"no server could be reached: {causes}")
+
+    def no_leader(self) -> NoLeader:
+        leader = self._referred_to
+        if leader is None or leader in self._settings["addresses"]:
+            return NoLeader(_NO_LEADER)
+        problem = "could not be reached" if self._settings["follow_leader"] else "is not among the addresses"
+        return NoLeader(f"{_NO_LEADER}: the leader is at {leader}, which {problem}")
+
+    # Connecting.
+
+    def _start_connector(self, index: int) -> None:
+        self._connectors[index] = _Connector(self._loop.create_task(self._keep_connected(index)))
+
+    async def _keep_connected(self, index: int) -> None:
+        """Dials, waits for the end of the connection, dials again. The pauses are random, so that many
+        clients do not come back to a node at the same moment."""
+        # With eager tasks this starts before its connector is registered.
+        await asyncio.sleep(0)
+        connector, address = self._connectors[index], self._routes.address(index)
+        failures = 0
+        logged = None
+        # A cancellation can get lost in `wait_for` before Python 3.12.
+        while not self._is_closed:
+            started = self._loop.time()
+            session = await self._dial(index)
+            if session.end_reason is None:
+                _log.debug("connected to %s", address)
+                await session.ended
+                if session.has_served or self._loop.time() >= started + WORKING_AFTER:
+                    failures, logged = 0, None
+            elif self._routes.stop_following(index):
+                del self._connectors[index]
+                return
+            cause = str(connector.failure)
+            # A node that stays down is reported once. A refusal is part of every change of leader.
+            is_news = cause != logged and not isinstance(connector.failure, NoLeader) and not self._is_closed
+            _log.log(logging.WARNING if is_news else logging.DEBUG, "no connection: %s", cause)
+            logged = cause
+            longest = min(PAUSE_MAX, PAUSE_FIRST * 2 ** min(max(0, failures - 1), 16))
+            pause = random.uniform(longest / 2 if failures else 0.0, longest)
+            failures += 1
+            with contextlib.suppress(asyncio.TimeoutError):
+                await asyncio.wait_for(connector.dial_now.wait(), pause)
+            connector.dial_now.clear()
+
+    async def _dial(self, index: int) -> Session:
+        """Connects and authenticates. If that fails, the session has ended."""
+        host, port = _settings.split(self._routes.address(index))
+        session = Session(self, index, self._settings["auth_token"])
+        tls = self._settings["tls"]
+
+        async def connect() -> None:
+            connection = self._connectors[index].socket = await _sockets.connect(host, port)
+            name = host if tls is not None else None
+            await self._loop.create_connection(lambda: session, sock=connection, ssl=tls, server_hostname=name)
+            await session.opened
+
+        try:
+            await asyncio.wait_for(connect(), CONNECT_TIMEOUT)
+        except asyncio.TimeoutError:
+            session.end(EndReason.LOST, "no answer")
+        except (ssl.SSLEOFError, ssl.SSLZeroReturnError, ssl.SSLSyscallError):
+            session.end(EndReason.LOST, "the connection was closed during the TLS handshake")
+        except ssl.SSLError as error:
+            session.end(EndReason.TLS, str(error))
+        except OSError as error:
+            session.end(EndReason.LOST, str(error) or repr(error))
+        except asyncio.CancelledError:
+            session.end(EndReason.CLOSED)
+            raise
+        except Exception as error:  # noqa: BLE001
+            # Nothing awaits the connector, so an exception that ended it would never be seen.
+            _log.exception("connecting to %s failed unexpectedly", self._routes.address(index))
+            session.end(EndReason.LOST, repr(error))
+        return session
+
+    # What sessions report.
+
+    def session_opened(self, session: Session) -> None:
+        if self._is_closed:
+            return session.end(EndReason.CLOSED)
+        self._sessions.add(session)
+        self._connectors[session.index].failure = None
+        self._routes.connected(session.index, session, self._loop.time())
+        self.notify()
+
+    def session_ended(self, session: Session) -> None:
+        self._sessions.discard(session)
+        failure = _failure_of(session, self._routes.address(session.index))
+        self._connectors[session.index].failure = failure
+        self._routes.disconnected(session.index, isinstance(failure, NoLeader), self._loop.time())
+        self.notify()
+
+    def leader_announced(self, session: Session, address: str) -> bool:
+        former = self._routes.leader()
+        self._follow(address)
+        self._dial_leader(self._routes.leader_announced(session.index, address, self._loop.time()))
+        if address != self._referred_to:
+            self._referred_to = None
+        self._supersede(former)
+        return self._routes.is_other_node(session.index, address)
+
+    def moved(self, session: Session, address: str) -> None:
+        former = self._routes.leader()
+        self._referred_to = address
+        self._follow(address)
+        self._dial_leader(self._routes.moved(session.index, address, self._loop.time()))
+        # The refusal ends its own session, with an answer that is more exact.
+        if former is not session:
+            self._supersede(former)
+
+    def _supersede(self, former: Session | None) -> None:
+        if former is not None and former is not self._routes.leader():
+            former.superseded()
+
+    def suspect(self, session: Session) -> None:
+        for other in self._sessions - {session}:
+            other.ask_if_leading()
+
+    def found_leading(self, session: Session) -> None:
+        self.leader_announced(session, self._routes.address(session.index))
+
+    def _follow(self, address: str) -> None:
+        index = self._routes.follow(address) if _settings.is_address(address) else None
+        if index is not None:
+            self._start_connector(index)
+
+    def _dial_leader(self, leader: int | None) -> None:
+        if leader is not None:
+            self._connectors[leader].dial_now.set()
+        self.notify()
+
+    def no_leader_known(self) -> None:
+        self._referred_to = None
+        self._routes.no_leader_known()
+
+    def served(self, session: Session) -> None:
+        self._referred_to = None
+        self._routes.served(session.index)
+        self.notify()
+
+    def release_in_background(self, key: bytes, token: int) -> None:
+        self._release(key, token)
+
+
+def _failure_of(session: Session, address: str) -> Error:
+    reason = session.end_reason
+    if reason is EndReason.AUTH:
+        return AuthRefused(f"the auth token was refused by {address}")
+    if reason is EndReason.TLS:
+        return TlsError(f"TLS with {address} failed: {session.detail}")
+    if reason is EndReason.PROTOCOL:
+        return ProtocolError(f"the server does not speak the protocol: {address}")
+    if reason is EndReason.UNKNOWN:
+        return UnknownReason(session.detail, sent=False)
+    if reason in (EndReason.REFUSED, EndReason.NOT_LEADING):
+        return NoLeader(f"{address} does not serve")
+    return NotConnected(f"{address}: {session.detail or 'the connection was closed'}")

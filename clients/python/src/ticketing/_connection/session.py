@@ -1,0 +1,566 @@
+"""One authenticated connection, which carries the calls of many callers.
+
+An acquire counts as sent once its frame is handed to the transport. From then on only an answer is
+definitive:
+
+- At the end of its wait the call goes on for one round trip, in which it takes a refusal and no grant. After
+  that its outcome is unknown.
+- A grant that no caller waits for is released in the background, or left to its claim.
+- If no answer comes to a call that is over, the connection is closed, which removes the request from the
+  server's queue.
+
+A lease counts from the latest moment that is surely before the grant. Servers answer in the order in which
+they decide. So if a release is answered before the grant, it was also sent before the grant. While an
+acquire of level 1 waits, a release of token 0 is sent each second, which changes nothing. At level 2 the grant
+says how long its request waited.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import enum
+import itertools
+import math
+from collections import deque
+from typing import NamedTuple, Protocol, cast
+
+from .._call.request import Request
+from .._errors import AuthRefused, Busy, Error, Indeterminate, LockTimeout, NoLeader, UnknownReason
+from .._lease import clock as _clock
+from .._lease.grant import Claim, Grant
+from . import wire as _wire
+from .queries import ANSWER_TIMEOUT, Queries, refusal
+
+#: The longest round trip, in seconds, for which a caller waits after its deadline.
+ROUND_TRIP_MAX = 0.5
+
+#: Seconds for which the answer to a request without a caller is awaited before the connection is closed.
+#: They begin no earlier than the end of the server's wait.
+LATE_ANSWER_TIMEOUT = 1.5
+
+#: Seconds between two releases on a connection on which acquires wait.
+PROBE_INTERVAL = 1.0
+
+#: The key in probes. Any would do: token 0 never holds a key.
+PROBE_KEY = b"probe"
+
+#: Seconds before the end of a frame's wait at which a longer call sends its next attempt, to keep its place.
+REPEAT_AHEAD = 5.0
+
+#: Numbers the requests of all sessions.
+_OWNERS = itertools.count(1)
+
+
+class EndReason(enum.Enum):
+    """The reason why a connection ended."""
+
+    #: It was lost, or an answer did not come in time. What was sent may have been done.
+    LOST = enum.auto()
+    #: The server refused all that is unanswered. A release may have been done.
+    REFUSED = enum.auto()
+    #: As REFUSED, by a node that never led on this connection. No release was done either.
+    NOT_LEADING = enum.auto()
+    #: The server refused the auth token, and all that was sent behind it.
+    AUTH = enum.auto()
+    PROTOCOL = enum.auto()
+    #: The TLS handshake failed in a way that a retry does not fix.
+    TLS = enum.auto()
+    #: The server gave a reason that is not known here.
+    UNKNOWN = enum.auto()
+    CLOSED = enum.auto()
+
+
+class Refused(NamedTuple):
+    """An acquire that may be asked for again, on another connection."""
+
+    #: True if a server that led had it in its queue.
+    was_queued: bool
+
+
+class ReleaseAnswer(enum.Enum):
+    """What became of a release on one connection."""
+
+    RELEASED = enum.auto()
+    NOT_CURRENT = enum.auto()
+    #: It was not done, and may be tried elsewhere.
+    REFUSED = enum.auto()
+    #: It may have been done, and may be tried elsewhere.
+    UNANSWERED = enum.auto()
+
+
+class SessionOwner(Protocol):
+    """The connections of a client, as their sessions see them."""
+
+    def session_opened(self, session: Session) -> None: ...
+
+    def session_ended(self, session: Session) -> None: ...
+
+    def leader_announced(self, session: Session, address: str) -> bool:
+        """Returns whether this is surely another node than the session's."""
+
+    def moved(self, session: Session, address: str) -> None: ...
+
+    def no_leader_known(self) -> None: ...
+
+    def served(self, session: Session) -> None: ...
+
+    def suspect(self, session: Session) -> None:
+        """Looks for another leader, because this one does not answer a renewal."""
+
+    def found_leading(self, session: Session) -> None: ...
+
+    def notify(self) -> None:
+        """The level is known, or a call without a caller was answered."""
+
+    def release_in_background(self, key: bytes, token: int) -> None: ...
+
+
+class _Acquire:
+    def __init__(
+        self, key: bytes, request: Request, claim: Claim | None, due: float, answer: asyncio.Future[Grant | Refused]
+    ) -> None:
+        self.key = key
+        self.request = request
+        self.claim = claim
+        #: The time at which the server's wait is over, by the loop's clock.
+        self.due = due
+        self.answer = answer
+        self.sent_at = _clock.now()
+        #: True once the wait is over: a grant that comes now is given back.
+        self.is_late = False
+        self.timer: asyncio.TimerHandle | None = None
+
+    def stop_timer(self) -> None:
+        if self.timer is not None:
+            self.timer.cancel()
+
+    def refused(self) -> None:
+        """Notes that this attempt holds nothing, and never will."""
+        if self.claim is not None:
+            self.claim.open_attempts -= 1
+
+
+class _Release:
+    def __init__(self, answer: asyncio.Future[ReleaseAnswer] | None, timer: asyncio.TimerHandle) -> None:
+        self.answer = answer
+        self.timer = timer
+        self.sent_at = _clock.now()
+
+
+class Session(asyncio.Protocol):
+    """One connection. Its methods are called in the event loop that made it."""
+
+    def __init__(self, owner: SessionOwner, index: int, auth_token: bytes) -> None:
+        self.index = index
+        self.end_reason: EndReason | None = None
+        #: The cause of the end in the words of the system, or of the server if its reason is not known here.
+        self.detail = ""
+        #: True once the lock table answered.
+        self.has_served = False
+        #: The protocol level; 0 while it is unknown.
+        self.level = 0
+        self.replies = 0
+        self.queries = Queries(self)
+        self._owner = owner
+        self._auth_token = auth_token
+        self._loop = asyncio.get_running_loop()
+        #: Done when the connection has ended.
+        self.ended: asyncio.Future[None] = self._loop.create_future()
+        #: Done when the server's challenge is answered, or when the connection has ended.
+        self.opened: asyncio.Future[None] = self._loop.create_future()
+        self._transport: asyncio.WriteTransport | None = None
+        self._connected_at = 0.0
+        self._round_trip = 0.0
+        self._input = bytearray()
+        self._output = bytearray()
+        self._acquires: dict[int, _Acquire] = {}
+        self._releases: dict[tuple[int, bytes], deque[_Release]] = {}
+        self._has_sent_hello = False
+        self._was_offered_level_1 = False
+        #: The time at which the newest answered release was sent.
+        self._answered: _clock.Reading | None = None
+        self._may_have_led = False
+        self._probe: asyncio.TimerHandle | None = None
+
+    # What the event loop calls.
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        # The transports of uvloop have the methods of this class, but do not inherit from it.
+        self._transport = cast(asyncio.WriteTransport, transport)
+        self._connected_at = self._loop.time()
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        self.end(EndReason.LOST, str(exc or ""))
+
+    def data_received(self, data: bytes) -> None:
+        if self.end_reason is not None:
+            return
+        self._input += data
+        try:
+            if not self.opened.done() and not self._take_challenge():
+                return
+            self._take_replies()
+        except _wire.MalformedFrame:
+            self.end(EndReason.PROTOCOL)
+
+    # The handshake.
+
+    def _take_challenge(self) -> bool:
+        """Answers the server's challenge. Returns whether that has happened."""
+        end = self._input.find(b"\n")
+        if end < 0:
+            if len(self._input) > _wire.HANDSHAKE_LINE_BYTES_MAX:
+                raise _wire.MalformedFrame("no challenge")
+            return False
+        line = bytes(self._input[:end])
+        del self._input[: end + 1]
+        nonce = _wire.nonce(line)
+        if nonce is None:
+            if not line.startswith(b"E"):
+                raise _wire.MalformedFrame("no challenge")
+            self._take_error(line[1:])
+            return False
+        self._round_trip = self._loop.time() - self._connected_at
+        self.write(_wire.proof(self._auth_token, nonce))
+        if self._input.startswith(b"E"):
+            # A server that stops says so without waiting for the proof.
+            self._take_replies()
+        if self.end_reason is None:
+            self.opened.set_result(None)
+            self._owner.session_opened(self)
+        return self.end_reason is None
+
+    # What comes from the server.
+
+    def _take_replies(self) -> None:
+        start = 0
+        while self.end_reason is None:
+            reply, start = _wire.decode(self._input, start)
+            if reply is None:
+                break
+            self._take_reply(reply)
+        del self._input[:start]
+
+    def _take_reply(self, reply: _wire.Reply) -> None:
+        op, numbers, body, _ = reply
+        self.replies += 1
+        if op.islower() and self.level < 2:
+            raise _wire.MalformedFrame("a frame of a level that was not offered")
+        if op == "A":
+            self._granted(numbers[0], numbers[1], body, None)
+        elif op == "g":
+            self._granted(numbers[0], numbers[1], body, numbers[2] / 1000)
+        elif op == "T":
+            self._not_acquired(numbers[0], body, LockTimeout("others held the lock until the wait was over"))
+        elif op == "B":
+            self._not_acquired(numbers[0], body, Busy("the server is busy"))
+        elif op == "b" and numbers[0] in self._acquires:
+            self._not_acquired(numbers[0], body, refusal(reply))
+        elif op in "bkdh":
+            self.queries.answered(reply)
+        elif op == "R":
+            self._released(numbers[0], body, ReleaseAnswer.RELEASED)
+        elif op == "N":
+            self._released(numbers[0], body, ReleaseAnswer.NOT_CURRENT)
+        elif op == "H":
+            return self._level_offered(numbers[0])
+        elif op == "L":
+            if not self._owner.leader_announced(self, body.decode("utf-8", "replace")):
+                self._may_have_led = True
+            return
+        elif op == "M":
+            self._owner.moved(self, body.decode("utf-8", "replace"))
+            return self._refused()
+        else:
+            return self._take_error(body)
+        if not self.has_served:
+            self.has_served = True
+            self._owner.served(self)
+
+    def _take_error(self, reason: bytes) -> None:
+        if reason == b"no_leader":
+            self._owner.no_leader_known()
+            self._refused()
+        elif reason == b"not_active":
+            self.end(EndReason.REFUSED)
+        elif reason == b"auth_failed":
+            self.end(EndReason.AUTH)
+        elif reason == b"bad_request":
+            # The link or this process stood still inside a frame. A new connection mends that.
+            self.end(EndReason.LOST)
+        elif reason in _KNOWN_FAULTS or not _wire.is_unknown_reason(reason):
+            self.end(EndReason.PROTOCOL)
+        else:
+            self.end(EndReason.UNKNOWN, reason.decode("ascii"))
+
+    def _refused(self) -> None:
+        # Only the nodes of a cluster say this, and such a node announces itself before it serves.
+        self.end(EndReason.REFUSED if self._may_have_led else EndReason.NOT_LEADING)
+
+    def _level_offered(self, level: int) -> None:
+        if not self._has_sent_hello:
+            raise _wire.MalformedFrame("an answer to no hello")
+        if (0, _wire.HELLO_KEY) in self._releases:
+            self._take_release(0, _wire.HELLO_KEY, ReleaseAnswer.NOT_CURRENT)
+        if level >= 2 or self.has_served:
+            self._set_level(min(level, 2))
+        else:
+            # A follower may lag behind the leader, whose level alone counts. Only a leader answers a probe.
+            self._was_offered_level_1 = True
+            self._send_release(PROBE_KEY, 0, None)
+
+    def _set_level(self, level: int) -> None:
+        if level > self.level:
+            self.level = level
+            self._owner.notify()
+
+    def _granted(self, token: int, owner: int, key: bytes, waited: float | None) -> None:
+        call = self._acquires.get(owner)
+        if call is None or call.key != key:
+            return self._owner.release_in_background(key, token)
+        self._forget(owner, call)
+        if call.is_late or call.answer.done():
+            self._give_back(call, token)
+            return _fail(call.answer, Indeterminate("the grant came after the end of the wait"))
+        if waited is None:
+            since, waited = call.sent_at if self._answered is None else max(call.sent_at, self._answered), 0.0
+        else:
+            since, waited = call.sent_at, min(waited, _clock.passed(call.sent_at))
+        call.answer.set_result(Grant(key, token, call.request.lease_s, since, call.claim, waited))
+
+    def _give_back(self, call: _Acquire, token: int) -> None:
+        if call.claim is None:
+            self._owner.release_in_background(call.key, token)
+        else:
+            call.claim.grant_unused()
+
+    def _not_acquired(self, owner: int, key: bytes, error: Error) -> None:
+        call = self._acquires.get(owner)
+        if call is None or call.key != key:
+            raise _wire.MalformedFrame("an answer to no request")
+        self._forget(owner, call)
+        if error.is_definitive:
+            call.refused()
+        _fail(call.answer, error)
+
+    def _released(self, token: int, key: bytes, answer: ReleaseAnswer) -> None:
+        sent_at = self._take_release(token, key, answer)
+        self._answered = sent_at if self._answered is None else max(self._answered, sent_at)
+        if self._was_offered_level_1 or (token, key) == (0, _wire.HELLO_KEY):
+            self._set_level(1)
+
+    def _take_release(self, token: int, key: bytes, answer: ReleaseAnswer) -> _clock.Reading:
+        """Answers the oldest such release. Returns when it was sent."""
+        releases = self._releases.get((token, key))
+        if not releases:
+            raise _wire.MalformedFrame("an answer to no release")
+        release = releases.popleft()
+        release.timer.cancel()
+        if not releases:
+            del self._releases[token, key]
+        self._round_trip = _clock.passed(release.sent_at)
+        if release.answer is not None and not release.answer.done():
+            release.answer.set_result(answer)
+        return release.sent_at
+
+    # What callers ask for.
+
+    def negotiate(self) -> None:
+        """Asks for the level, unless that was done."""
+        if not self._has_sent_hello:
+            self._send_release(_wire.HELLO_KEY, 0, None)
+
+    async def acquire(self, key: bytes, request: Request, claim: Claim | None) -> Grant | Refused:
+        """Sends one attempt, at level 2 if it has a claim. The server counts whole seconds, so its answer can come up
+        to a second after the deadline."""
+        now, owner = self._loop.time(), self.new_owner()
+        left = request.deadline - now
+        wait_s = 0 if request.is_immediate else max(1, math.ceil(min(left, _wire.WAIT_SECONDS_MAX)))
+        call = self._acquires[owner] = _Acquire(key, request, claim, now + wait_s, self._loop.create_future())
+        if claim is not None and left > _wire.WAIT_SECONDS_MAX:
+            call.timer = self._loop.call_at(call.due - REPEAT_AHEAD, self._give_up, owner, call)
+        else:
+            call.timer = self._loop.call_at(call.due if wait_s else request.deadline, self._wait_over, owner, call)
+        if claim is None:
+            self.write(_wire.encode_acquire(wait_s, request.lease_s, owner, key))
+            if self._probe is None:
+                self._probe = self._loop.call_later(PROBE_INTERVAL, self._send_probe)
+        else:
+            claim.attempt += 1
+            claim.open_attempts += 1
+            fields = request.lease_s, owner, request.limit, claim.secret, claim.attempt, key, request.label
+            self.write(_wire.encode_claimed(wait_s, *fields))
+        try:
+            return await call.answer
+        except asyncio.CancelledError:
+            self._withdraw(owner, call)
+            raise
+
+    def _wait_over(self, owner: int, call: _Acquire) -> None:
+        call.is_late = True
+        grace = min(self._round_trip, ROUND_TRIP_MAX)
+        call.timer = self._loop.call_later(grace, self._give_up, owner, call)
+
+    def _give_up(self, owner: int, call: _Acquire) -> None:
+        """Ends the call, and closes the connection if its answer is overdue. Closing it earlier would end all other
+        calls on it as unknown."""
+        _fail(call.answer, Indeterminate("there was no answer"))
+        call.stop_timer()
+        overdue = max(call.due, self._loop.time()) + LATE_ANSWER_TIMEOUT
+        call.timer = self._loop.call_at(overdue, self.end_as_silent)
+
+    def _withdraw(self, owner: int, call: _Acquire) -> None:
+        if owner in self._acquires:
+            self._give_up(owner, call)
+        elif not call.answer.cancelled() and call.answer.exception() is None:
+            answer = call.answer.result()
+            if isinstance(answer, Grant):
+                self._give_back(call, answer.token)
+
+    def _forget(self, owner: int, call: _Acquire) -> None:
+        del self._acquires[owner]
+        call.stop_timer()
+        if call.answer.done():
+            self._owner.notify()
+
+    def end_calls(self) -> None:
+        """Ends all acquires, renewals and polls for their callers. Their answers are still read."""
+        for owner, call in self._acquires.items():
+            self._give_up(owner, call)
+        self.queries.hand_back(keep_withdrawals=True)
+
+    def has_withdrawn(self) -> bool:
+        """Returns whether the server owes an answer to an acquire whose call has ended without a ticket."""
+        calls = self._acquires.values()
+        return any(call.answer.done() and (call.claim is None or call.claim.is_abandoned) for call in calls)
+
+    def new_owner(self) -> int:
+        return next(_OWNERS)
+
+    def suspect(self, replies: int, patience: float) -> None:
+        self._owner.suspect(self)
+        # A new connection helps if only this one is dead. It would end the acquires here as unknown, so a short lease
+        # does not close it under them.
+        if self.replies == replies and (not self._acquires or patience >= LATE_ANSWER_TIMEOUT):
+            self.end_as_silent()
+
+    def ask_if_leading(self) -> None:
+        """Sends a probe. A leader answers it, and a follower names the leader."""
+
+        def answered(answer: asyncio.Future[ReleaseAnswer]) -> None:
+            if answer.result() is ReleaseAnswer.NOT_CURRENT and self.end_reason is None:
+                self._owner.found_leading(self)
+
+        if not self._releases:
+            self.release(PROBE_KEY, 0).add_done_callback(answered)
+
+    def release(self, key: bytes, token: int) -> asyncio.Future[ReleaseAnswer]:
+        """Releases a grant."""
+        answer: asyncio.Future[ReleaseAnswer] = self._loop.create_future()
+        self._send_release(key, token, answer)
+        return answer
+
+    def _send_release(self, key: bytes, token: int, answer: asyncio.Future[ReleaseAnswer] | None) -> None:
+        # The host may be gone, or the process may have been stopped.
+        timer = self._loop.call_later(ANSWER_TIMEOUT, self.end_as_silent)
+        self._releases.setdefault((token, key), deque()).append(_Release(answer, timer))
+        self._has_sent_hello |= (token, key) == (0, _wire.HELLO_KEY)
+        self.write(_wire.encode_release(token, key))
+
+    def _send_probe(self) -> None:
+        self._probe = None
+        if self.end_reason is None and any(call.claim is None for call in self._acquires.values()):
+            if not self._releases:
+                self._send_release(PROBE_KEY, 0, None)
+            self._probe = self._loop.call_later(PROBE_INTERVAL, self._send_probe)
+
+    def superseded(self) -> None:
+        """Another node leads: the releases may be tried there as well. However often a token is released,
+        that ends at most one grant. An acquire stays, as this node may have granted it, unless it may be retried
+        under its claim."""
+        for owner, call in self._acquires.items():
+            if call.claim is not None and call.request.retry and not call.is_late and not call.answer.done():
+                self._give_up(owner, call)
+        self.queries.hand_back()
+        for releases in self._releases.values():
+            for release in releases:
+                if release.answer is not None and not release.answer.done():
+                    release.answer.set_result(ReleaseAnswer.UNANSWERED)
+
+    # Writing, and the end.
+
+    def write(self, frame: bytes) -> None:
+        """Writes the frame together with others of this turn of the event loop."""
+        if not self._output:
+            self._loop.call_soon(self._flush)
+        self._output += frame
+
+    def _flush(self) -> None:
+        if self._transport is not None and not self._transport.is_closing():
+            self._transport.write(bytes(self._output))
+        self._output.clear()
+
+    def end_as_silent(self) -> None:
+        self.end(EndReason.LOST, "no answer in time")
+
+    def end(self, reason: EndReason, detail: str = "") -> None:
+        """Closes the connection, and ends all requests on it."""
+        if self.end_reason is not None:
+            return
+        self.end_reason, self.detail = reason, detail
+        if self._transport is not None:
+            self._flush()
+            if reason is EndReason.LOST:
+                # The other end may be gone, and never take what is not sent yet.
+                self._transport.abort()
+            else:
+                self._transport.close()
+        if self._probe is not None:
+            self._probe.cancel()
+        self._owner.session_ended(self)
+        for call in self._acquires.values():
+            call.stop_timer()
+            self._end_acquire(call, reason)
+        self._acquires.clear()
+        self.queries.end()
+        is_undone = reason in (EndReason.NOT_LEADING, EndReason.AUTH)
+        answer = ReleaseAnswer.REFUSED if is_undone else ReleaseAnswer.UNANSWERED
+        for releases in self._releases.values():
+            for release in releases:
+                release.timer.cancel()
+                if release.answer is not None and not release.answer.done():
+                    release.answer.set_result(answer)
+        self._releases.clear()
+        for waiter in (self.opened, self.ended):
+            if not waiter.done():
+                waiter.set_result(None)
+
+    def _end_acquire(self, call: _Acquire, reason: EndReason) -> None:
+        if reason in (EndReason.REFUSED, EndReason.NOT_LEADING, EndReason.AUTH):
+            call.refused()
+        if call.answer.done():
+            return
+        # The lock table answered a request that was sent later, so a leader had this one.
+        was_queued = self._answered is not None and self._answered > call.sent_at
+        if reason in (EndReason.REFUSED, EndReason.NOT_LEADING):
+            if not call.is_late:
+                call.answer.set_result(Refused(was_queued))
+            elif was_queued:
+                _fail(call.answer, LockTimeout("others held the lock until the wait was over"))
+            else:
+                _fail(call.answer, NoLeader("no server that leads took the request"))
+        elif reason is EndReason.AUTH:
+            _fail(call.answer, AuthRefused("the auth token was refused"))
+        elif reason is EndReason.UNKNOWN:
+            _fail(call.answer, UnknownReason(self.detail, sent=True))
+        else:
+            _fail(call.answer, Indeterminate("the connection was lost before the answer came"))
+
+
+#: The reasons for which servers refuse what this client never sends.
+_KNOWN_FAULTS = (b"bad_op", b"bad_lease", b"bad_key", b"line_too_long", b"bad_limit", b"bad_claim", b"bad_label")
+
+
+def _fail(answer: asyncio.Future[Grant | Refused], error: Error) -> None:
+    if not answer.done():
+        answer.set_exception(error)

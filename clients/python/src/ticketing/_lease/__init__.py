@@ -1,0 +1,1 @@
+"""The deadline, renewal and the lost signal."""

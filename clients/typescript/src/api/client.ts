@@ -1,0 +1,237 @@
+/** The client of one server or cluster: its settings are checked here, and its calls begin here. */
+
+import { acquire } from "../call/acquiring.js";
+import {
+  type Backend,
+  type Holder,
+  type Holders,
+  PROBE_KEY,
+  type ReleaseOutcome,
+  WATCH_WAIT_SECONDS,
+  promised,
+} from "../backend.js";
+import { connect } from "../connection/connections.js";
+import { ForbiddenError, TicketingError } from "../errors.js";
+import { type AcquireOptions, checkKey, checkKeys, checkTimeout, plan } from "./options.js";
+import { type ClientOptions, type Environment, optionsFromEnv } from "./settings.js";
+import { type Hold, Leadership, MultiTicket, Ticket } from "./ticket.js";
+import { type Time, systemTime } from "../lease/time.js";
+
+/** The time limit of a call that changes nothing. */
+const TIMEOUT_MS_DEFAULT = 5000;
+
+const ELECTION_LEASE_MS_DEFAULT = 10_000;
+
+/** The time before a watch is retried at a server that has too many. */
+const WATCH_RETRY_PAUSE_MS = 1000;
+
+export type ElectOptions = Pick<AcquireOptions, "leaseMs" | "signal">;
+
+export interface WatchOptions {
+  /** Ends the stream with the signal's reason. */
+  readonly signal?: AbortSignal;
+}
+
+/** Takes, releases and observes locks. `Client` and `MemoryClient` are lockers. */
+export type Locker = Omit<Pick<BaseClient, keyof BaseClient & string>, "waitReady" | "close">;
+
+/** The calls of a client, on any backend. */
+export class BaseClient {
+  /** Ends the pauses of watches. */
+  private readonly pauses = new Set<() => void>();
+
+  protected constructor(
+    private readonly backend: Backend,
+    private readonly time: Time = systemTime,
+  ) {}
+
+  /**
+   * Asks for the lock `key`: 1 to 128 bytes of UTF-8 without space and newline.
+   *
+   * Is rejected with a {@link TicketingError}, with the reason of `signal`, or with a `RangeError` if
+   * an argument is invalid.
+   */
+  async acquire(key: string, options: AcquireOptions = {}): Promise<Ticket> {
+    return acquire(Ticket, [checkKey(key)], plan(options, this.time.now()), this.backend, this.time);
+  }
+
+  /** Acquires the lock if it is free. Returns `undefined` if others hold it. */
+  async tryAcquire(
+    key: string,
+    options: Omit<AcquireOptions, "waitMs"> = {},
+  ): Promise<Ticket | undefined> {
+    try {
+      return await this.acquire(key, { ...options, waitMs: 0 });
+    } catch (error) {
+      if (error instanceof TicketingError && error.code === "timeout") return undefined;
+      throw error;
+    }
+  }
+
+  /**
+   * Does `work` under the lock `key`, and releases it.
+   *
+   * If the lock is lost first, `ticket.signal` is aborted, and the work should stop. If another client may
+   * have held the lock before its end, the call is rejected with `lock_lost` though the work was done.
+   * A release that fails after work within the lease is no error: the lease ends the grant. The work
+   * may release the ticket early.
+   */
+  async withLock<T>(
+    key: string,
+    options: AcquireOptions,
+    work: (ticket: Ticket) => T | Promise<T>,
+  ): Promise<T> {
+    return holding(await this.acquire(key, options), work);
+  }
+
+  /**
+   * Acquires up to 16 locks within one wait, or none. Callers cannot deadlock, in whatever order they name
+   * the keys. The options apply to each key.
+   */
+  async lockAll(keys: Iterable<string>, options: AcquireOptions = {}): Promise<MultiTicket> {
+    return acquire(MultiTicket, checkKeys(keys), plan(options, this.time.now()), this.backend, this.time);
+  }
+
+  /** Like {@link withLock}, for the locks of {@link lockAll}. */
+  async withLocks<T>(
+    keys: Iterable<string>,
+    options: AcquireOptions,
+    work: (tickets: MultiTicket) => T | Promise<T>,
+  ): Promise<T> {
+    return holding(await this.lockAll(keys, options), work);
+  }
+
+  /**
+   * Waits, without a limit and across failovers, until this caller leads. `label` tells the others who that
+   * is, for example by an address. If the leader dies, the next candidate takes over within the lease,
+   * which is 10 s unless set.
+   */
+  async elect(key: string, label: string, options: ElectOptions = {}): Promise<Leadership> {
+    const { leaseMs = ELECTION_LEASE_MS_DEFAULT } = options;
+    const all = { ...options, leaseMs, label, waitMs: Infinity, askAgain: true, renew: true };
+    for (;;) {
+      try {
+        return await acquire(Leadership, [checkKey(key)], plan(all, this.time.now()), this.backend, this.time);
+      } catch (error) {
+        // The process may have been paused as the grant arrived.
+        if (!(error instanceof TicketingError && error.code === "insufficient_lease")) throw error;
+      }
+    }
+  }
+
+  /** Returns the holders of a lock, the oldest first. They may be outdated: only a ticket proves a lock. */
+  async holders(key: string, timeoutMs = TIMEOUT_MS_DEFAULT): Promise<Holder[]> {
+    return (await this.poll(checkKey(key), 0n, 0, checkTimeout(timeoutMs))).holders;
+  }
+
+  /** Returns the winner of the election `key`, or `undefined` while there is none. */
+  async leader(key: string, timeoutMs?: number): Promise<Holder | undefined> {
+    return (await this.holders(key, timeoutMs))[0];
+  }
+
+  /**
+   * Yields the holders of a lock now and after each change, also across failovers. Quick changes may be
+   * merged, but the newest state always arrives.
+   */
+  async *watch(key: string, { signal }: WatchOptions = {}): AsyncGenerator<Holder[], void> {
+    checkKey(key);
+    for (let known = 0n; ; ) {
+      let state: Holders;
+      try {
+        state = await this.poll(key, known, WATCH_WAIT_SECONDS, Infinity, signal);
+      } catch (error) {
+        const isBusy = error instanceof TicketingError && error.code === "busy";
+        if (!isBusy || error instanceof ForbiddenError) throw error;
+        await this.pause(WATCH_RETRY_PAUSE_MS, signal);
+        continue;
+      }
+      if (state.version === known) continue;
+      known = state.version;
+      yield state.holders;
+    }
+  }
+
+  /** Yields the winner of the election `key` now and after each change; `undefined` while there is none. */
+  async *watchLeader(key: string, options?: WatchOptions): AsyncGenerator<Holder | undefined, void> {
+    for await (const holders of this.watch(key, options)) yield holders[0];
+  }
+
+  /** Releases a grant by its token, from anywhere. This is tried for 5 s. */
+  async release(key: string, token: bigint): Promise<ReleaseOutcome> {
+    checkKey(key);
+    if (typeof token !== "bigint" || BigInt.asUintN(64, token) !== token) {
+      throw new RangeError(`a token is an unsigned 64-bit bigint, not the ${typeof token} ${String(token)}`);
+    }
+    return promised((answer) => this.backend.release(key, token, answer));
+  }
+
+  /**
+   * Resolves once a leader has answered a request that changes nothing. Otherwise it is rejected with
+   * the error that names the cause, after `timeoutMs` at the latest. Calls work without this.
+   */
+  async waitReady(timeoutMs = TIMEOUT_MS_DEFAULT): Promise<void> {
+    checkTimeout(timeoutMs);
+    await promised((answer) => this.backend.release(PROBE_KEY, 0n, answer, timeoutMs));
+  }
+
+  /**
+   * Ends the acquires and watches, finishes the releases and withdrawals, and closes the connections. This
+   * takes at most 5 s. Locks that are still held are no longer renewed, and end with their leases.
+   */
+  close(): Promise<void> {
+    for (const end of this.pauses) end();
+    return this.backend.close();
+  }
+
+  /** Closes the client at the end of an `await using` block. */
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.close();
+  }
+
+  private poll(key: string, version: bigint, waitSeconds: number, timeoutMs: number, signal?: AbortSignal) {
+    return promised<Holders>((answer) => this.backend.poll(key, version, waitSeconds, timeoutMs, answer), signal);
+  }
+
+  private pause(ms: number, signal: AbortSignal | undefined): Promise<void> {
+    return promised<void>((answer) => {
+      const end = () => {
+        timer.cancel();
+        this.pauses.delete(end);
+        answer();
+      };
+      const timer = this.time.after(ms, end);
+      this.pauses.add(end);
+      return end;
+    }, signal);
+  }
+}
+
+/** A client of one server or cluster, with one connection to each node. */
+export class Client extends BaseClient {
+  /**
+   * Starts to connect. The connections keep the process running until {@link close} is called. Throws a
+   * `RangeError` if an option is invalid.
+   */
+  constructor(options: ClientOptions) {
+    super(connect(options));
+  }
+
+  /** Returns a client that is configured like the command line, see {@link optionsFromEnv}. */
+  static fromEnv(env?: Environment): Client {
+    return new Client(optionsFromEnv(env));
+  }
+}
+
+/** Does `work`, and releases the locks. */
+async function holding<H extends Hold, T>(hold: H, work: (hold: H) => T | Promise<T>): Promise<T> {
+  let done: T;
+  try {
+    done = await work(hold);
+  } catch (error) {
+    // The error may end the process, and with it a release in the background.
+    await hold.release().catch(() => {});
+    throw error;
+  }
+  await hold.finish();
+  return done;
+}

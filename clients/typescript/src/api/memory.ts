@@ -1,0 +1,200 @@
+/** A client whose locks live in memory, for testing programs that use locks. */
+
+import type { AcquireRequest, Answer, Backend, Cancel, Holders, ReleaseOutcome } from "../backend.js";
+import { BaseClient } from "./client.js";
+import { TicketingError } from "../errors.js";
+import { Grant, type Loss } from "../lease/grant.js";
+import { TIMER_MS_MAX } from "./options.js";
+import { type Timer, systemTime } from "../lease/time.js";
+
+/**
+ * A client with a lock table of its own. It is a real client in everything but the network. Leases
+ * expire in real time, or when the test calls {@link expire} or {@link forceRelease}.
+ */
+export class MemoryClient extends BaseClient {
+  private readonly table: MemoryTable;
+
+  constructor() {
+    const table = new MemoryTable();
+    super(table);
+    this.table = table;
+  }
+
+  /** Ends the leases on `key` now, as if their time had passed. Returns whether the lock was held. */
+  expire(key: string): boolean {
+    return this.table.end(key, "expired");
+  }
+
+  /** Takes `key` from its holders, as an operator can. Returns whether the lock was held. */
+  forceRelease(key: string): boolean {
+    return this.table.end(key, "refused");
+  }
+}
+
+interface Entry {
+  readonly grant: Grant;
+  readonly request: AcquireRequest;
+  timer?: Timer;
+}
+
+interface Waiter {
+  readonly request: AcquireRequest;
+  readonly answer: Answer<Grant>;
+  readonly timer: Timer;
+}
+
+/** All that is known of one key. */
+class Lock {
+  readonly holders = new Set<Entry>();
+  /** In the order of their arrival. */
+  readonly waiters = new Set<Waiter>();
+  readonly polls = new Set<Answer<Holders>>();
+  version = 1n;
+
+  hasRoomFor({ limit }: AcquireRequest): boolean {
+    return this.holders.size < Math.min(limit, ...[...this.holders].map(({ request }) => request.limit));
+  }
+
+  state(): Holders {
+    const holders = [...this.holders].map(({ grant, request }) => ({ token: grant.token, label: request.label }));
+    return { version: this.version, holders };
+  }
+
+  changed(): void {
+    this.version += 1n;
+    const polls = [...this.polls];
+    this.polls.clear();
+    for (const answer of polls) answer(this.state());
+  }
+}
+
+class MemoryTable implements Backend {
+  /** The table tells a ticket directly that its lock has ended. */
+  spareWatches = 0;
+  private readonly locks = new Map<string, Lock>();
+  private token = 0n;
+  private isClosed = false;
+
+  acquire(request: AcquireRequest, answer: Answer<Grant>): Cancel {
+    if (this.isClosed) return refuseAsClosed(answer);
+    const lock = this.lock(request.key);
+    const waitMs = Math.min(request.deadline - systemTime.now(), TIMER_MS_MAX);
+    const leave = (error?: TicketingError) => {
+      if (!lock.waiters.delete(waiter)) return;
+      waiter.timer.cancel();
+      if (error) answer(error);
+      this.serve(lock);
+    };
+    const timeOut = () => leave(new TicketingError("timeout"));
+    const waiter = { request, answer, timer: systemTime.after(waitMs, timeOut) };
+    lock.waiters.add(waiter);
+    this.serve(lock);
+    if (request.isImmediate) timeOut();
+    return () => leave();
+  }
+
+  giveBack({ key, token }: Grant): void {
+    this.release(key, token, () => {});
+  }
+
+  renew(grant: Grant, _timeoutMs: number, answer: Answer<undefined>): Cancel {
+    if (this.isClosed) return refuseAsClosed(answer);
+    if (this.entry(grant.key, grant.token)) grant.extend(systemTime.read(), grant.leaseMs, grant.leaseMs);
+    else grant.end("refused");
+    answer(undefined);
+    return () => {};
+  }
+
+  poll(key: string, version: bigint, _waitSeconds: number, _timeoutMs: number, answer: Answer<Holders>): Cancel {
+    if (this.isClosed) return refuseAsClosed(answer);
+    const lock = this.lock(key);
+    if (lock.version !== version) {
+      answer(lock.state());
+      return () => {};
+    }
+    // Like a connection, the timer keeps the process running while the poll waits.
+    const timer = systemTime.after(TIMER_MS_MAX, () => {});
+    const poll: Answer<Holders> = (state) => {
+      timer.cancel();
+      answer(state);
+    };
+    lock.polls.add(poll);
+    return () => {
+      timer.cancel();
+      lock.polls.delete(poll);
+    };
+  }
+
+  release(key: string, token: bigint, answer: Answer<ReleaseOutcome>): void {
+    if (this.isClosed) return void refuseAsClosed(answer);
+    const entry = this.entry(key, token);
+    if (entry) this.free(this.lock(key), [entry]);
+    answer(entry ? "released" : "not_current");
+  }
+
+  end(key: string, loss: Loss): boolean {
+    const entries = [...this.lock(key).holders];
+    if (entries.length > 0) this.free(this.lock(key), entries, loss);
+    return entries.length > 0;
+  }
+
+  async close(): Promise<void> {
+    this.isClosed = true;
+    for (const { waiters, polls } of this.locks.values()) {
+      for (const { timer } of waiters) timer.cancel();
+      const answers = [...[...waiters].map(({ answer }) => answer), ...polls];
+      waiters.clear();
+      polls.clear();
+      answers.forEach(refuseAsClosed);
+    }
+  }
+
+  private lock(key: string): Lock {
+    const lock = this.locks.get(key) ?? new Lock();
+    this.locks.set(key, lock);
+    return lock;
+  }
+
+  private entry(key: string, token: bigint): Entry | undefined {
+    return [...this.lock(key).holders].find(({ grant }) => grant.token === token);
+  }
+
+  private free(lock: Lock, entries: readonly Entry[], loss?: Loss): void {
+    for (const entry of entries) {
+      entry.timer?.cancel();
+      lock.holders.delete(entry);
+    }
+    if (loss) for (const { grant } of entries) grant.end(loss);
+    if (!this.serve(lock)) lock.changed();
+  }
+
+  /** Grants the lock to the waiters at the head of its queue that fit. Returns whether there was one. */
+  private serve(lock: Lock): boolean {
+    const before = lock.version;
+    for (const waiter of lock.waiters) {
+      const { request } = waiter;
+      if (!lock.hasRoomFor(request)) break;
+      waiter.timer.cancel();
+      lock.waiters.delete(waiter);
+      const ms = request.leaseSeconds * 1000;
+      const grant = new Grant(request.key, ++this.token, ms, { since: systemTime.read(), ms }, systemTime);
+      const entry = { grant, request };
+      lock.holders.add(entry);
+      this.expireInTime(lock, entry);
+      lock.changed();
+      waiter.answer(grant);
+    }
+    return lock.version !== before;
+  }
+
+  private expireInTime(lock: Lock, entry: Entry): void {
+    const ms = entry.grant.remainingMs();
+    if (ms === 0) return this.free(lock, [entry], "expired");
+    entry.timer = systemTime.after(ms, () => this.expireInTime(lock, entry), "background");
+  }
+}
+
+function refuseAsClosed(answer: (error: TicketingError) => void): Cancel {
+  answer(new TicketingError("closed"));
+  return () => {};
+}

@@ -1,0 +1,137 @@
+/** The options of an acquire, and the checks that every argument passes before anything is sent. */
+
+import type { AcquireRequest } from "../backend.js";
+import { HOLDERS_MAX, WAIT_SECONDS_MAX, keyFault, labelFault } from "../connection/frames.js";
+
+const LEASE_SECONDS_MAX = 250;
+
+const WAIT_MS_DEFAULT = 10_000;
+const LEASE_MS_DEFAULT = 30_000;
+
+/** The maximum number of keys in one call. */
+const KEYS_MAX = 16;
+
+/** The time limit of an immediate try, which the server answers at once. */
+export const IMMEDIATE_TIMEOUT_MS = 5000;
+
+/** The longest delay of a timer in Node.js. */
+export const TIMER_MS_MAX = 2 ** 31 - 1;
+
+export interface AcquireOptions {
+  /**
+   * The time limit of the whole call: 0 to 255 s, fractions of a second rounded up; 10 s unless set. 0
+   * is one immediate try, whose answer may take 5 s. The server counts whole seconds, so after a slow
+   * connect the call can end up to a second later. With `askAgain` it may be up to 24 days, or `Infinity`.
+   */
+  readonly waitMs?: number;
+  /** The longest duration of the grant: 1 to 250 s, rounded up likewise; 30 s unless set. */
+  readonly leaseMs?: number;
+  /**
+   * The time that the work needs: its longest pauses and its commit or rollback included. A grant with
+   * less left of its lease is given back. It is 0 unless set. With `renew` it is the longest step between
+   * two checks of the ticket.
+   */
+  readonly workBudgetMs?: number;
+  /** Withdraws the request. If it was sent already, a grant that comes is given back. */
+  readonly signal?: AbortSignal;
+  /**
+   * Retries within the same wait after a failover, and while the server is busy. That never makes two
+   * holders. A leader without protocol level 2 cannot replace a grant whose answer was lost: the lock
+   * then stays taken until that lease ends, and a call that gets no grant ends as `indeterminate`.
+   */
+  readonly askAgain?: boolean;
+  /** Shown to everyone who lists or watches the holders: up to 128 bytes without a newline. */
+  readonly label?: string;
+  /** Renews the lease in the background until the ticket is released or the client is closed. */
+  readonly renew?: boolean;
+  /** The time after which a renewed lock is lost, to bound a holder that hangs. */
+  readonly maxHoldMs?: number;
+  /** Shares the lock with other callers that set this, as readers do. */
+  readonly shared?: boolean;
+  /** Takes one of this many permits: 1 to 1,024. */
+  readonly permits?: number;
+}
+
+/** Checked options: the request for each key, and what is done with the grants. */
+export interface Plan {
+  readonly request: Omit<AcquireRequest, "key">;
+  readonly budgetMs: number;
+  readonly maxHoldMs: number;
+  readonly signal: AbortSignal | undefined;
+}
+
+/** Throws a `RangeError` for an invalid option. The wait starts at `now`. */
+export function plan(options: AcquireOptions, now: number): Plan {
+  const { waitMs = WAIT_MS_DEFAULT, leaseMs = LEASE_MS_DEFAULT, workBudgetMs: budgetMs = 0 } = options;
+  const { askAgain = false, label = "", renew = false, maxHoldMs, signal } = options;
+  const waitSeconds = checkWait(waitMs, askAgain);
+  const leaseSeconds = wholeSeconds("leaseMs", leaseMs, 1, LEASE_SECONDS_MAX);
+  if (!(budgetMs >= 0 && budgetMs <= leaseSeconds * 1000)) {
+    throw new RangeError(`workBudgetMs must be 0 to the lease, not ${budgetMs}`);
+  }
+  if (maxHoldMs !== undefined && !renew) throw new RangeError("maxHoldMs needs renew");
+  if (maxHoldMs !== undefined && !(maxHoldMs > 0)) {
+    throw new RangeError(`maxHoldMs must be positive, not ${maxHoldMs}`);
+  }
+  refuse(labelFault(label));
+  const request = {
+    leaseSeconds,
+    isImmediate: waitSeconds === 0,
+    deadline: now + (waitSeconds * 1000 || IMMEDIATE_TIMEOUT_MS),
+    asksAgain: askAgain,
+    label,
+    limit: checkLimit(options),
+    renews: renew,
+  };
+  return { request, budgetMs, maxHoldMs: maxHoldMs ?? Infinity, signal };
+}
+
+export function checkKey(key: string): string {
+  refuse(keyFault(key));
+  return key;
+}
+
+/** Returns the distinct keys in the order in which every client acquires them: no deadlock is possible. */
+export function checkKeys(keys: Iterable<string>): string[] {
+  if (typeof keys === "string") throw new RangeError("keys must be a list, not a string");
+  const distinct = [...new Set(keys)].map(checkKey);
+  if (distinct.length < 1 || distinct.length > KEYS_MAX) {
+    throw new RangeError(`1 to ${KEYS_MAX} keys are needed, not ${distinct.length}`);
+  }
+  // Strings compare by UTF-16, which orders some characters differently.
+  return distinct.sort((one, other) => Buffer.compare(Buffer.from(one), Buffer.from(other)));
+}
+
+export function checkTimeout(timeoutMs: number): number {
+  if (timeoutMs > 0 && timeoutMs <= TIMER_MS_MAX) return timeoutMs;
+  throw new RangeError(`timeoutMs must be 1 to ${TIMER_MS_MAX}, not ${timeoutMs}`);
+}
+
+function checkWait(waitMs: number, askAgain: boolean): number {
+  if (askAgain) {
+    const secondsMax = Math.floor(TIMER_MS_MAX / 1000);
+    return waitMs === Infinity ? waitMs : wholeSeconds("waitMs", waitMs, 0, secondsMax);
+  }
+  if (waitMs > WAIT_SECONDS_MAX * 1000) {
+    throw new RangeError(`waitMs must be 0 to ${WAIT_SECONDS_MAX * 1000} without askAgain, not ${waitMs}`);
+  }
+  return wholeSeconds("waitMs", waitMs, 0, WAIT_SECONDS_MAX);
+}
+
+function checkLimit({ shared, permits }: AcquireOptions): number {
+  if (permits === undefined) return shared ? HOLDERS_MAX : 1;
+  if (shared) throw new RangeError("shared and permits exclude each other");
+  if (Number.isInteger(permits) && permits >= 1 && permits <= HOLDERS_MAX) return permits;
+  throw new RangeError(`permits must be a whole number from 1 to ${HOLDERS_MAX}, not ${permits}`);
+}
+
+function refuse(fault: string | undefined): void {
+  if (fault !== undefined) throw new RangeError(fault);
+}
+
+/** Returns the duration in whole seconds, rounded up. */
+function wholeSeconds(what: string, ms: number, min: number, max: number): number {
+  const seconds = Math.ceil(ms / 1000);
+  if (ms >= 0 && seconds >= min && seconds <= max) return seconds;
+  throw new RangeError(`${what} must be ${min * 1000} to ${max * 1000}, not ${ms}`);
+}

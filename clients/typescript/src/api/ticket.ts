@@ -1,0 +1,191 @@
+/** Locks that are held. */
+
+import { type Backend, type ReleaseOutcome, promised } from "../backend.js";
+import { TicketingError } from "../errors.js";
+import type { Grant, Loss } from "../lease/grant.js";
+import type { Plan } from "./options.js";
+import { Renewal } from "../lease/renewal.js";
+import type { Time, Timer } from "../lease/time.js";
+
+declare global {
+  /** As in TypeScript 5.2 and later, so that older compilers accept this package. */
+  interface SymbolConstructor {
+    readonly asyncDispose: unique symbol;
+  }
+}
+
+/** The interval at which the clock is read. Timers stop while the machine sleeps, the clock doesn't. */
+const LEASE_CHECK_MS = 1000;
+
+/** The time for which a call of `renew` is tried. */
+const RENEW_TIMEOUT_MS = 5000;
+
+const LOSSES: Record<Loss, string> = {
+  expired: "the lease expired",
+  refused: "the server refused to renew the lease",
+  max_hold: "the maximum hold was reached",
+};
+
+/** The names of methods that only this package calls. */
+export const startRenewing = Symbol("startRenewing");
+export const stopRenewing = Symbol("stopRenewing");
+
+/** One or more locks that this client holds until {@link remainingMs} is zero. */
+export class Hold {
+  private over: AbortController | undefined;
+  private timer: Timer | undefined;
+  private renewals: Renewal[] = [];
+  private released: Promise<ReleaseOutcome> | undefined;
+  private lossBeforeRelease: Loss | undefined;
+  private readonly check = () => this.checkLease();
+
+  /** Tickets come from `Client.acquire`. */
+  constructor(
+    protected readonly grants: readonly Grant[],
+    private readonly backend: Backend,
+    private readonly time: Time,
+  ) {}
+
+  /**
+   * Returns the time in ms for which the lock is surely still held. It is counted from before the
+   * server granted the lock, on a clock that goes on while the machine sleeps. It is 0 once a release has
+   * started.
+   */
+  remainingMs(): number {
+    return this.released ? 0 : Math.min(...this.grants.map((grant) => grant.remainingMs()));
+  }
+
+  /** The reason why the lock was lost; none while it is held, and after a release in time. It is final. */
+  get loss(): Loss | undefined {
+    return this.released ? this.lossBeforeRelease : this.grants.find((grant) => grant.loss)?.loss;
+  }
+
+  /**
+   * Is aborted when the lock is lost, so that work can be cancelled in time: pass it to `fetch`, for
+   * example. After a sleep of the machine that is noticed within a second. After a release it is not
+   * aborted any more.
+   */
+  get signal(): AbortSignal {
+    if (!this.over) {
+      this.over = new AbortController();
+      for (const grant of this.grants) grant.listeners.add(this.check);
+      this.checkLease();
+    }
+    return this.over.signal;
+  }
+
+  /**
+   * Starts a new lease under the same token. This is tried for 5 s. Is rejected with `lock_lost` if the
+   * lock is no longer held. After any other error the current lease still counts.
+   */
+  async renew(): Promise<void> {
+    const timeoutMs = Math.min(RENEW_TIMEOUT_MS, this.remainingMs());
+    const renew = (grant: Grant) => promised<undefined>((answer) => this.backend.renew(grant, timeoutMs, answer));
+    const results = await Promise.allSettled(timeoutMs > 0 ? this.grants.map(renew) : []);
+    if (this.remainingMs() === 0) {
+      throw new TicketingError("lock_lost", this.lossText() ?? "it was released", "the lock is no longer held");
+    }
+    for (const result of results) if (result.status === "rejected") throw result.reason;
+  }
+
+  /**
+   * Releases the lock. This is tried for 5 s, over new connections if necessary. If it fails, the lease
+   * ends the grant. Further calls return the same promise.
+   */
+  release(): Promise<ReleaseOutcome> {
+    if (!this.released) {
+      this.lossBeforeRelease = this.loss;
+      const release = ({ key, token }: Grant) =>
+        promised<ReleaseOutcome>((answer) => this.backend.release(key, token, answer));
+      this.released = Promise.allSettled(this.grants.map(release)).then(combine);
+      this[stopRenewing]();
+      if (this.lossBeforeRelease) this.checkLease();
+    }
+    return this.released;
+  }
+
+  /**
+   * Releases the lock unless that was done already. Is rejected with `lock_lost` if another client may
+   * have held it before the release. A release that fails within the lease is no error.
+   */
+  async finish(): Promise<void> {
+    // The server's answer decides. Without one the client's own clock does.
+    const outcome = await this.release().catch(() => "over" as const);
+    const wasHeld = outcome === "over" ? !this.lossBeforeRelease : outcome === "released";
+    if (!wasHeld) throw new TicketingError("lock_lost", this.lossText());
+  }
+
+  /** Calls {@link finish} at the end of an `await using` block. */
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.finish();
+  }
+
+  /** What `console.log` shows instead of the internals. */
+  [Symbol.for("nodejs.util.inspect.custom")](): string {
+    const locks = this.grants.map(({ key, token }) => `${JSON.stringify(key)}: ${token}n`).join(", ");
+    return `${this.constructor.name} { ${locks}, remainingMs: ${Math.floor(this.remainingMs())} }`;
+  }
+
+  [startRenewing](plan: Plan): void {
+    const isWanted = () => this.remainingMs() > 0;
+    this.renewals = this.grants.map((grant) => new Renewal(this.backend, grant, this.time, isWanted, plan));
+  }
+
+  /** Stops renewing and checking the lease. */
+  [stopRenewing](): void {
+    this.timer?.cancel();
+    for (const grant of this.grants) grant.listeners.delete(this.check);
+    for (const renewal of this.renewals.splice(0)) renewal.stop();
+  }
+
+  private checkLease(): void {
+    this.timer?.cancel();
+    const ms = this.remainingMs();
+    if (ms > 0) this.timer = this.time.after(Math.min(ms, LEASE_CHECK_MS), this.check, "background");
+    else if (this.loss) this.over?.abort(new TicketingError("lease_over", this.lossText()));
+  }
+
+  private lossText(): string | undefined {
+    return this.loss && LOSSES[this.loss];
+  }
+}
+
+/** A lock that this client holds until {@link remainingMs} is zero. */
+export class Ticket extends Hold {
+  /** The lock's name. */
+  get key(): string {
+    return this.grants[0]!.key;
+  }
+
+  /**
+   * The fencing token. Pass it with each write to what the lock protects. The receiver must refuse a
+   * token that is less than one it has seen.
+   */
+  get token(): bigint {
+    return this.grants[0]!.token;
+  }
+}
+
+/** Several locks. They are lost when one of them is, and released together. */
+export class MultiTicket extends Hold {
+  /** The fencing token of each key. */
+  get tokens(): ReadonlyMap<string, bigint> {
+    return new Map(this.grants.map(({ key, token }) => [key, token]));
+  }
+}
+
+/** A won election, which renews itself. */
+export class Leadership extends Ticket {
+  /** Lets the next candidate lead. */
+  resign(): Promise<ReleaseOutcome> {
+    return this.release();
+  }
+}
+
+/** Returns the outcome of several releases: the worst among them. */
+function combine(results: readonly PromiseSettledResult<ReleaseOutcome>[]): ReleaseOutcome {
+  const outcomes = results.map((result) => (result.status === "fulfilled" ? result.value : undefined));
+  if (outcomes.includes("not_current")) return "not_current";
+  for (const result of results) if (result.status === "rejected") throw result.reason;
+  return outcomes.includes("over") ? "over" : "released";
+}

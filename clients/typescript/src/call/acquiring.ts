@@ -1,0 +1,88 @@
+/** Acquires one or more keys in their order under one deadline, or gives all of them back. */
+
+import type { AcquireRequest, Backend, Cancel } from "../backend.js";
+import { TicketingError } from "../errors.js";
+import type { Grant } from "../lease/grant.js";
+import { IMMEDIATE_TIMEOUT_MS, type Plan } from "../api/options.js";
+import { Hold, startRenewing, stopRenewing } from "../api/ticket.js";
+import type { Time } from "../lease/time.js";
+
+const EARLIER_LOST = "an earlier key was lost while waiting for the next one";
+
+type HoldClass<H> = new (grants: readonly Grant[], backend: Backend, time: Time) => H;
+
+/** Returns a promise of the ticket for `keys`, which are checked and sorted. */
+export function acquire<H extends Hold>(
+  kind: HoldClass<H>,
+  keys: readonly string[],
+  plan: Plan,
+  backend: Backend,
+  time: Time,
+): Promise<H> {
+  const { request, budgetMs, signal } = plan;
+  signal?.throwIfAborted();
+  // Callbacks, not `await`: a client that is closing waits only for what is given back at once.
+  return new Promise((resolve, reject) => {
+    const grants: Grant[] = [];
+    /** Renews the grants so far while the next key is awaited. */
+    let earlier: Hold | undefined;
+    let cancel: Cancel | undefined;
+    let isEnded = false;
+
+    const end = () => {
+      isEnded = true;
+      signal?.removeEventListener("abort", abort);
+      earlier?.[stopRenewing]();
+    };
+    const fail = (error: unknown) => {
+      if (isEnded) return;
+      end();
+      for (const grant of grants) backend.giveBack(grant);
+      cancel?.();
+      reject(error);
+    };
+    const abort = () => fail(signal?.reason);
+    const earlierLost = () => fail(new TicketingError("lock_lost", undefined, EARLIER_LOST));
+
+    const deliver = (hold: H) => {
+      if (isEnded) return;
+      const remainingMs = hold.remainingMs();
+      if (remainingMs === 0 || remainingMs < budgetMs) return fail(new TicketingError("insufficient_lease"));
+      end();
+      if (request.renews) hold[startRenewing](plan);
+      resolve(hold);
+    };
+    const next = () => {
+      const key = keys[grants.length];
+      earlier?.[stopRenewing]();
+      if (key === undefined) {
+        const hold = new kind(grants, backend, time);
+        if (grants.length === 1 || hold.remainingMs() >= budgetMs) return deliver(hold);
+        return void hold.renew().then(() => deliver(hold), () => deliver(hold));
+      }
+      // The earlier keys need a leader that can renew them.
+      let each: AcquireRequest = { ...request, key, renews: request.renews || key !== keys.at(-1) };
+      if (grants.length > 0) {
+        const hold = new Hold([...grants], backend, time);
+        earlier = hold;
+        if (hold.loss) return earlierLost();
+        hold[startRenewing]({ ...plan, maxHoldMs: Infinity });
+        hold.signal.addEventListener("abort", earlierLost);
+        // The last grant may have come in the second by which its wait was rounded up.
+        const now = time.now();
+        if (now >= each.deadline) each = { ...each, isImmediate: true, deadline: now + IMMEDIATE_TIMEOUT_MS };
+      }
+      const index = grants.length;
+      const cancelThis = backend.acquire(each, (answer) => {
+        if (answer instanceof TicketingError) return fail(answer);
+        grants.push(answer);
+        next();
+      });
+      // The answer may have come already, and with it the call for the next key.
+      if (grants.length === index) cancel = cancelThis;
+    };
+
+    signal?.addEventListener("abort", abort);
+    next();
+  });
+}

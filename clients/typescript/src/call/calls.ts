@@ -1,0 +1,92 @@
+/**
+ * The calls on their way from the caller to a connection, perhaps on to another one, and back.
+ *
+ * A call is in the dispatcher's queue until a connection takes it, and each caller gets one answer.
+ */
+
+import type { AcquireState } from "./acquire-state.js";
+import type { AcquireRequest, ReleaseOutcome } from "../backend.js";
+import type { DisconnectReason, TicketingError } from "../errors.js";
+import { type QueryReply, WAIT_SECONDS_MAX } from "../connection/frames.js";
+import type { Claim, Grant } from "../lease/grant.js";
+import type { ClockReading, Timer } from "../lease/time.js";
+
+/** What a call needs of the connection on which it was sent. */
+export interface Carrier {
+  readonly roundTripMs: number;
+  end(reason: DisconnectReason): void;
+}
+
+/** One attempt of an acquire, without an answer. */
+export class AcquireCall {
+  state: AcquireState = "unsent";
+  /** The connection that has it, and the time at which its frame was made. */
+  sent: { readonly session: Carrier; readonly at: ClockReading } | undefined;
+  /** The time in ms at which the server's wait for it is over. */
+  waitEnd = 0;
+  /** True if a server that led had the request in its queue before it refused the connection. */
+  wasQueued = false;
+  /** True if it was last sent at level 2, under its claim. */
+  isClaimed = false;
+  /** True if the call's wait is longer than that of the frame. */
+  outlastsFrame = false;
+  /** The number of the request, by which its answer is found. */
+  owner = 0n;
+  timer: Timer | undefined;
+
+  constructor(
+    readonly request: AcquireRequest,
+    readonly claim: Claim,
+    /** Answers the caller. Further answers are ignored. */
+    readonly answer: (answer: Grant | TicketingError) => void,
+  ) {}
+
+  /** Returns the wait for a frame that is sent at `now`: what is left, rounded up to seconds. */
+  waitSeconds(now: number): number {
+    if (this.request.isImmediate) return 0;
+    return Math.min(WAIT_SECONDS_MAX, Math.ceil((this.request.deadline - now) / 1000));
+  }
+}
+
+/** A release without an answer. */
+export class ReleaseCall {
+  /** The connection that has it. */
+  session: Carrier | undefined;
+  /** True if an earlier try may have ended the grant. */
+  wasTried = false;
+  timer: Timer | undefined;
+
+  constructor(
+    readonly key: string,
+    readonly token: bigint,
+    /** Answers the caller. Further answers are ignored. */
+    readonly answer: (answer: ReleaseOutcome | TicketingError) => void,
+  ) {}
+}
+
+/** A renewal, a withdrawal or a poll: a request of level 2 that is safe to repeat at the next leader. */
+export interface Query {
+  readonly key: string;
+  /** The op of its answer, unless that is a refusal. */
+  readonly op: "k" | "d" | "h";
+  /** The time for which the server may hold it. */
+  readonly waitMs?: number;
+  /** The time without an answer after which the connection is suspect. */
+  readonly patienceMs?: number;
+  frame(owner: bigint): Buffer;
+  /** Gets each answer, also a late one, with the time before its request was sent. */
+  replied?(reply: QueryReply, sentAt: ClockReading): void;
+  /** Gets the first answer, or the reason why there is none. */
+  answer(answer: QueryReply | TicketingError): void;
+}
+
+/** A query without an answer. */
+export class QueryCall {
+  /** The connection that has it. */
+  session: Carrier | undefined;
+  timer: Timer | undefined;
+
+  constructor(readonly query: Query) {}
+}
+
+export type Call = AcquireCall | ReleaseCall | QueryCall;

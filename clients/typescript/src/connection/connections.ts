@@ -1,0 +1,44 @@
+/** Connects a dispatcher to real servers, with one connector for each address. */
+
+import { debuglog } from "node:util";
+
+import type { Backend } from "../backend.js";
+import { Connector } from "./connector.js";
+import { Dispatcher } from "../call/dispatcher.js";
+import { Remote } from "../call/remote.js";
+import { type ClientOptions, type Logger, checkOptions } from "../api/settings.js";
+import { systemTime } from "../lease/time.js";
+
+/** The maximum number of leaders' addresses that a client keeps beside the configured ones. */
+const FOLLOWED_MAX = 8;
+
+const debug = debuglog("ticketing");
+
+const DEFAULT_LOGGER: Logger = {
+  debug: (message) => debug("%s", message),
+  warn: (message) => debug("%s", message),
+};
+
+/** Checks the options, and starts to connect. */
+export function connect(options: ClientOptions): Backend {
+  checkOptions(options);
+  const { authToken = "", tls, followLeader, logger = DEFAULT_LOGGER } = options;
+  const addresses = [...new Set(options.addresses)];
+  const connectors = new Map<number, Connector>();
+
+  /** Ends the pause of the connector at `index`, or starts one for an address that is new there. */
+  function dialNow(index: number): void {
+    const running = connectors.get(index);
+    if (running && !running.isStopped) return running.dialNow();
+    const connector = new Connector(dispatcher, index, { authToken, tls }, systemTime, logger);
+    connectors.set(index, connector);
+    void connector.run();
+  }
+
+  const followedMax = followLeader ? FOLLOWED_MAX : 0;
+  const dispatcher = new Dispatcher(addresses, systemTime, dialNow, { followedMax, logger });
+  for (const index of addresses.keys()) dialNow(index);
+  return new Remote(dispatcher, logger, () => {
+    for (const connector of connectors.values()) connector.stop();
+  });
+}

@@ -1,0 +1,137 @@
+/**
+ * Keeps one address connected: dials, serves the connection, dials again.
+ *
+ * Fault answered: many clients that reconnect at the same time to a node which has just restarted and
+ * keep it busy. So there is a random pause before each new dial, which grows with each dial that
+ * fails. News that the node there leads ends a pause, as the node can serve now.
+ */
+
+import { type Connection, Dial, type DialOptions } from "./dial.js";
+import type { Dispatcher } from "../call/dispatcher.js";
+import { type DisconnectReason, isRefusal } from "../errors.js";
+import type { Session } from "./session.js";
+import type { Logger } from "../api/settings.js";
+import type { Time, Timer } from "../lease/time.js";
+
+/** The longest pause after a connection that worked, and after the first dial that failed. */
+const PAUSE_FIRST_MS = 100;
+
+const PAUSE_MS_MAX = 3200;
+
+/** The time after which a connection counts as one that worked, even if nothing was asked on it. */
+const WORKING_AFTER_MS = 5000;
+
+export class Connector {
+  private dialling: Dial | undefined;
+  private pause: { readonly timer: Timer; readonly end: () => void } | undefined;
+  private readonly address: string;
+  isStopped = false;
+
+  constructor(
+    private readonly dispatcher: Dispatcher,
+    private readonly index: number,
+    private readonly options: DialOptions,
+    private readonly time: Time,
+    private readonly logger: Logger,
+  ) {
+    this.address = dispatcher.address(index);
+  }
+
+  /** Keeps the address connected until {@link stop} is called, or it is not followed any more. */
+  async run(): Promise<void> {
+    let failures = 0;
+    let logged: string | undefined;
+    while (!this.isStopped) {
+      const started = this.time.now();
+      const dialled = await this.dial();
+      let reason: DisconnectReason;
+      if ("socket" in dialled) {
+        this.logger.debug(`ticketing: connected to ${this.address}`);
+        const session = await this.serve(dialled);
+        reason = session.endReason ?? { kind: "lost" };
+        if (session.hasServed || this.time.now() - started >= WORKING_AFTER_MS) {
+          [failures, logged] = [0, undefined];
+        }
+      } else {
+        reason = dialled;
+        this.dispatcher.unreachable(this.index, reason);
+        this.isStopped ||= this.dispatcher.stopFollowing(this.index);
+      }
+      if (this.isStopped || this.dispatcher.isClosed) return;
+      // A node that stays down is reported once. A refusal is part of every change of leader.
+      const cause = (reason.detail ?? reason.kind).replace(`${this.address}: `, "");
+      const message = `ticketing: no connection to ${this.address}: ${cause}`;
+      this.logger[message === logged || isRefusal(reason) ? "debug" : "warn"](message);
+      logged = message;
+      await this.rest(pauseMs(failures, Math.random()));
+      failures += 1;
+    }
+  }
+
+  private async dial(): Promise<Connection | DisconnectReason> {
+    try {
+      this.dialling = new Dial(this.address, this.options, this.time);
+      return await this.dialling.connection.catch((reason: DisconnectReason) => reason);
+    } catch (error) {
+      // Node.js throws for some hosts. Nothing awaits the connector, so that would end the process.
+      return { kind: "lost", detail: `${this.address}: ${error}` };
+    } finally {
+      this.dialling = undefined;
+    }
+  }
+
+  /** The node there is said to lead, so dialling it is worthwhile. */
+  dialNow(): void {
+    this.pause?.end();
+  }
+
+  stop(): void {
+    this.isStopped = true;
+    this.dialling?.abort();
+    this.pause?.end();
+  }
+
+  /** Serves calls over a connection until it ends. */
+  private serve({ socket, roundTripMs }: Connection): Promise<Session> {
+    return new Promise((resolve) => {
+      const link = {
+        send(bytes: Uint8Array) {
+          socket.write(bytes, (error) => {
+            if (!error) session.written();
+          });
+        },
+        close() {
+          socket.destroy();
+          resolve(session);
+        },
+      };
+      const session = this.dispatcher.connected(this.index, link, roundTripMs);
+      const lost = (error?: unknown) => {
+        const detail = error instanceof Error ? `${this.address}: ${error.message}` : undefined;
+        session.end({ kind: "lost", detail });
+      };
+      socket.on("data", (bytes) => session.received(bytes));
+      socket.on("end", () => lost()).on("error", lost).on("close", () => lost());
+      socket.resume();
+      if (this.dispatcher.isClosed) session.end({ kind: "closed" });
+    });
+  }
+
+  private rest(ms: number): Promise<void> {
+    return new Promise((resolve) => {
+      const end = () => {
+        this.pause?.timer.cancel();
+        this.pause = undefined;
+        resolve();
+      };
+      this.pause = { timer: this.time.after(ms, end), end };
+    });
+  }
+}
+
+/** Returns the pause after this many failures. `random` is from 0, for the shortest, to 1. */
+export function pauseMs(failures: number, random: number): number {
+  if (failures === 0) return PAUSE_FIRST_MS * random;
+  const full = Math.min(PAUSE_MS_MAX, PAUSE_FIRST_MS * 2 ** (failures - 1));
+  return full * (0.5 + 0.5 * random);
+}

@@ -1,0 +1,294 @@
+/**
+ * The frames of the protocol: `[op: 1 byte][header][body]\n`. The header's length depends on the op.
+ * It is binary and may hold a newline, so it is counted and not searched.
+ */
+
+import type { AcquireRequest, Holder } from "../backend.js";
+import { CAUSES, type Cause } from "../errors.js";
+
+const KEY_BYTES_MAX = 128;
+const LABEL_BYTES_MAX = 128;
+
+/** The longest wait in a frame. */
+export const WAIT_SECONDS_MAX = 255;
+
+/** The maximum number of holders of a key. As a limit it stands for a shared lock. */
+export const HOLDERS_MAX = 1024;
+
+/** A release of token 0 with this key asks for the server's level. */
+export const HELLO_KEY = "\0level2";
+
+/** The longest frame in bytes, without its newline. */
+const FRAME_BYTES_MAX = 192;
+const LEVEL_2_FRAME_BYTES_MAX = 512;
+
+const NEWLINE = 0x0a;
+
+/** The length of the header of each of a server's ops. */
+const HEADER_BYTES = new Map([
+  ["A", 16],
+  ["T", 8],
+  ["B", 8],
+  ["R", 8],
+  ["N", 8],
+  ["M", 0],
+  ["L", 0],
+  ["E", 0],
+  ["H", 1],
+  ["g", 20],
+  ["b", 9],
+  ["k", 12],
+  ["d", 9],
+  ["h", 18],
+  ["e", 8],
+]);
+
+/** A server's frame. */
+export type Reply =
+  | { readonly op: "A"; readonly token: bigint; readonly owner: bigint; readonly key: string }
+  | { readonly op: "T" | "B"; readonly owner: bigint; readonly key: string }
+  | { readonly op: "R" | "N"; readonly token: bigint; readonly key: string }
+  | { readonly op: "M" | "L"; readonly address: string }
+  | { readonly op: "E"; readonly reason: string }
+  | { readonly op: "H"; readonly level: number }
+  | (Addressed & { readonly op: "g"; readonly token: bigint; readonly waitedMs: number })
+  | QueryReply;
+
+/** The answer to a renewal, a withdrawal or a poll. An acquire can get a `b`, too. */
+export type QueryReply =
+  | (Addressed & { readonly op: "b"; readonly cause: Cause })
+  | (Addressed & { readonly op: "k"; readonly leaseMs: number })
+  | (Addressed & { readonly op: "d" })
+  | HoldersReply;
+
+type HoldersReply = Addressed & { readonly op: "h"; readonly version: bigint; readonly holders: Holder[] };
+
+interface Addressed {
+  readonly owner: bigint;
+  readonly key: string;
+}
+
+/** The bytes are malformed, whatever follows. */
+export class MalformedFrame extends Error {}
+
+const utf8 = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
+
+/** Returns why `key` is not a lock's name, or nothing if it is one. */
+export function keyFault(key: string): string | undefined {
+  if (typeof key !== "string") return `a key is a string, not ${typeof key}`;
+  // A carriage return is nearly always left over from the end of a line.
+  if (/[ \n\r]/.test(key)) return "a key must not contain a space or a line end";
+  if (/[\ud800-\udfff]/u.test(key)) return "a key must be well-formed text";
+  const bytes = Buffer.byteLength(key);
+  return bytes >= 1 && bytes <= KEY_BYTES_MAX
+    ? undefined
+    : `a key has 1 to ${KEY_BYTES_MAX} bytes, not ${bytes}`;
+}
+
+/** Returns why `label` is not a label, or nothing if it is one. */
+export function labelFault(label: string): string | undefined {
+  if (typeof label !== "string") return `a label is a string, not ${typeof label}`;
+  if (/[\n\ud800-\udfff]/u.test(label)) return "a label must be well-formed text without a newline";
+  const bytes = Buffer.byteLength(label);
+  return bytes <= LABEL_BYTES_MAX ? undefined : `a label has at most ${LABEL_BYTES_MAX} bytes, not ${bytes}`;
+}
+
+/** Returns the frame that asks for a lock. `wait` and `lease` are in seconds. */
+export function acquireFrame(wait: number, lease: number, owner: bigint, key: string): Buffer {
+  const frame = Buffer.allocUnsafe(12 + Buffer.byteLength(key));
+  frame.write("A", 0);
+  frame[1] = wait;
+  frame[2] = lease;
+  frame.writeBigUInt64BE(owner, 3);
+  frame.write(key, 11);
+  frame[frame.length - 1] = NEWLINE;
+  return frame;
+}
+
+/** Returns the frame that releases a grant. */
+export function releaseFrame(token: bigint, key: string): Buffer {
+  const frame = Buffer.allocUnsafe(10 + Buffer.byteLength(key));
+  frame.write("R", 0);
+  frame.writeBigUInt64BE(token, 1);
+  frame.write(key, 9);
+  frame[frame.length - 1] = NEWLINE;
+  return frame;
+}
+
+/** Returns the frame that asks for a lock under a claim. */
+export function claimedFrame(
+  wait: number,
+  owner: bigint,
+  claim: Uint8Array,
+  attempt: number,
+  { key, label, leaseSeconds, limit }: AcquireRequest,
+): Buffer {
+  const frame = emptyFrame("a", 32, label ? `${key} ${label}` : key);
+  frame[1] = wait;
+  frame[2] = leaseSeconds;
+  frame.writeBigUInt64BE(owner, 3);
+  frame.writeUInt16BE(limit, 11);
+  frame.set(claim, 13);
+  frame.writeUInt32BE(attempt, 29);
+  return frame;
+}
+
+export function renewFrame(lease: number, owner: bigint, token: bigint, claim: Uint8Array, key: string): Buffer {
+  const frame = emptyFrame("r", 33, key);
+  frame[1] = lease;
+  frame.writeBigUInt64BE(owner, 2);
+  frame.writeBigUInt64BE(token, 10);
+  frame.set(claim, 18);
+  return frame;
+}
+
+/** Returns the frame that withdraws a claim, whatever its token. */
+export function withdrawFrame(owner: bigint, claim: Uint8Array, key: string): Buffer {
+  const frame = emptyFrame("w", 32, key);
+  frame.writeBigUInt64BE(owner, 1);
+  frame.writeBigUInt64BE(0n, 9);
+  frame.set(claim, 17);
+  return frame;
+}
+
+export function watchFrame(wait: number, owner: bigint, version: bigint, key: string): Buffer {
+  const frame = emptyFrame("o", 17, key);
+  frame[1] = wait;
+  frame.writeBigUInt64BE(owner, 2);
+  frame.writeBigUInt64BE(version, 10);
+  return frame;
+}
+
+/** Returns a frame whose header is still to be filled. */
+function emptyFrame(op: string, headerBytes: number, body: string): Buffer {
+  const frame = Buffer.allocUnsafe(2 + headerBytes + Buffer.byteLength(body));
+  frame.write(op, 0);
+  frame.write(body, 1 + headerBytes);
+  frame[frame.length - 1] = NEWLINE;
+  return frame;
+}
+
+/** Takes a server's bytes in pieces and returns the frames in them. */
+export class ReplyDecoder {
+  private rest = Buffer.alloc(0);
+  /** An `h` whose holders have not all arrived, and their number. */
+  private list: { readonly reply: HoldersReply; readonly count: number } | undefined;
+
+  /** Yields each frame that is complete. Throws {@link MalformedFrame} at the first malformed one. */
+  *decode(piece: Buffer): Generator<Reply> {
+    const bytes = this.rest.length > 0 ? Buffer.concat([this.rest, piece]) : piece;
+    let start = 0;
+    for (;;) {
+      while (!this.list && bytes[start] === NEWLINE) start += 1; // A keep-alive.
+      const end = frameEnd(bytes, start);
+      if (end === undefined) break;
+      const reply = this.take(bytes, start, end);
+      if (reply) yield reply;
+      start = end + 1;
+    }
+    this.rest = Buffer.from(bytes.subarray(start));
+  }
+
+  /** Returns the reply that this frame completes. */
+  private take(bytes: Buffer, start: number, end: number): Reply | undefined {
+    if ((bytes[start] === "e".charCodeAt(0)) !== (this.list !== undefined)) {
+      throw new MalformedFrame("a list of holders has another length than it says");
+    }
+    if (this.list) {
+      const label = text(bytes.subarray(start + 9, end));
+      this.list.reply.holders.push({ token: bytes.readBigUInt64BE(start + 1), label });
+    } else {
+      const reply = parse(bytes, start, end);
+      if (reply.op !== "h") return reply;
+      this.list = { reply, count: bytes.readUInt16BE(start + 17) };
+      if (this.list.count > HOLDERS_MAX) throw new MalformedFrame("too many holders");
+    }
+    const { reply, count } = this.list;
+    if (reply.holders.length < count) return undefined;
+    this.list = undefined;
+    return reply;
+  }
+}
+
+/** Returns the place of the newline behind the frame at `start`, if that has arrived. */
+function frameEnd(bytes: Buffer, start: number): number | undefined {
+  if (start >= bytes.length) return undefined;
+  const op = String.fromCharCode(bytes[start] ?? 0);
+  const header = HEADER_BYTES.get(op);
+  if (header === undefined) throw new MalformedFrame(`unknown op ${JSON.stringify(op)}`);
+  const end = bytes.indexOf(NEWLINE, start + 1 + header);
+  const bytesMax = op >= "a" ? LEVEL_2_FRAME_BYTES_MAX : FRAME_BYTES_MAX;
+  if ((end < 0 ? bytes.length : end) - start > bytesMax) {
+    throw new MalformedFrame("a frame is too long");
+  }
+  return end < 0 ? undefined : end;
+}
+
+function parse(bytes: Buffer, start: number, end: number): Reply {
+  const op = String.fromCharCode(bytes[start] ?? 0) as Reply["op"];
+  const body = (header: number) => text(bytes.subarray(start + 1 + header, end));
+  const addressed = (header: number) => ({
+    owner: bytes.readBigUInt64BE(start + 1),
+    key: checkedKey(body(header)),
+  });
+  switch (op) {
+    case "H": {
+      const level = bytes[start + 1];
+      if (!level || body(1) !== "") throw new MalformedFrame("an invalid level");
+      return { op, level };
+    }
+    case "g": {
+      const [token, owner] = [bytes.readBigUInt64BE(start + 1), bytes.readBigUInt64BE(start + 9)];
+      if (token === 0n) throw new MalformedFrame("a grant without a token");
+      return { op, token, owner, waitedMs: bytes.readUInt32BE(start + 17), key: checkedKey(body(20)) };
+    }
+    case "b": {
+      const cause = CAUSES[(bytes[start + 9] ?? 0) - 1];
+      if (!cause) throw new MalformedFrame("an unknown cause");
+      return { op, ...addressed(9), cause };
+    }
+    case "k":
+      return { op, ...addressed(12), leaseMs: bytes.readUInt32BE(start + 9) };
+    case "d":
+      return { op, ...addressed(9) };
+    case "h":
+      return { op, ...addressed(18), version: bytes.readBigUInt64BE(start + 9), holders: [] };
+    case "A": {
+      const token = bytes.readBigUInt64BE(start + 1);
+      if (token === 0n) throw new MalformedFrame("a grant without a token");
+      return { op, token, owner: bytes.readBigUInt64BE(start + 9), key: checkedKey(body(16)) };
+    }
+    case "T":
+    case "B":
+      return { op, owner: bytes.readBigUInt64BE(start + 1), key: checkedKey(body(8)) };
+    case "R":
+    case "N":
+      return { op, token: bytes.readBigUInt64BE(start + 1), key: checkedKey(body(8)) };
+    case "M":
+    case "L": {
+      const address = body(0);
+      if (address === "") throw new MalformedFrame("an empty address");
+      return { op, address };
+    }
+    case "E": {
+      const reason = body(0);
+      if (!/^[ -~]+$/.test(reason)) throw new MalformedFrame("an unreadable reason");
+      return { op, reason };
+    }
+  }
+}
+
+function text(bytes: Buffer): string {
+  try {
+    return utf8.decode(bytes);
+  } catch {
+    throw new MalformedFrame("text that is not UTF-8");
+  }
+}
+
+function checkedKey(key: string): string {
+  if (key === "" || key.includes(" ") || Buffer.byteLength(key) > KEY_BYTES_MAX) {
+    throw new MalformedFrame("an invalid key");
+  }
+  return key;
+}

@@ -1,0 +1,38 @@
+/** The handshake: the server sends a nonce, and the client proves with it that it has the auth token. */
+
+import { createHash } from "node:crypto";
+
+import type { DisconnectReason } from "../errors.js";
+
+/** The longest line of the handshake in bytes, without its newline. */
+const LINE_BYTES_MAX = 256;
+
+/** The result of reading what a server sends before it gets a proof. */
+export type Challenge =
+  | { readonly nonce: string }
+  | { readonly failure: DisconnectReason }
+  /** More bytes are needed. */
+  | undefined;
+
+/** Reads the challenge, or the error that a server sends instead of it or behind it. */
+export function readChallenge(bytes: Buffer): Challenge {
+  const end = bytes.indexOf("\n");
+  if (end < 0) {
+    const isTooLong = bytes.length > LINE_BYTES_MAX;
+    return isTooLong ? { failure: { kind: "protocol", detail: "no challenge came" } } : undefined;
+  }
+  const line = bytes.toString("latin1", 0, end);
+  const rest = bytes.toString("latin1", end + 1);
+  const nonce = /^SHA-256 ([A-Za-z0-9_-]{8})$/.exec(line)?.[1];
+  if (nonce !== undefined && rest === "") return { nonce };
+  // A server that stops says so without waiting for the answer to its challenge.
+  const reason = /^E([ -~]+)\n?$/.exec(nonce === undefined ? line : rest)?.[1];
+  return reason === undefined
+    ? { failure: { kind: "protocol", detail: "no challenge came" } }
+    : { failure: { kind: "lost", detail: reason } };
+}
+
+/** Returns the line that proves the auth token against the nonce. */
+export function proof(authToken: string | Uint8Array, nonce: string): string {
+  return `${createHash("sha256").update(authToken).update(nonce).digest("base64url")}\n`;
+}

@@ -1,0 +1,312 @@
+/**
+ * Chooses the connection for the next request. Plain data: events in, a choice out.
+ *
+ * There is one connection to each configured address. A client that follows the leader also dials the
+ * addresses that nodes name, and drops one when a dial fails and no node names it any more. The nodes
+ * of a cluster announce who leads (`L`), and the newest announcement counts, whichever node made it.
+ * It can be wrong, as a leader that was cut off still announces itself. That costs one refusal, which
+ * is definitive.
+ *
+ * Fault answered: calls that wait for ever although a connected leader would serve them. A node
+ * announces a leader only once, so a wrong announcement that comes later must not erase the others,
+ * and a right one may be missing. Therefore:
+ *
+ * - Each connection keeps the last announcement of its node. When the leader's connection ends, the
+ *   newest of those that can still be true counts, first that of a node that announced itself.
+ * - When no leader was connected for `LEADER_TIMEOUT_MS`, every connected node is tried in turn.
+ * - A node that refused a request counts as the leader again only when it announces itself.
+ *
+ * If no node announces a leader at a configured address (a single server, or nodes that know each
+ * other by other addresses), any connection is tried after a short pause.
+ */
+
+import { type DisconnectReason, TicketingError, isRefusal } from "../errors.js";
+
+/** The time that a new connection has for an announcement before its node is tried without one. */
+const ANNOUNCEMENT_TIMEOUT_MS = 50;
+
+/** The same in a cluster, whose nodes announce a leader as soon as they know one: an election. */
+const LEADER_TIMEOUT_MS = 3000;
+
+/** The last announcement that a node made on its connection. */
+type Announcement =
+  | "nothing"
+  /** A leader whose address is not configured. It may be a configured node by another name. */
+  | "unlisted"
+  /** The leader's index, and a number that grows with each announcement. */
+  | { readonly leader: number; readonly number: number };
+
+interface ConnectedNode<S> {
+  readonly session: S;
+  readonly since: number;
+  announced: Announcement;
+}
+
+/** One configured address, and what is known of the node there. */
+interface ConfiguredNode<S> {
+  readonly address: string;
+  connected?: ConnectedNode<S> | undefined;
+  /** The reason why it is not connected; none before the first connection was tried. */
+  down?: DisconnectReason | undefined;
+  /** True if it refused a request and has neither announced itself nor served since. */
+  refused: boolean;
+}
+
+/** The way of the next call. */
+export type Route<S> =
+  | { readonly session: S }
+  /** There is none yet. Ask again when something happens, or at this time. */
+  | { readonly waitUntil: number | undefined }
+  /** There is none, for this reason, and waiting does not help. */
+  | { readonly failure: DisconnectReason };
+
+/** All configured addresses, and what is known of their nodes. `S` is a connection. */
+export class Routes<S> {
+  /** The configured nodes, then the followed ones. A place without an address is free. */
+  private readonly nodes: ConfiguredNode<S>[];
+  private readonly configured: number;
+  /** The node that counts as the leader, connected or not. */
+  private leader: number | undefined;
+  /** The node that answered last, if no connected node counts as the leader. */
+  private served: number | undefined;
+  /** The time since which neither of these two is connected. */
+  private leaderlessSince: number | undefined;
+  /** The leader's address, if a node refused a request for it and no leader has served since. */
+  private referredTo: string | undefined;
+  /** True once a node has spoken of leaders. */
+  private isCluster = false;
+  private announcements = 0;
+  /** The node to try next when no leader is known. */
+  private next = 0;
+
+  /** `superseded` is called with the connection of a leader when another node leads. */
+  constructor(
+    addresses: readonly string[],
+    private readonly superseded: (session: S) => void,
+    private readonly followedMax = 0,
+  ) {
+    this.nodes = addresses.map((address) => ({ address, refused: false }));
+    this.configured = addresses.length;
+  }
+
+  address(index: number): string {
+    return this.node(index).address;
+  }
+
+  /** Adds the address of a leader, if it is new and there is room. Returns its index. */
+  follow(address: string): number | undefined {
+    if (this.indexOf(address) >= 0) return undefined;
+    const free = this.indexOf("");
+    const index = free < 0 ? this.nodes.length : free;
+    if (index >= this.configured + this.followedMax) return undefined;
+    this.nodes[index] = { address, refused: false };
+    return index;
+  }
+
+  /** Drops a followed address, unless a node names it as the leader. Returns whether it did. */
+  stopFollowing(index: number): boolean {
+    const isNamed = this.nodes.some(
+      ({ connected }) => typeof connected?.announced === "object" && connected.announced.leader === index,
+    );
+    if (index < this.configured || isNamed) return false;
+    this.nodes[index] = { address: "", refused: false, down: { kind: "lost" } };
+    return true;
+  }
+
+  /**
+   * Returns whether `address` is surely another node than the one at `index`. A configured address may
+   * be another name of a followed one.
+   */
+  isOtherNode(index: number, address: string): boolean {
+    const other = this.indexOf(address);
+    return other >= 0 && other !== index && (other < this.configured || index >= this.configured);
+  }
+
+  /** Returns the open connections. */
+  sessions(): S[] {
+    return this.nodes.flatMap((node) => (node.connected ? [node.connected.session] : []));
+  }
+
+  /** Returns the error of a call whose time is over before a connection could take it. */
+  unserved(): TicketingError {
+    // A refusal ends the connection, but that node was reached.
+    if (this.nodes.some((node) => node.connected || isRefusal(node.down))) {
+      const leader = this.referredTo;
+      const isListed = this.nodes.slice(0, this.configured).some((node) => node.address === leader);
+      if (leader === undefined || isListed) return new TicketingError("no_leader");
+      const problem = this.followedMax > 0 ? "could not be reached" : "is not among the addresses";
+      return new TicketingError("no_leader", `the leader is at ${leader}, which ${problem}`);
+    }
+    const detail = this.nodes.find((node) => node.down?.detail)?.down?.detail;
+    return new TicketingError("not_connected", detail);
+  }
+
+  /** The node at `index` is connected. */
+  connected(index: number, session: S, now: number): void {
+    const node = this.node(index);
+    node.connected = { session, since: now, announced: "nothing" };
+    node.down = undefined;
+    this.updateLeaderless(now);
+  }
+
+  /** The connection to the node at `index` has ended or could not be made. */
+  disconnected(index: number, reason: DisconnectReason, now: number): void {
+    const node = this.node(index);
+    if (isRefusal(reason)) node.refused = true;
+    node.connected = undefined;
+    node.down = reason;
+    if (this.served === index) this.served = undefined;
+    if (this.next === index) this.next = (index + 1) % this.nodes.length;
+    if (this.leader === index) this.leader = this.announcedLeader();
+    this.updateLeaderless(now);
+  }
+
+  /**
+   * The node at `from` announces that `address` leads. Returns the index of that address if it is
+   * configured and worth dialling now.
+   */
+  leaderAnnounced(from: number, address: string, now: number): number | undefined {
+    this.isCluster = true;
+    this.announcements += 1;
+    const index = this.indexOf(address);
+    const announcing = this.node(from).connected;
+    if (announcing) {
+      announcing.announced = index < 0 ? "unlisted" : { leader: index, number: this.announcements };
+    }
+    if (index < 0) return undefined;
+    if (address !== this.referredTo) this.referredTo = undefined;
+    const leader = this.node(index);
+    if (index === from) leader.refused = false;
+    // A node that refused announces itself as soon as it can serve.
+    if (leader.refused) return leader.connected ? undefined : index;
+    const formerIndex = this.leader ?? this.served;
+    this.served = undefined;
+    if (this.leader === index) return undefined;
+    const former = formerIndex === undefined ? undefined : this.node(formerIndex).connected;
+    this.leader = index;
+    this.updateLeaderless(now);
+    if (former && formerIndex !== index) this.superseded(former.session);
+    return index;
+  }
+
+  /** The node at `from` refused a request because `address` leads. Returns the same. */
+  moved(from: number, address: string, now: number): number | undefined {
+    if (this.node(from).address === address) {
+      // It says that it leads, but its refusal proves the opposite.
+      this.noLeaderKnown();
+      return undefined;
+    }
+    this.referredTo = address;
+    return this.leaderAnnounced(from, address, now);
+  }
+
+  /** A node says that it knows no leader. */
+  noLeaderKnown(): void {
+    this.referredTo = undefined;
+    this.isCluster = true;
+  }
+
+  /** The node at `index` gave an answer from the lock table. */
+  answered(index: number): void {
+    this.referredTo = undefined;
+    const node = this.node(index);
+    node.refused = false;
+    if (node.connected && this.connectedLeader() === undefined) {
+      this.leader = undefined;
+      this.served = index;
+      this.leaderlessSince = undefined;
+    }
+  }
+
+  /** Chooses the way of the next call. */
+  choose(now: number): Route<S> {
+    const { index, waitUntil } = this.chooseNode(now);
+    const session = index === undefined ? undefined : this.node(index).connected?.session;
+    if (session !== undefined) return { session };
+    const failure = this.lastingFailure();
+    return failure ? { failure } : { waitUntil };
+  }
+
+  /** Returns the connected node to ask or, if there is none yet, the time from which on there is. */
+  private chooseNode(now: number): { index?: number; waitUntil?: number } {
+    if (this.nodes.length === 1 && this.node(0).connected) return { index: 0 };
+    const known = this.connectedLeader() ?? this.served;
+    if (known !== undefined) return { index: known };
+    let earliest = Infinity;
+    for (let offset = 0; offset < this.nodes.length; offset += 1) {
+      const index = (this.next + offset) % this.nodes.length;
+      const connected = this.node(index).connected;
+      if (!connected) continue;
+      const from = this.triedFrom(connected);
+      if (from > now) {
+        earliest = Math.min(earliest, from);
+        continue;
+      }
+      // The leader that was announced last can't be reached, so an older announcement is the best
+      // there is.
+      const leader = this.announcedLeader();
+      if (leader !== undefined) {
+        this.leader = leader;
+        this.leaderlessSince = undefined;
+        return { index: leader };
+      }
+      this.next = index;
+      return { index };
+    }
+    return earliest === Infinity ? {} : { waitUntil: earliest };
+  }
+
+  /** Returns the time from which on a connected node is tried although none is known to lead. */
+  private triedFrom({ announced, since }: ConnectedNode<S>): number {
+    const isLeaderUnknown =
+      (announced === "nothing" && !this.isCluster) ||
+      (announced === "unlisted" && this.leader === undefined);
+    if (isLeaderUnknown) return since + ANNOUNCEMENT_TIMEOUT_MS;
+    return Math.max(this.leaderlessSince ?? since, since) + LEADER_TIMEOUT_MS;
+  }
+
+  /** Returns the leader by the newest announcement that can still be true. */
+  private announcedLeader(): number | undefined {
+    let best = { rank: 0, leader: undefined as number | undefined };
+    for (const [from, { connected }] of this.nodes.entries()) {
+      const announced = connected?.announced;
+      if (typeof announced !== "object") continue;
+      const leader = this.node(announced.leader);
+      if (!leader.connected || leader.refused) continue;
+      // That of a node that announced itself comes first.
+      const rank = announced.number + (announced.leader === from ? this.announcements : 0);
+      if (rank > best.rank) best = { rank, leader: announced.leader };
+    }
+    return best.leader;
+  }
+
+  private connectedLeader(): number | undefined {
+    return this.leader !== undefined && this.node(this.leader).connected ? this.leader : undefined;
+  }
+
+  private updateLeaderless(now: number): void {
+    const isKnown = (this.connectedLeader() ?? this.served) !== undefined;
+    this.leaderlessSince = isKnown ? undefined : (this.leaderlessSince ?? now);
+  }
+
+  /**
+   * Returns the reason why no address will serve, if there is one: each was tried, none is connected,
+   * and at least one failed in a way that waiting does not mend.
+   */
+  private lastingFailure(): DisconnectReason | undefined {
+    if (this.nodes.some((node) => node.down === undefined)) return undefined;
+    const reasons = this.nodes.map((node) => node.down);
+    const first = (kind: string) => reasons.find((reason) => reason?.kind === kind);
+    return first("auth") ?? first("tls") ?? first("protocol");
+  }
+
+  private indexOf(address: string): number {
+    return this.nodes.findIndex((node) => node.address === address);
+  }
+
+  private node(index: number): ConfiguredNode<S> {
+    const node = this.nodes[index];
+    if (!node) throw new RangeError(`there is no address ${index}`);
+    return node;
+  }
+}
