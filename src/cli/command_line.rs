@@ -3,14 +3,14 @@
 use clap::error::ErrorKind;
 use clap::{CommandFactory as _, Parser, Subcommand};
 
+use super::cluster::{config, dev, health, leader, members, serve, status, top};
+use super::data::{directory, recover, snapshot};
 use super::error::{CliError, exit_with};
 use super::exit::EXIT_USAGE;
 #[cfg(target_os = "linux")]
-use super::lock::{launch, supervisor};
-use super::{
-    acquire, bench, config, conformance, data, dev, health, inspect, leader, lock, locks, members,
-    recover, reference, release, renew, serve, snapshot, status, top, watch,
-};
+use super::locks::lock::{launch, supervisor};
+use super::locks::{acquire, inspect, list, lock, release, renew, watch};
+use super::tools::{bench, conformance, reference};
 use crate::VERSION;
 
 /// A clustered lock service: named locks with leases and fencing tokens.
@@ -49,7 +49,7 @@ enum Subcommands {
     /// Watch members, rates, latencies, busiest keys, queues and failovers
     Top(top::TopArgs),
     /// List the held locks
-    Locks(locks::LocksArgs),
+    Locks(list::LocksArgs),
     /// Show one lock's token, remaining lease and waiters
     Inspect(inspect::InspectArgs),
     /// List, add or remove cluster members
@@ -62,7 +62,7 @@ enum Subcommands {
     Snapshot(snapshot::SnapshotCommand),
     /// Inspect the data directory of a stopped node, or lift a verdict against it
     #[command(subcommand)]
-    Data(data::DataCommand),
+    Data(directory::DataCommand),
     /// Create a new cluster from one stopped node after a permanent loss of quorum
     Recover(recover::RecoverArgs),
     /// Probe a node's readiness or liveness: exit code 0 or 1
@@ -121,12 +121,12 @@ fn dispatch(command: Subcommands) -> Result<(), CliError> {
         Subcommands::Conformance(args) => conformance::run(&args),
         Subcommands::Status(args) => status::run(&args),
         Subcommands::Top(args) => top::run(&args),
-        Subcommands::Locks(args) => locks::run(&args),
+        Subcommands::Locks(args) => list::run(&args),
         Subcommands::Inspect(args) => inspect::run(&args),
         Subcommands::Members(args) => members::run(&args),
         Subcommands::Leader(command) => leader::run(&command),
         Subcommands::Snapshot(command) => snapshot::run(&command),
-        Subcommands::Data(command) => data::run(&command),
+        Subcommands::Data(command) => directory::run(&command),
         Subcommands::Recover(args) => recover::run(&args),
         Subcommands::Health(args) => health::run(&args),
         Subcommands::Completions(args) => reference::completions(&args, definition()),

@@ -1,0 +1,365 @@
+//! `ticketing members`: who belongs to the cluster, and how that changes.
+//!
+//! A node joins by itself, as a learner, when it is started with the cluster's settings. `add`
+//! gives it its vote, as soon as it has the log; `remove` takes a member out. Both are asked of the
+//! leader and end when its membership shows the change.
+
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use tokio::time::{Instant, sleep};
+
+use crate::admin::{MemberKind, MemberStatus, NodeStatus};
+use crate::cli::admin_client::{AdminArgs, AdminClient, OutputFormat};
+use crate::cli::answering_nodes::{AnsweringNode, AnsweringNodes};
+use crate::cli::change::ConfirmArgs;
+use crate::cli::error::CliError;
+use crate::cli::runtime::block_on;
+use crate::cli::text_table::{Align, TextTable, brief, grouped};
+
+/// How long a change may take: a learner that has joined just now receives a snapshot first.
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The time between two looks at the membership.
+const CHECK_INTERVAL: Duration = Duration::from_millis(200);
+
+/// A member that was heard from this long ago runs: a leader hears from all several times a second.
+const RUNS_WITHIN_MS: u64 = 1000;
+
+/// The arguments of `members`.
+#[derive(Args, Debug)]
+#[command(args_conflicts_with_subcommands = true)]
+pub struct MembersArgs {
+    #[command(flatten)]
+    admin: AdminArgs,
+    #[command(subcommand)]
+    change: Option<MembersCommand>,
+}
+
+#[derive(Subcommand, Debug)]
+enum MembersCommand {
+    /// Promote a learner to voter once it has caught up; it replaces a voter with the same address
+    #[command(visible_alias = "promote")]
+    Add(MemberChangeArgs),
+    /// Remove a node from the cluster; stop its process first
+    Remove(MemberChangeArgs),
+}
+
+#[derive(Args, Debug)]
+struct MemberChangeArgs {
+    #[command(flatten)]
+    admin: AdminArgs,
+    #[command(flatten)]
+    confirm: ConfirmArgs,
+    /// The node's client address, or its id
+    node: String,
+}
+
+/// A change of the membership, as the admin endpoint names it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum MemberChange {
+    Promote,
+    Remove,
+}
+
+/// Lists or changes.
+pub fn run(args: &MembersArgs) -> Result<(), CliError> {
+    let (admin, change) = match &args.change {
+        None => (&args.admin, None),
+        Some(MembersCommand::Add(of)) => (&of.admin, Some((MemberChange::Promote, of))),
+        Some(MembersCommand::Remove(of)) => (&of.admin, Some((MemberChange::Remove, of))),
+    };
+    let client = admin.client()?;
+    match change {
+        None => block_on(list(&client, admin.output())),
+        Some((change, args)) => block_on(carry_out(&client, change, args)),
+    }
+}
+
+/// Returns the members that the leader knows, with its status.
+async fn members_of_leader(
+    client: &AdminClient,
+) -> Result<(AnsweringNode, Vec<MemberStatus>), CliError> {
+    let mut leader = AnsweringNodes::leader(client).await?;
+    match leader.status.members.take() {
+        Some(members) => Ok((leader, members)),
+        None => Err(CliError::failure("there are no members in single mode")),
+    }
+}
+
+async fn list(client: &AdminClient, output: OutputFormat) -> Result<(), CliError> {
+    let (leader, members) = members_of_leader(client).await?;
+    if output == OutputFormat::Json {
+        let text = serde_json::to_string_pretty(&members);
+        say!("{}", text.expect("plain data always encodes"));
+        return Ok(());
+    }
+    for line in lines(&leader.status, &members) {
+        say!("{line}");
+    }
+    Ok(())
+}
+
+fn lines(leader: &NodeStatus, members: &[MemberStatus]) -> Vec<String> {
+    let mut table = TextTable::new([
+        ("  NODE", Align::Left),
+        ("ID", Align::Left),
+        ("KIND", Align::Left),
+        ("CONTACT", Align::Right),
+        ("LAG", Align::Right),
+    ]);
+    for member in members {
+        let leads = leader.node_id.as_ref() == Some(&member.node_id);
+        let (mark, contact, lag) = if leads {
+            ('*', "-".to_owned(), "-".to_owned())
+        } else {
+            let contact = member.last_contact_ms.map_or("never".to_owned(), brief);
+            let lag = member.lag_entries.map_or("-".to_owned(), grouped);
+            (' ', contact, lag)
+        };
+        table.row(vec![
+            format!("{mark} {}", member.address),
+            member.node_id.clone(),
+            kind(member).to_owned(),
+            contact,
+            lag,
+        ]);
+    }
+    table.lines()
+}
+
+fn kind(member: &MemberStatus) -> &'static str {
+    match member.kind {
+        MemberKind::Voter => "voter",
+        MemberKind::Learner => "learner",
+    }
+}
+
+async fn carry_out(
+    client: &AdminClient,
+    change: MemberChange,
+    args: &MemberChangeArgs,
+) -> Result<(), CliError> {
+    let (leader, members) = members_of_leader(client).await?;
+    let member = find(&members, &args.node, change)?;
+    if change == MemberChange::Remove && leader.status.node_id.as_ref() == Some(&member.node_id) {
+        return Err(CliError::failure(format!(
+            "{} is the leader: transfer leadership first (`ticketing leader transfer`)",
+            member.address
+        )));
+    }
+    let plan = plan(change, member, &members);
+    let output = args.admin.output();
+    let changed = ask_until_done(client, change, member);
+    args.confirm.carry_out(output, &plan, changed).await
+}
+
+/// Returns the member that is meant by an address or an id.
+fn find<'a>(
+    members: &'a [MemberStatus],
+    node: &str,
+    change: MemberChange,
+) -> Result<&'a MemberStatus, CliError> {
+    let is_meant = |member: &&MemberStatus| member.address == node || member.node_id == node;
+    let mut meant: Vec<_> = members.iter().filter(is_meant).collect();
+    if change == MemberChange::Promote && meant.len() > 1 {
+        // The node that had this address before still has its vote.
+        meant.retain(|member| member.kind == MemberKind::Learner);
+    }
+    match meant[..] {
+        [member] => Ok(member),
+        [] if change == MemberChange::Promote => Err(CliError::failure(format!(
+            "{node} is not a member: start a node there with the settings of this cluster, and it \
+             joins as a learner"
+        ))),
+        [] => Err(CliError::failure(format!(
+            "{node} is not a member; `ticketing members` lists them"
+        ))),
+        _ => {
+            let ids = meant.iter().map(|m| format!("{} ({})", m.node_id, kind(m)));
+            let ids: Vec<_> = ids.collect();
+            Err(CliError::failure(format!(
+                "several members are at {node}: choose one by id: {}",
+                ids.join(", ")
+            )))
+        }
+    }
+}
+
+fn plan(change: MemberChange, member: &MemberStatus, members: &[MemberStatus]) -> String {
+    let (address, id) = (&member.address, &member.node_id);
+    let is_other_voter =
+        |other: &&MemberStatus| other.kind == MemberKind::Voter && other.node_id != *id;
+    let voters = members.iter().filter(is_other_voter).count();
+    let replaced = members
+        .iter()
+        .filter(is_other_voter)
+        .find(|other| other.address == *address);
+    match (change, replaced) {
+        (MemberChange::Promote, _) if member.kind == MemberKind::Voter => format!(
+            "{address} ({id}) has its vote already. A node that was started empty at this address \
+             has another id: repeat this when `ticketing members` lists it as a learner"
+        ),
+        (MemberChange::Promote, Some(old)) => format!(
+            "{address} ({id}) replaces voter {}, whose data is never admitted again",
+            old.node_id
+        ),
+        (MemberChange::Promote, None) => format!(
+            "{address} ({id}) gets a vote: {} voters then, of which {} must be there",
+            voters + 1,
+            majority(voters + 1)
+        ),
+        (MemberChange::Remove, _) => {
+            let runs = member.last_contact_ms.is_some_and(|ms| ms < RUNS_WITHIN_MS);
+            let warning = if runs {
+                "\nIt answered a moment ago: if its process still runs, stop it first"
+            } else {
+                ""
+            };
+            format!(
+                "{address} ({id}, {}) is taken out of the cluster for good: {voters} voters \
+                 remain, of which {} must be there{warning}",
+                kind(member),
+                majority(voters)
+            )
+        }
+    }
+}
+
+fn majority(voters: usize) -> usize {
+    voters / 2 + 1
+}
+
+/// Asks the leader, whichever node that is by then, until its membership shows the change. A new
+/// leader is asked again: the change may have been lost with the old one.
+async fn ask_until_done(
+    client: &AdminClient,
+    change: MemberChange,
+    member: &MemberStatus,
+) -> Result<String, CliError> {
+    let (id, address) = (&member.node_id, &member.address);
+    let (name, done) = match change {
+        MemberChange::Promote => ("promote", "is a voter"),
+        MemberChange::Remove => ("remove", "is no member any more"),
+    };
+    let path = format!("/v1/members/{id}/{name}");
+    let deadline = Instant::now() + CHANGE_TIMEOUT;
+    let mut asked_in_term = None;
+    let mut reason: Option<String> = None;
+    while Instant::now() < deadline {
+        let delay = match members_of_leader(client).await {
+            Ok((_, members)) if is_done(change, id, &members) => {
+                return Ok(format!("{address} {done}"));
+            }
+            Ok((leader, _)) if asked_in_term == Some(leader.status.term) => None,
+            Ok((leader, _)) => match client.change(&leader.admin, &path).await {
+                Ok(answer) if answer.status.is_success() => {
+                    asked_in_term = Some(leader.status.term);
+                    None
+                }
+                // Once it was asked, a refusal may come from a membership that has just changed.
+                Ok(answer) if !answer.will_pass && asked_in_term.is_none() => {
+                    return Err(answer.error(&leader.admin));
+                }
+                Ok(answer) => Some(answer.line().to_owned()),
+                Err(error) => Some(error.to_string()),
+            },
+            Err(error) => Some(error.to_string()),
+        };
+        if let Some(delay) = delay.filter(|delay| reason.as_ref() != Some(delay)) {
+            complain!("not yet: {delay}");
+            reason = Some(delay);
+        }
+        sleep(CHECK_INTERVAL).await;
+    }
+    let reason = reason.unwrap_or_else(|| "the change is in progress".to_owned());
+    let seconds = CHANGE_TIMEOUT.as_secs();
+    Err(CliError::unavailable(format!(
+        "timed out after {seconds} s: {reason}"
+    )))
+}
+
+fn is_done(change: MemberChange, id: &str, members: &[MemberStatus]) -> bool {
+    let member = members.iter().find(|member| member.node_id == id);
+    match change {
+        MemberChange::Promote => member.is_some_and(|member| member.kind == MemberKind::Voter),
+        MemberChange::Remove => member.is_none(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn member(id: &str, address: &str, kind: MemberKind, contact: Option<u64>) -> MemberStatus {
+        MemberStatus {
+            node_id: id.to_owned(),
+            address: address.to_owned(),
+            kind,
+            last_contact_ms: contact,
+            lag_entries: Some(0),
+            format_version_read: Some(1),
+        }
+    }
+
+    fn members() -> Vec<MemberStatus> {
+        vec![
+            member("0a", "a:1", MemberKind::Voter, None),
+            member("0b", "b:1", MemberKind::Voter, Some(50)),
+            member("0c", "c:1", MemberKind::Voter, Some(90_000)),
+            member("1c", "c:1", MemberKind::Learner, Some(20)),
+        ]
+    }
+
+    #[test]
+    fn a_member_is_named_by_address_or_id() {
+        let members = members();
+        let find = |node, change| find(&members, node, change).map(|m| m.node_id.as_str());
+        assert_eq!(find("b:1", MemberChange::Remove), Ok("0b"));
+        assert_eq!(find("0c", MemberChange::Remove), Ok("0c"));
+        assert_eq!(find("c:1", MemberChange::Promote), Ok("1c"));
+        assert_eq!(
+            find("c:1", MemberChange::Remove),
+            Err(CliError::failure(
+                "several members are at c:1: choose one by id: 0c (voter), 1c (learner)"
+            ))
+        );
+        let unknown = find("d:1", MemberChange::Promote).expect_err("it never joined");
+        assert!(
+            unknown.to_string().contains("start a node there"),
+            "{unknown}"
+        );
+    }
+
+    #[test]
+    fn the_plan_says_how_many_are_needed_afterwards() {
+        let members = members();
+        assert_eq!(
+            plan(MemberChange::Remove, &members[2], &members),
+            "c:1 (0c, voter) is taken out of the cluster for good: 2 voters remain, of which 2 \
+             must be there"
+        );
+        assert!(plan(MemberChange::Remove, &members[1], &members).ends_with("stop it first"));
+        assert_eq!(
+            plan(MemberChange::Promote, &members[3], &members),
+            "c:1 (1c) replaces voter 0c, whose data is never admitted again"
+        );
+        assert!(
+            plan(MemberChange::Promote, &members[2], &members).contains("has its vote already")
+        );
+        let new = member("0d", "d:1", MemberKind::Learner, Some(20));
+        assert_eq!(
+            plan(MemberChange::Promote, &new, &members),
+            "d:1 (0d) gets a vote: 4 voters then, of which 3 must be there"
+        );
+    }
+
+    #[test]
+    fn a_change_is_done_when_the_membership_shows_it() {
+        let members = members();
+        assert!(is_done(MemberChange::Promote, "0b", &members));
+        assert!(!is_done(MemberChange::Promote, "1c", &members));
+        assert!(is_done(MemberChange::Remove, "0d", &members));
+        assert!(!is_done(MemberChange::Remove, "0c", &members));
+    }
+}

@@ -1,0 +1,145 @@
+//! `ticketing status`: the nodes of a cluster in one table.
+//!
+//! Each node is asked. Its role and its applied index come from itself, its lag and the time of its
+//! last contact from the leader, which is asked through a follower if need be. Contradictions stand
+//! below the table: two leaders, nodes of different clusters, equal indices with different states.
+
+mod inconsistencies;
+mod level;
+mod notices;
+mod report;
+#[cfg(test)]
+mod tests;
+
+use std::io::{self, IsTerminal as _, Write as _};
+use std::time::Duration;
+
+use clap::Args;
+use ratatui::termion::{clear, cursor};
+use serde::Serialize;
+
+use crate::admin::{LEADER_PREFIX, NodeStatus};
+use crate::cli::admin_client::{AdminArgs, AdminClient, OutputFormat};
+use crate::cli::error::{CliError, exit_with};
+use crate::cli::exit::EXIT_FAILURE;
+use crate::cli::output::{has_colours, say_unescaped};
+use crate::cli::runtime::block_on;
+use crate::escape;
+use report::NodeAnswer;
+
+/// The time between two rounds of `--watch`.
+const WATCH_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The arguments of `status`.
+#[derive(Args, Debug)]
+pub struct StatusArgs {
+    #[command(flatten)]
+    admin: AdminArgs,
+    /// Refresh every second until interrupted; with --json, print one line each time
+    #[arg(long)]
+    watch: bool,
+}
+
+/// The answer in JSON.
+#[derive(Serialize)]
+struct Nodes<'a> {
+    nodes: &'a [NodeAnswer],
+}
+
+/// Asks and shows. The exit code is 0 if every node answered and is ready, and all belong to one
+/// cluster; else 1.
+pub fn run(args: &StatusArgs) -> Result<(), CliError> {
+    let client = args.admin.client()?;
+    block_on(async {
+        if args.watch {
+            return watch(&client, args.admin.output()).await;
+        }
+        let nodes = ask(&client).await;
+        match args.admin.output() {
+            OutputFormat::Json => {
+                let text = serde_json::to_string_pretty(&Nodes { nodes: &nodes });
+                say!("{}", text.expect("plain data always encodes"));
+            }
+            OutputFormat::Table => say_unescaped(&table(&with_leader(&client, &nodes).await)),
+        }
+        let is_ready = |node: &NodeAnswer| node.status.as_ref().is_some_and(|s| s.ready);
+        let known: Vec<_> = nodes
+            .iter()
+            .filter_map(|node| node.status.as_ref())
+            .collect();
+        let is_one_cluster = inconsistencies::cluster_ids(&known).len() <= 1;
+        exit_with(if nodes.iter().all(is_ready) && is_one_cluster {
+            0
+        } else {
+            EXIT_FAILURE
+        })
+    })
+}
+
+async fn ask(client: &AdminClient) -> Vec<NodeAnswer> {
+    let answers = client.ask_all::<NodeStatus>("/v1/status").await;
+    let nodes = answers.into_iter().map(|(admin, answer)| {
+        let (status, error) = match answer {
+            Ok(status) => (Some(status), None),
+            Err(error) => (None, Some(error)),
+        };
+        NodeAnswer {
+            admin,
+            status,
+            error,
+        }
+    });
+    nodes.collect()
+}
+
+/// Adds the leader's answer, through a follower, if the leader is not among `nodes`.
+async fn with_leader(client: &AdminClient, nodes: &[NodeAnswer]) -> Vec<NodeAnswer> {
+    let known = nodes
+        .iter()
+        .filter_map(|node| Some((node, node.status.as_ref()?)));
+    let is_known = |address: &String| known.clone().any(|(_, known)| known.address == *address);
+    let mut nodes = nodes.to_vec();
+    let lacks_leader = |status: &NodeStatus| status.leader.as_ref().is_some_and(|l| !is_known(l));
+    if let Some((follower, _)) = known.clone().find(|(_, status)| lacks_leader(status)) {
+        let admin = format!("{}{LEADER_PREFIX}", follower.admin);
+        // Without its answer the heading still names the leader.
+        if let Ok(status) = client.ask::<NodeStatus>(&admin, "/v1/status").await {
+            nodes.push(NodeAnswer {
+                admin,
+                status: Some(status),
+                error: None,
+            });
+        }
+    }
+    nodes
+}
+
+/// Returns the text for people, escaped.
+fn table(nodes: &[NodeAnswer]) -> String {
+    let lines = report::lines(nodes)
+        .into_iter()
+        .map(|line| line.text(has_colours()));
+    Vec::from_iter(lines).join("\n")
+}
+
+/// Asks and shows until a signal ends the process, or standard output has no reader.
+async fn watch(client: &AdminClient, output: OutputFormat) -> Result<(), CliError> {
+    loop {
+        let nodes = ask(client).await;
+        let text = match output {
+            OutputFormat::Json => escape::lines(&serde_json::to_string(&Nodes { nodes: &nodes })?),
+            OutputFormat::Table => {
+                let table = table(&with_leader(client, &nodes).await);
+                match io::stdout().is_terminal() {
+                    true => format!("{}{}{table}", cursor::Goto(1, 1), clear::AfterCursor),
+                    false => table + "\n",
+                }
+            }
+        };
+        match writeln!(io::stdout(), "{text}") {
+            Err(error) if error.kind() == io::ErrorKind::BrokenPipe => return Ok(()),
+            written => written?,
+        }
+        tokio::time::sleep(WATCH_INTERVAL).await;
+    }
+}

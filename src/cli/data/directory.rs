@@ -1,0 +1,107 @@
+//! `ticketing data`: shows what a stopped node knows, and lifts the verdicts against it.
+
+use std::path::{Path, PathBuf};
+
+use clap::{Args, Subcommand};
+
+use super::facts;
+use super::stopped_node::StoppedNode;
+use crate::cli::admin_client::OutputFormat;
+use crate::cli::change::ConfirmArgs;
+use crate::cli::environment::path_parser;
+use crate::cli::error::CliError;
+use crate::cli::runtime::block_on;
+
+/// The subcommands of `data`.
+#[derive(Subcommand, Debug)]
+pub enum DataCommand {
+    /// Verify a data directory, and show its newest entry and token, the tail of its log included
+    Inspect {
+        /// The data directory
+        #[arg(value_parser = path_parser())]
+        dir: PathBuf,
+        /// Print one JSON object
+        #[arg(long)]
+        json: bool,
+    },
+    /// Allow a node to restart after it was stopped as an old copy or as diverged
+    LiftVerdict(LiftVerdictArgs),
+}
+
+/// The arguments of `data lift-verdict`.
+#[derive(Args, Debug)]
+pub struct LiftVerdictArgs {
+    /// The data directory
+    #[arg(value_parser = path_parser())]
+    dir: PathBuf,
+    #[command(flatten)]
+    confirm: ConfirmArgs,
+}
+
+/// Runs one subcommand.
+pub fn run(command: &DataCommand) -> Result<(), CliError> {
+    match command {
+        DataCommand::Inspect { dir, json } => block_on(inspect(dir, *json)),
+        DataCommand::LiftVerdict(args) => block_on(lift_verdict(args)),
+    }
+}
+
+async fn open(dir: &Path) -> Result<StoppedNode, CliError> {
+    let missing = || CliError::failure(format!("{} is not a data directory", dir.display()));
+    StoppedNode::find(dir).await?.ok_or_else(missing)
+}
+
+async fn lift_verdict(args: &LiftVerdictArgs) -> Result<(), CliError> {
+    let (node, dir) = (open(&args.dir).await?, args.dir.display());
+    if node.verdicts.is_empty() {
+        say!("{dir} has no verdict");
+        return Ok(());
+    }
+    let mut plan = format!(
+        "The node of {dir} may start again. If a majority of the others is ready, replace the \
+         node instead: that has no risk.\nRisks:"
+    );
+    for verdict in &node.verdicts {
+        plan += &format!("\n- {}", verdict.risk());
+    }
+    let lift = async {
+        for verdict in &node.verdicts {
+            let lifted = verdict.lift(&node.storage);
+            lifted.map_err(CliError::failure)?;
+        }
+        Ok("the verdict is lifted: start the node".to_owned())
+    };
+    args.confirm
+        .carry_out(OutputFormat::Table, &plan, lift)
+        .await
+}
+
+async fn inspect(dir: &Path, json: bool) -> Result<(), CliError> {
+    let StoppedNode {
+        storage,
+        state,
+        verdicts,
+    } = open(dir).await?;
+    let verdicts: Vec<&str> = verdicts.iter().map(|verdict| verdict.name()).collect();
+    let found = [
+        ("node_id", format!("{:016x}", storage.node_id()).into()),
+        (
+            "cluster_id",
+            storage.cluster_id().map(|id| format!("{id:032x}")).into(),
+        ),
+        ("format_version", storage.written_version().get().into()),
+        ("voters", state.voters.into()),
+        ("committed_index", state.committed.into()),
+        ("committed_token", state.tokens_committed.into()),
+        (
+            "last_term",
+            state.last.map(|id| id.committed_leader_id().term).into(),
+        ),
+        ("last_index", state.last.map(|id| id.index()).into()),
+        ("last_token", state.table.tokens_granted().into()),
+        ("locks_held", state.table.active_keys().into()),
+        ("verdicts", verdicts.into()),
+    ];
+    facts::print(&found, json);
+    Ok(())
+}

@@ -1,0 +1,119 @@
+//! The part that `recover` and `snapshot restore` share: one stopped node becomes a new cluster
+//! whose tokens are above those of the old one. [`raft::recovery`] has the argument.
+
+use clap::{Args, value_parser};
+use engine::lock_table::{LockTable, TOKEN_FLOOR_MAX, TokenFloor};
+use wire::LEASE_SECONDS_MAX;
+
+use super::stopped_node::StoppedNode;
+use crate::cli::admin_client::OutputFormat;
+use crate::cli::change::ConfirmArgs;
+use crate::cli::error::CliError;
+use crate::cli::server_settings::ServerSettings;
+use crate::config::Cluster;
+use crate::node::peer;
+
+/// The arguments that describe the new cluster.
+#[derive(Args, Debug)]
+pub(super) struct NewClusterArgs {
+    /// How far to advance the token counter; must exceed the number of tokens that the old cluster
+    /// may have granted after this data was written
+    #[arg(long, value_name = "N", default_value_t = 1_000_000,
+          value_parser = value_parser!(u64).range(1..=TOKEN_FLOOR_MAX))]
+    tokens_ahead: u64,
+    /// Additional lower bound: every new token is greater than this
+    #[arg(long, value_name = "TOKEN", value_parser = value_parser!(u64).range(1..=TOKEN_FLOOR_MAX))]
+    tokens_from: Option<u64>,
+    /// How long the new cluster waits before granting locks; must cover the longest remaining lease
+    /// in the old one
+    #[arg(long, value_name = "SECONDS", default_value_t = LEASE_SECONDS_MAX,
+          num_args = 0..=1, default_missing_value = "250",
+          value_parser = value_parser!(u8).range(..=i64::from(LEASE_SECONDS_MAX)))]
+    quarantine: u8,
+    #[command(flatten)]
+    confirm: ConfirmArgs,
+    /// Print one JSON object
+    #[arg(long)]
+    json: bool,
+    #[command(flatten, next_help_heading = "Settings of the node, as for `serve`")]
+    settings: ServerSettings,
+}
+
+impl NewClusterArgs {
+    /// Returns the settings of the node.
+    pub(super) fn cluster(&self) -> Result<Cluster, CliError> {
+        let config = self.settings.resolve()?;
+        config.cluster.ok_or_else(|| {
+            CliError::usage(
+                "the node's settings are required: DATA_DIR, CLUSTER_SELF and CLUSTER_PEERS",
+            )
+        })
+    }
+
+    /// Shows the plan for a cluster that goes on from `table`, and carries it out if that was
+    /// confirmed. `node` is `None` if there is no data directory yet.
+    pub(super) async fn begin(
+        &self,
+        cluster: &Cluster,
+        node: Option<StoppedNode>,
+        known: Option<(LockTable, u8)>,
+    ) -> Result<(), CliError> {
+        let (table, format_version) = known.unzip();
+        let known = table.as_ref().map(LockTable::tokens_granted);
+        let ahead = known.map(|known| known.saturating_add(self.tokens_ahead));
+        let Some(token) = ahead.max(self.tokens_from) else {
+            return Err(CliError::usage(format!(
+                "{} has no data: pass --tokens-from with a value above every token granted so far",
+                cluster.data_dir.display()
+            )));
+        };
+        let floor = TokenFloor {
+            token,
+            quarantine_seconds: self.quarantine,
+        };
+        let mut plan = plan(cluster, known, floor);
+        for verdict in node.iter().flat_map(|node| &node.verdicts) {
+            plan += &format!("\n- {} The new cluster drops this verdict.", verdict.risk());
+        }
+        let change = async {
+            let StoppedNode {
+                storage, mut state, ..
+            } = match node {
+                Some(node) => node,
+                None => StoppedNode::open(&cluster.data_dir).await?,
+            };
+            state.table = table.unwrap_or_default();
+            state.format_version = state.format_version.max(format_version.unwrap_or_default());
+            state.table.raise(floor);
+            let id = state.begin_cluster(&storage, peer(&cluster.own)).await;
+            let id = id.map_err(CliError::failure)?;
+            Ok(format!(
+                "cluster {id:032x} is ready. Start this node, then the others with empty data \
+                 directories, and give each its vote with `ticketing members add`"
+            ))
+        };
+        let output = if self.json {
+            OutputFormat::Json
+        } else {
+            OutputFormat::Table
+        };
+        self.confirm.carry_out(output, &plan, change).await
+    }
+}
+
+fn plan(cluster: &Cluster, known: Option<u64>, floor: TokenFloor) -> String {
+    let (own, dir) = (&cluster.own.client, cluster.data_dir.display());
+    let known = known.map_or("none".to_owned(), |token| token.to_string());
+    let (token, seconds) = (floor.token, floor.quarantine_seconds);
+    format!(
+        "{own} ({dir}) becomes the only member of a new cluster. This can't be undone.\n\
+         Run this on one node only: the others join it with empty data directories.\n\
+         New tokens are greater than {token} (newest known token: {known}).\n\
+         The new cluster grants nothing for {seconds} s after its start.\n\
+         Risks:\n\
+         - If a majority of the old cluster is still running, or is started later, both clusters \
+         grant the same locks.\n\
+         - If the old cluster granted a token above {token}, tokens are granted twice.\n\
+         - If an old holder has more than {seconds} s of lease left, a lock can get two holders."
+    )
+}

@@ -1,0 +1,114 @@
+//! Holders in words: the label that a command gives itself, and the lines that tell a waiting
+//! `lock` or `acquire` for whom it waits.
+//!
+//! The lookup runs beside the wait and changes nothing about it. An admin endpoint knows more, so
+//! it is asked first if one is known. Otherwise the client port answers.
+
+use client::{Client, Holder, Key, Label};
+use rustix::process::getuid;
+use wire::level2::LABEL_BYTES_MAX;
+
+use super::inspect::{describe, find};
+use crate::cli::admin_client::AdminClient;
+use crate::cli::answering_nodes::AnsweringNodes;
+use crate::cli::connect::ConnectArgs;
+use crate::cli::error::CliError;
+
+/// The maximum number of holders that a waiting command names.
+const NAMED_MAX: usize = 3;
+
+/// Returns `USER@HOST pid N`.
+pub(super) fn default_label(pid: u32) -> Label {
+    let user = ["USER", "LOGNAME"]
+        .iter()
+        .find_map(|name| std::env::var(name).ok());
+    let user = user.filter(|user| !user.is_empty());
+    let user = user.unwrap_or_else(|| format!("uid-{}", getuid().as_raw()));
+    let host = std::fs::read_to_string("/proc/sys/kernel/hostname");
+    let host = host.as_deref().map_or("unknown-host", str::trim);
+    let (mut name, suffix) = (
+        format!("{user}@{host}").replace('\n', ""),
+        format!(" pid {pid}"),
+    );
+    while name.len() + suffix.len() > LABEL_BYTES_MAX {
+        name.pop();
+    }
+    Label::try_from(name + &suffix).expect("it is one short line")
+}
+
+/// Returns a line about `holders` that names the first `named_max` of them.
+pub(super) fn describe_holders(key: &str, holders: &[Holder], named_max: usize) -> String {
+    let name = |holder: &Holder| match holder.label.as_str() {
+        "" => format!("under token {}", holder.token),
+        label => format!("under token {} by {label:?}", holder.token),
+    };
+    let mut names: Vec<_> = holders.iter().take(named_max).map(name).collect();
+    if holders.len() > named_max {
+        names.push(format!("and by {} more", holders.len() - named_max));
+    }
+    match holders {
+        [] => format!("{key:?} is free"),
+        _ => format!("{key:?} is held {}", names.join(", ")),
+    }
+}
+
+/// Returns a line for each of `keys` that others hold, or one about why that is not known. `own` is
+/// the caller's label: with several keys it may already hold some.
+pub(super) async fn lines(
+    connect: &ConnectArgs,
+    client: &Client,
+    keys: &[Key],
+    own: &Label,
+) -> Vec<String> {
+    let mut admin_fault = String::new();
+    if let [key] = keys {
+        match from_admin(connect, key.as_str()).await {
+            Ok(line) => return Vec::from_iter(line),
+            Err(fault) => admin_fault = format!("; {fault}"),
+        }
+    }
+    let mut lines = Vec::new();
+    for key in keys {
+        match client.holders(key).await {
+            Ok(mut holders) => {
+                holders.retain(|holder| keys.len() == 1 || holder.label != *own);
+                if !holders.is_empty() {
+                    lines.push(describe_holders(key.as_str(), &holders, NAMED_MAX));
+                }
+            }
+            Err(error) => {
+                return vec![format!(
+                    "its holder can't be looked up: {error}{admin_fault}"
+                )];
+            }
+        }
+    }
+    lines
+}
+
+async fn from_admin(connect: &ConnectArgs, key: &str) -> Result<Option<String>, CliError> {
+    let client = AdminClient::from_environment(connect.is_dev());
+    let client = client.ok_or_else(|| CliError::usage("TICKETING_ADMIN_ADDRS is not set"))??;
+    let node = AnsweringNodes::up_to_date(&client).await?;
+    let lock = find(&client, &node.or_its_leader(&client).await, key).await?;
+    Ok(lock.as_ref().map(describe))
+}
+
+#[cfg(test)]
+mod tests {
+    use client::Token;
+
+    use super::*;
+
+    #[test]
+    fn a_label_stays_text_and_a_long_list_is_cut() {
+        let holders = [(7, "a\"\u{1b}[2J"), (8, ""), (9, "c")].map(|(token, label)| Holder {
+            token: Token::new(token),
+            label: label.parse().unwrap(),
+        });
+        assert_eq!(
+            describe_holders("k", &holders, 2),
+            r#""k" is held under token 7 by "a\"\u{1b}[2J", under token 8, and by 1 more"#
+        );
+    }
+}

@@ -1,0 +1,245 @@
+//! `ticketing lock`: runs a command while holding a lock.
+//!
+//! Three processes, each with one duty. This one holds the lock: it talks to the servers, waits for
+//! the grant, renews, and releases at the end. The `supervisor` ends the command before the lease
+//! ends, and when this process is gone. `launch` becomes the command. `end_policy` computes the
+//! times and `lifecycle` decides; neither reads a clock or sends a signal.
+//!
+//! Signals that this process gets are meant for the command. While it waits for the lock they end
+//! the wait; afterwards the supervisor gets them and passes them on.
+//!
+//! **Process groups.** Without a terminal the command leads a group of its own, and a signal
+//! reaches all of the group in one step. With a controlling terminal it stays in the group of this
+//! process, as if it had been typed itself: it may read from the terminal, Ctrl-C, Ctrl-Z, `fg` and
+//! `bg` work as usual, for the command and for the script around it. The terminal's signals then
+//! reach the command directly and are not passed on again.
+//!
+//! **The exit code** is the command's, as shells report it, or one of [`exit`](crate::cli::exit);
+//! `exit_code` decides which, from the answer to the release.
+
+mod clock;
+mod end_policy;
+mod exit_code;
+pub(in crate::cli) mod launch;
+mod lease_channel;
+mod lifecycle;
+mod nesting;
+mod process_table;
+mod process_tree;
+mod supervised;
+pub(in crate::cli) mod supervisor;
+
+use std::time::Duration;
+
+use client::{Key, Loss, Tickets};
+use tokio::time::sleep;
+
+use self::clock::SharedInstant;
+use self::end_policy::{EndPolicy, OnLeaseEnd, hold_budget, parse_max_hold, parse_seconds};
+use self::exit_code::{CommandEnd, StopCause, exit_code};
+use self::launch::CommandArgs;
+use self::nesting::{HELD_VARIABLE, WantedLocks};
+use self::supervised::SupervisedCommand;
+use super::lock_request::{LockRequest, LockRequestArgs, parse_keys};
+use crate::cli::admin_client::ADMIN_TOKEN_VARIABLE;
+use crate::cli::connect::{AUTH_TOKEN_VARIABLE, ConnectArgs};
+use crate::cli::error::{CliError, exit_with};
+use crate::cli::exit::{EXIT_CANNOT_EXECUTE, EXIT_LEASE_OVER, EXIT_NOT_FOUND};
+use crate::cli::runtime::block_on;
+use crate::cli::signals::Signals;
+
+/// Longest time between two readings of the clock while a lock is kept after its command.
+const KEEP_TICK: Duration = Duration::from_millis(200);
+
+/// The arguments of `lock`.
+#[derive(clap::Args, Clone, Debug)]
+#[command(after_long_help = crate::cli::exit::help())]
+pub struct LockArgs {
+    #[command(flatten)]
+    connect: ConnectArgs,
+    #[command(flatten)]
+    request: LockRequestArgs,
+    /// Renew the lease for as long as the command runs, under the same token
+    #[arg(long)]
+    renew: bool,
+    /// Renew, but stop the command in time to hold the lock for at most this long: seconds, or a
+    /// duration such as 10m or 2h
+    #[arg(long, value_name = "DURATION", value_parser = parse_max_hold)]
+    max_hold: Option<Duration>,
+    /// Another lock to hold as well, up to 16 in all; the order does not matter
+    #[arg(long, value_name = "KEY")]
+    also: Vec<String>,
+    /// Action to take if the command is still running when the lease is about to expire
+    #[arg(long, value_enum, ignore_case = true, value_name = "WHAT",
+          default_value_t = OnLeaseEnd::Term)]
+    on_lease_end: OnLeaseEnd,
+    /// Grace period between TERM and KILL, in seconds [default: 5, or a fifth of the lease if that
+    /// is less]
+    #[arg(long, value_name = "SECONDS", value_parser = parse_seconds)]
+    kill_after: Option<Duration>,
+    /// Minimum time to hold the lock, in seconds, even if the command exits sooner. This keeps a
+    /// host with a slow clock from running the same job again
+    #[arg(long, value_name = "SECONDS", value_parser = parse_seconds)]
+    hold_at_least: Option<Duration>,
+    /// Minimum time that the command needs, in seconds. If less of the lease remains, the lock is
+    /// released and the command does not start [default: half of the lease that remains after the
+    /// time to stop the command]
+    #[arg(long, value_name = "SECONDS", value_parser = parse_seconds)]
+    work_budget: Option<Duration>,
+    /// The lock's name
+    key: String,
+    #[command(flatten)]
+    command: CommandArgs,
+}
+
+impl LockArgs {
+    /// Returns how long the lock is kept at the least.
+    fn hold(&self) -> Duration {
+        self.hold_at_least.unwrap_or_default()
+    }
+
+    fn renews(&self) -> bool {
+        self.renew || self.max_hold.is_some()
+    }
+
+    fn policy(&self) -> EndPolicy {
+        let lease = self.request.lease();
+        let shortest = self.max_hold.map_or(lease, |max_hold| max_hold.min(lease));
+        EndPolicy::new(self.on_lease_end, self.kill_after, shortest)
+    }
+
+    /// Returns how much of the lease must be left when the grant arrives.
+    fn budget(&self) -> Result<Duration, CliError> {
+        let (lease, policy) = (self.request.lease(), self.policy());
+        if !self.renews() {
+            let work = policy.budget(lease, self.work_budget)?;
+            return Ok(work.max(hold_budget(lease, self.hold())?));
+        }
+        if let Some(max_hold) = self.max_hold {
+            let work = self.work_budget.unwrap_or_default();
+            policy.check_max_hold(max_hold, work.max(self.hold()))?;
+        }
+        // Renewals provide the time for the work, so only its end must fit into a lease.
+        policy.budget(lease, Some(Duration::ZERO))
+    }
+
+    /// Returns why the command was stopped, if it was, after the lock was `held` for so long.
+    fn stop_cause(&self, loss: Option<Loss>, held: Duration) -> StopCause {
+        // The client counts from a little earlier.
+        let reached = held + self.policy().end_duration() + KEEP_TICK;
+        match loss {
+            Some(Loss::Refused) => StopCause::Refused,
+            _ if self.max_hold.is_some_and(|max_hold| max_hold <= reached) => StopCause::MaxHold,
+            _ if self.renews() => StopCause::NotRenewed,
+            _ => StopCause::NoRenewal,
+        }
+    }
+}
+
+/// Takes the lock, runs the command, releases.
+pub fn run(args: &LockArgs) -> Result<(), CliError> {
+    let keys = parse_keys(&args.key, &args.also)?;
+    let budget = args.budget()?;
+    let wanted = WantedLocks {
+        keys: &keys,
+        limit: args.request.limit(),
+        addresses: args.connect.addresses()?,
+    };
+    block_on(run_locked(args, &wanted, budget))
+}
+
+async fn run_locked(
+    args: &LockArgs,
+    wanted: &WantedLocks<'_>,
+    budget: Duration,
+) -> Result<(), CliError> {
+    let client = args.connect.client()?;
+    let mut signals = Signals::listen()?;
+    let request = LockRequest {
+        flags: &args.request,
+        connect: &args.connect,
+        client: &client,
+        keys: wanted.keys,
+        label: args.request.label(std::process::id()),
+        budget,
+        renews: args.renews(),
+        max_hold: args.max_hold,
+        held_by_parent: wanted.held_by_parent(),
+    };
+    let tickets = request.acquire(&mut signals).await?;
+    let granted = SharedInstant::now();
+    let mut command =
+        SupervisedCommand::new(&tickets, args.policy(), args.renews(), &args.command)?;
+    set_environment(&mut command.process, args, wanted, &tickets);
+    let ran = command.run(&args.key, &mut signals).await?;
+    let (lease_end, held) = (ran.lease_end, granted.elapsed());
+    let end = CommandEnd {
+        code: ran.code,
+        held,
+        lease_over: lease_end.remaining().is_zero().then(|| lease_end.elapsed()),
+        cause: args.stop_cause(tickets.loss(), held),
+    };
+    let until = granted + args.hold();
+    let is_kept = was_started(end.code) && end.cause != StopCause::Refused;
+    if is_kept && !keep(until, &tickets, ran.is_stopping, &mut signals).await {
+        let _ = tickets.detach();
+        return exit_with(end.code);
+    }
+    let released = tickets.release().await;
+    let (code, line) = exit_code(&args.key, end, &released);
+    if let Some(line) = line {
+        complain!("{line}");
+    }
+    exit_with(code)
+}
+
+fn set_environment(
+    process: &mut std::process::Command,
+    args: &LockArgs,
+    wanted: &WantedLocks<'_>,
+    tickets: &Tickets,
+) {
+    let keys: Vec<_> = wanted.keys.iter().map(Key::as_str).collect();
+    let tokens = keys.iter().filter_map(|key| tickets.token(key));
+    let tokens: Vec<_> = tokens.map(|token| token.to_string()).collect();
+    process
+        .env("TICKETING_KEY", keys[0])
+        .env("TICKETING_TOKEN", &tokens[0])
+        .env("TICKETING_KEYS", keys.join(" "))
+        .env("TICKETING_TOKENS", tokens.join(" "))
+        .env(
+            "TICKETING_LEASE_SECONDS",
+            args.request.lease().as_secs().to_string(),
+        )
+        .env(HELD_VARIABLE, wanted.variable())
+        // The command, and all that it starts, needs the locks' tokens and no other.
+        .env_remove(AUTH_TOKEN_VARIABLE)
+        .env_remove(ADMIN_TOKEN_VARIABLE);
+}
+
+/// True if the command may have done some of its work: a lock for nothing is not kept.
+fn was_started(code: u8) -> bool {
+    !matches!(code, EXIT_CANNOT_EXECUTE | EXIT_NOT_FOUND | EXIT_LEASE_OVER)
+}
+
+/// Keeps the lock until then. Returns false if it is to be left to its lease, which a signal asks
+/// for (this host goes down, say, and another one must not begin) or which is over already.
+/// `is_stopping` says that such a signal came while the command ran.
+async fn keep(
+    until: SharedInstant,
+    tickets: &Tickets,
+    is_stopping: bool,
+    signals: &mut Signals,
+) -> bool {
+    while !until.remaining().is_zero() {
+        if is_stopping || tickets.remaining().is_zero() {
+            return false;
+        }
+        tokio::select! {
+            // In short steps, as the timer stands still while the machine sleeps.
+            () = sleep(until.remaining().min(KEEP_TICK)) => {}
+            _ = signals.next() => return false,
+        }
+    }
+    true
+}

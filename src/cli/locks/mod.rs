@@ -1,0 +1,17 @@
+//! The subcommands that take, release and show locks.
+
+pub mod acquire;
+mod claim_file;
+mod forced_release;
+mod holder;
+pub mod inspect;
+pub mod list;
+#[cfg(target_os = "linux")]
+pub mod lock;
+#[cfg(not(target_os = "linux"))]
+#[path = "lock_refusal.rs"]
+pub mod lock;
+mod lock_request;
+pub mod release;
+pub mod renew;
+pub mod watch;

@@ -1,0 +1,55 @@
+//! `ticketing release`: ends a grant with its token, on any host. An operator can do it without the
+//! token: see `forced_release.rs`.
+
+use client::{ReleaseOutcome, Token};
+
+use super::forced_release::{self, ForcedReleaseArgs};
+use crate::cli::connect::ConnectArgs;
+use crate::cli::diagnosis::diagnose;
+use crate::cli::error::CliError;
+use crate::cli::exit::EXIT_NOT_CURRENT;
+use crate::cli::runtime::block_on;
+
+/// The arguments of `release`.
+#[derive(clap::Args, Clone, Debug)]
+#[command(after_long_help = crate::cli::exit::help())]
+pub struct ReleaseArgs {
+    #[command(flatten)]
+    connect: ConnectArgs,
+    /// The lock's name
+    key: String,
+    /// The grant's fencing token. With --force it picks one holder of a shared key
+    #[arg(required_unless_present = "force")]
+    token: Option<u64>,
+    #[command(flatten)]
+    forced: ForcedReleaseArgs,
+}
+
+/// Releases.
+pub fn run(args: &ReleaseArgs) -> Result<(), CliError> {
+    match args.token {
+        Some(token) if !args.forced.is_forced() => block_on(release(args, token)),
+        token => forced_release::run(&args.forced, &args.key, token),
+    }
+}
+
+async fn release(args: &ReleaseArgs, token: u64) -> Result<(), CliError> {
+    let client = args.connect.client()?;
+    // A signal just ends this process: nothing is left behind by that.
+    let key = &args.key;
+    match client.release(key, Token::new(token)).await {
+        Ok(ReleaseOutcome::Released) => Ok(()),
+        Ok(ReleaseOutcome::NotCurrent) => Err(CliError::new(
+            EXIT_NOT_CURRENT,
+            format!(
+                "{token} is not the current token of {key:?}, or this identity may not release it"
+            ),
+        )),
+        Ok(ReleaseOutcome::Over) => Err(CliError::unavailable(format!(
+            "the grant {token} of {key:?} has ended, but a reply was lost, so it is unknown when"
+        ))),
+        Err(error) => Err(diagnose(&args.connect, &client, &error)
+            .await
+            .context("release")),
+    }
+}
