@@ -28,7 +28,7 @@ pub const HEARTBEAT_MS: u64 = 200;
 
 /// Default of [`Config::election_timeout_ms`]. Busy disks take 100 ms for a sync now and then, and
 /// a needless election costs more than a late one. A dead leader *process* is replaced within
-/// milliseconds anyway, without this timeout.
+/// milliseconds anyway, and a silent one after about half of this timeout.
 pub const ELECTION_TIMEOUT_MS: u64 = 1000;
 
 /// Default of [`Config::snapshot_entries`]: about 32 MB of log with small batches. The log is
@@ -75,8 +75,8 @@ pub struct Config {
     pub bootstrap: Bootstrap,
     /// Time between a leader's heartbeats, in milliseconds.
     pub heartbeat_ms: u64,
-    /// Longest election timeout, in milliseconds; the shortest is half of it. A leader without a
-    /// quorum, and a follower without a leader, say so after the same time.
+    /// The election timeout, in milliseconds. openraft campaigns after 150 to 200 % of it. A leader
+    /// without a quorum, and a follower without a leader, report that after 100 %.
     pub election_timeout_ms: u64,
     /// The data directory.
     pub storage: Storage,

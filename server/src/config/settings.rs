@@ -122,8 +122,8 @@ settings! {
          between nodes; default 200, or a fifth of the election timeout if that is less";
     CLUSTER_ELECTION_TIMEOUT_MS = "cluster-election-timeout-ms", "CLUSTER_ELECTION_TIMEOUT_MS",
         Number("MS", 50..=60_000), "1000",
-        "Election timeout, in milliseconds; an election starts when the leader has been silent \
-         for 50 to 100 % of it";
+        "Election timeout, in milliseconds; a leader that is silent for 45 % of it, and at least \
+         450 ms, is replaced; otherwise an election starts after 150 to 200 % of it";
     SNAPSHOT_ENTRIES = "snapshot-entries", "SNAPSHOT_ENTRIES", Number("N", 16..=1_000_000), "16384",
         "Number of log entries between snapshots";
     CLUSTER_DOWNGRADE_MINUTES = "cluster-downgrade-minutes", "CLUSTER_DOWNGRADE_MINUTES",

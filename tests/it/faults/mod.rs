@@ -1,6 +1,6 @@
 //! Processes that die, pause, restart and lose their disks; clients that flood and vanish.
 //!
-//! Clusters run with default settings: heartbeat 100 ms, election timeout 1,000 ms.
+//! Clusters run with default settings: heartbeat 200 ms, election timeout 1,000 ms.
 
 mod client;
 mod copies;
@@ -10,6 +10,7 @@ mod flood;
 mod pause;
 mod queues;
 mod restart;
+mod silence;
 pub(crate) mod wiped;
 
 use std::time::Duration;

@@ -1,18 +1,19 @@
-//! Replaces a dead leader *process* in milliseconds, without waiting for an election timeout.
+//! Replaces a leader that is dead or silent, without waiting for an election timeout.
 //!
 //! When a process dies, its sockets close at once and its port refuses: within a millisecond its
 //! followers can know what the timers would only suspect after a second. This is a hint and no
 //! more. Raft's safety never depends on it: all it does is to give up the lease that this node's
-//! own vote grants the leader, and to ask for an ordinary election with pre-vote.
+//! own vote grants the leader, and to ask for an ordinary election with pre-vote. A leader that
+//! [`silence`](super::silence) suspects is replaced in the same way.
 //!
 //! # Which faults this answers
 //!
 //! - *One node's connection is cut, the leader is healthy.* Every voter asks the others, live,
 //!   before it gives up its lease; a voter that has an open stream from the leader says no. So it
-//!   takes a majority of followers that all lost the stream *and* are refused. Without that, two
-//!   false alarms in a row deposed a healthy leader.
-//! - *A name that resolves to nothing, a machine that is silent.* Only "refused" counts, from every
-//!   address of the name; anything else is left to the timers.
+//!   takes a majority of followers that all lost the stream *and* are refused, or suspect silence.
+//!   Without that, two false alarms in a row would depose a healthy leader.
+//! - *A name that resolves to nothing, a machine that is silent.* Only "refused", from every
+//!   address of the name, proves a dead process; anything else counts as silence.
 //! - *All followers at once.* They act in order of their ids, some milliseconds apart, so that the
 //!   votes are not split.
 //!
@@ -23,11 +24,13 @@
 //! answered on the strength of the leader's lease alone.
 
 use std::collections::BTreeSet;
-use std::sync::Weak;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
 use openraft::raft::TransferLeaderRequest;
+use openraft::{Instant as _, TokioInstant};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 
@@ -65,17 +68,29 @@ const LOOK_PAUSE: Duration = Duration::from_millis(2);
 const CANDIDATE_WAITS_MAX: u32 = 3;
 const CANDIDATE_PAUSE: Duration = Duration::from_millis(15);
 
-/// Finds out whether the leader's process is dead, and has it replaced.
+/// Finds out whether a majority has lost the leader, and has it replaced.
 #[derive(Clone)]
 pub(crate) struct Failover {
-    pub(crate) raft: RaftHandle,
-    pub(crate) dialer: Dialer,
-    pub(crate) server: Weak<PeerServer<StateMachine>>,
+    raft: RaftHandle,
+    dialer: Dialer,
+    server: Weak<PeerServer<StateMachine>>,
+    suspected: Arc<Mutex<Option<Followed>>>,
+}
+
+/// The leader that this voter follows, at one moment.
+#[derive(Clone, PartialEq, Eq)]
+pub(crate) struct Followed {
+    pub(crate) vote: Vote,
+    /// Its peer address.
+    pub(crate) address: String,
+    /// When its newest request arrived.
+    pub(crate) heard: TokioInstant,
 }
 
 /// This node's vote and the membership, at one moment.
 struct VotingState {
     vote: Vote,
+    heard: Option<TokioInstant>,
     configs: Configs,
     peers: Vec<(u64, Peer)>,
 }
@@ -89,12 +104,83 @@ impl VotingState {
         let peer = self.peers.iter().find(|(peer, _)| *peer == id);
         peer.map(|(_, peer)| peer.raft.as_str())
     }
+
+    /// Only a voter that follows another node has a lease to give up.
+    fn followed_by(&self, own: u64) -> Option<Followed> {
+        let leader = self.vote.leader_id().voted_for;
+        if !self.vote.is_committed() || leader == own || !self.is_voter(own) {
+            return None;
+        }
+        Some(Followed {
+            vote: self.vote,
+            address: self.address(leader)?.to_owned(),
+            heard: self.heard?,
+        })
+    }
 }
 
 /// Raft has stopped.
-struct RaftStopped;
+pub(crate) struct RaftStopped;
 
 impl Failover {
+    pub(crate) fn new(
+        raft: RaftHandle,
+        dialer: Dialer,
+        server: Weak<PeerServer<StateMachine>>,
+    ) -> Self {
+        Self {
+            raft,
+            dialer,
+            server,
+            suspected: Arc::default(),
+        }
+    }
+
+    /// Returns the leader that this node follows as a voter.
+    pub(crate) async fn followed(&self) -> Result<Option<Followed>, RaftStopped> {
+        Ok(self.voting_state().await?.followed_by(*self.raft.node_id()))
+    }
+
+    /// Sets the leader that this node reports to its peers as silent. The suspicion ends by itself
+    /// with that leader's next request.
+    pub(crate) fn suspect(&self, leader: Option<&Followed>) {
+        *self.suspected() = leader.cloned();
+    }
+
+    fn suspected(&self) -> MutexGuard<'_, Option<Followed>> {
+        self.suspected
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn is_suspected(&self, state: &VotingState) -> bool {
+        let followed = state.followed_by(*self.raft.node_id());
+        followed.is_some() && *self.suspected() == followed
+    }
+
+    /// Replaces the suspected leader if a majority has lost it. Returns true if one has.
+    pub(crate) async fn replace_silent(
+        &self,
+        leader: &Followed,
+        ask_timeout: Duration,
+    ) -> Result<bool, RaftStopped> {
+        let (state, v) = (self.voting_state().await?, leader.vote);
+        // The leader may have come back while the others were asked.
+        if !self.has_majority_lost(&state, v, ask_timeout).await
+            || !self.is_suspected(&self.voting_state().await?)
+        {
+            return Ok(false);
+        }
+        tracing::info!(
+            leader = format!("{:016x}", v.leader_id().voted_for),
+            term = v.leader_id().term,
+            silent_ms = leader.heard.elapsed().as_millis(),
+            "the leader is silent"
+        );
+        self.replace(&state, v).await?;
+        Ok(true)
+    }
+
     /// Acts on streams that end, until the transport or Raft is gone.
     pub(crate) async fn run(self, mut ended: mpsc::Receiver<LeaderStreamEnded>) {
         // Each vote is acted on once: if that led to no election, the timers decide.
@@ -114,26 +200,16 @@ impl Failover {
     /// Replaces the leader with the vote `v`, whose stream ended, if its process is dead. Returns
     /// true if the leader's port refused, whatever came of it.
     async fn replace_if_dead(&self, v: Vote) -> Result<bool, RaftStopped> {
-        let own = *self.raft.node_id();
         let lost = v.leader_id().voted_for;
-
-        // 1. Only a voter that follows v has a lease to give up.
         let state = self.voting_state().await?;
-        if state.vote != v || !v.is_committed() || lost == own || !state.is_voter(own) {
-            return Ok(false);
-        }
-
-        // 2. Refused, not silent: a machine or a network that is gone is left to the timers.
-        let Some(address) = state.address(lost) else {
+        let followed = state.followed_by(*self.raft.node_id());
+        let Some(leader) = followed.filter(|leader| leader.vote == v) else {
             return Ok(false);
         };
-        if !self.is_refused(address, PROBES_MAX).await {
+        if !self.is_refused(&leader.address, PROBES_MAX).await {
             return Ok(false);
         }
-
-        // 3. A majority must have lost it, in each configuration.
-        let agreeing = self.ask_voters(&state, own, v).await;
-        if !quorum::is_majority(&state.configs, &agreeing) {
+        if !self.has_majority_lost(&state, v, ASK_TIMEOUT).await {
             tracing::info!(
                 leader = format!("{lost:016x}"),
                 "the leader refuses, but others still reach it"
@@ -145,31 +221,37 @@ impl Failover {
             term = v.leader_id().term,
             "the leader's process is gone"
         );
+        self.replace(&state, v).await?;
+        Ok(true)
+    }
 
-        // 4. Addressed to another id, this only ends our own lease on v. (Addressed to ourselves it
+    /// Gives up the lease on v, which a majority has lost, and elects another leader.
+    async fn replace(&self, state: &VotingState, v: Vote) -> Result<(), RaftStopped> {
+        let (own, lost) = (*self.raft.node_id(), v.leader_id().voted_for);
+
+        // Addressed to another id, this only ends our own lease on v. (Addressed to ourselves it
         // would start an election without pre-vote, even on a learner.)
         let request = TransferLeaderRequest::new(v, lost, None);
         let transferred = self.raft.handle_transfer_leader(request).await;
         let _ = transferred.map_err(|_| RaftStopped)?;
 
-        // 5. Voters with smaller ids go first.
+        // Voters with smaller ids go first.
         let rank = quorum::rank(&state.configs, own, lost);
         if rank > 0 {
             sleep(RANK_PAUSE * rank).await;
         }
-
-        // 6. An ordinary election.
-        self.elect(v, rank).await?;
-        Ok(true)
+        self.elect(v, rank).await
     }
 
-    /// Answers a peer in its step 3: true if this node has lost the leader with this vote, too.
-    /// Looked up now, never remembered.
+    /// Answers a peer: true if this node has lost the leader with this vote, too.
     pub(crate) async fn has_lost(&self, term: u64, leader: u64) -> bool {
         let v = Vote::new_committed(term, leader);
         let Ok(state) = self.voting_state().await else {
             return false;
         };
+        if state.vote == v && self.is_suspected(&state) {
+            return true;
+        }
         if state.vote != v || !state.is_voter(*self.raft.node_id()) || self.hears(&v) {
             return false;
         }
@@ -198,10 +280,10 @@ impl Failover {
         false
     }
 
-    /// Returns the voters that agree that v's leader is lost, this one included.
-    async fn ask_voters(&self, state: &VotingState, own: u64, v: Vote) -> BTreeSet<u64> {
+    /// Returns true if a majority of each configuration agrees that v's leader is lost.
+    async fn has_majority_lost(&self, state: &VotingState, v: Vote, limit: Duration) -> bool {
         let lost = v.leader_id().voted_for;
-        let mut agreeing = BTreeSet::from([own]);
+        let mut agreeing = BTreeSet::from([*self.raft.node_id()]);
         for attempt in 0..ASKS_MAX {
             if attempt > 0 {
                 sleep(ASK_PAUSE).await;
@@ -210,25 +292,28 @@ impl Failover {
                 .into_iter()
                 .filter(|id| *id != lost && !agreeing.contains(id))
                 .filter_map(|id| Some((id, state.address(id)?)));
-            let answers =
-                open.map(|(id, address)| async move { self.ask(address, v).await.then_some(id) });
-            let answers = join_all(answers.collect::<Vec<_>>()).await;
-            agreeing.extend(answers.into_iter().flatten());
-            if quorum::is_majority(&state.configs, &agreeing) {
-                break;
+            let mut answers: FuturesUnordered<_> = open
+                .map(|(id, address)| async move { self.ask(address, v, limit).await.then_some(id) })
+                .collect();
+            // A second silent voter must not delay a majority that has answered.
+            while let Some(answer) = answers.next().await {
+                agreeing.extend(answer);
+                if quorum::is_majority(&state.configs, &agreeing) {
+                    return true;
+                }
             }
         }
-        agreeing
+        false
     }
 
-    async fn ask(&self, address: &str, v: Vote) -> bool {
+    async fn ask(&self, address: &str, v: Vote, limit: Duration) -> bool {
         let id = v.leader_id();
         let request = Request::Lost {
             term: id.term,
             leader: id.voted_for,
         }
         .encode();
-        match self.dialer.control(address, request, ASK_TIMEOUT).await {
+        match self.dialer.control(address, request, limit).await {
             Ok(bytes) => matches!(Answer::decode(&bytes), Some(Answer::Lost { lost: true })),
             Err(_) => false,
         }
@@ -278,6 +363,7 @@ impl Failover {
             let peers = membership.nodes().map(|(id, peer)| (*id, peer.clone()));
             VotingState {
                 vote: *state.vote_ref(),
+                heard: state.vote_last_modified(),
                 configs: membership.get_joint_config().clone(),
                 peers: peers.collect(),
             }

@@ -11,7 +11,8 @@
 //! | [`monitor`] | what this node sees of the cluster, several times per heartbeat |
 //! | [`proposals`] | what enters the log, and in which order |
 //! | [`catch_up`] | whether this node has applied what the cluster has committed |
-//! | [`failover`] | whether the leader's process is dead, so that it can be replaced at once |
+//! | [`failover`] | whether a majority has lost the leader, so that it can be replaced at once |
+//! | [`silence`], [`patience`] | whether the leader's host has gone silent |
 //! | [`first_election`] | how a cluster whose nodes all restarted gets a leader early |
 //! | [`tunnels`] | how a client's request gets to the leader |
 //!
@@ -49,7 +50,9 @@ pub(crate) mod catch_up;
 pub(crate) mod failover;
 pub(crate) mod first_election;
 pub(crate) mod monitor;
+pub(crate) mod patience;
 pub(crate) mod proposals;
+pub(crate) mod silence;
 pub(crate) mod tunnels;
 
 use std::sync::{Arc, Weak};
@@ -64,6 +67,7 @@ use catch_up::CatchUp;
 use failover::Failover;
 use monitor::Monitor;
 use proposals::{ProposalMetrics, Proposals};
+use silence::SilenceWatch;
 
 use super::shared::context::NodeContext;
 use super::shared::tasks::Tasks;
@@ -117,11 +121,10 @@ pub(crate) fn spawn(
     };
     tasks.spawn("monitor", monitor.run());
 
-    let failover = Failover {
-        raft: raft.clone(),
-        dialer: context.dialer.clone(),
-        server: inputs.server,
-    };
+    let failover = Failover::new(raft.clone(), context.dialer.clone(), inputs.server);
+    let heartbeat = Duration::from_millis(inputs.heartbeat_ms);
+    let silence = SilenceWatch::new(Arc::clone(context), failover.clone(), heartbeat);
+    tasks.spawn("silence", silence.run());
     tasks.spawn("failover", failover.clone().run(inputs.streams_ended));
     tasks.spawn("first election", first_election::run(Arc::clone(context)));
     (proposals, failover)

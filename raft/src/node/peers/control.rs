@@ -60,8 +60,8 @@ pub(crate) enum Request {
     /// Asks for a newer incarnation of the sender; see
     /// [`incarnations`](crate::node::integrity::incarnations).
     Incarnations(IncarnationNews),
-    /// Says that the stream from this leader ended and that its port refuses, and asks whether the
-    /// receiver has lost it, too.
+    /// Reports that this leader's port refuses or that it is silent, and asks whether the receiver
+    /// has lost it, too.
     Lost {
         /// The leader's term.
         term: u64,
