@@ -1,7 +1,7 @@
 """Checks a client as its users get it: installed in an empty folder outside the checkout.
 
 Each language installs its package, and from a git URL where the ecosystem can, and looks for the licences. Then it runs
-every example of its README unchanged, and its program in `compat`, which was written for the last release.
+every example of its README unchanged, and its programs in `compat`, which were written for the releases.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ import subprocess
 import sys
 import tempfile
 import zipfile
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -73,8 +73,11 @@ class Project:
         (self.folder / file).write_text(code)
         self.run(*command, file, TICKETING_ADDRS=self.follower, TICKETING_FOLLOW="true")
 
-    def copy(self, path: str) -> str:
-        return Path(shutil.copy(CLIENTS / path, self.folder)).name
+    def released_programs(self, name: str) -> Iterator[str]:
+        """Copies each file of this name in `compat` into the folder in turn, and yields the name."""
+        for program in sorted((CLIENTS / "compat").rglob(name)):
+            print("==>", program.relative_to(CLIENTS), flush=True)
+            yield Path(shutil.copy(program, self.folder)).name
 
 
 def require_licences(files: Iterable[str | Path]) -> None:
@@ -101,7 +104,8 @@ def check_python(project: Project) -> None:
     pytest = [str(python), "-m", "pytest", "--quiet", f"--ticketing-binary={project.binary}"]
     for code in project.examples("python"):
         project.run_example(code, "example.py", *(pytest if "def test_" in code else [str(python)]))
-    project.run(python, project.copy("compat/program.py"), *project.addresses)
+    for program in project.released_programs("program.py"):
+        project.run(python, program, *project.addresses)
     shutil.copytree(CLIENTS / "python/tests/frameworks", project.folder / "frameworks")
     project.run(*pytest, "frameworks")
 
@@ -127,11 +131,11 @@ def check_go(project: Project) -> None:
     project.folder.mkdir()
     project.run("go", "mod", "init", "program")
     project.run("go", "mod", "edit", "-require=ticketing@v0.1.0", f"-replace=ticketing={module}@v0.1.0")
-    project.copy("compat/go/main.go")
-    project.run("go", "mod", "tidy", **offline)
-    project.run("go", "mod", "vendor", **offline)
+    for program in project.released_programs("main.go"):
+        project.run("go", "mod", "tidy", **offline)
+        project.run("go", "mod", "vendor", **offline)
+        project.run("go", "run", program, *project.addresses)
     require_licences(project.folder.glob("vendor/ticketing/*"))
-    project.run("go", "run", "main.go", *project.addresses)
     for code in project.examples("go"):
         is_test = "func Test" in code
         project.run_example(code, "example_test.go" if is_test else "example.go", "go", "test" if is_test else "run")
@@ -148,7 +152,8 @@ def check_java(project: Project) -> None:
     require_licences(zipfile.ZipFile(jar).namelist())
     for code in project.examples("java"):
         project.run_example(code, "Example.java", "java", "-ea", "-cp", jar)
-    project.run("java", "-cp", jar, project.copy("compat/Program.java"), *project.addresses)
+    for program in project.released_programs("Program.java"):
+        project.run("java", "-cp", jar, program, *project.addresses)
 
 
 def check_typescript(project: Project) -> None:
@@ -156,8 +161,9 @@ def check_typescript(project: Project) -> None:
     require_licences(project.folder.glob("node_modules/ticketing-client/*"))
     for code in project.examples("js"):
         project.run_example(code, "example.cjs" if "require(" in code else "example.mjs", "node")
-    project.run("tsc", "--strict", "--target", "es2022", "--module", "node16", project.copy("compat/program.mts"))
-    project.run("node", "program.mjs", *project.addresses)
+    for program in project.released_programs("program.mts"):
+        project.run("tsc", "--strict", "--target", "es2022", "--module", "node16", program)
+        project.run("node", "program.mjs", *project.addresses)
 
 
 CHECKS = {"go": check_go, "java": check_java, "python": check_python, "typescript": check_typescript}
