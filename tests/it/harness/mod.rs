@@ -1,6 +1,7 @@
 //! Processes, and a client that speaks in bytes.
 
 pub(crate) mod browser;
+pub(crate) mod claims;
 pub(crate) mod clients;
 pub(crate) mod cluster;
 pub(crate) mod gate;

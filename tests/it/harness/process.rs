@@ -26,12 +26,18 @@ pub(crate) fn next_version() -> PathBuf {
     path
 }
 
-/// The commit of the release that the binary under test must work with.
-pub(crate) const RELEASED_COMMIT: &str = "5f3f836";
-
-/// The path of the server that was built from [`RELEASED_COMMIT`].
+/// The path of the server of the last release.
 pub(crate) fn released_version() -> PathBuf {
-    let name = format!("ticketing-{RELEASED_COMMIT}");
+    built_from("f291808")
+}
+
+/// The path of the server of the last release that has only level 1.
+pub(crate) fn level_1_version() -> PathBuf {
+    built_from("5f3f836")
+}
+
+fn built_from(commit: &str) -> PathBuf {
+    let name = format!("ticketing-{commit}");
     let path = Path::new(env!("CARGO_BIN_EXE_ticketing")).with_file_name(name);
     assert!(path.exists(), "run tests/it/released_version/build first");
     path

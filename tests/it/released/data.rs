@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::{ADMIN_TOKEN, CURRENT, releases, run};
+use crate::harness::claims::{Claiming, Session, renew, watch};
 use crate::harness::http::try_get;
 use crate::harness::loop_disk;
 use crate::harness::{Cluster, Frame, Raw, SETTLE, Server, acquire, eventually, gate, release};
@@ -20,6 +21,9 @@ const MEMBER: &str = "127.77.0.1:9225";
 /// The longest lease. Cluster time stands still while no node runs, so the locks are still held.
 const LEASE_SECONDS: u8 = 250;
 
+/// The key that readers share, since the release that has level 2.
+const READ_KEY: &str = "read";
+
 /// The content of a stored data directory.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct State {
@@ -29,6 +33,9 @@ pub(super) struct State {
     pub(super) tokens_granted: u64,
     /// The tokens of the held locks, by key.
     pub(super) locks: BTreeMap<String, u64>,
+    /// The tokens of the holders of [`READ_KEY`], by label. A label is the number of its claim.
+    #[serde(default)]
+    readers: BTreeMap<u64, u64>,
 }
 
 impl State {
@@ -84,7 +91,16 @@ fn ask(session: &mut Raw, request: Vec<u8>) -> Frame {
 
 /// Checks that the node holds exactly the locks of `state`, and releases them.
 fn assert_holds(node: &Server, session: &mut Raw, state: &State) {
-    assert_eq!(status(node)["active_keys"], state.locks.len());
+    let grants = state.locks.len() + state.readers.len();
+    assert_eq!(status(node)["active_keys"], grants);
+    if !state.readers.is_empty() {
+        let mut watcher = Session::connect(&node.address);
+        assert_eq!(watcher.ask(watch(READ_KEY, 1, 0, 0)).op, 'h');
+        for (label, token) in &state.readers {
+            let holder = watcher.reply();
+            assert_eq!((holder.fields[0], holder.body), (*token, label.to_string()));
+        }
+    }
     for (key, token) in &state.locks {
         assert_eq!(
             ask(session, acquire(key, 0, 1, 1)),
@@ -115,6 +131,10 @@ fn the_data_directory_of_each_release_opens_whole() {
         assert_eq!(status["cluster_id"], state.cluster_id);
         assert_eq!(status["members"][0]["address"], MEMBER);
         assert_eq!(status["members"][0]["kind"], "voter");
+        for (claim, token) in &state.readers {
+            let renewal = Session::connect(&node.address).ask(renew(READ_KEY, *claim, *token));
+            assert_eq!(renewal.op, 'k');
+        }
         assert_holds(node, &mut session, &state);
         let token = ask(&mut session, acquire("new", 0, 1, 1)).token();
         assert_eq!(token, state.tokens_granted + 1);
@@ -162,6 +182,15 @@ pub(super) fn record(binary: &Path, folder: &Path) {
             locks.insert(key, token);
         }
     };
+    // One reader for the snapshot, and one for the tail.
+    let mut readers = BTreeMap::new();
+    let mut read = |node: &Server, claim: u64| {
+        let mut session = Session::connect(&node.address);
+        let token = session.hold(Claiming::reader(READ_KEY, claim, &claim.to_string()));
+        assert_eq!(session.ask(renew(READ_KEY, claim, token)).op, 'k');
+        readers.insert(claim, token);
+    };
+    read(node, 1);
     (1..=60).for_each(|number| grant(&mut session, number));
     eventually("the log is purged behind a snapshot", SETTLE, || {
         status(node)["purged_index"].as_u64()
@@ -169,6 +198,7 @@ pub(super) fn record(binary: &Path, folder: &Path) {
     // The tail gets the entries of a new term too. The last token is in no held lock.
     node.kill();
     let mut session = start(node);
+    read(node, 2);
     (61..=68).for_each(|number| grant(&mut session, number));
 
     let status = status(node);
@@ -181,6 +211,7 @@ pub(super) fn record(binary: &Path, folder: &Path) {
         term: number("term"),
         tokens_granted: number("tokens_granted"),
         locks,
+        readers,
     };
     let json = serde_json::to_string_pretty(&state).expect("plain data");
     fs::write(folder.join("state.json"), json + "\n").expect("it can be written");

@@ -5,12 +5,16 @@
 //! | file | content | guard |
 //! |---|---|---|
 //! | `data.tar.gz`, `state.json`, `backup` | a data directory and a backup that the commit's binary wrote, and what they hold | [`data`] |
-//! | `surface.txt` | its subcommands, flags, variables, exit codes, routes, JSON fields and metrics | [`surface`] |
+//! | `surface.txt` | its subcommands, flags, variables, exit codes, frames, routes, JSON fields and metrics | [`surface`] |
 //! | `program.rs` | a program against its Rust API | [`programs`] |
+//!
+//! The programs for the other clients are in `clients/compat`.
 //!
 //! Never edit a fixture to make a guard pass.
 
 mod data;
+mod frames;
+mod http_api;
 mod migration;
 mod programs;
 mod surface;

@@ -4,7 +4,7 @@
 use std::time::{Duration, Instant};
 
 use client::{Acquire, Client, ClientBuilder, Error, Key, Leadership, ReleaseOutcome, Ticket};
-use client::{Tls, Token, blocking};
+use client::{BusyCause, Holder, Leaders, Loss, Tickets, Tls, Token, Watch, blocking, testing};
 
 const SECOND: Duration = Duration::from_secs(1);
 const MINUTE: Duration = Duration::from_secs(60);
@@ -16,8 +16,13 @@ pub(super) fn run(address: &str) {
     let task = runtime.spawn(use_client(client));
     runtime.block_on(task).expect("no panic").expect("no error");
     use_blocking_client(address).expect("no error");
+    let task = runtime.spawn(use_level_2(builder(address)));
+    runtime.block_on(task).expect("no panic").expect("no error");
+    use_blocking_level_2(&builder(address).build_blocking().expect("it is valid")).expect("no error");
+    use_testing().expect("no error");
     use_tls();
     use_wire();
+    use_wire_level_2();
 }
 
 fn builder(address: &str) -> ClientBuilder {
@@ -119,6 +124,91 @@ fn use_blocking_client(address: &str) -> Result<(), Error> {
     let _: fn(&blocking::Leadership) -> Result<(), Error> = blocking::Leadership::lost;
     let _: ClientBuilder = blocking::Client::builder();
     client.close()
+}
+
+async fn use_level_2(builder: ClientBuilder) -> Result<(), Error> {
+    let client = builder.build()?;
+    let request = client.lock("renewed", SECOND).wait_forever().lease(MINUTE);
+    let ticket = request.label("me").renew().max_hold(10 * MINUTE).await?;
+    assert!(!ticket.renew().await?.is_zero() && ticket.loss().is_none());
+    tokio::spawn(ticket.renewed()).abort();
+    let claim: client::Claim = ticket.claim().expect("level 2 has claims");
+    client.renew("renewed", ticket.token(), claim, MINUTE).await?;
+    let label: client::Label = "me".parse().expect("a valid label");
+    let holders = [Holder { token: ticket.token(), label }];
+    assert_eq!(client.holders("renewed").await?, holders);
+    let mut watch: Watch = client.watch("renewed");
+    assert_eq!(watch.next().await?, holders);
+    let _ = client.release("renewed", ticket.token()).await?;
+    assert!(watch.next().await?.is_empty());
+    assert!(matches!(ticket.renew().await, Err(Error::LockLost)));
+    assert_eq!(ticket.lost().await, Loss::Refused);
+    assert_eq!(ticket.release().await?, ReleaseOutcome::NotCurrent);
+
+    let _reader = client.lock("read", SECOND).shared().await?;
+    let _permit = client.lock("read", SECOND).permits(2).await?;
+    let request: Acquire<Tickets> = client.lock_all(["b", "a"], SECOND).wait(MINUTE);
+    let tickets: Tickets = request.clone().await?;
+    assert!(tickets.token("a") < tickets.token("b") && tickets.iter().count() < client::KEYS_MAX);
+    assert!(!tickets.renew().await?.is_zero() && !tickets.remaining().is_zero());
+    assert_eq!(tickets.loss(), None);
+    tokio::spawn(tickets.lost()).abort();
+    tokio::spawn(tickets.renewed()).abort();
+    assert_eq!(tickets.release().await?, ReleaseOutcome::Released);
+    request.clone().run(async |_: &Tickets| ()).await?;
+    let _: Vec<(Key, Token)> = request.await?.detach();
+
+    let leadership = client.elect("election", "me", MINUTE, SECOND).await?;
+    let mut leaders: Leaders = client.leaders("election");
+    assert_eq!(leaders.next().await?, client.leader("election").await?);
+    assert_eq!(leadership.loss(), None);
+    assert_eq!(leadership.resign().await?, ReleaseOutcome::Released);
+    assert_eq!(client.busy_cause(), None);
+    let _ = [BusyCause::Limit, BusyCause::Quarantine, BusyCause::DiskFull].map(|c| c.to_string());
+    let _ = (Error::Forbidden, Error::Unsupported, Loss::Expired, Loss::MaxHold);
+    let _: fn() -> Result<ClientBuilder, Error> = ClientBuilder::from_env;
+    client.close().await;
+    Ok(())
+}
+
+fn use_blocking_level_2(client: &blocking::Client) -> Result<(), Error> {
+    let request = client.lock("blocking-read", SECOND).wait_forever().label("me");
+    let ticket = request.clone().shared().renew().max_hold(10 * MINUTE).acquire()?;
+    let claim = ticket.claim().expect("level 2 has claims");
+    client.renew(ticket.key(), ticket.token(), claim, ticket.renew()?)?;
+    let mut watch: blocking::Watch = client.watch("blocking-read");
+    assert_eq!(watch.next()?, client.holders("blocking-read")?);
+    request.permits(2).run(|_| ())?;
+
+    let request: blocking::Acquire<Tickets> = client.lock_all(["c", "d"], SECOND).wait(MINUTE);
+    let tickets: blocking::Tickets = request.clone().acquire()?;
+    assert!(!tickets.renew()?.is_zero() && tickets.token("c").is_some());
+    assert_eq!(tickets.release()?, ReleaseOutcome::Released);
+    request.clone().run(|_: &blocking::Tickets| ())?;
+    assert_eq!(request.acquire()?.detach().len(), 2);
+
+    let leadership = client.elect("blocking-election", "me", MINUTE, SECOND)?;
+    let mut leaders: blocking::Leaders = client.leaders("blocking-election");
+    assert_eq!(leaders.next()?, client.leader("blocking-election")?);
+    assert_eq!(leadership.resign()?, ReleaseOutcome::Released);
+    assert_eq!(client.busy_cause(), None);
+    let _: fn(&blocking::Ticket) -> Result<Loss, Error> = blocking::Ticket::lost;
+    let _: fn(&blocking::Ticket) -> Result<(), Error> = blocking::Ticket::renewed;
+    let _: fn(&blocking::Tickets) -> Result<Loss, Error> = blocking::Tickets::lost;
+    let _: fn(&blocking::Tickets) -> Result<(), Error> = blocking::Tickets::renewed;
+    Ok(())
+}
+
+fn use_testing() -> Result<(), Error> {
+    let server = testing::Server::new();
+    let client = server.blocking_client()?;
+    use_blocking_level_2(&client)?;
+    let ticket = client.lock("forced", SECOND).acquire()?;
+    assert_eq!(server.holders("forced")[0].token, ticket.token());
+    server.release_by_force("forced");
+    assert!(matches!(ticket.renew(), Err(Error::LockLost)));
+    let _: fn(&testing::Server) -> Result<Client, Error> = testing::Server::client;
+    Ok(())
 }
 
 fn use_tls() {
@@ -227,4 +317,42 @@ fn use_wire() {
         wire::decode_unknown_reason(b"Enew\n").as_deref(),
         Some("new")
     );
+}
+
+fn use_wire_level_2() {
+    use wire::level2::{self, Cause, Claim, Decode, Label, Level, Limit, Reply, Request, Version};
+
+    let key = Key::from_bytes(b"key").expect("a valid key");
+    let claim = Claim::new([1; level2::CLAIM_BYTES]).expect("it is not all zeros");
+    let label = Label::from_bytes(&[b'l'; level2::LABEL_BYTES_MAX]).expect("a valid label");
+    let limit = Limit::new(2).expect("a valid limit");
+    let lease = wire::Lease::from_seconds(30).expect("a valid lease");
+    let (token, owner, wait) = (Token::new(7), wire::Owner(8), wire::Wait(9));
+    for request in [
+        Request::Hello,
+        Request::Claim(level2::Acquire { wait, lease, owner, limit, claim, attempt: 1, key: key.clone(), label: label.clone() }),
+        Request::Renew(level2::Renew { lease, owner, token, claim, key: key.clone() }),
+        Request::Withdraw(level2::Withdraw { owner, token: Some(token), claim, key: key.clone() }),
+        Request::Watch(level2::Watch { wait, owner, after: Version(1), key: key.clone() }),
+    ] {
+        let mut bytes = Vec::new();
+        level2::encode_request(&request, &mut bytes);
+        assert!(request.level() <= Level::Two && bytes.len() <= level2::FRAME_BYTES_MAX);
+        assert_eq!(level2::decode_request(&bytes, Level::Two), Decode::Complete(request, bytes.len()));
+    }
+    let holders = level2::Holders { version: Version(1), holders: vec![Holder { token, label }] };
+    for reply in [
+        Reply::Level(Level::Two),
+        Reply::Claimed { token, owner, waited_ms: 1, key: key.clone() },
+        Reply::Refused { owner, cause: Cause::Ended, key: key.clone() },
+        Reply::Renewed { owner, lease_ms: 1, key: key.clone() },
+        Reply::Withdrawn { owner, released: true, key: key.clone() },
+        Reply::Holders { owner, holders: holders.into(), key },
+        Reply::Error(level2::Reason::BadLimit),
+    ] {
+        let mut bytes = Vec::new();
+        level2::encode_reply(&reply, &mut bytes);
+        assert!(bytes.len() <= level2::REPLY_BYTES_MAX);
+        assert_eq!(level2::decode_reply(&bytes), Decode::Complete(reply, bytes.len()));
+    }
 }

@@ -17,3 +17,4 @@ macro_rules! program {
 program!(unreleased, "program.rs");
 program!(commit_bf08901, "fixtures/bf08901/program.rs");
 program!(commit_5f3f836, "fixtures/5f3f836/program.rs");
+program!(commit_f291808, "fixtures/f291808/program.rs");

@@ -2,7 +2,8 @@
 //!
 //! One probe observes a binary and lists what it finds, one fact a line. The facts of the binary
 //! under test must include those of each release. Subcommands, flags, variables and metrics are
-//! discovered; a new route or JSON output needs a line in [`ROUTES`] or [`COMMANDS`].
+//! discovered; a new route or JSON output needs a line in [`ROUTES`] or [`COMMANDS`], and a
+//! new frame or route for clients one in [`frames`] or [`http_api`].
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -10,12 +11,13 @@ use std::path::Path;
 
 use serde_json::Value;
 
-use super::{ADMIN_TOKEN, CURRENT, releases, run};
+use super::{ADMIN_TOKEN, CURRENT, frames, http_api, releases, run};
 use crate::harness::http::request;
 use crate::harness::ports::Ports;
 use crate::harness::{Cluster, SETTLE, acquire, eventually, gate};
+use crate::recovery::await_ready;
 
-type Facts = BTreeSet<String>;
+pub(super) type Facts = BTreeSet<String>;
 
 /// Probes before a fact counts as missing: on a busy machine a command may meet an election.
 const ATTEMPTS_MAX: usize = 3;
@@ -53,6 +55,13 @@ const COMMANDS: &[&str] = &[
     "acquire free --lease 0",
     "release held 0",
     "release mine TOKEN",
+    "acquire claimed --lease 250 --claim-file claim --label mine --output json",
+    "renew held 1 --claim-file claim --lease 250",
+    "watch claimed --once --json",
+    "watch nobodys --once",
+    "lock --renew --max-hold 1h --wait forever g --also h env",
+    "lock --shared i true",
+    "lock --permits 2 j true",
     "lock a true",
     "lock b false",
     "lock c env",
@@ -154,7 +163,22 @@ fn probe(binary: &Path) -> Facts {
     for line in STOPPED_COMMANDS {
         probe_command(binary, &cluster, line, &words, &mut facts);
     }
+    drop(cluster);
+    probe_client_ports(binary, &mut facts);
     facts
+}
+
+/// Adds the replies of a new cluster of one node, whose tokens are the same in each run.
+fn probe_client_ports(binary: &Path, facts: &mut Facts) {
+    let mut cluster = Cluster::prepare(gate::shared(), 1, &["--max-waiters", "1"]);
+    let mut ports = Ports::reserve(1);
+    let api = format!("127.0.0.1:{}", ports.next());
+    cluster.nodes[0].set_binary(Some(binary));
+    cluster.nodes[0].set_variable("HTTP_BIND", &api);
+    cluster.start_all();
+    await_ready(&cluster.nodes[0]);
+    frames::probe(&cluster.nodes[0].address, facts);
+    http_api::probe(&api, facts);
 }
 
 /// Adds the subcommands, flags, variables and exit codes in the help of a command and those below.
@@ -276,7 +300,7 @@ fn add_metric(line: &str, facts: &mut Facts) {
 }
 
 /// Adds the path and the type of each field, if `text` is JSON.
-fn add_json(subject: &str, text: &str, facts: &mut Facts) {
+pub(super) fn add_json(subject: &str, text: &str, facts: &mut Facts) {
     let mut left = Vec::from_iter(serde_json::from_str(text).map(|json| (String::new(), json)));
     while let Some((path, value)) = left.pop() {
         let kind = match value {

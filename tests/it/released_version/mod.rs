@@ -9,7 +9,7 @@ use client::Error;
 
 use crate::harness::clients::Clients;
 use crate::harness::holder::Holder;
-use crate::harness::process::{RELEASED_COMMIT, released_version};
+use crate::harness::process::{level_1_version, released_version};
 use crate::harness::{Cluster, Frame, SETTLE, Server, acquire, eventually, release};
 use crate::recovery::{
     assert_held, await_ready, grant, kill_all, prepare, run_until_done, start_clients, status,
@@ -21,35 +21,55 @@ const SNAPSHOT_ENTRIES: u64 = 50;
 #[ignore = "needs the released version"]
 fn a_cluster_is_upgraded_and_rolled_back_under_load_without_losing_a_lock() {
     let released = released_version();
+    let mut cluster = start_released(&released);
+    let holder = Holder::connect(&cluster.nodes);
+    let ticket = holder.try_hold("renewed").unwrap();
+    upgrade_and_roll_back(&mut cluster, &released, || assert!(holder.renew(&ticket)));
+}
+
+#[test]
+#[ignore = "needs the released version"]
+fn a_cluster_of_level_1_is_upgraded_and_rolled_back_too() {
+    let released = level_1_version();
+    upgrade_and_roll_back(&mut start_released(&released), &released, || ());
+}
+
+fn start_released(released: &Path) -> Cluster {
     let mut cluster = prepare(3, &["--snapshot-entries", &SNAPSHOT_ENTRIES.to_string()]);
     for node in &mut cluster.nodes {
-        node.set_binary(Some(&released));
+        node.set_binary(Some(released));
     }
     cluster.start_all();
     for node in &cluster.nodes {
         await_ready(node);
         assert!(runs_released(node));
     }
-    let clients = start_clients(&cluster);
+    cluster
+}
+
+fn upgrade_and_roll_back(cluster: &mut Cluster, released: &Path, after_each_step: impl Fn()) {
+    let clients = start_clients(cluster);
     clients.check("before the upgrade");
 
-    let mut grants = vec![grant(&mut cluster, "before")];
-    for (binary, step) in [(None, "upgrade"), (Some(&*released), "rollback")] {
+    let mut grants = vec![grant(cluster, "before")];
+    for (binary, step) in [(None, "upgrade"), (Some(released), "rollback")] {
         for index in 0..cluster.nodes.len() {
             restart_with(&mut cluster.nodes[index], binary);
             clients.check(&format!("{step} of node {index}"));
             if index == 0 {
-                work_across_builds(&mut cluster, &clients, step);
+                work_across_builds(cluster, &clients, step);
             }
-            grants.push(grant(&mut cluster, &format!("{step}{index}")));
+            grants.push(grant(cluster, &format!("{step}{index}")));
+            after_each_step();
         }
         // Each build recovers from a crash what the two have written together.
-        kill_all(&mut cluster);
+        kill_all(cluster);
         cluster.start_all();
         cluster.nodes.iter().for_each(await_ready);
         clients.check(&format!("after the {step} and a crash of all nodes"));
+        after_each_step();
         for (key, _) in &grants {
-            assert_held(&mut cluster, key);
+            assert_held(cluster, key);
         }
     }
     assert!(grants.is_sorted_by(|a, b| a.1 < b.1), "{grants:?}");
@@ -59,9 +79,10 @@ fn a_cluster_is_upgraded_and_rolled_back_under_load_without_losing_a_lock() {
 #[test]
 #[ignore = "needs the released version"]
 fn empty_nodes_of_both_builds_form_one_cluster() {
-    let released = released_version();
     // The first node initiates the bootstrap, so each build has both roles once.
-    for released_nodes in [0..1, 1..3] {
+    let cases =
+        [released_version(), level_1_version()].map(|old| [(old.clone(), 0..1), (old, 1..3)]);
+    for (released, released_nodes) in cases.concat() {
         let mut cluster = prepare(3, &[]);
         for node in &mut cluster.nodes[released_nodes] {
             node.set_binary(Some(&released));
@@ -75,7 +96,7 @@ fn empty_nodes_of_both_builds_form_one_cluster() {
 #[test]
 #[ignore = "needs the released version"]
 fn an_upgraded_cluster_offers_level_2_after_the_switch_to_clients_that_stay_connected() {
-    let released = released_version();
+    let released = level_1_version();
     let mut cluster = prepare(3, &["--cluster-downgrade-minutes", "0"]);
     for node in &mut cluster.nodes {
         node.set_binary(Some(&released));
@@ -115,7 +136,7 @@ fn an_upgraded_cluster_offers_level_2_after_the_switch_to_clients_that_stay_conn
 #[test]
 #[ignore = "needs the released version"]
 fn a_session_of_level_1_gets_the_bytes_that_the_released_server_sends() {
-    let released = released_version();
+    let released = level_1_version();
     let [old, new] = [Some(&*released), None].map(|binary| {
         let mut cluster = prepare(1, &["--max-waiters", "1"]);
         cluster.nodes[0].set_binary(binary);
@@ -138,9 +159,9 @@ fn a_session_of_level_1_gets_the_bytes_that_the_released_server_sends() {
 }
 
 fn runs_released(node: &Server) -> bool {
-    let status = status(node);
-    let version = status["version"].as_str().expect("a node has a version");
-    version.ends_with(RELEASED_COMMIT)
+    let program = |path: &str| std::fs::canonicalize(path).expect("it exists");
+    program(&format!("/proc/{}/exe", node.process().pid()))
+        != program(env!("CARGO_BIN_EXE_ticketing"))
 }
 
 /// Restarts a node with the released binary, or with the current one for `None`.
