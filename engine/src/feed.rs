@@ -7,7 +7,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use wire::level2::Level;
+use wire::level3::Level;
 
 use crate::lock_table::{Applied, Lock, Stamp};
 
@@ -41,7 +41,11 @@ pub enum Feed {
 impl Feed {
     /// Returns the message that a node writes this format version.
     pub fn of_format_version(version: u8) -> Self {
-        Self::Level(if version < 2 { Level::One } else { Level::Two })
+        Self::Level(if version < 2 {
+            Level::One
+        } else {
+            Level::Three
+        })
     }
 }
 

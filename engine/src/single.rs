@@ -7,7 +7,7 @@
 use std::collections::VecDeque;
 use std::future::{pending, ready};
 
-use wire::level2::Level;
+use wire::level3::Level;
 
 use crate::consensus::Consensus;
 use crate::feed::{Activation, Feed, LeaderEpoch, Leadership, Status};
@@ -47,7 +47,7 @@ impl SingleNode {
         Self {
             table: LockTable::new(ACTIVE_KEYS_MAX),
             began_at: now,
-            feed: VecDeque::from([Feed::Level(Level::Two), Feed::Activated(activation)]),
+            feed: VecDeque::from([Feed::Level(Level::Three), Feed::Activated(activation)]),
             status: Some(status),
         }
     }
@@ -113,7 +113,7 @@ mod tests {
     #[test]
     fn a_batch_is_applied_when_it_is_proposed() {
         let mut node = SingleNode::new(100);
-        assert!(matches!(node.feed(), Some(Feed::Level(Level::Two))));
+        assert!(matches!(node.feed(), Some(Feed::Level(Level::Three))));
         assert!(matches!(node.feed(), Some(Feed::Activated(_))));
         assert_eq!(
             node.status().expect("the first").leadership,

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use goldenscript::Runner;
-use wire::level2::{Acquire, CLAIM_BYTES, Claim, Limit};
+use wire::level3::{Acquire, CLAIM_BYTES, Claim, Limit};
 use wire::{Lease, Owner, Wait};
 
 use crate::lock_table::Applicant;

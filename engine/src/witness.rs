@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 
-use wire::level2::Claim;
+use wire::level3::Claim;
 use wire::{Key, Lease, Token};
 
 use crate::lock_table::{Applicant, Applied, Attempt, Batch, Command, Outcome, STAMP_MAX};

@@ -75,7 +75,7 @@ impl EntryContent {
 mod tests {
     use proptest::prelude::*;
     use support::format_version::VERSION_MAX;
-    use wire::level2::Claim;
+    use wire::level3::Claim;
     use wire::{Key, Lease, Token};
 
     use super::*;

@@ -6,6 +6,7 @@
 mod frame;
 mod handshake;
 pub mod level2;
+pub mod level3;
 mod types;
 
 pub use frame::{

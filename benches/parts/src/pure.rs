@@ -7,7 +7,7 @@ use engine::coordinator::{Coordinator, Effect, Event, Limits, SessionId};
 use engine::identity::{Identity, Requester};
 use engine::lock_table::{ACTIVE_KEYS_MAX, Batch, Command, LockTable, Stamp};
 use engine::{Consensus, Feed, SingleNode};
-use wire::{Acquire, Decode, Key, Lease, Owner, Release, Reply, Request, Token, Wait, level2};
+use wire::{Acquire, Decode, Key, Lease, Owner, Release, Reply, Request, Token, Wait, level3};
 
 /// The operations of one round.
 pub const OPERATIONS: u64 = 64;
@@ -122,7 +122,7 @@ fn coordinator() -> impl FnMut() {
         let arrive = |acquire| Event::Request {
             session,
             arrived: now,
-            request: level2::Request::Acquire(acquire),
+            request: level3::Request::Acquire(acquire),
         };
         events.extend(acquires.iter().cloned().map(arrive));
         while !events.is_empty() {
@@ -130,11 +130,11 @@ fn coordinator() -> impl FnMut() {
                 coordinator.handle(now, event, &mut effects);
             }
             for effect in effects.drain(..) {
-                if let Effect::Reply(_, level2::Reply::Granted { key, token, .. }) = effect {
+                if let Effect::Reply(_, level3::Reply::Granted { key, token, .. }) = effect {
                     events.push(Event::Request {
                         session,
                         arrived: now,
-                        request: level2::Request::Release(Release { key, token }),
+                        request: level3::Request::Release(Release { key, token }),
                     });
                 }
             }

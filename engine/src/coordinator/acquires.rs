@@ -16,7 +16,7 @@
 
 use std::sync::Arc;
 
-use wire::level2::{Cause, Reply};
+use wire::level3::{Cause, Reply};
 use wire::{Key, Lease, Owner, Wait};
 
 use super::admission::CountedAs;
@@ -99,7 +99,7 @@ impl Serving {
         if !is_claimed {
             return Reply::Busy { owner, key };
         }
-        let is_busy = !matches!(cause, Cause::Repeated | Cause::Superseded);
+        let is_busy = !matches!(cause, Cause::Repeated | Cause::Superseded | Cause::Silent);
         self.metrics.claims_busy += u64::from(is_busy);
         Reply::Refused { owner, cause, key }
     }
@@ -201,6 +201,21 @@ impl Serving {
     pub(super) fn end_waits(&mut self, step: &mut Step) {
         while let Some(id) = self.waiters.due(step.now) {
             self.conclude(id, Answer::TimedOut, step);
+        }
+    }
+
+    /// Refuses the queued acquires of a session whose client seems to be dead. Each would otherwise
+    /// be granted in its turn, and block the key for a whole lease. None of them is proposed, so the
+    /// refusal is definitive.
+    pub(super) fn drop_silent(&mut self, id: SessionId, step: &mut Step) {
+        let Some(session) = step.sessions.get(id) else {
+            return;
+        };
+        for waiter in self.unproposed(session) {
+            if self.waiters.get(waiter).counted_as == CountedAs::Waiter {
+                self.metrics.silent += 1;
+                self.conclude(waiter, Answer::Refused(Cause::Silent), step);
+            }
         }
     }
 

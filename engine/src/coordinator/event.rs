@@ -5,7 +5,7 @@ use std::sync::Arc;
 use crate::feed::{Activation, LeaderEpoch, Status};
 use crate::identity::{Denial, Requester, Right};
 use crate::lock_table::Applied;
-use wire::level2::{Level, Reason, Reply, Request};
+use wire::level3::{Level, Reason, Reply, Request};
 use wire::{Key, Token};
 
 /// One authenticated client connection of this process; never reused.
@@ -38,6 +38,9 @@ pub enum Event {
         /// The last reply.
         last: Option<Reason>,
     },
+    /// The session has promised to show that it is alive, and has not: its queued acquires are
+    /// dropped. It stays open, and keeps its grants.
+    Silent(SessionId),
     /// The session is gone: nothing can be delivered to it any more.
     Closed(SessionId),
     /// An `A` could not be handed to the session's socket.
@@ -79,7 +82,11 @@ pub enum Event {
 pub fn uses_release_lane(request: &Request) -> bool {
     match request {
         Request::Release(_) | Request::Renew(_) | Request::Withdraw(_) => true,
-        Request::Acquire(_) | Request::Claim(_) | Request::Watch(_) | Request::Hello => false,
+        Request::Acquire(_)
+        | Request::Claim(_)
+        | Request::Watch(_)
+        | Request::Hello
+        | Request::Ping => false,
     }
 }
 

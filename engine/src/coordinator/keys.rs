@@ -13,7 +13,7 @@ use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-use wire::level2::{Claim, Limit};
+use wire::level3::{Claim, Limit};
 use wire::{Key, Token};
 
 use super::admission::Gate;

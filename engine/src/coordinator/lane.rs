@@ -13,7 +13,7 @@
 
 use std::sync::Arc;
 
-use wire::level2::{Cause, Renew, Reply, Withdraw};
+use wire::level3::{Cause, Renew, Reply, Withdraw};
 use wire::{Key, Release, Token};
 
 use super::event::{Effect, SessionId};
@@ -68,6 +68,7 @@ impl Serving {
             }
         }
         if !is_allowed(session, Right::Release, &key, step) {
+            self.metrics.claims_not_current += u64::from(withdraw.token.is_some());
             return forbid(session, withdraw.owner, key, step);
         }
         let kind = RequestKind::Withdraw { session, withdraw };

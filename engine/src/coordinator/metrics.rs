@@ -44,8 +44,14 @@ pub struct CoordinatorMetrics {
     pub renewed: u64,
     /// Renewals of a grant that had ended, or that the identity may not make.
     pub renewals_refused: u64,
-    /// Grants that a withdrawal ended.
+    /// Grants that a withdrawal without a token ended.
     pub withdrawn: u64,
+    /// Withdrawals with a token that ended their grant. They are releases.
+    pub claims_released: u64,
+    /// Withdrawals with a token that ended nothing.
+    pub claims_not_current: u64,
+    /// Waiters that were dropped because their session was silent.
+    pub silent: u64,
     /// Grants that a higher attempt of their claim replaced.
     pub replaced: u64,
     /// Acquires of level 2 that were refused for a cause that is a `B` at level 1.
@@ -79,6 +85,9 @@ impl Default for CoordinatorMetrics {
             renewed: 0,
             renewals_refused: 0,
             withdrawn: 0,
+            claims_released: 0,
+            claims_not_current: 0,
+            silent: 0,
             replaced: 0,
             claims_busy: 0,
             busy: BusyByGate::default(),

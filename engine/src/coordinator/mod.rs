@@ -81,7 +81,7 @@ mod watches;
 use std::iter::repeat_n;
 use std::sync::Arc;
 
-use wire::level2::{Level, Reason, Reply, Request};
+use wire::level3::{Level, Reason, Reply, Request};
 use wire::{Key, Token};
 
 use crate::feed::{Activation, LeaderEpoch, Status};
@@ -166,6 +166,16 @@ impl Coordinator {
             } => self.request(now, session, arrived, request, effects),
             Event::Level(level) => self.raise_level(level, effects),
             Event::InputEnded { session, last } => self.input_ended(now, session, last, effects),
+            Event::Silent(session) => {
+                if let Some(serving) = &mut self.serving {
+                    let mut step = Step {
+                        now,
+                        sessions: &mut self.sessions,
+                        effects,
+                    };
+                    serving.drop_silent(session, &mut step);
+                }
+            }
             Event::Closed(session) => self.closed(now, session, effects),
             Event::Undelivered { key, token } => {
                 if let Some(serving) = &mut self.serving {
@@ -251,6 +261,12 @@ impl Coordinator {
     /// Returns true while requests are served.
     pub fn is_active(&self) -> bool {
         self.serving.is_some()
+    }
+
+    /// Returns true if the session has an acquire that was queued behind others.
+    pub fn has_waiters(&self, id: SessionId) -> bool {
+        let session = self.sessions.get(id);
+        session.is_some_and(|session| session.queued > 0)
     }
 
     /// Returns the holder of the grant `token` of `key`, and the first `queue_max` waiters at
@@ -392,6 +408,8 @@ impl Coordinator {
             _ if request.level() > offered => {
                 self.input_ended(now, id, Some(Reason::BadOp), effects);
             }
+            // It has no reply, so not even a follower refuses it.
+            _ if matches!(request, Request::Ping) => {}
             Some(_) if !session.refused => return self.serve(now, id, arrived, request, effects),
             _ => {
                 session.refused = true;
@@ -432,7 +450,7 @@ impl Coordinator {
             Request::Renew(renew) => return serving.renew(id, renew, step),
             Request::Withdraw(withdraw) => return serving.withdraw(id, withdraw, step),
             Request::Watch(watch) => return serving.watch(id, arrived, watch, step),
-            Request::Hello => unreachable!("a hello is answered without the epoch"),
+            Request::Hello | Request::Ping => unreachable!("they need no epoch"),
         };
         let arrival = Arrival {
             session: id,

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use wire::level2::{Cause, Reason, Reply};
+use wire::level3::{Cause, Reason, Reply};
 use wire::{Key, Token};
 
 use super::event::{Effect, SessionId};
@@ -141,7 +141,11 @@ impl Serving {
                 self.free(&key, |held| Some(held.grant.token) == token, step.now);
                 self.promote(&key);
                 let (owner, released) = (withdraw.owner, token.is_some());
-                self.metrics.withdrawn += u64::from(released);
+                match withdraw.token {
+                    None => self.metrics.withdrawn += u64::from(released),
+                    Some(_) if released => self.metrics.claims_released += 1,
+                    Some(_) => self.metrics.claims_not_current += 1,
+                }
                 (
                     session,
                     Reply::Withdrawn {

@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use wire::Key;
-use wire::level2::Limit;
+use wire::level3::Limit;
 
 use super::admission::CountedAs;
 use super::waiters::Waiter;

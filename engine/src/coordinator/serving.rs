@@ -6,7 +6,7 @@
 
 use std::collections::VecDeque;
 
-use wire::level2::{Renew, Withdraw};
+use wire::level3::{Renew, Withdraw};
 use wire::{Key, Token};
 
 use super::admission::{Admission, CountedAs, Limits};
@@ -151,6 +151,7 @@ impl Serving {
         self.quotas.add(name, &key, Charge::of(waiter));
         if let Some(session) = sessions.get_mut(waiter.session) {
             session.waiters.insert(id);
+            session.queued += usize::from(waiter.counted_as == CountedAs::Waiter);
         }
         self.admission.gate(waiter.counted_as).enter();
         let state = self.keys.enqueue(id, waiter);
@@ -174,6 +175,7 @@ impl Serving {
         let waiter = self.waiters.remove(id);
         if let Some(session) = sessions.get_mut(waiter.session) {
             session.waiters.remove(&id);
+            session.queued -= usize::from(waiter.counted_as == CountedAs::Waiter);
         }
         self.admission.gate(waiter.counted_as).leave();
         let name = waiter.requester.identity.charged_name();

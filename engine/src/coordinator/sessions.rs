@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use wire::level2::{Reason, Reply};
+use wire::level3::{Reason, Reply};
 
 use super::event::{Effect, SessionId};
 use super::waiters::WaiterId;
@@ -33,6 +33,8 @@ pub(super) struct Session {
     pub(super) refused: bool,
     /// Its acquires that are not answered.
     pub(super) waiters: BTreeSet<WaiterId>,
+    /// How many of `waiters` are counted as waiters, not as in flight.
+    pub(super) queued: usize,
     /// How many of `waiters` are proposed.
     pub(super) waiters_proposed: usize,
     /// Its requests in the release lane that are not answered.
@@ -50,6 +52,7 @@ impl Session {
             input: Input::Open,
             refused: false,
             waiters: BTreeSet::new(),
+            queued: 0,
             waiters_proposed: 0,
             releases: 0,
             watches: BTreeSet::new(),
@@ -76,6 +79,7 @@ impl Session {
     /// Forgets every request: none of them will be answered any more.
     pub(super) fn forget_requests(&mut self) {
         self.waiters.clear();
+        self.queued = 0;
         self.waiters_proposed = 0;
         self.releases = 0;
         self.watches.clear();

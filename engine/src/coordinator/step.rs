@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use wire::Key;
-use wire::level2::Reply;
+use wire::level3::Reply;
 
 use super::event::{Effect, SessionId};
 use super::sessions::Sessions;

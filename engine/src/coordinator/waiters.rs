@@ -19,7 +19,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use wire::level2::{Claim, Limit};
+use wire::level3::{Claim, Limit};
 use wire::{Key, Lease, Owner};
 
 use super::admission::CountedAs;

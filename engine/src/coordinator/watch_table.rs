@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use wire::level2::Version;
+use wire::level3::Version;
 use wire::{Key, Owner};
 
 use super::event::SessionId;

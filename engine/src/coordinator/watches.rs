@@ -10,7 +10,7 @@
 
 use std::sync::Arc;
 
-use wire::level2::{Cause, Holder, Holders, Reply, Version, Watch};
+use wire::level3::{Cause, Holders, Reply, Version, Watch};
 
 use super::event::SessionId;
 use super::keys::{KeyState, MirroredGrant};
@@ -77,7 +77,7 @@ impl Serving {
     pub(super) fn report_changes(&mut self, step: &mut Step) {
         while let Some(key) = self.watches.pop_changed() {
             let holders = holders(self.keys.get(&key));
-            for id in self.watches.behind(&key, holders.version) {
+            for id in self.watches.behind(&key, holders.version()) {
                 self.answer_watch(id, Arc::clone(&holders), step);
             }
         }
@@ -125,12 +125,6 @@ fn version(state: Option<&KeyState>) -> Version {
 
 fn holders(state: Option<&KeyState>) -> Arc<Holders> {
     let grants = state.into_iter().flat_map(|state| state.grants.iter());
-    let holders = grants.map(|held| Holder {
-        token: held.grant.token,
-        label: label(held).parse().expect("an applicant's label is valid"),
-    });
-    Arc::new(Holders {
-        version: version(state),
-        holders: holders.collect(),
-    })
+    let holders = grants.map(|held| (held.grant.token, label(held)));
+    Arc::new(Holders::new(version(state), holders))
 }

@@ -1,7 +1,7 @@
 //! The client behind a grant, as the log records it from format version 2 on.
 
 use serde::{Deserialize, Serialize};
-use wire::level2::{Claim, Label, Limit};
+use wire::level3::{Claim, Label, Limit};
 
 use crate::identity::NAME_BYTES_MAX;
 
@@ -45,7 +45,7 @@ impl Applicant {
     }
 
     /// Describes an acquire of level 2 by the identity with this name.
-    pub fn claiming(identity: &str, acquire: &wire::level2::Acquire) -> Self {
+    pub fn claiming(identity: &str, acquire: &wire::level3::Acquire) -> Self {
         let label = acquire.label.as_str();
         Self {
             limit: acquire.limit,

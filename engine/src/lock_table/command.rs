@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use wire::level2::{Claim, Limit};
+use wire::level3::{Claim, Limit};
 use wire::{Key, Lease, Token};
 
 use super::applicant::{Applicant, claim_of, limit_of};

@@ -46,7 +46,7 @@ mod tests;
 
 use std::sync::Arc;
 
-use wire::level2::Claim;
+use wire::level3::Claim;
 use wire::{Key, LEASE_SECONDS_MAX, Lease, Token};
 
 pub use applicant::Applicant;

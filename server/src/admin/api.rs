@@ -18,7 +18,7 @@ use std::fmt;
 use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
-use wire::level2::Limit;
+use wire::level3::Limit;
 
 /// The beginning of a path that is meant for the leader.
 pub const LEADER_PREFIX: &str = "/leader";

@@ -13,7 +13,7 @@ use raft::node::{Metrics, Notice, Overview};
 use support::admission::ConnectionSlots;
 use support::reloadable::Reloadable;
 use tokio::time::{sleep, timeout};
-use wire::level2::HOLDERS_MAX;
+use wire::level3::HOLDERS_MAX;
 use wire::{Key, Token};
 
 use crate::driver::{DriverReport, KeyUsage};

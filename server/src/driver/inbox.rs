@@ -5,7 +5,7 @@ use std::sync::Arc;
 use engine::coordinator::SessionId;
 use support::clock::Clock;
 use tokio::sync::{Semaphore, mpsc};
-use wire::level2::{Reason, Request};
+use wire::level3::{Reason, Request};
 use wire::{Key, Token};
 
 use super::outbox::Outbox;
@@ -38,6 +38,13 @@ pub(crate) enum SessionMessage {
         session: SessionId,
         /// The error to send last.
         last: Option<Reason>,
+    },
+    /// The client has sent a ping once, and now nothing for too long: its queued acquires are
+    /// dropped.
+    #[cfg_attr(not(test), allow(dead_code))]
+    Silent {
+        /// The session.
+        session: SessionId,
     },
     /// A grant that was passed on surely did not reach its caller.
     Undelivered {

@@ -2,7 +2,7 @@
 
 use engine::coordinator::CoordinatorMetrics;
 use support::metrics::Histogram;
-use wire::level2::{Reason, Reply};
+use wire::level3::{Reason, Reply};
 
 /// Bounds of commands in a batch; the last one is the most that there can be.
 const BATCH_COMMANDS: &[u64] = &[0, 1, 2, 4, 8, 16, 32, 64, 128, 256, 512];
@@ -73,10 +73,12 @@ impl ReplyMetrics {
         *counter += 1;
     }
 
-    /// Returns the counts with the refused acquires of level 2 included.
+    /// Returns the counts with the refused acquires and the releases of level 2 included.
     pub(super) fn with(&self, coordinator: &CoordinatorMetrics) -> Self {
         Self {
             busy: self.busy + coordinator.claims_busy,
+            released: self.released + coordinator.claims_released,
+            not_current: self.not_current + coordinator.claims_not_current,
             ..self.clone()
         }
     }

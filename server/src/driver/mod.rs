@@ -60,7 +60,7 @@ use support::reloadable::Reloadable;
 use support::timer::LazyTimer;
 use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::time::Instant;
-use wire::level2::{Reason, Reply, Request};
+use wire::level3::{Reason, Reply, Request};
 use wire::{Key, Token};
 
 use crate::identities::Identities;
@@ -249,7 +249,12 @@ impl<C: Consensus> Driver<C> {
             self.handle(now, Event::Tick);
         }
         self.propose();
-        self.outboxes.wake_changed();
+        self.wake_sessions();
+    }
+
+    fn wake_sessions(&mut self) {
+        let has_waiters = |session| self.coordinator.has_waiters(session);
+        self.outboxes.wake_changed(has_waiters);
     }
 
     fn handle_feed(&mut self, now: u64, feed: Feed) {
@@ -340,11 +345,13 @@ impl<C: Consensus> Driver<C> {
                 requests,
             } => {
                 self.handle_requests(now, session, arrived, requests);
-                self.outboxes.remove_read_ahead(session);
+                let has_waiters = self.coordinator.has_waiters(session);
+                self.outboxes.taken_in(session, has_waiters);
             }
             SessionMessage::InputEnded { session, last } => {
                 self.handle(now, Event::InputEnded { session, last });
             }
+            SessionMessage::Silent { session } => self.handle(now, Event::Silent(session)),
             SessionMessage::Undelivered { key, token } => {
                 self.handle(now, Event::Undelivered { key, token });
             }
@@ -461,7 +468,7 @@ impl<C: Consensus> Driver<C> {
             self.stopped = true;
             self.handle(self.clock.now(), Event::Stopping);
             self.outboxes.refuse_all();
-            self.outboxes.wake_changed();
+            self.wake_sessions();
         }
     }
 

@@ -18,7 +18,7 @@ use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Waker};
 
-use wire::level2::Reply;
+use wire::level3::Reply;
 
 /// Most replies in the queue: more than one session can have to get, with all waiters, all acquires
 /// and all releases in flight at their hard caps, and ample room for refusals and announcements.
@@ -40,6 +40,7 @@ struct OutboxState {
     replies: VecDeque<Reply>,
     /// Reads whose requests were sent to the driver and not taken in.
     reads_ahead: usize,
+    has_waiters: bool,
     /// No more replies will come: the session writes those in the queue and closes.
     ending: bool,
     /// The session has closed the outbox.
@@ -56,6 +57,8 @@ pub(crate) struct OutboxContents {
     pub(crate) left: usize,
     /// The session has read far enough ahead: it is woken when the driver has caught up.
     pub(crate) is_ahead: bool,
+    /// The session has an acquire that is queued behind others. It is woken when this changes.
+    pub(crate) has_waiters: bool,
     /// No more replies will come.
     pub(crate) ending: bool,
 }
@@ -98,8 +101,11 @@ impl Outbox {
     }
 
     /// Wakes the session, which looks into its outbox then.
-    pub(crate) fn wake(&self) {
-        let waker = self.state().waker.take();
+    pub(crate) fn wake(&self, has_waiters: bool) {
+        let mut state = self.state();
+        state.has_waiters = has_waiters;
+        let waker = state.waker.take();
+        drop(state);
         if let Some(waker) = waker {
             waker.wake();
         }
@@ -137,6 +143,7 @@ impl Outbox {
             taken,
             left: state.replies.len(),
             is_ahead: state.reads_ahead >= READS_AHEAD_MAX,
+            has_waiters: state.has_waiters,
             ending: state.ending,
         }
     }
@@ -159,7 +166,7 @@ impl Outbox {
 #[cfg(test)]
 mod tests {
     use wire::Token;
-    use wire::level2::Reason;
+    use wire::level3::Reason;
 
     use super::*;
 
@@ -191,6 +198,7 @@ mod tests {
                 taken: 2,
                 left: 1,
                 is_ahead: false,
+                has_waiters: false,
                 ending: false
             }
         );
@@ -200,10 +208,7 @@ mod tests {
     fn a_list_of_holders_shares_no_write_with_other_replies() {
         let holders = Reply::Holders {
             owner: wire::Owner(1),
-            holders: std::sync::Arc::new(wire::level2::Holders {
-                version: wire::level2::Version(1),
-                holders: Vec::new(),
-            }),
+            holders: std::sync::Arc::new(wire::level3::Holders::new(wire::level3::Version(1), [])),
             key: "job".parse().unwrap(),
         };
         let outbox = Outbox::default();

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use engine::coordinator::SessionId;
-use wire::level2::{Reason, Reply};
+use wire::level3::{Reason, Reply};
 use wire::{Key, Token};
 
 use super::outbox::Outbox;
@@ -25,6 +25,8 @@ struct SessionOutbox {
     ended: bool,
     /// True if the newest reply was [`NOT_ACTIVE`].
     refused: bool,
+    /// What the session was told last.
+    has_waiters: bool,
 }
 
 /// The last reply to every session when the process stops. It is definitive: an acquire that the
@@ -40,6 +42,7 @@ impl Outboxes {
             is_to_wake: false,
             ended: false,
             refused: false,
+            has_waiters: false,
         };
         self.sessions.insert(session, opened);
     }
@@ -54,10 +57,10 @@ impl Outboxes {
         self.sessions.get(&session).is_some_and(|s| !s.ended)
     }
 
-    /// Notes that the requests of one read were taken in.
-    pub(super) fn remove_read_ahead(&mut self, session: SessionId) {
+    /// Notes that the requests of one read were taken in, and whether the session has waiters now.
+    pub(super) fn taken_in(&mut self, session: SessionId, has_waiters: bool) {
         let known = self.sessions.get(&session);
-        if known.is_some_and(|s| s.outbox.remove_read_ahead()) {
+        if known.is_some_and(|s| s.outbox.remove_read_ahead() || s.has_waiters != has_waiters) {
             self.changed(session);
         }
     }
@@ -99,12 +102,14 @@ impl Outboxes {
         }
     }
 
-    /// Wakes the sessions whose outbox has changed.
-    pub(super) fn wake_changed(&mut self) {
+    /// Wakes the sessions whose outbox has changed, and tells each whether it has waiters. That
+    /// changes only with a request or a reply, so the other sessions need no check.
+    pub(super) fn wake_changed(&mut self, has_waiters: impl Fn(SessionId) -> bool) {
         for session in self.to_wake.drain(..) {
             if let Some(known) = self.sessions.get_mut(&session) {
                 known.is_to_wake = false;
-                known.outbox.wake();
+                known.has_waiters = has_waiters(session);
+                known.outbox.wake(known.has_waiters);
             }
         }
     }

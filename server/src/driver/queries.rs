@@ -9,7 +9,7 @@
 use engine::coordinator::{CoordinatorGauges, CoordinatorMetrics, Inspection};
 use engine::lock_table::{Listing, Lock, Summary};
 use tokio::sync::{mpsc, oneshot};
-use wire::level2::Level;
+use wire::level3::Level;
 use wire::{Key, Token};
 
 use super::metrics::ReplyMetrics;

@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 
 use wire::Key;
-use wire::level2::Reply;
+use wire::level3::Reply;
 
 /// The size of the sample.
 const RECENT_KEYS_MAX: usize = 1024;

@@ -13,7 +13,7 @@ use engine::coordinator::{Coordinator, Event, QuotaUsage, SessionId};
 use engine::identity::{Denial, Requester, Right};
 use support::log_limiter::LogLimiter;
 use support::reloadable::Reloadable;
-use wire::level2::Reason;
+use wire::level3::Reason;
 use wire::{AuthToken, Key, Token};
 
 use crate::identities::Identities;

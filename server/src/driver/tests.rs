@@ -5,7 +5,7 @@ use std::task::{Context, Waker};
 use engine::SingleNode;
 use support::clock::ManualClock;
 use tokio::time::timeout;
-use wire::level2::Reply;
+use wire::level3::Reply;
 use wire::{Acquire, AuthToken, Lease, Owner, Release, Wait};
 
 use super::*;
@@ -132,4 +132,32 @@ async fn a_token_that_was_withdrawn_during_the_handshake_gets_nothing() {
     request(&inbox, SESSION, vec![acquire(7)]);
     task.queries().report().await.unwrap();
     assert_eq!(replies(&outbox), [Reply::Error(Reason::AuthFailed)]);
+}
+
+#[tokio::test]
+async fn a_session_learns_of_its_waiters_and_can_have_them_dropped() {
+    let (inbox, task) = start_single();
+    let outbox = open(&inbox, SESSION);
+    let has_waiters = async || {
+        // The first report may overtake the messages, but ends a round that takes them in.
+        task.queries().report().await.unwrap();
+        let mut cx = Context::from_waker(Waker::noop());
+        outbox.take(&mut cx, 0, drop).has_waiters
+    };
+    request(&inbox, SESSION, vec![acquire(7)]);
+    assert!(!has_waiters().await);
+    let waiting = Request::Acquire(Acquire {
+        wait: Wait(60),
+        lease: Lease::from_seconds(30).unwrap(),
+        owner: Owner(8),
+        key: "7".parse().unwrap(),
+    });
+    request(&inbox, SESSION, vec![waiting]);
+    assert!(has_waiters().await);
+    let silent = SessionMessage::Silent { session: SESSION };
+    inbox.messages.try_send(silent).unwrap();
+    assert!(!has_waiters().await);
+    let replies = replies(&outbox);
+    let is_dropped = matches!(replies[..], [Reply::Granted { .. }, Reply::Busy { .. }]);
+    assert!(is_dropped, "{replies:?}");
 }

@@ -7,7 +7,7 @@ use std::ops::RangeInclusive;
 use axum::extract::Query;
 use hyper::Uri;
 use serde_json::{Map, Value};
-use wire::level2::{CLAIM_BYTES, Claim};
+use wire::level3::{CLAIM_BYTES, Claim};
 
 use super::problem::{Code, Problem};
 

@@ -13,7 +13,7 @@ use raft::node::TunnelError;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, sleep, timeout};
 use wire::Wait;
-use wire::level2::{Reason, Reply, Request, Withdraw};
+use wire::level3::{Reason, Reply, Request, Withdraw};
 
 use super::metrics::HttpMetrics;
 use super::relay::{Caller, Follower};

@@ -5,7 +5,7 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use wire::level2::Claim;
+use wire::level3::Claim;
 use wire::{Key, Token};
 
 /// The first byte, so that the layout can change.

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use hyper::body::Bytes;
 use hyper::{Method, Uri};
 use serde_json::{Value, json};
-use wire::level2::{
+use wire::level3::{
     Acquire, CLAIM_BYTES, Cause, Claim, HOLDERS_MAX, Label, Limit, Renew, Reply, Request, Version,
     Watch, Withdraw,
 };
@@ -191,10 +191,10 @@ async fn holders(gateway: &Gateway, caller: &Caller, uri: &Uri) -> Result<Value,
     });
     match gateway.call(caller, request).await {
         Ok(Reply::Holders { holders, .. }) => {
-            let listed = holders.holders.iter().map(|holder| {
-                json!({ "token": holder.token.get().to_string(), "label": holder.label.as_str() })
-            });
-            let version = holders.version.0.to_string();
+            let listed = holders
+                .iter()
+                .map(|(token, label)| json!({ "token": token.get().to_string(), "label": label }));
+            let version = holders.version().0.to_string();
             Ok(json!({ "holders": Value::from_iter(listed), "version": version }))
         }
         other => Err(problem(other)),
@@ -247,7 +247,8 @@ fn problem(outcome: Result<Reply, Failure>) -> Problem {
 
 fn refusal(cause: Cause) -> Problem {
     let (code, detail) = match cause {
-        Cause::Limit => (
+        // An HTTP request sends no ping, so it is never silent.
+        Cause::Limit | Cause::Silent => (
             Code::Limit,
             "a limit of the server or the identity's quota is reached",
         ),

@@ -9,7 +9,7 @@ use std::net::SocketAddr;
 
 use support::log_limiter::LogLimiter;
 use support::metrics::Counter;
-use wire::level2::Reason;
+use wire::level3::Reason;
 
 use super::connection_quotas::ConnectionQuotas;
 

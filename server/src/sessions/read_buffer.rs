@@ -1,7 +1,7 @@
 //! The bytes that a client has sent and that are not decoded yet, in a bounded buffer.
 
 use wire::HANDSHAKE_LINE_BYTES_MAX;
-use wire::level2::FRAME_BYTES_MAX;
+use wire::level3::FRAME_BYTES_MAX;
 
 const _: () = assert!(FRAME_BYTES_MAX < BUFFER_BYTES);
 

@@ -55,7 +55,7 @@ use engine::coordinator::{SessionId, uses_release_lane};
 use support::timer::LazyTimer;
 use tokio::io::ReadBuf;
 use tokio::sync::{AcquireError, OwnedSemaphorePermit, Semaphore};
-use wire::level2::{Decode, Level, Reason, Reply, Request, decode_request};
+use wire::level3::{Decode, Level, Reason, Reply, Request, decode_request};
 use wire::{AuthToken, Key, Token};
 
 use super::metrics::{ClientFailure, ServerMetrics};
@@ -266,7 +266,7 @@ impl<T: ClientStream> Session<T> {
                     self.read_buffer.consume(consumed);
                     self.timeouts.frame.stop();
                     if matches!(request, Request::Hello) {
-                        self.level = Level::Two;
+                        self.level = Level::Three;
                     }
                     if uses_release_lane(&request) {
                         let release_lane = &self.inbox.release_lane;

@@ -14,7 +14,7 @@ use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
-use wire::level2::{Reply, encode_reply};
+use wire::level3::{Reply, encode_reply};
 use wire::{FRAME_BYTES_MAX, Key, Token};
 
 use super::stream::{ACCEPTED_BYTES_MAX, ClientStream};

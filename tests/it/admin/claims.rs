@@ -42,7 +42,7 @@ fn renewals_replacements_withdrawals_and_watches_are_counted() {
         session.send(request);
         await_value(series, 1.0);
     }
-    await_value("ticketing_protocol_level", 2.0);
+    await_value("ticketing_protocol_level", 3.0);
     await_value(r#"ticketing_lock_hold_seconds_bucket{le="86400"}"#, 2.0);
 
     await_value("ticketing_watches", 0.0);
@@ -53,6 +53,15 @@ fn renewals_replacements_withdrawals_and_watches_are_counted() {
     await_value("ticketing_watches", 1.0);
     session.send(acquire(3));
     assert_eq!(watcher.join().expect("no panic").expect("a list").len(), 1);
+
+    // With a token, a withdrawal is a release.
+    for outcome in ["released", "not_current"] {
+        let series = format!(r#"ticketing_releases_total{{outcome="{outcome}"}}"#);
+        await_value(&series, 0.0);
+        session.send(frame(&[b"w", owner, &3u64.to_be_bytes(), claim]));
+        await_value(&series, 1.0);
+    }
+    await_value("ticketing_withdrawals_total", 1.0);
 }
 
 #[test]

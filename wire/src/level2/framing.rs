@@ -107,6 +107,17 @@ pub enum Decode<T> {
     Refused(Reason),
 }
 
+impl<T> Decode<T> {
+    /// Converts a complete value.
+    pub(crate) fn map<U>(self, convert: impl FnOnce(T) -> U) -> Decode<U> {
+        match self {
+            Self::Complete(value, bytes) => Decode::Complete(convert(value), bytes),
+            Self::Incomplete(keep_alives) => Decode::Incomplete(keep_alives),
+            Self::Refused(reason) => Decode::Refused(reason),
+        }
+    }
+}
+
 impl<T, U: Into<T>> From<crate::Decode<U>> for Decode<T> {
     fn from(decoded: crate::Decode<U>) -> Self {
         match decoded {
@@ -118,12 +129,12 @@ impl<T, U: Into<T>> From<crate::Decode<U>> for Decode<T> {
 }
 
 /// Returns the op of the frame at the front of `buf`, behind the keep-alives.
-pub(super) fn op(buf: &[u8]) -> Option<u8> {
+pub(crate) fn op(buf: &[u8]) -> Option<u8> {
     buf.iter().copied().find(|byte| *byte != b'\n')
 }
 
 /// Decodes the frame at the front of `buf`, whose op has a header of `header_bytes`.
-pub(super) fn decode<T>(
+pub(crate) fn decode<T>(
     buf: &[u8],
     header_bytes: usize,
     parse: impl FnOnce(Frame<'_>) -> Result<T, Reason>,
@@ -153,50 +164,56 @@ pub(super) fn decode<T>(
 }
 
 /// A complete frame. The fields of its header are read in order.
-pub(super) struct Frame<'a> {
+pub(crate) struct Frame<'a> {
     header: &'a [u8],
-    pub(super) body: &'a [u8],
+    pub(crate) body: &'a [u8],
 }
 
 impl Frame<'_> {
-    pub(super) fn bytes<const N: usize>(&mut self) -> [u8; N] {
+    pub(crate) fn bytes<const N: usize>(&mut self) -> [u8; N] {
         let split = self.header.split_first_chunk();
         let (field, rest) = split.expect("a header is as long as its fields");
         self.header = rest;
         *field
     }
 
-    pub(super) fn byte(&mut self) -> u8 {
+    pub(crate) fn byte(&mut self) -> u8 {
         u8::from_be_bytes(self.bytes())
     }
 
-    pub(super) fn number(&mut self) -> u64 {
+    pub(crate) fn number(&mut self) -> u64 {
         u64::from_be_bytes(self.bytes())
     }
 
-    pub(super) fn owner(&mut self) -> Owner {
+    pub(crate) fn owner(&mut self) -> Owner {
         Owner(self.number())
     }
 
-    pub(super) fn token(&mut self) -> Token {
+    pub(crate) fn token(&mut self) -> Token {
         Token::new(self.number())
     }
 
-    pub(super) fn lease(&mut self) -> Result<Lease, Reason> {
+    /// Reads the token of a grant, which is never 0.
+    pub(crate) fn issued_token(&mut self) -> Result<Token, Reason> {
+        let token = Some(self.token()).filter(|token| token.get() != 0);
+        token.ok_or(Reason::BadRequest)
+    }
+
+    pub(crate) fn lease(&mut self) -> Result<Lease, Reason> {
         Lease::from_seconds(self.byte()).map_err(|_| Reason::BadLease)
     }
 
-    pub(super) fn claim(&mut self) -> Result<Claim, Reason> {
+    pub(crate) fn claim(&mut self) -> Result<Claim, Reason> {
         Claim::new(self.bytes::<CLAIM_BYTES>()).ok_or(Reason::BadClaim)
     }
 
     /// Reads a body that is a key.
-    pub(super) fn key(&self) -> Result<Key, Reason> {
+    pub(crate) fn key(&self) -> Result<Key, Reason> {
         Key::from_bytes(self.body).map_err(|_| Reason::BadKey)
     }
 
     /// Reads a body that is a key, optionally followed by a space and a label.
-    pub(super) fn key_and_label(&self) -> Result<(Key, Label), Reason> {
+    pub(crate) fn key_and_label(&self) -> Result<(Key, Label), Reason> {
         let mut parts = self.body.splitn(2, |byte| *byte == b' ');
         let key = Key::from_bytes(parts.next().unwrap_or_default());
         let label = Label::from_bytes(parts.next().unwrap_or_default());
@@ -206,7 +223,7 @@ impl Frame<'_> {
 }
 
 /// Appends a frame whose header and body are `parts`.
-pub(super) fn encode(op: u8, parts: &[&[u8]], out: &mut Vec<u8>) {
+pub(crate) fn encode(op: u8, parts: &[&[u8]], out: &mut Vec<u8>) {
     out.push(op);
     for part in parts {
         out.extend_from_slice(part);

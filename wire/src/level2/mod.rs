@@ -6,7 +6,7 @@
 //! A session starts at level 1. [`Request::Hello`] asks for more, and [`Reply::Level`] reports what
 //! the server offers. Frames of level 1 keep their bytes and their limit at both levels.
 
-mod framing;
+pub(crate) mod framing;
 mod reply;
 mod request;
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! The requests of both levels: bytes to values and back.
 
-use super::framing::{Decode, Frame, Reason, decode, encode, op};
+use super::framing::{Decode, Frame, Reason, decode, op};
 use super::types::{Claim, Label, Level, Limit, Version};
 use crate::{Key, Lease, Owner, Release, Token, Wait};
 
@@ -181,55 +181,5 @@ fn watch(mut frame: Frame<'_>) -> Result<Request, Reason> {
 
 /// Appends the frame of `request` to `out`.
 pub fn encode_request(request: &Request, out: &mut Vec<u8>) {
-    match request {
-        Request::Acquire(acquire) => {
-            crate::encode_request(&crate::Request::Acquire(acquire.clone()), out);
-        }
-        Request::Release(Release { token, key }) => {
-            encode(b'R', &[&token.get().to_be_bytes(), key.as_bytes()], out);
-        }
-        Request::Hello => encode(b'R', &[&[0; 8], HELLO_KEY.as_bytes()], out),
-        Request::Claim(acquire) => {
-            let label = acquire.label.as_str().as_bytes();
-            let parts: [&[u8]; 8] = [
-                &[acquire.wait.0, acquire.lease.seconds()],
-                &acquire.owner.0.to_be_bytes(),
-                &acquire.limit.get().to_be_bytes(),
-                &acquire.claim.to_bytes(),
-                &acquire.attempt.to_be_bytes(),
-                acquire.key.as_bytes(),
-                if label.is_empty() { b"" } else { b" " },
-                label,
-            ];
-            encode(b'a', &parts, out);
-        }
-        Request::Renew(renew) => {
-            let parts: [&[u8]; 5] = [
-                &[renew.lease.seconds()],
-                &renew.owner.0.to_be_bytes(),
-                &renew.token.get().to_be_bytes(),
-                &renew.claim.to_bytes(),
-                renew.key.as_bytes(),
-            ];
-            encode(b'r', &parts, out);
-        }
-        Request::Withdraw(withdraw) => {
-            let parts: [&[u8]; 4] = [
-                &withdraw.owner.0.to_be_bytes(),
-                &withdraw.token.map_or(0, Token::get).to_be_bytes(),
-                &withdraw.claim.to_bytes(),
-                withdraw.key.as_bytes(),
-            ];
-            encode(b'w', &parts, out);
-        }
-        Request::Watch(watch) => {
-            let parts: [&[u8]; 4] = [
-                &[watch.wait.0],
-                &watch.owner.0.to_be_bytes(),
-                &watch.after.0.to_be_bytes(),
-                watch.key.as_bytes(),
-            ];
-            encode(b'o', &parts, out);
-        }
-    }
+    crate::level3::encode_request(&request.clone().into(), out);
 }

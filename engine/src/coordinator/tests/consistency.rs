@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::lock_table::{Lock, fits};
-use wire::level2::Limit;
+use wire::level3::Limit;
 use wire::{Key, Owner, Token};
 
 use super::world::{IDENTITY, Node, World};

@@ -1,6 +1,6 @@
 //! Crowds that come and vanish: what it costs, and what is left.
 
-use wire::level2::{self, Cause, Label, Limit, Reply, Request, Version, Watch};
+use wire::level3::{self, Cause, Label, Limit, Reply, Request, Version, Watch};
 use wire::{Acquire, Key, Lease, Owner, Release, Token, Wait};
 
 use super::consistency;
@@ -176,7 +176,7 @@ fn request(session: u64, request: Request) -> Event {
 }
 
 fn claiming(number: u64, limit: Limit) -> Event {
-    let acquire = level2::Acquire {
+    let acquire = level3::Acquire {
         wait: Wait(60),
         lease: Lease::from_seconds(1).expect("a lease"),
         owner: Owner(number),
@@ -244,11 +244,11 @@ fn watches_are_bounded_for_a_session_and_in_all() {
     };
     for session in 0..sessions {
         for _ in 0..WATCHES_PER_SESSION_MAX {
-            assert_eq!(watch(session, holders.version), None);
+            assert_eq!(watch(session, holders.version()), None);
         }
-        assert!(is_limit(watch(session, holders.version)));
+        assert!(is_limit(watch(session, holders.version())));
     }
-    assert!(is_limit(watch(sessions, holders.version)));
+    assert!(is_limit(watch(sessions, holders.version())));
     for session in 0..=sessions {
         world.handle(Event::Closed(SessionId(session)));
     }

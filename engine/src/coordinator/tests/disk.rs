@@ -1,6 +1,6 @@
 //! The answers while the leader's disk is full.
 
-use wire::level2::{Reply, Request};
+use wire::level3::{Reply, Request};
 use wire::{Acquire, Key, Lease, Owner, Release, Token, Wait};
 
 use super::world::{ROOMY, World, opened};

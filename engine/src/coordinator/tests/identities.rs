@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use wire::level2::{Reply, Request};
+use wire::level3::{Reply, Request};
 use wire::{Acquire, Key, Lease, Owner, Release, Token, Wait};
 
 use super::world::{ROOMY, World, opened, requester};

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use crate::lock_table::{Applied, Attempt, Batch, Command};
 use crate::witness::Witness;
-use wire::level2::{Reason, Reply};
+use wire::level3::{Reason, Reply};
 use wire::{Acquire, Key, Release, Token, Wait};
 
 use super::consistency::Requesters;

@@ -17,6 +17,7 @@
 //!   [label=TEXT]`; `renew SESSION KEY token=N claim=N [lease=S]`;
 //!   `withdraw SESSION KEY claim=N [token=N]`;
 //!   `watch SESSION KEY [wait=S] [after=VERSION]`, by default after the session's last `holders`
+//! - level 3: `ping SESSION..`, `silent SESSION..`, `has_waiters SESSION`
 //! - `identity SESSION [only=acquire] [max_keys=N] [max_hold=S]`: limits what a session may do
 //! - `undelivered KEY token=N`
 //! - `take [max=N]`: a batch goes into the log; `apply`: the oldest is applied; `commit`: both,
@@ -32,7 +33,7 @@ use std::fmt::Write as _;
 use crate::lock_table::{Batch, Command, STAMP_MAX, Stamp};
 use crate::{LeaderEpoch, Leadership};
 use goldenscript::{ArgumentConsumer, Context, Runner};
-use wire::level2::{self, Limit, Reason, Renew, Reply, Request, Version, Watch, Withdraw};
+use wire::level3::{self, Limit, Reason, Renew, Reply, Request, Version, Watch, Withdraw};
 use wire::{Acquire, Key, Lease, Owner, Release, Token, Wait};
 
 use super::world::{IDENTITY, ROOMY, World, opened, requester};
@@ -135,7 +136,7 @@ impl Script {
                 owner,
                 key,
             }),
-            ("acquire", Some(claim)) => Request::Claim(level2::Acquire {
+            ("acquire", Some(claim)) => Request::Claim(level3::Acquire {
                 wait,
                 lease,
                 owner,
@@ -180,7 +181,7 @@ impl Script {
     fn note(&mut self, effects: &[Effect]) -> String {
         for effect in effects {
             if let Effect::Reply(id, Reply::Holders { holders, key, .. }) = effect {
-                self.1.insert((*id, key.clone()), holders.version);
+                self.1.insert((*id, key.clone()), holders.version());
             }
         }
         describe(effects)
@@ -298,6 +299,16 @@ impl Runner for Script {
                 arrived: 0,
                 request: Request::Hello,
             })?,
+            "ping" => self.each(&mut args, |session| Event::Request {
+                session,
+                arrived: 0,
+                request: Request::Ping,
+            })?,
+            "silent" => self.each(&mut args, Event::Silent)?,
+            "has_waiters" => {
+                let coordinator = &self.0.node().coordinator;
+                coordinator.has_waiters(session(&mut args)?).to_string()
+            }
             "open" => self.each(&mut args, opened)?,
             "close" => self.each(&mut args, Event::Closed)?,
             "take" => {
@@ -469,10 +480,7 @@ fn describe_reply(reply: &Reply) -> String {
             holders,
             key,
         } => {
-            let holders = holders
-                .holders
-                .iter()
-                .map(|holder| (holder.token.get(), &holder.label));
+            let holders = holders.iter().map(|(token, label)| (token.get(), label));
             format!(
                 "{} {:?}",
                 owned("holders of", owner, key),

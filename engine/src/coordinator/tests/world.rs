@@ -13,7 +13,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use support::format_version::VERSION_MAX;
-use wire::level2::{Level, Reason, Request};
+use wire::level3::{Level, Reason, Request};
 use wire::{Acquire, Release, Wait};
 
 use crate::applier::Applier;
@@ -249,7 +249,7 @@ impl World {
 
     /// This node applies the switch to format version 2.
     pub(super) fn switch(&mut self) -> Vec<Effect> {
-        self.handle(Event::Level(Level::Two))
+        self.handle(Event::Level(Level::Three))
     }
 
     /// This node wins an election. What is in the log stays, and its epoch begins behind it.
@@ -549,6 +549,7 @@ fn describe(now: u64, event: &Event) -> String {
             Some(reason) => unreachable!("no script says {reason:?}"),
             None => format!("ended s{}", session.0),
         },
+        Event::Silent(session) => format!("silent s{}", session.0),
         Event::Closed(session) => format!("close s{}", session.0),
         Event::Undelivered { key, token } => format!("undelivered {key} token={token}"),
         Event::ForcedRelease { .. } => unreachable!("no plan has an operator"),
@@ -564,6 +565,7 @@ fn describe(now: u64, event: &Event) -> String {
 /// A request that was read `late` seconds ago as a command of a golden script.
 fn describe_request(session: u64, late: String, request: &Request) -> String {
     match request {
+        Request::Ping => format!("ping s{session}"),
         Request::Hello => format!("hello s{session}"),
         Request::Acquire(Acquire {
             wait: Wait(wait),

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use proptest::collection::vec;
 use proptest::prelude::*;
 use support::format_version::VERSION_MAX;
-use wire::level2::Claim;
+use wire::level3::Claim;
 use wire::{Key, Lease, Token};
 
 use crate::lock_table::{

@@ -24,7 +24,7 @@ use engine::lock_table::ACTIVE_KEYS_MAX;
 use openraft::async_runtime::watch::WatchReceiver;
 use storage::Storage;
 use wire::KEY_BYTES_MAX;
-use wire::level2::LABEL_BYTES_MAX;
+use wire::level3::LABEL_BYTES_MAX;
 
 use crate::state_machine::RaftHandle;
 use crate::transport::PeerNetwork;
@@ -174,12 +174,12 @@ mod tests {
     fn the_largest_snapshot_and_batch_are_within_their_bounds() {
         let mut table = LockTable::new(ACTIVE_KEYS_MAX);
         let lease = Lease::from_seconds(1).unwrap();
-        let longest = wire::level2::Acquire {
+        let longest = wire::level3::Acquire {
             wait: wire::Wait(0),
             lease,
             owner: wire::Owner(0),
-            limit: wire::level2::Limit::EXCLUSIVE,
-            claim: wire::level2::Claim::new([1; 16]).unwrap(),
+            limit: wire::level3::Limit::EXCLUSIVE,
+            claim: wire::level3::Claim::new([1; 16]).unwrap(),
             attempt: 1,
             key: "unused".parse().unwrap(),
             label: "x".repeat(LABEL_BYTES_MAX).parse().unwrap(),

@@ -78,6 +78,11 @@ fn claims(page: &mut Page, metrics: &CoordinatorMetrics) {
         metrics.withdrawn,
     );
     page.counter(
+        "ticketing_silent_waiters_total",
+        "Queued acquires that were dropped because their client stopped sending pings.",
+        metrics.silent,
+    );
+    page.counter(
         "ticketing_replacements_total",
         "Grants that a retry of the same acquire replaced with a new one.",
         metrics.replaced,

@@ -11,7 +11,7 @@ use raft::transport::Tunnel;
 use raft::{Node, Status};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep, timeout};
-use wire::level2::{Reply, Request};
+use wire::level3::{Reply, Request};
 
 use super::messages::{self, Answer, Caller, ToLeader};
 

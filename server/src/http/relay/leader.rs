@@ -9,7 +9,7 @@ use support::reloadable::Reloadable;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
-use wire::level2::{Reason, Reply};
+use wire::level3::{Reason, Reply};
 
 use super::messages::{self, Answer, ToLeader};
 use crate::driver::LocalSessions;

@@ -7,7 +7,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use support::codec;
 use wire::AuthToken;
-use wire::level2::{self, Decode, Level, REPLY_BYTES_MAX, Reply, Request};
+use wire::level3::{self, Decode, Level, REPLY_BYTES_MAX, Reply, Request};
 
 use crate::driver::ProvenClient;
 
@@ -63,12 +63,12 @@ pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
 
 pub(super) fn encode_request(request: &Request) -> Vec<u8> {
     let mut frame = Vec::new();
-    level2::encode_request(request, &mut frame);
+    level3::encode_request(request, &mut frame);
     frame
 }
 
 pub(super) fn decode_request(frame: &[u8]) -> Option<Request> {
-    match level2::decode_request(frame, Level::Two) {
+    match level3::decode_request(frame, Level::Two) {
         Decode::Complete(request, _) => Some(request),
         _ => None,
     }
@@ -76,12 +76,12 @@ pub(super) fn decode_request(frame: &[u8]) -> Option<Request> {
 
 pub(super) fn encode_reply(reply: &Reply) -> Vec<u8> {
     let mut frame = Vec::new();
-    level2::encode_reply(reply, &mut frame);
+    level3::encode_reply(reply, &mut frame);
     frame
 }
 
 pub(super) fn decode_reply(frame: &[u8]) -> Option<Reply> {
-    match level2::decode_reply(frame) {
+    match level3::decode_reply(frame) {
         Decode::Complete(reply, _) => Some(reply),
         _ => None,
     }

@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 
 use fastrand::Rng;
-use wire::level2::{self, Cause, Limit, Renew, Reply, Request, Version, Watch, Withdraw};
+use wire::level3::{self, Cause, Limit, Renew, Reply, Request, Version, Watch, Withdraw};
 use wire::{Acquire, Key, Lease, Owner, Release, Token, Wait};
 
 use crate::coordinator::tests::consistency;
@@ -39,7 +39,7 @@ struct Life {
     /// Numbers sessions and owners.
     count: u64,
     /// The newest attempt of each call.
-    calls: Vec<level2::Acquire>,
+    calls: Vec<level3::Acquire>,
     /// By owner. Releases have none and are not in here.
     asked: BTreeMap<u64, Asked>,
     /// Every grant of the log, with the world's time before which it may not expire.
@@ -90,7 +90,12 @@ impl Life {
         self.world.here = self.pick(&[leader, leader, leader, any]);
         match self.rng.u8(..100) {
             0..50 => self.send(),
-            50..56 => self.open(),
+            50..55 => self.open(),
+            55 => {
+                if let Some(id) = self.session() {
+                    self.handle(Event::Silent(id));
+                }
+            }
             56..58 => {
                 if let Some(id) = self.session() {
                     self.close(id);
@@ -190,7 +195,7 @@ impl Life {
         let named = own.filter(|_| self.rng.u8(..8) > 0).unwrap_or(claim(1));
         Some(match self.rng.u8(..20) {
             0..5 => {
-                let acquire = level2::Acquire {
+                let acquire = level3::Acquire {
                     wait,
                     lease,
                     owner,
@@ -208,7 +213,7 @@ impl Life {
                 let call = &mut self.calls[call?];
                 let attempt = call.attempt.saturating_add_signed(step);
                 call.attempt = call.attempt.max(attempt);
-                Request::Claim(level2::Acquire {
+                Request::Claim(level3::Acquire {
                     wait,
                     owner,
                     attempt,
@@ -250,7 +255,7 @@ impl Life {
                 })
             }
             16..18 => {
-                let level2::Acquire { claim, key, .. } = self.calls[call?].clone();
+                let level3::Acquire { claim, key, .. } = self.calls[call?].clone();
                 Request::Withdraw(Withdraw {
                     owner,
                     token: None,
@@ -431,7 +436,8 @@ impl Life {
             (
                 Request::Claim(_),
                 Reply::Refused {
-                    cause: cause @ (Cause::Limit | Cause::Repeated | Cause::Superseded),
+                    cause:
+                        cause @ (Cause::Limit | Cause::Repeated | Cause::Superseded | Cause::Silent),
                     ..
                 },
             )
@@ -451,8 +457,8 @@ impl Life {
             (Request::Withdraw(_), Reply::Withdrawn { released: true, .. }) => "withdrawn",
             (Request::Withdraw(_), Reply::Withdrawn { .. }) => "nothing withdrawn",
             (Request::Watch(watch), Reply::Holders { holders, key, .. }) => {
-                self.versions.insert(key.clone(), holders.version);
-                if holders.version == watch.after {
+                self.versions.insert(key.clone(), holders.version());
+                if holders.version() == watch.after {
                     assert!(self.world.now >= asked.sent + watch.wait.nanos());
                     "unchanged"
                 } else {
@@ -545,12 +551,12 @@ impl Life {
         let [Effect::Reply(_, Reply::Holders { holders, key, .. })] = &effects[..] else {
             panic!("{effects:?}");
         };
-        assert_eq!(holders.version, seen, "a change was not reported");
+        assert_eq!(holders.version(), seen, "a change was not reported");
         let tokens = held
             .iter()
             .filter(|lock| lock.key == *key)
             .map(|lock| lock.grant.token);
-        assert!(tokens.eq(holders.holders.iter().map(|holder| holder.token)));
+        assert!(tokens.eq(holders.iter().map(|(token, _)| token)));
     }
 
     /// Lets every wait and lease expire. Nothing is left then.
@@ -592,5 +598,5 @@ fn calls_of_level_2_keep_their_promises() {
         }
     }
     println!("{seen:?}");
-    assert_eq!(seen.len(), 13, "some kind of reply never came: {seen:?}");
+    assert_eq!(seen.len(), 14, "some kind of reply never came: {seen:?}");
 }

@@ -8,7 +8,7 @@ use crate::coordinator::tests::observer::{Answers, Input, Observer, is_over};
 use crate::coordinator::tests::world::{AppliedEntry, NODES, World, opened};
 use crate::coordinator::{Effect, Event, Limits, SessionId};
 use crate::lock_table::{Listed, STAMP_MAX};
-use wire::level2::{Reason, Reply, Request};
+use wire::level3::{Reason, Reply, Request};
 use wire::{Acquire, Key, Lease, Owner, Release, Token, Wait};
 
 use super::plan::{KEYS, Plan, SESSIONS_RECENT, Step};

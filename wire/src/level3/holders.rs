@@ -1,0 +1,147 @@
+//! The holders of a key, kept in the form in which they are sent.
+
+use std::fmt;
+
+use super::{Decode, HOLDERS_MAX, Holder, Label, Reason, Version};
+use crate::level2::framing::{decode, encode};
+use crate::{Key, Owner, Token, level2};
+
+/// The holders of a key at one moment, in order of token. They are encoded once, into one
+/// allocation, however many watches get them.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Holders {
+    version: Version,
+    pub(super) count: u16,
+    /// `count` valid `e` frames.
+    frames: Box<[u8]>,
+}
+
+impl Holders {
+    /// Makes a list of tokens and labels. A client accepts at most [`HOLDERS_MAX`] of them.
+    ///
+    /// # Panics
+    ///
+    /// If a text is no [`Label`], or if the number of holders does not fit into a frame.
+    pub fn new<'a>(version: Version, holders: impl IntoIterator<Item = (Token, &'a str)>) -> Self {
+        let (mut count, mut frames) = (0_usize, Vec::new());
+        for (token, label) in holders {
+            Label::check(label).expect("a holder has a valid label");
+            encode(
+                b'e',
+                &[&token.get().to_be_bytes(), label.as_bytes()],
+                &mut frames,
+            );
+            count += 1;
+        }
+        Self {
+            version,
+            count: u16::try_from(count).expect("a key has at most HOLDERS_MAX holders"),
+            frames: frames.into(),
+        }
+    }
+
+    /// Returns the number that differs whenever the holders differ.
+    pub fn version(&self) -> Version {
+        self.version
+    }
+
+    /// Returns the number of holders.
+    pub fn len(&self) -> usize {
+        self.count.into()
+    }
+
+    /// Returns true if the key is free.
+    pub fn is_empty(&self) -> bool {
+        self.count == 0
+    }
+
+    /// Returns the token and the label of each holder.
+    pub fn iter(&self) -> impl Iterator<Item = (Token, &str)> {
+        let mut rest = &*self.frames;
+        std::iter::from_fn(move || {
+            let (token, body) = rest.get(1..)?.split_first_chunk()?;
+            let end = body.iter().position(|byte| *byte == b'\n')?;
+            rest = &body[end + 1..];
+            let label = std::str::from_utf8(&body[..end]).ok()?;
+            Some((Token::new(u64::from_be_bytes(*token)), label))
+        })
+    }
+
+    /// Returns the `e` frames.
+    pub fn frames(&self) -> &[u8] {
+        &self.frames
+    }
+
+    /// Decodes the `h` at the front of `buf`, and its `e` frames.
+    pub(crate) fn decode(buf: &[u8]) -> Decode<(Owner, Self, Key)> {
+        let head = decode(buf, 18, |mut frame| {
+            let (owner, version) = (frame.owner(), Version(frame.number()));
+            let count = u16::from_be_bytes(frame.bytes());
+            if count > HOLDERS_MAX {
+                return Err(Reason::BadRequest);
+            }
+            Ok((owner, version, count, frame.key()?))
+        });
+        let ((owner, version, count, key), start) = match head {
+            Decode::Complete(head, consumed) => (head, consumed),
+            Decode::Incomplete(keep_alives) => return Decode::Incomplete(keep_alives),
+            Decode::Refused(reason) => return Decode::Refused(reason),
+        };
+        let incomplete = Decode::Incomplete(buf.iter().take_while(|byte| **byte == b'\n').count());
+        let mut end = start;
+        for _ in 0..count {
+            let rest = &buf[end..];
+            // No keep-alive either: the whole reply must have a bound.
+            if rest.first().is_some_and(|op| *op != b'e') {
+                return Decode::Refused(Reason::BadRequest);
+            }
+            let checked = decode(rest, 8, |mut frame| {
+                frame.issued_token()?;
+                let label = std::str::from_utf8(frame.body).map_err(|_| Reason::BadLabel)?;
+                Label::check(label).map_err(|_| Reason::BadLabel)
+            });
+            match checked {
+                Decode::Complete((), bytes) => end += bytes,
+                Decode::Incomplete(_) => return incomplete,
+                Decode::Refused(reason) => return Decode::Refused(reason),
+            }
+        }
+        let frames = buf[start..end].into();
+        let holders = Self {
+            version,
+            count,
+            frames,
+        };
+        Decode::Complete((owner, holders, key), end)
+    }
+}
+
+impl fmt::Debug for Holders {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:?} ", self.version)?;
+        f.debug_list().entries(self.iter()).finish()
+    }
+}
+
+impl From<&level2::Holders> for Holders {
+    fn from(list: &level2::Holders) -> Self {
+        let holders = list.holders.iter();
+        Self::new(
+            list.version,
+            holders.map(|holder| (holder.token, holder.label.as_str())),
+        )
+    }
+}
+
+impl From<&Holders> for level2::Holders {
+    fn from(list: &Holders) -> Self {
+        let holder = |(token, label): (Token, &str)| Holder {
+            token,
+            label: label.parse().expect("the labels of a list are checked"),
+        };
+        Self {
+            version: list.version,
+            holders: list.iter().map(holder).collect(),
+        }
+    }
+}
