@@ -27,7 +27,7 @@ def in_background(work, *arguments):
     threading.Thread(target=until_closed, daemon=True).start()
 
 
-def forward(source, sink, seconds):
+def forward(source, sink, delay):
     under_way = queue.SimpleQueue()
 
     def deliver():
@@ -40,18 +40,20 @@ def forward(source, sink, seconds):
     in_background(deliver)
     try:
         while data := source.recv(65_536):
-            under_way.put((time.monotonic() + seconds, data))
+            under_way.put((time.monotonic() + delay(), data))
     finally:
         under_way.put(None)
 
 
-def proxy(port, seconds):
+def proxy(port, delay):
+    """`delay` returns the seconds for one piece of data. The order of the bytes is kept."""
+
     def join(near):
         # The round trip in which TCP connects.
-        time.sleep(2 * seconds)
+        time.sleep(2 * delay())
         far = socket.create_connection(("127.0.0.1", port))
-        in_background(forward, far, near, seconds)
-        forward(near, far, seconds)
+        in_background(forward, far, near, delay)
+        forward(near, far, delay)
 
     listener = socket.create_server((PROXY_HOST, port))
     while True:
@@ -61,7 +63,7 @@ def proxy(port, seconds):
 def measure(delay):
     cluster = Cluster(peer_host=PROXY_HOST)
     for port in cluster.peer_ports:
-        in_background(proxy, port, delay / 1e3)
+        in_background(proxy, port, lambda: delay / 1e3)
     with cluster:
         leader = cluster.settle()
         log = cluster.folder / f"{leader}.log"
@@ -80,5 +82,5 @@ def measure(delay):
 
 def run():
     head = ["each way, ms", "one task: an acquire, ms", "contended, operations a second", "512 tasks on many keys"]
-    head += ["their acquire, ms", "the leader served all the time", "failover by timeout, s"]
+    head += ["their acquire, ms", "the leader served all the time", "failover, s"]
     report.table("distance", head, [measure(delay) for delay in DELAYS])

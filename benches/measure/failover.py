@@ -1,25 +1,103 @@
-"""The time from `kill -9` of the leader to the next grant, with default settings."""
+"""The time from the leader's crash or silence to the next grant, with default settings, beside etcd."""
 
+import json
+import random
+import signal
 import statistics
 import time
+import urllib.request
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 
-from . import report
-from .ticketing import Cluster, await_grant
+from . import callers, report
+from .holders import LOCKS, Holders, HttpCluster
+from .others import Etcd
+from .processes import PATIENCE, Servers
+from .ticketing import Cluster, Session
 
-KILLS = 50
+FAULTS = 20
+
+# A new request goes to a survivor this often, whether or not the earlier ones were answered.
+REQUEST_SECONDS = 0.005
+REQUEST_TIMEOUT = 0.25
+
+# A leader that resumes sooner counts as a false alarm, which makes its followers more patient.
+SILENT_SECONDS = 2
+
+# Makes one request to a port. True if it was committed.
+Request = Callable[[int, int], bool]
 
 
-def run():
-    times = []
-    with Cluster() as cluster:
-        for kill in range(KILLS):
-            leader = cluster.settle()
-            cluster.bench("--operations=1000")
-            began = time.perf_counter()
-            cluster.kill(leader)
-            await_grant(cluster, kill)
-            times.append(1e3 * (time.perf_counter() - began))
-            cluster.start(leader)
-    times.sort()
-    row = [KILLS, times[0], statistics.median(times), times[KILLS * 9 // 10 - 1], times[-1]]
-    report.table("failover", ["kills", "best, ms", "median, ms", "p90, ms", "worst, ms"], [row])
+def acquire(port: int, number: int) -> bool:
+    session = Session(port)
+    session.socket.settimeout(REQUEST_TIMEOUT)
+    session.ask([number], wait=0, lease=1)
+    return bool(session.answer() == b"A")
+
+
+def put(port: int, _: int) -> bool:
+    """One write, which is less than a lock of etcd needs."""
+    body = json.dumps({"key": "a2V5", "value": "a2V5"}).encode()
+    with urllib.request.urlopen(f"http://127.0.0.1:{port}/v3/kv/put", body, timeout=REQUEST_TIMEOUT):
+        return True
+
+
+def first_commit(ports: list[int], request: Request) -> float:
+    """Returns the moment at which a request first succeeded."""
+    succeeded: list[float] = []
+
+    def attempt(port: int) -> None:
+        if request(port, random.getrandbits(48)):
+            succeeded.append(time.perf_counter())
+
+    until = time.monotonic() + PATIENCE
+    with ThreadPoolExecutor(256) as threads:
+        while not succeeded and time.monotonic() < until:
+            for port in ports:
+                threads.submit(attempt, port)
+            time.sleep(REQUEST_SECONDS)
+    return min(succeeded)
+
+
+def outage(servers: Servers, request: Request, is_silent: bool) -> float:
+    """Stops or kills the leader, and brings it back later. Returns the milliseconds without service."""
+    # So that the fault meets any phase of the heartbeats.
+    time.sleep(random.uniform(1, 2))
+    leader = servers.leader()
+    began = time.perf_counter()
+    servers.processes[leader].send_signal(signal.SIGSTOP if is_silent else signal.SIGKILL)
+    ended = first_commit([port for index, port in enumerate(servers.ports) if index != leader], request)
+    if is_silent:
+        time.sleep(max(0, began + SILENT_SECONDS - time.perf_counter()))
+        servers.processes[leader].send_signal(signal.SIGCONT)
+    else:
+        servers.kill(leader)
+        servers.start(leader)
+    if isinstance(servers, Cluster):
+        servers.settle()
+    return 1e3 * (ended - began)
+
+
+def run() -> None:
+    callers.commands()
+    times = {}
+    with HttpCluster() as cluster, Etcd(3) as etcd:
+        cluster.settle()
+
+        def take_turns(is_silent: bool) -> list[tuple[float, ...]]:
+            pairs = [(outage(cluster, acquire, is_silent), outage(etcd, put, is_silent)) for _ in range(FAULTS)]
+            return list(zip(*pairs))
+
+        with Holders(cluster) as holders:
+            times["goes silent"] = take_turns(is_silent=True)
+            lost = holders.release()
+        times["crashes"] = take_turns(is_silent=False)
+    medians = [[fault, *map(statistics.median, both)] for fault, both in times.items()]
+    report.table("failover-short", ["median ms without service when the leader", "Ticketing", "etcd"], medians)
+    rows = [
+        [fault, service, min(measured), statistics.median(measured), max(measured)]
+        for fault, both in times.items()
+        for service, measured in zip(["Ticketing", "etcd"], both)
+    ]
+    report.table("failover", ["the leader", "service", "best, ms", "median, ms", "worst, ms"], rows)
+    report.table("failover-holders", ["", *lost], [[f"locks lost, of {LOCKS}", *lost.values()]])

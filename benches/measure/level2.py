@@ -1,9 +1,7 @@
 """The cost of protocol level 2, beside the last release that had only level 1."""
 
 import contextlib
-import functools
 import json
-import os
 import statistics
 import struct
 import subprocess
@@ -11,7 +9,8 @@ import time
 from collections.abc import Callable
 
 from . import report
-from .processes import PATIENCE, ROOT, TARGET, figures, program
+from .processes import PATIENCE, figures, program
+from .releases import released_binary
 from .ticketing import FIXED_BYTES, KEYS_MAX, WINDOW, Cluster, Session
 
 RELEASE = "5f3f836"
@@ -30,22 +29,9 @@ CASES = {
 FIXED_BYTES.update({b"H": 1, b"g": 20, b"b": 9, b"k": 12})
 
 
-@functools.cache
-def released_binary() -> str:
-    """Returns RELEASED_BINARY, or builds that release from the history of the repository."""
-    if "RELEASED_BINARY" in os.environ:
-        return os.environ["RELEASED_BINARY"]
-    sources = TARGET / f"release-{RELEASE}"
-    sources.mkdir(parents=True, exist_ok=True)
-    archive = subprocess.check_output(["git", "archive", RELEASE], cwd=ROOT)
-    subprocess.run(["tar", "--extract"], input=archive, cwd=sources, check=True)
-    subprocess.run(["cargo", "build", "--release", "--locked", "--target-dir=target"], cwd=sources, check=True)
-    return str(sources / "target/release/ticketing")
-
-
 class ReleasedCluster(Cluster):
     def command(self, index: int) -> list[str]:
-        return [released_binary(), *super().command(index)[1:]]
+        return [released_binary(RELEASE), *super().command(index)[1:]]
 
 
 class ClaimingSession(Session):
@@ -82,7 +68,7 @@ def throughput() -> None:
     """Runs three pairings of client and server by turns, and reports the medians of their ratios."""
     label = f"--label-bytes={LABEL_BYTES}"
     with ReleasedCluster() as old, Cluster() as new:
-        setups = [(old, released_binary(), []), (new, released_binary(), []), (new, program("ticketing"), [label])]
+        setups = [(old, released_binary(RELEASE), []), (new, released_binary(RELEASE), []), (new, program("ticketing"), [label])]
 
         def measure(setup: int, flags: list[str]) -> tuple[float, float]:
             cluster, client, more = setups[setup]
@@ -112,7 +98,7 @@ def full_table() -> list[list[object]]:
 
     def after_snapshot(cluster: Cluster, leader: int) -> list[float]:
         while not all(cluster.metric(node, "snapshot_index") for node in cluster.indexes):
-            figures(released_binary(), "bench", "--json", "--seconds=1", f"--addrs={cluster.address()}")
+            figures(released_binary(RELEASE), "bench", "--json", "--seconds=1", f"--addrs={cluster.address()}")
         return resident(cluster, leader)
 
     with ReleasedCluster() as old:

@@ -1,0 +1,48 @@
+/** The TypeScript client, as benches/callers/README.md describes. */
+
+import { createInterface } from "node:readline";
+import { setTimeout } from "node:timers";
+
+import { Client, type Ticket } from "../../clients/typescript/src/index.js";
+
+const RUN_MS = 1500;
+const WAIT_MS = 30_000;
+
+async function work(client: Client, key: string): Promise<number[]> {
+  const acquires: number[] = [];
+  for (const began = performance.now(); performance.now() - began < RUN_MS; ) {
+    const asked = performance.now();
+    const ticket = await client.acquire(key, { waitMs: WAIT_MS });
+    acquires.push(Math.round(1000 * (performance.now() - asked)));
+    await ticket.release();
+  }
+  return acquires;
+}
+
+async function rate(client: Client, tasks: number): Promise<object> {
+  const began = performance.now();
+  const results = await Promise.all(Array.from({ length: tasks }, (_, task) => work(client, `rate-${task}`)));
+  return { acquires_us: results.flat(), seconds: (performance.now() - began) / 1000 };
+}
+
+async function hold(client: Client, prefix: string): Promise<object> {
+  const tickets: Ticket[] = [];
+  for (let number = 0; number < 8; number += 1) {
+    tickets.push(await client.acquire(`${prefix}-${number}`, { waitMs: WAIT_MS, leaseMs: 3000, renew: true }));
+    await new Promise<void>((resolve) => setTimeout(resolve, 125));
+  }
+  process.stdout.write("\n");
+  for await (const _ of createInterface({ input: process.stdin }));
+  const outcomes = await Promise.all(tickets.map((ticket) => ticket.release()));
+  return { lost: outcomes.filter((outcome) => outcome !== "released").length };
+}
+
+async function main(mode: string, argument: string): Promise<void> {
+  const client = Client.fromEnv();
+  if (mode === "rate") await rate(client, Number(argument));
+  const result = await (mode === "hold" ? hold(client, argument) : rate(client, Number(argument)));
+  process.stdout.write(`${JSON.stringify(result)}\n`);
+  await client.close();
+}
+
+void main(String(process.argv[2]), String(process.argv[3]));
