@@ -11,6 +11,9 @@ pub mod server;
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
+    use super::result::bare_name;
     use super::{client, server};
 
     #[test]
@@ -23,12 +26,10 @@ mod tests {
         // The other tables are about flags and lines of JSON.
         let is_case = |name: &str| !name.starts_with('-') && !name.contains('"');
         let documented: Vec<_> = rows.filter(|(name, _)| is_case(name)).collect();
-        // A case that is repeated at level 2 has one row.
-        let is_repeated = |name: &str| {
-            let mut all = client::CASES.iter();
-            all.any(|other| name.strip_prefix("2/") == Some(other.name))
-        };
-        let clients = client::CASES.iter().filter(|case| !is_repeated(case.name));
+        // A case that is repeated at a higher level has one row.
+        let mut listed = BTreeSet::new();
+        let clients = client::CASES.iter();
+        let clients = clients.filter(|case| listed.insert((bare_name(case.name), case.duty)));
         let clients = clients.map(|case| (case.name, case.duty));
         let servers = server::CASES.iter().map(|case| (case.name, case.duty));
         let cases: Vec<_> = clients.chain(servers).collect();

@@ -1,16 +1,24 @@
 //! The name and the result of a case.
 
-use wire::level2::Level;
+use wire::level3::Level;
 
-/// The start of the name of each case that needs level 2.
-pub(crate) const LEVEL_2_PREFIX: &str = "2/";
-
-/// Returns the level that the case with this name needs.
-pub(crate) fn level_of(name: &str) -> Level {
-    match name.starts_with(LEVEL_2_PREFIX) {
-        true => Level::Two,
-        false => Level::One,
+/// Returns the level that the case with this name needs. Above level 1 its name starts with that.
+pub fn level_of(name: &str) -> Level {
+    match name.split_once('/') {
+        None => Level::One,
+        Some(("2", _)) => Level::Two,
+        Some(_) => Level::Three,
     }
+}
+
+/// Returns the name of a case without its level.
+pub(crate) fn bare_name(name: &str) -> &str {
+    name.split_once('/').map_or(name, |(_, bare)| bare)
+}
+
+/// Returns the name under which a case is repeated at a higher level.
+pub(crate) fn name_at(level: Level, name: &str) -> String {
+    format!("{}/{}", level as u8, bare_name(name))
 }
 
 /// The result of one case.

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use wire::level2::{self, Cause, Claim, Renew, Reply, Withdraw};
+use wire::level3::{self, Cause, Claim, Renew, Reply, Withdraw};
 use wire::{Key, Owner, Release, Token};
 
 use super::case::{Options, Outcome, PLAIN};
@@ -72,6 +72,8 @@ pub(super) enum RequestState {
     Busy,
     /// `b forbidden` was sent.
     Forbidden,
+    /// `b silent` was sent.
+    Silent,
     /// A higher attempt or a withdrawal removed it.
     Superseded,
     Granted,
@@ -124,7 +126,7 @@ impl Calls {
         &mut self,
         key: &Key,
         lease_s: u8,
-        claimed: Option<&level2::Acquire>,
+        claimed: Option<&level3::Acquire>,
         request: Request,
     ) -> Result<&'static str, Failure> {
         let mut calls = self.0.iter();
@@ -176,6 +178,16 @@ impl Calls {
             return Ok(Reply::Released { token, key });
         }
         Ok(Reply::NotCurrent { token, key })
+    }
+
+    /// Returns true if an `R` names a grant that has a claim.
+    pub(super) fn is_claimed(&self, release: &Release) -> bool {
+        self.0.values().any(|call| {
+            let token = call.grant.as_ref().map(|grant| grant.token);
+            call.key == release.key.as_str()
+                && token == Some(release.token)
+                && call.request().claim.is_some()
+        })
     }
 
     /// Releases a grant by its token. Returns true if it was current.
@@ -403,6 +415,7 @@ impl Call {
     pub(super) fn refuse(&mut self, cause: Cause) -> Reply {
         let owner = self.answered(match cause {
             Cause::Forbidden => RequestState::Forbidden,
+            Cause::Silent => RequestState::Silent,
             _ => RequestState::Busy,
         });
         let key = self.wire_key();
@@ -442,7 +455,7 @@ impl Call {
     }
 
     /// Checks that an acquire carries the options of the call.
-    fn check_fields(&self, claimed: Option<&level2::Acquire>) -> Result<(), Failure> {
+    fn check_fields(&self, claimed: Option<&level3::Acquire>) -> Result<(), Failure> {
         let Options { label, limit, .. } = self.options;
         match claimed {
             None if self.options.needs_level_2() => {
@@ -461,7 +474,7 @@ impl Call {
             return Err(Failure::late("it used a claim again that it had withdrawn"));
         }
         for earlier in self.requests.iter().filter(|earlier| !earlier.is_refused()) {
-            if !self.options.retry {
+            if !self.options.retry && earlier.state != RequestState::Silent {
                 return Err("it sent a request again that was not refused".into());
             }
             if earlier.state == RequestState::Forbidden {

@@ -5,7 +5,7 @@
 
 use serde::Deserialize;
 use serde_json::{Value, json};
-use wire::level2::{Cause, Level};
+use wire::level3::{Cause, Level};
 
 /// The address of a leader that no client is given. The name never resolves.
 pub(super) const UNLISTED_LEADER: &str = "leader.invalid:5225";
@@ -46,9 +46,21 @@ pub(super) enum Server {
     /// With `H` and level 1: its cluster has not switched to the new formats.
     Upgrading,
     /// With `H` and level 2.
-    Current,
+    Level2,
     /// With `H` and level 3.
+    Level3,
+    /// With `H` and level 4.
     Future,
+}
+
+/// A sign of life that a client gives repeatedly.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Sign {
+    /// A new connection to any node.
+    Dial,
+    /// Any frame, `p` included.
+    Request,
+    Ping,
 }
 
 /// A kind of request, for steps that change how it is answered.
@@ -56,8 +68,10 @@ pub(super) enum Server {
 pub(super) enum Op {
     Hello,
     Acquire,
+    /// `R`, or `w` with a token.
     Release,
     Renew,
+    /// `w` with token 0.
     Withdraw,
     Watch,
 }
@@ -248,6 +262,16 @@ pub(super) enum Step {
     InFlight { call: &'static str, ms: u64 },
     /// Lets time pass until the wait in the call's frame has only this much left.
     UntilWaitEnds { call: &'static str, ms_before: u64 },
+    /// Starts the time that the next three steps judge.
+    Mark,
+    /// The mark is no older than this.
+    Within { ms: u64 },
+    /// Since the mark, no more than so many milliseconds have passed without this sign.
+    Every(Sign, u64),
+    /// No `p` has come since the mark.
+    NoPing,
+    /// No release of the call's grant has come.
+    NotReleased(&'static str),
     /// Lets time pass.
     Pause { ms: u64 },
 }

@@ -2,19 +2,25 @@
 
 use std::sync::LazyLock;
 
-use super::case::Case;
-use super::{cases, level2};
-use crate::result::LEVEL_2_PREFIX;
+use wire::level3::Level;
 
-/// All cases: those of level 1, the same against nodes of level 2, and those of level 2 alone.
+use super::case::Case;
+use super::{cases, level2, level3};
+use crate::result::name_at;
+
+/// All cases by level. Each level repeats cases of the one before it, and then has its own.
 pub static CASES: LazyLock<Vec<Case>> = LazyLock::new(|| {
-    let level_1 = cases::CASES.iter().copied();
-    let repeated = level_1.clone();
+    let repeat = |level, case: &Case| Case {
+        name: name_at(level, case.name).leak(),
+        ..*case
+    };
+    let mut all = cases::CASES.to_vec();
+    let repeated = cases::CASES.iter();
     let repeated = repeated.filter(|case| !level2::NOT_REPEATED.contains(&case.name));
-    let repeated = repeated.map(|case| Case {
-        name: format!("{LEVEL_2_PREFIX}{}", case.name).leak(),
-        ..case
-    });
-    let level_2 = level2::CASES.into_iter().flatten().copied();
-    level_1.chain(repeated).chain(level_2).collect()
+    all.extend(repeated.map(|case| repeat(Level::Two, case)));
+    all.extend(level2::CASES.into_iter().flatten());
+    let repeated = level2::REPEATED_AT_LEVEL_3.into_iter().flatten();
+    all.extend(repeated.map(|case| repeat(Level::Three, case)));
+    all.extend(level3::CASES);
+    all
 });

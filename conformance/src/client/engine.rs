@@ -5,15 +5,16 @@
 
 use std::time::Duration;
 
-use wire::level2::Level;
+use wire::level3::{Level, Request};
 
 use super::calls::{Call, seconds};
-use super::case::{ACQUIRE_ALL_WAIT_S, Case, Outcome, PLAIN, Role, Server, Step};
+use super::case::{ACQUIRE_ALL_WAIT_S, Case, Outcome, PLAIN, Role, Server, Sign, Step};
 use super::event::{Action, Event, Failure, Output};
 use super::nodes::Nodes;
 use super::outcomes;
 use super::report::Report;
 use super::service::Service;
+use super::timeline::Timeline;
 use super::watches::as_reported;
 
 /// The time limit for everything that is awaited. A client may be slow to start.
@@ -37,6 +38,7 @@ pub(super) struct Engine {
     /// The time at which the step at `position` began, if it has.
     began: Option<Duration>,
     pub(super) service: Service,
+    timeline: Timeline,
     /// The report that was awaited last.
     awaited: Option<Report>,
     is_unsupported: bool,
@@ -52,13 +54,15 @@ impl Engine {
     pub(super) fn new(case: &'static Case, addresses: &[String]) -> Self {
         let server = match case.level() {
             Level::One => Server::Old,
-            Level::Two => Server::Current,
+            Level::Two => Server::Level2,
+            Level::Three => Server::Level3,
         };
         Self {
             steps: case.steps,
             position: 0,
             began: None,
-            service: Service::new(Nodes::new(case.nodes, server, addresses)),
+            service: Service::new(Nodes::new(case.nodes, server, addresses), case.level()),
+            timeline: Timeline::default(),
             awaited: None,
             is_unsupported: false,
             is_ending: false,
@@ -76,11 +80,19 @@ impl Engine {
         let (service, out) = (&mut self.service, &mut self.out);
         out.now = now;
         match event {
-            Event::Connected { session, node } => service.nodes.connected(session, node, out),
+            Event::Connected { session, node } => {
+                self.timeline.record(Sign::Dial, now);
+                service.nodes.connected(session, node, out);
+            }
             Event::Received { session, bytes } => {
                 for request in service.nodes.received(session, &bytes, out)? {
+                    self.timeline.record(Sign::Request, now);
+                    if request == Request::Ping {
+                        self.timeline.record(Sign::Ping, now);
+                    }
                     service.request(session, request, out)?;
                 }
+                service.check_pinged(session)?;
             }
             Event::Disconnected(session) => service.nodes.disconnected(session, out),
             Event::Said(line) => self.said(&line)?,
@@ -222,6 +234,7 @@ impl Engine {
                     grant.hold_until = Some(grant.sent_at + Duration::from_millis(ms));
                 }
             }
+            Step::Mark => self.timeline.mark(now),
             Step::Close => self.close_input(),
             Step::Answer(answers) => service.answer(answers, false, out),
             Step::AnswerInPieces(answers) => service.answer(answers, true, out),
@@ -348,6 +361,12 @@ impl Engine {
                 let request = calls.get(call).request();
                 let probed = nodes.answered(request.session);
                 probed.is_some_and(|at| at >= request.at + Duration::from_secs(after_s))
+            }
+            Step::Within { ms } => self.timeline.check_within(ms, now).map(|()| true)?,
+            Step::Every(sign, ms) => self.timeline.check_every(sign, ms, now).map(|()| true)?,
+            Step::NoPing => self.timeline.check_no_ping().map(|()| true)?,
+            Step::NotReleased(call) if calls.get(call).releasing_at.is_some() => {
+                return Err("it released a token that may be another holder's by now".into());
             }
             Step::Become(node, Role::Dead) => !nodes.is_closing(node),
             Step::InFlight { call, .. } => !nodes.is_open(calls.get(call).request().session),

@@ -5,7 +5,7 @@
 //! depends on chance. So the client under test talks to scripted nodes, which bring about one such
 //! moment in each case.
 //!
-//! `cases` and `level2` are the cases, as data. `engine` plays one of them: plain data as well,
+//! `cases`, `level2` and `level3` are the cases, as data. `engine` plays one of them: plain data,
 //! events in and actions out. `service` answers requests for the nodes. `calls` and `outcomes`
 //! check what holds in every case, whatever the steps say: no request is sent twice, no client
 //! claims more of a lease than there is, no refusal is made up. `run` adds real connections and the
@@ -19,6 +19,7 @@ mod engine;
 mod event;
 mod grant;
 mod level2;
+mod level3;
 mod network;
 mod nodes;
 mod outcomes;
@@ -26,6 +27,7 @@ mod process;
 mod report;
 mod run;
 mod service;
+mod timeline;
 mod watches;
 
 pub use case::Case;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use wire::level2::{self, Level, Reason, Reply, Request, decode_request, encode_reply};
+use wire::level3::{self, Level, Reason, Reply, Request, decode_request, encode_reply};
 use wire::{AuthToken, Decode, Nonce, decode_line, verify};
 
 use super::case::{Role, Server, UNLISTED_LEADER};
@@ -40,6 +40,8 @@ struct Session {
     refused: bool,
     /// The level in the newest `H`, if one was sent.
     offered: Option<Level>,
+    /// True once a `p` has come on it.
+    pinged: bool,
     /// True if the node no longer reads or answers on it.
     frozen: bool,
     /// The time at which the newest release came that is answered.
@@ -107,7 +109,8 @@ impl Nodes {
     pub(super) fn level(&self, node: usize) -> Level {
         match self.server(node) {
             Server::Old | Server::Upgrading => Level::One,
-            Server::Current | Server::Future => Level::Two,
+            Server::Level2 => Level::Two,
+            Server::Level3 | Server::Future => Level::Three,
         }
     }
 
@@ -137,6 +140,7 @@ impl Nodes {
             input: Vec::new(),
             refused: false,
             offered: None,
+            pinged: false,
             frozen: false,
             answered: None,
         };
@@ -253,12 +257,13 @@ impl Nodes {
         while session.stage == Stage::Open {
             // What came together with a hello was sent before its answer, so the level stays.
             match decode_request(&session.input, level) {
-                level2::Decode::Complete(request, consumed) => {
+                level3::Decode::Complete(request, consumed) => {
                     session.input.drain(..consumed);
+                    session.pinged |= request == Request::Ping;
                     requests.push(request);
                 }
-                level2::Decode::Incomplete(_) => break,
-                level2::Decode::Refused(reason) => {
+                level3::Decode::Incomplete(_) => break,
+                level3::Decode::Refused(reason) => {
                     let bytes = session.input.escape_ascii();
                     return Err(format!(
                         "it sent a malformed frame ({reason} at level {}): {bytes}",
@@ -268,6 +273,12 @@ impl Nodes {
             }
         }
         Ok(requests)
+    }
+
+    /// Returns true if a connection was offered level 3, and no `p` has come on it.
+    pub(super) fn lacks_ping(&self, session: SessionId) -> bool {
+        let session = self.sessions.get(&session);
+        session.is_some_and(|session| session.offered == Some(Level::Three) && !session.pinged)
     }
 
     /// Returns whether a request on this connection was refused before.
@@ -325,8 +336,8 @@ impl Nodes {
             Reply::Level(level) => {
                 session.offered = Some(*level);
                 if self.nodes[node - 1].server == Server::Future {
-                    out.saw(format_args!("node {node} > {id}: level 3"));
-                    return out.write(id, b"H\x03\n".to_vec());
+                    out.saw(format_args!("node {node} > {id}: level 4"));
+                    return out.write(id, b"H\x04\n".to_vec());
                 }
             }
             _ => {}

@@ -67,11 +67,7 @@ impl Subject<'_> {
             Outcome::Refused | Outcome::OldServer if self.is(&[Queued, Dropped, Superseded]) => {
                 "it takes a request for refused that may have been granted"
             }
-            Outcome::Released | Outcome::NotCurrent
-                if !self
-                    .grants()
-                    .is_ok_and(|all| all.iter().all(|grant| grant.ended)) =>
-            {
+            Outcome::Released | Outcome::NotCurrent if !self.has_ended(report.outcome) => {
                 "it says that the grant has ended, and it has not"
             }
             Outcome::Released | Outcome::NotCurrent if report.remaining_ms > Some(0) => {
@@ -92,6 +88,13 @@ impl Subject<'_> {
     fn got(&self, states: &[RequestState]) -> bool {
         let mut all = self.call.requests.iter();
         self.is(states) || self.call.options.retry && all.any(|sent| states.contains(&sent.state))
+    }
+
+    /// Returns true if all grants have ended. A client needs no server to report a known loss.
+    fn has_ended(&self, outcome: Outcome) -> bool {
+        let is_known =
+            outcome == Outcome::NotCurrent && self.call.outcomes.contains(&Outcome::Lost);
+        is_known || self.grants().is_ok_and(|all| all.iter().all(|it| it.ended))
     }
 
     fn grants(&self) -> Result<Vec<&Grant>, Failure> {
@@ -150,7 +153,14 @@ impl Subject<'_> {
     fn check_lost(&self, now: Duration) -> Result<(), Failure> {
         let grants = self.grants()?;
         let is_refused = grants.iter().any(|grant| grant.refused_at.is_some());
-        if !is_refused && now < self.call.told_at + at_least(seconds(self.call.lease_s)) {
+        // A ticket that renews itself may signal up to half a lease early, to leave time to stop.
+        let lease = seconds(self.call.lease_s);
+        let shortest = if self.call.options.renew {
+            lease / 2
+        } else {
+            lease
+        };
+        if !is_refused && now < self.call.told_at + at_least(shortest) {
             return Err("it says that a lease is over that is not".into());
         }
         let is_claimed = self.locks.iter().all(|lock| lock.request().claim.is_some());

@@ -10,7 +10,7 @@ use tokio::sync::mpsc::unbounded_channel;
 use tokio::sync::{Mutex, OnceCell, Semaphore};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
-use wire::level2::{Claim, Level};
+use wire::level3::{Claim, Level};
 
 use super::case::Case;
 use super::engine::{Engine, Progress};
@@ -80,7 +80,7 @@ pub async fn run_cases(
 /// Returns the verdict of a case, and all that happened in its last try.
 async fn judge(case: &'static Case, run: &Run) -> io::Result<(Verdict, Vec<String>)> {
     // The first adapters did not know `release_token` either.
-    let is_new = case.level() == Level::Two || case.uses("release_token");
+    let is_new = case.level() >= Level::Two || case.uses("release_token");
     if is_new && is_level_1(run).await? {
         return Ok((Verdict::NotRun("the client sends no hello"), Vec::new()));
     }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use wire::level2::{self, Cause, HELLO_KEY, Level, Reply, Request, Withdraw, encode_reply};
+use wire::level3::{self, Cause, HELLO_KEY, Level, Reply, Request, Withdraw, encode_reply};
 use wire::{Key, Owner, Token};
 
 use super::calls::{self, Calls, RequestState};
@@ -12,8 +12,8 @@ use super::event::{Action, Failure, Output, SessionId};
 use super::nodes::Nodes;
 use super::watches::Watches;
 
-/// The maximum number of level-2 requests in a case. No case needs more than 30, so a client that
-/// sends this many retries without a pause.
+/// The maximum number of level-2 requests in a case, and that of pings. No case needs more than 30,
+/// so a client that sends this many retries without a pause.
 const REQUESTS_MAX: usize = 100;
 
 /// The nodes of a case, and what they know.
@@ -30,7 +30,10 @@ pub(super) struct Service {
     pub(super) is_greeted: bool,
     /// The number of hellos that each node has refused.
     pub(super) hellos_refused: BTreeMap<usize, usize>,
-    level_2_requests: usize,
+    /// The number of requests by the level of their op.
+    requests: BTreeMap<Level, usize>,
+    /// The level of the case, whatever its nodes offer. It decides the duties of the client.
+    level: Level,
 }
 
 /// An answer that a node gives by itself.
@@ -44,7 +47,7 @@ struct Response {
 }
 
 impl Service {
-    pub(super) fn new(nodes: Nodes) -> Self {
+    pub(super) fn new(nodes: Nodes, level: Level) -> Self {
         Self {
             nodes,
             calls: Calls::default(),
@@ -54,7 +57,8 @@ impl Service {
             denied: BTreeMap::new(),
             is_greeted: false,
             hellos_refused: BTreeMap::new(),
-            level_2_requests: 0,
+            requests: BTreeMap::new(),
+            level,
         }
     }
 
@@ -74,8 +78,9 @@ impl Service {
         if !self.nodes.is_open(session) {
             return Ok(());
         }
-        self.level_2_requests += usize::from(request.level() == Level::Two);
-        if self.level_2_requests > REQUESTS_MAX {
+        let count = self.requests.entry(request.level()).or_default();
+        *count += 1;
+        if request.level() > Level::One && *count > REQUESTS_MAX {
             return Err(format!("it sent more than {REQUESTS_MAX} requests: a busy loop").into());
         }
         self.check_owner(session, &request)?;
@@ -85,6 +90,7 @@ impl Service {
                 Some(reply) => (Op::Hello, reply),
                 None => return Ok(()),
             },
+            Request::Ping => return Ok(()),
             // It can't be granted, and may be asked for elsewhere already.
             _ if self.nodes.is_refused(session) => {
                 self.nodes.refuse(session, out);
@@ -101,8 +107,17 @@ impl Service {
                 return self.acquire(session, &acquire, Some(&claimed), out);
             }
             _ if self.nodes.refuse(session, out) => return Ok(()),
-            Request::Release(release) => (Op::Release, self.calls.release(&release, node)?),
-            Request::Withdraw(withdraw) => (Op::Withdraw, self.withdraw(withdraw, node, out)?),
+            Request::Release(release) => {
+                if self.level == Level::Three && self.calls.is_claimed(&release) {
+                    let fault = "after a restart that token may be another holder's";
+                    return Err(format!("it released without its claim: {fault}").into());
+                }
+                (Op::Release, self.calls.release(&release, node)?)
+            }
+            Request::Withdraw(withdraw) => {
+                let op = withdraw.token.map_or(Op::Withdraw, |_| Op::Release);
+                (op, self.withdraw(withdraw, op, node, out)?)
+            }
             Request::Renew(renew) => {
                 let (call, lease_ms) = self.calls.renew(&renew, node, out.now)?;
                 renews = Some(call);
@@ -139,6 +154,19 @@ impl Service {
         Ok(())
     }
 
+    /// Checks, after all frames of one read, that a `p` came no later than the first acquire.
+    ///
+    /// # Errors
+    ///
+    /// The client's fault, unless a write was split between the two frames.
+    pub(super) fn check_pinged(&self, session: SessionId) -> Result<(), Failure> {
+        let is_waiting = self.calls.queued().any(|sent| sent.session == session);
+        match self.level == Level::Three && is_waiting && self.nodes.lacks_ping(session) {
+            true => Err(Failure::late("it sent no `p` with its first acquire")),
+            false => Ok(()),
+        }
+    }
+
     /// Returns the connection and the owner of each acquire and watch that has no answer.
     fn unanswered(&self) -> impl Iterator<Item = (SessionId, Owner)> {
         let acquires = self.calls.queued().map(|sent| (sent.session, sent.owner));
@@ -153,7 +181,7 @@ impl Service {
             Request::Renew(request) => request.owner,
             Request::Withdraw(request) => request.owner,
             Request::Watch(request) => request.owner,
-            Request::Release(_) | Request::Hello => return Ok(()),
+            Request::Release(_) | Request::Hello | Request::Ping => return Ok(()),
         };
         match self.unanswered().any(|other| other == (session, owner)) {
             true => Err("two requests on one connection have the same owner".into()),
@@ -181,7 +209,7 @@ impl Service {
         &mut self,
         session: SessionId,
         acquire: &wire::Acquire,
-        claimed: Option<&level2::Acquire>,
+        claimed: Option<&level3::Acquire>,
         out: &mut Output,
     ) -> Result<(), Failure> {
         let node = self.nodes.node_of(session);
@@ -202,7 +230,7 @@ impl Service {
         }
         match claimed {
             Some(_) => self.supersede(name, node, 1, out),
-            None if self.nodes.level(node) == Level::Two => {
+            None if self.nodes.level(node) >= Level::Two => {
                 return Err("it sent `A` to a leader at level 2, so it cannot withdraw it".into());
             }
             None => {}
@@ -230,6 +258,7 @@ impl Service {
     fn withdraw(
         &mut self,
         withdraw: Withdraw,
+        op: Op,
         node: usize,
         out: &mut Output,
     ) -> Result<Reply, Failure> {
@@ -242,7 +271,7 @@ impl Service {
             None => {}
         }
         let Withdraw { owner, key, .. } = withdraw;
-        Ok(match self.denied.get(&Op::Withdraw) {
+        Ok(match self.denied.get(&op) {
             Some(cause) => refused(owner, *cause, key),
             None => Reply::Withdrawn {
                 owner,

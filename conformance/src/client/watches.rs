@@ -5,7 +5,8 @@ use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::Arc;
 use std::time::Duration;
 
-use wire::level2::{Holder, Holders, LABEL_BYTES_MAX, Reply, Version, Watch};
+use wire::level2::Holders;
+use wire::level3::{Holder, LABEL_BYTES_MAX, Reply, Version, Watch};
 use wire::{Key, Token};
 
 use super::calls::{Calls, seconds};
@@ -78,7 +79,7 @@ impl Watches {
             self.sent.push((key.clone(), Arc::clone(&holders)));
             let reply = Reply::Holders {
                 owner,
-                holders,
+                holders: Arc::new((&*holders).into()),
                 key,
             };
             answers.push((pending.session, reply));

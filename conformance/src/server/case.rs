@@ -3,7 +3,7 @@
 //! A call is one acquire and what follows it. Cases name calls by letters and connections by
 //! numbers. A connection is opened by the first step that uses it.
 
-use wire::level2::{Cause, Level};
+use wire::level3::{Cause, Level};
 
 /// One situation, and the steps that bring it about.
 #[derive(Clone, Copy, Debug)]
@@ -16,7 +16,7 @@ pub struct Case {
 }
 
 impl Case {
-    /// Returns the level that the server must offer. At level 2 connections start with a hello.
+    /// Returns the level that the server must offer. Above 1, connections start with a hello.
     pub(super) fn level(&self) -> Level {
         crate::result::level_of(self.name)
     }
@@ -79,7 +79,7 @@ pub(super) enum Step {
     Moved { on: usize },
     /// Opens a connection without a hello.
     Ungreeted { on: usize },
-    /// Sends a hello, and awaits level 2.
+    /// Sends a hello, and awaits at least the level of the case.
     Hello { on: usize },
     /// Asks for a lock under a claim. Each attempt is a call of its own.
     Claim(&'static str, Ask),
@@ -111,6 +111,10 @@ pub(super) enum Step {
     Holders(&'static [&'static str]),
     /// Sends a frame with these parts on a new connection. It is refused with this reason.
     Malformed(&'static [&'static [u8]], &'static str),
+    /// Sends a `p`.
+    Ping { on: usize },
+    /// The call's acquire gets `b silent`, and not before the server may send that.
+    Silenced(&'static str),
     /// Lets time pass.
     Pause { ms: u64 },
 }

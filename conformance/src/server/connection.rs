@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
-use wire::level2::{self, Reply, Request, decode_reply, encode_request};
+use wire::level3::{self, Reply, Request, decode_reply, encode_request};
 use wire::{AuthToken, Decode, Nonce, Token, decode_challenge, digest};
 
 /// The time limit for everything that the server has to do at once. The machine may be busy.
@@ -75,15 +75,15 @@ impl Connection {
         let answer = async {
             loop {
                 match decode_reply(&self.input) {
-                    level2::Decode::Complete(reply, consumed) => {
+                    level3::Decode::Complete(reply, consumed) => {
                         self.input.drain(..consumed);
                         if !matches!(reply, Reply::Leader(_)) {
                             return Ok(Some(reply));
                         }
                         continue;
                     }
-                    level2::Decode::Incomplete(_) => {}
-                    level2::Decode::Refused(reason) => {
+                    level3::Decode::Incomplete(_) => {}
+                    level3::Decode::Refused(reason) => {
                         let bytes = self.input.escape_ascii();
                         return Err(format!("a malformed frame ({reason}): {bytes}"));
                     }

@@ -1,6 +1,6 @@
 //! The cases for a server of level 2. Connection 1 acquires, 2 waits, 3 releases, and 4 watches.
 
-use wire::level2::Cause;
+use wire::level3::Cause;
 
 use super::case::Step::{
     Claim, ClaimAndWithdraw, Denied, Follower, Granted, Hello, Holders, Malformed, Moved,
@@ -19,7 +19,7 @@ const CLAIM: &[u8] = &[1; 16];
 const ATTEMPT: &[u8] = &[0, 0, 0, 1];
 
 /// An exclusive acquire that does not wait.
-const NOW: Ask = Ask {
+pub(super) const NOW: Ask = Ask {
     on: 1,
     key: "k",
     wait_s: 0,
@@ -30,7 +30,7 @@ const NOW: Ask = Ask {
 };
 
 /// An exclusive acquire whose wait outlasts the case.
-const WAITING: Ask = Ask {
+pub(super) const WAITING: Ask = Ask {
     on: 2,
     wait_s: 60,
     ..NOW
@@ -47,7 +47,7 @@ const fn withdraw(call: &'static str, token_of: Option<&'static str>, released: 
     }
 }
 
-const fn renewed(call: &'static str, lease_s: u8) -> Step {
+pub(super) const fn renewed(call: &'static str, lease_s: u8) -> Step {
     Step::Renew {
         call,
         claim_of: call,

@@ -4,7 +4,7 @@ use std::io;
 
 use tokio::time::Instant;
 use wire::AuthToken;
-use wire::level2::{Level, Reply, Request};
+use wire::level3::{Level, Reply, Request};
 
 use super::connection::{ANSWER_TIMEOUT, Connection};
 

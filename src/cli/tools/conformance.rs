@@ -9,7 +9,7 @@ use crate::cli::connect::ConnectArgs;
 use crate::cli::error::{CliError, exit_with};
 use crate::cli::exit::EXIT_FAILURE;
 use crate::cli::runtime::block_on;
-use crate::conformance::result::{CaseResult, Verdict};
+use crate::conformance::result::{CaseResult, Verdict, level_of};
 use crate::conformance::{client, server};
 
 /// The arguments of `conformance`.
@@ -54,6 +54,11 @@ struct Selection {
     /// Run only this case; can be repeated
     #[arg(long = "case", value_name = "NAME")]
     cases: Vec<String>,
+    /// Run the cases up to this protocol level, 1 to 3. A case that --case names is always run
+    // The default is the level of the released kit, so that what passed it keeps passing.
+    #[arg(long, value_name = "LEVEL", default_value_t = 2,
+          value_parser = clap::value_parser!(u8).range(1..=3))]
+    level: u8,
     /// Print one JSON object for each case
     #[arg(long)]
     json: bool,
@@ -128,8 +133,10 @@ impl Selection {
                 return Err(CliError::usage(format!("--case is {name:?}: see --list")));
             }
         }
-        let is_chosen =
-            |name: &str| self.cases.is_empty() || self.cases.iter().any(|chosen| chosen == name);
+        let is_chosen = |name: &str| match self.cases.is_empty() {
+            true => level_of(name) as u8 <= self.level,
+            false => self.cases.iter().any(|chosen| chosen == name),
+        };
         let chosen = all.filter(|(_, name, _)| is_chosen(name));
         if !self.list {
             return Ok(Some(chosen.map(|(case, _, _)| case).collect()));

@@ -8,7 +8,7 @@ mod keys;
 mod negotiation;
 mod renewal;
 mod watches;
-mod words;
+pub(super) mod words;
 
 use super::case::Case;
 
@@ -20,6 +20,9 @@ pub(super) const CASES: [&[Case]; 5] = [
     watches::CASES,
     keys::CASES,
 ];
+
+/// The cases that are run again at level 3: their acquires wait, on several sessions.
+pub(super) const REPEATED_AT_LEVEL_3: [&[Case]; 2] = [claims::CASES, keys::CASES];
 
 /// The cases of level 1 that are not run again at level 2: they are about probes or the handshake.
 pub(super) const NOT_REPEATED: [&str; 3] = [

@@ -1,6 +1,6 @@
 //! Cases about manual and automatic renewal, and the lost signal.
 
-use wire::level2::Cause;
+use wire::level3::Cause;
 
 use super::words::{RENEW, acquire, acquire_with, asked, holders, pause, renewing, says};
 use crate::client::case::Answer::Grant;
@@ -118,7 +118,7 @@ pub(super) const CASES: &[Case] = &[
     },
     Case {
         name: "2/renewal-at-a-third",
-        duty: "The first renewal comes at a third of the lease, and any `b` ends the ticket.",
+        duty: "The first renewal comes by a third of the lease, and any `b` ends the ticket.",
         nodes: &[Single],
         steps: &[
             Deny(Op::Renew, Cause::Forbidden),
@@ -136,7 +136,7 @@ pub(super) const CASES: &[Case] = &[
     },
     Case {
         name: "2/renewals-unanswered",
-        duty: "Without an answer to its renewals a lock is lost at its deadline.",
+        duty: "Without an answer to its renewals a lock is lost by its deadline.",
         nodes: &[Single],
         steps: &[
             Hold(Op::Renew),

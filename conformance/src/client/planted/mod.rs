@@ -1,4 +1,4 @@
-//! Proves the cases of level 2: a model client passes each, and fails it with a planted bug.
+//! Proves the cases of levels 2 and 3: a model client passes each, and fails it with a planted bug.
 //!
 //! Time is simulated, so all of them together take a moment.
 
@@ -7,10 +7,12 @@ mod replies;
 
 use std::time::Duration;
 
+use wire::level3::Level;
+
 use self::model::{Bug, Model};
 use super::case::Case;
 use super::engine::{Engine, Progress};
-use super::level2::CASES;
+use super::{CASES, level2, level3};
 
 /// The step of the simulated clock.
 const TICK: Duration = Duration::from_millis(2);
@@ -18,65 +20,89 @@ const TICK: Duration = Duration::from_millis(2);
 /// A case, a bug that it must find, and words of the failure.
 #[rustfmt::skip]
 const PLANTED: &[(&str, Bug, &str)] = &[
-    ("slow-hello", Bug::SendsBeforeLevel, "bad_op at level 1"),
-    ("slow-hello", Bug::NeverClaims, "cannot withdraw"),
-    ("higher-level", Bug::WantsExactlyLevel2, "OldServer"),
-    ("old-leader", Bug::IgnoresMissingLevel, "needs level 2"),
-    ("old-followers", Bug::GreetsFollowersInALoop, "a loop"),
-    ("upgraded-follower", Bug::KeepsFirstLevel, "OldServer"),
-    ("level-rises", Bug::KeepsFirstLevel, "OldServer"),
-    ("level-of-the-leader", Bug::AsksFollowersLevel, "OldServer"),
-    ("label-and-limit", Bug::ReusesClaim, "one claim for two calls"),
-    ("label-and-limit", Bug::DropsLabel, "should have the label"),
-    ("invalid-options", Bug::SendsInvalidOptions, "malformed"),
-    ("waited", Bug::IgnoresWaited, "should be left"),
-    ("delayed-grant", Bug::CountsFromReply, "at most"),
-    ("causes", Bug::ForbiddenAsBusy, "no server said so"),
-    ("withdrawal", Bug::NeverWithdraws, "Withdrawing"),
-    ("withdrawal", Bug::ClosesOnStaleReply, "Indeterminate"),
-    ("withdrawal-after-a-failover", Bug::WithdrawsOnce, "node: 3"),
-    ("withdrawal-forbidden", Bug::RepeatsRefusedWithdrawal, "busy loop"),
-    ("retry-after-a-failover", Bug::RepeatsAttempt, "higher attempt"),
-    ("retry-after-a-failover", Bug::ChangesClaim, "same claim"),
-    ("retry-after-a-failover", Bug::WithdrawsAfterTicket, "returned a ticket"),
-    ("retry-after-a-failover", Bug::RestartsWait, "never anew"),
-    ("older-attempt", Bug::UsesOlderGrant, "newest request"),
-    ("older-attempt", Bug::ReleasesOlderGrant, "older attempt"),
-    ("retry-after-refusals", Bug::NeverRetries, "Busy"),
-    ("busy-until-the-end", Bug::RetriesWithoutPause, "busy loop"),
-    ("forbidden-after-a-failover", Bug::NeverWithdraws, "Withdrawing"),
-    ("forbidden-after-a-failover", Bug::RetriesForbidden, "is forbidden"),
-    ("long-waits", Bug::TruncatesWait, "wait of 0 s"),
-    ("long-waits", Bug::NeverRetries, "TimedOut"),
-    ("retry-at-level-1", Bug::NeverRetries, "Indeterminate"),
-    ("renewal", Bug::ExtendsWhenSent, "at most"),
-    ("renewal", Bug::RenewalCountsFromReply, "at most"),
-    ("renewal-refused", Bug::IgnoresRefusal, "Lost"),
-    ("late-renewal", Bug::Revives, "reported as lost"),
-    ("short-renewal", Bug::IgnoresShortLease, "at most"),
-    ("automatic-renewal", Bug::RenewsAfterRelease, "released or lost"),
-    ("automatic-renewal", Bug::RenewsOnce, "ended before it renewed"),
-    ("renewal-at-a-third", Bug::RenewsLate, "after the grant"),
-    ("renewal-at-a-third", Bug::IgnoresRefusal, "late"),
-    ("renewals-unanswered", Bug::ExtendsWhenSent, "Lost"),
-    ("renewal-after-a-failover", Bug::RenewsOnce, "ended before it renewed"),
-    ("renewal-on-a-dead-connection", Bug::TrustsConnection, "ended before it renewed"),
-    ("max-hold", Bug::IgnoresMaxHold, "maximum hold"),
-    ("max-hold-of-the-server", Bug::SpinsOnShortLease, "busy loop"),
-    ("forced-release", Bug::IgnoresWatch, "after the grant"),
-    ("outdated-watch", Bug::TrustsWatch, "lease is over that is not"),
-    ("ticket-without-a-watch", Bug::TrustsWatch, "lease is over that is not"),
-    ("watch", Bug::EndsUnchangedWatch, "Watching"),
-    ("watch-of-1024-holders", Bug::DropsHolders, "no server sent"),
-    ("watch-across-failovers", Bug::WatchesOneLeader, "Shows"),
-    ("watch-cancelled", Bug::ClosesOnStaleReply, "Indeterminate"),
-    ("watch-forbidden", Bug::ForbiddenAsBusy, "no server said so"),
-    ("several-keys", Bug::SortsByUtf16, "before it held"),
-    ("several-keys-failure", Bug::RestartsWait, "never anew"),
-    ("several-keys-failure", Bug::KeepsEarlierKeys, "Releasing"),
-    ("several-keys-cancelled", Bug::KeepsEarlierKeys, "Releasing"),
-    ("several-keys-renewed", Bug::LetsEarlierKeysExpire, "Renewing"),
+    ("2/slow-hello", Bug::SendsBeforeLevel, "bad_op at level 1"),
+    ("2/slow-hello", Bug::NeverClaims, "cannot withdraw"),
+    ("2/higher-level", Bug::WantsExactlyLevel2, "OldServer"),
+    ("2/old-leader", Bug::IgnoresMissingLevel, "needs level 2"),
+    ("2/old-followers", Bug::GreetsFollowersInALoop, "a loop"),
+    ("2/upgraded-follower", Bug::KeepsFirstLevel, "OldServer"),
+    ("2/level-rises", Bug::KeepsFirstLevel, "OldServer"),
+    ("2/level-of-the-leader", Bug::AsksFollowersLevel, "OldServer"),
+    ("2/label-and-limit", Bug::ReusesClaim, "one claim for two calls"),
+    ("2/label-and-limit", Bug::DropsLabel, "should have the label"),
+    ("2/invalid-options", Bug::SendsInvalidOptions, "malformed"),
+    ("2/waited", Bug::IgnoresWaited, "should be left"),
+    ("2/delayed-grant", Bug::CountsFromReply, "at most"),
+    ("2/causes", Bug::ForbiddenAsBusy, "no server said so"),
+    ("2/withdrawal", Bug::NeverWithdraws, "Withdrawing"),
+    ("2/withdrawal", Bug::ClosesOnStaleReply, "Indeterminate"),
+    ("2/withdrawal-after-a-failover", Bug::WithdrawsOnce, "node: 3"),
+    ("2/withdrawal-forbidden", Bug::RepeatsRefusedWithdrawal, "busy loop"),
+    ("2/retry-after-a-failover", Bug::RepeatsAttempt, "higher attempt"),
+    ("2/retry-after-a-failover", Bug::ChangesClaim, "same claim"),
+    ("2/retry-after-a-failover", Bug::WithdrawsAfterTicket, "returned a ticket"),
+    ("2/retry-after-a-failover", Bug::RestartsWait, "never anew"),
+    ("2/older-attempt", Bug::UsesOlderGrant, "newest request"),
+    ("2/older-attempt", Bug::ReleasesOlderGrant, "older attempt"),
+    ("2/retry-after-refusals", Bug::NeverRetries, "Busy"),
+    ("2/busy-until-the-end", Bug::RetriesWithoutPause, "busy loop"),
+    ("2/forbidden-after-a-failover", Bug::NeverWithdraws, "Withdrawing"),
+    ("2/forbidden-after-a-failover", Bug::RetriesForbidden, "is forbidden"),
+    ("2/long-waits", Bug::TruncatesWait, "wait of 0 s"),
+    ("2/long-waits", Bug::NeverRetries, "TimedOut"),
+    ("2/retry-at-level-1", Bug::NeverRetries, "Indeterminate"),
+    ("2/renewal", Bug::ExtendsWhenSent, "at most"),
+    ("2/renewal", Bug::RenewalCountsFromReply, "at most"),
+    ("2/renewal-refused", Bug::IgnoresRefusal, "Lost"),
+    ("2/late-renewal", Bug::Revives, "reported as lost"),
+    ("2/short-renewal", Bug::IgnoresShortLease, "at most"),
+    ("2/automatic-renewal", Bug::RenewsAfterRelease, "released or lost"),
+    ("2/automatic-renewal", Bug::RenewsOnce, "ended before it renewed"),
+    ("2/renewal-at-a-third", Bug::RenewsLate, "after the grant"),
+    ("2/renewal-at-a-third", Bug::IgnoresRefusal, "late"),
+    ("2/renewals-unanswered", Bug::ExtendsWhenSent, "Lost"),
+    ("2/renewal-after-a-failover", Bug::RenewsOnce, "ended before it renewed"),
+    ("2/renewal-on-a-dead-connection", Bug::TrustsConnection, "ended before it renewed"),
+    ("2/max-hold", Bug::IgnoresMaxHold, "maximum hold"),
+    ("2/max-hold-of-the-server", Bug::SpinsOnShortLease, "busy loop"),
+    ("2/forced-release", Bug::IgnoresWatch, "after the grant"),
+    ("2/outdated-watch", Bug::TrustsWatch, "lease is over that is not"),
+    ("2/ticket-without-a-watch", Bug::TrustsWatch, "lease is over that is not"),
+    ("2/watch", Bug::EndsUnchangedWatch, "Watching"),
+    ("2/watch-of-1024-holders", Bug::DropsHolders, "no server sent"),
+    ("2/watch-across-failovers", Bug::WatchesOneLeader, "Shows"),
+    ("2/watch-cancelled", Bug::ClosesOnStaleReply, "Indeterminate"),
+    ("2/watch-forbidden", Bug::ForbiddenAsBusy, "no server said so"),
+    ("2/several-keys", Bug::SortsByUtf16, "before it held"),
+    ("2/several-keys-failure", Bug::RestartsWait, "never anew"),
+    ("2/several-keys-failure", Bug::KeepsEarlierKeys, "Releasing"),
+    ("2/several-keys-cancelled", Bug::KeepsEarlierKeys, "Releasing"),
+    ("2/several-keys-renewed", Bug::LetsEarlierKeysExpire, "Renewing"),
+    ("3/pings", Bug::NeverPings, "no `p` with its first acquire"),
+    ("3/pings", Bug::PingsOnce, "without a Request"),
+    ("3/pings", Bug::PingsWhileIdle, "idle session"),
+    ("3/no-ping-below-level-3", Bug::PingsAtLevel2, "bad_op at level 2"),
+    ("3/higher-level", Bug::WantsExactlyLevel3, "no `p`"),
+    ("3/silent", Bug::SilentAsBusy, "no server said so"),
+    ("3/silent", Bug::PausesAfterSilent, "1000 ms are allowed"),
+    ("3/silent", Bug::RepeatsAttempt, "higher attempt"),
+    ("3/silent", Bug::RestartsWait, "never anew"),
+    ("3/busy-after-silent", Bug::SilentTurnsOnRetries, "not refused"),
+    ("3/release-by-claim", Bug::ReleasesByToken, "without its claim"),
+    ("3/release-by-claim", Bug::ReleasesByClaimAlone, "returned a ticket"),
+    ("3/release-after-a-restart", Bug::ReleasesByToken, "without its claim"),
+    ("3/release-after-a-restart", Bug::IgnoresReleaseAnswer, "said Released"),
+    ("3/release-after-a-failover", Bug::IgnoresReleaseAnswer, "said Released"),
+    ("3/release-after-a-loss", Bug::HidesLoss, "said Released"),
+    ("3/release-after-a-loss-at-level-1", Bug::ReleasesLostToken, "another holder's"),
+    ("3/silent-leader", Bug::IgnoresOtherNodes, "1500 ms are allowed"),
+    ("3/dials-during-an-outage", Bug::BacksOff, "without a Dial"),
 ];
+
+/// Returns the cases that levels 2 and 3 add.
+fn own_cases() -> impl Iterator<Item = &'static Case> {
+    level2::CASES.into_iter().flatten().chain(level3::CASES)
+}
 
 /// Plays a case to the model. Returns why it failed, with all that happened.
 fn play(case: &'static Case, bug: Option<Bug>) -> Result<(), (String, String)> {
@@ -98,9 +124,23 @@ fn play(case: &'static Case, bug: Option<Bug>) -> Result<(), (String, String)> {
 
 #[test]
 fn the_model_passes_every_case() {
-    for case in CASES.into_iter().flatten() {
+    let level_3 = CASES.iter().filter(|case| case.level() == Level::Three);
+    for case in level2::CASES.into_iter().flatten().chain(level_3) {
         if let Err((why, seen)) = play(case, None) {
             panic!("{}: {why}\n{seen}", case.name);
+        }
+    }
+}
+
+#[test]
+fn the_duties_of_level_3_do_not_apply_to_the_cases_of_level_2() {
+    for bug in [
+        Bug::NeverPings,
+        Bug::ReleasesByToken,
+        Bug::IgnoresOtherNodes,
+    ] {
+        for case in level2::CASES.into_iter().flatten() {
+            assert_eq!(play(case, Some(bug)), Ok(()), "{}, {bug:?}", case.name);
         }
     }
 }
@@ -109,11 +149,8 @@ fn the_model_passes_every_case() {
 fn every_case_finds_its_planted_bugs() {
     let mut missed = Vec::new();
     let mut tried = 0;
-    for case in CASES.into_iter().flatten() {
-        let mut planted = PLANTED
-            .iter()
-            .filter(|row| row.0 == &case.name[2..])
-            .peekable();
+    for case in own_cases() {
+        let mut planted = PLANTED.iter().filter(|row| row.0 == case.name).peekable();
         assert!(planted.peek().is_some(), "{} has no bug", case.name);
         for (name, bug, words) in planted {
             tried += 1;

@@ -1,11 +1,13 @@
-//! A small client of level 2 as plain data, with switches for bugs. This half has its state, its
+//! A small client of level 3 as plain data, with switches for bugs. This half has its state, its
 //! instructions and its requests.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use wire::level2::{self, Claim, Label, Level, Limit, Request, Version, encode_request};
+use wire::level3::{
+    self, Claim, Label, Level, Limit, PING_INTERVAL, Request, Version, encode_request,
+};
 use wire::{Key, Lease, Owner, Release, Token, Wait};
 
 use crate::client::event::{Action, Event, SessionId};
@@ -59,6 +61,21 @@ pub(super) enum Bug {
     SortsByUtf16,
     KeepsEarlierKeys,
     LetsEarlierKeysExpire,
+    NeverPings,
+    PingsOnce,
+    PingsWhileIdle,
+    PingsAtLevel2,
+    WantsExactlyLevel3,
+    SilentAsBusy,
+    PausesAfterSilent,
+    SilentTurnsOnRetries,
+    ReleasesByToken,
+    ReleasesByClaimAlone,
+    IgnoresReleaseAnswer,
+    HidesLoss,
+    ReleasesLostToken,
+    IgnoresOtherNodes,
+    BacksOff,
 }
 
 /// The pause before a retry or a new connection.
@@ -77,7 +94,11 @@ pub(super) struct Model {
     pub(super) links: BTreeMap<SessionId, Link>,
     /// The connection that gets the requests.
     pub(super) current: Option<SessionId>,
-    /// The node of that connection, or of the next one.
+    /// A second connection, to learn of a new leader while the current one is silent.
+    pub(super) scout: Option<SessionId>,
+    /// The number of connections that have ended.
+    closed: u32,
+    /// The node of the current connection, or of the next one.
     pub(super) node: usize,
     pub(super) connect_at: Duration,
     pub(super) first_level: Option<Level>,
@@ -95,6 +116,7 @@ pub(super) struct Link {
     pub(super) is_proven: bool,
     pub(super) is_follower: bool,
     pub(super) level: Option<Level>,
+    pinged_at: Option<Duration>,
 }
 
 /// A request without an answer.
@@ -113,6 +135,7 @@ pub(super) struct Call {
     pub(super) is_granted: bool,
     pub(super) is_releasing: bool,
     pub(super) has_ended: bool,
+    pub(super) is_lost: bool,
     /// True while a manual renewal has no outcome.
     pub(super) is_renewing: bool,
 }
@@ -120,6 +143,8 @@ pub(super) struct Call {
 pub(super) struct Lock {
     pub(super) key: Key,
     claim: Claim,
+    /// True if the grant came as a `g`.
+    pub(super) is_claimed: bool,
     attempt: u32,
     pub(super) sent: Option<Sent>,
     pub(super) older: Option<Sent>,
@@ -184,6 +209,7 @@ impl Model {
         self.connect();
         self.each_call(Self::drive);
         self.send_background();
+        self.keep_pinging();
         std::mem::take(&mut self.events)
     }
 
@@ -232,11 +258,17 @@ impl Model {
             "renew" => call.is_renewing = true,
             "remaining" => self.say(&name, "remaining", call.remaining(self.now)),
             _ => {
-                call.is_releasing = true;
+                let is_unsafe = call.is_lost && !call.locks[0].is_claimed;
+                if is_unsafe {
+                    self.say(&name, "not_current", json!({}));
+                }
+                call.is_releasing = !is_unsafe;
                 call.has_ended = !self.has(Bug::RenewsAfterRelease);
-                call.locks
-                    .iter()
-                    .for_each(|lock| self.release(&lock.key, lock.token));
+                if !is_unsafe || self.has(Bug::ReleasesLostToken) {
+                    for lock in &call.locks {
+                        self.release(lock, lock.token);
+                    }
+                }
             }
         }
         self.calls.insert(name, call);
@@ -261,6 +293,7 @@ impl Model {
         let locks = keys.iter().map(|key| Lock {
             key: key.parse().unwrap(),
             claim: self.claim(),
+            is_claimed: false,
             attempt: 0,
             sent: None,
             older: None,
@@ -279,6 +312,7 @@ impl Model {
             is_granted: false,
             is_releasing: false,
             has_ended: false,
+            is_lost: false,
             is_renewing: false,
         };
         self.calls.insert(name, call);
@@ -315,9 +349,16 @@ impl Model {
             return;
         }
         self.events.push(Event::Disconnected(session));
+        self.scout.take_if(|id| *id == session);
         if self.current.take_if(|id| *id == session).is_some() {
             self.node = self.node % self.node_count + 1;
-            self.connect_at = self.now + PAUSE;
+            let growth = if self.has(Bug::BacksOff) {
+                self.closed
+            } else {
+                0
+            };
+            self.connect_at = self.now + PAUSE * (1 << growth);
+            self.closed += 1;
         }
         self.each_call(|model, call| {
             let mut is_unknown = false;
@@ -359,17 +400,52 @@ impl Model {
         Sent { session, owner, at }
     }
 
-    pub(super) fn release(&mut self, key: &Key, token: Option<Token>) {
-        let release = token.map(|token| Release {
-            token,
-            key: key.clone(),
-        });
-        self.chores
-            .extend(release.map(|release| (Request::Release(release), None)));
+    /// Sends a `p` if the current connection takes one, and has had none for a while.
+    fn ping(&mut self) {
+        let lowest = if self.has(Bug::PingsAtLevel2) {
+            Level::Two
+        } else {
+            Level::Three
+        };
+        if self.level() < Some(lowest) || self.has(Bug::NeverPings) {
+            return;
+        }
+        let (now, repeats) = (self.now, !self.has(Bug::PingsOnce));
+        let link = self.links.get_mut(&self.current.unwrap()).unwrap();
+        if link
+            .pinged_at
+            .is_none_or(|at| repeats && now >= at + PING_INTERVAL)
+        {
+            link.pinged_at = Some(now);
+            self.send(|_| Request::Ping);
+        }
+    }
+
+    fn keep_pinging(&mut self) {
+        let mut locks = self.calls.values().flat_map(|call| &call.locks);
+        let is_waiting = locks.any(|lock| lock.token.is_none() && lock.sent.is_some());
+        if is_waiting || self.has(Bug::PingsWhileIdle) {
+            self.ping();
+        }
+    }
+
+    pub(super) fn release(&mut self, lock: &Lock, token: Option<Token>) {
+        let Some(token) = token else { return };
+        let key = lock.key.clone();
+        let request = match lock.is_claimed && !self.has(Bug::ReleasesByToken) {
+            false => Request::Release(Release { token, key }),
+            true => Request::Withdraw(level3::Withdraw {
+                owner: Owner(self.number()),
+                token: Some(token).filter(|_| !self.has(Bug::ReleasesByClaimAlone)),
+                claim: lock.claim,
+                key,
+            }),
+        };
+        self.chores.push((request, None));
     }
 
     pub(super) fn withdraw(&mut self, lock: &Lock) {
-        let withdraw = level2::Withdraw {
+        let withdraw = level3::Withdraw {
             owner: Owner(self.number()),
             token: None,
             claim: lock.claim,
@@ -384,7 +460,7 @@ impl Model {
         self.say(&call.name, outcome, json!({}));
         for lock in &mut call.locks {
             if !self.has(Bug::KeepsEarlierKeys) {
-                self.release(&lock.key, lock.token);
+                self.release(lock, lock.token);
             }
             let is_open = lock.sent.take().is_some() || lock.may_be_held;
             if is_open && lock.token.is_none() && !self.has(Bug::NeverWithdraws) {
@@ -398,6 +474,7 @@ impl Model {
             .iter_mut()
             .for_each(|lock| lock.until = Duration::ZERO);
         if !std::mem::replace(&mut call.has_ended, true) {
+            call.is_lost = true;
             self.say(&call.name, "lost", json!({}));
         }
     }
@@ -453,7 +530,8 @@ impl Model {
             lock.claim = self.claim();
         }
         let (key, claim, attempt) = (lock.key.clone(), lock.claim, lock.attempt);
-        let is_claimed = level == Level::Two && !self.has(Bug::NeverClaims);
+        let is_claimed = level >= Level::Two && !self.has(Bug::NeverClaims);
+        self.ping();
         lock.sent = Some(self.send(|owner| match is_claimed {
             false => Request::Acquire(wire::Acquire {
                 wait,
@@ -461,7 +539,7 @@ impl Model {
                 owner,
                 key,
             }),
-            true => Request::Claim(level2::Acquire {
+            true => Request::Claim(level3::Acquire {
                 wait,
                 lease,
                 owner,
@@ -482,6 +560,9 @@ impl Model {
         let lock = &mut call.locks[index];
         let Some(token) = lock.token else { return };
         if let Some(sent) = lock.sent {
+            if self.now > sent.at + PAUSE && self.scout.is_none() && self.node_count > 1 {
+                self.scout = Some(self.open(self.node % self.node_count + 1));
+            }
             if self.now > sent.at + duration / 3 && is_automatic && !self.has(Bug::TrustsConnection)
             {
                 lock.sent = None;
@@ -499,9 +580,9 @@ impl Model {
                 call.is_renewing = false;
                 self.say(&call.name, "not_renewed", json!({}));
             }
-            Some(Level::Two) => {
+            Some(_) => {
                 let (key, claim) = (lock.key.clone(), lock.claim);
-                let renew = |owner| level2::Renew {
+                let renew = |owner| level3::Renew {
                     lease,
                     owner,
                     token,
@@ -539,7 +620,7 @@ impl Model {
             {
                 let (wait, after, key) = (Wait(30), watch.version, name.parse().unwrap());
                 let request = |owner| {
-                    Request::Watch(level2::Watch {
+                    Request::Watch(level3::Watch {
                         wait,
                         owner,
                         after,

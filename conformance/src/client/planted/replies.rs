@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use serde_json::json;
-use wire::level2::{Cause, Decode, Level, Reply, Request, decode_reply, encode_request};
+use wire::level3::{Cause, Decode, Level, Reply, Request, decode_reply, encode_request};
 use wire::{AuthToken, Owner, Token, decode_challenge, digest};
 
 use super::model::{Bug, Call, Model, PAUSE, Sent, Watch};
@@ -12,12 +12,15 @@ use crate::client::nodes::AUTH_TOKEN;
 
 impl Model {
     pub(super) fn read(&mut self, session: SessionId, bytes: &[u8]) {
-        let is_misread = self.has(Bug::WantsExactlyLevel2) && bytes == b"H\x03\n";
+        let bytes = match (self.bug, bytes) {
+            (Some(Bug::WantsExactlyLevel2), b"H\x03\n") => b"H\x01\n",
+            (Some(Bug::WantsExactlyLevel3), b"H\x04\n") => b"H\x02\n",
+            _ => bytes,
+        };
         let Some(link) = self.links.get_mut(&session) else {
             return;
         };
-        link.input
-            .extend(if is_misread { b"H\x01\n" } else { bytes });
+        link.input.extend(bytes);
         if !link.is_proven {
             let wire::Decode::Complete(nonce, consumed) = decode_challenge(&link.input) else {
                 return;
@@ -46,7 +49,7 @@ impl Model {
             Reply::Moved(_) => self.close(session, true),
             Reply::Error(reason) => self.close(session, reason.as_str() != "bad_request"),
             Reply::Released { token, .. } | Reply::NotCurrent { token, .. } => {
-                self.released(*token)
+                self.released(*token, matches!(reply, Reply::Released { .. }))
             }
             Reply::Granted { owner, .. }
             | Reply::TimedOut { owner, .. }
@@ -72,6 +75,13 @@ impl Model {
 
     /// Moves to the leader that a node announced. The old connection is still read.
     fn follow(&mut self, session: SessionId, leader: usize) {
+        if self.scout == Some(session) && leader != self.node && !self.has(Bug::IgnoresOtherNodes) {
+            self.close(session, false);
+            if let Some(silent) = self.current {
+                self.close(silent, false);
+            }
+            self.node = leader;
+        }
         if self.current != Some(session) || leader == self.node {
             return;
         }
@@ -87,13 +97,24 @@ impl Model {
         });
     }
 
-    fn released(&mut self, token: Token) {
+    fn released(&mut self, token: Token, was_held: bool) {
         let is_it =
             |request: &Request| matches!(request, Request::Release(it) if it.token == token);
         self.chores.retain(|(request, _)| !is_it(request));
+        self.report_release(was_held);
+    }
+
+    fn report_release(&mut self, was_held: bool) {
+        let was_held = was_held || self.has(Bug::IgnoresReleaseAnswer);
         self.each_call(|model, call| {
             if model.chores.is_empty() && std::mem::take(&mut call.is_releasing) {
-                model.say(&call.name, "released", json!({}));
+                let is_released = was_held && (!call.is_lost || model.has(Bug::HidesLoss));
+                let outcome = if is_released {
+                    "released"
+                } else {
+                    "not_current"
+                };
+                model.say(&call.name, outcome, json!({}));
             }
         });
     }
@@ -108,6 +129,7 @@ impl Model {
         if matches!(reply, Reply::Refused { .. }) && self.has(Bug::RepeatsRefusedWithdrawal) {
             self.chores.push((request, None));
         }
+        self.report_release(matches!(reply, Reply::Withdrawn { released: true, .. }));
         true
     }
 
@@ -122,9 +144,9 @@ impl Model {
         if let Some(mut call) = self.calls.remove(&name) {
             let mut is_listed = false;
             if let Reply::Holders { holders, .. } = reply {
-                let mut tokens = holders.holders.iter().map(|holder| Some(holder.token));
+                let mut tokens = holders.iter().map(|(token, _)| Some(token));
                 is_listed = tokens.any(|token| token == call.locks[0].token);
-                let (version, sent) = (holders.version, None);
+                let (version, sent) = (holders.version(), None);
                 self.watches.insert(name.clone(), Watch { version, sent });
             }
             if !is_listed && self.has(Bug::TrustsWatch) {
@@ -144,15 +166,14 @@ impl Model {
         } else {
             1024
         };
-        let list = holders.holders.iter().take(count_max);
-        let list =
-            list.map(|it| json!({ "token": it.token.to_string(), "label": it.label.as_str() }));
+        let list = holders.iter().take(count_max);
+        let list = list.map(|(token, label)| json!({ "token": token.to_string(), "label": label }));
         self.say(
             &name,
             "holders",
             json!({ "holders": list.collect::<Vec<_>>() }),
         );
-        let version = holders.version;
+        let version = holders.version();
         if version != seen || !self.has(Bug::EndsUnchangedWatch) {
             self.watches.insert(
                 name,
@@ -179,7 +200,7 @@ impl Model {
             let lock = &mut call.locks[index];
             if lock.older.take_if(|sent| sent.owner == owner).is_some() {
                 if self.has(Bug::ReleasesOlderGrant) {
-                    self.release(&lock.key, reply.grant().map(|(_, token)| token));
+                    self.release(lock, reply.grant().map(|(_, token)| token));
                 } else if self.has(Bug::UsesOlderGrant) {
                     let sent = lock.sent.take().unwrap();
                     self.acquired(call, index, sent, reply);
@@ -210,6 +231,18 @@ impl Model {
                 cause: Cause::Forbidden,
                 ..
             } if !self.has(Bug::RetriesForbidden) => return self.fail(call, self.forbidden()),
+            Reply::Refused {
+                cause: Cause::Silent,
+                ..
+            } if !self.has(Bug::SilentAsBusy) => {
+                if self.has(Bug::PausesAfterSilent) {
+                    lock.next_at = self.now + 15 * PAUSE;
+                }
+                if self.has(Bug::SilentTurnsOnRetries) {
+                    call.told["retry"] = true.into();
+                }
+                return;
+            }
             _ if retries => {
                 lock.was_busy = true;
                 if !self.has(Bug::RetriesWithoutPause) {
@@ -221,6 +254,7 @@ impl Model {
             _ => return self.fail(call, "busy"),
         };
         lock.token = reply.grant().map(|(_, token)| token);
+        lock.is_claimed = matches!(reply, Reply::Claimed { .. });
         lock.until = from + lease;
         lock.next_at = from + lease / 3 * if self.has(Bug::RenewsLate) { 2 } else { 1 };
         if call.locks.iter().any(|lock| lock.token.is_none()) {

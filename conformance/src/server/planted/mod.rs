@@ -1,4 +1,4 @@
-//! Proves the cases of level 2: a model server passes each, and fails it with a planted bug.
+//! Proves the cases of levels 2 and 3: a model server passes each, and fails it with a planted bug.
 
 mod model;
 
@@ -10,44 +10,55 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc::unbounded_channel;
 use tokio::task::JoinSet;
 use wire::Nonce;
-use wire::level2::{Decode, Level, Reason, Reply, Request, decode_request, encode_reply};
+use wire::level3::{Decode, Level, Reason, Reply, Request, decode_request, encode_reply};
 
 use self::model::{Bug, Table};
-use super::level2::CASES;
-use super::{Case, Server, run_cases};
+use super::{Case, Server, level2, level3, run_cases};
 use crate::result::Verdict;
 
 /// A case, a bug that it must find, and words of the failure.
 #[rustfmt::skip]
 const PLANTED: &[(&str, Bug, &str)] = &[
-    ("hello", Bug::AnswersEveryAcquireAtLevel2, "not the grant"),
-    ("op-before-hello", Bug::NeedsNoHello, "BadOp"),
-    ("higher-attempt", Bug::KeepsToken, "not greater"),
-    ("stale-attempt", Bug::IgnoresAttempts, "Repeated"),
-    ("attempt-keeps-its-place", Bug::RequeuesAtTheEnd, "released: false"),
-    ("waited", Bug::OverstatesWait, "more than has passed"),
-    ("waited", Bug::ReportsNoWait, "is only 0"),
-    ("waited", Bug::LeaseFromArrival, "is not over"),
-    ("withdrawal", Bug::WithdrawsAnyClaim, "released: false"),
-    ("withdrawal-of-a-waiter", Bug::WithdrawsAnyClaim, "released: false"),
-    ("withdrawal-by-token", Bug::WithdrawsAnyToken, "released: false"),
-    ("withdrawal-behind-its-acquire", Bug::ReordersRequests, "released: true"),
-    ("renewal", Bug::ForgetsRenewal, "is not over"),
-    ("renewal-never-shortens", Bug::ShortensLease, "TimedOut"),
-    ("renewal-refused", Bug::RenewsAnyClaim, "Ended"),
-    ("permits", Bug::IgnoresLimitsOfHolders, "TimedOut"),
-    ("readers-and-writers", Bug::LetsReadersPass, "TimedOut"),
-    ("writer-withdrawn", Bug::GrantsOnlyAtRelease, "Granted(\"r2\")"),
-    ("watch", Bug::DropsLabels, "the holders are"),
-    ("watch", Bug::VersionZeroWhenFree, "version 0"),
-    ("watch-without-a-change", Bug::AnswersWatchesAtOnce, "was not over"),
-    ("longest-frame", Bug::LimitOfLevel1, "LineTooLong"),
-    ("bad-limit", Bug::OneReasonForAll, "BadLimit"),
-    ("bad-claim", Bug::OneReasonForAll, "BadClaim"),
-    ("bad-label", Bug::OneReasonForAll, "BadLabel"),
-    ("bad-fields", Bug::OneReasonForAll, "BadLease"),
-    ("follower", Bug::FollowerRefusesHello, "answer to a hello"),
+    ("2/hello", Bug::AnswersEveryAcquireAtLevel2, "not the grant"),
+    ("2/op-before-hello", Bug::NeedsNoHello, "BadOp"),
+    ("2/higher-attempt", Bug::KeepsToken, "not greater"),
+    ("2/stale-attempt", Bug::IgnoresAttempts, "Repeated"),
+    ("2/attempt-keeps-its-place", Bug::RequeuesAtTheEnd, "released: false"),
+    ("2/waited", Bug::OverstatesWait, "more than has passed"),
+    ("2/waited", Bug::ReportsNoWait, "is only 0"),
+    ("2/waited", Bug::LeaseFromArrival, "is not over"),
+    ("2/withdrawal", Bug::WithdrawsAnyClaim, "released: false"),
+    ("2/withdrawal-of-a-waiter", Bug::WithdrawsAnyClaim, "released: false"),
+    ("2/withdrawal-by-token", Bug::WithdrawsAnyToken, "released: false"),
+    ("2/withdrawal-behind-its-acquire", Bug::ReordersRequests, "released: true"),
+    ("2/renewal", Bug::ForgetsRenewal, "is not over"),
+    ("2/renewal-never-shortens", Bug::ShortensLease, "TimedOut"),
+    ("2/renewal-refused", Bug::RenewsAnyClaim, "Ended"),
+    ("2/permits", Bug::IgnoresLimitsOfHolders, "TimedOut"),
+    ("2/readers-and-writers", Bug::LetsReadersPass, "TimedOut"),
+    ("2/writer-withdrawn", Bug::GrantsOnlyAtRelease, "Granted(\"r2\")"),
+    ("2/watch", Bug::DropsLabels, "the holders are"),
+    ("2/watch", Bug::VersionZeroWhenFree, "version 0"),
+    ("2/watch-without-a-change", Bug::AnswersWatchesAtOnce, "was not over"),
+    ("2/longest-frame", Bug::LimitOfLevel1, "LineTooLong"),
+    ("2/bad-limit", Bug::OneReasonForAll, "BadLimit"),
+    ("2/bad-claim", Bug::OneReasonForAll, "BadClaim"),
+    ("2/bad-label", Bug::OneReasonForAll, "BadLabel"),
+    ("2/bad-fields", Bug::OneReasonForAll, "BadLease"),
+    ("2/follower", Bug::FollowerRefusesHello, "answer to a hello"),
+    ("3/ping", Bug::AnswersPing, "and not for"),
+    ("3/ping", Bug::EndsGrantsOfSilent, "not a renewal"),
+    ("3/ping-before-hello", Bug::NeedsNoHello, "BadOp"),
+    ("3/silent-waiter", Bug::KeepsSilentWaiters, "TimedOut"),
+    ("3/silent-waiter", Bug::DropsWaitersEarly, "after only"),
+    ("3/live-waiter", Bug::CountsOnlyFirstPing, "not the grant"),
+    ("3/waiter-without-pings", Bug::ExpectsPingsOfAll, "not the grant"),
 ];
+
+/// Returns the cases that the model can play.
+fn cases() -> impl Iterator<Item = &'static Case> {
+    level2::CASES.iter().chain(level3::CASES)
+}
 
 /// Serves a connection: of a follower if there is a `leader`.
 async fn serve(stream: TcpStream, number: u8, table: Arc<Mutex<Table>>, leader: Option<String>) {
@@ -70,7 +81,7 @@ async fn serve(stream: TcpStream, number: u8, table: Arc<Mutex<Table>>, leader: 
     let read = async move {
         let bug = table.lock().unwrap().bug;
         let mut level = if bug == Some(Bug::NeedsNoHello) {
-            Level::Two
+            Level::Three
         } else {
             Level::One
         };
@@ -106,7 +117,7 @@ async fn serve(stream: TcpStream, number: u8, table: Arc<Mutex<Table>>, leader: 
                     }
                     _ => table.lock().unwrap().request(request, &session),
                 }
-                level = if is_hello { Level::Two } else { level };
+                level = if is_hello { Level::Three } else { level };
             }
             if let Some(reason) = refusal {
                 let _ = session.send(Reply::Error(reason));
@@ -167,9 +178,7 @@ async fn find(case: &'static Case, bug: Bug) -> Verdict {
 
 #[tokio::test]
 async fn the_model_passes_every_case() {
-    let plays = CASES
-        .iter()
-        .map(|case| async move { (case.name, play(case, None).await) });
+    let plays = cases().map(|case| async move { (case.name, play(case, None).await) });
     for (name, verdict) in JoinSet::from_iter(plays).join_all().await {
         assert_eq!(verdict, Verdict::Passed, "{name}");
     }
@@ -178,11 +187,8 @@ async fn the_model_passes_every_case() {
 #[tokio::test]
 async fn every_case_finds_its_planted_bugs() {
     let mut plays = JoinSet::new();
-    for case in CASES {
-        let mut planted = PLANTED
-            .iter()
-            .filter(|row| row.0 == &case.name[2..])
-            .peekable();
+    for case in cases() {
+        let mut planted = PLANTED.iter().filter(|row| row.0 == case.name).peekable();
         assert!(planted.peek().is_some(), "{} has no bug", case.name);
         for row in planted {
             plays.spawn(async move { (row, find(case, row.1).await) });
@@ -198,8 +204,16 @@ async fn every_case_finds_its_planted_bugs() {
 async fn the_cases_are_not_run_below_level_2() {
     for bug in [Bug::PredatesLevel2, Bug::OffersLevel1] {
         assert!(matches!(
-            play(&CASES[0], Some(bug)).await,
+            play(&level2::CASES[0], Some(bug)).await,
             Verdict::NotRun(_)
         ));
     }
+}
+
+#[tokio::test]
+async fn a_server_of_level_2_passes_its_cases_and_is_not_asked_for_more() {
+    let bug = Some(Bug::OffersLevel2);
+    assert_eq!(play(&level2::CASES[0], bug).await, Verdict::Passed);
+    let verdict = play(&level3::CASES[0], bug).await;
+    assert!(matches!(verdict, Verdict::NotRun(_)), "{verdict:?}");
 }

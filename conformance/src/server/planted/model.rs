@@ -5,9 +5,9 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::mpsc::UnboundedSender;
 use wire::Token;
-use wire::level2::{
-    Acquire, Cause, Claim, Holder, Holders, Label, Level, Limit, Renew, Reply, Request, Version,
-    Watch, Withdraw,
+use wire::level3::{
+    Acquire, Cause, Claim, Holders, Label, Level, Limit, Renew, Reply, Request, SILENCE_MAX,
+    Version, Watch, Withdraw,
 };
 
 /// A mistake that the model can make, or a way in which it is older.
@@ -38,6 +38,13 @@ pub(super) enum Bug {
     FollowerRefusesHello,
     PredatesLevel2,
     OffersLevel1,
+    OffersLevel2,
+    AnswersPing,
+    EndsGrantsOfSilent,
+    KeepsSilentWaiters,
+    DropsWaitersEarly,
+    CountsOnlyFirstPing,
+    ExpectsPingsOfAll,
 }
 
 /// The claim that stands for an acquire of level 1.
@@ -61,6 +68,8 @@ pub(super) struct Table {
     grants: Vec<Grant>,
     queue: Vec<Waiting<Acquire>>,
     watches: Vec<Waiting<Watch>>,
+    /// The sessions that have sent a `p`, and the time of their newest request.
+    pingers: Vec<(Session, Instant)>,
     /// True if the queue is not served until the next release. Its waits then expire at once, so
     /// that the test does not take a minute.
     is_stuck: bool,
@@ -79,13 +88,18 @@ impl Table {
     }
 
     pub(super) fn request(&mut self, request: Request, session: &Session) {
+        self.note_life(&request, session);
         let reply = match request {
+            Request::Ping => self
+                .has(Bug::AnswersPing)
+                .then_some(Reply::Level(Level::Three)),
             Request::Hello if self.has(Bug::PredatesLevel2) => Some(Reply::NotCurrent {
                 token: Token::new(0),
-                key: wire::level2::HELLO_KEY.parse().unwrap(),
+                key: wire::level3::HELLO_KEY.parse().unwrap(),
             }),
             Request::Hello if self.has(Bug::OffersLevel1) => Some(Reply::Level(Level::One)),
-            Request::Hello => Some(Reply::Level(Level::Two)),
+            Request::Hello if self.has(Bug::OffersLevel2) => Some(Reply::Level(Level::Two)),
+            Request::Hello => Some(Reply::Level(Level::Three)),
             Request::Acquire(wire::Acquire {
                 wait,
                 lease,
@@ -128,6 +142,34 @@ impl Table {
             let _ = session.send(reply);
         }
         self.settle();
+    }
+
+    fn note_life(&mut self, request: &Request, session: &Session) {
+        let mut pingers = self.pingers.iter_mut();
+        match pingers.find(|(known, _)| known.same_channel(session)) {
+            Some(_) if self.bug == Some(Bug::CountsOnlyFirstPing) => {}
+            Some((_, read_at)) => *read_at = Instant::now(),
+            None if *request == Request::Ping || self.bug == Some(Bug::ExpectsPingsOfAll) => {
+                self.pingers.push((session.clone(), Instant::now()));
+            }
+            None => {}
+        }
+    }
+
+    fn drop_silent_waiters(&mut self) {
+        let silence = match self.bug {
+            Some(Bug::KeepsSilentWaiters) => Duration::MAX,
+            Some(Bug::DropsWaitersEarly) => SILENCE_MAX / 3,
+            _ => SILENCE_MAX,
+        };
+        for (silent, _) in self.pingers.iter().filter(|it| it.1.elapsed() >= silence) {
+            for waiting in self.queue.extract_if(.., |it| it.1.same_channel(silent)) {
+                let _ = silent.send(refusal(waiting.0, Cause::Silent));
+            }
+            if self.has(Bug::EndsGrantsOfSilent) {
+                self.grants.clear();
+            }
+        }
     }
 
     /// Removes grants. Returns true if there was one.
@@ -255,6 +297,7 @@ impl Table {
     /// Ends the leases and waits that have expired, and answers all that can be answered.
     pub(super) fn settle(&mut self) {
         self.end(|grant| grant.until <= Instant::now());
+        self.drop_silent_waiters();
         for waiting in std::mem::take(&mut self.queue) {
             let Waiting(request, session, came_at) = &waiting;
             let limits = self.grants.iter().map(|grant| grant.request.limit);
@@ -275,7 +318,10 @@ impl Table {
         let at_once = self.has(Bug::AnswersWatchesAtOnce);
         let is_due = |Waiting(watch, _, came_at): &mut Waiting<Watch>| {
             let has_expired = came_at.elapsed() >= Duration::from_nanos(watch.wait.nanos());
-            at_once || has_expired || watch.after != holders.version || watch.after == Version::NONE
+            at_once
+                || has_expired
+                || watch.after != holders.version()
+                || watch.after == Version::NONE
         };
         for Waiting(Watch { owner, key, .. }, session, _) in self.watches.extract_if(.., is_due) {
             let holders = Arc::clone(&holders);
@@ -288,19 +334,17 @@ impl Table {
     }
 
     fn holders(&self) -> Holders {
-        let holders = self.grants.iter().map(|grant| Holder {
-            token: grant.token,
-            label: match self.has(Bug::DropsLabels) {
-                true => Label::default(),
-                false => grant.request.label.clone(),
-            },
-        });
+        let holders = self
+            .grants
+            .iter()
+            .map(|grant| match self.has(Bug::DropsLabels) {
+                true => (grant.token, ""),
+                false => (grant.token, grant.request.label.as_str()),
+            });
         // No case has 64 grants.
         let set: u64 = self.grants.iter().map(|grant| 1 << grant.token.get()).sum();
-        Holders {
-            version: Version(set + u64::from(!self.has(Bug::VersionZeroWhenFree))),
-            holders: holders.collect(),
-        }
+        let version = Version(set + u64::from(!self.has(Bug::VersionZeroWhenFree)));
+        Holders::new(version, holders)
     }
 }
 

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tokio::time::Instant;
-use wire::level2::{self, CLAIM_BYTES, Cause, Claim, Limit, Reply, Request, Version};
+use wire::level2::Holders;
+use wire::level3::{self, CLAIM_BYTES, Cause, Claim, Limit, Reply, Request, Version};
 use wire::{Lease, Owner, Token, Wait};
 
 use super::{Player, check_wait, expect};
@@ -20,7 +21,7 @@ impl Player<'_> {
             Some((earlier, attempt)) => (self.calls.claimed(earlier).claim, attempt),
             None => (new_claim()?, 1),
         };
-        let claimed = level2::Acquire {
+        let claimed = level3::Acquire {
             wait: request.wait,
             lease: request.lease,
             owner: request.owner,
@@ -37,7 +38,7 @@ impl Player<'_> {
 
     pub(super) async fn await_queued(&mut self, name: &str) -> Result<(), String> {
         let (on, owner) = (self.calls.get(name).on, self.owner());
-        let repeat = level2::Acquire {
+        let repeat = level3::Acquire {
             owner,
             ..self.calls.claimed(name).clone()
         };
@@ -56,7 +57,7 @@ impl Player<'_> {
     ) -> Result<(), String> {
         let (on, owner) = (self.calls.get(claim_of).on, self.owner());
         let (token, key) = self.calls.grant(name);
-        let renew = level2::Renew {
+        let renew = level3::Renew {
             lease: Lease::from_seconds(lease_s).expect("the leases of cases are valid"),
             owner,
             token,
@@ -89,8 +90,8 @@ impl Player<'_> {
 
     async fn send_withdrawal(&mut self, name: &str, token: Option<Token>) -> Result<Owner, String> {
         let (on, owner) = (self.calls.get(name).on, self.owner());
-        let level2::Acquire { claim, key, .. } = self.calls.claimed(name).clone();
-        let withdraw = level2::Withdraw {
+        let level3::Acquire { claim, key, .. } = self.calls.claimed(name).clone();
+        let withdraw = level3::Withdraw {
             owner,
             token,
             claim,
@@ -159,7 +160,7 @@ impl Player<'_> {
 
     pub(super) async fn send_watch(&mut self, on: usize, wait: Wait) -> Result<(), String> {
         self.connection(on).await?;
-        let watch = level2::Watch {
+        let watch = level3::Watch {
             wait,
             owner: self.owner(),
             after: self
@@ -176,7 +177,7 @@ impl Player<'_> {
     pub(super) async fn await_holders(&mut self, calls: &[&str]) -> Result<(), String> {
         let (watch, on, sent_at) = self.watch.take().expect("a case sends a watch first");
         let state = match self.answer_to(on, watch.owner, Wait(0)).await? {
-            Reply::Holders { holders, key, .. } if key == watch.key => holders,
+            Reply::Holders { holders, key, .. } if key == watch.key => Holders::from(&*holders),
             answer => return Err(format!("the answer was {answer:?} and not the holders")),
         };
         let expected: Vec<_> = calls.iter().map(|call| self.calls.holder(call)).collect();

@@ -3,11 +3,11 @@
 mod claims;
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
-use wire::level2::{Holders, Level, Reason, Reply, Request, Watch, encode_request};
+use wire::level2::Holders;
+use wire::level3::{Cause, Level, Reason, Reply, Request, SILENCE_MAX, Watch, encode_request};
 use wire::{Acquire, AuthToken, Key, Lease, Owner, Release, Wait};
 
 use super::calls::{Call, Calls};
@@ -39,12 +39,14 @@ pub(super) struct Player<'a> {
     /// The newest watch, its connection, and the time at which it was sent.
     watch: Option<(Watch, usize, Instant)>,
     /// The state in the newest `h`.
-    holders: Option<Arc<Holders>>,
+    holders: Option<Holders>,
     /// The bytes that are to be sent together, for each connection.
     collected: Option<BTreeMap<usize, Vec<u8>>>,
     /// True if a connection ended or was refused, as happens when the leader changes, or if a
     /// short lease may have expired while the machine stood still.
     pub(super) was_disturbed: bool,
+    /// The time of the newest `p`. A stall of the machine can delay the next one.
+    pinged_at: Option<Instant>,
     started: Instant,
     pub(super) seen: Vec<String>,
 }
@@ -65,6 +67,7 @@ impl<'a> Player<'a> {
             holders: None,
             collected: None,
             was_disturbed: false,
+            pinged_at: None,
             started: Instant::now(),
             seen: Vec::new(),
         }
@@ -74,7 +77,10 @@ impl<'a> Player<'a> {
     pub(super) async fn play(&mut self, case: &Case) -> Verdict {
         self.level = case.level();
         if self.level > self.nodes.level {
-            return Verdict::NotRun("the server does not offer level 2");
+            return Verdict::NotRun(match self.level {
+                Level::Three => "the server does not offer level 3",
+                _ => "the server does not offer level 2",
+            });
         }
         for step in case.steps {
             if let Step::Follower = step {
@@ -152,15 +158,26 @@ impl<'a> Player<'a> {
             }
             Step::Follower => Ok(()),
             Step::Ungreeted { on } => self.open(on).await,
-            Step::Hello { on } => greet(self.connection(on).await?).await,
+            Step::Hello { on } => {
+                let level = self.level;
+                greet(self.connection(on).await?, level).await
+            }
             Step::Claim(call, ask) => self.claim(call, &ask).await,
             Step::Queued(call) => self.await_queued(call).await,
-            Step::Denied(call, cause) => {
-                let Acquire { owner, key, .. } = self.calls.get(call).request.clone();
-                expect(
-                    &self.answer_of(call).await?,
-                    &Reply::Refused { owner, cause, key },
-                )
+            Step::Denied(call, cause) => self.await_denial(call, cause).await,
+            Step::Ping { on } => {
+                let last = self.pinged_at.replace(Instant::now());
+                self.was_disturbed |= last.is_some_and(|at| at.elapsed() > at_least(SILENCE_MAX));
+                self.send(on, &Request::Ping).await
+            }
+            Step::Silenced(call) => {
+                self.await_denial(call, Cause::Silent).await?;
+                match self.calls.get(call).sent_at.elapsed() {
+                    early if early < at_least(SILENCE_MAX) => {
+                        Err(format!("it dropped a waiter after only {early:.1?}"))
+                    }
+                    _ => Ok(()),
+                }
             }
             Step::Waited { call, ms_min } => self.calls.check_waited(call, ms_min),
             Step::Renew {
@@ -219,8 +236,12 @@ impl<'a> Player<'a> {
     async fn connection(&mut self, on: usize) -> Result<&mut Connection, String> {
         if !self.connections.contains_key(&on) {
             self.open(on).await?;
-            if self.level == Level::Two {
-                greet(self.connections.get_mut(&on).expect("it is open")).await?;
+            if self.level >= Level::Two {
+                greet(
+                    self.connections.get_mut(&on).expect("it is open"),
+                    self.level,
+                )
+                .await?;
             }
         }
         Ok(self.connections.get_mut(&on).expect("it is there now"))
@@ -297,7 +318,7 @@ impl<'a> Player<'a> {
             }
             let answer = self.next(on, within).await?;
             let found = answer.as_ref().and_then(owner_of);
-            let found = found.filter(|found| *found == owner || self.level == Level::Two);
+            let found = found.filter(|found| *found == owner || self.level >= Level::Two);
             let (Some(found), Some(answer)) = (found, answer.clone()) else {
                 return Err(format!("the answer was {answer:?}, and not for {owner:?}"));
             };
@@ -312,6 +333,12 @@ impl<'a> Player<'a> {
         let call = self.calls.get(name);
         self.answer_to(call.on, call.request.owner, call.request.wait)
             .await
+    }
+
+    async fn await_denial(&mut self, name: &str, cause: Cause) -> Result<(), String> {
+        let Acquire { owner, key, .. } = self.calls.get(name).request.clone();
+        let answer = self.answer_of(name).await?;
+        expect(&answer, &Reply::Refused { owner, cause, key })
     }
 
     async fn await_grant(&mut self, name: &str) -> Result<(), String> {
@@ -335,14 +362,14 @@ impl<'a> Player<'a> {
     }
 }
 
-/// Sends a hello, and awaits level 2. A follower may apply the switch later than its leader.
-async fn greet(connection: &mut Connection) -> Result<(), String> {
+/// Sends a hello, and awaits `level`. A follower may apply the switch later than its leader.
+async fn greet(connection: &mut Connection, level: Level) -> Result<(), String> {
     let mut answer = connection.ask(&Request::Hello).await?;
     if answer == Some(Reply::Level(Level::One)) {
         answer = connection.answer(ANSWER_TIMEOUT).await?;
     }
     match answer {
-        Some(Reply::Level(Level::Two)) => Ok(()),
+        Some(Reply::Level(offered)) if offered >= level => Ok(()),
         answer => Err(format!("the answer to a hello was {answer:?}")),
     }
 }
