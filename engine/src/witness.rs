@@ -223,7 +223,7 @@ mod tests {
             let lock = |token: u64| Lock {
                 key: key(),
                 grant: grant(token),
-                applicant: None,
+                applicant: Applicant::unrecorded(),
             };
             let batch = Batch {
                 origin: 1,

@@ -45,8 +45,8 @@ pub(super) struct Arrival {
     pub(super) lease: Lease,
     pub(super) owner: Owner,
     pub(super) key: Key,
-    /// `None` before the switch to format version 2.
-    pub(super) applicant: Option<Arc<Applicant>>,
+    /// An acquire of level 1 is an exclusive one without a claim.
+    pub(super) applicant: Arc<Applicant>,
 }
 
 /// The reason why an acquire is not queued.
@@ -140,10 +140,9 @@ impl Serving {
         let held = state.grants.iter().find(|held| held.has_claim(Some(claim)));
         let queued = self.waiters.of_claim(claim, &waiter.key).next_back();
         let queued = queued.map(|id| (id, self.waiters.get(id)));
-        let attempt = |applicant: &Option<Arc<Applicant>>| Some(applicant.as_ref()?.attempt);
-        let granted = held.and_then(|held| attempt(&held.applicant));
-        let asked = queued.and_then(|(_, earlier)| attempt(&earlier.applicant));
-        if attempt(&waiter.applicant) <= granted.max(asked) {
+        let granted = held.map(|held| held.applicant.attempt);
+        let asked = queued.map(|(_, earlier)| earlier.applicant.attempt);
+        if Some(waiter.applicant.attempt) <= granted.max(asked) {
             return Err(Refusal::Other(Cause::Repeated));
         }
         if held.is_some() {

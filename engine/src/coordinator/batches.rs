@@ -5,12 +5,14 @@
 //! answers it. The waiters that a release makes room for follow it directly, so a hand-over takes
 //! one commit, and so does a run of readers.
 
-use wire::Key;
+use std::sync::Arc;
+
+use wire::level3::Level;
 
 use super::keys::ReleaseProgress;
 use super::serving::{BatchInFlight, RequestKind, Serving, TableRequest};
 use super::sessions::Sessions;
-use super::waiters::{Place, WaiterId};
+use super::waiters::{Place, Waiter, WaiterId};
 use crate::feed::LeaderEpoch;
 use crate::lock_table::{Batch, Command};
 
@@ -21,6 +23,7 @@ impl Serving {
         now: u64,
         commands_max: usize,
         sequence: u64,
+        level: Level,
         sessions: &mut Sessions,
     ) -> Option<(LeaderEpoch, Batch)> {
         let mut commands = Vec::new();
@@ -28,7 +31,7 @@ impl Serving {
         while commands.len() < commands_max
             && let Some(mut request) = self.pop_pending()
         {
-            let command = self.command(&mut request, sessions);
+            let command = self.command(&mut request, level, sessions);
             if self.mark_due(&request.key) {
                 self.pending.push_front(TableRequest::turn(&request.key));
             }
@@ -57,14 +60,19 @@ impl Serving {
     }
 
     /// Makes the command of `request`; `None` if the reason for it is gone.
-    fn command(&mut self, request: &mut TableRequest, sessions: &mut Sessions) -> Option<Command> {
+    fn command(
+        &mut self,
+        request: &mut TableRequest,
+        level: Level,
+        sessions: &mut Sessions,
+    ) -> Option<Command> {
         let key = request.key.clone();
         let is_marked = self.mark_release(request, ReleaseProgress::Proposed);
         match &mut request.kind {
             RequestKind::Acquire(chosen) => {
                 self.keys.get_mut(&key)?.acquire_pending = false;
                 *chosen = self.next_waiter(&key);
-                Some(self.propose(key, (*chosen)?, sessions))
+                Some(acquire_command(self.propose((*chosen)?, sessions), level))
             }
             // The grant that was to be given back has ended by itself.
             RequestKind::Release { session: None, .. } if !is_marked => None,
@@ -92,24 +100,30 @@ impl Serving {
         }
     }
 
-    /// Marks a waiter as proposed, and returns its command.
-    fn propose(&mut self, key: Key, id: WaiterId, sessions: &mut Sessions) -> Command {
+    /// Marks a waiter as proposed, and returns it.
+    fn propose(&mut self, id: WaiterId, sessions: &mut Sessions) -> &Waiter {
         let waiter = self.waiters.propose(id);
-        let queue = &mut self.keys.get_mut(&key).expect("it is queued").queue;
+        let queue = &mut self.keys.get_mut(&waiter.key).expect("it is queued").queue;
         queue.insert((Place::Proposed, id), waiter.limit());
         queue.remove(&(waiter.place, id));
         if let Some(session) = sessions.get_mut(waiter.session) {
             session.waiters_proposed += 1;
         }
-        let lease = waiter.lease;
-        match waiter.applicant.clone() {
-            None => Command::Acquire { key, lease },
-            Some(applicant) => Command::AcquireAs {
-                key,
-                lease,
-                applicant,
-                hold_seconds_max: waiter.requester.identity.hold_seconds_max,
-            },
-        }
+        waiter
+    }
+}
+
+/// Returns the command that asks for the grant of `waiter`. Until the format switch, the log takes
+/// only the old command, which names no client. Only acquires of level 1 are let in until then.
+fn acquire_command(waiter: &Waiter, level: Level) -> Command {
+    let (key, lease) = (waiter.key.clone(), waiter.lease);
+    match level {
+        Level::One => Command::Acquire { key, lease },
+        Level::Two | Level::Three => Command::AcquireAs {
+            key,
+            lease,
+            applicant: Arc::clone(&waiter.applicant),
+            hold_seconds_max: waiter.requester.identity.hold_seconds_max,
+        },
     }
 }

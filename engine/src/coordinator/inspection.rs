@@ -26,8 +26,8 @@ pub struct Inspection {
 pub struct InspectedWaiter {
     /// The client that waits.
     pub requester: Arc<Requester>,
-    /// Its label and limit; `None` before the switch to format version 2.
-    pub applicant: Option<Arc<Applicant>>,
+    /// Its label and limit.
+    pub applicant: Arc<Applicant>,
     /// Time since the acquire arrived, in nanoseconds.
     pub waited: u64,
     /// Time until its wait is over, in nanoseconds.
@@ -50,7 +50,7 @@ impl Serving {
         let queue = queue.filter(|waiter| waiter.counted_as == CountedAs::Waiter);
         let queue = queue.take(queue_max).map(|waiter| InspectedWaiter {
             requester: Arc::clone(&waiter.requester),
-            applicant: waiter.applicant.clone(),
+            applicant: Arc::clone(&waiter.applicant),
             waited: now.saturating_sub(waiter.arrived),
             remaining: waiter.deadline.saturating_sub(now),
         });

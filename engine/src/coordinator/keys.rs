@@ -20,7 +20,7 @@ use super::admission::Gate;
 use super::waiters::{Place, Waiter, WaiterId, Waiters};
 use crate::few::Few;
 use crate::identity::{DEFAULT_NAME, Requester};
-use crate::lock_table::{Applicant, Grant, Stamp, claim_of, fits, limit_of};
+use crate::lock_table::{Applicant, Grant, Stamp, fits};
 
 /// A map with fewer places than this is never shrunk, in keys.
 const KEYS_KEPT: usize = 1024;
@@ -29,7 +29,7 @@ const KEYS_KEPT: usize = 1024;
 #[derive(Clone, Debug)]
 pub(super) struct MirroredGrant {
     pub(super) grant: Grant,
-    pub(super) applicant: Option<Arc<Applicant>>,
+    pub(super) applicant: Arc<Applicant>,
     /// The client that got it, and the monotonic time of that in nanoseconds, if it was granted in
     /// this epoch.
     pub(super) granted: Option<(Arc<Requester>, u64)>,
@@ -41,12 +41,12 @@ pub(super) struct MirroredGrant {
 
 impl MirroredGrant {
     pub(super) fn limit(&self) -> Limit {
-        limit_of(self.applicant.as_deref())
+        self.applicant.limit
     }
 
     /// Returns true if it was made under `claim`. A grant without a claim matches nothing.
     pub(super) fn has_claim(&self, claim: Option<Claim>) -> bool {
-        claim.is_some() && claim_of(self.applicant.as_deref()) == claim
+        claim.is_some() && self.applicant.claim == claim
     }
 
     pub(super) fn requester(&self) -> Option<Arc<Requester>> {
@@ -58,7 +58,8 @@ impl MirroredGrant {
     pub(super) fn charged_to(&self) -> Option<&str> {
         match &self.granted {
             Some((requester, _)) => requester.identity.charged_name(),
-            None => Some(self.applicant.as_ref()?.identity()).filter(|name| *name != DEFAULT_NAME),
+            None => Some(self.applicant.identity())
+                .filter(|name| self.applicant.is_recorded() && *name != DEFAULT_NAME),
         }
     }
 }

@@ -220,7 +220,8 @@ impl Coordinator {
     /// argument that stamps rest on.
     pub fn take_batch(&mut self, now: u64, commands_max: usize) -> Option<(LeaderEpoch, Batch)> {
         let serving = self.serving.as_mut()?;
-        let taken = serving.take_batch(now, commands_max, self.sequence + 1, &mut self.sessions)?;
+        let (sequence, sessions) = (self.sequence + 1, &mut self.sessions);
+        let taken = serving.take_batch(now, commands_max, sequence, self.level, sessions)?;
         self.sequence += 1;
         Some(taken)
     }
@@ -439,11 +440,11 @@ impl Coordinator {
         let name = &requester.identity.name;
         let (applicant, wait, lease, owner, key) = match request {
             Request::Acquire(asked) => {
-                let applicant = (self.level > Level::One).then(|| Applicant::exclusive(name));
+                let applicant = Applicant::exclusive(name);
                 (applicant, asked.wait, asked.lease, asked.owner, asked.key)
             }
             Request::Claim(asked) => {
-                let applicant = Some(Applicant::claiming(name, &asked));
+                let applicant = Applicant::claiming(name, &asked);
                 (applicant, asked.wait, asked.lease, asked.owner, asked.key)
             }
             Request::Release(release) => return serving.release(id, release, step),
@@ -460,7 +461,7 @@ impl Coordinator {
             lease,
             owner,
             key,
-            applicant: applicant.map(Arc::new),
+            applicant: Arc::new(applicant),
         };
         serving.acquire(arrival, self.disk_low, step);
     }

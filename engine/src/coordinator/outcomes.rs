@@ -97,10 +97,10 @@ impl Serving {
     ) {
         let (session, reply) = match (kind, outcome) {
             (RequestKind::Acquire(Some(id)), Outcome::Acquired(attempt)) => {
-                return self.attempted(id, attempt, None, taken_at, step);
+                return self.attempted(id, attempt, Applicant::unrecorded(), taken_at, step);
             }
             (RequestKind::Acquire(Some(id)), Outcome::AcquiredAs(attempt, applicant)) => {
-                return self.attempted(id, attempt, Some(applicant), taken_at, step);
+                return self.attempted(id, attempt, applicant, taken_at, step);
             }
             (
                 RequestKind::Release {
@@ -189,7 +189,7 @@ impl Serving {
         &mut self,
         id: WaiterId,
         attempt: Attempt,
-        applicant: Option<Arc<Applicant>>,
+        applicant: Arc<Applicant>,
         taken_at: u64,
         step: &mut Step,
     ) {

@@ -25,7 +25,7 @@ use wire::{Key, Lease, Owner};
 use super::admission::CountedAs;
 use super::event::SessionId;
 use crate::identity::Requester;
-use crate::lock_table::{Applicant, claim_of, limit_of};
+use crate::lock_table::Applicant;
 
 /// One waiter; a later arrival has a greater number, so order of id is order of arrival.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -53,8 +53,7 @@ pub(super) struct Waiter {
     pub(super) arrived: u64,
     pub(super) key: Key,
     pub(super) lease: Lease,
-    /// `None` if it arrived before the switch to format version 2.
-    pub(super) applicant: Option<Arc<Applicant>>,
+    pub(super) applicant: Arc<Applicant>,
     /// Monotonic time at which its wait ends in `T`.
     pub(super) deadline: u64,
     pub(super) counted_as: CountedAs,
@@ -66,12 +65,12 @@ pub(super) struct Waiter {
 
 impl Waiter {
     pub(super) fn limit(&self) -> Limit {
-        limit_of(self.applicant.as_deref())
+        self.applicant.limit
     }
 
     /// Returns its claim, if it is a request of level 2.
     pub(super) fn claim(&self) -> Option<Claim> {
-        claim_of(self.applicant.as_deref())
+        self.applicant.claim
     }
 
     /// Returns where it stands now.

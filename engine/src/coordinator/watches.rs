@@ -13,13 +13,13 @@ use std::sync::Arc;
 use wire::level3::{Cause, Holders, Reply, Version, Watch};
 
 use super::event::SessionId;
-use super::keys::{KeyState, MirroredGrant};
+use super::keys::KeyState;
 use super::serving::Serving;
 use super::sessions::WatchId;
 use super::step::Step;
 use super::watch_table::WaitingWatch;
 use crate::identity::Right;
-use crate::lock_table::{Applicant, chain, text_hash};
+use crate::lock_table::{chain, text_hash};
 
 /// The maximum number of unanswered watches of one session.
 pub(super) const WATCHES_PER_SESSION_MAX: usize = 1_024;
@@ -112,19 +112,16 @@ impl Serving {
     }
 }
 
-fn label(held: &MirroredGrant) -> &str {
-    held.applicant.as_deref().map_or("", Applicant::label)
-}
-
 /// Hashes tokens and labels. Tokens alone would not do: single mode reuses them after a restart.
 fn version(state: Option<&KeyState>) -> Version {
     let grants = state.into_iter().flat_map(|state| state.grants.iter());
-    let fields = grants.flat_map(|held| [held.grant.token.get(), text_hash(label(held))]);
+    let fields =
+        grants.flat_map(|held| [held.grant.token.get(), text_hash(held.applicant.label())]);
     Version(fields.fold(1, chain).max(1))
 }
 
 fn holders(state: Option<&KeyState>) -> Arc<Holders> {
     let grants = state.into_iter().flat_map(|state| state.grants.iter());
-    let holders = grants.map(|held| (held.grant.token, label(held)));
+    let holders = grants.map(|held| (held.grant.token, held.applicant.label()));
     Arc::new(Holders::new(version(state), holders))
 }

@@ -1,5 +1,7 @@
 //! The client behind a grant, as the log records it from format version 2 on.
 
+use std::sync::{Arc, LazyLock};
+
 use serde::{Deserialize, Serialize};
 use wire::level3::{Claim, Label, Limit};
 
@@ -42,6 +44,21 @@ impl Applicant {
             label_bytes: 0,
             text: identity.into(),
         }
+    }
+
+    /// Returns the holder of every grant that a command of format version 1 made. Such a command
+    /// names no client, so this is an exclusive one with an empty name, which no identity has.
+    pub fn unrecorded() -> Arc<Self> {
+        static SHARED: LazyLock<Arc<Applicant>> = LazyLock::new(|| Applicant::exclusive("").into());
+        Arc::clone(&SHARED)
+    }
+
+    /// Returns false for [`unrecorded`](Self::unrecorded).
+    pub fn is_recorded(&self) -> bool {
+        !(self.text.is_empty()
+            && self.limit == Limit::EXCLUSIVE
+            && self.claim.is_none()
+            && self.attempt == 0)
     }
 
     /// Describes an acquire of level 2 by the identity with this name.
@@ -95,14 +112,4 @@ pub(crate) fn fits(limit: Limit, others: impl IntoIterator<Item = Limit>) -> boo
         smallest = smallest.min(other);
         count <= smallest.get()
     })
-}
-
-/// Returns the limit of an acquire or grant, which at level 1 may have no applicant.
-pub(crate) fn limit_of(applicant: Option<&Applicant>) -> Limit {
-    applicant.map_or(Limit::EXCLUSIVE, |applicant| applicant.limit)
-}
-
-/// Returns the claim of an acquire or grant, if it has one.
-pub(crate) fn claim_of(applicant: Option<&Applicant>) -> Option<Claim> {
-    applicant?.claim
 }

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use wire::level3::{Claim, Limit};
 use wire::{Key, Lease, Token};
 
-use super::applicant::{Applicant, claim_of, limit_of};
+use super::applicant::Applicant;
 
 /// Cluster time: nanoseconds from 0, carried by log entries. Never a wall clock.
 #[derive(
@@ -136,24 +136,24 @@ pub(super) struct Held {
     pub(super) lease: Lease,
     /// When the holder got the key. Neither a renewal nor a replacement changes it.
     pub(super) since: Stamp,
-    /// `None` if a command of format version 1 made the grant.
-    pub(super) applicant: Option<Arc<Applicant>>,
+    /// Its holder.
+    pub(super) applicant: Arc<Applicant>,
 }
 
 impl Held {
     pub(super) fn limit(&self) -> Limit {
-        limit_of(self.applicant.as_deref())
+        self.applicant.limit
     }
 
     pub(super) fn claim(&self) -> Option<Claim> {
-        claim_of(self.applicant.as_deref())
+        self.applicant.claim
     }
 
     pub(super) fn lock(&self, key: &Key) -> Lock {
         Lock {
             key: key.clone(),
             grant: self.grant,
-            applicant: self.applicant.clone(),
+            applicant: Arc::clone(&self.applicant),
         }
     }
 }
@@ -224,8 +224,9 @@ pub struct Lock {
     pub key: Key,
     /// The grant that it is (was) held under.
     pub grant: Grant,
-    /// Its holder; `None` if the grant was made before the switch to format version 2.
-    pub applicant: Option<Arc<Applicant>>,
+    /// Its holder; [`Applicant::unrecorded`] if the grant was made before the switch to format
+    /// version 2.
+    pub applicant: Arc<Applicant>,
 }
 
 /// A held lock as people look at it.

@@ -49,9 +49,10 @@ fn lock_hash(key: &Key, held: &Held) -> u64 {
     ];
     let hash = rest.into_iter().fold(text_hash(key.as_str()), chain);
     // A grant of format version 1 hashes as it does in the released builds.
-    let Some(applicant) = &held.applicant else {
+    let applicant = &held.applicant;
+    if !applicant.is_recorded() {
         return hash;
-    };
+    }
     // Not the claim itself: it is a secret, and the hash is on the admin pages.
     let rest = [
         held.since.0,

@@ -93,8 +93,8 @@ impl Grants {
         for (key, grants) in &mut self.keys {
             for held in grants.iter_mut() {
                 self.fingerprint.remove(key, held);
-                if let Some(applicant) = &mut held.applicant {
-                    Arc::make_mut(applicant).claim = None;
+                if held.claim().is_some() {
+                    Arc::make_mut(&mut held.applicant).claim = None;
                 }
                 self.fingerprint.add(key, held);
             }

@@ -50,7 +50,7 @@ use wire::level3::Claim;
 use wire::{Key, LEASE_SECONDS_MAX, Lease, Token};
 
 pub use applicant::Applicant;
-pub(crate) use applicant::{claim_of, fits, limit_of};
+pub(crate) use applicant::fits;
 pub use command::{
     Applied, Attempt, Batch, Command, Grant, Listed, Listing, Lock, Outcome, Stamp, Summary,
     TokenFloor,
@@ -239,11 +239,12 @@ impl LockTable {
     fn carry_out(&mut self, command: &Command, dated: bool) -> Outcome {
         match command {
             Command::Acquire { key, lease } => {
-                Outcome::Acquired(self.attempt(key, *lease, None, None, dated))
+                Outcome::Acquired(self.attempt(key, *lease, &Applicant::unrecorded(), None, dated))
             }
             Command::Release { key, token, next } => {
                 let ended = self.grants.remove(key, |held| held.grant.token == *token);
-                let next = next.map(|lease| self.attempt(key, lease, None, None, dated));
+                let next = next
+                    .map(|lease| self.attempt(key, lease, &Applicant::unrecorded(), None, dated));
                 match ended {
                     Some(_) => Outcome::Released { next },
                     None => Outcome::NotCurrent { next },
@@ -255,7 +256,7 @@ impl LockTable {
                 applicant,
                 hold_seconds_max,
             } => {
-                let attempt = self.attempt(key, *lease, Some(applicant), *hold_seconds_max, dated);
+                let attempt = self.attempt(key, *lease, applicant, *hold_seconds_max, dated);
                 Outcome::AcquiredAs(attempt, Arc::clone(applicant))
             }
             Command::Renew {
@@ -285,18 +286,16 @@ impl LockTable {
         &mut self,
         key: &Key,
         lease: Lease,
-        applicant: Option<&Arc<Applicant>>,
+        applicant: &Arc<Applicant>,
         hold_seconds_max: Option<u32>,
         dated: bool,
     ) -> Attempt {
-        let asking = applicant.map(Arc::as_ref);
-        let claim = claim_of(asking);
+        let claim = applicant.claim;
         let is_own = |held: &Held| claim.is_some() && held.claim() == claim;
         let holders = self.grants.of(key);
         let replaced = holders.iter().find(|held| is_own(held));
         if let Some(replaced) = replaced {
-            let attempt = |applicant: &Applicant| applicant.attempt;
-            if asking.map(attempt) <= replaced.applicant.as_deref().map(attempt) {
+            if applicant.attempt <= replaced.applicant.attempt {
                 return Attempt::Repeated;
             }
             if self.now >= hold_end(replaced.since, hold_seconds_max) {
@@ -304,7 +303,7 @@ impl LockTable {
             }
         }
         let others = holders.iter().filter(|held| !is_own(held));
-        if !fits(limit_of(asking), others.map(Held::limit)) {
+        if !fits(applicant.limit, others.map(Held::limit)) {
             return Attempt::Held(holders[0].grant);
         }
         if self.now < self.quarantine_end {
@@ -327,7 +326,7 @@ impl LockTable {
             grant,
             lease,
             since: replaced.flatten().map_or(self.now, |held| held.since),
-            applicant: applicant.cloned(),
+            applicant: Arc::clone(applicant),
         };
         self.deadlines.push(grant, key.clone());
         self.grants.insert(key, held);

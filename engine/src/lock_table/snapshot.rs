@@ -16,7 +16,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use wire::{Key, Lease, Token};
 
-use super::applicant::{Applicant, claim_of, limit_of};
+use super::applicant::Applicant;
 use super::command::{Grant, Held, Stamp};
 use super::deadlines::Deadlines;
 use super::grants::Grants;
@@ -101,9 +101,9 @@ impl LockTable {
                 deadline: held.grant.deadline,
                 lease: held.lease,
             };
-            let holder = held.applicant.clone().map(|applicant| Holder {
+            let holder = held.applicant.is_recorded().then(|| Holder {
                 since: held.since,
-                applicant,
+                applicant: Arc::clone(&held.applicant),
             });
             (lock, holder)
         }));
@@ -192,10 +192,12 @@ fn check_shared(grants: &[(HeldKey, Option<Holder>)]) -> Result<(), &'static str
     let mut claims = BTreeSet::new();
     for (_, holder) in grants {
         let applicant = holder.as_ref().map(|holder| &*holder.applicant);
-        if usize::from(limit_of(applicant).get()) < grants.len() {
+        let accepts_all =
+            |applicant: &&Applicant| usize::from(applicant.limit.get()) >= grants.len();
+        let Some(applicant) = applicant.filter(accepts_all) else {
             return Err("a key has more holders than one of them accepts");
-        }
-        if claim_of(applicant).is_some_and(|claim| !claims.insert(claim)) {
+        };
+        if applicant.claim.is_some_and(|claim| !claims.insert(claim)) {
             return Err("a claim holds a key twice");
         }
     }
@@ -216,7 +218,7 @@ impl From<Image> for LockTable {
                 grant,
                 lease: lock.lease,
                 since: holder.as_ref().map_or(granted, |holder| holder.since),
-                applicant: holder.map(|holder| holder.applicant),
+                applicant: holder.map_or_else(Applicant::unrecorded, |holder| holder.applicant),
             };
             grants.insert(&lock.key, held);
             (grant, lock.key)

@@ -48,9 +48,11 @@ fn json_bytes(value: &impl Serialize) -> usize {
 pub(super) fn locks(listing: Listing, inspections: &[Inspection]) -> Locks {
     let listed = |(listed, inspection): (Listed, &Inspection)| {
         let remaining = listed.lock.grant.deadline.0.saturating_sub(listing.now.0);
-        let applicant = listed.lock.applicant.as_deref();
+        let applicant = &listed.lock.applicant;
         let holder = inspection.holder.as_deref().map(client);
-        let identity = applicant.map(|applicant| applicant.identity().to_owned());
+        let identity = applicant
+            .is_recorded()
+            .then(|| applicant.identity().to_owned());
         ListedLock {
             key: listed.lock.key.as_str().to_owned(),
             token: listed.lock.grant.token.get(),
@@ -78,17 +80,17 @@ fn client(requester: &Requester) -> ListedClient {
     }
 }
 
-fn terms(applicant: Option<&Applicant>) -> ListedTerms {
-    applicant.map_or_else(ListedTerms::default, |applicant| ListedTerms {
+fn terms(applicant: &Applicant) -> ListedTerms {
+    ListedTerms {
         label: applicant.label().to_owned(),
         limit: applicant.limit.get(),
-    })
+    }
 }
 
 fn waiter(waiter: &InspectedWaiter) -> ListedWaiter {
     ListedWaiter {
         client: client(&waiter.requester),
-        terms: terms(waiter.applicant.as_deref()),
+        terms: terms(&waiter.applicant),
         waited_ms: waiter.waited / NANOS_PER_MS,
         remaining_ms: waiter.remaining / NANOS_PER_MS,
     }

@@ -58,7 +58,7 @@ fn check(version: u8, body: &[u8]) {
 
 /// Returns a renewal, a higher attempt or a withdrawal in turn, if the grant has a claim.
 fn under_its_claim(lock: &Lock, lease: Lease, turn: u32) -> Option<Command> {
-    let mut applicant = lock.applicant.clone()?;
+    let mut applicant = Arc::clone(&lock.applicant);
     let (key, token, claim) = (lock.key.clone(), lock.grant.token, applicant.claim?);
     let hold_seconds_max = Some(100);
     Some(match turn % 3 {

@@ -136,7 +136,7 @@ fn check_places(serving: &Serving, keys: &[Key]) {
         let held = state.grants.iter().map(|held| {
             (
                 held.limit(),
-                held.granted.is_some() || held.applicant.is_some(),
+                held.granted.is_some() || held.applicant.is_recorded(),
             )
         });
         let all: Vec<(Limit, bool)> = asked.chain(held).collect();

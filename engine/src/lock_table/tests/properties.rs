@@ -242,10 +242,7 @@ impl Model {
     /// Returns the position of the grant of `key` with this token and this claim, as far as given.
     fn find(&self, key: &Key, token: Option<Token>, claim: Option<Claim>) -> Option<usize> {
         self.locks.iter().position(|(lock, _)| {
-            let held = lock
-                .applicant
-                .as_ref()
-                .and_then(|applicant| applicant.claim);
+            let held = lock.applicant.claim;
             lock.key == *key
                 && token.is_none_or(|token| token == lock.grant.token)
                 && (claim.is_none() || claim == held)
@@ -343,10 +340,7 @@ impl Model {
         {
             let replaced;
             (replaced, since) = after.remove(at);
-            if replaced
-                .applicant
-                .is_some_and(|held| held.attempt >= asking.attempt)
-            {
+            if replaced.applicant.attempt >= asking.attempt {
                 return Attempt::Repeated;
             }
             if hold_end(since, hold) <= self.now {
@@ -362,13 +356,13 @@ impl Model {
             Lock {
                 key: key.clone(),
                 grant,
-                applicant,
+                applicant: applicant.unwrap_or_else(Applicant::unrecorded),
             },
             since,
         ));
         let holders = after.iter().filter(|(lock, _)| lock.key == key);
         let limits: Vec<u16> = holders
-            .map(|(lock, _)| lock.applicant.as_ref().map_or(1, |held| held.limit.get()))
+            .map(|(lock, _)| lock.applicant.limit.get())
             .collect();
         if limits
             .iter()

@@ -14,7 +14,7 @@ use wire::{Acquire, Key, Lease, Owner, Release, Token, Wait};
 use crate::coordinator::tests::consistency;
 use crate::coordinator::tests::world::{NODES, ROOMY, World, opened};
 use crate::coordinator::{Effect, Event, SessionId, uses_release_lane};
-use crate::lock_table::{Attempt, Lock, claim_of, fits, limit_of};
+use crate::lock_table::{Attempt, Lock, fits};
 use crate::testscripts::claim;
 use crate::witness::Witness;
 
@@ -189,9 +189,7 @@ impl Life {
         let grant = self.granted.values().nth_back(self.rng.usize(..3));
         let grant = grant.map(|(lock, _)| lock.clone());
         // Mostly the grant's own claim.
-        let own = grant
-            .as_ref()
-            .and_then(|lock| claim_of(lock.applicant.as_deref()));
+        let own = grant.as_ref().and_then(|lock| lock.applicant.claim);
         let named = own.filter(|_| self.rng.u8(..8) > 0).unwrap_or(claim(1));
         Some(match self.rng.u8(..20) {
             0..5 => {
@@ -521,10 +519,7 @@ impl Life {
                 "{key} waits too long"
             );
             let holders = held.iter().filter(|lock| lock.key == *key);
-            let has_room = fits(
-                limit,
-                holders.map(|lock| limit_of(lock.applicant.as_deref())),
-            );
+            let has_room = fits(limit, holders.map(|lock| lock.applicant.limit));
             *is_blocked.entry(key.clone()).or_insert(false) |= !has_room;
         }
         assert!(
