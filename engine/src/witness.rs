@@ -223,6 +223,7 @@ mod tests {
             let lock = |token: u64| Lock {
                 key: key(),
                 grant: grant(token),
+                since: Stamp(0),
                 applicant: Applicant::unrecorded(),
             };
             let batch = Batch {

@@ -12,7 +12,8 @@
 //! its successor stands where it stood. If it is proposed, the successor stands first and waits for
 //! the outcome. If it holds the key, the successor goes to the front, and the grant that it will
 //! replace does not count against it. All this only decides the order: whether a grant is replaced
-//! is decided by the table, from the attempt that is stored in the grant.
+//! is decided by the table, from the attempt that is stored in the grant. The place at the front
+//! lasts only as long as that grant: see [`replacements`](super::replacements).
 
 use std::sync::Arc;
 
@@ -73,8 +74,21 @@ impl Serving {
             place: self.waiters.last_place(),
             proposed: false,
         };
-        let cause = match self.place(&mut waiter, disk_low, step) {
-            Ok(()) => return self.insert_waiter(step.now, waiter, step.sessions),
+        match self.let_in(&mut waiter, disk_low, step) {
+            Ok(()) => self.insert_waiter(step.now, waiter, step.sessions),
+            Err(cause) => step.reply(waiter.session, self.refusal(waiter, cause)),
+        }
+    }
+
+    /// Prepares an acquire for its queue, or counts its refusal and returns the cause.
+    pub(super) fn let_in(
+        &mut self,
+        waiter: &mut Waiter,
+        disk_low: bool,
+        step: &mut Step,
+    ) -> Result<(), Cause> {
+        let cause = match self.place(waiter, disk_low, step) {
+            Ok(()) => return Ok(()),
             Err(Refusal::Other(cause)) => cause,
             Err(Refusal::Limit) => {
                 self.metrics.turned_away(self.gauges().closed);
@@ -89,7 +103,7 @@ impl Serving {
                 }
             }
         };
-        step.reply(waiter.session, self.refusal(waiter, cause));
+        Err(cause)
     }
 
     /// Returns the reply that refuses an acquire, in the words of its level.
@@ -137,7 +151,7 @@ impl Serving {
         let (Some(claim), Some(state)) = (waiter.claim(), self.keys.get(&waiter.key)) else {
             return Ok(None);
         };
-        let held = state.grants.iter().find(|held| held.has_claim(Some(claim)));
+        let held = state.grant_of(waiter);
         let queued = self.waiters.of_claim(claim, &waiter.key).next_back();
         let queued = queued.map(|id| (id, self.waiters.get(id)));
         let granted = held.map(|held| held.applicant.attempt);
@@ -145,7 +159,7 @@ impl Serving {
         if Some(waiter.applicant.attempt) <= granted.max(asked) {
             return Err(Refusal::Other(Cause::Repeated));
         }
-        if held.is_some() {
+        if held.is_some() || queued.is_some_and(|(_, earlier)| earlier.proposed) {
             waiter.place = Place::Holder;
         } else if let Some((_, earlier)) = queued {
             waiter.place = earlier.place;
@@ -170,7 +184,7 @@ impl Serving {
     fn admit(&self, waiter: &Waiter, is_due: bool, now: u64) -> Option<CountedAs> {
         let state = self.keys.get(&waiter.key);
         let needs_place = state.is_none_or(|state| state.needs_place(waiter.limit()));
-        if needs_place && !self.keys.are_admitted() {
+        if needs_place && !self.keys.are_admitted() && !self.replaces_permit(waiter) {
             return None;
         }
         if is_due || waiter.deadline <= now {
@@ -188,8 +202,9 @@ impl Serving {
     /// Checks that the quota of its identity has room for an acquire that has just arrived.
     fn check_quota(&self, waiter: &Waiter, is_due: bool) -> Result<(), Denial> {
         let identity = &waiter.requester.identity;
+        let (charge, is_counted) = (Charge::of(waiter), self.replaces_permit(waiter));
         self.quotas
-            .check(identity, &waiter.key, Charge::of(waiter))?;
+            .check(identity, &waiter.key, charge, is_counted)?;
         if waiter.counted_as == CountedAs::InFlight && !is_due {
             self.quotas.check_try(identity)?;
         }

@@ -10,7 +10,7 @@
 //!   key's place among the active keys, only when the lock table had answered, later requests could
 //!   take that place first: the earlier one would get the `B`, or a burst would pass the limit. So
 //!   all places are taken on arrival and kept until the answer, and `B` comes on arrival or not at
-//!   all.
+//!   all. Only a replacement whose grant has ended is admitted a second time.
 //!
 //! | limit | who takes a place, on arrival | until |
 //! |---|---|---|

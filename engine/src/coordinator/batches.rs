@@ -31,7 +31,7 @@ impl Serving {
         while commands.len() < commands_max
             && let Some(mut request) = self.pop_pending()
         {
-            let command = self.command(&mut request, level, sessions);
+            let command = self.command(&mut request, now, level, sessions);
             if self.mark_due(&request.key) {
                 self.pending.push_front(TableRequest::turn(&request.key));
             }
@@ -63,6 +63,7 @@ impl Serving {
     fn command(
         &mut self,
         request: &mut TableRequest,
+        now: u64,
         level: Level,
         sessions: &mut Sessions,
     ) -> Option<Command> {
@@ -71,8 +72,17 @@ impl Serving {
         match &mut request.kind {
             RequestKind::Acquire(chosen) => {
                 self.keys.get_mut(&key)?.acquire_pending = false;
-                *chosen = self.next_waiter(&key);
-                Some(acquire_command(self.propose((*chosen)?, sessions), level))
+                let id = self.next_waiter(&key)?;
+                if let Some(token) = self.irreplaceable(self.waiters.get(id), self.clock.at(now)) {
+                    request.kind = RequestKind::Release {
+                        token,
+                        echo: token,
+                        session: None,
+                    };
+                    return self.command(request, now, level, sessions);
+                }
+                *chosen = Some(id);
+                Some(acquire_command(self.propose(id, sessions), level))
             }
             // The grant that was to be given back has ended by itself.
             RequestKind::Release { session: None, .. } if !is_marked => None,

@@ -43,9 +43,14 @@ impl ClusterClock {
 
     /// The stamp of a batch that is handed over at `now`.
     pub(super) fn stamp(&mut self, now: u64) -> Stamp {
-        let passed = now.saturating_sub(self.base_at);
-        self.last = self.last.max(Stamp(self.base.0.saturating_add(passed)));
+        self.last = self.at(now);
         self.last
+    }
+
+    /// Returns what [`stamp`](Self::stamp) would, without giving it.
+    pub(super) fn at(&self, now: u64) -> Stamp {
+        let passed = now.saturating_sub(self.base_at);
+        self.last.max(Stamp(self.base.0.saturating_add(passed)))
     }
 
     /// The newest stamp given.

@@ -29,6 +29,8 @@ const KEYS_KEPT: usize = 1024;
 #[derive(Clone, Debug)]
 pub(super) struct MirroredGrant {
     pub(super) grant: Grant,
+    /// When the holder got the key.
+    pub(super) since: Stamp,
     pub(super) applicant: Arc<Applicant>,
     /// The client that got it, and the monotonic time of that in nanoseconds, if it was granted in
     /// this epoch.
@@ -96,6 +98,13 @@ impl KeyState {
         self.grants.iter().find(|held| held.grant.token == token)
     }
 
+    /// Returns the grant that `waiter` would replace.
+    pub(super) fn grant_of(&self, waiter: &Waiter) -> Option<&MirroredGrant> {
+        self.grants
+            .iter()
+            .find(|held| held.has_claim(waiter.claim()))
+    }
+
     /// Returns the acquires that are in no batch, in the order in which they are served.
     pub(super) fn unproposed(&self) -> impl Iterator<Item = WaiterId> {
         let first = (Place::Holder, WaiterId::default());
@@ -105,7 +114,16 @@ impl KeyState {
     /// Returns the first acquire in line if it fits in a batch that is taken now.
     pub(super) fn next(&self, waiters: &Waiters) -> Option<WaiterId> {
         let first = self.unproposed().next();
+        let first = first.filter(|id| !self.awaits_outcome(waiters.get(*id), waiters));
         first.filter(|id| self.has_room(waiters.get(*id), ReleaseProgress::Proposed))
+    }
+
+    /// Returns true if a batch in flight decides whether `waiter` has a grant to replace.
+    fn awaits_outcome(&self, waiter: &Waiter, waiters: &Waiters) -> bool {
+        let is_ending = |held: &MirroredGrant| held.release == ReleaseProgress::Proposed;
+        waiter.place == Place::Holder
+            && (self.grant_of(waiter).is_some_and(is_ending)
+                || waiters.proposed_attempt(waiter).is_some())
     }
 
     /// Returns true if `waiter` fits once the proposed acquires are granted and the grants are gone

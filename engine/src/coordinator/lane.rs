@@ -131,15 +131,10 @@ impl Serving {
         request: &TableRequest,
         progress: ReleaseProgress,
     ) -> bool {
-        let (token, claim) = match &request.kind {
-            RequestKind::Release { token, .. } => (Some(*token), None),
-            RequestKind::Withdraw { withdraw, .. } => (withdraw.token, Some(withdraw.claim)),
-            RequestKind::Acquire(_) | RequestKind::Renew { .. } => return false,
-        };
-        let is_named = |held: &&mut MirroredGrant| {
-            token.is_none_or(|token| held.grant.token == token)
-                && (claim.is_none() || held.has_claim(claim))
-        };
+        if let RequestKind::Acquire(_) | RequestKind::Renew { .. } = request.kind {
+            return false;
+        }
+        let is_named = |held: &&mut MirroredGrant| request.ends(held);
         let state = self.keys.get_mut(&request.key);
         let Some(held) = state.and_then(|state| state.grants.iter_mut().find(is_named)) else {
             return false;

@@ -50,6 +50,7 @@
 //! | `cluster_clock` | the stamps of one epoch |
 //! | `serving` | all of these for one epoch, and the requests that wait for a batch or an outcome |
 //! | `acquires` or `lane`, then `batches`, `outcomes` | the three steps of a request through `serving` |
+//! | `replacements` | when a repeated claim may pass the queue |
 //! | `watches`, `watch_table` | requests that wait for a change of holders |
 //! | `leader` | the address that sessions are told |
 //!
@@ -69,6 +70,7 @@ mod metrics;
 mod outcomes;
 mod queue_lengths;
 mod quotas;
+mod replacements;
 mod serving;
 mod sessions;
 mod step;

@@ -55,12 +55,11 @@ impl Serving {
     /// clock.
     pub(super) fn applied(&mut self, applied: Applied, step: &mut Step) {
         while let Some((key, token)) = self.keys.first_expired(applied.now) {
-            let ended = self.free(&key, |held| held.grant.token == token, step.now);
+            let ended = self.end_grant(&key, Some(token), step);
             let ended = ended.expect("it was just found");
             let holder = ended.requester();
             self.metrics.expired += 1;
             self.metrics.expired_renewed += u64::from(ended.renewed);
-            self.promote(&key);
             step.effects.push(Effect::Expired { key, token, holder });
         }
         if let Some(batch) = self.land(&applied) {
@@ -97,10 +96,16 @@ impl Serving {
     ) {
         let (session, reply) = match (kind, outcome) {
             (RequestKind::Acquire(Some(id)), Outcome::Acquired(attempt)) => {
-                return self.attempted(id, attempt, Applicant::unrecorded(), taken_at, step);
+                return self.attempted(
+                    id,
+                    attempt,
+                    Applicant::unrecorded(),
+                    (stamp, taken_at),
+                    step,
+                );
             }
             (RequestKind::Acquire(Some(id)), Outcome::AcquiredAs(attempt, applicant)) => {
-                return self.attempted(id, attempt, applicant, taken_at, step);
+                return self.attempted(id, attempt, applicant, (stamp, taken_at), step);
             }
             (
                 RequestKind::Release {
@@ -111,8 +116,7 @@ impl Serving {
                 outcome,
             ) => {
                 // Whatever the outcome, the grant is not current any more.
-                self.free(&key, |held| held.grant.token == token, step.now);
-                self.promote(&key);
+                self.end_grant(&key, Some(token), step);
                 let Some(session) = session else { return };
                 match outcome.is_released() {
                     true => (session, Reply::Released { token: echo, key }),
@@ -138,8 +142,7 @@ impl Serving {
                 (session, Reply::Refused { owner, cause, key })
             }
             (RequestKind::Withdraw { session, withdraw }, Outcome::Withdrawn(token)) => {
-                self.free(&key, |held| Some(held.grant.token) == token, step.now);
-                self.promote(&key);
+                self.end_grant(&key, token, step);
                 let (owner, released) = (withdraw.owner, token.is_some());
                 match withdraw.token {
                     None => self.metrics.withdrawn += u64::from(released),
@@ -168,6 +171,23 @@ impl Serving {
         self.watches.changed(key);
     }
 
+    /// Removes the grant with this token, if there is one, and serves the key's queue.
+    fn end_grant(
+        &mut self,
+        key: &Key,
+        token: Option<Token>,
+        step: &mut Step,
+    ) -> Option<MirroredGrant> {
+        let ended = self.free(key, |held| Some(held.grant.token) == token, step.now);
+        self.requeue(
+            key,
+            ended.as_ref().and_then(|held| held.applicant.claim),
+            step,
+        );
+        self.promote(key);
+        ended
+    }
+
     /// Removes the grant that `is_named` picks from the mirror, and counts its end.
     fn free(
         &mut self,
@@ -190,7 +210,7 @@ impl Serving {
         id: WaiterId,
         attempt: Attempt,
         applicant: Arc<Applicant>,
-        taken_at: u64,
+        (stamp, taken_at): (Stamp, u64),
         step: &mut Step,
     ) {
         // The waiter goes before the grant comes, so that the two never take two places at a gate.
@@ -199,19 +219,23 @@ impl Serving {
             session.waiters_proposed -= 1;
         }
         if let Attempt::Granted(grant) = attempt {
-            let claim = waiter.claim();
+            let (claim, mut since) = (waiter.claim(), stamp);
             if claim.is_some() {
                 let replaced = self.free(&waiter.key, |held| held.has_claim(claim), step.now);
                 self.metrics.replaced += u64::from(replaced.is_some());
+                since = replaced.map_or(stamp, |held| held.since);
             }
             let held = MirroredGrant {
                 grant,
+                since,
                 applicant,
                 granted: Some((Arc::clone(&waiter.requester), step.now)),
                 release: ReleaseProgress::NotAsked,
                 renewed: false,
             };
             self.hold(&waiter.key, held);
+        } else {
+            self.requeue(&waiter.key, waiter.claim(), step);
         }
         self.promote(&waiter.key);
         self.answer(waiter, Answer::of(attempt, taken_at), step);
@@ -226,8 +250,9 @@ impl Serving {
             let waiter = self.waiters.get(id);
             let state = self.keys.get(&waiter.key).expect("it is queued");
             let first = state.unproposed().next().map(|id| self.waiters.get(id));
-            let is_blocked = state.blocks(waiter) || first.is_some_and(|first| state.blocks(first));
-            if !waiter.is_try() || is_blocked {
+            let is_blocked =
+                || state.blocks(waiter) || first.is_some_and(|first| state.blocks(first));
+            if !waiter.is_try() || is_blocked() {
                 self.conclude(id, Answer::TimedOut, step);
             }
         }
@@ -240,7 +265,7 @@ impl Serving {
     }
 
     /// Tells an acquire's session its answer. A grant that can't be told is given back.
-    fn answer(&mut self, waiter: Waiter, answer: Answer, step: &mut Step) {
+    pub(super) fn answer(&mut self, waiter: Waiter, answer: Answer, step: &mut Step) {
         let id = waiter.session;
         let session = step.sessions.get(id);
         if let Answer::Granted(token, _) = answer

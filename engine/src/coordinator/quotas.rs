@@ -99,12 +99,14 @@ struct Charges {
 pub(super) struct Quotas(BTreeMap<Arc<str>, Charges>);
 
 impl Quotas {
-    /// Checks that the quota of `identity` has room for one more charge.
+    /// Checks that the quota of `identity` has room for one more charge. `is_counted` says that
+    /// the charge replaces another, and so is no further key.
     pub(super) fn check(
         &self,
         identity: &Identity,
         key: &Key,
         charge: Charge,
+        is_counted: bool,
     ) -> Result<(), Denial> {
         let Some(quota) = identity.quota else {
             return Ok(());
@@ -112,7 +114,7 @@ impl Quotas {
         let none = Charges::default();
         let charges = self.0.get(&identity.name).unwrap_or(&none);
         let of_key = charges.keys.get(key).copied().unwrap_or_default();
-        if charges.usage.keys >= quota.keys_max && of_key.grows_with(charge) {
+        if charges.usage.keys >= quota.keys_max && of_key.grows_with(charge) && !is_counted {
             Err(Denial::Keys)
         } else if charge.is_waiter() && charges.usage.waiters >= quota.waiters_max {
             Err(Denial::Waiters)

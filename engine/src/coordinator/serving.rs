@@ -34,6 +34,18 @@ pub(super) struct TableRequest {
 }
 
 impl TableRequest {
+    /// Returns true if it is a release or a withdrawal that names `held`, a grant of its key.
+    pub(super) fn ends(&self, held: &MirroredGrant) -> bool {
+        match &self.kind {
+            RequestKind::Release { token, .. } => *token == held.grant.token,
+            RequestKind::Withdraw { withdraw, .. } => {
+                withdraw.token.is_none_or(|token| token == held.grant.token)
+                    && held.has_claim(Some(withdraw.claim))
+            }
+            RequestKind::Acquire(_) | RequestKind::Renew { .. } => false,
+        }
+    }
+
     /// Returns the request that asks for the first waiter of `key`.
     pub(super) fn turn(key: &Key) -> Self {
         Self {
@@ -127,11 +139,13 @@ impl Serving {
         for Lock {
             key,
             grant,
+            since,
             applicant,
         } in activation.held
         {
             let held = MirroredGrant {
                 grant,
+                since,
                 applicant,
                 granted: None,
                 release: ReleaseProgress::NotAsked,

@@ -36,7 +36,7 @@ pub(super) struct WaiterId(u64);
 pub(super) enum Place {
     /// A batch that was taken asks for it.
     Proposed,
-    /// Its claim held the key when it arrived.
+    /// Its claim holds the key, or an earlier attempt under it is proposed.
     Holder,
     /// Behind all that arrived before this one, which was the first attempt of its call.
     Arrival(WaiterId),
@@ -137,6 +137,12 @@ impl Waiters {
         let bound = |id| (claim, key.clone(), WaiterId(id));
         let found = self.claims.range(bound(0)..bound(u64::MAX));
         found.map(|(_, _, id)| *id)
+    }
+
+    /// Returns the attempt under the claim of `waiter` that is proposed, if there is one.
+    pub(super) fn proposed_attempt(&self, waiter: &Waiter) -> Option<&Waiter> {
+        let attempts = self.of_claim(waiter.claim()?, &waiter.key);
+        attempts.map(|id| self.get(id)).find(|other| other.proposed)
     }
 
     /// Returns a waiter that is not answered: an id of an answered one is kept nowhere.

@@ -153,6 +153,7 @@ impl Held {
         Lock {
             key: key.clone(),
             grant: self.grant,
+            since: self.since,
             applicant: Arc::clone(&self.applicant),
         }
     }
@@ -224,6 +225,8 @@ pub struct Lock {
     pub key: Key,
     /// The grant that it is (was) held under.
     pub grant: Grant,
+    /// When the holder got the key.
+    pub since: Stamp,
     /// Its holder; [`Applicant::unrecorded`] if the grant was made before the switch to format
     /// version 2.
     pub applicant: Arc<Applicant>,
@@ -236,8 +239,6 @@ pub struct Listed {
     pub lock: Lock,
     /// The lease of the acquire or renewal that set the deadline.
     pub lease: Lease,
-    /// When the holder got the key.
-    pub since: Stamp,
 }
 
 /// Some of the grants, in order of key and token, at one moment.

@@ -193,7 +193,6 @@ impl LockTable {
         let listed = |(key, held): (&Key, &Held)| Listed {
             lock: held.lock(key),
             lease: held.lease,
-            since: held.since,
         };
         let locks = matching.by_ref().take(count_max).map(listed).collect();
         let more = matching.next().is_some();
@@ -362,7 +361,7 @@ impl LockTable {
 }
 
 /// Returns the stamp at which a holder has had its key for the maximum hold.
-fn hold_end(since: Stamp, hold_seconds_max: Option<u32>) -> Stamp {
+pub(crate) fn hold_end(since: Stamp, hold_seconds_max: Option<u32>) -> Stamp {
     let nanos = hold_seconds_max.map_or(u64::MAX, |seconds| u64::from(seconds) * 1_000_000_000);
     Stamp(since.0.saturating_add(nanos))
 }

@@ -57,7 +57,7 @@ pub(super) fn locks(listing: Listing, inspections: &[Inspection]) -> Locks {
             key: listed.lock.key.as_str().to_owned(),
             token: listed.lock.grant.token.get(),
             lease_seconds: listed.lease.seconds().into(),
-            held_ms: listing.now.0.saturating_sub(listed.since.0) / NANOS_PER_MS,
+            held_ms: listing.now.0.saturating_sub(listed.lock.since.0) / NANOS_PER_MS,
             remaining_ms: remaining / NANOS_PER_MS,
             waiters: inspection.waiters as u64,
             identity: identity.or_else(|| Some(holder.as_ref()?.identity.clone())),

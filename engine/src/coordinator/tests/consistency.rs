@@ -8,6 +8,7 @@ use wire::{Key, Owner, Token};
 
 use super::world::{IDENTITY, Node, World};
 use crate::coordinator::admission::CountedAs;
+use crate::coordinator::keys::ReleaseProgress;
 use crate::coordinator::serving::{RequestKind, Serving, TableRequest};
 use crate::coordinator::waiters::{Place, Waiter, WaiterId};
 use crate::coordinator::{ClosedGates, CoordinatorGauges, SessionId};
@@ -50,6 +51,7 @@ fn check_mirror(node: &Node, serving: &Serving, keys: &[Key]) {
         let mirrored = mirrored.map(|held| Lock {
             key: key.clone(),
             grant: held.grant,
+            since: held.since,
             applicant: held.applicant.clone(),
         });
         let held = held.iter().filter(|lock| lock.key == *key).cloned();
@@ -87,8 +89,17 @@ fn check_queues(serving: &Serving, keys: &[Key]) {
         }
         let first = state.unproposed().next().map(|id| serving.waiters.get(id));
         let moves = !proposed.is_empty() || state.acquire_pending;
-        let waits = first.is_none_or(|first| moves || state.blocks(first));
+        let is_ending = |first: &Waiter| {
+            let own = state.grant_of(first);
+            own.is_some_and(|held| held.release == ReleaseProgress::Proposed)
+        };
+        let waits = first.is_none_or(|first| moves || state.blocks(first) || is_ending(first));
         assert!(waits, "{key}: {first:?} is stranded");
+        for waiter in state.unproposed().map(|id| serving.waiters.get(id)) {
+            let replaces = state.grant_of(waiter).is_some()
+                || serving.waiters.proposed_attempt(waiter).is_some();
+            assert_eq!(waiter.place == Place::Holder, replaces, "{waiter:?}");
+        }
     }
 }
 

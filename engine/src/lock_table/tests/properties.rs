@@ -356,6 +356,7 @@ impl Model {
             Lock {
                 key: key.clone(),
                 grant,
+                since: Stamp(since),
                 applicant: applicant.unwrap_or_else(Applicant::unrecorded),
             },
             since,

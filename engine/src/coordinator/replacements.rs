@@ -1,0 +1,84 @@
+//! When a repeated claim may pass the queue.
+//!
+//! A higher attempt of a claim that holds its key stands at the front ([`Place::Holder`]), so that a
+//! client that has lost a reply does not wait for its own grant. That place must never extend a
+//! hold. Handles:
+//!
+//! - *A release and an acquire under one claim.* The table would make a new grant with a new
+//!   maximum hold, ahead of all waiters, again and again. So the attempt is proposed only if the
+//!   table is sure to find its grant. When that grant ends, the attempt is [queued
+//!   again](Serving::requeue), by its own arrival.
+//! - *A replacement near the end of the maximum hold.* The table gives it a full lease, and the
+//!   client counts on that. So the grant is released instead, and the attempt queues like a new
+//!   call. That is safe, because a client never uses the grant of an attempt that it has repeated.
+//!
+//! All this is decided here, because older nodes apply the same log and must get the same outcomes.
+
+use wire::level3::{Claim, Limit};
+use wire::{Key, Token};
+
+use super::outcomes::Answer;
+use super::serving::Serving;
+use super::step::Step;
+use super::waiters::{Place, Waiter};
+use crate::lock_table::{Stamp, hold_end};
+
+impl Serving {
+    /// Returns the grant of the claim of `waiter` if a batch with this stamp must not replace it.
+    pub(super) fn irreplaceable(&self, waiter: &Waiter, stamp: Stamp) -> Option<Token> {
+        if waiter.place != Place::Holder {
+            return None;
+        }
+        let held = self.keys.get(&waiter.key)?.grant_of(waiter)?;
+        let hold_end = hold_end(held.since, waiter.requester.identity.hold_seconds_max);
+        let is_too_long = stamp.0.saturating_add(waiter.lease.nanos()) > hold_end.0;
+        // A release that was proposed before the mirror had the grant has left no mark on it.
+        let mut in_flight = self.in_flight.iter().flat_map(|batch| &batch.requests);
+        let is_ending = held.grant.deadline <= stamp
+            || in_flight.any(|request| request.ends(held) && request.key == waiter.key);
+        (is_too_long || is_ending).then_some(held.grant.token)
+    }
+
+    /// Returns true if `waiter` takes over a permit that is already counted for its identity. It
+    /// then needs no place among the active keys, and no room in the quota.
+    pub(super) fn replaces_permit(&self, waiter: &Waiter) -> bool {
+        if waiter.place != Place::Holder {
+            return false;
+        }
+        let held = self
+            .keys
+            .get(&waiter.key)
+            .and_then(|state| state.grant_of(waiter));
+        let replaced = match self.waiters.proposed_attempt(waiter) {
+            Some(earlier) => Some((earlier.limit(), earlier.requester.identity.charged_name())),
+            None => held.map(|held| (held.limit(), held.charged_to())),
+        };
+        let name = waiter.requester.identity.charged_name();
+        replaced.is_some_and(|(limit, charged)| limit != Limit::EXCLUSIVE && charged == name)
+    }
+
+    /// Takes in the queued attempt under `claim` again, because the grant or the earlier attempt that
+    /// gave it its place is gone. It passes the limits anew, since it may now wait for long.
+    /// [`promote`](Self::promote) the key afterwards.
+    pub(super) fn requeue(&mut self, key: &Key, claim: Option<Claim>, step: &mut Step) {
+        let first = self
+            .keys
+            .get(key)
+            .and_then(|state| state.unproposed().next());
+        let has_holders = first.is_some_and(|id| self.waiters.get(id).place == Place::Holder);
+        let Some(claim) = claim.filter(|_| has_holders) else {
+            return;
+        };
+        let newest = self.waiters.of_claim(claim, key).next_back();
+        let Some(id) = newest.filter(|id| !self.waiters.get(*id).proposed) else {
+            return;
+        };
+        let mut waiter = self.unqueue(id, step.sessions);
+        waiter.place = Place::Arrival(id);
+        // The disk was checked on arrival.
+        match self.let_in(&mut waiter, false, step) {
+            Ok(()) => self.insert_waiter(step.now, waiter, step.sessions),
+            Err(cause) => self.answer(waiter, Answer::Refused(cause), step),
+        }
+    }
+}
