@@ -41,6 +41,8 @@ pub enum Event {
     /// The session has promised to show that it is alive, and has not: its queued acquires are
     /// dropped. It stays open, and keeps its grants.
     Silent(SessionId),
+    /// The session has written its [long list](super::is_long_list) of holders.
+    ListWritten(SessionId),
     /// The session is gone: nothing can be delivered to it any more.
     Closed(SessionId),
     /// An `A` could not be handed to the session's socket.

@@ -51,7 +51,7 @@
 //! | `serving` | all of these for one epoch, and the requests that wait for a batch or an outcome |
 //! | `acquires` or `lane`, then `batches`, `outcomes` | the three steps of a request through `serving` |
 //! | `replacements` | when a repeated claim may pass the queue |
-//! | `watches`, `watch_table` | requests that wait for a change of holders |
+//! | `watches`, `watch_table`, `holder_lists` | requests that wait for a change of holders |
 //! | `leader` | the address that sessions are told |
 //!
 //! What is deliberately missing: the outboxes, the release lane and the bound on how long a
@@ -62,6 +62,7 @@ mod admission;
 mod batches;
 mod cluster_clock;
 mod event;
+mod holder_lists;
 mod inspection;
 mod keys;
 mod lane;
@@ -91,6 +92,7 @@ use crate::lock_table::{Applicant, Batch};
 
 pub use admission::Limits;
 pub use event::{Effect, Event, SessionId, uses_release_lane};
+pub use holder_lists::is_long_list;
 pub use inspection::{InspectedWaiter, Inspection};
 pub use metrics::{BusyByGate, ClosedGates, CoordinatorGauges, CoordinatorMetrics};
 pub use quotas::QuotaUsage;
@@ -148,8 +150,11 @@ impl Coordinator {
                 sessions: &mut self.sessions,
                 effects,
             };
+            if let Event::Tick = event {
+                serving.watch_bytes = 0;
+            }
             serving.end_waits(&mut step);
-            serving.end_watches(&mut step);
+            serving.answer_watches(&mut step);
         }
         match event {
             Event::Opened(session, requester) => {
@@ -176,6 +181,14 @@ impl Coordinator {
                         effects,
                     };
                     serving.drop_silent(session, &mut step);
+                }
+            }
+            Event::ListWritten(id) => {
+                if let Some(session) = self.sessions.get_mut(id) {
+                    session.writes_list = false;
+                }
+                if let Some(serving) = &mut self.serving {
+                    serving.watches.give_turn(id);
                 }
             }
             Event::Closed(session) => self.closed(now, session, effects),
@@ -238,15 +251,23 @@ impl Coordinator {
 
     /// Returns when to send [`Event::Tick`] next, in the same time as `now`. Ask again after every
     /// event and every batch. A tick that came is not asked for again, so a caller that can't take
-    /// a batch just then does not spin.
+    /// a batch just then does not spin. Only [due watches](Self::has_due_watches) ask again at once.
     pub fn wakeup(&self) -> Option<u64> {
         let serving = self.serving.as_ref()?;
         let wakeups = [
             serving.waiters.next_deadline(),
             serving.watches.next_deadline(),
             serving.stamp_due_at(),
+            self.has_due_watches().then_some(0),
         ];
         wakeups.into_iter().flatten().min()
+    }
+
+    /// Returns true if the next tick will answer watches. Let the sessions run before it: pausing
+    /// between bursts of answers is what keeps them from delaying renewals.
+    pub fn has_due_watches(&self) -> bool {
+        let serving = self.serving.as_ref();
+        serving.is_some_and(|serving| serving.watches.has_turns())
     }
 
     /// Returns the metrics since the process started.

@@ -73,7 +73,7 @@ impl Serving {
             }
             self.confirm(batch.next_waiter, step);
         }
-        self.report_changes(step);
+        self.answer_watches(step);
     }
 
     /// Takes out the batch in flight that was applied, which is always the oldest.
@@ -168,7 +168,7 @@ impl Serving {
         self.quotas
             .add(held.charged_to(), key, Charge::grant(held.limit()));
         self.keys.hold(key, held);
-        self.watches.changed(key);
+        self.holders_changed(key);
     }
 
     /// Removes the grant with this token, if there is one, and serves the key's queue.
@@ -200,7 +200,7 @@ impl Serving {
             .held(held.granted.as_ref().map(|(_, since)| *since), now);
         self.quotas
             .remove(held.charged_to(), key, Charge::grant(held.limit()));
-        self.watches.changed(key);
+        self.holders_changed(key);
         Some(held)
     }
 

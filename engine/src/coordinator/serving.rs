@@ -12,6 +12,7 @@ use wire::{Key, Token};
 use super::admission::{Admission, CountedAs, Limits};
 use super::cluster_clock::ClusterClock;
 use super::event::SessionId;
+use super::holder_lists::HolderLists;
 use super::keys::{Keys, MirroredGrant, ReleaseProgress};
 use super::metrics::{ClosedGates, CoordinatorGauges, CoordinatorMetrics};
 use super::queue_lengths::QueueLengths;
@@ -101,6 +102,9 @@ pub(super) struct Serving {
     pub(super) keys: Keys,
     pub(super) waiters: Waiters,
     pub(super) watches: Watches,
+    pub(super) holder_lists: HolderLists,
+    /// The cost of watches since the last tick.
+    pub(super) watch_bytes: usize,
     pub(super) queue_lengths: QueueLengths,
     pub(super) admission: Admission,
     pub(super) quotas: Quotas,
@@ -128,6 +132,8 @@ impl Serving {
             keys: Keys::new(activation.active_keys_max as usize),
             waiters: Waiters::default(),
             watches: Watches::default(),
+            holder_lists: HolderLists::default(),
+            watch_bytes: 0,
             queue_lengths: QueueLengths::default(),
             clock: ClusterClock::new(activation.now, activation.moved_at),
             pending: VecDeque::new(),

@@ -41,6 +41,8 @@ pub(super) struct Session {
     pub(super) releases: usize,
     /// Its watches that are not answered.
     pub(super) watches: BTreeSet<WatchId>,
+    /// It was given a long list of holders, and has not written it yet.
+    pub(super) writes_list: bool,
     /// It has sent a hello, so it is told of each level.
     pub(super) greeted: bool,
 }
@@ -56,6 +58,7 @@ impl Session {
             waiters_proposed: 0,
             releases: 0,
             watches: BTreeSet::new(),
+            writes_list: false,
             greeted: false,
         }
     }

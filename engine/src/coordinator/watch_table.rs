@@ -1,6 +1,7 @@
-//! The watches that wait for a change, by key and by deadline.
+//! The unanswered watches. Each either waits, by key and by deadline, or is due, by session.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use wire::level3::Version;
 use wire::{Key, Owner};
@@ -8,10 +9,12 @@ use wire::{Key, Owner};
 use super::event::SessionId;
 use super::sessions::WatchId;
 
-/// A watch that has seen the current state of its key.
+/// A watch that is not answered.
 #[derive(Clone, Debug)]
-pub(super) struct WaitingWatch {
+pub(super) struct OpenWatch {
     pub(super) session: SessionId,
+    /// The name of its identity, if that has a quota.
+    pub(super) charged_to: Option<Arc<str>>,
     pub(super) owner: Owner,
     pub(super) key: Key,
     pub(super) after: Version,
@@ -22,11 +25,19 @@ pub(super) struct WaitingWatch {
 /// All unanswered watches of one epoch.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Watches {
-    records: BTreeMap<WatchId, WaitingWatch>,
-    by_key: BTreeMap<Key, BTreeSet<WatchId>>,
+    records: BTreeMap<WatchId, OpenWatch>,
+    /// Those that have seen the current state of their key.
+    by_key: BTreeSet<(Key, WatchId)>,
+    /// The same, by the end of their wait.
     deadlines: BTreeSet<(u64, WatchId)>,
-    /// Watched keys whose grants were changed by the batch that is being applied.
-    changed: BTreeSet<Key>,
+    /// All others.
+    due: BTreeSet<(SessionId, WatchId)>,
+    /// Sessions that have a due watch, without those that were found busy writing a list.
+    turns: BTreeSet<SessionId>,
+    /// Turns go round in order of session, and continue here.
+    next_session: u64,
+    /// The number of watches of each identity that has some.
+    counts: BTreeMap<Arc<str>, usize>,
     next: WatchId,
 }
 
@@ -35,59 +46,119 @@ impl Watches {
         self.records.len()
     }
 
+    /// Returns the number of watches of the identity with this name.
+    pub(super) fn charged_to(&self, name: Option<&str>) -> usize {
+        name.and_then(|name| self.counts.get(name))
+            .map_or(0, |count| *count)
+    }
+
+    pub(super) fn get(&self, id: WatchId) -> &OpenWatch {
+        self.records.get(&id).expect("the watch is not answered")
+    }
+
     /// Returns when the next wait expires.
     pub(super) fn next_deadline(&self) -> Option<u64> {
         self.deadlines.first().map(|(deadline, _)| *deadline)
     }
 
-    /// Notes that a grant of `key` has begun or ended.
+    /// Returns true if a session waits for its turn.
+    pub(super) fn has_turns(&self) -> bool {
+        !self.turns.is_empty()
+    }
+
+    /// Makes the watches of `key` due.
     pub(super) fn changed(&mut self, key: &Key) {
-        if self.by_key.contains_key(key) {
-            self.changed.insert(key.clone());
+        while !self.by_key.is_empty()
+            && let Some((found, id)) = self.by_key.range((key.clone(), WatchId(0))..).next()
+            && found == key
+        {
+            self.make_due(*id);
         }
     }
 
-    /// Takes out the next key that has changed.
-    pub(super) fn pop_changed(&mut self) -> Option<Key> {
-        self.changed.pop_first()
+    /// Makes the watches due whose wait has expired at `now`.
+    pub(super) fn expire(&mut self, now: u64) {
+        while let Some(&(deadline, id)) = self.deadlines.first()
+            && deadline <= now
+        {
+            self.make_due(id);
+        }
     }
 
-    /// Returns the watches of `key` that have not seen `version`.
-    pub(super) fn behind(&self, key: &Key, version: Version) -> Vec<WatchId> {
-        let ids = self.by_key.get(key).into_iter().flatten().copied();
-        ids.filter(|id| self.records[id].after != version).collect()
+    pub(super) fn make_due(&mut self, id: WatchId) {
+        let watch = &self.records[&id];
+        self.by_key.remove(&(watch.key.clone(), id));
+        self.deadlines.remove(&(watch.deadline, id));
+        self.due.insert((watch.session, id));
+        self.turns.insert(watch.session);
     }
 
-    /// Returns a watch whose wait has expired at `now`, and its key.
-    pub(super) fn expired(&self, now: u64) -> Option<(WatchId, &Key)> {
-        let (deadline, id) = self.deadlines.first()?;
-        (*deadline <= now).then(|| (*id, &self.records[id].key))
+    /// Lets a watch wait that has seen the current state of its key.
+    pub(super) fn keep_waiting(&mut self, id: WatchId) {
+        let watch = &self.records[&id];
+        self.due.remove(&(watch.session, id));
+        self.by_key.insert((watch.key.clone(), id));
+        self.deadlines.insert((watch.deadline, id));
     }
 
-    /// Drops watches without an answer.
+    /// Takes the next session's turn, and returns its oldest due watch. For its other watches, [give
+    /// it another](Self::give_turn).
+    pub(super) fn next_turn(&mut self) -> Option<(SessionId, WatchId)> {
+        let later = self.turns.range(SessionId(self.next_session)..).next();
+        let session = *later.or(self.turns.first())?;
+        self.turns.remove(&session);
+        self.next_session = session.0.wrapping_add(1);
+        let id = self.first_due(session);
+        Some((
+            session,
+            id.expect("only a session with a due watch has a turn"),
+        ))
+    }
+
+    /// Gives a turn to `session` if it has a due watch.
+    pub(super) fn give_turn(&mut self, session: SessionId) {
+        if self.first_due(session).is_some() {
+            self.turns.insert(session);
+        }
+    }
+
+    fn first_due(&self, session: SessionId) -> Option<WatchId> {
+        let (found, id) = self.due.range((session, WatchId(0))..).next()?;
+        (*found == session).then_some(*id)
+    }
+
+    /// Drops all watches of one session, without an answer.
     pub(super) fn drop_all(&mut self, ids: BTreeSet<WatchId>) {
         for id in ids {
             self.remove(id);
         }
     }
 
-    pub(super) fn insert(&mut self, watch: WaitingWatch) -> WatchId {
+    /// Adds a watch that waits.
+    pub(super) fn insert(&mut self, watch: OpenWatch) -> WatchId {
         let id = self.next;
         self.next.0 += 1;
-        self.by_key.entry(watch.key.clone()).or_default().insert(id);
-        self.deadlines.insert((watch.deadline, id));
+        if let Some(name) = &watch.charged_to {
+            *self.counts.entry(Arc::clone(name)).or_default() += 1;
+        }
         self.records.insert(id, watch);
+        self.keep_waiting(id);
         id
     }
 
-    pub(super) fn remove(&mut self, id: WatchId) -> WaitingWatch {
+    /// Removes a watch, and the turn of its session.
+    pub(super) fn remove(&mut self, id: WatchId) {
         let watch = self.records.remove(&id).expect("a watch ends only once");
         self.deadlines.remove(&(watch.deadline, id));
-        let ids = self.by_key.get_mut(&watch.key).expect("it was inserted");
-        ids.remove(&id);
-        if ids.is_empty() {
-            self.by_key.remove(&watch.key);
+        self.by_key.remove(&(watch.key, id));
+        self.due.remove(&(watch.session, id));
+        self.turns.remove(&watch.session);
+        if let Some(name) = watch.charged_to {
+            let count = self.counts.get_mut(&name).expect("it was inserted");
+            *count -= 1;
+            if *count == 0 {
+                self.counts.remove(&name);
+            }
         }
-        watch
     }
 }

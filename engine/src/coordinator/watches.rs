@@ -7,25 +7,45 @@
 //!
 //! Answers come from the mirror without a confirmation, so a deposed leader may give an old one.
 //! That is why a watch is advisory.
+//!
+//! # The holder comes first
+//!
+//! One change can make thousands of watches *due*, each for a list of 140 KB. A due watch keeps its
+//! place, and is answered in its session's turn with the state of that moment.
+//!
+//! | handles | by |
+//! |---|---|
+//! | answers that occupy the serving thread | only [`BURST_BYTES`] between two ticks |
+//! | a renewal's reply behind a thousand lists on its own connection | one long list for each session, until it is written |
+//! | one identity that takes all watches | [`SHARE_OF_FREE`] |
 
 use std::sync::Arc;
 
-use wire::level3::{Cause, Holders, Reply, Version, Watch};
+use wire::Key;
+use wire::level3::{Cause, Holders, Reply, Watch};
 
 use super::event::SessionId;
-use super::keys::KeyState;
+use super::holder_lists::is_long_list;
 use super::serving::Serving;
-use super::sessions::WatchId;
 use super::step::Step;
-use super::watch_table::WaitingWatch;
+use super::watch_table::OpenWatch;
 use crate::identity::Right;
-use crate::lock_table::{chain, text_hash};
 
 /// The maximum number of unanswered watches of one session.
 pub(super) const WATCHES_PER_SESSION_MAX: usize = 1_024;
 
 /// The maximum number of unanswered watches of all sessions.
 pub(super) const WATCHES_MAX: usize = 16_384;
+
+/// A named identity may have this many watches for each place that is still free. So the first can
+/// take three quarters of all, and each leaves a quarter of the rest to the next.
+const SHARE_OF_FREE: usize = 3;
+
+/// The bytes of lists that are built or sent between two ticks.
+pub(super) const BURST_BYTES: usize = 1 << 20;
+
+/// What even the shortest answer counts against [`BURST_BYTES`]: it may cost a system call.
+pub(super) const ANSWER_BYTES_MIN: usize = 4_096;
 
 impl Serving {
     /// Takes in a watch of a session that may ask.
@@ -36,71 +56,86 @@ impl Serving {
             after,
             key,
         } = watch;
-        let session = step.sessions.get_mut(id).expect("the session may ask");
+        let session = step.sessions.get(id).expect("the session may ask");
+        let identity = Arc::clone(&session.requester.identity);
         // Not logged as a denial: clients watch on their own, and do without if they may not.
-        if session
-            .requester
-            .identity
-            .check(Right::Read, key.as_str())
-            .is_err()
-        {
+        if identity.check(Right::Read, key.as_str()).is_err() {
             let cause = Cause::Forbidden;
             return step.reply(id, Reply::Refused { owner, cause, key });
         }
-        let state = self.keys.get(&key);
-        let deadline = arrived.saturating_add(wait.nanos());
-        if version(state) != after || deadline <= step.now {
-            let holders = holders(state);
-            return step.reply(
-                id,
-                Reply::Holders {
-                    owner,
-                    holders,
-                    key,
-                },
-            );
-        }
-        if session.watches.len() >= WATCHES_PER_SESSION_MAX || self.watches.len() >= WATCHES_MAX {
-            let cause = Cause::Limit;
-            return step.reply(id, Reply::Refused { owner, cause, key });
-        }
-        session.watches.insert(self.watches.insert(WaitingWatch {
+        let watch = OpenWatch {
             session: id,
+            charged_to: identity.charged_name().map(|_| Arc::clone(&identity.name)),
             owner,
             key,
             after,
-            deadline,
-        }));
+            deadline: arrived.saturating_add(wait.nanos()),
+        };
+        let free = WATCHES_MAX - self.watches.len();
+        let has_room = session.watches.len() < WATCHES_PER_SESSION_MAX
+            && self.watches.charged_to(watch.charged_to.as_deref()) < free * SHARE_OF_FREE;
+        let is_checked = !session.writes_list && self.watch_bytes < BURST_BYTES;
+        if is_checked && let Some(holders) = self.news(&watch, step.now) {
+            return self.answer_watch(watch, holders, step);
+        }
+        if !has_room {
+            let (cause, key) = (Cause::Limit, watch.key);
+            return step.reply(id, Reply::Refused { owner, cause, key });
+        }
+        let watch = self.watches.insert(watch);
+        if !is_checked {
+            self.watches.make_due(watch);
+        }
+        let session = step.sessions.get_mut(id).expect("the session may ask");
+        session.watches.insert(watch);
     }
 
-    /// Answers the watches of the keys that a batch has changed. They share one copy of the state.
-    pub(super) fn report_changes(&mut self, step: &mut Step) {
-        while let Some(key) = self.watches.pop_changed() {
-            let holders = holders(self.keys.get(&key));
-            for id in self.watches.behind(&key, holders.version()) {
-                self.answer_watch(id, Arc::clone(&holders), step);
+    /// Notes that a grant of `key` has begun or ended.
+    pub(super) fn holders_changed(&mut self, key: &Key) {
+        self.holder_lists.forget(key);
+        self.watches.changed(key);
+    }
+
+    /// Answers watches whose key has changed or whose wait has expired, as far as the burst allows.
+    pub(super) fn answer_watches(&mut self, step: &mut Step) {
+        self.watches.expire(step.now);
+        let forgotten = "a session's watches end with its input";
+        while self.watch_bytes < BURST_BYTES
+            && let Some((session, id)) = self.watches.next_turn()
+        {
+            if step.sessions.get(session).expect(forgotten).writes_list {
+                continue;
             }
+            let watch = self.watches.get(id).clone();
+            if let Some(holders) = self.news(&watch, step.now) {
+                self.watches.remove(id);
+                let watching = step.sessions.get_mut(session).expect(forgotten);
+                watching.watches.remove(&id);
+                self.answer_watch(watch, holders, step);
+            } else {
+                self.watches.keep_waiting(id);
+            }
+            self.watches.give_turn(session);
         }
     }
 
-    /// Answers the watches whose wait has expired.
-    pub(super) fn end_watches(&mut self, step: &mut Step) {
-        while let Some((id, key)) = self.watches.expired(step.now) {
-            let holders = holders(self.keys.get(key));
-            self.answer_watch(id, holders, step);
-        }
+    /// Returns the answer to `watch`, unless it has seen the holders and may wait on.
+    fn news(&mut self, watch: &OpenWatch, now: u64) -> Option<Arc<Holders>> {
+        let (holders, built) = self.holder_lists.get(&watch.key, &self.keys);
+        self.watch_bytes += built;
+        (holders.version() != watch.after || watch.deadline <= now).then_some(holders)
     }
 
-    fn answer_watch(&mut self, id: WatchId, holders: Arc<Holders>, step: &mut Step) {
-        let WaitingWatch {
+    fn answer_watch(&mut self, watch: OpenWatch, holders: Arc<Holders>, step: &mut Step) {
+        let OpenWatch {
             session,
             owner,
             key,
             ..
-        } = self.watches.remove(id);
-        let watching = step.sessions.get_mut(session);
-        let watching = watching.expect("a session's watches end with its input");
-        watching.watches.remove(&id);
+        } = watch;
+        self.watch_bytes += holders.frames().len().max(ANSWER_BYTES_MIN);
+        let watching = step.sessions.get_mut(session).expect("it was just found");
+        watching.writes_list = is_long_list(&holders);
         step.reply(
             session,
             Reply::Holders {
@@ -110,18 +145,4 @@ impl Serving {
             },
         );
     }
-}
-
-/// Hashes tokens and labels. Tokens alone would not do: single mode reuses them after a restart.
-fn version(state: Option<&KeyState>) -> Version {
-    let grants = state.into_iter().flat_map(|state| state.grants.iter());
-    let fields =
-        grants.flat_map(|held| [held.grant.token.get(), text_hash(held.applicant.label())]);
-    Version(fields.fold(1, chain).max(1))
-}
-
-fn holders(state: Option<&KeyState>) -> Arc<Holders> {
-    let grants = state.into_iter().flat_map(|state| state.grants.iter());
-    let holders = grants.map(|held| (held.grant.token, held.applicant.label()));
-    Arc::new(Holders::new(version(state), holders))
 }

@@ -46,6 +46,11 @@ pub(crate) enum SessionMessage {
         /// The session.
         session: SessionId,
     },
+    /// A [long list](engine::coordinator::is_long_list) of holders is written, so the next may come.
+    ListWritten {
+        /// The session.
+        session: SessionId,
+    },
     /// A grant that was passed on surely did not reach its caller.
     Undelivered {
         /// The lock's name.

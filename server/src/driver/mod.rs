@@ -34,6 +34,7 @@
 //!   the coordinator as undelivered. One that a session took but could not write comes back with
 //!   `SessionMessage::Closed`.
 //! - *Nothing blocks.* Outboxes and the proposer never wait, so sessions may wait for this task.
+//!   What clients do not read is bounded in bytes, over all sessions (see `stalls`).
 
 mod inbox;
 mod local_sessions;
@@ -44,6 +45,7 @@ mod pipeline;
 mod queries;
 mod recent_keys;
 mod requesters;
+mod stalls;
 mod task;
 
 #[cfg(test)]
@@ -192,6 +194,7 @@ impl<C: Consensus> Driver<C> {
                 () = self.consensus.news() => Wake::Consensus,
                 Ok(()) = phase.changed() => Wake::StopPhase,
                 Some(query) = queries.recv() => Wake::Query(query),
+                () = std::future::ready(()), if self.coordinator.has_due_watches() => Wake::Timer,
                 () = timer.wait(due), if due.is_some() => Wake::Timer,
             };
             // Messages may have come since then, most likely from other sessions.
@@ -205,6 +208,10 @@ impl<C: Consensus> Driver<C> {
                 quiesce_until.get_or_insert_with(|| Instant::now() + QUIESCE_TIMEOUT);
             }
             self.round(wake, &mut messages);
+            if self.coordinator.has_due_watches() {
+                // The sessions write this burst of answers, and read renewals, before the next.
+                tokio::task::yield_now().await;
+            }
             if self.phase > StopPhase::Serving {
                 self.advance_stop(quiesce_until.is_some_and(|until| Instant::now() >= until));
             }
@@ -253,6 +260,7 @@ impl<C: Consensus> Driver<C> {
     }
 
     fn wake_sessions(&mut self) {
+        self.outboxes.cut_stalled();
         let has_waiters = |session| self.coordinator.has_waiters(session);
         self.outboxes.wake_changed(has_waiters);
     }
@@ -352,6 +360,10 @@ impl<C: Consensus> Driver<C> {
                 self.handle(now, Event::InputEnded { session, last });
             }
             SessionMessage::Silent { session } => self.handle(now, Event::Silent(session)),
+            SessionMessage::ListWritten { session } => {
+                self.outboxes.list_written(session);
+                self.handle(now, Event::ListWritten(session));
+            }
             SessionMessage::Undelivered { key, token } => {
                 self.handle(now, Event::Undelivered { key, token });
             }

@@ -20,6 +20,8 @@ use std::task::{Context, Waker};
 
 use wire::level3::Reply;
 
+use super::stalls::reply_bytes;
+
 /// Most replies in the queue: more than one session can have to get, with all waiters, all acquires
 /// and all releases in flight at their hard caps, and ample room for refusals and announcements.
 /// The client of a session that gets here reads nothing.
@@ -38,6 +40,11 @@ pub(crate) struct Outbox(Mutex<OutboxState>);
 #[derive(Debug, Default)]
 struct OutboxState {
     replies: VecDeque<Reply>,
+    /// The memory of `replies`, by [`reply_bytes`].
+    bytes: usize,
+    /// The session had no room for a reply when it last came here.
+    is_stalled: bool,
+    is_cut: bool,
     /// Reads whose requests were sent to the driver and not taken in.
     reads_ahead: usize,
     has_waiters: bool,
@@ -59,6 +66,8 @@ pub(crate) struct OutboxContents {
     pub(crate) is_ahead: bool,
     /// The session has an acquire that is queued behind others. It is woken when this changes.
     pub(crate) has_waiters: bool,
+    /// The client reads too little: the session closes at once, without writing the rest.
+    pub(crate) is_cut: bool,
     /// No more replies will come.
     pub(crate) ending: bool,
 }
@@ -70,6 +79,7 @@ impl Outbox {
         if state.ending || state.closed {
             return Err(reply);
         }
+        state.bytes += reply_bytes(&reply);
         state.replies.push_back(reply);
         if state.replies.len() >= REPLIES_MAX {
             state.ending = true;
@@ -81,9 +91,22 @@ impl Outbox {
     pub(crate) fn finish(&self, last: Option<Reply>) {
         let mut state = self.state();
         if !state.ending && !state.closed {
+            state.bytes += last.as_ref().map_or(0, reply_bytes);
             state.replies.extend(last);
             state.ending = true;
         }
+    }
+
+    /// Returns the memory of the queue if the session's socket takes no more for now.
+    pub(super) fn stalled_bytes(&self) -> Option<usize> {
+        let state = self.state();
+        (state.is_stalled && !state.is_cut).then_some(state.bytes)
+    }
+
+    /// Takes no more replies, and has the session close without writing. Does not wake it.
+    pub(super) fn cut(&self) {
+        let mut state = self.state();
+        (state.ending, state.is_cut) = (true, true);
     }
 
     /// Notes that the session sends the requests of one read to the driver.
@@ -113,6 +136,7 @@ impl Outbox {
 
     /// Gives up to `count_max` replies to `each`, and wakes `cx` at the next [`wake`](Self::wake).
     /// A list of holders is taken alone, because it may be longer than a write with a grant may be.
+    /// A `count_max` of 0 means that the socket takes no more for now.
     pub(crate) fn take(
         &self,
         cx: &mut Context<'_>,
@@ -130,8 +154,13 @@ impl Outbox {
         let taken = short.max(1).min(state.replies.len()).min(count_max);
         // One by one: if `each` panics, the others are still there.
         (0..taken)
-            .filter_map(|_| state.replies.pop_front())
+            .filter_map(|_| {
+                let reply = state.replies.pop_front()?;
+                state.bytes -= reply_bytes(&reply);
+                Some(reply)
+            })
             .for_each(each);
+        state.is_stalled = count_max == 0;
         if state.replies.is_empty() {
             state.replies.shrink_to(REPLIES_KEPT_MAX);
         }
@@ -144,6 +173,7 @@ impl Outbox {
             left: state.replies.len(),
             is_ahead: state.reads_ahead >= READS_AHEAD_MAX,
             has_waiters: state.has_waiters,
+            is_cut: state.is_cut,
             ending: state.ending,
         }
     }
@@ -153,6 +183,7 @@ impl Outbox {
         let mut state = self.state();
         state.closed = true;
         state.waker = None;
+        (state.bytes, state.is_stalled) = (0, false);
         std::mem::take(&mut state.replies)
     }
 
@@ -199,6 +230,7 @@ mod tests {
                 left: 1,
                 is_ahead: false,
                 has_waiters: false,
+                is_cut: false,
                 ending: false
             }
         );

@@ -8,6 +8,7 @@ use wire::level3::{Reason, Reply};
 use wire::{Key, Token};
 
 use super::outbox::Outbox;
+use super::stalls::{self, CHECK_AFTER_BYTES, Stall, UnsentList, reply_bytes};
 
 /// The outboxes of all sessions that are not closed.
 #[derive(Default)]
@@ -15,6 +16,8 @@ pub(super) struct Outboxes {
     sessions: BTreeMap<SessionId, SessionOutbox>,
     /// Sessions whose outbox has changed since they were last woken, each once.
     to_wake: Vec<SessionId>,
+    /// The bytes of all replies since stalled sessions were last checked.
+    unchecked_bytes: usize,
 }
 
 struct SessionOutbox {
@@ -27,6 +30,10 @@ struct SessionOutbox {
     refused: bool,
     /// What the session was told last.
     has_waiters: bool,
+    /// The coordinator gives a session one long list at a time.
+    list: Option<UnsentList>,
+    /// The number of checks in a row that found it stalled.
+    stalled_checks: usize,
 }
 
 /// The last reply to every session when the process stops. It is definitive: an acquire that the
@@ -43,6 +50,8 @@ impl Outboxes {
             ended: false,
             refused: false,
             has_waiters: false,
+            list: None,
+            stalled_checks: 0,
         };
         self.sessions.insert(session, opened);
     }
@@ -67,8 +76,14 @@ impl Outboxes {
 
     /// Queues `reply`. If that is not possible any more and it is a grant, returns the grant.
     pub(super) fn reply(&mut self, session: SessionId, reply: Reply) -> Option<(Key, Token)> {
+        let list = match &reply {
+            Reply::Holders { holders, .. } => UnsentList::of(holders),
+            _ => None,
+        };
+        self.unchecked_bytes += reply_bytes(&reply) + list.map_or(0, |list| list.bytes);
         let undelivered = match self.changed(session) {
             Some(known) => {
+                known.list = list.or(known.list);
                 known.refused = reply == NOT_ACTIVE;
                 known.outbox.push(reply).err()?
             }
@@ -76,6 +91,36 @@ impl Outboxes {
         };
         let (key, token) = undelivered.grant()?;
         Some((key.clone(), token))
+    }
+
+    /// Notes that the session has written its long list, which also shows that its client reads.
+    pub(super) fn list_written(&mut self, session: SessionId) {
+        if let Some(known) = self.sessions.get_mut(&session) {
+            (known.list, known.stalled_checks) = (None, 0);
+        }
+    }
+
+    /// Cuts sessions if too much memory waits behind stalled sockets; see [`stalls`].
+    pub(super) fn cut_stalled(&mut self) {
+        if self.unchecked_bytes < CHECK_AFTER_BYTES {
+            return;
+        }
+        self.unchecked_bytes = 0;
+        let stalls = self.sessions.iter_mut().filter_map(|(session, known)| {
+            let bytes = known.outbox.stalled_bytes();
+            known.stalled_checks = bytes.map_or(0, |_| known.stalled_checks + 1);
+            Some(Stall {
+                session: *session,
+                bytes: bytes?,
+                list: known.list,
+                checks: known.stalled_checks,
+            })
+        });
+        for session in stalls::to_cut(stalls.collect()) {
+            if let Some(known) = self.changed(session) {
+                known.outbox.cut();
+            }
+        }
     }
 
     /// Has the session write the replies that it has, then `last`, and close.

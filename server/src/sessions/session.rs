@@ -22,6 +22,7 @@
 //! | a malformed frame, or one that takes too long | as above, then `E` |
 //! | the coordinator ends it | flush (bounded) |
 //! | slow: more than [`UNSENT_REPLIES_MAX`] unsent replies, and the socket has stalled | cut |
+//! | stalled sessions keep too much memory, and the driver picks this one | cut |
 //! | the connection breaks | cut |
 //! | its own task panics | cut, see below |
 //!
@@ -113,6 +114,8 @@ enum SessionEvent {
     EndOfInput,
     /// The waiting release has its permit.
     ReleasePermitted(Request, OwnedSemaphorePermit),
+    /// A long list of holders is written.
+    ListWritten,
     /// All replies are written, and none will follow.
     Flushed,
     /// The connection is broken.
@@ -198,6 +201,12 @@ impl<T: ClientStream> Session<T> {
                 SessionEvent::Received => self.send_requests(None).await?,
                 SessionEvent::ReleasePermitted(release, permit) => {
                     self.send_requests(Some((release, permit))).await?;
+                }
+                SessionEvent::ListWritten => {
+                    let session = self.id;
+                    self.inbox
+                        .send(SessionMessage::ListWritten { session })
+                        .await?;
                 }
                 SessionEvent::EndOfInput => {
                     let in_frame = self.timeouts.frame.has_started();
@@ -317,6 +326,12 @@ impl<T: ClientStream> Session<T> {
         let Ok((contents, flushed)) = self.poll_write(cx) else {
             return Poll::Ready(SessionEvent::Lost);
         };
+        if contents.is_cut {
+            return Poll::Ready(SessionEvent::TimedOut(SessionTimeout::Stall));
+        }
+        if self.write_buffer.take_written_list() {
+            return Poll::Ready(SessionEvent::ListWritten);
+        }
         if contents.ending {
             if flushed && contents.left == 0 {
                 return Poll::Ready(SessionEvent::Flushed);

@@ -12,9 +12,11 @@
 
 use std::io;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
-use wire::level3::{Reply, encode_reply};
+use engine::coordinator::is_long_list;
+use wire::level3::{Holders, Reply, encode_holders_head, encode_reply};
 use wire::{FRAME_BYTES_MAX, Key, Token};
 
 use super::stream::{ACCEPTED_BYTES_MAX, ClientStream};
@@ -35,12 +37,28 @@ pub(super) struct WriteBuffer {
     replies: usize,
     /// The grants among them, each with the end of its frame in `bytes`.
     grants: Vec<(usize, Key, Token)>,
+    /// A long list, which is written from its shared frames, and how many of them were copied to
+    /// `bytes`. Copying one piece at a time also keeps the buffer of a TLS stream small.
+    list: Option<(Arc<Holders>, usize)>,
+    /// A long list was flushed, and the driver was not told yet.
+    has_written_list: bool,
 }
 
 impl WriteBuffer {
     /// Adds `reply` to the next write.
     pub(super) fn add(&mut self, reply: Reply) {
-        encode_reply(&reply, &mut self.bytes);
+        match &reply {
+            Reply::Holders {
+                owner,
+                holders,
+                key,
+            } if is_long_list(holders) => {
+                encode_holders_head(*owner, holders, key, &mut self.bytes);
+                self.list = Some((Arc::clone(holders), 0));
+                self.copy_from_list();
+            }
+            _ => encode_reply(&reply, &mut self.bytes),
+        }
         self.replies += 1;
         if let Some((key, token)) = reply.grant() {
             self.grants.push((self.bytes.len(), key.clone(), token));
@@ -52,28 +70,43 @@ impl WriteBuffer {
         self.replies
     }
 
+    /// Returns true once for each long list that was written.
+    pub(super) fn take_written_list(&mut self) -> bool {
+        std::mem::take(&mut self.has_written_list)
+    }
+
+    /// Fills `bytes` with the next piece of the list, if there is one.
+    fn copy_from_list(&mut self) {
+        if let Some((holders, copied)) = &mut self.list {
+            let rest = &holders.frames()[*copied..];
+            let piece = &rest[..rest.len().min(ACCEPTED_BYTES_MAX - self.bytes.len())];
+            self.bytes.reserve_exact(piece.len());
+            self.bytes.extend_from_slice(piece);
+            *copied += piece.len();
+        }
+    }
+
     /// Writes and flushes everything; ready when nothing is left.
     pub(super) fn poll_flush<T: ClientStream>(
         &mut self,
         stream: &mut T,
         cx: &mut Context<'_>,
     ) -> Poll<io::Result<()>> {
-        if self.replies == 0 {
-            return Poll::Ready(Ok(()));
-        }
-        while self.accepted < self.bytes.len() {
-            let rest = &self.bytes[self.accepted..];
-            match ready!(Pin::new(&mut *stream).poll_write(cx, rest))? {
-                0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
-                count => self.accepted += count,
+        while !self.bytes.is_empty() {
+            while self.accepted < self.bytes.len() {
+                let rest = &self.bytes[self.accepted..];
+                match ready!(Pin::new(&mut *stream).poll_write(cx, rest))? {
+                    0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
+                    count => self.accepted += count,
+                }
             }
+            ready!(Pin::new(&mut *stream).poll_flush(cx))?;
+            self.bytes.clear();
+            self.grants.clear();
+            self.accepted = 0;
+            self.copy_from_list();
         }
-        ready!(Pin::new(stream).poll_flush(cx))?;
-        self.bytes.clear();
-        // After a long list of holders.
-        self.bytes.shrink_to(ACCEPTED_BYTES_MAX);
-        self.grants.clear();
-        self.accepted = 0;
+        self.has_written_list |= self.list.take().is_some();
         self.replies = 0;
         Poll::Ready(Ok(()))
     }

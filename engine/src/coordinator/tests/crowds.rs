@@ -1,12 +1,11 @@
 //! Crowds that come and vanish: what it costs, and what is left.
 
-use wire::level3::{self, Cause, Label, Limit, Reply, Request, Version, Watch};
+use wire::level3::{self, Label, Limit, Request};
 use wire::{Acquire, Key, Lease, Owner, Release, Token, Wait};
 
 use super::consistency;
 use super::world::{ROOMY, World, opened};
-use crate::coordinator::watches::{WATCHES_MAX, WATCHES_PER_SESSION_MAX};
-use crate::coordinator::{Effect, Event, Limits, SessionId};
+use crate::coordinator::{Event, Limits, SessionId};
 use crate::testscripts::claim;
 
 const SECOND: u64 = 1_000_000_000;
@@ -34,7 +33,7 @@ fn acquire(session: u64, key: &str, wait: u8) -> Event {
     }
 }
 
-fn commit(world: &mut World) {
+pub(super) fn commit(world: &mut World) {
     while world.take(512).is_some() {
         world.apply();
     }
@@ -157,7 +156,7 @@ fn coming_and_going_adds_nothing_to_what_is_pending() {
 }
 
 /// Returns a world at level 2 with `count` sessions that have sent a hello.
-fn greeted(count: u64) -> World {
+pub(super) fn greeted(count: u64) -> World {
     let mut world = crowded(ROOMY);
     world.switch();
     for session in 0..count {
@@ -167,7 +166,7 @@ fn greeted(count: u64) -> World {
     world
 }
 
-fn request(session: u64, request: Request) -> Event {
+pub(super) fn request(session: u64, request: Request) -> Event {
     Event::Request {
         session: SessionId(session),
         arrived: 0,
@@ -175,7 +174,7 @@ fn request(session: u64, request: Request) -> Event {
     }
 }
 
-fn claiming(number: u64, limit: Limit) -> Event {
+pub(super) fn claiming(number: u64, limit: Limit) -> Event {
     let acquire = level3::Acquire {
         wait: Wait(60),
         lease: Lease::from_seconds(1).expect("a lease"),
@@ -205,52 +204,4 @@ fn a_thousand_readers_are_granted_in_two_commits() {
     assert_eq!(sizes, [512, 489]);
     while world.apply().is_some() {}
     assert_eq!(world.node().table().active_keys(), 1_000);
-}
-
-#[test]
-fn watches_are_bounded_for_a_session_and_in_all() {
-    let sessions = (WATCHES_MAX / WATCHES_PER_SESSION_MAX) as u64;
-    let mut world = greeted(sessions + 1);
-    let mut watch = |session, after| {
-        let key = "job".parse().expect("a key");
-        let (wait, owner) = (Wait(60), Owner(0));
-        match world
-            .handle(request(
-                session,
-                Request::Watch(Watch {
-                    wait,
-                    owner,
-                    after,
-                    key,
-                }),
-            ))
-            .pop()
-        {
-            Some(Effect::Reply(_, reply)) => Some(reply),
-            _ => None,
-        }
-    };
-    let Some(Reply::Holders { holders, .. }) = watch(0, Version::NONE) else {
-        panic!("the first watch is answered at once");
-    };
-    let is_limit = |reply| {
-        matches!(
-            reply,
-            Some(Reply::Refused {
-                cause: Cause::Limit,
-                ..
-            })
-        )
-    };
-    for session in 0..sessions {
-        for _ in 0..WATCHES_PER_SESSION_MAX {
-            assert_eq!(watch(session, holders.version()), None);
-        }
-        assert!(is_limit(watch(session, holders.version())));
-    }
-    assert!(is_limit(watch(sessions, holders.version())));
-    for session in 0..=sessions {
-        world.handle(Event::Closed(SessionId(session)));
-    }
-    consistency::check_empty(&world);
 }

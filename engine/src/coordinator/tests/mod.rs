@@ -10,4 +10,5 @@ mod identities;
 mod observer;
 mod scripts;
 mod simulation;
+mod watchers;
 mod world;

@@ -550,6 +550,7 @@ fn describe(now: u64, event: &Event) -> String {
             None => format!("ended s{}", session.0),
         },
         Event::Silent(session) => format!("silent s{}", session.0),
+        Event::ListWritten(_) => unreachable!("no plan has watches"),
         Event::Closed(session) => format!("close s{}", session.0),
         Event::Undelivered { key, token } => format!("undelivered {key} token={token}"),
         Event::ForcedRelease { .. } => unreachable!("no plan has an operator"),

@@ -14,6 +14,7 @@ mod handshake;
 mod limits;
 mod log;
 mod tls;
+mod watches;
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -354,8 +354,11 @@ impl Life {
     }
 
     fn observe(&mut self, effects: Vec<Effect>) {
-        let mut refused = Vec::new();
+        let (mut refused, mut written) = (Vec::new(), Vec::new());
         for effect in effects {
+            if let Effect::Reply(id, Reply::Holders { .. }) = effect {
+                written.push(id);
+            }
             match effect {
                 Effect::Reply(id, Reply::Moved(_) | Reply::Error(_)) => refused.push(id),
                 Effect::Reply(id, reply) => self.observe_reply(id, &reply),
@@ -368,6 +371,9 @@ impl Life {
         for id in refused {
             self.forget(id);
             assert_eq!(self.world.handle(Event::Closed(id)), []);
+        }
+        for id in written {
+            self.handle(Event::ListWritten(id));
         }
         consistency::check(&self.world, &self.keys);
     }
@@ -552,6 +558,7 @@ impl Life {
             .filter(|lock| lock.key == *key)
             .map(|lock| lock.grant.token);
         assert!(tokens.eq(holders.iter().map(|(token, _)| token)));
+        self.handle(Event::ListWritten(session));
     }
 
     /// Lets every wait and lease expire. Nothing is left then.

@@ -1,0 +1,56 @@
+//! The lists with which watches are answered.
+//!
+//! Handles: *many watches of a key with many holders.* A long list is built and hashed once for each
+//! state of its key, and all answers share it. The cache has at most one list for each key, so the
+//! grants bound it.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use wire::Key;
+use wire::level3::{Holders, Version};
+
+use super::keys::Keys;
+use crate::lock_table::{chain, text_hash};
+
+/// The maximum number of holders in a short list, which is about as large as other replies.
+const SHORT_LIST_MAX: usize = 4;
+
+/// Returns true if `holders` is shared between answers. A session gets one such list at a time, and
+/// must report [`Event::ListWritten`](super::Event::ListWritten) to get the next.
+pub fn is_long_list(holders: &Holders) -> bool {
+    holders.len() > SHORT_LIST_MAX
+}
+
+/// The long lists that are current.
+#[derive(Clone, Debug, Default)]
+pub(super) struct HolderLists(BTreeMap<Key, Arc<Holders>>);
+
+impl HolderLists {
+    /// Returns the holders of `key`, and the number of bytes that had to be built for that.
+    pub(super) fn get(&mut self, key: &Key, keys: &Keys) -> (Arc<Holders>, usize) {
+        if let Some(list) = self.0.get(key) {
+            return (Arc::clone(list), 0);
+        }
+        let grants = keys.get(key).map_or(&[][..], |state| &state.grants);
+        let holders = grants
+            .iter()
+            .map(|held| (held.grant.token, held.applicant.label()));
+        // Tokens alone would not do: single mode reuses them after a restart.
+        let fields = holders
+            .clone()
+            .flat_map(|(token, label)| [token.get(), text_hash(label)]);
+        let version = Version(fields.fold(1, chain).max(1));
+        let list = Arc::new(Holders::new(version, holders));
+        if is_long_list(&list) {
+            self.0.insert(key.clone(), Arc::clone(&list));
+        }
+        let built = list.frames().len();
+        (list, built)
+    }
+
+    /// Drops the list of a key whose holders have changed.
+    pub(super) fn forget(&mut self, key: &Key) {
+        self.0.remove(key);
+    }
+}

@@ -1,0 +1,104 @@
+//! The bound on the memory of replies that clients do not read.
+//!
+//! Handles: *many clients that stop reading at once.* Each session limits its own unsent replies,
+//! but a thousand of them, each with its own version of a long list of holders, would still fill
+//! the node. So the driver adds up what waits behind stalled sockets, and cuts sessions until that
+//! fits. To a client that is a lost connection: its grants stay. Replies of other sessions need no
+//! bound here, because they are written as soon as the driver yields.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use engine::coordinator::{SessionId, is_long_list};
+use wire::level3::{Holders, Reply};
+
+/// The maximum memory of the replies of all stalled sessions.
+const STALLED_BYTES_MAX: usize = 32 << 20;
+
+/// The replies, in bytes, after which that is checked again.
+pub(super) const CHECK_AFTER_BYTES: usize = STALLED_BYTES_MAX / 4;
+
+/// A reply's share of a queue that may be half empty, with the longest key.
+const REPLY_BYTES: usize = 256;
+
+/// Returns the memory that `reply` has for itself, which leaves out a shared list.
+pub(super) fn reply_bytes(reply: &Reply) -> usize {
+    match reply {
+        Reply::Holders { holders, .. } if !is_long_list(holders) => {
+            REPLY_BYTES + holders.frames().len()
+        }
+        _ => REPLY_BYTES,
+    }
+}
+
+/// A long list that a session has not written yet.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct UnsentList {
+    version: u64,
+    pub(super) bytes: usize,
+}
+
+impl UnsentList {
+    pub(super) fn of(holders: &Holders) -> Option<Self> {
+        is_long_list(holders).then(|| Self {
+            version: holders.version().0,
+            bytes: holders.frames().len(),
+        })
+    }
+}
+
+/// A session whose socket takes no more for now.
+pub(super) struct Stall {
+    pub(super) session: SessionId,
+    /// The memory of its queue.
+    pub(super) bytes: usize,
+    pub(super) list: Option<UnsentList>,
+    /// The number of checks in a row that found it stalled.
+    pub(super) checks: usize,
+}
+
+/// Returns the sessions to cut: those that have kept the most memory for the longest time. A list
+/// counts once, in equal parts for the sessions that share it.
+pub(super) fn to_cut(mut stalls: Vec<Stall>) -> Vec<SessionId> {
+    let mut sharers = BTreeMap::<UnsentList, usize>::new();
+    for list in stalls.iter().filter_map(|stall| stall.list) {
+        *sharers.entry(list).or_default() += 1;
+    }
+    for stall in &mut stalls {
+        stall.bytes += stall.list.map_or(0, |list| list.bytes / sharers[&list]);
+    }
+    stalls.sort_by_key(|stall| Reverse(stall.bytes.saturating_mul(stall.checks)));
+    let mut total: usize = stalls.iter().map(|stall| stall.bytes).sum();
+    let cut = stalls.iter().take_while(|stall| {
+        let is_over = total > STALLED_BYTES_MAX;
+        total -= stall.bytes;
+        is_over
+    });
+    cut.map(|stall| stall.session).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the sessions that are cut of 40 with a list of 1 MiB each. Later ones stalled first.
+    fn cut(version: fn(u64) -> u64) -> Vec<u64> {
+        let stall = |number| Stall {
+            session: SessionId(number),
+            bytes: 0,
+            list: Some(UnsentList {
+                version: version(number),
+                bytes: 1 << 20,
+            }),
+            checks: number as usize,
+        };
+        let cut = to_cut((1..=40).map(stall).collect());
+        cut.into_iter().map(|session| session.0).collect()
+    }
+
+    #[test]
+    fn a_shared_list_counts_once_and_the_oldest_stalls_are_cut_first() {
+        assert_eq!(cut(|_| 1), [0; 0]);
+        assert_eq!(cut(|number| number), [40, 39, 38, 37, 36, 35, 34, 33]);
+    }
+}
