@@ -69,6 +69,7 @@ part_tests_with_tools() {
     install curl curl
     install openssl openssl
     install ip iproute2
+    install nft nftables
     run cargo test --workspace --tests --locked --no-fail-fast -- --ignored \
         --skip next_version --skip released_version --skip web_page --skip containers --skip on_xfs \
         --skip child_that --skip write_fixture --skip record_release

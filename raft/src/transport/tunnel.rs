@@ -20,9 +20,11 @@ use tokio::time::{Instant, sleep_until};
 use super::connection::Connection;
 use super::error::Error;
 
-const KEEPALIVE_PERIOD: Duration = Duration::from_secs(1);
+const KEEPALIVE_PERIOD: Duration = Duration::from_millis(500);
 
-const SILENT_PERIODS_MAX: u32 = 5;
+/// Three seconds, as for any waiter's host: the leader drops a follower's waiters with its tunnel.
+/// An older peer sends a frame only every second, which still survives a pause of one second.
+const SILENT_PERIODS_MAX: u32 = 6;
 
 /// With more unwritten bytes than this, a tunnel [has no room](Tunnel::has_room).
 const QUEUED_BYTES_MAX: usize = 256 * 1024;

@@ -41,7 +41,6 @@ pub(crate) enum SessionMessage {
     },
     /// The client has sent a ping once, and now nothing for too long: its queued acquires are
     /// dropped.
-    #[cfg_attr(not(test), allow(dead_code))]
     Silent {
         /// The session.
         session: SessionId,

@@ -5,10 +5,13 @@
 //!
 //! hyper keeps reading while a request is served, and drops the request's future when the caller
 //! closes the connection. A connection without a valid token gets one response.
+//!
+//! While an acquire is unanswered, the kernel [probes](Probes) the caller's host. The node cannot
+//! know whether another node has queued it, so every acquire that takes long is treated as queued.
 
 use std::convert::Infallible;
 use std::future::poll_fn;
-use std::io;
+use std::io::{self, IoSlice};
 use std::pin::{Pin, pin};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, ready};
@@ -32,7 +35,7 @@ use super::metrics::HttpMetrics;
 use super::problem::{self, Code, Problem};
 use super::request_head::{HEAD_BYTES_MAX, HEAD_FIELDS_MAX};
 use super::routes::Route;
-use crate::sessions::{Socket, discard};
+use crate::sessions::{CHECK_PERIOD, Probes, Socket, discard};
 
 /// The time for a request to arrive: from its first byte, or for the first one from the accept.
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
@@ -61,8 +64,9 @@ pub(super) struct Shared {
 enum Phase {
     /// The rest of a request.
     Receiving(Instant),
-    /// The outcome of a request, which the gateway bounds.
-    Serving,
+    /// The outcome of a request, which the gateway bounds. An acquire has the time of its next
+    /// probe instead of a deadline.
+    Serving(Option<Instant>),
     /// The first byte of the next request.
     Idle(Instant),
 }
@@ -70,6 +74,24 @@ enum Phase {
 struct State {
     phase: Phase,
     admission: Admission,
+    /// `None` once the last response is written.
+    stream: Option<Box<dyn Socket>>,
+    probes: Probes,
+}
+
+impl State {
+    fn stream(&mut self) -> Pin<&mut dyn Socket> {
+        Pin::new(self.stream.as_deref_mut().expect("hyper has ended by then"))
+    }
+
+    /// Probes the caller's host if `is_waiting`, and otherwise stops doing so.
+    fn probe(&mut self, is_waiting: bool) {
+        match self.stream.as_deref() {
+            Some(stream) if is_waiting => self.probes.check(stream),
+            Some(stream) => self.probes.relax(stream),
+            None => {}
+        }
+    }
 }
 
 /// The state that the stream, the requests and the timer of a connection share.
@@ -83,9 +105,15 @@ pub(super) async fn serve(
     deadline: Instant,
     shared: Arc<Shared>,
 ) {
-    let phase = Phase::Receiving(deadline);
-    let connection = Connection(Arc::new(Mutex::new(State { phase, admission })));
-    let (mut stream, last) = connection.exchange(stream, &shared).await;
+    let connection = Connection(Arc::new(Mutex::new(State {
+        phase: Phase::Receiving(deadline),
+        admission,
+        stream: Some(stream),
+        probes: Probes::default(),
+    })));
+    let last = connection.exchange(&shared).await;
+    let stream = connection.state().stream.take();
+    let mut stream = stream.expect("it is taken only here");
     // Otherwise a stop would wait for this caller.
     drop(shared);
     let closed = async {
@@ -98,19 +126,15 @@ pub(super) async fn serve(
 }
 
 impl Connection {
-    /// Answers requests. Returns the stream, and what is still to be written to it.
-    async fn exchange(
-        &self,
-        stream: Box<dyn Socket>,
-        shared: &Shared,
-    ) -> (Box<dyn Socket>, String) {
+    /// Answers requests. Returns what is still to be written to the stream.
+    async fn exchange(&self, shared: &Shared) -> String {
         let service = service_fn(|request| Box::pin(self.respond(request, shared)));
-        let connection = self.clone();
         let mut http = http1::Builder::new()
             .max_buf_size(HEAD_BYTES_MAX)
             .max_headers(HEAD_FIELDS_MAX)
-            .writev(false)
-            .serve_connection(TokioIo::new(Watched { stream, connection }), service);
+            // Otherwise each connection would copy the body, which many may share.
+            .writev(true)
+            .serve_connection(TokioIo::new(Watched(self.clone())), service);
         let (mut timer, mut stop) = (LazyTimer::new(), shared.stop.clone());
         let mut stopped = pin!(stop.changed());
         let is_too_slow = poll_fn(|cx| {
@@ -120,17 +144,25 @@ impl Connection {
             }
             let phase = self.state().phase;
             match phase {
-                Phase::Serving => Poll::Pending,
+                Phase::Serving(None) => Poll::Pending,
+                Phase::Serving(Some(mut due)) => {
+                    while timer.poll(due, cx).is_ready() {
+                        due = Instant::now() + CHECK_PERIOD;
+                        let mut state = self.state();
+                        state.phase = Phase::Serving(Some(due));
+                        state.probe(true);
+                    }
+                    Poll::Pending
+                }
                 _ if stopped.as_mut().poll(cx).is_ready() => Poll::Ready(false),
                 Phase::Receiving(until) => timer.poll(until, cx).map(|()| true),
                 Phase::Idle(until) => timer.poll(until, cx).map(|()| false),
             }
         });
-        let last = match is_too_slow.await {
+        match is_too_slow.await {
             true => timeout_response(&shared.metrics),
             false => String::new(),
-        };
-        (http.into_parts().io.into_inner().stream, last)
+        }
     }
 
     async fn respond(
@@ -146,7 +178,8 @@ impl Connection {
         shared.metrics.count(code);
         let mut response = response(outcome, route);
         let mut state = self.state();
-        let has_read_all = matches!(state.phase, Phase::Serving);
+        state.probe(false);
+        let has_read_all = matches!(state.phase, Phase::Serving(_));
         if !has_read_all || !state.admission.is_proven() || shared.stop.has_changed().is_err() {
             let close = HeaderValue::from_static("close");
             response.headers_mut().insert(header::CONNECTION, close);
@@ -170,7 +203,8 @@ impl Connection {
             .access
             .check(&mut self.state().admission, &head.headers)?;
         let body = read(body).await?;
-        self.state().phase = Phase::Serving;
+        let next_probe = (route == Route::Acquire).then(|| Instant::now() + CHECK_PERIOD);
+        self.state().phase = Phase::Serving(next_probe);
         route
             .serve(&shared.gateway, &caller, &head.uri, &body)
             .await
@@ -238,38 +272,43 @@ fn timeout_response(metrics: &HttpMetrics) -> String {
     )
 }
 
-/// A stream that reports to its connection when bytes arrive.
-struct Watched {
-    stream: Box<dyn Socket>,
-    connection: Connection,
-}
+/// The stream of a connection, which notes when bytes arrive.
+struct Watched(Connection);
 
 impl AsyncRead for Watched {
     fn poll_read(
-        mut self: Pin<&mut Self>,
+        self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        ready!(Pin::new(&mut self.stream).poll_read(cx, buf))?;
-        self.connection.note_input();
+        ready!(self.0.state().stream().poll_read(cx, buf))?;
+        self.0.note_input();
         Poll::Ready(Ok(()))
     }
 }
 
 impl AsyncWrite for Watched {
     fn poll_write(
-        mut self: Pin<&mut Self>,
+        self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         buf: &[u8],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write(cx, buf)
+        self.0.state().stream().poll_write(cx, buf)
     }
 
-    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_flush(cx)
+    fn poll_write_vectored(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        parts: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        self.0.state().stream().poll_write_vectored(cx, parts)
     }
 
-    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_shutdown(cx)
+    fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.0.state().stream().poll_flush(cx)
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.0.state().stream().poll_shutdown(cx)
     }
 }

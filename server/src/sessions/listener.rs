@@ -17,10 +17,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use engine::coordinator::SessionId;
-use socket2::TcpKeepalive;
 use support::accept::Acceptor;
 use support::admission::{ConnectionSlot, ConnectionSlots, Eviction, SlotLimits};
-use support::net::{TcpListener, TcpStream};
+use support::net::TcpListener;
 use support::reloadable::Reloadable;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, timeout_at};
@@ -32,6 +31,7 @@ use wire::Reason;
 use super::connection_quotas::CountedConnection;
 use super::handshake::{self, HandshakeError};
 use super::metrics::{ClientFailure, ServerMetrics};
+use super::probes::set_options;
 use super::read_buffer::ReadBuffer;
 use super::session::Session;
 use super::stream::{ClientStream, CountingSocket, Socket, discard, shut_down};
@@ -48,12 +48,6 @@ pub(super) const HANDSHAKE_GRACE_PERIOD: Duration = Duration::from_secs(1);
 /// Connections without a slot that are closed in an orderly way at the same time. More are just
 /// dropped.
 const TURNED_AWAY_MAX: usize = 64;
-
-/// A client whose host is gone is found after about seven minutes, so that its slot comes back. A
-/// quiet client's kernel answers the probes, so it stays connected.
-const KEEPALIVE_IDLE: Duration = Duration::from_secs(120);
-const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(30);
-const KEEPALIVE_PROBES: u32 = 10;
 
 /// Settings, metrics and slots that all connections share.
 pub(super) struct ConnectionContext {
@@ -121,17 +115,6 @@ pub(super) async fn accept_all(
         };
         set_options(&socket);
         admit(socket, client, &context, &inbox);
-    }
-}
-
-/// Sets options that a connection works without, so failing to set them is no reason to end it.
-pub(crate) fn set_options(socket: &TcpStream) {
-    let keepalive = TcpKeepalive::new()
-        .with_time(KEEPALIVE_IDLE)
-        .with_interval(KEEPALIVE_INTERVAL)
-        .with_retries(KEEPALIVE_PROBES);
-    if let Err(error) = socket.set_options(&keepalive) {
-        tracing::debug!("cannot set a connection's options: {error}");
     }
 }
 
@@ -337,7 +320,7 @@ mod tests {
         fn task_bytes<A, B, C, D, E, F, Task>(_: impl Fn(A, B, C, D, E, F) -> Task) -> usize {
             size_of::<Task>()
         }
-        let bytes = task_bytes(serve::<TcpStream>);
+        let bytes = task_bytes(serve::<support::net::TcpStream>);
         assert!(bytes <= 2048, "{bytes}");
     }
 }

@@ -9,6 +9,7 @@
 //! | `stream` | plain or TLS: what the socket took, what the client may have read, how to close |
 //! | `session` | one authenticated connection: reads, writes, end |
 //! | `timeouts` | the time limits of a session |
+//! | `probes` | has the kernel find the dead host of a waiter |
 //! | `read_buffer`, `write_buffer` | the buffers of a session |
 //! | `metrics` | what became of connections, counted and logged |
 //!
@@ -21,6 +22,7 @@ mod connection_quotas;
 mod handshake;
 mod listener;
 mod metrics;
+mod probes;
 mod read_buffer;
 mod session;
 mod stream;
@@ -51,9 +53,9 @@ use listener::ConnectionContext;
 
 pub(crate) use connection_quotas::CountedConnection;
 pub use connection_quotas::{ConnectionQuotas, IdentityConnections};
-pub(crate) use listener::set_options;
 pub(crate) use metrics::ClientFailure;
 pub use metrics::ServerMetrics;
+pub(crate) use probes::{CHECK_PERIOD, Probes, set_options};
 pub(crate) use stream::{Socket, discard};
 
 /// How long a stop waits for the sessions to write their last replies, once they were told to

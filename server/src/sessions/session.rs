@@ -30,6 +30,13 @@
 //! driver is told of the grants that surely did not reach the client, then input is discarded for a
 //! moment.
 //!
+//! # A waiter that has gone silent
+//!
+//! While the session has queued acquires, the kernel [probes](super::probes) the client's host.
+//! That misses a frozen process, and a dead host behind a proxy. So a client that has sent a ping
+//! once also loses its queued acquires when it sends nothing for `SILENCE_MAX`. Its connection and
+//! its grants stay.
+//!
 //! # When its task panics
 //!
 //! That is a defect, and no other client may notice it. The runtime keeps the panic to the task,
@@ -46,6 +53,7 @@
 
 use std::future::poll_fn;
 use std::io;
+use std::mem::replace;
 use std::net::SocketAddr;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::{Pin, pin};
@@ -60,6 +68,7 @@ use wire::level3::{Decode, Level, Reason, Reply, Request, decode_request};
 use wire::{AuthToken, Key, Token};
 
 use super::metrics::{ClientFailure, ServerMetrics};
+use super::probes::Probes;
 use super::read_buffer::ReadBuffer;
 use super::stream::{ClientStream, discard, shut_down};
 use super::timeouts::{SessionTimeout, Timeouts};
@@ -82,6 +91,9 @@ pub(super) struct Session<T> {
     waiting_release: Option<WaitingRelease>,
     /// The level whose frames are decoded. The coordinator checks that it was offered.
     level: Level,
+    /// True once the client has sent a ping, and so has promised to show that it is alive.
+    sends_pings: bool,
+    probes: Probes,
     /// True when no more input is taken.
     input_ended: bool,
     /// The error that is sent behind the last answer.
@@ -146,6 +158,8 @@ impl<T: ClientStream> Session<T> {
             write_buffer: WriteBuffer::default(),
             waiting_release: None,
             level: Level::One,
+            sends_pings: false,
+            probes: Probes::default(),
             input_ended: false,
             last_error: None,
             timeouts: Timeouts::default(),
@@ -225,6 +239,13 @@ impl<T: ClientStream> Session<T> {
                     self.metrics.record(self.client, ClientFailure::Slow);
                     return Ok(false);
                 }
+                SessionEvent::TimedOut(SessionTimeout::Quiet) => {
+                    self.probes.check(&self.stream);
+                    if self.timeouts.silence.period_ended() && self.sends_pings {
+                        let silent = SessionMessage::Silent { session: self.id };
+                        self.inbox.send(silent).await?;
+                    }
+                }
                 SessionEvent::Flushed => return Ok(true),
                 SessionEvent::Lost | SessionEvent::TimedOut(SessionTimeout::Flush) => {
                     return Ok(false);
@@ -276,6 +297,11 @@ impl<T: ClientStream> Session<T> {
                     self.timeouts.frame.stop();
                     if matches!(request, Request::Hello) {
                         self.level = Level::Three;
+                    }
+                    // The coordinator checks that the first ping is allowed. Later ones need not
+                    // wake it.
+                    if matches!(request, Request::Ping) && replace(&mut self.sends_pings, true) {
+                        continue;
                     }
                     if uses_release_lane(&request) {
                         let release_lane = &self.inbox.release_lane;
@@ -347,6 +373,10 @@ impl<T: ClientStream> Session<T> {
             && !too_many_unsent
             && !contents.is_ahead;
         self.timeouts.frame.set_reading(reading);
+        self.timeouts.silence.update(contents.has_waiters, reading);
+        if !contents.has_waiters {
+            self.probes.relax(&self.stream);
+        }
         if reading && let Poll::Ready(event) = self.poll_read(cx) {
             return Poll::Ready(event);
         }
@@ -400,6 +430,7 @@ impl<T: ClientStream> Session<T> {
         Poll::Ready(match read {
             Ok(()) if count > 0 => {
                 self.read_buffer.filled(count);
+                self.timeouts.silence.received();
                 SessionEvent::Received
             }
             Ok(()) => SessionEvent::EndOfInput,

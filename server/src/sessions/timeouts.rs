@@ -4,6 +4,9 @@
 use std::time::Duration;
 
 use tokio::time::Instant;
+use wire::level3::SILENCE_MAX;
+
+use super::probes::CHECK_PERIOD;
 
 /// How long a frame may take from its op byte to its newline, not counting the time in which the
 /// server does not read.
@@ -32,6 +35,8 @@ pub(super) enum SessionTimeout {
     Answers,
     /// The last replies must be written.
     Flush,
+    /// A client with queued acquires has sent nothing for another [`CHECK_PERIOD`].
+    Quiet,
 }
 
 /// The time limits that a session is under.
@@ -39,6 +44,8 @@ pub(super) enum SessionTimeout {
 pub(super) struct Timeouts {
     /// The limit of the incomplete frame.
     pub(super) frame: FrameTimer,
+    /// The silence of a client with queued acquires.
+    pub(super) silence: SilenceTimer,
     /// Since when the socket has taken no byte though it was offered some, and how many it had
     /// taken then.
     stalled: Option<(Instant, u64)>,
@@ -84,6 +91,9 @@ impl Timeouts {
             stalled.map(|(since, _)| (since + STALL_TIMEOUT, SessionTimeout::Stall)),
             answers_until.map(|at| (at, SessionTimeout::Answers)),
             self.flush_until.map(|at| (at, SessionTimeout::Flush)),
+            self.silence
+                .next_check
+                .map(|at| (at, SessionTimeout::Quiet)),
         ];
         limits.into_iter().flatten().min_by_key(|(at, _)| *at)
     }
@@ -145,6 +155,50 @@ impl FrameTimer {
     }
 }
 
+/// Measures for how long a client with queued acquires has sent nothing.
+///
+/// Periods are counted as they pass, and only those in which the server was reading. So neither
+/// backpressure nor a pause of this process is held against the client.
+#[derive(Debug, Default)]
+pub(super) struct SilenceTimer {
+    /// `None` without queued acquires.
+    next_check: Option<Instant>,
+    silent_for: Duration,
+    reading: bool,
+}
+
+impl SilenceTimer {
+    /// Lets the timer run while the session has waiters.
+    pub(super) fn update(&mut self, has_waiters: bool, reading: bool) {
+        self.reading = reading;
+        if has_waiters != self.next_check.is_some() {
+            self.next_check = has_waiters.then(|| Instant::now() + CHECK_PERIOD);
+            self.silent_for = Duration::ZERO;
+        }
+    }
+
+    /// Notes that bytes were read. The next [`update`](Self::update) starts the timer again.
+    pub(super) fn received(&mut self) {
+        self.next_check = None;
+    }
+
+    /// Ends a period. Returns true if it completes a silence of [`SILENCE_MAX`].
+    pub(super) fn period_ended(&mut self) -> bool {
+        let now = Instant::now();
+        let due = self.next_check.replace(now + CHECK_PERIOD);
+        // After a pause, timers can fire before the runtime has noticed what the socket holds.
+        let was_paused = due.is_some_and(|due| now > due + CHECK_PERIOD);
+        if self.reading && !was_paused {
+            self.silent_for += CHECK_PERIOD;
+        }
+        let is_silent = self.silent_for >= SILENCE_MAX;
+        if is_silent {
+            self.silent_for = Duration::ZERO;
+        }
+        is_silent
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use tokio::time::advance;
@@ -170,6 +224,19 @@ mod tests {
         assert_eq!(timer.deadline(), Some(Instant::now() + seconds(3)));
         timer.stop();
         assert_eq!(timer.deadline(), None);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn silence_does_not_grow_while_the_server_is_paused_or_does_not_read() {
+        let mut timer = SilenceTimer::default();
+        let periods = [(true, CHECK_PERIOD); 4].into_iter();
+        for (reading, time) in periods.chain([(false, CHECK_PERIOD), (true, seconds(60))]) {
+            timer.update(true, reading);
+            advance(time).await;
+            assert!(!timer.period_ended());
+        }
+        advance(CHECK_PERIOD).await;
+        assert!(timer.period_ended());
     }
 
     #[tokio::test(start_paused = true)]

@@ -185,6 +185,8 @@ mod tests {
         }
     }
 
+    impl crate::sessions::Socket for StuckTls {}
+
     impl ClientStream for StuckTls {
         type Raw = Self;
 

@@ -4,6 +4,6 @@ mod compose;
 mod liveness;
 mod monitoring;
 mod name_servers;
-mod names;
+pub(crate) mod names;
 mod pods;
 mod stateful_set;

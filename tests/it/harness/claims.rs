@@ -102,7 +102,12 @@ pub(crate) struct Session(BufReader<TcpStream>);
 
 impl Session {
     pub(crate) fn connect(address: &str) -> Self {
-        let socket = Raw::connect(address).writer();
+        Self::over(Raw::connect(address))
+    }
+
+    /// Continues a connection that has authenticated.
+    pub(crate) fn over(raw: Raw) -> Self {
+        let socket = raw.writer();
         socket.set_read_timeout(Some(SETTLE)).expect("it is open");
         let mut session = Self(BufReader::new(socket));
         let offer = session.ask(hello());

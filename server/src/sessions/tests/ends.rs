@@ -174,6 +174,8 @@ async fn a_client_that_does_not_read_cannot_delay_a_stop() {
 /// A socket that stands for a defect of the server: reading [`PANIC`] panics.
 struct PanickingSocket(DuplexStream);
 
+impl crate::sessions::Socket for PanickingSocket {}
+
 const PANIC: &[u8] = b"panic";
 
 impl AsyncRead for PanickingSocket {

@@ -13,6 +13,7 @@ mod frames;
 mod handshake;
 mod limits;
 mod log;
+mod silence;
 mod tls;
 mod watches;
 

@@ -1,0 +1,82 @@
+//! The kernel's probes of a client's host.
+//!
+//! Handles: *a host that dies with queued acquires.* It closes nothing, so each of its waiters
+//! would be granted the key in turn and keep it for a whole lease. While a connection waits, the
+//! kernel therefore probes it often and fails it after [`DEAD_HOST_TIMEOUT`]. That needs nothing
+//! from the client, and is safe: a broken connection loses its waiters, never a grant.
+//!
+//! The kernel counts in whole seconds. On its own it would probe after 1 s and 2 s and give up
+//! after 3 s, so a pause of one second could swallow both probes. Setting the idle time again makes
+//! it send an overdue probe at once, and the connection does that every [`CHECK_PERIOD`]. The last
+//! probe then leaves at least 1.4 s after the first, and the verdict comes within 3.6 s.
+//!
+//! The kernel sends no probes while data is unacknowledged, and counts the timeout from that data
+//! instead. So a reply to a host that has just died starts the timeout once more.
+
+use std::io;
+use std::time::Duration;
+
+use socket2::TcpKeepalive;
+use support::net::TcpStream;
+
+use super::stream::Socket;
+
+/// How often a connection that waits in silence is checked. It is longer than the interval of
+/// pings, so neither a client that sends them nor a short wait costs a system call.
+pub(crate) const CHECK_PERIOD: Duration = Duration::from_millis(600);
+
+/// How long the host of a waiter may acknowledge nothing.
+const DEAD_HOST_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// For a connection that waits. The count only matters on systems without the timeout.
+const FREQUENT: TcpKeepalive = TcpKeepalive::new()
+    .with_time(Duration::from_secs(1))
+    .with_interval(Duration::from_secs(1))
+    .with_retries(3);
+
+/// For all others. A dead host is found after about seven minutes, so that its slot comes back.
+const RARE: TcpKeepalive = TcpKeepalive::new()
+    .with_time(Duration::from_secs(120))
+    .with_interval(Duration::from_secs(30))
+    .with_retries(10);
+
+/// Sets the options of a new connection.
+pub(crate) fn set_options(socket: &TcpStream) {
+    log_failure(socket.set_options(&RARE));
+}
+
+/// The probes of one connection.
+#[derive(Debug, Default)]
+pub(crate) struct Probes {
+    are_frequent: bool,
+}
+
+impl Probes {
+    /// Probes a connection that has waited in silence for another [`CHECK_PERIOD`].
+    pub(crate) fn check(&mut self, socket: &dyn Socket) {
+        let Some(socket) = socket.tcp() else { return };
+        if std::mem::replace(&mut self.are_frequent, true) {
+            let idle_time = TcpKeepalive::new().with_time(Duration::from_secs(1));
+            return log_failure(socket.set_keepalive(&idle_time));
+        }
+        log_failure(socket.set_dead_peer_timeout(Some(DEAD_HOST_TIMEOUT)));
+        log_failure(socket.set_keepalive(&FREQUENT));
+    }
+
+    /// Returns to rare probes, because the connection no longer waits.
+    pub(crate) fn relax(&mut self, socket: &dyn Socket) {
+        if std::mem::take(&mut self.are_frequent)
+            && let Some(socket) = socket.tcp()
+        {
+            log_failure(socket.set_dead_peer_timeout(None));
+            log_failure(socket.set_keepalive(&RARE));
+        }
+    }
+}
+
+/// A connection works without its options, so a failure is no reason to end it.
+fn log_failure(result: io::Result<()>) {
+    if let Err(error) = result {
+        tracing::debug!("cannot set a connection's options: {error}");
+    }
+}
