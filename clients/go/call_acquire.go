@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// A claim ties the attempts of one call together at level 2. The lock mu of the connections guards it.
+// A claim ties the attempts of one call together. The lock mu of the connections guards it.
 //
 // It handles a grant whose reply was lost. A higher attempt replaces such a grant, and a call that ends without a ticket
 // withdraws it. So the grant of an older attempt is never used, and never released by its token.
@@ -25,15 +25,12 @@ type claim struct {
 }
 
 func (c *connections) acquire(ctx context.Context, r request) (grant, error) {
-	ctxDeadline, isShortened := ctx.Deadline()
-	if isShortened = isShortened && ctxDeadline.Before(r.deadline); isShortened {
-		r.deadline = ctxDeadline
-	}
 	claim := &claim{key: r.key}
 	if _, err := rand.Read(claim.id[:]); err != nil {
 		return grant{}, fmt.Errorf("no random bytes for a claim: %w", err)
 	}
 	defer c.delayClose()()
+	defer c.use()()
 	granted, err := c.askLeader(ctx, r, claim)
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -48,19 +45,12 @@ func (c *connections) acquire(ctx context.Context, r request) (grant, error) {
 		return granted, nil
 	}
 	c.withdraw(claim)
-	if isShortened && (!r.isTry && (err == ErrTimeout || r.retries && isPassing(err)) || isUnserved(err)) {
-		return grant{}, &causedError{err, context.DeadlineExceeded}
-	}
-	// Released programs may compare with ==.
-	if isPassing(err) && !r.retries {
-		return grant{}, ErrBusy
-	}
 	return grant{}, err
 }
 
 // askLeader sends an acquire until a node does not refuse it and, if it retries, until it has an answer that is final.
 func (c *connections) askLeader(ctx context.Context, r request, claim *claim) (grant, error) {
-	// isLost is true if a request at level 1 may have been granted. No later answer tells what became of it.
+	// isLost is true if a request without the claim may have been granted. No later answer tells what became of it.
 	wasQueued, isLost := false, false
 	failed := func(err error) (grant, error) {
 		c.mu.Lock()
@@ -75,8 +65,9 @@ func (c *connections) askLeader(ctx context.Context, r request, claim *claim) (g
 		}
 		return grant{}, err
 	}
+	isLasting := r.retries && !r.isTry
 	for refusals := 0; ; {
-		session, err := c.route(ctx, r.deadline, true, r.level)
+		session, err := c.route(ctx, r.deadline, need{level: r.level, isLasting: isLasting})
 		if err != nil {
 			return failed(err)
 		}
@@ -87,11 +78,11 @@ func (c *connections) askLeader(ctx context.Context, r request, claim *claim) (g
 		case err == errRefused || err == errRepeat:
 			continue
 		case err == errRefusedInQueue:
-			wasQueued = true
-			continue
+			wasQueued, err = true, ErrTimeout
+		case isLasting && err == ErrAuth:
 		case r.retries && err == ErrIndeterminate:
 			isLost = isLost || !isClaimed
-		case r.retries && !r.isTry && isPassing(err):
+		case isLasting && isPassing(err):
 			refusals++
 			sleep(shorter(pause(refusals, mathrand.Float64()), time.Until(r.deadline)), ctx.Done(), c.closing)
 		default:
@@ -123,7 +114,7 @@ func (c *connections) giveBack(g grant) {
 	if g.claim != nil {
 		c.withdraw(g.claim)
 	} else {
-		c.releaseInBackground(g.key, g.token)
+		c.endInBackground(releaseQuestion(g.key, g.token), func() {})
 	}
 }
 
@@ -134,22 +125,18 @@ func (c *connections) withdraw(claim *claim) {
 		return
 	}
 	claim.isWithdrawing = true
+	c.endInBackground(withdrawalQuestion(claim, 0), func() { claim.isWithdrawing = false })
+}
+
+// endInBackground needs the lock mu, and calls ended under it.
+func (c *connections) endInBackground(q question, ended func()) {
 	c.calls++
 	go func() {
-		answer, err := c.ask(context.Background(), time.Now().Add(releaseTimeout), question{
-			key: claim.key, answerOp: 'd', patience: releaseAnswerTimeout,
-			frame: func(out []byte, owner uint64) []byte { return appendWithdraw(out, owner, claim.id, claim.key) },
-		})
-		if err == nil && answer.op == 'b' {
-			err = refusal(refusalCause(answer.detail))
-		}
-		if err != nil {
-			c.config.Logger.Warn(
-				"ticketing: a withdrawal failed; the lease will end a grant", "key", claim.key, "error", err)
-		}
+		// A failure is logged.
+		_, _ = c.end(q)
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		claim.isWithdrawing = false
+		ended()
 		c.callEnded()
 	}()
 }

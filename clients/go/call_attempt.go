@@ -11,7 +11,7 @@ import (
 const repeatMargin = 5 * time.Second
 
 var (
-	// errRefused is the outcome of an acquire that may be asked for again, on another connection.
+	// errRefused is the outcome of a request that was not executed, and may be sent on another connection.
 	errRefused = errors.New("refused")
 	// errRefusedInQueue is the same, of one that a server which led had in its queue.
 	errRefusedInQueue = errors.New("refused in the queue")
@@ -24,11 +24,11 @@ var (
 //
 //   - At the end of its wait the call continues for one round trip, in which it takes a refusal and no grant.
 //     After that its outcome is unknown.
-//   - A grant that no caller waits for is released at level 1, and left to its claim at level 2. If no answer comes to
+//   - A grant that no caller waits for is left to its claim, or released if it has none. If no answer comes to
 //     a call that is over, the connection is closed, which removes the request from the server's queue.
 type acquireCall struct {
 	request
-	// claim is nil at level 1.
+	// claim is nil if the node takes none: see legacy.go.
 	claim  *claim
 	sentAt reading
 	// due is the time at which the server's wait is over.
@@ -80,16 +80,12 @@ func (s *session) sendAcquire(owner uint64, r request, claim *claim) *acquireCal
 	}
 	call.isPartial = !r.isTry && r.deadline.After(call.due)
 	s.acquires[owner] = call
-	if s.level >= 2 {
+	if !s.sendUnclaimed(call, wait, owner) {
 		call.claim = claim
 		claim.attempts++
 		claim.open++
+		s.keepAlive()
 		s.output = appendClaimedAcquire(s.output, wait, owner, r, claim.id, claim.attempts)
-	} else {
-		s.output = appendAcquire(s.output, wait, uint8(r.lease/time.Second), owner, r.key)
-		if s.probe == nil {
-			s.probe = time.AfterFunc(probeInterval, s.sendProbe)
-		}
 	}
 	s.wake()
 	return call
@@ -181,7 +177,7 @@ func (s *session) leave(owner uint64, call *acquireCall) {
 func (s *session) granted(token, owner uint64, key string, waited time.Duration) {
 	call := s.acquires[owner]
 	if call == nil || call.key != key {
-		s.client.releaseInBackground(key, token)
+		s.client.giveBack(grant{key: key, token: token})
 		return
 	}
 	s.forget(owner, call)
@@ -197,8 +193,8 @@ func (s *session) granted(token, owner uint64, key string, waited time.Duration)
 	}
 	if call.claim != nil {
 		granted.since = call.sentAt.add(shorter(waited, readClocks().since(call.sentAt)))
-	} else if s.hasAnswered && s.answered.after(call.sentAt) {
-		granted.since = s.answered
+	} else {
+		granted.since = s.unclaimedSince(call)
 	}
 	select {
 	case call.answer <- acquireAnswer{grant: granted}:
@@ -243,15 +239,6 @@ func (s *session) forget(owner uint64, call *acquireCall) {
 	}
 }
 
-func (s *session) hasUnclaimedAcquire() bool {
-	for _, call := range s.acquires {
-		if call.claim == nil {
-			return true
-		}
-	}
-	return false
-}
-
 // settle notes that this attempt was not granted, and never will be.
 func (call *acquireCall) settle() {
 	if call.claim != nil {
@@ -270,7 +257,7 @@ func (call *acquireCall) end(err error) {
 // lastAnswer returns the outcome of an acquire that ends with its connection.
 func (s *session) lastAnswer(call *acquireCall, reason endReason, text string) error {
 	// The lock table answered a request that was sent later, so a leader had this one.
-	wasQueued := s.hasAnswered && s.answered.after(call.sentAt)
+	wasQueued := s.answered.after(call.sentAt)
 	switch reason {
 	case endRefused, endNotLeading:
 		isOver := call.isLate && !call.isPartial

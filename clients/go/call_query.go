@@ -11,18 +11,41 @@ import (
 // the server's 1,024 for the user's own.
 const ticketWatchesMax = 256
 
-var errNoRoomToWatch = errors.New("too many tickets watch their keys")
+var (
+	errNoRoomToWatch = errors.New("too many tickets watch their keys")
+	errNoContact     = errors.New("no leader has the watch")
+)
 
-// A question is a level-2 request that is safe to repeat on any node: a renewal, a withdrawal or a watch.
+// A question is a request that is safe to repeat on any node: a renewal, a release, a withdrawal or a watch.
 type question struct {
+	need
 	key string
-	// answerOp is the op of its answer, unless that is a 'b'.
+	// token is that of a release by token alone, whose answer has no owner.
+	token uint64
+	// answerOp is the op of its answer, unless that is a 'b' or an 'N'.
 	answerOp byte
 	frame    func(out []byte, owner uint64) []byte
 	// patience is the time after which a connection that has not answered it is closed.
 	patience time.Duration
 	// isTicketWatch is true for a watch that must stay within ticketWatchesMax.
 	isTicketWatch bool
+	// needsContact makes it fail with errNoContact if it is overdue, or no leader has had it for contactTimeout.
+	needsContact bool
+}
+
+func releaseQuestion(key string, token uint64) question {
+	return question{
+		need: need{isEnding: true, isLasting: token != 0}, key: key, token: token, answerOp: 'R',
+		patience: releaseAnswerTimeout,
+		frame:    func(out []byte, _ uint64) []byte { return appendRelease(out, token, key) },
+	}
+}
+
+func withdrawalQuestion(claim *claim, token uint64) question {
+	return question{
+		need: need{level: 2, isEnding: true, isLasting: true}, key: claim.key, answerOp: 'd', patience: releaseAnswerTimeout,
+		frame: func(out []byte, owner uint64) []byte { return appendWithdraw(out, owner, token, claim.id, claim.key) },
+	}
 }
 
 // A query is a question that was sent on one session.
@@ -30,36 +53,43 @@ type query struct {
 	question
 	queryAnswer
 	// done takes one value: nil once the answer is complete.
-	done    chan error
-	overdue *time.Timer
+	done       chan error
+	isAnswered bool
+	overdue    *time.Timer
 }
 
 type queryAnswer struct {
 	reply
 	sentAt  reading
 	holders []Holder
+	// wasSent is true if a try without an answer may have been executed.
+	wasSent bool
 }
 
 // ask sends a question to whichever node leads, until it is answered or the deadline has passed.
 func (c *connections) ask(ctx context.Context, deadline time.Time, q question) (queryAnswer, error) {
-	// Close waits for withdrawals, and ends the others.
-	isNewCall, closing := q.answerOp != 'd', c.closing
-	if !isNewCall {
+	defer c.use()()
+	// Close waits for releases and withdrawals, and ends the others.
+	closing := c.closing
+	if q.isEnding {
 		closing = nil
 	}
 	timer := time.NewTimer(time.Until(deadline))
 	defer timer.Stop()
-	for {
-		session, err := c.route(ctx, deadline, isNewCall, 2)
-		if !isNewCall && errors.Is(err, ErrProtocol) && time.Now().Before(deadline) {
-			// The malformed frame that ended a call must not end its withdrawal too. The next connection may work.
-			sleep(pauseFirst, c.running.Done(), nil)
-			continue
+	for wasSent, hadLeader := false, true; ; {
+		if q.needsContact && hadLeader {
+			deadline = time.Now().Add(contactTimeout)
+		}
+		session, err := c.route(ctx, deadline, q.need)
+		if q.needsContact && !time.Now().Before(deadline) {
+			err = errNoContact
 		}
 		if err != nil {
-			return queryAnswer{}, err
+			return queryAnswer{wasSent: wasSent}, err
 		}
-		sent := session.sendQuery(q)
+		c.mu.Lock()
+		sent := session.send(q)
+		c.mu.Unlock()
 		select {
 		case err = <-sent.done:
 		case <-ctx.Done():
@@ -70,21 +100,25 @@ func (c *connections) ask(ctx context.Context, deadline time.Time, q question) (
 			err = fmt.Errorf("%w: no answer came in time", ErrNoLeader)
 		}
 		if err == nil {
-			return sent.queryAnswer, nil
+			answer := sent.queryAnswer
+			answer.wasSent = wasSent
+			return answer, nil
 		}
-		if err != errRepeat {
-			return queryAnswer{}, err
+		wasSent = wasSent || err != errRefused
+		if err != errRepeat && err != errRefused {
+			return queryAnswer{wasSent: wasSent}, err
 		}
+		c.mu.Lock()
+		hadLeader = session.hasServed || readClocks().since(sent.sentAt) > contactTimeout
+		c.mu.Unlock()
 	}
 }
 
-func (s *session) sendQuery(q question) *query {
-	s.client.mu.Lock()
-	defer s.client.mu.Unlock()
+func (s *session) send(q question) *query {
 	sent := &query{question: q, done: make(chan error, 1)}
 	switch {
 	case s.isEnded:
-		sent.end(errRepeat)
+		sent.end(errRefused)
 		return sent
 	case q.isTicketWatch && s.watches >= ticketWatchesMax:
 		sent.end(errNoRoomToWatch)
@@ -93,21 +127,34 @@ func (s *session) sendQuery(q question) *query {
 		s.watches++
 	}
 	s.client.owners++
-	owner := s.client.owners
-	s.queries[owner] = sent
+	if id := (releaseID{q.token, q.key}); q.answerOp == 'R' {
+		s.releases[id] = append(s.releases[id], sent)
+	} else {
+		s.queries[s.client.owners] = sent
+	}
 	sent.sentAt = readClocks()
-	sent.overdue = time.AfterFunc(q.patience, func() { s.suspect(owner) })
-	s.output = q.frame(s.output, owner)
+	sent.overdue = time.AfterFunc(q.patience, func() { s.suspect(sent) })
+	s.output = q.frame(s.output, s.client.owners)
 	s.wake()
 	return sent
 }
 
+func (s *session) eachQuery(do func(*query)) {
+	for _, query := range s.queries {
+		do(query)
+	}
+	for _, queries := range s.releases {
+		for _, query := range queries {
+			do(query)
+		}
+	}
+}
+
 // suspect closes a connection on which a query is overdue: its host may be gone, or its process stopped.
-func (s *session) suspect(owner uint64) {
+func (s *session) suspect(query *query) {
 	s.client.mu.Lock()
 	defer s.client.mu.Unlock()
-	query := s.queries[owner]
-	if query == nil {
+	if query.isAnswered || s.isEnded {
 		return
 	}
 	if query.answerOp == 'k' {
@@ -118,7 +165,36 @@ func (s *session) suspect(owner uint64) {
 		}
 		s.client.routes.hurry()
 	}
+	if query.needsContact {
+		query.end(errNoContact)
+	}
 	s.end(endLost, "")
+}
+
+// released takes an 'R' or an 'N'.
+func (s *session) released(r reply) {
+	if query := s.takeRelease(r); query != nil {
+		s.complete(query)
+	} else {
+		s.end(endProtocol, "")
+	}
+}
+
+// takeRelease removes the release that a reply answers. It returns nil if there is none.
+func (s *session) takeRelease(r reply) *query {
+	id := releaseID{r.number, r.body}
+	queries := s.releases[id]
+	if len(queries) == 0 {
+		return nil
+	}
+	if s.releases[id] = queries[1:]; len(queries) == 1 {
+		delete(s.releases, id)
+	}
+	query := queries[0]
+	query.reply, query.isAnswered = r, true
+	query.overdue.Stop()
+	s.roundTrip = readClocks().since(query.sentAt)
+	return query
 }
 
 func (s *session) queryAnswered(r reply) {
@@ -144,9 +220,16 @@ func (s *session) holderListed(holder Holder) {
 }
 
 func (s *session) complete(query *query) {
-	delete(s.queries, query.number)
+	if query.answerOp != 'R' {
+		delete(s.queries, query.number)
+	}
+	query.isAnswered = true
 	query.overdue.Stop()
 	switch query.answerOp {
+	case 'R', 'd':
+		if s.roundTrip = readClocks().since(query.sentAt); query.sentAt.after(s.answered) {
+			s.answered = query.sentAt
+		}
 	case 'h':
 		s.watches--
 	case 'k':
@@ -163,12 +246,58 @@ func (q *query) end(err error) {
 	}
 }
 
+func (c *connections) release(g grant, isLost bool) (ReleaseOutcome, error) {
+	if g.claim == nil {
+		return c.releaseUnclaimed(g, isLost)
+	}
+	// The claim tells this grant from a later one with the same token, as after the restart of a single server.
+	outcome, err := c.end(withdrawalQuestion(g.claim, g.token))
+	if err == ErrForbidden {
+		// As for a release by token alone.
+		return NotCurrent, nil
+	}
+	return outcome, err
+}
+
+// end sends a release or a withdrawal, for up to releaseTimeout.
+func (c *connections) end(q question) (ReleaseOutcome, error) {
+	answer, err := c.ask(context.Background(), time.Now().Add(releaseTimeout), q)
+	switch {
+	case err != nil && answer.wasSent:
+		err = &causedError{ErrIndeterminate, err}
+	case err != nil:
+	case answer.op == 'b':
+		err = refusal(refusalCause(answer.detail))
+	case answer.op == 'R' || answer.op == 'd' && answer.detail == 1:
+		return Released, nil
+	case answer.wasSent:
+		return Over, nil
+	default:
+		return NotCurrent, nil
+	}
+	c.config.Logger.Warn("ticketing: a release failed; the lease will end the lock", "key", q.key, "error", err)
+	return 0, err
+}
+
+func (c *connections) waitReady(ctx context.Context) error {
+	deadline, has := ctx.Deadline()
+	if !has {
+		deadline = time.Now().Add(releaseTimeout)
+	}
+	// Only a leader answers a release, and token 0 changes nothing.
+	_, err := c.ask(ctx, deadline, releaseQuestion(readyKey, 0))
+	if err == context.DeadlineExceeded {
+		return &causedError{ErrNoLeader, err}
+	}
+	return err
+}
+
 func (c *connections) renew(ctx context.Context, g grant, lease time.Duration, deadline time.Time) (renewal, error) {
 	if g.claim == nil {
 		return renewal{}, ErrUnsupported
 	}
 	answer, err := c.ask(ctx, deadline, question{
-		key: g.key, answerOp: 'k', patience: g.lease / 3,
+		need: need{level: 2, isLasting: true}, key: g.key, answerOp: 'k', patience: g.renewalInterval(),
 		frame: func(out []byte, owner uint64) []byte {
 			return appendRenew(out, uint8(lease/time.Second), owner, g.token, g.claim.id, g.key)
 		},
@@ -190,7 +319,8 @@ func (c *connections) holders(ctx context.Context, p poll) (listing, error) {
 		wait = 0
 	}
 	answer, err := c.ask(ctx, p.deadline, question{
-		key: p.key, answerOp: 'h', patience: wait + releaseAnswerTimeout, isTicketWatch: p.isForTicket,
+		need: need{level: 2, isLasting: p.isLasting}, key: p.key, answerOp: 'h', patience: wait + releaseAnswerTimeout,
+		isTicketWatch: p.isForTicket, needsContact: p.isLasting && !p.isForTicket,
 		frame: func(out []byte, owner uint64) []byte {
 			return appendWatch(out, uint8(wait/time.Second), owner, p.version, p.key)
 		},

@@ -168,12 +168,12 @@ func TestSeveralKeysAreAcquiredInOrderAndReleasedWhenTheClientCloses(t *testing.
 	node.next('a').refuse(causeLimit)
 	time.AfterFunc(pauseFirst/4, client.Close)
 	r := await(t, node.requests)
-	for ; r.op != 'R'; r = await(t, node.requests) {
+	for ; r.op != 'w'; r = await(t, node.requests) {
 		if r.op != 'o' {
 			r.refuse(causeLimit)
 		}
 	}
-	r.say('R', r.key, uint64(1))
+	r.released()
 	if err := await(t, failure); err == nil || x.key != "x" || r.key != "x" {
 		t.Errorf("got %s, %s and %v", x.key, r.key, err)
 	}

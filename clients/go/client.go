@@ -3,7 +3,7 @@
 //	client, err := ticketing.New(ticketing.Config{Addresses: []string{"127.0.0.1:5225"}})
 //	...
 //	defer client.Close()
-//	options := ticketing.Options{Wait: 5 * time.Second, Lease: 30 * time.Second}
+//	options := ticketing.Options{Wait: 5 * time.Second, Lease: 30 * time.Second, Retry: true}
 //	err = client.WithLock(ctx, "order-1", options, func(ctx context.Context, ticket *ticketing.Ticket) error {
 //		// The work, with ticket.Token() as the fencing token of every write. ctx ends with the lease.
 //	})
@@ -40,8 +40,13 @@ type backend interface {
 	acquire(ctx context.Context, r request) (grant, error)
 	// discard ends, in the background, a grant that no caller got.
 	discard(g grant)
-	// release starts a release, which continues whether or not it is awaited.
-	release(key string, token uint64) *pendingRelease
+	// hold notes that a ticket has the grant, until done is called. It calls expire if a test ends the lease.
+	hold(g grant, expire func()) (done func())
+	// release and releaseToken take up to releaseTimeout. isLost is true if the lease may have ended.
+	release(g grant, isLost bool) (ReleaseOutcome, error)
+	releaseToken(key string, token uint64) (ReleaseOutcome, error)
+	// obstacle returns a fault in the settings that may explain a loss, or nil.
+	obstacle() error
 	// renew tries until the deadline. A refusal matches ErrRenewalRefused.
 	renew(ctx context.Context, g grant, lease time.Duration, deadline time.Time) (renewal, error)
 	// holders returns the holders once their version differs from the one in the poll, or after watchWait.
@@ -55,15 +60,21 @@ type backend interface {
 // A Client is that of one server or cluster. Its methods can be called from any goroutine.
 type Client struct {
 	backend backend
+	// log receives the warnings about locks and watches.
+	log Logger
 }
 
 // New makes a client, which begins to connect.
 func New(config Config) (*Client, error) {
+	log := config.Logger
+	if log == nil {
+		log = standardLogger{}
+	}
 	config, err := config.checked()
 	if err != nil {
 		return nil, err
 	}
-	return &Client{backend: connect(config)}, nil
+	return &Client{backend: connect(config), log: log}, nil
 }
 
 // Acquire acquires the lock key. A deadline of ctx shortens the wait, on the server too. The end of ctx withdraws the
@@ -72,27 +83,53 @@ func (c *Client) Acquire(ctx context.Context, key string, options Options) (*Tic
 	if err := options.check(key); err != nil {
 		return nil, err
 	}
-	ticket, err := c.acquire(ctx, options.request(key), options.WorkBudget)
+	ticket, err := c.acquire(ctx, options.request(key))
 	if err == nil && options.Renew {
 		ticket.startRenewing(options.MaxHold)
 	}
 	return ticket, err
 }
 
-func (c *Client) acquire(ctx context.Context, r request, workBudget time.Duration) (*Ticket, error) {
+func (c *Client) acquire(ctx context.Context, r request) (*Ticket, error) {
 	if err := contextError(ctx); err != nil {
 		return nil, err
 	}
-	grant, err := c.backend.acquire(ctx, r)
-	if err != nil {
-		return nil, err
+	ctxDeadline, isShortened := ctx.Deadline()
+	if isShortened = isShortened && ctxDeadline.Before(r.deadline); isShortened {
+		r.deadline = ctxDeadline
 	}
-	if left := grant.remaining(); left == 0 || left < workBudget {
+	outer, _ := ctx.Value(heldKey{c.backend, r.key}).(*holding)
+	isNested := outer != nil && !r.isTry && (r.limit == 1 || outer.grant.limit == 1) && outer.Remaining() > 0
+	if isNested {
+		c.log.Warn("ticketing: "+errNested.Error(), "key", r.key, "token", outer.Token())
+	}
+	grant, err := c.backend.acquire(ctx, r)
+	switch {
+	case err == nil:
+		if left := grant.remaining(); left > r.margin && left >= r.workBudget {
+			return newTicket(c, grant), nil
+		}
 		c.backend.discard(grant)
 		return nil, ErrInsufficientLease
+	case isShortened && (!r.isTry && (err == ErrTimeout || r.retries && isPassing(err)) || isUnserved(err)):
+		err = &causedError{err, context.DeadlineExceeded}
+	case isPassing(err) && !r.retries:
+		// Released programs may compare with ==.
+		err = ErrBusy
 	}
-	return newTicket(c.backend, grant), nil
+	if isNested && outer.Remaining() > 0 && (errors.Is(err, ErrTimeout) || errors.Is(err, context.DeadlineExceeded)) {
+		err = &causedError{errNested, err}
+	}
+	return nil, err
 }
+
+// A heldKey is the key of a context value: the lock under which the context's work runs.
+type heldKey struct {
+	backend backend
+	key     string
+}
+
+var errNested = errors.New("this task holds the key itself, and locks are not reentrant")
 
 // TryAcquire acquires the lock key if it is free. If others hold it, it returns false and no error. options.Wait is
 // ignored.
@@ -119,7 +156,7 @@ func (c *Client) WithLock(
 	}
 	// The work may panic.
 	defer ticket.finish()
-	workCtx, cancel := withCancelCause(ctx)
+	workCtx, cancel := withCancelCause(ticket.mark(ctx))
 	defer cancel(nil)
 	go func() {
 		select {
@@ -130,9 +167,13 @@ func (c *Client) WithLock(
 	}()
 	err = work(workCtx, ticket)
 	wasHeld := ticket.finish()
+	loss := ticket.Err()
+	_, hasCause := loss.(*causedError)
 	switch {
-	case err != nil && ticket.Err() != nil:
-		return &causedError{ticket.Err(), err}
+	case err != nil && loss != nil:
+		return &causedError{loss, err}
+	case hasCause:
+		return loss
 	case err == nil && !wasHeld:
 		return ErrLockLost
 	}
@@ -148,7 +189,8 @@ func (c *Client) Release(ctx context.Context, key string, token uint64) (Release
 	if err := contextError(ctx); err != nil {
 		return 0, err
 	}
-	return c.backend.release(key, token).wait(ctx)
+	release := func() (ReleaseOutcome, error) { return c.backend.releaseToken(key, token) }
+	return startRelease(c.backend, false, release).wait(ctx)
 }
 
 // WaitReady returns nil once a leader has answered a request that changes nothing. Otherwise it returns the error that

@@ -5,6 +5,7 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"log"
 	"net"
 	"os"
 	"strconv"
@@ -21,17 +22,25 @@ const (
 // A Config has the settings of a client.
 type Config struct {
 	// Addresses are those of all nodes, each as host:port and spelled as in the cluster's own configuration. No
-	// other address is dialled without FollowLeader.
+	// other address is dialled unless the client follows the leader.
 	Addresses []string
 	// AuthToken is the secret that clients and servers share.
 	AuthToken []byte
 	// TLS turns TLS on, unless it is nil.
 	TLS *tls.Config
-	// FollowLeader lets the client dial a leader that a node names, so one address is enough. The nodes then decide
-	// where the client connects; without TLS, so can an attacker on the path.
+	// FollowLeader lets the client dial a leader that a node names, so one address is enough. A client that verifies TLS
+	// does that by default. Without TLS, an attacker on the path can then decide where the client connects.
 	FollowLeader bool
-	// Logger receives connections, their failures, and failed releases. Nothing is logged if it is nil.
+	// Logger receives all messages. If it is nil, warnings about lost, forgotten and nested locks and about watches go to
+	// the standard logger, and nothing is logged about connections.
 	Logger Logger
+	// TokenFile has the auth token in its first line that is not empty. It is read if AuthToken is empty, and
+	// again after each refusal.
+	TokenFile string
+	// CAFile has the trusted authorities as PEM. It turns TLS on, and is read again after a failed certificate check.
+	CAFile string
+	// NoFollow keeps a client with TLS to its Addresses, unless FollowLeader is set.
+	NoFollow bool
 }
 
 // A Logger takes a message and alternating keys and values. *slog.Logger is one.
@@ -44,6 +53,12 @@ type noLogger struct{}
 
 func (noLogger) Debug(string, ...any) {}
 func (noLogger) Warn(string, ...any)  {}
+
+type standardLogger struct{ noLogger }
+
+func (standardLogger) Warn(msg string, args ...any) {
+	log.Printf("%s"+strings.Repeat(" %v=%v", len(args)/2), append([]any{msg}, args...)...)
+}
 
 // ConfigFromEnv reads the variables that the command line reads: TICKETING_ADDRS, TICKETING_AUTH_TOKEN or
 // TICKETING_AUTH_TOKEN_FILE, TICKETING_CA and TICKETING_FOLLOW. An empty variable counts as not set. The default
@@ -84,12 +99,21 @@ func (c *Config) readAuthToken(path string) error {
 	if len(c.AuthToken) > 0 {
 		return errors.New("TICKETING_AUTH_TOKEN is set too: give one of them")
 	}
-	text, err := os.ReadFile(path)
+	c.TokenFile = path
+	return c.readTokenFile()
+}
+
+func (c *Config) readTokenFile() error {
+	if c.TokenFile == "" {
+		return nil
+	}
+	text, err := os.ReadFile(c.TokenFile)
 	if err != nil {
 		return err
 	}
 	for _, line := range strings.Split(string(text), "\n") {
-		if c.AuthToken = []byte(strings.TrimSuffix(line, "\r")); len(c.AuthToken) > 0 {
+		if token := strings.TrimSuffix(line, "\r"); token != "" {
+			c.AuthToken = []byte(token)
 			return nil
 		}
 	}
@@ -97,14 +121,26 @@ func (c *Config) readAuthToken(path string) error {
 }
 
 func (c *Config) readAuthorities(path string) error {
-	pem, err := os.ReadFile(path)
+	c.CAFile = path
+	return c.readCAFile()
+}
+
+func (c *Config) readCAFile() error {
+	if c.CAFile == "" {
+		return nil
+	}
+	pem, err := os.ReadFile(c.CAFile)
 	if err != nil {
 		return err
 	}
-	c.TLS = &tls.Config{RootCAs: x509.NewCertPool()}
-	if !c.TLS.RootCAs.AppendCertsFromPEM(pem) {
+	authorities := x509.NewCertPool()
+	if !authorities.AppendCertsFromPEM(pem) {
 		return errors.New("the file has no PEM certificate")
 	}
+	if c.TLS = c.TLS.Clone(); c.TLS == nil {
+		c.TLS = &tls.Config{}
+	}
+	c.TLS.RootCAs = authorities
 	return nil
 }
 
@@ -113,6 +149,7 @@ func (c *Config) readFollow(value string) error {
 	case "true", "1", "yes":
 		c.FollowLeader = true
 	case "false", "0", "no":
+		c.NoFollow = true
 	default:
 		return errors.New("it must be true or false")
 	}
@@ -137,6 +174,18 @@ func (c Config) checked() (Config, error) {
 	}
 	c.AuthToken = append([]byte(nil), c.AuthToken...)
 	c.TLS = c.TLS.Clone()
+	// A value that is set wins until it is refused: a program may have changed what ConfigFromEnv read.
+	var err error
+	if len(c.AuthToken) == 0 {
+		err = c.readTokenFile()
+	}
+	if err == nil && (c.TLS == nil || c.TLS.RootCAs == nil) {
+		err = c.readCAFile()
+	}
+	if err != nil {
+		return c, &causedError{ErrInvalidInput, err}
+	}
+	c.FollowLeader = c.FollowLeader || !c.NoFollow && c.TLS != nil && !c.TLS.InsecureSkipVerify
 	if c.Logger == nil {
 		c.Logger = noLogger{}
 	}

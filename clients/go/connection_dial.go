@@ -13,13 +13,15 @@ import (
 const (
 	// connectTimeout is the time that connecting may take, TLS and the handshake included.
 	connectTimeout = 5 * time.Second
-	// keepAliveInterval is the time between two probes of the system, which notice that a host is gone.
+	// keepAliveInterval is the time between two keepalives of the system, which notice that a host is gone.
 	keepAliveInterval = 15 * time.Second
 	// pauseFirst is the longest pause before a new dial after a connection that worked, and after the first dial
 	// that failed.
 	pauseFirst = 100 * time.Millisecond
 	// pauseMax is the longest pause before a new dial.
 	pauseMax = 3200 * time.Millisecond
+	// pauseInUseMax is the same while a call is pending or a ticket is held.
+	pauseInUseMax = 200 * time.Millisecond
 	// workingAfter is the time after which a connection counts as one that worked, even if nothing was asked on it.
 	workingAfter = 5 * time.Second
 )
@@ -32,11 +34,17 @@ type connector struct {
 	dialNow chan struct{}
 	// failure is the reason why the address is not connected; nil if it is, or was not tried yet. mu guards it.
 	failure error
+	// refusal is a failure of the credentials. Unlike failure, it stays until the node has accepted them.
+	refusal error
+	// config has the credentials. Only the connector's goroutine uses it.
+	config Config
 }
 
 // startConnector starts to dial the node at index. The caller has the lock mu.
 func (c *connections) startConnector(index int) {
-	c.connectors[index] = &connector{index: index, address: c.routes.nodes[index].address, dialNow: make(chan struct{}, 1)}
+	c.connectors[index] = &connector{
+		index: index, address: c.routes.nodes[index].address, dialNow: make(chan struct{}, 1), config: c.config,
+	}
 	c.tasks.Add(1)
 	go c.keepConnected(c.connectors[index])
 }
@@ -47,7 +55,12 @@ func (c *connections) keepConnected(node *connector) {
 	defer c.tasks.Done()
 	random := rand.New(rand.NewSource(time.Now().UnixNano() + int64(node.index)))
 	failures, logged := 0, ""
-	for c.running.Err() == nil {
+	// The files may have changed long before a leader is followed.
+	for isStale := node.index >= len(c.config.Addresses); c.running.Err() == nil; {
+		if isStale {
+			// A file that is being replaced may be missing or empty. The old value then stays.
+			_, _ = node.config.readTokenFile(), node.config.readCAFile()
+		}
 		started := time.Now()
 		session := c.dial(node)
 		if session != nil {
@@ -75,8 +88,25 @@ func (c *connections) keepConnected(node *connector) {
 		}
 		log("ticketing: no connection", "address", node.address, "error", failure)
 		logged = failure.Error()
-		sleep(pause(failures, random.Float64()), node.dialNow, c.running.Done())
+		c.rest(node, failures, random.Float64())
 		failures++
+		isStale = isCredentialFault(failure)
+	}
+}
+
+// rest pauses before the next dial. It does so in steps, so a lease never runs out during a long pause.
+func (c *connections) rest(node *connector, failures int, share float64) {
+	started, step := time.Now(), time.Duration(float64(pauseInUseMax)*(0.5+0.5*share))
+	for left := pause(failures, share); left > 0; left -= step {
+		if !sleep(shorter(left, step), node.dialNow, c.running.Done()) {
+			return
+		}
+		c.mu.Lock()
+		isInUse := c.uses > 0 || c.usedAt.After(started)
+		c.mu.Unlock()
+		if isInUse {
+			return
+		}
 	}
 }
 
@@ -96,13 +126,13 @@ func pause(failures int, share float64) time.Duration {
 func (c *connections) dial(node *connector) *session {
 	ctx, cancel := context.WithTimeout(c.running, connectTimeout)
 	defer cancel()
-	conn, err := c.connect(ctx, node.address)
+	conn, err := node.connect(ctx)
 	var roundTrip time.Duration
 	var input []byte
 	reason, text := endLost, ""
 	if err == nil {
 		stop := interruptWhenDone(ctx, conn)
-		roundTrip, input, reason, text, err = authenticate(conn, c.config.AuthToken)
+		roundTrip, input, reason, text, err = authenticate(conn, node.config.AuthToken)
 		stop()
 		if err != nil {
 			conn.Close()
@@ -160,13 +190,13 @@ func describe(err error) string {
 	return err.Error()
 }
 
-func (c *connections) connect(ctx context.Context, address string) (net.Conn, error) {
+func (c *connector) connect(ctx context.Context) (net.Conn, error) {
 	dialer := net.Dialer{KeepAlive: keepAliveInterval}
 	if c.config.TLS == nil {
-		return dialer.DialContext(ctx, "tcp", address)
+		return dialer.DialContext(ctx, "tcp", c.address)
 	}
 	secure := tls.Dialer{NetDialer: &dialer, Config: c.config.TLS}
-	return secure.DialContext(ctx, "tcp", address)
+	return secure.DialContext(ctx, "tcp", c.address)
 }
 
 // isTLSFault tells whether the other end does not speak TLS, or has a certificate that is not accepted.

@@ -242,7 +242,8 @@ func (r *routes) triedFrom(n *node) time.Time {
 	}
 	isLeaderUnknown := !r.isCluster
 	if n.announced > 0 {
-		isLeaderUnknown = n.leader == none && r.leader == none
+		// A followed address may be unreachable from here, and another name of a configured one.
+		isLeaderUnknown = !r.isConfigured(n.leader) && !r.isConfigured(r.leader)
 	}
 	if isLeaderUnknown {
 		return n.connectedAt.Add(announcementTimeout)
@@ -251,6 +252,10 @@ func (r *routes) triedFrom(n *node) time.Time {
 		return r.leaderlessSince.Add(leaderTimeout)
 	}
 	return n.connectedAt.Add(leaderTimeout)
+}
+
+func (r *routes) isConfigured(index int) bool {
+	return index != none && index < r.configured
 }
 
 // announcedLeader returns the leader by the newest announcement that can still be true, or none.

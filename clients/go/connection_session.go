@@ -1,7 +1,6 @@
 package ticketing
 
 import (
-	"context"
 	"net"
 	"time"
 )
@@ -12,13 +11,13 @@ const (
 	// lateAnswerTimeout is the time for which the answer to a request without a caller is awaited before the
 	// connection is closed. It begins no earlier than the end of the server's wait.
 	lateAnswerTimeout = 1500 * time.Millisecond
-	// releaseAnswerTimeout is the time after which a connection is closed on which a release, or a probe, has no
+	// releaseAnswerTimeout is the time after which a connection is closed on which a release or a hello has no
 	// answer. The host may be gone, or the process may have been stopped.
 	releaseAnswerTimeout = 6500 * time.Millisecond
-	// probeInterval is the time between two releases on a connection on which acquires wait.
-	probeInterval = time.Second
-	// probeKey is the key in probes. Any would do: token 0 never holds a key.
-	probeKey = "probe"
+	// pingInterval is the time between two pings while acquires wait. The server drops them after 3 s of silence.
+	pingInterval = 500 * time.Millisecond
+	// readyKey is the key in a release of token 0. Any would do: that token never holds a key.
+	readyKey = "ready"
 	// readBytes is the most that is read at once.
 	readBytes = 16 * 1024
 )
@@ -47,10 +46,6 @@ const (
 //
 // It sends a hello when it is first chosen for a request, and nothing else until the node has shown its level. An older
 // follower refuses a hello together with the connection, so sending it earlier would make the client reconnect in a loop.
-//
-// At level 1 a lease counts from the latest moment that is surely before the grant. Servers answer in the order in which
-// they decide. So if a release is answered before the grant, it was also sent before the grant. While an acquire
-// waits, a release of token 0 is sent each second, which changes nothing. At level 2 the grant says how long it waited.
 type session struct {
 	client    *connections
 	index     int
@@ -65,11 +60,12 @@ type session struct {
 	hasServed  bool
 	mayHaveLed bool
 	acquires   map[uint64]*acquireCall
-	releases   map[releaseID][]*releaseCall
-	// answered is the time at which the newest answered release was sent.
-	answered    reading
-	hasAnswered bool
-	probe       *time.Timer
+	releases   map[releaseID][]*query
+	// answered is the time at which the newest answered release or withdrawal was sent.
+	answered reading
+	// ping is set while acquires wait at level 3.
+	ping *time.Timer
+	legacySession
 
 	// level is 0 until the hello is answered.
 	level     uint32
@@ -88,27 +84,6 @@ type releaseID struct {
 	key   string
 }
 
-type releaseCall struct {
-	sentAt reading
-	// answer takes one value; nil for a probe.
-	answer     chan releaseAnswer
-	isAnswered bool
-	// unanswered closes the connection.
-	unanswered *time.Timer
-}
-
-// A releaseAnswer is what became of a release on one connection.
-type releaseAnswer int
-
-const (
-	releaseDone releaseAnswer = iota
-	releaseNotCurrent
-	// releaseRefused: it was not done, and may be tried elsewhere.
-	releaseRefused
-	// releaseUnanswered: it may have been done, and may be tried elsewhere.
-	releaseUnanswered
-)
-
 // start makes a session of a connection that is through its handshake. input is what was read behind it. The
 // caller has the client's lock.
 func (c *connections) start(index int, conn net.Conn, roundTrip time.Duration, input []byte) *session {
@@ -120,7 +95,7 @@ func (c *connections) start(index int, conn net.Conn, roundTrip time.Duration, i
 		hasOutput: make(chan struct{}, 1),
 		ended:     make(chan struct{}),
 		acquires:  map[uint64]*acquireCall{},
-		releases:  map[releaseID][]*releaseCall{},
+		releases:  map[releaseID][]*query{},
 		queries:   map[uint64]*query{},
 	}
 	go s.write()
@@ -194,6 +169,9 @@ func (s *session) take(r reply) {
 		s.end(endProtocol, "")
 		return
 	}
+	if r.op != 'E' {
+		s.client.accepted(s.index)
+	}
 	switch r.op {
 	case 'H':
 		s.offered(r.detail)
@@ -216,10 +194,8 @@ func (s *session) take(r reply) {
 		s.queryAnswered(r)
 	case 'e':
 		s.holderListed(Holder{Token: r.number, Label: r.body})
-	case 'R':
-		s.released(r.number, r.body, releaseDone)
-	case 'N':
-		s.released(r.number, r.body, releaseNotCurrent)
+	case 'R', 'N':
+		s.released(r)
 	case 'L':
 		s.client.leaderAnnounced(s.index, r.body)
 		s.mayHaveLed = s.mayHaveLed || !s.client.routes.isOtherNode(s.index, r.body)
@@ -240,27 +216,19 @@ func (s *session) take(r reply) {
 	}
 }
 
-// isNegotiated reports whether requests may be sent. Only a leader's level decides what is supported, so at level 1
-// the lock table must have answered: the hello if the node is an older one, otherwise a probe.
-func (s *session) isNegotiated() bool {
-	return s.level >= 2 || s.isGreeted && s.hasServed
-}
-
 func (s *session) greet() {
 	if !s.isGreeted {
 		s.isGreeted = true
-		s.sendRelease(helloKey, 0, nil)
+		s.send(releaseQuestion(helloKey, 0))
 	}
 }
 
 // offered takes an 'H': the answer to a hello, or the news of a higher level.
 func (s *session) offered(level uint32) {
-	if hello := s.takeRelease(releaseID{0, helloKey}); hello != nil {
-		hello.end(releaseNotCurrent)
+	if hello := s.takeRelease(reply{op: 'N', body: helloKey}); hello != nil {
+		hello.end(nil)
 	}
-	if s.level == 0 && level < 2 {
-		s.sendRelease(probeKey, 0, nil)
-	}
+	s.fallBack(level)
 	if level > s.level {
 		s.level = level
 	}
@@ -295,42 +263,20 @@ func (s *session) refused() {
 	}
 }
 
-func (s *session) released(token uint64, key string, answer releaseAnswer) {
-	call := s.takeRelease(releaseID{token, key})
-	if call == nil {
-		s.end(endProtocol, "")
+// keepAlive pings with the first acquire, and then until none is unanswered. That lets the server drop the waiters of a
+// frozen process.
+func (s *session) keepAlive() {
+	if s.level < 3 || s.ping != nil || len(s.acquires) == 0 {
 		return
 	}
-	if !s.hasAnswered || call.sentAt.after(s.answered) {
-		s.answered, s.hasAnswered = call.sentAt, true
-	}
-	call.end(answer)
-}
-
-// takeRelease removes the release that a reply answers. It returns nil if there is none.
-func (s *session) takeRelease(id releaseID) *releaseCall {
-	calls := s.releases[id]
-	if len(calls) == 0 {
-		return nil
-	}
-	call := calls[0]
-	call.isAnswered = true
-	call.unanswered.Stop()
-	if len(calls) == 1 {
-		delete(s.releases, id)
-	} else {
-		s.releases[id] = calls[1:]
-	}
-	s.roundTrip = readClocks().since(call.sentAt)
-	return call
-}
-
-// end tells the caller, if there is one that still waits.
-func (call *releaseCall) end(answer releaseAnswer) {
-	select {
-	case call.answer <- answer:
-	default:
-	}
+	s.output = append(s.output, pingFrame...)
+	s.wake()
+	s.ping = time.AfterFunc(pingInterval, func() {
+		s.client.mu.Lock()
+		defer s.client.mu.Unlock()
+		s.ping = nil
+		s.keepAlive()
+	})
 }
 
 // lose ends a session whose connection is broken. The caller does not have the client's lock.
@@ -351,63 +297,19 @@ func (s *session) loseAfter(timeout time.Duration, isAnswered *bool) *time.Timer
 	})
 }
 
-// release releases a grant. It returns before the answer if ctx ends.
-func (s *session) release(ctx context.Context, key string, token uint64) (releaseAnswer, error) {
-	s.client.mu.Lock()
-	if s.isEnded {
-		s.client.mu.Unlock()
-		return releaseRefused, nil
-	}
-	answer := make(chan releaseAnswer, 1)
-	s.sendRelease(key, token, answer)
-	s.client.mu.Unlock()
-	select {
-	case answer := <-answer:
-		return answer, nil
-	case <-ctx.Done():
-		return releaseUnanswered, ctx.Err()
-	}
-}
-
-func (s *session) sendRelease(key string, token uint64, answer chan releaseAnswer) {
-	id := releaseID{token, key}
-	call := &releaseCall{sentAt: readClocks(), answer: answer}
-	call.unanswered = s.loseAfter(releaseAnswerTimeout, &call.isAnswered)
-	s.releases[id] = append(s.releases[id], call)
-	s.output = appendRelease(s.output, token, key)
-	s.wake()
-}
-
-func (s *session) sendProbe() {
-	s.client.mu.Lock()
-	defer s.client.mu.Unlock()
-	s.probe = nil
-	if s.isEnded || !s.hasUnclaimedAcquire() {
-		return
-	}
-	if len(s.releases) == 0 {
-		s.sendRelease(probeKey, 0, nil)
-	}
-	s.probe = time.AfterFunc(probeInterval, s.sendProbe)
-}
-
 // superseded notes that another node leads: the releases may be tried there as well. However often a token is
 // released, that ends at most one grant. Queries can be repeated too. The acquires stay, as this node may have granted
 // them; those that retry under a claim also send their next attempt.
+//
+// If a stale announcement leads back here, a new hello finds out whether this node is silent.
 func (s *session) superseded() {
+	s.isGreeted = false
 	for _, call := range s.acquires {
 		if call.retries && call.claim != nil {
 			call.end(errRepeat)
 		}
 	}
-	for _, query := range s.queries {
-		query.end(errRepeat)
-	}
-	for _, calls := range s.releases {
-		for _, call := range calls {
-			call.end(releaseUnanswered)
-		}
-	}
+	s.eachQuery(func(query *query) { query.end(errRepeat) })
 }
 
 // end closes the connection, and ends all requests on it. text is a server's reason that is not known here.
@@ -419,9 +321,6 @@ func (s *session) end(reason endReason, text string) {
 	close(s.ended)
 	// With TLS this can wait for the socket.
 	go s.conn.Close()
-	if s.probe != nil {
-		s.probe.Stop()
-	}
 	s.client.disconnected(s.index, reason, text)
 	for _, call := range s.acquires {
 		if call.abandoned != nil {
@@ -432,19 +331,13 @@ func (s *session) end(reason endReason, text string) {
 		}
 		call.end(s.lastAnswer(call, reason, text))
 	}
-	for _, query := range s.queries {
-		query.overdue.Stop()
-		query.end(errRepeat)
-	}
-	answer := releaseUnanswered
+	outcome := errRepeat
 	if reason == endNotLeading || reason == endAuth {
-		answer = releaseRefused
+		outcome = errRefused
 	}
-	for _, calls := range s.releases {
-		for _, call := range calls {
-			call.unanswered.Stop()
-			call.end(answer)
-		}
-	}
+	s.eachQuery(func(query *query) {
+		query.overdue.Stop()
+		query.end(outcome)
+	})
 	s.acquires, s.releases, s.queries = nil, nil, nil
 }

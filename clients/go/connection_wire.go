@@ -25,6 +25,8 @@ const (
 	holdersMax          = 1024
 	// helloKey is the key of the release that asks a node for its level.
 	helloKey = "\x00level2"
+	// pingFrame shows a server at level 3 that the client is alive.
+	pingFrame = "p\n"
 )
 
 // A refusalCause is the reason in a 'b'.
@@ -38,6 +40,7 @@ const (
 	causeRepeated
 	causeSuperseded
 	causeEnded
+	causeSilent
 )
 
 // A claimID identifies one call to every leader. It is a secret.
@@ -54,12 +57,6 @@ type reply struct {
 	body string
 	// detail is the short field at the end of a level-2 header: a level, a cause, a count or milliseconds.
 	detail uint32
-}
-
-func appendAcquire(out []byte, wait, lease uint8, owner uint64, key string) []byte {
-	out = append(out, 'A', wait, lease)
-	out = binary.BigEndian.AppendUint64(out, owner)
-	return append(append(out, key...), '\n')
 }
 
 func appendRelease(out []byte, token uint64, key string) []byte {
@@ -83,10 +80,10 @@ func appendRenew(out []byte, lease uint8, owner, token uint64, claim claimID, ke
 	return append(append(out, key...), '\n')
 }
 
-// appendWithdraw has token 0, which ends whatever the claim holds or waits for.
-func appendWithdraw(out []byte, owner uint64, claim claimID, key string) []byte {
+// appendWithdraw ends the claim's grant with this token, or with token 0 whatever the claim holds or waits for.
+func appendWithdraw(out []byte, owner, token uint64, claim claimID, key string) []byte {
 	out = binary.BigEndian.AppendUint64(append(out, 'w'), owner)
-	out = append(binary.BigEndian.AppendUint64(out, 0), claim[:]...)
+	out = append(binary.BigEndian.AppendUint64(out, token), claim[:]...)
 	return append(append(out, key...), '\n')
 }
 

@@ -41,6 +41,22 @@ type connections struct {
 	// calls counts the acquires, releases and withdrawals in progress.
 	calls     int
 	isClosing bool
+	// uses counts the pending calls and the tickets that are held. usedAt is the start of the newest.
+	uses   int
+	usedAt time.Time
+	// mayRecover is true if refused credentials may work later: they come from a file, or were accepted before.
+	mayRecover bool
+	// unfollowed is the leader's address that was last logged as outside the list.
+	unfollowed string
+}
+
+// A need is what a request needs of its route.
+type need struct {
+	level uint32
+	// isEnding is true for a release or a withdrawal, which is sent even while the client closes.
+	isEnding bool
+	// isLasting is true if it waits for new credentials after a refusal.
+	isLasting bool
 }
 
 func connect(config Config) *connections {
@@ -50,6 +66,7 @@ func connect(config Config) *connections {
 		routes:     newRoutes(config.Addresses),
 		connectors: make([]*connector, len(config.Addresses)+followedMax),
 		changed:    make(chan struct{}),
+		mayRecover: config.TokenFile != "" || config.CAFile != "",
 	}
 	c.running, c.stop = context.WithCancel(context.Background())
 	c.mu.Lock()
@@ -64,78 +81,23 @@ func isUnserved(err error) bool {
 	return errors.Is(err, ErrNoLeader) || errors.Is(err, ErrNotConnected)
 }
 
-func (c *connections) release(key string, token uint64) *pendingRelease {
+func (c *connections) releaseToken(key string, token uint64) (ReleaseOutcome, error) {
+	return c.end(releaseQuestion(key, token))
+}
+
+func (c *connections) hold(grant, func()) (done func()) { return c.use() }
+
+// use keeps the pauses between dials short until done is called.
+func (c *connections) use() (done func()) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.releaseInBackground(key, token)
-}
-
-// releaseInBackground is release for a caller that has the lock mu.
-func (c *connections) releaseInBackground(key string, token uint64) *pendingRelease {
-	release := &pendingRelease{done: make(chan struct{})}
-	c.calls++
-	go func() {
-		ctx, cancel := context.WithTimeout(context.Background(), releaseTimeout)
-		defer cancel()
-		release.outcome, release.err = c.releaseAtLeader(ctx, key, token)
-		if release.err != nil {
-			c.config.Logger.Warn(
-				"ticketing: a release failed; the lease will end the lock", "key", key, "token", token, "error", release.err)
-		}
-		close(release.done)
+	c.uses++
+	c.usedAt = time.Now()
+	return func() {
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		c.callEnded()
-	}()
-	return release
-}
-
-// releaseAtLeader sends a release until it is answered. ctx has a deadline.
-func (c *connections) releaseAtLeader(ctx context.Context, key string, token uint64) (ReleaseOutcome, error) {
-	deadline, _ := ctx.Deadline()
-	// wasSent is true if an earlier try may have ended the grant.
-	wasSent := false
-	for {
-		session, err := c.route(ctx, deadline, false, 1)
-		if err != nil && wasSent {
-			return 0, &causedError{ErrIndeterminate, err}
-		}
-		if err != nil {
-			return 0, err
-		}
-		answer, err := session.release(ctx, key, token)
-		if err != nil {
-			return 0, &causedError{ErrIndeterminate, err}
-		}
-		switch answer {
-		case releaseDone:
-			return Released, nil
-		case releaseNotCurrent:
-			if wasSent {
-				return Over, nil
-			}
-			return NotCurrent, nil
-		case releaseUnanswered:
-			wasSent = true
-		}
+		c.uses--
 	}
-}
-
-func (c *connections) waitReady(ctx context.Context) error {
-	if _, has := ctx.Deadline(); !has {
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, releaseTimeout)
-		defer cancel()
-	}
-	// Only a leader answers a release, and token 0 changes nothing.
-	_, err := c.releaseAtLeader(ctx, probeKey, 0)
-	if errors.Is(err, ErrIndeterminate) {
-		err = errors.Unwrap(err)
-	}
-	if err == context.DeadlineExceeded {
-		return &causedError{ErrNoLeader, err}
-	}
-	return err
 }
 
 func (c *connections) delayClose() (done func()) {
@@ -203,21 +165,22 @@ func (c *connections) isAnswerOwed() bool {
 	return false
 }
 
-// route returns the connection for the next request, which needs this protocol level. It returns none once ctx has
-// ended, nor for a new call once the client is closing.
-func (c *connections) route(ctx context.Context, deadline time.Time, isNewCall bool, level uint32) (*session, error) {
+// route returns the connection for the next request. It returns none once ctx has ended, nor for a new call once the
+// client is closing.
+func (c *connections) route(ctx context.Context, deadline time.Time, n need) (*session, error) {
 	for {
 		ctxErr := contextError(ctx)
 		c.mu.Lock()
 		now := time.Now()
 		session, until := c.routes.choose(now)
-		if session != nil && !session.isNegotiated() {
-			session.greet()
-			session = nil
+		if session != nil {
+			if session.greet(); !session.isNegotiated() {
+				session = nil
+			}
 		}
 		var err error
 		switch {
-		case c.running.Err() != nil || isNewCall && c.isClosing:
+		case c.running.Err() != nil || !n.isEnding && c.isClosing:
 			err = ErrClosed
 		case session == nil && !now.Before(deadline):
 			// This names the cause, which the error of ctx would not.
@@ -225,8 +188,10 @@ func (c *connections) route(ctx context.Context, deadline time.Time, isNewCall b
 		case ctxErr != nil:
 			err = ctxErr
 		case session == nil:
-			err = c.lastingFailure()
-		case level > 1 && session.level < level:
+			if err = c.lastingFailure(); c.outlasts(n, err) {
+				err = nil
+			}
+		case n.level > 1 && session.level < n.level:
 			err = ErrUnsupported
 		}
 		changed := c.changed
@@ -244,20 +209,59 @@ func (c *connections) route(ctx context.Context, deadline time.Time, isNewCall b
 	}
 }
 
-// sleep returns after the duration, or when one of the channels is ready.
-func sleep(duration time.Duration, one, other <-chan struct{}) {
+// outlasts reports whether a request keeps waiting although every address has failed.
+func (c *connections) outlasts(n need, failure error) bool {
+	// The malformed frame that ended a call must not end its withdrawal too. The next connection may work.
+	return n.isEnding && n.level > 1 || n.isLasting && c.mayRecover && isCredentialFault(failure)
+}
+
+func isCredentialFault(err error) bool {
+	return err == ErrAuth || errors.Is(err, ErrTLS)
+}
+
+// accepted notes that a node has accepted the credentials.
+func (c *connections) accepted(index int) {
+	c.mayRecover, c.connectors[index].refusal = true, nil
+}
+
+func (c *connections) obstacle() error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.misconfiguration()
+}
+
+// misconfiguration returns a leader outside the list or refused credentials, or nil.
+func (c *connections) misconfiguration() error {
+	if err := c.noLeader(); err != ErrNoLeader {
+		return err
+	}
+	for _, connector := range c.connectors {
+		if connector != nil && connector.refusal != nil {
+			return connector.refusal
+		}
+	}
+	return nil
+}
+
+// sleep returns true after the duration, or false when one of the channels is ready.
+func sleep(duration time.Duration, one, other <-chan struct{}) bool {
 	timer := time.NewTimer(duration)
 	defer timer.Stop()
 	select {
 	case <-timer.C:
+		return true
 	case <-one:
 	case <-other:
 	}
+	return false
 }
 
 // unserved returns the error of a call that timed out before it could be sent.
 func (c *connections) unserved() error {
 	if err := c.lastingFailure(); err != nil {
+		return err
+	}
+	if err := c.misconfiguration(); err != nil {
 		return err
 	}
 	// A refusal ends the connection, but that node was reached.
@@ -273,7 +277,7 @@ func (c *connections) unserved() error {
 	}
 	switch {
 	case isReached:
-		return c.noLeader()
+		return ErrNoLeader
 	case unknown != nil:
 		return unknown
 	case len(causes) > 0:
@@ -283,14 +287,14 @@ func (c *connections) unserved() error {
 }
 
 func (c *connections) noLeader() error {
-	index := c.routes.find(c.referredTo)
 	switch {
-	case c.referredTo == "" || index != none && index < c.routes.configured:
+	case c.referredTo == "" || c.routes.isConfigured(c.routes.find(c.referredTo)):
 		return ErrNoLeader
 	case c.config.FollowLeader:
 		return fmt.Errorf("%w: the leader is at %s, which could not be reached", ErrNoLeader, c.referredTo)
 	}
-	return fmt.Errorf("%w: the leader is at %s, which is not among the addresses", ErrNoLeader, c.referredTo)
+	return fmt.Errorf("%w: the leader is at %s, which is not among the addresses: add it, or set FollowLeader "+
+		"(TICKETING_FOLLOW)", ErrNoLeader, c.referredTo)
 }
 
 // lastingFailure returns the reason why no address will serve: each was tried, none is connected, and at least one
@@ -319,18 +323,34 @@ func (c *connections) leaderAnnounced(source int, address string) {
 	if address != c.referredTo {
 		c.referredTo = ""
 	}
-	former := c.routes.leaderSession()
+	former := c.routes.leader
 	c.follow(address)
 	c.dialLeader(c.routes.leaderAnnounced(source, address, time.Now()))
-	if former != nil && former != c.routes.leaderSession() {
-		former.superseded()
-	}
+	c.supersede(former, none)
 }
 
 func (c *connections) moved(source int, address string) {
+	former := c.routes.leader
 	c.referredTo = address
 	c.follow(address)
 	c.dialLeader(c.routes.moved(source, address, time.Now()))
+	c.supersede(former, source)
+	if !c.config.FollowLeader && c.routes.find(address) == none && address != c.unfollowed {
+		c.unfollowed = address
+		go c.config.Logger.Warn("ticketing: the leader is not followed", "error", c.noLeader())
+	}
+}
+
+// supersede moves the requests of all other nodes to a new leader, except those that a node is about to refuse.
+func (c *connections) supersede(former, refusing int) {
+	if c.routes.leader == former {
+		return
+	}
+	for index, node := range c.routes.nodes {
+		if node.session != nil && index != c.routes.leader && index != refusing {
+			node.session.superseded()
+		}
+	}
 }
 
 func (c *connections) follow(address string) {
@@ -371,7 +391,10 @@ func (c *connections) disconnected(index int, reason endReason, text string) {
 		}
 		failure = errors.New(text)
 	}
-	c.connectors[index].failure = failure
+	c.connectors[index].failure, c.connectors[index].refusal = failure, nil
+	if isCredentialFault(failure) {
+		c.connectors[index].refusal = failure
+	}
 	c.routes.disconnected(index, failure == ErrNoLeader, time.Now())
 	c.notify()
 }

@@ -19,10 +19,12 @@ type LeaderUpdate struct {
 
 // Elect waits until this candidate leads the election key, or until ctx ends. Candidates are served in order of
 // arrival. The label tells others who leads, for example by its address. If a leader dies, the next one takes over
-// within the lease; choose one that outlasts a failover of the cluster, such as 10 s.
+// within the lease; choose one that outlasts a failover of the cluster, such as 10 s. The leadership counts as lost a
+// third of the lease before that ends.
 func (c *Client) Elect(ctx context.Context, key, label string, lease time.Duration) (*Leadership, error) {
+	options := Options{Wait: Forever, Lease: lease, WorkBudget: wholeSeconds(lease) / 3, Label: label, Renew: true, Retry: true}
 	for {
-		ticket, err := c.Acquire(ctx, key, Options{Wait: Forever, Lease: lease, Label: label, Renew: true, Retry: true})
+		ticket, err := c.Acquire(ctx, key, options)
 		if err == nil {
 			return &Leadership{ticket}, nil
 		}
@@ -49,7 +51,7 @@ func (c *Client) Leader(ctx context.Context, key string) (*Holder, error) {
 func (c *Client) WatchLeader(ctx context.Context, key string) <-chan LeaderUpdate {
 	// Token 0 stands for no leader.
 	hasSent, sentToken := false, uint64(0)
-	return stream(ctx, c.backend, key, func(holders []Holder, err error) (LeaderUpdate, bool) {
+	return stream(ctx, c, key, func(holders []Holder, err error) (LeaderUpdate, bool) {
 		leader, token := first(holders), uint64(0)
 		if leader != nil {
 			token = leader.Token

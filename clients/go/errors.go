@@ -9,8 +9,8 @@ import (
 var (
 	// ErrTimeout: the wait is over, and others held the lock. A server that leads said so.
 	ErrTimeout = errors.New("others held the lock until the wait was over")
-	// ErrBusy: the server is at one of its limits. The lock was not acquired. With Retry, the message names the
-	// cause if the server gave one.
+	// ErrBusy: the server is at one of its limits. The lock was not acquired. With Retry, and from Holders, it
+	// is a *BusyError, which has the cause.
 	ErrBusy = errors.New("the server is busy")
 	// ErrForbidden: the identity may not make this request. It also matches ErrBusy.
 	ErrForbidden error = &subError{
@@ -35,22 +35,22 @@ var (
 	ErrTLS error = &subError{ErrProtocol, "the TLS handshake failed"}
 	// ErrClosed: the client is closed.
 	ErrClosed = errors.New("the client is closed")
-	// ErrLeaseOver: the lock was lost before it was released. Ticket.Err returns this very error if the lease expired.
-	ErrLeaseOver = errors.New("the lease ended before the work did")
+	// ErrLockLost: the lock was lost before it was released. Every loss matches it.
+	ErrLockLost = errors.New("the lock was lost before the work was done")
+	// ErrLeaseOver: no renewal came in time. To catch every loss, match ErrLockLost.
+	ErrLeaseOver error = &subError{ErrLockLost, "the lease ended before the work did"}
 	// ErrRenewalRefused: the server refused a renewal, as after a forced release. It also matches ErrLeaseOver.
 	ErrRenewalRefused error = &subError{ErrLeaseOver, "the lock was lost: the server refused to renew it"}
 	// ErrMaxHold: the maximum hold of the options, or that of the identity, was reached. It also matches ErrLeaseOver.
 	ErrMaxHold error = &subError{ErrLeaseOver, "the lock was lost: its maximum hold was reached"}
 	// ErrReleased: a ticket cannot be renewed after its release.
 	ErrReleased = errors.New("the ticket was released")
-	// ErrLockLost: the work was done, but another client may have held the lock before its end.
-	ErrLockLost = errors.New("the lock was lost before the work was done")
 )
 
 // IsDefinitive reports whether a call that ended with err surely changed nothing that lasts, and never
 // will. After any other error the lock may stay held until its lease ends, by a grant that no caller got.
 func IsDefinitive(err error) bool {
-	for _, unknown := range []error{ErrIndeterminate, ErrInsufficientLease, ErrLeaseOver, ErrLockLost} {
+	for _, unknown := range []error{ErrIndeterminate, ErrInsufficientLease, ErrLockLost} {
 		if errors.Is(err, unknown) {
 			return false
 		}
@@ -86,30 +86,42 @@ type subError struct {
 }
 
 func (e *subError) Error() string        { return e.message }
-func (e *subError) Is(target error) bool { return target == e.general }
+func (e *subError) Is(target error) bool { return errors.Is(e.general, target) }
 
-// A busyError is a refusal for a cause that passes, so a retry may succeed.
-type busyError string
+// A BusyCause is the reason why a server is busy.
+type BusyCause string
 
-func (e busyError) Error() string        { return fmt.Sprintf("%v: %s", ErrBusy, string(e)) }
-func (e busyError) Is(target error) bool { return target == ErrBusy }
+// The causes pass, so a retry may succeed.
+const (
+	BusyLimit      BusyCause = "a limit or the identity's quota is reached"
+	BusyQuarantine BusyCause = "the cluster is in quarantine after a recovery"
+	BusyDiskFull   BusyCause = "the leader's disk is full"
+)
+
+// A BusyError is ErrBusy with its cause.
+type BusyError struct{ Cause BusyCause }
+
+func (e *BusyError) Error() string        { return fmt.Sprintf("%v: %s", ErrBusy, e.Cause) }
+func (e *BusyError) Is(target error) bool { return target == ErrBusy }
 
 func isPassing(err error) bool {
-	_, is := err.(busyError)
+	_, is := err.(*BusyError)
 	return is
 }
 
-// refusal returns the error for a 'b' that answers an acquire or a watch.
+// refusal returns the error for a 'b'.
 func refusal(cause refusalCause) error {
 	switch cause {
 	case causeLimit:
-		return busyError("a limit or the identity's quota is reached")
+		return &BusyError{BusyLimit}
 	case causeQuarantine:
-		return busyError("the cluster is in quarantine after a recovery")
+		return &BusyError{BusyQuarantine}
 	case causeDiskFull:
-		return busyError("the leader's disk is full")
+		return &BusyError{BusyDiskFull}
 	case causeForbidden:
 		return ErrForbidden
+	case causeSilent:
+		return errRefusedInQueue
 	}
 	return fmt.Errorf("%w: cause %d", ErrBusy, cause)
 }

@@ -28,13 +28,18 @@ func (g grant) after(r renewal) grant {
 	return g
 }
 
+// renewalInterval leaves time for two more tries before the lost signal.
+func (g grant) renewalInterval() time.Duration {
+	return (g.lease - g.margin) / 3
+}
+
 // Renew extends the lease to its full duration, under the same token. It is tried, on the next leader if necessary,
 // until ctx or the lease ends. If the server refuses, the lock is lost and Renew returns Err. After any other error the
 // lease is as it was. Near a maximum hold Renew succeeds without adding the full lease: see Remaining.
-func (t *Ticket) Renew(ctx context.Context) error {
+func (t *holding) Renew(ctx context.Context) error {
 	t.mu.Lock()
-	// The server need not keep the lock beyond the maximum hold.
-	lease := wholeSeconds(shorter(t.grant.lease, t.holdLeft()))
+	// The server need not keep the lock beyond the maximum hold and the time to stop.
+	lease := wholeSeconds(shorter(t.grant.lease-t.grant.margin, t.holdLeft()) + t.grant.margin)
 	left := t.remaining()
 	t.mu.Unlock()
 	var renewed renewal
@@ -61,7 +66,7 @@ func (t *Ticket) Renew(ctx context.Context) error {
 }
 
 // holdLeft is negative after the caller's maximum hold. The caller has mu.
-func (t *Ticket) holdLeft() time.Duration {
+func (t *holding) holdLeft() time.Duration {
 	if t.maxHold == 0 {
 		return Forever
 	}
@@ -69,15 +74,16 @@ func (t *Ticket) holdLeft() time.Duration {
 }
 
 // isAtMaxHold reports whether the lease reaches a maximum hold, so that renewals add nothing. The caller has mu.
-func (t *Ticket) isAtMaxHold() bool {
-	return t.isCapped || t.renewed.endsIn() >= t.holdLeft()
+func (t *holding) isAtMaxHold() bool {
+	return t.isCapped || t.renewed.endsIn()-t.grant.margin >= t.holdLeft()
 }
 
 // startRenewing starts automatic renewal, or gives it another maximum hold, which counts from now.
-func (t *Ticket) startRenewing(maxHold time.Duration) {
+func (t *holding) startRenewing(maxHold time.Duration) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.maxHold, t.heldSince = maxHold, readClocks()
+	t.scheduleCheck()
 	if t.stopRenewals != nil || isClosed(t.ended) {
 		return
 	}
@@ -85,12 +91,12 @@ func (t *Ticket) startRenewing(maxHold time.Duration) {
 	ctx, t.stopRenewals = context.WithCancel(context.Background())
 	go t.keepRenewed(ctx)
 	// If each of many holders watched, each change would send all of them to all of them.
-	if t.grant.isExclusive {
+	if t.grant.limit == 1 {
 		go t.watchKey(ctx)
 	}
 }
 
-func (t *Ticket) stopRenewing() {
+func (t *holding) stopRenewing() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.stopRenewals != nil {
@@ -98,17 +104,17 @@ func (t *Ticket) stopRenewing() {
 	}
 }
 
-// keepRenewed renews whenever a third of the lease has passed, until ctx ends.
-func (t *Ticket) keepRenewed(ctx context.Context) {
+// keepRenewed renews at each renewalInterval, until ctx ends.
+func (t *holding) keepRenewed(ctx context.Context) {
 	for ctx.Err() == nil {
 		t.mu.Lock()
 		dueIn := t.remaining()
 		if !t.isAtMaxHold() {
-			dueIn = shorter(dueIn, t.renewed.remaining()-t.grant.lease*2/3)
+			dueIn = shorter(dueIn, t.renewed.remaining()-t.grant.lease+t.grant.renewalInterval())
 		}
 		t.mu.Unlock()
 		if dueIn > 0 {
-			sleep(shorter(dueIn, leaseCheckInterval), ctx.Done(), t.grant.expired)
+			sleep(shorter(dueIn, leaseCheckInterval), ctx.Done(), nil)
 		} else if err := t.Renew(ctx); err == ErrClosed {
 			return
 		} else if err != nil {
@@ -119,12 +125,12 @@ func (t *Ticket) keepRenewed(ctx context.Context) {
 
 // watchKey learns of a forced release before the next renewal would. A watch may be outdated, so a missing token only
 // triggers a renewal, whose answer decides.
-func (t *Ticket) watchKey(ctx context.Context) {
+func (t *holding) watchKey(ctx context.Context) {
 	for delay := ticketWatchDelay; ; delay = t.grant.lease {
 		if sleep(delay, ctx.Done(), nil); t.Remaining() == 0 {
 			return
 		}
-		err := followHolders(ctx, t.backend, poll{key: t.grant.key, isForTicket: true}, func(holders []Holder) {
+		err := t.client.followHolders(ctx, poll{key: t.grant.key, isForTicket: true}, func(holders []Holder) {
 			for _, holder := range holders {
 				if holder.Token == t.grant.token {
 					return

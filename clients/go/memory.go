@@ -6,6 +6,9 @@ import (
 	"time"
 )
 
+// waitersMax is a server's default limit on the waiters of a key.
+const waitersMax = 2048
+
 // A MemoryClient is a Client with a lock table of its own, for testing programs that use locks. It is a real client
 // in everything but the network. Leases expire in real time, or when the test calls Expire.
 type MemoryClient struct {
@@ -16,20 +19,31 @@ type MemoryClient struct {
 // NewMemoryClient returns a client in which no lock is held.
 func NewMemoryClient() *MemoryClient {
 	table := &memoryTable{keys: map[string]*memoryKey{}, changed: make(chan struct{})}
-	return &MemoryClient{Client: &Client{backend: table}, table: table}
+	return &MemoryClient{Client: &Client{backend: table, log: standardLogger{}}, table: table}
 }
 
 // Expire ends the leases on key now, as if their time had passed without a renewal. It reports whether the lock was held.
 func (c *MemoryClient) Expire(key string) bool {
 	t := c.table
 	t.mu.Lock()
-	defer t.mu.Unlock()
-	holders := t.key(key).holders
-	for _, holder := range holders {
-		close(holder.expired)
+	var holders []memoryHolder
+	for _, holder := range t.key(key).holders {
+		holders = append(holders, *holder)
 	}
-	t.notify()
+	t.mu.Unlock()
+	for _, holder := range holders {
+		holder.expire()
+		_, _ = t.releaseToken(key, holder.token)
+	}
 	return len(holders) > 0
+}
+
+// FailNext makes the next acquire fail with this error, such as ErrBusy or ErrIndeterminate, even if it has Retry. It
+// then holds nothing. Further calls add failures for the acquires after that.
+func (c *MemoryClient) FailNext(err error) {
+	c.table.mu.Lock()
+	defer c.table.mu.Unlock()
+	c.table.failures = append(c.table.failures, err)
 }
 
 // A memoryTable is the backend of a MemoryClient. It serves the waiters of a key in the order of their arrival.
@@ -40,6 +54,7 @@ type memoryTable struct {
 	changed  chan struct{}
 	tokens   uint64
 	isClosed bool
+	failures []error
 }
 
 type memoryKey struct {
@@ -51,8 +66,8 @@ type memoryKey struct {
 
 type memoryHolder struct {
 	grant
-	label string
-	limit uint16
+	label  string
+	expire func()
 }
 
 // key returns the state of a key, without the holders whose leases have expired.
@@ -126,6 +141,16 @@ func (t *memoryTable) acquire(ctx context.Context, r request) (grant, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	key := t.key(r.key)
+	switch {
+	case t.isClosed:
+		return grant{}, ErrClosed
+	case len(t.failures) > 0:
+		err := t.failures[0]
+		t.failures = t.failures[1:]
+		return grant{}, err
+	case len(key.queue) >= waitersMax && !r.isTry:
+		return grant{}, refusal(causeLimit)
+	}
 	key.queue = append(key.queue, &r)
 	defer func() {
 		key.queue = without(key.queue, &r)
@@ -133,13 +158,13 @@ func (t *memoryTable) acquire(ctx context.Context, r request) (grant, error) {
 	}()
 	for {
 		if err := t.interruption(ctx); err != nil {
-			return grant{}, err
+			// A server may have granted it in the same moment.
+			return grant{}, &causedError{ErrIndeterminate, err}
 		}
 		if t.key(r.key).admits(r.limit) && key.queue[0] == &r {
 			t.tokens++
 			granted := r.grant(t.tokens, readClocks())
-			granted.expired = make(chan struct{})
-			key.holders = append(key.holders, &memoryHolder{granted, r.label, r.limit})
+			key.holders = append(key.holders, &memoryHolder{granted, r.label, func() {}})
 			key.version++
 			return granted, nil
 		}
@@ -151,23 +176,38 @@ func (t *memoryTable) acquire(ctx context.Context, r request) (grant, error) {
 }
 
 func (t *memoryTable) discard(g grant) {
-	t.release(g.key, g.token)
+	_, _ = t.releaseToken(g.key, g.token)
 }
 
-func (t *memoryTable) release(name string, token uint64) *pendingRelease {
+func (t *memoryTable) hold(g grant, expire func()) (done func()) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	release := &pendingRelease{done: make(chan struct{}), outcome: NotCurrent}
-	close(release.done)
+	if holder := t.key(g.key).find(g.token); holder != nil {
+		holder.expire = expire
+	} else {
+		go expire()
+	}
+	return func() {}
+}
+
+func (t *memoryTable) release(g grant, _ bool) (ReleaseOutcome, error) {
+	return t.releaseToken(g.key, g.token)
+}
+
+func (t *memoryTable) releaseToken(name string, token uint64) (ReleaseOutcome, error) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
 	key := t.key(name)
 	if holder := key.find(token); t.isClosed {
-		release.outcome, release.err = 0, ErrClosed
+		return 0, ErrClosed
 	} else if holder != nil {
-		release.outcome = Released
 		t.remove(key, holder)
+		return Released, nil
 	}
-	return release
+	return NotCurrent, nil
 }
+
+func (t *memoryTable) obstacle() error { return nil }
 
 func (t *memoryTable) renew(ctx context.Context, g grant, lease time.Duration, _ time.Time) (renewal, error) {
 	t.mu.Lock()
@@ -204,7 +244,8 @@ func (t *memoryTable) holders(ctx context.Context, p poll) (listing, error) {
 }
 
 func (t *memoryTable) waitReady(context.Context) error {
-	return t.release(probeKey, 0).err
+	_, err := t.releaseToken(readyKey, 0)
+	return err
 }
 
 func (t *memoryTable) delayClose() (done func()) { return func() {} }

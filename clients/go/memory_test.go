@@ -3,13 +3,116 @@ package ticketing
 import (
 	"context"
 	"errors"
+	"net"
+	"os"
+	"os/exec"
 	"reflect"
+	"strings"
 	"testing"
 	"time"
 )
 
-func TestAHeldLockIsNoErrorForATry(t *testing.T) {
-	var client Locker = NewMemoryClient()
+// TestTheMemoryClientBehavesLikeAServer runs each case against both.
+func TestTheMemoryClientBehavesLikeAServer(t *testing.T) {
+	for name, check := range map[string]func(*testing.T, *Client){
+		"try": aHeldLockIsNoErrorForATry, "readers": readersShareAKeyAndDoNotOvertakeAWriter,
+		"election": anElectionIsObservedAndHandedOver, "several keys": severalKeysAreLostAndReleasedTogether,
+		"interruption": anInterruptedWaitHasAnUnknownOutcome, "forced release": aForcedReleaseIsALoss,
+		"nesting": aNestedAcquireBlamesItself,
+	} {
+		t.Run(name+" in memory", func(t *testing.T) { check(t, NewMemoryClient().Client) })
+		t.Run(name+" on a server", func(t *testing.T) { check(t, ofRealServer(t)) })
+	}
+}
+
+func ofRealServer(t *testing.T) *Client {
+	binary := os.Getenv("SERVER_BINARY")
+	if binary == "" {
+		t.Skip("SERVER_BINARY is not set")
+	}
+	free, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	free.Close()
+	host, port, _ := net.SplitHostPort(free.Addr().String())
+	server := exec.Command(binary, "serve", "--bind", host, "--port", port)
+	server.Env, server.Dir = []string{}, t.TempDir()
+	if err := server.Start(); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _, _ = server.Process.Kill(), server.Wait() })
+	client := newClient(t, Config{Addresses: []string{free.Addr().String()}})
+	eventually(t, "the server is ready", func() bool { return client.WaitReady(context.Background()) == nil })
+	return client
+}
+
+// queueWriter starts a writer behind a reader of "k", and returns once it is in the queue.
+func queueWriter(ctx context.Context, t *testing.T, client *Client) <-chan acquired {
+	writer := startAcquire(ctx, client, options)
+	eventually(t, "readers wait behind the writer", func() bool {
+		ticket, isAcquired, err := client.TryAcquire(ctx, "k", Options{Lease: time.Minute, Shared: true})
+		if isAcquired {
+			_, _ = ticket.Release(ctx)
+		}
+		return !isAcquired && err == nil
+	})
+	return writer
+}
+
+func anInterruptedWaitHasAnUnknownOutcome(t *testing.T, client *Client) {
+	ctx, cancel := context.WithCancel(context.Background())
+	reader, _ := client.Acquire(ctx, "k", Options{Wait: patience, Lease: longLease, Shared: true})
+	defer reader.Release(ctx)
+	writer := queueWriter(ctx, t, client)
+	cancel()
+	if err := await(t, writer).err; !errors.Is(err, context.Canceled) || IsDefinitive(err) {
+		t.Errorf("got %v", err)
+	}
+}
+
+func aForcedReleaseIsALoss(t *testing.T, client *Client) {
+	err := client.WithLock(context.Background(), "k", renewing, func(ctx context.Context, ticket *Ticket) error {
+		_, _ = client.Release(context.Background(), "k", ticket.Token())
+		await(t, ctx.Done())
+		return ctx.Err()
+	})
+	if !errors.Is(err, ErrRenewalRefused) || !errors.Is(err, ErrLockLost) {
+		t.Errorf("got %v", err)
+	}
+}
+
+func aNestedAcquireBlamesItself(t *testing.T, client *Client) {
+	log := &warnings{}
+	client.log = log
+	err := client.WithLock(context.Background(), "k", retrying, func(ctx context.Context, _ *Ticket) (err error) {
+		// On a busy machine the answer may miss the deadline.
+		for err = ErrIndeterminate; errors.Is(err, ErrIndeterminate); {
+			_, err = client.Acquire(ctx, "k", Options{Wait: time.Second, Lease: time.Second})
+		}
+		return err
+	})
+	if !errors.Is(err, ErrTimeout) || !strings.Contains(err.Error(), "itself") || log.count("itself") == 0 {
+		t.Errorf("got %v", err)
+	}
+}
+
+func TestATestCanInjectFailures(t *testing.T) {
+	client := NewMemoryClient()
+	client.FailNext(&BusyError{BusyDiskFull})
+	client.FailNext(ErrIndeterminate)
+	var busy *BusyError
+	if _, err := client.Acquire(context.Background(), "k", retrying); !errors.As(err, &busy) || busy.Cause != BusyDiskFull {
+		t.Errorf("got %v", err)
+	}
+	for _, expected := range []error{ErrIndeterminate, nil} {
+		if _, err := client.Acquire(context.Background(), "k", options); err != expected {
+			t.Errorf("got %v", err)
+		}
+	}
+}
+
+func aHeldLockIsNoErrorForATry(t *testing.T, client *Client) {
 	ctx := context.Background()
 	first, isAcquired, err := client.TryAcquire(ctx, "a", options)
 	if !isAcquired || err != nil {
@@ -38,8 +141,8 @@ func TestATestCanEndALease(t *testing.T) {
 	}
 }
 
-func TestReadersShareAKeyAndDoNotOvertakeAWriter(t *testing.T) {
-	client, ctx := NewMemoryClient(), context.Background()
+func readersShareAKeyAndDoNotOvertakeAWriter(t *testing.T, client *Client) {
+	ctx := context.Background()
 	try := func(key string, options Options) bool {
 		_, isAcquired, _ := client.TryAcquire(ctx, key, options)
 		return isAcquired
@@ -48,16 +151,23 @@ func TestReadersShareAKeyAndDoNotOvertakeAWriter(t *testing.T) {
 	if !try("k", reader) || !try("k", reader) || !try("p", permit) || !try("p", reader) || try("p", reader) {
 		t.Fatal("the limits do not hold")
 	}
-	writer := startAcquire(ctx, client.Client, options)
-	eventually(t, "readers wait behind the writer", func() bool { return !try("k", reader) })
-	client.Expire("k")
+	writer := queueWriter(ctx, t, client)
+	forceRelease(client, "k")
 	if got := await(t, writer); got.err != nil {
 		t.Error(got.err)
 	}
 }
 
-func TestAnElectionIsObservedAndHandedOver(t *testing.T) {
-	var client Locker = NewMemoryClient()
+// forceRelease reports whether the key was held.
+func forceRelease(client *Client, key string) bool {
+	holders, _ := client.Holders(context.Background(), key)
+	for _, holder := range holders {
+		_, _ = client.Release(context.Background(), key, holder.Token)
+	}
+	return len(holders) > 0
+}
+
+func anElectionIsObservedAndHandedOver(t *testing.T, client *Client) {
 	ctx, cancel := context.WithCancel(context.Background())
 	leaders := client.WatchLeader(ctx, "k")
 	if got := await(t, leaders); got != (LeaderUpdate{}) {
@@ -81,20 +191,20 @@ func TestAnElectionIsObservedAndHandedOver(t *testing.T) {
 	}
 }
 
-func TestSeveralKeysAreLostAndReleasedTogether(t *testing.T) {
-	client, ctx := NewMemoryClient(), context.Background()
-	set, err := client.LockAll(ctx, []string{"y", "x", "y"}, options)
+func severalKeysAreLostAndReleasedTogether(t *testing.T, client *Client) {
+	ctx := context.Background()
+	set, err := client.LockAll(ctx, []string{"y", "x", "y"}, renewing)
 	if err != nil || !reflect.DeepEqual(set.Tokens(), map[string]uint64{"x": 1, "y": 2}) {
 		t.Fatal(err)
 	}
 	_, err = client.LockAll(ctx, []string{"x", "a"}, Options{Lease: time.Minute})
-	if err != ErrTimeout || client.Expire("a") {
+	if err != ErrTimeout || forceRelease(client, "a") {
 		t.Errorf("got %v, or the earlier key is still held", err)
 	}
-	client.Expire("y")
+	forceRelease(client, "y")
 	await(t, set.Context(ctx).Done())
 	outcome, _ := set.Release(ctx)
-	if !errors.Is(set.Err(), ErrLeaseOver) || outcome != NotCurrent || client.Expire("x") {
+	if !errors.Is(set.Err(), ErrLeaseOver) || outcome != NotCurrent || forceRelease(client, "x") {
 		t.Errorf("got %v, %v", set.Err(), outcome)
 	}
 }

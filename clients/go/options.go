@@ -24,12 +24,12 @@ type Options struct {
 	// Lease is the duration of the grant, and of each renewal: 1 s to 250 s.
 	Lease time.Duration
 	// WorkBudget is what must be left of the lease when the grant comes. Otherwise the lock is given back. With Renew,
-	// set it to the longest step between two checks of the ticket.
+	// it is also the time to stop: the lock counts as lost this long before the lease ends, at most half a lease.
 	WorkBudget time.Duration
-	// Label describes the holder to those who watch the key: up to 128 bytes without a newline. A leader at level 1
+	// Label describes the holder to those who watch the key: up to 128 bytes without a newline. An old leader
 	// does not get it.
 	Label string
-	// Renew renews the lease at a third of its duration, until the ticket is released or the client is closed.
+	// Renew renews the lease until the ticket is released or the client is closed.
 	Renew bool
 	// MaxHold, which needs Renew, is the time after the grant at which the lock counts as lost. 0 is no maximum.
 	MaxHold time.Duration
@@ -46,6 +46,8 @@ type Options struct {
 type request struct {
 	key, label string
 	lease      time.Duration
+	// workBudget must be left at the grant. margin is that of the grant.
+	workBudget, margin time.Duration
 	// limit is the number of holders that it accepts, itself included.
 	limit uint16
 	// level is the protocol level that it needs.
@@ -56,7 +58,7 @@ type request struct {
 }
 
 func (r request) grant(token uint64, since reading) grant {
-	return grant{key: r.key, token: token, lease: r.lease, since: since, isExclusive: r.limit == 1}
+	return grant{key: r.key, token: token, lease: r.lease, margin: r.margin, since: since, limit: r.limit}
 }
 
 func (o Options) check(key string) error {
@@ -88,7 +90,10 @@ func (o Options) check(key string) error {
 func (o Options) request(key string) request {
 	r := request{
 		key: key, label: o.Label, lease: wholeSeconds(o.Lease), limit: 1, level: 1, isTry: o.Wait == 0, retries: o.Retry,
-		deadline: time.Now().Add(wholeSeconds(shorter(o.Wait, longestWait))),
+		deadline: time.Now().Add(wholeSeconds(shorter(o.Wait, longestWait))), workBudget: o.WorkBudget,
+	}
+	if o.Renew && o.WorkBudget > 0 {
+		r.margin = shorter(o.WorkBudget, r.lease/2)
 	}
 	if r.isTry {
 		r.deadline = time.Now().Add(tryTimeout)

@@ -39,8 +39,8 @@ func TestTheContextOfTheWorkFollowsRenewalsUntilOneIsRefused(t *testing.T) {
 		await(t, ctx.Done())
 		go func() {
 			for r := range node.requests {
-				if r.op == 'R' {
-					r.say('N', "k", uint64(7))
+				if r.op == 'w' {
+					r.withdrawn()
 				}
 			}
 		}()

@@ -26,16 +26,18 @@ type received struct {
 
 func newScript(t *testing.T, level byte, requests chan received) *script {
 	s := &script{t: t, requests: requests}
-	s.address = listen(t, func(conn net.Conn) {
-		readRequests(conn, func(f frame) {
-			if f.key == helloKey {
-				_, _ = conn.Write([]byte{'H', level, '\n'})
-			} else {
-				s.requests <- received{f, conn}
-			}
-		})
-	})
+	s.address = listen(t, func(conn net.Conn) { readRequests(conn, s.take(conn, level)) })
 	return s
+}
+
+func (s *script) take(conn net.Conn, level byte) func(frame) {
+	return func(f frame) {
+		if f.key == helloKey {
+			_, _ = conn.Write([]byte{'H', level, '\n'})
+		} else {
+			s.requests <- received{f, conn}
+		}
+	}
 }
 
 // scripted returns a node at level 2, and its client.
@@ -45,7 +47,7 @@ func scripted(t *testing.T) (*script, *Client) {
 	return s, newClient(t, Config{Addresses: []string{s.address}})
 }
 
-// next returns the next request, which must have this op. It skips the watches of tickets.
+// next returns the next request, which must have this op. It skips pings and the watches of tickets.
 func (s *script) next(op byte) received {
 	s.t.Helper()
 	for {
@@ -53,7 +55,7 @@ func (s *script) next(op byte) received {
 		if r.op == op {
 			return r
 		}
-		if r.op != 'o' {
+		if r.op != 'o' && r.op != 'p' {
 			s.t.Fatalf("got %c %s, not %c", r.op, r.key, op)
 		}
 	}
@@ -92,6 +94,7 @@ func (r received) say(op byte, body string, header ...any) {
 func (r received) grant(token uint64)        { r.say('g', r.key, token, r.owner(), uint32(0)) }
 func (r received) refuse(cause refusalCause) { r.say('b', r.key, r.owner(), cause) }
 func (r received) withdrawn()                { r.say('d', r.key, r.owner(), uint8(0)) }
+func (r received) released()                 { r.say('d', r.key, r.owner(), uint8(1)) }
 
 func (r received) renewed(lease time.Duration) {
 	r.say('k', r.key, r.owner(), uint32(lease.Milliseconds()))

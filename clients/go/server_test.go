@@ -57,6 +57,10 @@ func readRequests(conn net.Conn, take func(frame)) {
 	input := bufio.NewReader(conn)
 	_, _ = io.WriteString(conn, "SHA-256 aB3dEf_g\n")
 	_, _ = input.ReadString('\n')
+	readFrames(input, take)
+}
+
+func readFrames(input *bufio.Reader, take func(frame)) {
 	for {
 		op, err := input.ReadByte()
 		if err != nil {

@@ -3,13 +3,9 @@ package ticketing
 import (
 	"context"
 	"fmt"
-	"sync"
+	"runtime"
 	"time"
 )
-
-// leaseCheckInterval is the time between two looks at the clock that leases are counted on: timers stop while a
-// machine sleeps.
-const leaseCheckInterval = time.Second
 
 // A ReleaseOutcome is the result of a release.
 type ReleaseOutcome int
@@ -17,147 +13,55 @@ type ReleaseOutcome int
 const (
 	// Released: the release ended the grant. The lock was held until then.
 	Released ReleaseOutcome = iota + 1
-	// NotCurrent: the grant had ended before. Its lease was over, or its token had been released.
+	// NotCurrent: the grant had ended before. The lock was lost, or its token had been released.
 	NotCurrent
 	// Over: the grant has ended, but it is unknown whether the lock was held until now. An earlier try of this
 	// release may have ended it.
 	Over
 )
 
-// A grant is a lock that was granted.
-type grant struct {
-	key   string
-	token uint64
-	lease time.Duration
-	// since is surely not after the grant.
-	since reading
-	// expired is closed if the backend ends the lease early. It is nil if the backend never does.
-	expired chan struct{}
-	// claim is nil for a server's grant at level 1, and in memory.
-	claim *claim
-	// isExclusive is true if its limit is 1.
-	isExclusive bool
-}
-
-// endsIn is negative once the lease has expired.
-func (g grant) endsIn() time.Duration {
-	return g.lease - readClocks().since(g.since)
-}
-
-func (g grant) remaining() time.Duration {
-	if left := g.endsIn(); left > 0 && !isClosed(g.expired) {
-		return left
-	}
-	return 0
-}
-
-// A pendingRelease has its outcome once done is closed.
-type pendingRelease struct {
-	done    chan struct{}
-	outcome ReleaseOutcome
-	err     error
-}
-
-func (r *pendingRelease) wait(ctx context.Context) (ReleaseOutcome, error) {
-	select {
-	case <-r.done:
-		return r.outcome, r.err
-	case <-ctx.Done():
-		return 0, &causedError{ErrIndeterminate, ctx.Err()}
-	}
-}
-
 // A Ticket is a lock that is held until Remaining is 0. Its methods can be called from any goroutine.
 type Ticket struct {
-	backend backend
-	// grant is as it was at first.
-	grant grant
-
-	watching sync.Once
-	// lost is closed with loss; ended also by a release.
-	lost  chan struct{}
-	ended chan struct{}
-
-	mu      sync.Mutex
-	renewed grant
-	// loss is set once, and never after a release.
-	loss error
-	// isCapped is true once the server reported the identity's maximum hold.
-	isCapped bool
-	// maxHold is 0 without one. It counts from heldSince.
-	maxHold      time.Duration
-	heldSince    reading
-	stopRenewals context.CancelFunc
-	firstRelease *pendingRelease
+	// Timers and goroutines refer only to this, so a ticket that the program has dropped can be collected.
+	*holding
 }
 
-func newTicket(backend backend, grant grant) *Ticket {
-	return &Ticket{backend: backend, grant: grant, renewed: grant, lost: make(chan struct{}), ended: make(chan struct{})}
+func newTicket(client *Client, grant grant) *Ticket {
+	ticket := &Ticket{hold(client, grant)}
+	runtime.SetFinalizer(ticket, func(t *Ticket) {
+		if !isClosed(t.ended) {
+			go t.log.Warn("ticketing: a ticket was garbage collected without a release", "key", t.Key(), "token", t.Token())
+		}
+	})
+	return ticket
 }
 
 // String returns the key and the token. It keeps the grant's secret claim out of logs.
-func (t *Ticket) String() string { return fmt.Sprintf("%s (token %d)", t.grant.key, t.grant.token) }
+func (t *holding) String() string { return fmt.Sprintf("%s (token %d)", t.grant.key, t.grant.token) }
 
 // Key returns the lock's name.
-func (t *Ticket) Key() string { return t.grant.key }
+func (t *holding) Key() string { return t.grant.key }
 
 // Token returns the fencing token. Pass it with each write to what the lock protects; the receiver must refuse a token
 // that is less than one it has seen.
-func (t *Ticket) Token() uint64 { return t.grant.token }
+func (t *holding) Token() uint64 { return t.grant.token }
 
 // Remaining returns the time for which the lock is surely still held, which renewals extend up to the maximum hold. It is 0
 // once the lock is lost or a release has started.
-func (t *Ticket) Remaining() time.Duration {
+func (t *holding) Remaining() time.Duration {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.remaining()
 }
 
-// remaining also records an expiry, so a renewal that is confirmed later cannot revive the lock. The caller has mu.
-func (t *Ticket) remaining() time.Duration {
-	if isClosed(t.ended) {
-		return 0
-	}
-	if left := shorter(t.renewed.remaining(), t.holdLeft()); left > 0 {
-		return left
-	}
-	if t.isAtMaxHold() && !isClosed(t.grant.expired) {
-		t.end(ErrMaxHold)
-	} else {
-		t.end(ErrLeaseOver)
-	}
-	return 0
-}
-
-// end ends the ticket, unless it has ended: by a loss, or by a release if that is nil. The caller has mu.
-func (t *Ticket) end(loss error) {
-	if isClosed(t.ended) {
-		return
-	}
-	if t.loss = loss; loss != nil {
-		close(t.lost)
-	}
-	close(t.ended)
-	if t.stopRenewals != nil {
-		t.stopRenewals()
-	}
-}
-
 // Done returns a channel that is closed when the lock is lost: when the lease expires, on a clock that continues while
-// the machine sleeps, when a renewal is refused, or at the maximum hold. It stays open if the lock is released before.
-func (t *Ticket) Done() <-chan struct{} {
-	t.watching.Do(func() {
-		go func() {
-			for left := t.Remaining(); left > 0; left = t.Remaining() {
-				sleep(shorter(left, leaseCheckInterval), t.ended, t.grant.expired)
-			}
-		}()
-	})
-	return t.lost
-}
+// the machine sleeps, when a renewal is refused, or at the maximum hold. With Renew, it is closed one WorkBudget before
+// the lease expires. It stays open if the lock is released before.
+func (t *holding) Done() <-chan struct{} { return t.lost }
 
-// Err returns nil unless the lock was lost, and then the reason: ErrLeaseOver, ErrRenewalRefused or ErrMaxHold.
-func (t *Ticket) Err() error {
+// Err returns nil unless the lock was lost, and then the reason, which matches ErrLockLost: ErrLeaseOver,
+// ErrRenewalRefused or ErrMaxHold. It reads the clock and allocates nothing, so a loop may call it at each step.
+func (t *holding) Err() error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.remaining()
@@ -166,72 +70,31 @@ func (t *Ticket) Err() error {
 
 // Context returns a context that is cancelled when the lock is lost or released. It has no deadline of its own, because
 // renewals move the end of the lease. From Go 1.20 on its context.Cause after a loss is Err.
-func (t *Ticket) Context(parent context.Context) context.Context {
-	t.Done()
-	return contextUntil(parent, t.ended, t.Err)
-}
-
-func contextUntil(parent context.Context, ended <-chan struct{}, cause func() error) context.Context {
-	ctx, cancel := withCancelCause(parent)
-	if isClosed(ended) {
-		cancel(cause())
-		return ctx
-	}
-	go func() {
-		select {
-		case <-ended:
-			cancel(cause())
-		case <-ctx.Done():
-		}
-	}()
-	return ctx
+func (t *holding) Context(parent context.Context) context.Context {
+	return t.contexts.until(parent, t.ended, t)
 }
 
 // Release releases the lock. It is tried for 5 s, in the background if ctx ends earlier or has ended, so
-// `defer ticket.Release(ctx)` works with a cancelled context. After an error the lock ends with its lease.
+// `defer ticket.Release(ctx)` works with a cancelled context. After an error the lock ends with its lease. After a loss
+// the outcome is NotCurrent.
 func (t *Ticket) Release(ctx context.Context) (ReleaseOutcome, error) {
-	if release, isFirst := t.releaseOnce(); isFirst {
+	defer runtime.KeepAlive(t)
+	release, isFirst := t.releaseOnce()
+	if isFirst {
 		return release.wait(ctx)
 	}
-	return t.backend.release(t.grant.key, t.grant.token).wait(ctx)
-}
-
-// releaseOnce returns the first release, and reports whether this call started it.
-func (t *Ticket) releaseOnce() (release *pendingRelease, isFirst bool) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if isFirst = t.firstRelease == nil; isFirst {
-		// Remaining must be 0 before another client can get the lock. An expiry before this moment is a loss.
-		t.remaining()
-		t.end(nil)
-		t.firstRelease = t.backend.release(t.grant.key, t.grant.token)
+	if _, err := release.wait(ctx); err == nil {
+		return NotCurrent, nil
 	}
-	return t.firstRelease, isFirst
+	again := func() (ReleaseOutcome, error) { return t.backend.release(t.grant, t.renewed.remaining() == 0) }
+	return startRelease(t.backend, false, again).wait(ctx)
 }
 
 // finish releases the lock unless the work did. It reports whether the lock was held until its release.
 func (t *Ticket) finish() bool {
+	defer runtime.KeepAlive(t)
 	release, _ := t.releaseOnce()
-	// The server's answer decides. Without one, the client's clock does.
-	outcome, err := release.wait(context.Background())
-	if err != nil || outcome == Over {
-		return t.Err() == nil
-	}
-	return outcome == Released
-}
-
-func shorter(one, other time.Duration) time.Duration {
-	if one < other {
-		return one
-	}
-	return other
-}
-
-func isClosed(channel <-chan struct{}) bool {
-	select {
-	case <-channel:
-		return true
-	default:
-		return false
-	}
+	// Without an answer from the server, the client's clock decides.
+	outcome, _ := release.wait(context.Background())
+	return outcome != NotCurrent
 }

@@ -3,6 +3,7 @@ package ticketing
 import (
 	"context"
 	"fmt"
+	"runtime"
 	"sort"
 	"sync"
 	"time"
@@ -14,13 +15,20 @@ const KeysMax = 16
 // A TicketSet is several locks that are held together. It is lost when any of them is; the others are then no longer
 // renewed. Its methods can be called from any goroutine.
 type TicketSet struct {
+	// Goroutines refer only to this, so the tickets are collected with the set.
+	*holdings
+	owned []*Ticket
+}
+
+type holdings struct {
+	contexts contexts
 	// lost is closed when a ticket is lost; ended also by a release.
 	lost  chan struct{}
 	ended chan struct{}
 
 	mu sync.Mutex
 	// tickets does not change once LockAll has returned.
-	tickets []*Ticket
+	tickets []*holding
 	loss    error
 }
 
@@ -34,7 +42,7 @@ func (c *Client) LockAll(ctx context.Context, keys []string, options Options) (*
 	}
 	// Close ends this call, and must wait for the releases of the earlier keys.
 	defer c.backend.delayClose()()
-	set := &TicketSet{lost: make(chan struct{}), ended: make(chan struct{})}
+	set := &TicketSet{holdings: &holdings{lost: make(chan struct{}), ended: make(chan struct{})}}
 	if err := set.acquire(ctx, c, keys, options); err != nil {
 		// A release that fails is logged, and the lease ends the lock.
 		_, _ = set.Release(ctx)
@@ -67,19 +75,22 @@ func (s *TicketSet) acquire(ctx context.Context, client *Client, keys []string, 
 	if len(keys) > 1 {
 		r.level = 2
 	}
-	untilLost := s.Context(ctx)
+	waiting, cancel := context.WithCancel(ctx)
+	defer cancel()
+	untilLost := s.Context(waiting)
 	for index, key := range keys {
 		r.key = key
 		if !time.Now().Before(r.deadline) {
 			// The wait is used up, but the other keys may be free.
 			r.isTry, r.deadline = true, time.Now().Add(tryTimeout)
 		}
-		ticket, err := client.acquire(untilLost, r, options.WorkBudget)
+		ticket, err := client.acquire(untilLost, r)
 		if err == nil {
 			if index < len(keys)-1 {
 				ticket.startRenewing(0)
 			}
-			s.add(ticket)
+			s.owned = append(s.owned, ticket)
+			s.add(ticket.holding)
 		}
 		if loss := s.Err(); loss != nil {
 			return loss
@@ -102,7 +113,7 @@ func (s *TicketSet) acquire(ctx context.Context, client *Client, keys []string, 
 	return nil
 }
 
-func (s *TicketSet) add(ticket *Ticket) {
+func (s *holdings) add(ticket *holding) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.tickets = append(s.tickets, ticket)
@@ -116,7 +127,7 @@ func (s *TicketSet) add(ticket *Ticket) {
 }
 
 // Tokens returns the fencing token of each key.
-func (s *TicketSet) Tokens() map[string]uint64 {
+func (s *holdings) Tokens() map[string]uint64 {
 	tokens := map[string]uint64{}
 	for _, ticket := range s.tickets {
 		tokens[ticket.Key()] = ticket.Token()
@@ -125,7 +136,7 @@ func (s *TicketSet) Tokens() map[string]uint64 {
 }
 
 // Remaining returns the time for which all locks are surely still held.
-func (s *TicketSet) Remaining() time.Duration {
+func (s *holdings) Remaining() time.Duration {
 	left := Forever
 	for _, ticket := range s.tickets {
 		left = shorter(left, ticket.Remaining())
@@ -134,10 +145,10 @@ func (s *TicketSet) Remaining() time.Duration {
 }
 
 // Done returns a channel that is closed when any lock is lost. It stays open if the set is released before.
-func (s *TicketSet) Done() <-chan struct{} { return s.lost }
+func (s *holdings) Done() <-chan struct{} { return s.lost }
 
 // Err returns nil unless a lock was lost, and then its key and its ticket's Err.
-func (s *TicketSet) Err() error {
+func (s *holdings) Err() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, ticket := range s.tickets {
@@ -151,7 +162,7 @@ func (s *TicketSet) Err() error {
 }
 
 // end needs mu.
-func (s *TicketSet) end() {
+func (s *holdings) end() {
 	if isClosed(s.ended) {
 		return
 	}
@@ -162,12 +173,19 @@ func (s *TicketSet) end() {
 }
 
 // Context returns a context that is cancelled when any lock is lost, or the set is released. See Ticket.Context.
-func (s *TicketSet) Context(parent context.Context) context.Context {
-	return contextUntil(parent, s.ended, s.Err)
+func (s *holdings) Context(parent context.Context) context.Context {
+	return s.contexts.until(parent, s.ended, s)
+}
+
+func (s *holdings) mark(ctx context.Context) context.Context {
+	for _, ticket := range s.tickets {
+		ctx = ticket.mark(ctx)
+	}
+	return ctx
 }
 
 // Renew renews each lock, and stops at the first error. See Ticket.Renew.
-func (s *TicketSet) Renew(ctx context.Context) error {
+func (s *holdings) Renew(ctx context.Context) error {
 	if loss := s.Err(); loss != nil {
 		return loss
 	}
@@ -182,6 +200,7 @@ func (s *TicketSet) Renew(ctx context.Context) error {
 // Release releases all locks, as Ticket.Release does. The outcome is Released only if each was held until then. Further
 // calls return the same outcome.
 func (s *TicketSet) Release(ctx context.Context) (ReleaseOutcome, error) {
+	defer runtime.KeepAlive(s)
 	// An expiry before this moment is a loss.
 	_ = s.Err()
 	s.mu.Lock()
@@ -192,14 +211,16 @@ func (s *TicketSet) Release(ctx context.Context) (ReleaseOutcome, error) {
 		releases[index], _ = ticket.releaseOnce()
 	}
 	worst := Released
+	var failure error
 	for _, release := range releases {
-		outcome, err := release.wait(ctx)
-		if err != nil {
-			return 0, err
-		}
-		if outcome != Released && worst != NotCurrent {
+		if outcome, err := release.wait(ctx); err != nil {
+			failure = err
+		} else if outcome != Released && worst != NotCurrent {
 			worst = outcome
 		}
+	}
+	if failure != nil && s.Err() == nil {
+		return 0, failure
 	}
 	return worst, nil
 }

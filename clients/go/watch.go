@@ -6,8 +6,12 @@ import (
 	"time"
 )
 
-// watchWait is the time for which a server keeps a watch on a key that does not change.
-const watchWait = 30 * time.Second
+const (
+	// watchWait is the time for which a server keeps a watch on a key that does not change.
+	watchWait = 30 * time.Second
+	// contactTimeout is the time without a leader after which a watch has lost contact.
+	contactTimeout = 2 * time.Second
+)
 
 // A Holder is one grant of a key, as others see it.
 type Holder struct {
@@ -24,10 +28,11 @@ type HoldersUpdate struct {
 
 // A poll asks for the holders of a key once their version is another one. No state has version 0.
 type poll struct {
-	key         string
-	version     uint64
-	deadline    time.Time
-	isForTicket bool
+	key      string
+	version  uint64
+	deadline time.Time
+	// isLasting is true for the polls of a watch.
+	isLasting, isForTicket bool
 }
 
 type listing struct {
@@ -53,14 +58,22 @@ func (c *Client) Holders(ctx context.Context, key string) ([]Holder, error) {
 // arrives. It waits through failovers, outages and a busy server. The channel is closed when ctx ends, or after an
 // update with an error that waiting does not fix, such as ErrForbidden. Cancel ctx when you stop receiving.
 func (c *Client) Watch(ctx context.Context, key string) <-chan HoldersUpdate {
-	return stream(ctx, c.backend, key, func(holders []Holder, err error) (HoldersUpdate, bool) {
+	return stream(ctx, c, key, func(holders []Holder, err error) (HoldersUpdate, bool) {
 		return HoldersUpdate{holders, err}, true
 	})
 }
 
+type contactKey struct{}
+
+// OnContact returns a context for Watch and WatchLeader. The watch calls report with false when it loses contact with
+// the leader, so that its last state may be outdated, and with true when it regains contact. It waits for report.
+func OnContact(ctx context.Context, report func(hasContact bool)) context.Context {
+	return context.WithValue(ctx, contactKey{}, report)
+}
+
 // stream sends an update for each state of a key, and for the error at the end, unless convert reports that it is no news.
 func stream[Update any](
-	ctx context.Context, backend backend, key string, convert func([]Holder, error) (update Update, isNews bool),
+	ctx context.Context, client *Client, key string, convert func([]Holder, error) (update Update, isNews bool),
 ) <-chan Update {
 	updates := make(chan Update)
 	send := func(holders []Holder, err error) {
@@ -75,7 +88,7 @@ func stream[Update any](
 		defer close(updates)
 		err := checkKey(key)
 		if err == nil {
-			err = followHolders(ctx, backend, poll{key: key}, func(holders []Holder) { send(holders, nil) })
+			err = client.followHolders(ctx, poll{key: key}, func(holders []Holder) { send(holders, nil) })
 		}
 		send(nil, err)
 	}()
@@ -84,19 +97,39 @@ func stream[Update any](
 
 // followHolders calls changed with each state of a key, until ctx ends or an error lasts. A ticket's watch is optional,
 // so any refusal ends it.
-func followHolders(ctx context.Context, backend backend, p poll, changed func([]Holder)) error {
-	p.deadline = time.Now().Add(longestWait)
-	for refusals := 0; ; {
-		listed, err := backend.holders(ctx, p)
+func (c *Client) followHolders(ctx context.Context, p poll, changed func([]Holder)) error {
+	p.deadline, p.isLasting = time.Now().Add(longestWait), true
+	for refusals, version, hadContact := 0, uint64(0), true; ; {
+		listed, err := c.backend.holders(ctx, p)
+		if hadContact && err == errNoContact || !hadContact && err == nil {
+			hadContact = !hadContact
+			c.reportContact(ctx, p.key, hadContact)
+		}
 		switch {
+		case err == errNoContact:
+			// The next leader answers this version at once.
+			p.version = 0
 		case isPassing(err) && !p.isForTicket:
 			refusals++
 			sleep(pause(refusals, rand.Float64()), ctx.Done(), nil)
 		case err != nil:
 			return err
-		case listed.version != p.version:
-			refusals, p.version = 0, listed.version
-			changed(listed.holders)
+		default:
+			if refusals, p.version = 0, listed.version; version != listed.version {
+				version = listed.version
+				changed(listed.holders)
+			}
 		}
+	}
+}
+
+func (c *Client) reportContact(ctx context.Context, key string, hasContact bool) {
+	if hasContact {
+		c.log.Warn("ticketing: a watch has regained contact", "key", key)
+	} else {
+		c.log.Warn("ticketing: a watch has lost contact, so its state may be outdated", "key", key)
+	}
+	if report, _ := ctx.Value(contactKey{}).(func(bool)); report != nil {
+		report(hasContact)
 	}
 }

@@ -32,7 +32,7 @@ func TestTheDocumentedFramesOfLevel2(t *testing.T) {
 		"520000000000000000006c6576656c320a":                                 appendRelease(nil, 0, helloKey),
 		"61051e000000000000000a0400" + claimHex + "000000026a6f62206120620a": appendClaimedAcquire(nil, 5, 10, reader, claim, 2),
 		"721e000000000000000a0000000000000007" + claimHex + "6a6f620a":       appendRenew(nil, 30, 10, 7, claim, "job"),
-		"77000000000000000a0000000000000000" + claimHex + "6a6f620a":         appendWithdraw(nil, 10, claim, "job"),
+		"77000000000000000a0000000000000000" + claimHex + "6a6f620a":         appendWithdraw(nil, 10, 0, claim, "job"),
 		"6f1e000000000000000a00000000000000006a6f620a":                       appendWatch(nil, 30, 10, 0, "job"),
 	} {
 		if got := hex.EncodeToString(frame); got != expected {

@@ -1,0 +1,249 @@
+package ticketing
+
+import (
+	"context"
+	"reflect"
+	"sync"
+	"time"
+)
+
+// leaseCheckInterval is the time between two looks at the clock that leases are counted on: timers stop while a
+// machine sleeps.
+const leaseCheckInterval = time.Second
+
+// A grant is a lock that was granted.
+type grant struct {
+	key   string
+	token uint64
+	lease time.Duration
+	// margin is the time before the end of the lease at which the lock counts as lost.
+	margin time.Duration
+	// since is surely not after the grant.
+	since reading
+	// claim is nil in memory, and from an old server.
+	claim *claim
+	limit uint16
+}
+
+// endsIn is negative once the lease has expired.
+func (g grant) endsIn() time.Duration {
+	return g.lease - readClocks().since(g.since)
+}
+
+func (g grant) remaining() time.Duration {
+	if left := g.endsIn(); left > 0 {
+		return left
+	}
+	return 0
+}
+
+// A holding is a grant from its delivery until its release or loss.
+type holding struct {
+	client  *Client
+	backend backend
+	log     Logger
+	// grant is as it was at first.
+	grant grant
+	// lost is closed with loss; ended also by a release.
+	lost     chan struct{}
+	ended    chan struct{}
+	contexts contexts
+
+	mu      sync.Mutex
+	renewed grant
+	// loss is set once, and never after a release.
+	loss error
+	// isCapped is true once the server reported the identity's maximum hold.
+	isCapped bool
+	// maxHold is 0 without one. It counts from heldSince.
+	maxHold      time.Duration
+	heldSince    reading
+	check        *time.Timer
+	letGo        func()
+	stopRenewals context.CancelFunc
+	firstRelease *pendingRelease
+}
+
+func hold(c *Client, g grant) *holding {
+	t := &holding{client: c, backend: c.backend, log: c.log, grant: g, renewed: g}
+	t.lost, t.ended = make(chan struct{}), make(chan struct{})
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.letGo = t.backend.hold(g, func() {
+		t.mu.Lock()
+		defer t.mu.Unlock()
+		t.end(ErrLeaseOver)
+	})
+	t.check = time.AfterFunc(shorter(g.endsIn()-g.margin, leaseCheckInterval), func() {
+		t.mu.Lock()
+		defer t.mu.Unlock()
+		t.scheduleCheck()
+	})
+	return t
+}
+
+// scheduleCheck needs mu.
+func (t *holding) scheduleCheck() {
+	if t.remaining() > 0 {
+		t.check.Reset(shorter(t.lostIn(), leaseCheckInterval))
+	}
+}
+
+// lostIn returns the time until the lost signal. The caller has mu.
+func (t *holding) lostIn() time.Duration {
+	return shorter(t.renewed.endsIn()-t.grant.margin, t.holdLeft())
+}
+
+// remaining also records a loss, so a renewal that is confirmed later cannot revive the lock. The caller has mu.
+func (t *holding) remaining() time.Duration {
+	if isClosed(t.ended) {
+		return 0
+	}
+	if left := t.renewed.endsIn(); left > t.grant.margin {
+		if left = shorter(left, t.holdLeft()); left > 0 {
+			return left
+		}
+	}
+	if t.isAtMaxHold() {
+		t.end(ErrMaxHold)
+	} else if obstacle := t.backend.obstacle(); obstacle != nil && t.stopRenewals != nil {
+		t.end(&causedError{ErrLeaseOver, obstacle})
+	} else {
+		t.end(ErrLeaseOver)
+	}
+	return 0
+}
+
+// end ends the ticket, unless it has ended: by a loss, or by a release if that is nil. The caller has mu.
+func (t *holding) end(loss error) {
+	if isClosed(t.ended) {
+		return
+	}
+	close(t.ended)
+	t.check.Stop()
+	t.letGo()
+	if t.stopRenewals != nil {
+		t.stopRenewals()
+	}
+	if t.loss = loss; loss != nil {
+		close(t.lost)
+		t.logLoss(loss)
+	}
+}
+
+func (t *holding) logLoss(loss error) {
+	t.log.Warn("ticketing: a lock was lost", "key", t.grant.key, "token", t.grant.token, "error", loss)
+}
+
+// releaseOnce returns the first release, and reports whether this call started it.
+func (t *holding) releaseOnce() (release *pendingRelease, isFirst bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if isFirst = t.firstRelease == nil; isFirst {
+		// Remaining must be 0 before another client can get the lock. An expiry before this moment is a loss.
+		isLost := t.remaining() == 0
+		t.end(nil)
+		t.firstRelease = startRelease(t.backend, isLost, func() (ReleaseOutcome, error) {
+			outcome, err := t.backend.release(t.grant, isLost)
+			if outcome == NotCurrent && !isLost {
+				t.logLoss(ErrLockLost)
+			}
+			return outcome, err
+		})
+	}
+	return t.firstRelease, isFirst
+}
+
+// A pendingRelease has its outcome once done is closed.
+type pendingRelease struct {
+	done    chan struct{}
+	isLost  bool
+	outcome ReleaseOutcome
+	err     error
+}
+
+// startRelease starts a release, which continues whether or not it is awaited.
+func startRelease(backend backend, isLost bool, release func() (ReleaseOutcome, error)) *pendingRelease {
+	pending, done := &pendingRelease{done: make(chan struct{}), isLost: isLost}, backend.delayClose()
+	go func() {
+		defer done()
+		pending.outcome, pending.err = release()
+		close(pending.done)
+	}()
+	return pending
+}
+
+// wait never lets the server's answer hide a known loss.
+func (r *pendingRelease) wait(ctx context.Context) (outcome ReleaseOutcome, err error) {
+	select {
+	case <-r.done:
+		outcome, err = r.outcome, r.err
+	case <-ctx.Done():
+		err = &causedError{ErrIndeterminate, ctx.Err()}
+	}
+	if r.isLost {
+		return NotCurrent, nil
+	}
+	return outcome, err
+}
+
+// mark lets an acquire under the returned context see that its own task holds the key.
+func (t *holding) mark(ctx context.Context) context.Context {
+	return context.WithValue(ctx, heldKey{t.backend, t.grant.key}, t)
+}
+
+// contexts has the contexts of a ticket or a set, by parent. Each needs a goroutine, so a loop gets the same one again.
+type contexts struct{ byParent sync.Map }
+
+type lock interface {
+	Err() error
+	mark(context.Context) context.Context
+}
+
+func (c *contexts) until(parent context.Context, ended <-chan struct{}, held lock) context.Context {
+	// This reads the clock, and closes ended if the lock is lost.
+	_ = held.Err()
+	// Other types may panic when they are compared.
+	kind := reflect.TypeOf(parent)
+	isKey := kind.Kind() == reflect.Pointer || kind.Size() == 0 && kind.Comparable()
+	if isKey && !isClosed(ended) {
+		if known, isKnown := c.byParent.Load(parent); isKnown {
+			return known.(context.Context)
+		}
+	}
+	ctx, cancel := withCancelCause(held.mark(parent))
+	if isClosed(ended) {
+		cancel(held.Err())
+		return ctx
+	}
+	if isKey {
+		c.byParent.Store(parent, ctx)
+	}
+	go func() {
+		select {
+		case <-ended:
+			cancel(held.Err())
+		case <-ctx.Done():
+		}
+		if isKey {
+			c.byParent.Delete(parent)
+		}
+	}()
+	return ctx
+}
+
+func shorter(one, other time.Duration) time.Duration {
+	if one < other {
+		return one
+	}
+	return other
+}
+
+func isClosed(channel <-chan struct{}) bool {
+	select {
+	case <-channel:
+		return true
+	default:
+		return false
+	}
+}

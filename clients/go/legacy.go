@@ -1,0 +1,80 @@
+package ticketing
+
+// This file adapts calls to a leader at protocol level 1, which has no claims and no renewal.
+//
+// Its grant does not report how long it waited, so the lease counts from the latest moment that is surely before the
+// grant. Servers answer in the order in which they decide. So if a release is answered before the grant, it was also sent
+// before the grant. While an acquire waits, a probe is sent each second: a release of token 0, which changes nothing.
+
+import (
+	"encoding/binary"
+	"time"
+)
+
+const probeInterval = time.Second
+
+// A legacySession is the part of a session that only level 1 needs.
+type legacySession struct{ probe *time.Timer }
+
+func appendAcquire(out []byte, wait, lease uint8, owner uint64, key string) []byte {
+	out = append(out, 'A', wait, lease)
+	out = binary.BigEndian.AppendUint64(out, owner)
+	return append(append(out, key...), '\n')
+}
+
+// isNegotiated reports whether requests may be sent. Only a leader's level decides what is supported, so at level 1
+// the lock table must have answered: the hello if the node is an older one, otherwise a probe.
+func (s *session) isNegotiated() bool {
+	return s.level >= 2 || s.hasServed && s.isGreeted
+}
+
+// fallBack starts the probe that isNegotiated waits for.
+func (s *session) fallBack(offered uint32) {
+	if s.level == 0 && offered < 2 {
+		s.send(releaseQuestion(readyKey, 0))
+	}
+}
+
+// sendUnclaimed sends an acquire without its claim and its label, if the node needs that.
+func (s *session) sendUnclaimed(call *acquireCall, wait uint8, owner uint64) bool {
+	if s.level >= 2 {
+		return false
+	}
+	s.output = appendAcquire(s.output, wait, uint8(call.lease/time.Second), owner, call.key)
+	if s.probe == nil {
+		s.probe = time.AfterFunc(probeInterval, s.sendProbe)
+	}
+	return true
+}
+
+func (s *session) sendProbe() {
+	s.client.mu.Lock()
+	defer s.client.mu.Unlock()
+	s.probe = nil
+	for _, call := range s.acquires {
+		if call.claim == nil {
+			if len(s.releases) == 0 {
+				s.send(releaseQuestion(readyKey, 0))
+			}
+			s.probe = time.AfterFunc(probeInterval, s.sendProbe)
+			return
+		}
+	}
+}
+
+// unclaimedSince returns the start of the lease of a grant without a claim.
+func (s *session) unclaimedSince(call *acquireCall) reading {
+	if s.answered.after(call.sentAt) {
+		return s.answered
+	}
+	return call.sentAt
+}
+
+// releaseUnclaimed releases by token alone. It sends nothing for a lost grant: a single server that has restarted may
+// have given the same token to the next holder.
+func (c *connections) releaseUnclaimed(g grant, isLost bool) (ReleaseOutcome, error) {
+	if isLost {
+		return NotCurrent, nil
+	}
+	return c.end(releaseQuestion(g.key, g.token))
+}
