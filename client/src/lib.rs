@@ -79,64 +79,28 @@
     allow(unused_variables, reason = "some are only used in log events")
 )]
 
-// The modules are grouped in the order of their dependencies: each uses its own group and those
-// above it. There is no circle.
+// Each group uses only those above it.
 
-// Errors, time and log events.
 mod clock;
 mod error;
 mod logging;
 
-// From an address to an authenticated connection.
-mod dial;
-mod happy_eyeballs;
-#[cfg(any(test, feature = "simulation"))]
-mod memory;
-#[cfg(feature = "tls")]
-mod tls;
+mod legacy;
 
-// The calls on their way, the queue of those without a connection, and the limits on their number.
 mod call;
-mod call_queue;
-mod claim;
-mod limits;
 
-// What callers and connections share: the dispatcher, which knows the route to the leader.
-mod dispatcher;
-mod handles;
-mod lifecycle;
-mod routes;
+mod connection;
 
-// One connection: the states of an acquire, the unanswered requests, their I/O, the next
-// connection.
-mod acquire_state;
-mod pending;
-mod reconnect;
-mod session;
-
-// One call's attempts, and the lease that it gets.
-mod attempts;
 mod lease;
-mod renewal;
-mod watch;
 
-// What users call.
-mod acquire;
+mod api;
+
 #[cfg(feature = "blocking")]
 pub mod blocking;
-mod client;
-mod environment;
-mod leadership;
-mod semaphore;
-mod ticket;
-mod tickets;
 
-// A server in memory for users' tests.
+mod deprecated;
 #[cfg(feature = "testing")]
 pub mod testing;
-
-// The API of the first release.
-mod deprecated;
 
 // What a store must check. Documentation only.
 pub mod fencing;
@@ -148,23 +112,23 @@ struct Readme;
 #[cfg(test)]
 mod tests;
 
-pub use acquire::{Acquire, DEFAULT_LEASE, DEFAULT_WAIT};
-pub use call::ReleaseOutcome;
-pub use client::{ADDRESSES_MAX, Client, ClientBuilder};
-#[doc(hidden)]
-#[allow(deprecated)]
-pub use deprecated::{Broker, BrokerAcquire, Builder};
-pub use error::{BusyCause, Error};
-pub use leadership::{Leaders, Leadership};
-pub use lease::Loss;
+pub use api::acquire::{Acquire, DEFAULT_LEASE, DEFAULT_WAIT};
+pub use api::client::{ADDRESSES_MAX, Client, ClientBuilder};
+pub use api::election::{Leaders, Leadership};
+pub use api::ticket::Ticket;
+pub use api::ticket_set::{KEYS_MAX, Tickets};
+pub use api::watch::Watch;
+pub use call::request::ReleaseOutcome;
 #[cfg(any(test, feature = "simulation"))]
 #[doc(hidden)]
-pub use memory::{MemoryFuture, MemoryNetwork, MemoryStream};
-pub use semaphore::PERMITS_MAX;
-pub use ticket::Ticket;
-pub use tickets::{KEYS_MAX, Tickets};
+pub use connection::memory::{MemoryFuture, MemoryNetwork, MemoryStream};
 #[cfg(feature = "tls")]
-pub use tls::Tls;
-pub use watch::Watch;
+pub use connection::tls::Tls;
+#[doc(hidden)]
+#[allow(deprecated)]
+pub use deprecated::broker::{Broker, BrokerAcquire, Builder};
+pub use error::{BusyCause, Error};
+pub use lease::held::Loss;
+pub use legacy::semaphore::PERMITS_MAX;
 pub use wire::level2::{Claim, Holder, Label};
 pub use wire::{Key, KeyError, Token};

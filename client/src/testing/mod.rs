@@ -30,7 +30,7 @@ use wire::level2::{Decode, Holder, Level, decode_request, encode_reply};
 use wire::{DIGEST_BYTES, NONCE_RANDOM_BYTES, Nonce};
 
 use self::table::LockTable;
-use crate::memory::{MemoryFuture, MemoryNetwork, MemoryStream};
+use crate::connection::memory::{MemoryFuture, MemoryNetwork, MemoryStream};
 use crate::{Client, Error};
 
 /// The number of bytes that a connection holds in each direction.

@@ -6,7 +6,7 @@ use wire::{Decode, Request, decode_request};
 
 use super::*;
 use crate::ReleaseOutcome;
-use crate::call::RELEASE_TIMEOUT;
+use crate::call::request::RELEASE_TIMEOUT;
 
 /// Reads once, and returns the requests that came.
 async fn read_once(connection: &mut DuplexStream) -> Vec<Request> {

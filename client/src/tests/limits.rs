@@ -1,8 +1,8 @@
 //! The limits on the calls of one client.
 
 use super::*;
-use crate::call::BackgroundRelease as _;
-use crate::limits::{ACQUIRES_DEFAULT, BACKGROUND_RELEASES_MAX, RELEASES_MAX};
+use crate::call::limits::{ACQUIRES_DEFAULT, BACKGROUND_RELEASES_MAX, RELEASES_MAX};
+use crate::call::request::BackgroundRelease as _;
 
 #[tokio::test(start_paused = true)]
 async fn a_call_too_many_waits_for_a_place_within_its_time() {

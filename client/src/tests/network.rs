@@ -13,8 +13,8 @@ use wire::{DIGEST_BYTES, Nonce};
 use super::Peer;
 use super::peer::soon;
 use crate::clock::Clock;
-use crate::dial::Transport;
-use crate::memory::{MemoryFuture, MemoryNetwork, MemoryStream};
+use crate::connection::dial::Transport;
+use crate::connection::memory::{MemoryFuture, MemoryNetwork, MemoryStream};
 use crate::{Client, ClientBuilder};
 
 /// The number of connections that can wait to be accepted.

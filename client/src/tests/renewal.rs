@@ -5,7 +5,7 @@ use tokio::time::sleep;
 use super::level2::*;
 use super::*;
 use crate::Loss;
-use crate::limits::TICKET_WATCHES_MAX;
+use crate::call::limits::TICKET_WATCHES_MAX;
 
 #[tokio::test(start_paused = true)]
 async fn a_renewal_counts_from_before_it_was_sent() {

@@ -3,17 +3,24 @@
 use super::*;
 use crate::{Key, Leaders, Leadership, Tickets, Watch};
 
-const BLOCKING: &str = include_str!("../blocking.rs");
+const BLOCKING: [&str; 6] = [
+    include_str!("../blocking/acquire.rs"),
+    include_str!("../blocking/client.rs"),
+    include_str!("../blocking/election.rs"),
+    include_str!("../blocking/ticket.rs"),
+    include_str!("../blocking/ticket_set.rs"),
+    include_str!("../blocking/watch.rs"),
+];
 const ASYNCHRONOUS: [&str; 9] = [
-    include_str!("../acquire.rs"),
-    include_str!("../client.rs"),
-    include_str!("../environment.rs"),
+    include_str!("../api/acquire.rs"),
+    include_str!("../api/client.rs"),
+    include_str!("../api/environment.rs"),
     include_str!("../error.rs"),
-    include_str!("../leadership.rs"),
-    include_str!("../ticket.rs"),
-    include_str!("../tickets.rs"),
-    include_str!("../tls.rs"),
-    include_str!("../watch.rs"),
+    include_str!("../api/election.rs"),
+    include_str!("../api/ticket.rs"),
+    include_str!("../api/ticket_set.rs"),
+    include_str!("../connection/tls.rs"),
+    include_str!("../api/watch.rs"),
 ];
 
 /// A documented public method in a source file.
@@ -49,7 +56,7 @@ fn methods(source: &str) -> Vec<Method<'_>> {
 
 #[test]
 fn every_public_method_has_an_example_that_calls_it() {
-    for Method { of, name, head } in ASYNCHRONOUS.into_iter().chain([BLOCKING]).flat_map(methods) {
+    for Method { of, name, head } in ASYNCHRONOUS.into_iter().chain(BLOCKING).flat_map(methods) {
         let example = head.split("```").nth(1).unwrap_or_default();
         assert!(example.contains(&format!("{name}(")), "{of}::{name}");
     }
@@ -57,7 +64,7 @@ fn every_public_method_has_an_example_that_calls_it() {
 
 #[test]
 fn the_blocking_client_has_every_method() {
-    let blocking = methods(BLOCKING);
+    let blocking: Vec<_> = BLOCKING.into_iter().flat_map(methods).collect();
     for Method { of, name, head } in ASYNCHRONOUS.into_iter().flat_map(methods) {
         // The other methods are those of shared types, or are reached through `Deref`.
         let waits = head.contains("pub async fn") || head.contains("-> impl Future");

@@ -1,0 +1,620 @@
+//! Asking for a lock: the arguments are checked, the call gets its one deadline, and its grant
+//! becomes a ticket.
+
+use std::fmt::{self, Display};
+use std::marker::PhantomData;
+use std::pin::Pin;
+use std::time::Duration;
+
+use tokio::time::Instant;
+use wire::level2::{HOLDERS_MAX, Label, Limit};
+use wire::{Key, LEASE_SECONDS_MAX, Lease};
+
+use crate::call::attempts::{CheckedAcquire, FRAME_WAIT_MAX};
+use crate::call::claim::ClaimTerms;
+use crate::call::request::{Grant, whole_seconds};
+use crate::clock::LONG_TIME;
+use crate::connection::handles::DispatcherHandle;
+use crate::legacy::semaphore::{first_grant, permit_keys};
+use crate::{Error, ReleaseOutcome, Ticket, Tickets};
+
+/// The wait of an acquire unless it is set: 10 s.
+pub const DEFAULT_WAIT: Duration = Duration::from_secs(10);
+
+/// The lease of an acquire unless it is set: 30 s.
+pub const DEFAULT_LEASE: Duration = Duration::from_secs(30);
+
+/// The time limit of an immediate try, which the server answers at once.
+const IMMEDIATE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A request for a lock, made by [`Client::lock`](crate::Client::lock). Awaiting it sends it and
+/// returns the [`Ticket`]. It borrows nothing, and a clone asks for the same once more.
+///
+/// [`Client::lock_all`](crate::Client::lock_all) makes one that returns [`Tickets`].
+///
+/// Dropping the future withdraws the request in the background, and a grant is released.
+///
+/// # Errors
+///
+/// - The arguments are invalid, and nothing was sent: [`Error::InvalidInput`],
+///   [`Error::UnsupportedDuration`], [`Error::InsufficientLease`].
+/// - The lock was not acquired: [`Error::Timeout`], [`Error::Busy`], [`Error::Forbidden`],
+///   [`Error::InsufficientLease`] (there was a grant, and it is released).
+/// - No server that leads took the request: [`Error::NoLeader`], [`Error::NotConnected`],
+///   [`Error::ClientCapacity`], [`Error::Auth`], [`Error::Protocol`], [`Error::Closed`].
+/// - The leader lacks what the request needs, and nothing was sent: [`Error::Unsupported`].
+/// - The outcome is unknown: [`Error::Indeterminate`].
+/// - The server refused for a reason that this version does not know:
+///   [`Error::UnknownReason`], which tells whether the outcome is unknown.
+#[must_use = "nothing is sent before the request is awaited"]
+pub struct Acquire<Held = Ticket> {
+    request: LockRequest,
+    held: PhantomData<fn() -> Held>,
+}
+
+/// The arguments of a request as the caller gave them.
+#[derive(Clone, Debug)]
+struct LockRequest {
+    dispatcher: DispatcherHandle,
+    /// The keys in the order of acquiring, or the reason why the caller's values are invalid.
+    keys: Result<Vec<Key>, String>,
+    /// The number of keys, if the one key names a semaphore.
+    semaphore: Option<usize>,
+    budget: Duration,
+    wait: Duration,
+    lease: Duration,
+    await_answer: bool,
+    ask_again: Option<fn()>,
+    label: String,
+    permits: usize,
+    renew: bool,
+    max_hold: Option<Duration>,
+    /// The ticket is lost when no more than this is left of its lease.
+    notice: Duration,
+}
+
+// Not derived, which would require `Held: Clone`.
+impl<Held> Clone for Acquire<Held> {
+    fn clone(&self) -> Self {
+        Self {
+            request: self.request.clone(),
+            held: PhantomData,
+        }
+    }
+}
+
+impl<Held> fmt::Debug for Acquire<Held> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.request.fmt(f)
+    }
+}
+
+impl<Held> Acquire<Held> {
+    pub(crate) fn new(
+        dispatcher: DispatcherHandle,
+        keys: Result<Vec<Key>, String>,
+        semaphore: Option<usize>,
+        budget: Duration,
+    ) -> Self {
+        let request = LockRequest {
+            dispatcher,
+            keys,
+            semaphore,
+            budget,
+            wait: DEFAULT_WAIT,
+            lease: DEFAULT_LEASE,
+            await_answer: false,
+            ask_again: None,
+            label: String::new(),
+            permits: 1,
+            renew: false,
+            max_hold: None,
+            notice: Duration::ZERO,
+        };
+        Self {
+            request,
+            held: PhantomData,
+        }
+    }
+
+    /// Makes the ticket count as lost this long before its lease expires.
+    pub(crate) fn notice(mut self, notice: Duration) -> Self {
+        self.request.notice = notice;
+        self
+    }
+
+    /// Sets the time limit of the whole call, connecting and queueing included: 0 to 255 s,
+    /// fractions of a second rounded up. 0 is one immediate try, whose answer may take 5 s. With
+    /// [`ask_again`](Self::ask_again) it may be longer, and the call keeps its place in the queue.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use std::time::Duration;
+    /// # use ticketing_client::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// let request = client.lock("order-1", Duration::from_secs(10));
+    /// let ticket = request.wait(Duration::from_secs(60)).await?;
+    /// # Ok(()) }
+    /// ```
+    pub fn wait(mut self, wait: Duration) -> Self {
+        self.request.wait = wait;
+        self
+    }
+
+    /// Sets how long the grant lasts without a renewal: 1 to 250 s, fractions rounded up.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use std::time::Duration;
+    /// # use ticketing_client::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// let request = client.lock("order-1", Duration::from_secs(10));
+    /// let ticket = request.lease(Duration::from_secs(15)).await?;
+    /// # Ok(()) }
+    /// ```
+    pub fn lease(mut self, lease: Duration) -> Self {
+        self.request.lease = lease;
+        self
+    }
+
+    /// Lets the call end with the server's wait, which can be up to a second after its own.
+    ///
+    /// A server counts whole seconds from when it gets the request. So after a late connection or a
+    /// change of leader, its answer that the wait is over comes after the call's own end, which is
+    /// then [`Error::Indeterminate`]. With this the call ends with that answer, or with a grant
+    /// that comes before it.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use std::time::Duration;
+    /// # use ticketing_client::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// let request = client.lock("order-1", Duration::from_secs(10));
+    /// let ticket = request.await_answer().await?;
+    /// # Ok(()) }
+    /// ```
+    pub fn await_answer(mut self) -> Self {
+        self.request.await_answer = true;
+        self
+    }
+
+    /// Retries within the same wait: when the connection is lost or another node becomes the
+    /// leader, and after a pause when the server is busy. Otherwise these end the call with
+    /// [`Error::Indeterminate`] and [`Error::Busy`]. `notice` is called before each request that
+    /// follows one without an answer.
+    ///
+    /// There are never two holders by this. If the lost request was granted, the new one replaces
+    /// that grant, so the key does not stay blocked.
+    ///
+    /// A leader at protocol level 1 cannot do that. The lost grant then keeps the lock until its
+    /// lease expires, and a call that gets no grant ends with [`Error::Indeterminate`] even if the
+    /// server reports the lock as held. Its [`Error::Busy`] is not retried.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use std::time::Duration;
+    /// # use ticketing_client::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// let request = client.lock("order-1", Duration::from_secs(10));
+    /// let ticket = request.ask_again(|| eprintln!("asking the next leader")).await?;
+    /// # Ok(()) }
+    /// ```
+    pub fn ask_again(mut self, notice: fn()) -> Self {
+        self.request.ask_again = Some(notice);
+        self
+    }
+
+    /// Waits without a time limit, through failovers and outages. This implies
+    /// [`ask_again`](Self::ask_again).
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use std::time::Duration;
+    /// # use ticketing_client::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// let request = client.lock("order-1", Duration::from_secs(10));
+    /// let ticket = request.wait_forever().await?;
+    /// # Ok(()) }
+    /// ```
+    pub fn wait_forever(mut self) -> Self {
+        self.request.wait = LONG_TIME;
+        self.request.ask_again.get_or_insert(|| ());
+        self
+    }
+
+    /// Describes the holder to operators and watchers, in up to 128 bytes without a newline: a host
+    /// and process, or an address. A server at protocol level 1 does not get it.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use std::time::Duration;
+    /// # use ticketing_client::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// let request = client.lock("order-1", Duration::from_secs(10));
+    /// let ticket = request.label("worker-3").await?;
+    /// # Ok(()) }
+    /// ```
+    pub fn label(mut self, label: impl Into<String>) -> Self {
+        self.request.label = label.into();
+        self
+    }
+
+    /// Renews the lease automatically, under the same token, until the ticket is released or
+    /// dropped. The lease then only bounds how long a crashed holder blocks the key, and the budget
+    /// is the longest step between two checks of the ticket.
+    ///
+    /// A renewal is sent after a third of the lease, or sooner if the budget needs that, and is
+    /// repeated on the next leader. [`Ticket::lost`] reports when that fails, and a forced release.
+    /// The renewals run in the client's runtime, so do not block all its threads.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use std::time::Duration;
+    /// # use ticketing_client::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// let request = client.lock("order-1", Duration::from_secs(10));
+    /// let ticket = request.renew().await?;
+    /// # Ok(()) }
+    /// ```
+    pub fn renew(mut self) -> Self {
+        self.request.renew = true;
+        self
+    }
+
+    /// Renews as [`renew`](Self::renew) does, but the lock is lost this long after it was acquired.
+    /// This bounds a holder that is alive but stuck.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use std::time::Duration;
+    /// # use ticketing_client::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// let request = client.lock("order-1", Duration::from_secs(10));
+    /// let ticket = request.max_hold(Duration::from_secs(3600)).await?;
+    /// # Ok(()) }
+    /// ```
+    pub fn max_hold(mut self, max_hold: Duration) -> Self {
+        self.request.max_hold = Some(max_hold);
+        self.request.renew = true;
+        self
+    }
+
+    /// Asks for a read lock: up to 1,024 readers hold the key together, but never beside an
+    /// exclusive holder. The queue is first in, first out, so readers cannot starve a writer.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use std::time::Duration;
+    /// # use ticketing_client::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// let request = client.lock("order-1", Duration::from_secs(10));
+    /// let ticket = request.shared().await?;
+    /// # Ok(()) }
+    /// ```
+    pub fn shared(mut self) -> Self {
+        self.request.permits = HOLDERS_MAX.into();
+        self
+    }
+
+    /// Asks for one of `permits` places on the key: 1 to 1,024. Each holder has its own token and
+    /// lease, and waiters are served in order. If holders name different numbers, the smallest one
+    /// counts. Unlike [`Client::semaphore`](crate::Client::semaphore), this uses the key itself.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use std::time::Duration;
+    /// # use ticketing_client::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// let request = client.lock("order-1", Duration::from_secs(10));
+    /// let ticket = request.permits(4).await?;
+    /// # Ok(()) }
+    /// ```
+    pub fn permits(mut self, permits: usize) -> Self {
+        self.request.permits = permits;
+        self
+    }
+}
+
+impl Acquire {
+    /// Asks for the lock, does `work` under it, and releases it.
+    ///
+    /// The work is cancelled (its future is dropped) when the lock is [lost](Ticket::lost).
+    /// So it never outlasts the lease, unless it blocks its thread. What it has done by
+    /// then is not undone: let its writes carry [`Ticket::token`].
+    ///
+    /// # Errors
+    ///
+    /// Those of [`Acquire`], and:
+    /// - [`Error::LeaseOver`]: the work was cancelled.
+    /// - [`Error::LockLost`]: the work was done, but another client may have held the lock before
+    ///   its end. Its result is dropped, so store outside of it what is needed to repair the
+    ///   damage.
+    ///
+    /// A release that fails after work within the lease is no error: the lease ends the grant.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use std::time::Duration;
+    /// # use ticketing_client::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// let request = client.lock("order-1", Duration::from_secs(10));
+    /// let receipt = request.run(async |ticket| format!("paid under {}", ticket.token())).await?;
+    /// # Ok(()) }
+    /// ```
+    pub async fn run<T>(self, work: impl AsyncFnOnce(&Ticket) -> T) -> Result<T, Error> {
+        let ticket = self.request.send().await?;
+        let over = ticket.lease_over();
+        let done = tokio::select! {
+            biased;
+            () = over => return Err(Error::LeaseOver),
+            done = work(&ticket) => done,
+        };
+        release_after_work(ticket).await.map(|()| done)
+    }
+}
+
+impl Acquire<Tickets> {
+    /// Asks for all locks, does `work` under them, and releases them, as [`Acquire::run`] does for
+    /// one. The work is cancelled when any of them is lost.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`Acquire::run`].
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use std::time::Duration;
+    /// # use ticketing_client::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// let request = client.lock_all(["account-1", "account-2"], Duration::from_secs(10));
+    /// request.run(async |tickets| println!("moving money under {tickets:?}")).await?;
+    /// # Ok(()) }
+    /// ```
+    pub async fn run<T>(self, work: impl AsyncFnOnce(&Tickets) -> T) -> Result<T, Error> {
+        let tickets = self.request.send_all().await?;
+        let done = tokio::select! {
+            biased;
+            _ = tickets.lost() => return Err(Error::LeaseOver),
+            done = work(&tickets) => done,
+        };
+        release_all_after_work(tickets).await.map(|()| done)
+    }
+}
+
+impl IntoFuture for Acquire {
+    type Output = Result<Ticket, Error>;
+    type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send>>;
+
+    fn into_future(self) -> Self::IntoFuture {
+        Box::pin(self.request.send())
+    }
+}
+
+impl IntoFuture for Acquire<Tickets> {
+    type Output = Result<Tickets, Error>;
+    type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send>>;
+
+    fn into_future(self) -> Self::IntoFuture {
+        Box::pin(self.request.send_all())
+    }
+}
+
+impl LockRequest {
+    async fn send(self) -> Result<Ticket, Error> {
+        let (keys, checked) = self.check()?;
+        let grant = match self.semaphore {
+            None => checked.grant(self.dispatcher.shared(), &keys[0]).await?,
+            // Boxed, so that the future of an ordinary lock stays small.
+            Some(permits) => Box::pin(self.ask_for_permit(&keys[0], &checked, permits)).await?,
+        };
+        let mut ticket = Ticket::new(grant, self.dispatcher.clone(), checked.lease, self.notice);
+        self.set_renewal(&mut ticket);
+        Ok(ticket)
+    }
+
+    /// Acquires the keys one after the other, see [`crate::api::ticket_set`].
+    async fn send_all(self) -> Result<Tickets, Error> {
+        let (keys, mut checked) = self.check()?;
+        let mut tickets = Vec::with_capacity(keys.len());
+        for key in keys {
+            if !tickets.is_empty() && Instant::now() >= checked.deadline {
+                return Err(Error::Timeout);
+            }
+            let grant = tokio::select! {
+                biased;
+                _ = Tickets::first_loss(&tickets) => {
+                    return Err(Error::InsufficientLease { granted: true });
+                }
+                grant = checked.grant(self.dispatcher.shared(), key) => grant?,
+            };
+            let dispatcher = self.dispatcher.clone();
+            let mut ticket = Ticket::new(grant, dispatcher, checked.lease, self.notice);
+            if tickets.len() + 1 < keys.len() {
+                ticket.keep_renewed(self.budget, self.permits == 1);
+            }
+            tickets.push(ticket);
+            // This key took a part of a second, which the server's next wait does not count.
+            checked.await_answer = !checked.immediate;
+        }
+        for ticket in &mut tickets {
+            let remaining = ticket.remaining();
+            if remaining.is_zero() || remaining < self.budget {
+                return Err(Error::InsufficientLease { granted: true });
+            }
+            self.set_renewal(ticket);
+        }
+        Ok(Tickets::new(tickets))
+    }
+
+    /// Starts or stops the renewals of a ticket that the caller is about to get.
+    fn set_renewal(&self, ticket: &mut Ticket) {
+        if let Some(max_hold) = self.max_hold {
+            ticket.limit_hold(max_hold);
+        }
+        match self.renew {
+            true => ticket.keep_renewed(self.budget, self.permits == 1),
+            false => ticket.stop_renewing(),
+        }
+    }
+
+    /// Asks for one of a semaphore's keys, see [`crate::legacy::semaphore`].
+    async fn ask_for_permit(
+        &self,
+        name: &Key,
+        checked: &CheckedAcquire,
+        permits: usize,
+    ) -> Result<Grant, Error> {
+        let dispatcher = self.dispatcher.shared();
+        let keys = permit_keys(name, permits, (dispatcher.settings.random)())?;
+        let with_wait = |immediate: bool| CheckedAcquire {
+            immediate,
+            // The tries took a part of a second, which the server's wait does not count.
+            await_answer: !immediate,
+            ..checked.clone()
+        };
+        let (trying, waiting) = (with_wait(true), with_wait(false));
+        for key in &keys {
+            match trying.grant(dispatcher, key).await {
+                Err(Error::Timeout) => {}
+                Err(Error::Busy) if checked.terms.retries && !checked.immediate => break,
+                outcome => return outcome,
+            }
+        }
+        if checked.immediate {
+            return Err(Error::Timeout);
+        }
+        let mut requests = Vec::new();
+        for key in &keys {
+            requests.push(Box::pin(waiting.grant(dispatcher, key)));
+        }
+        first_grant(requests).await
+    }
+
+    fn check(&self) -> Result<(&[Key], CheckedAcquire), Error> {
+        let started = Instant::now();
+        let keys = self.keys.as_deref();
+        let keys = keys.map_err(|fault| Error::InvalidInput(fault.clone()))?;
+        let wait = match self.ask_again {
+            Some(_) if self.wait > FRAME_WAIT_MAX => self.wait.min(LONG_TIME),
+            _ => Duration::from_secs(seconds(self.wait, "wait", 0, u8::MAX)?.into()),
+        };
+        let lease = check_lease(self.lease)?;
+        let budget_seconds = seconds(self.budget, "work budget", 0, LEASE_SECONDS_MAX)?;
+        let is_hold_too_short = |hold: Duration| hold.is_zero() || hold < self.budget;
+        if budget_seconds > lease.seconds() || self.max_hold.is_some_and(is_hold_too_short) {
+            return Err(Error::InsufficientLease { granted: false });
+        }
+        let limit = self.limit()?;
+        let label = Label::try_from(self.label.as_str());
+        let terms = ClaimTerms {
+            limit,
+            label: label.map_err(|error| Error::InvalidInput(error.to_string()))?,
+            needs_level2: self.renew || limit != Limit::EXCLUSIVE || keys.len() > 1,
+            retries: self.ask_again.is_some(),
+        };
+        let immediate = wait.is_zero();
+        let checked = CheckedAcquire {
+            terms,
+            lease,
+            budget: self.budget,
+            immediate,
+            await_answer: self.await_answer && !immediate,
+            deadline: started + if immediate { IMMEDIATE_TIMEOUT } else { wait },
+            notice: self.ask_again.unwrap_or(|| ()),
+        };
+        Ok((keys, checked))
+    }
+
+    fn limit(&self) -> Result<Limit, Error> {
+        let permits = self.permits;
+        let limit = u16::try_from(permits).ok().map(Limit::new);
+        let fault = match limit {
+            Some(Ok(limit)) if limit == Limit::EXCLUSIVE || self.semaphore.is_none() => {
+                return Ok(limit);
+            }
+            Some(Ok(_)) => "the keys of a semaphore cannot be shared".to_owned(),
+            _ => format!("a key has 1 to {HOLDERS_MAX} permits, not {permits}"),
+        };
+        Err(Error::InvalidInput(fault))
+    }
+}
+
+/// Releases the lock of work that has just ended. Fails if the lock may have been lost before.
+pub(crate) async fn release_after_work(ticket: Ticket) -> Result<(), Error> {
+    let within_lease = !ticket.remaining().is_zero();
+    let held = was_lock_held(&ticket.release().await, within_lease);
+    held.then_some(()).ok_or(Error::LockLost)
+}
+
+/// Does the same for several locks.
+pub(crate) async fn release_all_after_work(tickets: Tickets) -> Result<(), Error> {
+    let within_lease = !tickets.remaining().is_zero();
+    let held = was_lock_held(&tickets.release().await, within_lease);
+    held.then_some(()).ok_or(Error::LockLost)
+}
+
+/// Returns whether the lock was held until the end of the work. The server's answer to the release
+/// decides that. Without one the client's own clock does: `within_lease` is what it said at the end
+/// of the work.
+fn was_lock_held(released: &Result<ReleaseOutcome, Error>, within_lease: bool) -> bool {
+    match released {
+        Ok(ReleaseOutcome::Released) => true,
+        Ok(ReleaseOutcome::NotCurrent) => false,
+        Ok(ReleaseOutcome::Over) | Err(_) => within_lease,
+    }
+}
+
+pub(crate) fn check_lease(lease: Duration) -> Result<Lease, Error> {
+    let seconds = seconds(lease, "lease", 1, LEASE_SECONDS_MAX)?;
+    Ok(Lease::from_seconds(seconds).expect("its range was checked"))
+}
+
+/// Makes a key of the text. A carriage return is refused although the protocol allows it: it is
+/// nearly always left over from the end of a line.
+pub(crate) fn check_key(key: impl TryInto<Key, Error: Display>) -> Result<Key, String> {
+    let key: Key = key.try_into().map_err(|error| error.to_string())?;
+    if key.as_str().contains('\r') {
+        return Err("a key must not contain a carriage return".into());
+    }
+    Ok(key)
+}
+
+/// Returns the duration in whole seconds, rounded up.
+fn seconds(duration: Duration, what: &'static str, min: u8, max: u8) -> Result<u8, Error> {
+    let whole = whole_seconds(duration).and_then(|seconds| u8::try_from(seconds).ok());
+    whole
+        .filter(|seconds| (min..=max).contains(seconds))
+        .ok_or(Error::UnsupportedDuration {
+            what,
+            min: Duration::from_secs(min.into()),
+            max: Duration::from_secs(max.into()),
+        })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn work_past_its_lease_had_the_lock_only_if_the_server_says_so() {
+        for within_lease in [true, false] {
+            let held = |released| was_lock_held(&released, within_lease);
+            assert!(held(Ok(ReleaseOutcome::Released)));
+            assert!(!held(Ok(ReleaseOutcome::NotCurrent)));
+            assert_eq!(held(Ok(ReleaseOutcome::Over)), within_lease);
+            assert_eq!(held(Err(Error::Indeterminate)), within_lease);
+        }
+    }
+}

@@ -1,0 +1,749 @@
+//! The client: how it is built, and what it offers.
+
+use std::fmt::{self, Display};
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::Instant;
+use wire::level2::{Claim, Holder};
+use wire::{AuthToken, Key, Token, is_address};
+
+#[cfg(feature = "tls")]
+use crate::Tls;
+use crate::api::acquire::{check_key, check_lease};
+use crate::api::election::CAMPAIGN_WAIT;
+use crate::api::ticket_set::order_keys;
+use crate::call::limits::{ACQUIRES_DEFAULT, ACQUIRES_MAX};
+use crate::call::request::RELEASE_TIMEOUT;
+use crate::clock::{Clock, LONG_TIME};
+use crate::connection::dial::{Dialer, Transport};
+use crate::connection::dispatcher::{ClientSettings, Dispatcher};
+use crate::connection::handles::{DispatcherHandle, TaskGuard};
+use crate::connection::poller;
+use crate::connection::reconnect::{keep_connected, keep_followed, random};
+use crate::lease::renewal::RenewableGrant;
+use crate::{
+    Acquire, BusyCause, Error, Leaders, Leadership, ReleaseOutcome, Ticket, Tickets, Watch,
+};
+
+/// The most addresses that a client can have.
+pub const ADDRESSES_MAX: usize = 16;
+
+/// The most addresses of leaders that a client keeps beside the configured ones.
+const FOLLOWED_MAX: usize = 8;
+
+/// A client of one server or cluster. It is cheap to clone. When the last clone and the last ticket
+/// are dropped, it finishes the releases under way and closes its connections.
+#[derive(Clone)]
+pub struct Client(DispatcherHandle);
+
+/// The settings of a [`Client`] that is to be built.
+#[derive(Clone, Debug)]
+#[must_use]
+pub struct ClientBuilder {
+    addresses: Vec<String>,
+    auth_token: AuthToken,
+    #[cfg(feature = "tls")]
+    tls: Option<Tls>,
+    follow_leader: bool,
+    probing: bool,
+    acquires_max: usize,
+}
+
+impl ClientBuilder {
+    /// Sets the addresses of the nodes: 1 to [`ADDRESSES_MAX`], each as `host:port` and spelled as
+    /// in the cluster's own configuration. No other address is dialled without
+    /// [`follow_leader`](Self::follow_leader). A name is resolved again for each dial.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use ticketing_client::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// let client = Client::builder().addresses(["lock-1:5225", "lock-2:5225"]).build()?;
+    /// # Ok(()) }
+    /// ```
+    pub fn addresses(mut self, addresses: impl IntoIterator<Item = impl Into<String>>) -> Self {
+        self.addresses = addresses.into_iter().map(Into::into).collect();
+        self
+    }
+
+    /// Lets the client dial a leader whose address a node names and [`addresses`](Self::addresses)
+    /// does not. It is off unless set. The client keeps 8 such addresses; a further one replaces
+    /// one that is not connected.
+    ///
+    /// The nodes then decide where the client connects and answers a challenge for its auth token.
+    /// Without TLS, so can an attacker on the path to a node. With TLS, the server there must have
+    /// a certificate for that address.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use ticketing_client::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// let client = Client::builder().addresses(["lock-1:5225"]).follow_leader(true).build()?;
+    /// # Ok(()) }
+    /// ```
+    pub fn follow_leader(mut self, follow: bool) -> Self {
+        self.follow_leader = follow;
+        self
+    }
+
+    /// Sets the auth token. It is empty unless set.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use ticketing_client::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// let builder = Client::builder().token(std::fs::read_to_string("auth-token")?.trim());
+    /// # Ok(()) }
+    /// ```
+    pub fn token(mut self, token: impl Into<Vec<u8>>) -> Self {
+        self.auth_token = AuthToken::new(token);
+        self
+    }
+
+    /// Connects with TLS. Connections are plain TCP unless set.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use ticketing_client::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// let builder = Client::builder().tls(Tls::from_pem_file("ca.pem")?);
+    /// # Ok(()) }
+    /// ```
+    #[cfg(feature = "tls")]
+    pub fn tls(mut self, tls: Tls) -> Self {
+        self.tls = Some(tls);
+        self
+    }
+
+    /// Turns probing on or off; it is on unless set. It matters only at protocol level 1.
+    ///
+    /// With it, the client sends a release of token 0 each second while an acquire waits. It
+    /// changes nothing, but a lease can be counted from the newest one that was answered before the
+    /// grant. Without it, a lease counts from the sending of the acquire, so a long wait can use it
+    /// up. Probing is safe only with servers that answer in the order in which they decide, as
+    /// those of this project do.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use ticketing_client::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// let builder = Client::builder().probing(false);
+    /// # Ok(()) }
+    /// ```
+    pub fn probing(mut self, probing: bool) -> Self {
+        self.probing = probing;
+        self
+    }
+
+    /// Sets the number of acquires that may be under way at once: 1 to 16,384. It is 1,024 unless
+    /// set. Further ones wait for a place, within their own time limit.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use ticketing_client::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// let builder = Client::builder().acquires_max(4096);
+    /// # Ok(()) }
+    /// ```
+    pub fn acquires_max(mut self, acquires: usize) -> Self {
+        self.acquires_max = acquires;
+        self
+    }
+
+    /// Builds the client, which begins to connect. Its tasks run in the tokio runtime in which this
+    /// is called.
+    ///
+    /// When that runtime ends, the client is closed, and calls end with [`Error::Closed`]. So tests
+    /// with a runtime each need a client each. Calls can also be awaited in other runtimes and
+    /// outside of tokio, as long as the client's runtime runs.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::InvalidInput`]: an address is not valid, there are none or too many, the limit is
+    /// out of its range, or this is called outside of a tokio runtime.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use ticketing_client::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// let client = Client::builder().addresses(["127.0.0.1:5225"]).build()?;
+    /// # Ok(()) }
+    /// ```
+    pub fn build(self) -> Result<Client, Error> {
+        let transport = Transport::Tcp;
+        #[cfg(feature = "tls")]
+        let transport = self.tls.clone().map_or(transport, Transport::Tls);
+        self.start(transport, Clock::System, random)
+    }
+
+    /// Builds the client for servers in the same process. Leases are counted with the clock of the
+    /// runtime, which may be paused.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`build`](Self::build).
+    #[cfg(feature = "simulation")]
+    #[doc(hidden)]
+    pub fn build_simulated(self, network: Arc<dyn crate::MemoryNetwork>) -> Result<Client, Error> {
+        let clock = Clock::Paused(Instant::now());
+        self.start(Transport::Memory(network), clock, random)
+    }
+
+    pub(crate) fn start(
+        self,
+        transport: Transport,
+        clock: Clock,
+        random: fn() -> u32,
+    ) -> Result<Client, Error> {
+        let mut addresses: Vec<String> = Vec::new();
+        for address in self.addresses {
+            check_address(&address)?;
+            if !addresses.contains(&address) {
+                addresses.push(address);
+            }
+        }
+        if addresses.is_empty() || addresses.len() > ADDRESSES_MAX {
+            return Err(invalid(format!(
+                "1 to {ADDRESSES_MAX} addresses are needed"
+            )));
+        }
+        if !(1..=ACQUIRES_MAX).contains(&self.acquires_max) {
+            return Err(invalid(format!(
+                "1 to {ACQUIRES_MAX} acquires can be under way, not {}",
+                self.acquires_max
+            )));
+        }
+        let runtime = tokio::runtime::Handle::try_current()
+            .map_err(|_| invalid("a client is built inside a tokio runtime"))?;
+        let count = addresses.len();
+        let followed_max = if self.follow_leader { FOLLOWED_MAX } else { 0 };
+        let settings = ClientSettings {
+            dialer: Dialer {
+                transport,
+                auth_token: self.auth_token,
+            },
+            followed_max,
+            probing: self.probing,
+            acquires_max: self.acquires_max,
+            clock,
+            random,
+            runtime: runtime.clone(),
+        };
+        let dispatcher = Arc::new(Dispatcher::new(addresses, settings));
+        for index in 0..count {
+            runtime.spawn(keep_connected(TaskGuard::new(&dispatcher), index));
+        }
+        for index in count..count + followed_max {
+            runtime.spawn(keep_followed(TaskGuard::new(&dispatcher), index));
+        }
+        let task = TaskGuard::new(&dispatcher);
+        runtime.spawn(async move { task.dispatcher().run().await });
+        Ok(Client(DispatcherHandle::new(dispatcher)))
+    }
+}
+
+impl Client {
+    /// Returns the settings of a new client.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use ticketing_client::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// let client = Client::builder().addresses(["127.0.0.1:5225"]).build()?;
+    /// # Ok(()) }
+    /// ```
+    pub fn builder() -> ClientBuilder {
+        ClientBuilder {
+            addresses: Vec::new(),
+            auth_token: AuthToken::default(),
+            #[cfg(feature = "tls")]
+            tls: None,
+            follow_leader: false,
+            probing: true,
+            acquires_max: ACQUIRES_DEFAULT,
+        }
+    }
+
+    /// Returns a request for the lock `key`. Awaiting the request sends it.
+    ///
+    /// `budget` is the longest time that the work under the lock takes: 0 s to the lease. It is the
+    /// sum of the critical work, the longest pause to be expected in it, and its commit or
+    /// rollback. If less than that is left of the lease when the grant arrives, the grant is
+    /// released.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use std::time::Duration;
+    /// # use ticketing_client::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// let ticket = client.lock("order-1", Duration::from_secs(10)).await?;
+    /// println!("working under token {}", ticket.token());
+    /// ticket.release().await?;
+    /// # Ok(()) }
+    /// ```
+    pub fn lock(&self, key: impl TryInto<Key, Error: Display>, budget: Duration) -> Acquire {
+        let keys = check_key(key).map(|key| vec![key]);
+        Acquire::new(self.0.clone(), keys, None, budget)
+    }
+
+    /// Returns a request for up to [`KEYS_MAX`](crate::KEYS_MAX) locks, all or none, within one
+    /// wait. Its options apply to each key. Callers that name the same keys in different orders do
+    /// not deadlock. More than one key needs protocol level 2.
+    ///
+    /// If an earlier key is lost while a later one is awaited, the call ends with
+    /// [`Error::InsufficientLease`].
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use std::time::Duration;
+    /// # use ticketing_client::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// let tickets = client.lock_all(["account-1", "account-2"], Duration::from_secs(10)).await?;
+    /// println!("debiting under {:?}", tickets.token("account-1"));
+    /// tickets.release().await?;
+    /// # Ok(()) }
+    /// ```
+    pub fn lock_all(
+        &self,
+        keys: impl IntoIterator<Item = impl TryInto<Key, Error: Display>>,
+        budget: Duration,
+    ) -> Acquire<Tickets> {
+        let keys = order_keys(keys.into_iter().map(check_key));
+        Acquire::new(self.0.clone(), keys, None, budget)
+    }
+
+    /// Returns a request that tries for the lock `key` once: if others hold the lock, it ends with
+    /// [`Error::Timeout`] at once. It is the same as a wait of 0.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use std::time::Duration;
+    /// # use ticketing_client::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// match client.try_lock("report", Duration::from_secs(10)).await {
+    ///     Ok(ticket) => println!("reporting under token {}", ticket.token()),
+    ///     Err(Error::Timeout) => println!("another process writes the report"),
+    ///     Err(error) => return Err(error),
+    /// }
+    /// # Ok(()) }
+    /// ```
+    pub fn try_lock(&self, key: impl TryInto<Key, Error: Display>, budget: Duration) -> Acquire {
+        self.lock(key, budget).wait(Duration::ZERO)
+    }
+
+    /// Does `work` under the lock `key`, with the default wait and lease. See [`Acquire::run`].
+    ///
+    /// # Errors
+    ///
+    /// Those of [`Acquire::run`].
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use std::time::Duration;
+    /// # use ticketing_client::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// let migrate = async |ticket: &Ticket| println!("migrating under {}", ticket.token());
+    /// client.with_lock("migration", Duration::from_secs(10), migrate).await?;
+    /// # Ok(()) }
+    /// ```
+    pub async fn with_lock<T>(
+        &self,
+        key: impl TryInto<Key, Error: Display>,
+        budget: Duration,
+        work: impl AsyncFnOnce(&Ticket) -> T,
+    ) -> Result<T, Error> {
+        self.lock(key, budget).run(work).await
+    }
+
+    /// Returns a request for one of the locks `name#1` to `name#permits`, so that at most `permits`
+    /// holders work at a time: 1 to [`PERMITS_MAX`](crate::PERMITS_MAX). All users of a name must
+    /// give the same number. [`Ticket::key`] tells which lock it is; a token fences only that one.
+    ///
+    /// While all are held, the request waits in the queue of each, and counts that often against
+    /// the limits of client and server. It ends as with [`Acquire::await_answer`].
+    /// New programs should prefer [`Acquire::permits`], which has one key and a fair queue.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use std::time::Duration;
+    /// # use ticketing_client::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// let permit = client.semaphore("exports", 4, Duration::from_secs(10)).await?;
+    /// println!("exporting as {}", permit.key());
+    /// # Ok(()) }
+    /// ```
+    pub fn semaphore(
+        &self,
+        name: impl TryInto<Key, Error: Display>,
+        permits: usize,
+        budget: Duration,
+    ) -> Acquire {
+        let keys = check_key(name).map(|key| vec![key]);
+        Acquire::new(self.0.clone(), keys, Some(permits), budget)
+    }
+
+    /// Does the same as [`elect`](Self::elect) without renewal, so it also works at protocol
+    /// level 1. Leadership lasts for one `lease`. The leader then stops and campaigns again, behind
+    /// the candidates that wait.
+    ///
+    /// The wait has no time limit and outlasts failures of the servers. Drop the future to end it.
+    ///
+    /// # Errors
+    ///
+    /// - [`Error::InvalidInput`], [`Error::UnsupportedDuration`]: an argument is invalid.
+    /// - [`Error::InsufficientLease`]: the notice is not shorter than the lease.
+    /// - [`Error::Forbidden`], [`Error::Auth`], [`Error::Protocol`], [`Error::UnknownReason`],
+    ///   [`Error::Closed`].
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use std::time::Duration;
+    /// # use ticketing_client::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// # async fn schedule_one_job(_: Token) {}
+    /// let (lease, notice) = (Duration::from_secs(60), Duration::from_secs(5));
+    /// loop {
+    ///     let leadership = client.campaign("scheduler", lease, notice).await?;
+    ///     while !leadership.is_lost() {
+    ///         schedule_one_job(leadership.token()).await; // Takes less than the notice.
+    ///     }
+    /// }
+    /// # Ok(()) }
+    /// ```
+    pub async fn campaign(
+        &self,
+        key: impl TryInto<Key, Error: Display>,
+        lease: Duration,
+        notice: Duration,
+    ) -> Result<Leadership, Error> {
+        if notice >= lease {
+            return Err(Error::InsufficientLease { granted: false });
+        }
+        let request = self.lock(key, notice).lease(lease).wait(CAMPAIGN_WAIT);
+        Leadership::win(self.dispatcher(), request, notice).await
+    }
+
+    /// Waits until this process leads among all candidates for `key`. The [`Leadership`] renews
+    /// itself, and others see `label` through [`leader`](Self::leader). A leader that crashes has a
+    /// successor after `lease`. `notice` is the time that the leader needs to stop: if renewals
+    /// fail, [`Leadership::lost`] ends that long before the lease.
+    ///
+    /// The wait has no time limit and outlasts failures of the servers. Drop the future to end it.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`campaign`](Self::campaign), and [`Error::Unsupported`].
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use std::time::Duration;
+    /// # use ticketing_client::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// # let lead = async {};
+    /// let (lease, notice) = (Duration::from_secs(15), Duration::from_secs(3));
+    /// let leadership = client.elect("scheduler", "10.0.0.7:8080", lease, notice).await?;
+    /// tokio::select! {
+    ///     biased;
+    ///     () = leadership.lost() => eprintln!("stepping down"),
+    ///     () = lead => {}
+    /// }
+    /// # Ok(()) }
+    /// ```
+    pub async fn elect(
+        &self,
+        key: impl TryInto<Key, Error: Display>,
+        label: impl Into<String>,
+        lease: Duration,
+        notice: Duration,
+    ) -> Result<Leadership, Error> {
+        if notice >= lease {
+            return Err(Error::InsufficientLease { granted: false });
+        }
+        let request = self.lock(key, notice).lease(lease).label(label);
+        Leadership::win(self.dispatcher(), request.renew().wait_forever(), notice).await
+    }
+
+    /// Returns the leader of the election for `key`, if there is one.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`holders`](Self::holders).
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use ticketing_client::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// if let Some(leader) = client.leader("scheduler").await? {
+    ///     println!("the scheduler is at {}", leader.label);
+    /// }
+    /// # Ok(()) }
+    /// ```
+    pub async fn leader(
+        &self,
+        key: impl TryInto<Key, Error: Display>,
+    ) -> Result<Option<Holder>, Error> {
+        Ok(self.holders(key).await?.into_iter().next())
+    }
+
+    /// Follows the leaders of the election for `key`.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use ticketing_client::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// let mut leaders = client.leaders("scheduler");
+    /// println!("{:?} leads", leaders.next().await?);
+    /// # Ok(()) }
+    /// ```
+    pub fn leaders(&self, key: impl TryInto<Key, Error: Display>) -> Leaders {
+        Leaders(self.watch(key))
+    }
+
+    /// Returns the holders of `key`, in order of token. It is tried for 5 s and needs the right
+    /// `read`. The answer is advisory, see [`Watch`].
+    ///
+    /// # Errors
+    ///
+    /// Those of [`Watch::next`], and [`Error::Busy`], [`Error::NotConnected`], [`Error::NoLeader`],
+    /// [`Error::ClientCapacity`], [`Error::UnknownReason`].
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use ticketing_client::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// for holder in client.holders("order-1").await? {
+    ///     println!("{:?} holds it under token {}", holder.label, holder.token);
+    /// }
+    /// # Ok(()) }
+    /// ```
+    pub async fn holders(
+        &self,
+        key: impl TryInto<Key, Error: Display>,
+    ) -> Result<Vec<Holder>, Error> {
+        let key = check_key(key).map_err(Error::InvalidInput)?;
+        poller::holders(self.dispatcher(), key).await
+    }
+
+    /// Follows the holders of `key`. This needs the right `read`.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use ticketing_client::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// let mut watch = client.watch("order-1");
+    /// println!("held by {:?}", watch.next().await?);
+    /// # Ok(()) }
+    /// ```
+    pub fn watch(&self, key: impl TryInto<Key, Error: Display>) -> Watch {
+        Watch::new(self.0.clone(), check_key(key))
+    }
+
+    /// Renews a grant by its token and [claim](Ticket::claim), for `lease` from now. Returns the
+    /// time for which it is surely still held. It is tried for 5 s.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`Ticket::renew`], and [`Error::InvalidInput`] or [`Error::UnsupportedDuration`]
+    /// for an invalid argument.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use std::time::Duration;
+    /// # use ticketing_client::*;
+    /// # async fn example(client: Client, token: Token, claim: Claim) -> Result<(), Error> {
+    /// let remaining = client.renew("order-1", token, claim, Duration::from_secs(30)).await?;
+    /// # Ok(()) }
+    /// ```
+    pub async fn renew(
+        &self,
+        key: impl TryInto<Key, Error: Display>,
+        token: Token,
+        claim: Claim,
+        lease: Duration,
+    ) -> Result<Duration, Error> {
+        let key = check_key(key).map_err(Error::InvalidInput)?;
+        let lease = check_lease(lease)?;
+        let grant = RenewableGrant {
+            key,
+            token,
+            claim,
+            lease,
+        };
+        let renewed = grant.request(self.dispatcher(), lease, RELEASE_TIMEOUT);
+        Ok(renewed.await?.remaining())
+    }
+
+    /// Releases a grant by its token, see [`Ticket::detach`]. The release is tried for 5 s. If the
+    /// future is dropped, it is tried in the background.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`Ticket::release`], and [`Error::InvalidInput`] if `key` is not valid, and
+    /// [`Error::ClientCapacity`] if 16,384 others were under way all the time.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use ticketing_client::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// if client.release("order-1", Token::new(42)).await? == ReleaseOutcome::NotCurrent {
+    ///     println!("that grant had ended before");
+    /// }
+    /// # Ok(()) }
+    /// ```
+    pub async fn release(
+        &self,
+        key: impl TryInto<Key, Error: Display>,
+        token: Token,
+    ) -> Result<ReleaseOutcome, Error> {
+        let key = check_key(key).map_err(Error::InvalidInput)?;
+        let deadline = Instant::now() + RELEASE_TIMEOUT;
+        let permit = self.dispatcher().limits.admit_release(deadline).await?;
+        self.dispatcher()
+            .release(key, token, deadline, permit)
+            .await
+    }
+
+    /// Returns once a request could be sent: there is a connection to the node that leads, as far
+    /// as is known before it is asked. Calls work without this, too.
+    ///
+    /// # Errors
+    ///
+    /// - When `timeout` is over: [`Error::NotConnected`], [`Error::NoLeader`],
+    ///   [`Error::UnknownReason`].
+    /// - At once, as waiting does not help: [`Error::Auth`], [`Error::Protocol`],
+    ///   [`Error::Closed`].
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use std::time::Duration;
+    /// # use ticketing_client::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// client.wait_ready(Duration::from_secs(5)).await?;
+    /// # Ok(()) }
+    /// ```
+    pub async fn wait_ready(&self, timeout: Duration) -> Result<(), Error> {
+        let now = Instant::now();
+        let deadline = now.checked_add(timeout).unwrap_or(now + LONG_TIME);
+        self.dispatcher().wait_ready(deadline).await
+    }
+
+    /// Returns whether any server is connected at the moment.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use ticketing_client::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// let health = if client.is_connected() { "ok" } else { "no lock server" };
+    /// # Ok(()) }
+    /// ```
+    pub fn is_connected(&self) -> bool {
+        self.dispatcher().is_connected()
+    }
+
+    /// Returns the leader's address if a node has refused a request because of it, there is no
+    /// newer news, and it is not among the client's addresses. Calls fail until another node
+    /// leads. Build the client with this address, too, or with [`ClientBuilder::follow_leader`];
+    /// with that, an address that stays here can't be reached.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use ticketing_client::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// if let Some(address) = client.unlisted_leader() {
+    ///     eprintln!("add {address} to the addresses");
+    /// }
+    /// # Ok(()) }
+    /// ```
+    pub fn unlisted_leader(&self) -> Option<String> {
+        self.dispatcher().unlisted_leader()
+    }
+
+    /// Returns why a server last refused one of this client's calls as [busy](Error::Busy). A
+    /// server at protocol level 1 gives no cause.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use ticketing_client::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// if let Some(cause) = client.busy_cause() {
+    ///     eprintln!("the server is busy: {cause}");
+    /// }
+    /// # Ok(()) }
+    /// ```
+    pub fn busy_cause(&self) -> Option<BusyCause> {
+        *self.dispatcher().busy_cause()
+    }
+
+    /// Closes this client and its clones. This takes at most 5 s.
+    ///
+    /// Acquires end with [`Error::Closed`] or, if they may have been sent,
+    /// [`Error::Indeterminate`]. Releases and withdrawals are finished, over new connections if
+    /// necessary. Then the connections are closed. Renewals stop, so locks that are still held end
+    /// with their leases.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use ticketing_client::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// client.close().await;
+    /// # Ok(()) }
+    /// ```
+    pub async fn close(&self) {
+        self.dispatcher().close();
+        self.dispatcher().tasks_ended().await;
+    }
+
+    pub(crate) fn dispatcher(&self) -> &Dispatcher {
+        &self.0
+    }
+}
+
+impl fmt::Debug for Client {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Client(..)")
+    }
+}
+
+fn check_address(address: &str) -> Result<(), Error> {
+    let port = address
+        .rsplit_once(':')
+        .and_then(|(_, port)| port.parse::<u16>().ok());
+    if is_address(address) && port.is_some_and(|port| port != 0) {
+        Ok(())
+    } else {
+        Err(invalid(format!(
+            "not an address of the form host:port: {address:?}"
+        )))
+    }
+}
+
+fn invalid(fault: impl Into<String>) -> Error {
+    Error::InvalidInput(fault.into())
+}

@@ -1,0 +1,175 @@
+//! Leader election among the users' processes: the holder of a key leads.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+use wire::Token;
+use wire::level2::Holder;
+
+use crate::clock::timeout_at;
+use crate::connection::dispatcher::Dispatcher;
+use crate::{Acquire, Error, Loss, ReleaseOutcome, Ticket, Watch};
+
+/// The wait of a candidate's request: the longest one, so that it keeps its place in the queue.
+pub(crate) const CAMPAIGN_WAIT: Duration = Duration::from_secs(255);
+
+/// The shortest time between two requests of a candidate.
+const CAMPAIGN_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The right to lead. Dropping it resigns in the background.
+///
+/// Won by [`Client::elect`](crate::Client::elect), it renews itself and lasts until the leader
+/// resigns, crashes, is cut off from the cluster or is released by force. Won by
+/// [`Client::campaign`](crate::Client::campaign), it lasts for one lease.
+///
+/// A leader that crashes has a successor when its lease expires, so a short lease makes that gap
+/// short. Let each write carry [`Leadership::token`]: a leader that was paused or released by force
+/// may learn of that late.
+#[derive(Debug)]
+#[must_use = "dropping it resigns"]
+pub struct Leadership {
+    ticket: Ticket,
+}
+
+impl Leadership {
+    /// Repeats `request` until it is granted, or fails in a way that waiting does not mend.
+    ///
+    /// After an unknown outcome this is as safe as [`Acquire::ask_again`], for the same reason.
+    pub(crate) async fn win(
+        dispatcher: &Dispatcher,
+        request: Acquire,
+        notice: Duration,
+    ) -> Result<Self, Error> {
+        loop {
+            let next = Instant::now() + CAMPAIGN_INTERVAL;
+            match request.clone().notice(notice).await_answer().await {
+                Ok(ticket) => return Ok(Self { ticket }),
+                Err(
+                    Error::Timeout
+                    | Error::Busy
+                    | Error::Indeterminate
+                    | Error::InsufficientLease { granted: true }
+                    | Error::NotConnected
+                    | Error::NoLeader
+                    | Error::ClientCapacity,
+                ) => {}
+                Err(error) => return Err(error),
+            }
+            timeout_at(&dispatcher.settings.runtime, next, dispatcher.closed()).await;
+        }
+    }
+
+    /// Returns the fencing token, which is greater than those of all earlier leaders.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use ticketing_client::*;
+    /// # async fn example(leadership: Leadership) -> Result<(), Error> {
+    /// println!("leading under token {}", leadership.token());
+    /// # Ok(()) }
+    /// ```
+    pub fn token(&self) -> Token {
+        self.ticket.token()
+    }
+
+    /// Returns whether the leader must stop: no more than the notice is left of its lease, or a
+    /// renewal was refused. Once true, it stays true.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use ticketing_client::*;
+    /// # async fn example(leadership: Leadership) -> Result<(), Error> {
+    /// while !leadership.is_lost() {
+    ///     // One step of the work, which takes less than the notice.
+    /// }
+    /// # Ok(()) }
+    /// ```
+    pub fn is_lost(&self) -> bool {
+        self.loss().is_some()
+    }
+
+    /// Returns why the leader must stop, or `None` while it leads.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use ticketing_client::*;
+    /// # async fn example(leadership: Leadership) -> Result<(), Error> {
+    /// if let Some(loss) = leadership.loss() {
+    ///     eprintln!("stepping down: {loss}");
+    /// }
+    /// # Ok(()) }
+    /// ```
+    pub fn loss(&self) -> Option<Loss> {
+        self.ticket.loss()
+    }
+
+    /// Returns a future that ends when [`is_lost`](Self::is_lost) becomes true. It needs no server
+    /// for that. Otherwise it is like [`Ticket::lease_over`].
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use ticketing_client::*;
+    /// # async fn example(leadership: Leadership) -> Result<(), Error> {
+    /// # let lead = async {};
+    /// tokio::select! {
+    ///     biased;
+    ///     () = leadership.lost() => eprintln!("stepping down"),
+    ///     () = lead => {}
+    /// }
+    /// # Ok(()) }
+    /// ```
+    pub fn lost(&self) -> impl Future<Output = ()> + Send + use<> {
+        self.ticket.lease_over()
+    }
+
+    /// Lets the next candidate lead at once.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`Ticket::release`].
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use ticketing_client::*;
+    /// # async fn example(leadership: Leadership) -> Result<(), Error> {
+    /// leadership.resign().await?;
+    /// # Ok(()) }
+    /// ```
+    pub async fn resign(self) -> Result<ReleaseOutcome, Error> {
+        self.ticket.release().await
+    }
+}
+
+/// The leaders of an election as they change, made by [`Client::leaders`](crate::Client::leaders).
+/// It is advisory, like any [`Watch`].
+#[derive(Debug)]
+#[must_use = "nothing is sent before `next` is called"]
+pub struct Leaders(pub(crate) Watch);
+
+impl Leaders {
+    /// Returns the current leader at the first call, and afterwards waits for a change. `None`
+    /// means that no one leads.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`Watch::next`].
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use ticketing_client::*;
+    /// # async fn example(mut leaders: Leaders) -> Result<(), Error> {
+    /// while let Some(leader) = leaders.next().await? {
+    ///     println!("sending requests to {}", leader.label);
+    /// }
+    /// # Ok(()) }
+    /// ```
+    pub async fn next(&mut self) -> Result<Option<Holder>, Error> {
+        Ok(self.0.next().await?.into_iter().next())
+    }
+}

@@ -1,0 +1,335 @@
+//! A lock that is held.
+
+use std::fmt;
+use std::future::Future;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::Instant;
+use wire::level2::Claim;
+use wire::{Key, Lease, Token};
+
+use crate::Error;
+use crate::call::request::{Grant, RELEASE_TIMEOUT, ReleaseOutcome};
+use crate::connection::handles::DispatcherHandle;
+use crate::lease::held::{HeldLease, Loss};
+use crate::lease::renewal::{RenewableGrant, Renewer};
+
+/// A lock that this client holds until [`Ticket::remaining`] is zero. If it is dropped without
+/// [`Ticket::release`], it is released in the background and the outcome is not told.
+#[must_use = "dropping a ticket releases the lock"]
+pub struct Ticket {
+    /// First, so that the renewals stop before the grant is released.
+    renewer: Option<Renewer>,
+    grant: Grant,
+    lease: Lease,
+    held: Arc<HeldLease>,
+    /// Keeps the connections open for the release.
+    dispatcher: DispatcherHandle,
+}
+
+impl Ticket {
+    pub(crate) fn new(
+        grant: Grant,
+        dispatcher: DispatcherHandle,
+        lease: Lease,
+        notice: Duration,
+    ) -> Self {
+        Self {
+            renewer: None,
+            held: Arc::new(HeldLease::new(grant.validity, notice)),
+            grant,
+            lease,
+            dispatcher,
+        }
+    }
+
+    /// Starts the automatic renewals, unless they are running.
+    pub(crate) fn keep_renewed(&mut self, budget: Duration, is_exclusive: bool) {
+        if let (None, Some(grant)) = (&self.renewer, self.renewable()) {
+            let (dispatcher, held) = (Arc::clone(self.dispatcher.shared()), self.held.clone());
+            self.renewer = Some(Renewer::spawn(
+                dispatcher,
+                grant,
+                held,
+                budget,
+                is_exclusive,
+            ));
+        }
+    }
+
+    pub(crate) fn stop_renewing(&mut self) {
+        self.renewer = None;
+    }
+
+    pub(crate) fn limit_hold(&self, max_hold: Duration) {
+        self.held.limit_hold(max_hold);
+    }
+
+    fn renewable(&self) -> Option<RenewableGrant> {
+        Some(RenewableGrant {
+            claim: self.grant.claim?,
+            key: self.grant.key.clone(),
+            token: self.grant.token,
+            lease: self.lease,
+        })
+    }
+
+    /// Returns the lock's name.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use ticketing_client::*;
+    /// # async fn example(ticket: Ticket) -> Result<(), Error> {
+    /// println!("holding {}", ticket.key());
+    /// # Ok(()) }
+    /// ```
+    pub fn key(&self) -> &Key {
+        &self.grant.key
+    }
+
+    /// Returns the fencing token. Pass it with each write to what the lock protects. The receiver
+    /// must refuse a token that is less than one it has seen (see [`fencing`](crate::fencing)).
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use ticketing_client::*;
+    /// # async fn example(ticket: Ticket) -> Result<(), Error> {
+    /// let fence: u64 = ticket.token().get();
+    /// # Ok(()) }
+    /// ```
+    pub fn token(&self) -> Token {
+        self.grant.token
+    }
+
+    /// Returns the time for which the lock is surely still held. It is counted from before the
+    /// server granted or last renewed it, on a clock that goes on while the machine sleeps.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use std::time::Duration;
+    /// # use ticketing_client::*;
+    /// # async fn example(ticket: Ticket) -> Result<(), Error> {
+    /// while ticket.remaining() > Duration::from_secs(2) {
+    ///     // One step of the work, which takes less than 2 s.
+    /// }
+    /// # Ok(()) }
+    /// ```
+    pub fn remaining(&self) -> Duration {
+        self.held.remaining()
+    }
+
+    /// Returns the time until which the lock is surely held, as far as is known now. Do not keep
+    /// it, but call this again: an [`Instant`](std::time::Instant) stops while the machine sleeps,
+    /// and the lease does not.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use ticketing_client::*;
+    /// # async fn example(ticket: Ticket) -> Result<(), Error> {
+    /// # let query = async {};
+    /// let answer = tokio::time::timeout_at(ticket.valid_until().into(), query).await;
+    /// # Ok(()) }
+    /// ```
+    pub fn valid_until(&self) -> std::time::Instant {
+        std::time::Instant::now() + self.remaining()
+    }
+
+    /// Returns a future that ends when the lock is [lost](Self::lost), at the latest when the lease
+    /// expires by the client's own clock, so that work can be cancelled in time.
+    ///
+    /// After a sleep of the machine the end is noticed within a second of waking. The future does
+    /// not borrow the ticket, and a release does not end it. It ends at once if no timer is left:
+    /// that is so outside of tokio when the client's runtime has ended.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use ticketing_client::*;
+    /// # async fn example(ticket: Ticket) -> Result<(), Error> {
+    /// # let work = async {};
+    /// tokio::select! {
+    ///     biased;
+    ///     () = ticket.lease_over() => eprintln!("the work is cancelled"),
+    ///     () = work => {}
+    /// }
+    /// # Ok(()) }
+    /// ```
+    pub fn lease_over(&self) -> impl Future<Output = ()> + Send + use<> {
+        let lost = self.lost();
+        async move {
+            lost.await;
+        }
+    }
+
+    /// Returns a future like [`lease_over`](Self::lease_over) that also tells why. It follows
+    /// renewals and needs no server to end. A loss is permanent, even if a late renewal succeeds.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use ticketing_client::*;
+    /// # async fn example(ticket: Ticket) -> Result<(), Error> {
+    /// # let work = async {};
+    /// tokio::select! {
+    ///     biased;
+    ///     loss = ticket.lost() => eprintln!("the work is cancelled: {loss}"),
+    ///     () = work => {}
+    /// }
+    /// # Ok(()) }
+    /// ```
+    pub fn lost(&self) -> impl Future<Output = Loss> + Send + use<> {
+        let (held, home) = (self.held.clone(), self.dispatcher.settings.runtime.clone());
+        async move { held.lost(&home).await }
+    }
+
+    /// Returns why the lock was lost, or `None` while it is held.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use ticketing_client::*;
+    /// # async fn example(ticket: Ticket) -> Result<(), Error> {
+    /// if let Some(loss) = ticket.loss() {
+    ///     eprintln!("stopping: {loss}");
+    /// }
+    /// # Ok(()) }
+    /// ```
+    pub fn loss(&self) -> Option<Loss> {
+        self.held.loss()
+    }
+
+    /// Extends the lease to its full length from now, under the same token, and returns
+    /// [`remaining`](Self::remaining). It is tried for 5 s.
+    /// [`Acquire::renew`](crate::Acquire::renew) does this automatically.
+    ///
+    /// # Errors
+    ///
+    /// - [`Error::LockLost`], [`Error::Forbidden`]: the lock is lost.
+    /// - [`Error::Unsupported`]: the lock was granted at protocol level 1.
+    /// - Those of [`Ticket::release`]: the lease stays as it was.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use ticketing_client::*;
+    /// # async fn example(ticket: Ticket) -> Result<(), Error> {
+    /// for batch in 0..1000 {
+    ///     ticket.renew().await?;
+    ///     // One batch, which takes less than the lease.
+    /// }
+    /// # Ok(()) }
+    /// ```
+    pub async fn renew(&self) -> Result<Duration, Error> {
+        let grant = self.renewable().ok_or(Error::Unsupported)?;
+        grant
+            .renew(&self.dispatcher, &self.held, RELEASE_TIMEOUT)
+            .await
+    }
+
+    /// Returns a future that ends at the first successful renewal after this call, and never if
+    /// there is none. Use it to pass each new deadline on, for example to a watchdog.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use ticketing_client::*;
+    /// # async fn example(ticket: Ticket) -> Result<(), Error> {
+    /// ticket.renewed().await;
+    /// println!("held for {:?} more", ticket.remaining());
+    /// # Ok(()) }
+    /// ```
+    pub fn renewed(&self) -> impl Future<Output = ()> + Send + use<> {
+        let (held, renewals) = (self.held.clone(), self.held.renewals());
+        async move { held.renewed_after(renewals).await }
+    }
+
+    /// Returns the secret with which another process can renew this grant
+    /// ([`Client::renew`](crate::Client::renew)), or `None` if it was granted at protocol level 1.
+    /// Keep it out of logs and command lines.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use ticketing_client::*;
+    /// # async fn example(ticket: Ticket) -> Result<(), Error> {
+    /// let secret: Option<[u8; 16]> = ticket.claim().map(Claim::to_bytes);
+    /// # Ok(()) }
+    /// ```
+    pub fn claim(&self) -> Option<Claim> {
+        self.grant.claim
+    }
+
+    /// Releases the lock. The release is tried for 5 s, over new connections if necessary. If the
+    /// future is dropped, it is tried in the background.
+    ///
+    /// # Errors
+    ///
+    /// After each of them the lock ends with its lease at the latest.
+    /// - [`Error::Indeterminate`]: there was no answer.
+    /// - [`Error::NotConnected`], [`Error::NoLeader`], [`Error::Auth`], [`Error::Protocol`],
+    ///   [`Error::UnknownReason`]: the release was not sent.
+    /// - [`Error::Closed`]: the client was closed.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use ticketing_client::*;
+    /// # async fn example(ticket: Ticket) -> Result<(), Error> {
+    /// if ticket.release().await? == ReleaseOutcome::NotCurrent {
+    ///     eprintln!("the lock was lost before its release");
+    /// }
+    /// # Ok(()) }
+    /// ```
+    pub async fn release(self) -> Result<ReleaseOutcome, Error> {
+        let Self {
+            renewer,
+            mut grant,
+            dispatcher,
+            ..
+        } = self;
+        drop(renewer);
+        let deadline = Instant::now() + RELEASE_TIMEOUT;
+        // Until there is a place for the release, a drop of this future drops the grant, which is
+        // released in the background then. If no place becomes free, the same happens, and the
+        // outcome of that is not known here.
+        let permit = dispatcher.limits.admit_release(deadline).await;
+        let permit = permit.map_err(|error| match error {
+            Error::ClientCapacity => Error::Indeterminate,
+            error => error,
+        })?;
+        grant.disarm();
+        let (key, token) = (grant.key.clone(), grant.token);
+        dispatcher.release(key, token, deadline, permit).await
+    }
+
+    /// Leaves the lock held and returns its token. The lock ends when the token is released
+    /// ([`Client::release`](crate::Client::release)), or with its lease: renewals stop.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use ticketing_client::*;
+    /// # async fn example(ticket: Ticket) -> Result<(), Error> {
+    /// println!("ticketing release order-1 {}", ticket.detach());
+    /// # Ok(()) }
+    /// ```
+    pub fn detach(mut self) -> Token {
+        self.grant.disarm();
+        self.grant.token
+    }
+}
+
+impl fmt::Debug for Ticket {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Ticket")
+            .field("key", &self.grant.key)
+            .field("token", &self.grant.token)
+            .field("remaining", &self.remaining())
+            .finish()
+    }
+}

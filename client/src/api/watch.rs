@@ -1,0 +1,60 @@
+//! Following the holders of a key.
+
+use std::fmt;
+
+use wire::Key;
+use wire::level2::Holder;
+
+use crate::Error;
+use crate::connection::handles::DispatcherHandle;
+use crate::connection::poller::KeyPoller;
+
+/// The holders of a key as they change, made by [`Client::watch`](crate::Client::watch).
+///
+/// A watch is advisory. It can lag, for example while a leader is cut off, so never conclude from
+/// it that you hold a lock. One client has up to 768 polls in flight; further watches take turns.
+#[must_use = "nothing is sent before `next` is called"]
+pub struct Watch {
+    dispatcher: DispatcherHandle,
+    /// The poller, or the reason why the caller's key is invalid.
+    poller: Result<KeyPoller, String>,
+}
+
+impl Watch {
+    pub(crate) fn new(dispatcher: DispatcherHandle, key: Result<Key, String>) -> Self {
+        let poller = key.map(KeyPoller::new);
+        Self { dispatcher, poller }
+    }
+
+    /// Returns the current holders at the first call, and afterwards waits until they have
+    /// changed. They are in order of token. Quick changes may be coalesced, but the newest state
+    /// always arrives. The wait outlasts failovers and outages, and dropping it loses nothing.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::InvalidInput`], [`Error::Unsupported`], [`Error::Forbidden`], [`Error::Auth`],
+    /// [`Error::Protocol`], [`Error::Closed`].
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use ticketing_client::*;
+    /// # async fn example(mut watch: Watch) -> Result<(), Error> {
+    /// while !watch.next().await?.is_empty() {}
+    /// println!("the key is free");
+    /// # Ok(()) }
+    /// ```
+    pub async fn next(&mut self) -> Result<Vec<Holder>, Error> {
+        match &mut self.poller {
+            Ok(poller) => poller.next(&self.dispatcher).await,
+            Err(fault) => Err(Error::InvalidInput(fault.clone())),
+        }
+    }
+}
+
+impl fmt::Debug for Watch {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let key = self.poller.as_ref().map(|poller| &poller.key);
+        f.debug_struct("Watch").field("key", &key).finish()
+    }
+}

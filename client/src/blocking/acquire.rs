@@ -1,0 +1,296 @@
+//! A blocking request for a lock.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::runtime::SharedRuntime;
+use super::{Ticket, Tickets};
+use crate::Error;
+use crate::api::acquire::{release_after_work, release_all_after_work};
+
+/// A request for a lock, see [`crate::Acquire`].
+#[derive(Debug)]
+#[must_use = "nothing is sent before `acquire` or `run` is called"]
+pub struct Acquire<Held = crate::Ticket> {
+    pub(super) request: crate::Acquire<Held>,
+    pub(super) runtime: Arc<SharedRuntime>,
+}
+
+// Not derived, which would require `Held: Clone`.
+impl<Held> Clone for Acquire<Held> {
+    fn clone(&self) -> Self {
+        Self {
+            request: self.request.clone(),
+            runtime: Arc::clone(&self.runtime),
+        }
+    }
+}
+
+impl<Held> Acquire<Held> {
+    /// See [`crate::Acquire::wait`].
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use std::time::Duration;
+    /// # use ticketing_client::{Error, ReleaseOutcome, Token, blocking::*};
+    /// # fn example(client: Client) -> Result<(), Error> {
+    /// let request = client.lock("order-1", Duration::from_secs(10));
+    /// let ticket = request.wait(Duration::from_secs(60)).acquire()?;
+    /// # Ok(()) }
+    /// ```
+    pub fn wait(mut self, wait: Duration) -> Self {
+        self.request = self.request.wait(wait);
+        self
+    }
+
+    /// See [`crate::Acquire::lease`].
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use std::time::Duration;
+    /// # use ticketing_client::{Error, ReleaseOutcome, Token, blocking::*};
+    /// # fn example(client: Client) -> Result<(), Error> {
+    /// let request = client.lock("order-1", Duration::from_secs(10));
+    /// let ticket = request.lease(Duration::from_secs(15)).acquire()?;
+    /// # Ok(()) }
+    /// ```
+    pub fn lease(mut self, lease: Duration) -> Self {
+        self.request = self.request.lease(lease);
+        self
+    }
+
+    /// See [`crate::Acquire::await_answer`].
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use std::time::Duration;
+    /// # use ticketing_client::{Error, ReleaseOutcome, Token, blocking::*};
+    /// # fn example(client: Client) -> Result<(), Error> {
+    /// let request = client.lock("order-1", Duration::from_secs(10));
+    /// let ticket = request.await_answer().acquire()?;
+    /// # Ok(()) }
+    /// ```
+    pub fn await_answer(mut self) -> Self {
+        self.request = self.request.await_answer();
+        self
+    }
+
+    /// See [`crate::Acquire::ask_again`].
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use std::time::Duration;
+    /// # use ticketing_client::{Error, ReleaseOutcome, Token, blocking::*};
+    /// # fn example(client: Client) -> Result<(), Error> {
+    /// let request = client.lock("order-1", Duration::from_secs(10));
+    /// let ticket = request.ask_again(|| eprintln!("asking the next leader")).acquire()?;
+    /// # Ok(()) }
+    /// ```
+    pub fn ask_again(mut self, notice: fn()) -> Self {
+        self.request = self.request.ask_again(notice);
+        self
+    }
+
+    /// See [`crate::Acquire::wait_forever`].
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use std::time::Duration;
+    /// # use ticketing_client::{Error, blocking::*};
+    /// # fn example(client: Client) -> Result<(), Error> {
+    /// let request = client.lock("order-1", Duration::from_secs(10));
+    /// let ticket = request.wait_forever().acquire()?;
+    /// # Ok(()) }
+    /// ```
+    pub fn wait_forever(mut self) -> Self {
+        self.request = self.request.wait_forever();
+        self
+    }
+
+    /// See [`crate::Acquire::label`].
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use std::time::Duration;
+    /// # use ticketing_client::{Error, blocking::*};
+    /// # fn example(client: Client) -> Result<(), Error> {
+    /// let request = client.lock("order-1", Duration::from_secs(10));
+    /// let ticket = request.label("worker-3").acquire()?;
+    /// # Ok(()) }
+    /// ```
+    pub fn label(mut self, label: impl Into<String>) -> Self {
+        self.request = self.request.label(label);
+        self
+    }
+
+    /// See [`crate::Acquire::renew`].
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use std::time::Duration;
+    /// # use ticketing_client::{Error, blocking::*};
+    /// # fn example(client: Client) -> Result<(), Error> {
+    /// let request = client.lock("order-1", Duration::from_secs(10));
+    /// let ticket = request.renew().acquire()?;
+    /// # Ok(()) }
+    /// ```
+    pub fn renew(mut self) -> Self {
+        self.request = self.request.renew();
+        self
+    }
+
+    /// See [`crate::Acquire::max_hold`].
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use std::time::Duration;
+    /// # use ticketing_client::{Error, blocking::*};
+    /// # fn example(client: Client) -> Result<(), Error> {
+    /// let request = client.lock("order-1", Duration::from_secs(10));
+    /// let ticket = request.max_hold(Duration::from_secs(3600)).acquire()?;
+    /// # Ok(()) }
+    /// ```
+    pub fn max_hold(mut self, max_hold: Duration) -> Self {
+        self.request = self.request.max_hold(max_hold);
+        self
+    }
+
+    /// See [`crate::Acquire::shared`].
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use std::time::Duration;
+    /// # use ticketing_client::{Error, blocking::*};
+    /// # fn example(client: Client) -> Result<(), Error> {
+    /// let request = client.lock("order-1", Duration::from_secs(10));
+    /// let ticket = request.shared().acquire()?;
+    /// # Ok(()) }
+    /// ```
+    pub fn shared(mut self) -> Self {
+        self.request = self.request.shared();
+        self
+    }
+
+    /// See [`crate::Acquire::permits`].
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use std::time::Duration;
+    /// # use ticketing_client::{Error, blocking::*};
+    /// # fn example(client: Client) -> Result<(), Error> {
+    /// let request = client.lock("order-1", Duration::from_secs(10));
+    /// let ticket = request.permits(4).acquire()?;
+    /// # Ok(()) }
+    /// ```
+    pub fn permits(mut self, permits: usize) -> Self {
+        self.request = self.request.permits(permits);
+        self
+    }
+}
+
+impl Acquire {
+    /// Sends the request and waits for the lock.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`crate::Acquire`].
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use std::time::Duration;
+    /// # use ticketing_client::{Error, ReleaseOutcome, Token, blocking::*};
+    /// # fn example(client: Client) -> Result<(), Error> {
+    /// let request = client.lock("order-1", Duration::from_secs(10));
+    /// let ticket = request.acquire()?;
+    /// # Ok(()) }
+    /// ```
+    pub fn acquire(self) -> Result<Ticket, Error> {
+        Ok(Ticket {
+            ticket: self.runtime.run(self.request.into_future())?,
+            runtime: self.runtime,
+        })
+    }
+
+    /// Asks for the lock, does `work` under it, and releases it. A thread can't be cancelled, so
+    /// long work must itself stop before [`remaining`](crate::Ticket::remaining) is zero.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`crate::Acquire::run`], except [`Error::LeaseOver`].
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use std::time::Duration;
+    /// # use ticketing_client::{Error, ReleaseOutcome, Token, blocking::*};
+    /// # fn example(client: Client) -> Result<(), Error> {
+    /// let request = client.lock("order-1", Duration::from_secs(10));
+    /// let receipt = request.run(|ticket| format!("paid under {}", ticket.token()))?;
+    /// # Ok(()) }
+    /// ```
+    pub fn run<T>(self, work: impl FnOnce(&Ticket) -> T) -> Result<T, Error> {
+        let held = self.acquire()?;
+        let done = work(&held);
+        held.runtime.run(release_after_work(held.ticket))?;
+        Ok(done)
+    }
+}
+
+impl Acquire<crate::Tickets> {
+    /// Sends the request and waits for all locks.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`crate::Acquire`].
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use std::time::Duration;
+    /// # use ticketing_client::{Error, blocking::*};
+    /// # fn example(client: Client) -> Result<(), Error> {
+    /// let request = client.lock_all(["account-1", "account-2"], Duration::from_secs(10));
+    /// let tickets = request.acquire()?;
+    /// # Ok(()) }
+    /// ```
+    pub fn acquire(self) -> Result<Tickets, Error> {
+        Ok(Tickets {
+            tickets: self.runtime.run(self.request.into_future())?,
+            runtime: self.runtime,
+        })
+    }
+
+    /// Asks for all locks, does `work` under them, and releases them.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`Acquire::run`].
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use std::time::Duration;
+    /// # use ticketing_client::{Error, blocking::*};
+    /// # fn example(client: Client) -> Result<(), Error> {
+    /// let request = client.lock_all(["account-1", "account-2"], Duration::from_secs(10));
+    /// request.run(|tickets| println!("moving money under {tickets:?}"))?;
+    /// # Ok(()) }
+    /// ```
+    pub fn run<T>(self, work: impl FnOnce(&Tickets) -> T) -> Result<T, Error> {
+        let held = self.acquire()?;
+        let done = work(&held);
+        held.runtime.run(release_all_after_work(held.tickets))?;
+        Ok(done)
+    }
+}

@@ -1,0 +1,117 @@
+//! Several locks that the blocking client holds together.
+
+use std::ops::Deref;
+use std::sync::Arc;
+use std::time::Duration;
+
+use wire::{Key, Token};
+
+use super::runtime::SharedRuntime;
+use super::ticket::unless_lost;
+use crate::{Error, Loss, ReleaseOutcome};
+
+/// Several locks that this client holds. It has the functions of [`crate::Tickets`], too.
+#[derive(Debug)]
+#[must_use = "dropping the tickets releases the locks"]
+pub struct Tickets {
+    pub(super) tickets: crate::Tickets,
+    pub(super) runtime: Arc<SharedRuntime>,
+}
+
+impl Tickets {
+    /// Blocks until a lock is lost, see [`crate::Tickets::lost`].
+    ///
+    /// # Errors
+    ///
+    /// [`Error::InvalidInput`] if this is called by asynchronous code.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use ticketing_client::{Error, blocking::*};
+    /// # fn example(tickets: Tickets) -> Result<(), Error> {
+    /// eprintln!("stopping: {}", tickets.lost()?);
+    /// # Ok(()) }
+    /// ```
+    pub fn lost(&self) -> Result<Loss, Error> {
+        self.runtime.wait(self.tickets.lost())
+    }
+
+    /// See [`crate::Tickets::renew`].
+    ///
+    /// # Errors
+    ///
+    /// Those of the asynchronous function.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use ticketing_client::{Error, blocking::*};
+    /// # fn example(tickets: Tickets) -> Result<(), Error> {
+    /// let remaining = tickets.renew()?;
+    /// # Ok(()) }
+    /// ```
+    pub fn renew(&self) -> Result<Duration, Error> {
+        self.runtime.run(self.tickets.renew())
+    }
+
+    /// Blocks until the next renewal, see [`crate::Tickets::renewed`].
+    ///
+    /// # Errors
+    ///
+    /// [`Error::LockLost`] if a lock is lost first, and [`Error::InvalidInput`] if this is called
+    /// by asynchronous code.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use ticketing_client::{Error, blocking::*};
+    /// # fn example(tickets: Tickets) -> Result<(), Error> {
+    /// tickets.renewed()?;
+    /// # Ok(()) }
+    /// ```
+    pub fn renewed(&self) -> Result<(), Error> {
+        self.runtime
+            .run(unless_lost(self.tickets.renewed(), self.tickets.lost()))
+    }
+
+    /// See [`crate::Tickets::release`].
+    ///
+    /// # Errors
+    ///
+    /// Those of the asynchronous function.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use ticketing_client::{Error, blocking::*};
+    /// # fn example(tickets: Tickets) -> Result<(), Error> {
+    /// let outcome = tickets.release()?;
+    /// # Ok(()) }
+    /// ```
+    pub fn release(self) -> Result<ReleaseOutcome, Error> {
+        self.runtime.run(self.tickets.release())
+    }
+
+    /// See [`crate::Tickets::detach`].
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use ticketing_client::{Error, blocking::*};
+    /// # fn example(tickets: Tickets) -> Result<(), Error> {
+    /// let tokens = tickets.detach();
+    /// # Ok(()) }
+    /// ```
+    pub fn detach(self) -> Vec<(Key, Token)> {
+        self.tickets.detach()
+    }
+}
+
+impl Deref for Tickets {
+    type Target = crate::Tickets;
+
+    fn deref(&self) -> &crate::Tickets {
+        &self.tickets
+    }
+}

@@ -1,0 +1,131 @@
+//! The limits on the number of calls that one client has under way.
+//!
+//! Each call in a queue or in a session has a permit of one of these limits. So no queue needs a
+//! bound of its own.
+
+use std::sync::Arc;
+
+use tokio::runtime::Handle;
+use tokio::sync::Semaphore;
+use tokio::time::Instant;
+
+use crate::Error;
+use crate::call::request::Permit;
+use crate::clock::timeout_at;
+
+/// The number of acquires that may be under way unless it is set, queued ones included.
+pub(crate) const ACQUIRES_DEFAULT: usize = 1_024;
+
+/// The most that can be set.
+pub(crate) const ACQUIRES_MAX: usize = 16_384;
+
+/// The number of releases with a caller that may be under way.
+pub(crate) const RELEASES_MAX: usize = 16_384;
+
+/// The number of releases in the background that may be under way; further grants are left to their
+/// leases. It is as many as the locks that a server or cluster can hold at a time, so there is room
+/// for all that one client drops at once, tickets and calls that were just granted alike. Each
+/// takes about as much memory as the grant did that it ends.
+pub(crate) const BACKGROUND_RELEASES_MAX: usize = 65_536;
+
+/// The number of renewals in flight: twice the locks that a cluster can hold, so none has to wait.
+const RENEWALS_MAX: usize = 131_072;
+
+/// The number of polls in flight for users' watches, and the number of tickets that watch their
+/// own key. Together they are the server's limit for one session.
+const WATCHES_MAX: usize = 768;
+pub(crate) const TICKET_WATCHES_MAX: usize = 256;
+
+/// The free places under each limit.
+pub(crate) struct CallLimits {
+    acquires_max: usize,
+    acquires: Arc<Semaphore>,
+    releases: Arc<Semaphore>,
+    background_releases: Arc<Semaphore>,
+    renewals: Arc<Semaphore>,
+    watches: Arc<Semaphore>,
+    ticket_watches: Arc<Semaphore>,
+    /// The client's runtime, see [`timeout_at`].
+    runtime: Handle,
+}
+
+impl CallLimits {
+    pub(crate) fn new(acquires_max: usize, runtime: Handle) -> Self {
+        Self {
+            acquires_max,
+            acquires: Arc::new(Semaphore::new(acquires_max)),
+            releases: Arc::new(Semaphore::new(RELEASES_MAX)),
+            background_releases: Arc::new(Semaphore::new(BACKGROUND_RELEASES_MAX)),
+            renewals: Arc::new(Semaphore::new(RENEWALS_MAX)),
+            watches: Arc::new(Semaphore::new(WATCHES_MAX)),
+            ticket_watches: Arc::new(Semaphore::new(TICKET_WATCHES_MAX)),
+            runtime,
+        }
+    }
+
+    /// Waits for a place for one more acquire.
+    pub(crate) async fn admit_acquire(&self, deadline: Instant) -> Result<Permit, Error> {
+        self.admit(&self.acquires, deadline).await
+    }
+
+    /// Waits for a place for one more release.
+    pub(crate) async fn admit_release(&self, deadline: Instant) -> Result<Permit, Error> {
+        self.admit(&self.releases, deadline).await
+    }
+
+    /// Returns a place for one more renewal. It never waits.
+    pub(crate) fn admit_renewal(&self) -> Result<Permit, Error> {
+        let permit = Arc::clone(&self.renewals).try_acquire_owned();
+        permit.map_err(|_| match self.renewals.is_closed() {
+            true => Error::Closed,
+            false => Error::ClientCapacity,
+        })
+    }
+
+    /// Waits for a place for one more poll of a watch.
+    pub(crate) async fn admit_watch(&self, deadline: Instant) -> Result<Permit, Error> {
+        self.admit(&self.watches, deadline).await
+    }
+
+    /// Waits until one more ticket may watch its key. Returns `None` if the client is closed.
+    pub(crate) async fn admit_ticket_watch(&self) -> Option<Permit> {
+        Arc::clone(&self.ticket_watches).acquire_owned().await.ok()
+    }
+
+    async fn admit(&self, places: &Arc<Semaphore>, deadline: Instant) -> Result<Permit, Error> {
+        let permit = Arc::clone(places).acquire_owned();
+        match timeout_at(&self.runtime, deadline, permit).await {
+            Some(Ok(permit)) => Ok(permit),
+            Some(Err(_)) => Err(Error::Closed),
+            None => Err(Error::ClientCapacity),
+        }
+    }
+
+    /// Returns a place for one more release or withdrawal in the background, if there is one.
+    pub(crate) fn admit_background_release(&self) -> Option<Permit> {
+        let places = Arc::clone(&self.background_releases);
+        places.try_acquire_owned().ok()
+    }
+
+    /// Admits no acquire, renewal or watch any more. Those that wait for a place end with
+    /// [`Error::Closed`].
+    pub(crate) fn close_acquires(&self) {
+        self.acquires.close();
+        self.renewals.close();
+        self.watches.close();
+        self.ticket_watches.close();
+    }
+
+    /// Admits no release with a caller any more, nor an acquire.
+    pub(crate) fn close(&self) {
+        self.close_acquires();
+        self.releases.close();
+    }
+
+    /// Returns whether no call is in flight that closing waits for.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.acquires.available_permits() == self.acquires_max
+            && self.releases.available_permits() == RELEASES_MAX
+            && self.background_releases.available_permits() == BACKGROUND_RELEASES_MAX
+    }
+}

@@ -1,0 +1,398 @@
+//! The acquires of one connection that have no answer, with their deadlines. Each changes as the
+//! table in [`acquire_state`](crate::call::state) says.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::Instant;
+use wire::level2::{self, Level, Request, encode_request};
+use wire::{Acquire, Key, Lease, Owner};
+
+use crate::Error;
+use crate::call::claim::CallClaim;
+use crate::call::request::{AcquireCall, LATE_ANSWER_TIMEOUT, Permit, SentFrame};
+use crate::call::state::{AcquireAction, AcquireEvent, AcquireFailure, AcquireState, react};
+use crate::clock::ClockReading;
+use crate::error::DisconnectReason;
+
+/// The longest round trip for which a caller waits after its deadline.
+const ROUND_TRIP_MAX: Duration = Duration::from_millis(500);
+
+pub(crate) struct PendingAcquire {
+    pub(crate) claim: Arc<CallClaim>,
+    /// The level of its frame, once that was made.
+    pub(crate) level: Option<Level>,
+    pub(crate) lease: Lease,
+    /// The time of its next [`AcquireEvent::Deadline`].
+    deadline: Instant,
+    /// The time at which the server's wait is over.
+    wait_over: Instant,
+    pub(crate) sent: Option<SentFrame>,
+    /// True once the call's deadline has passed.
+    is_late: bool,
+    pub(crate) caller: AcquireCaller,
+}
+
+pub(crate) enum AcquireCaller {
+    Waiting(AcquireCall),
+    /// The caller is gone. Its place under the limit stays taken, as the server still has the
+    /// request.
+    Gone {
+        _permit: Arc<Permit>,
+    },
+}
+
+impl PendingAcquire {
+    fn state(&self) -> AcquireState {
+        match (&self.caller, self.sent) {
+            (AcquireCaller::Gone { .. }, _) => AcquireState::Cancelled,
+            (AcquireCaller::Waiting(_), None) => AcquireState::Unsent,
+            (AcquireCaller::Waiting(_), Some(_)) if self.is_late => AcquireState::Late,
+            (AcquireCaller::Waiting(_), Some(_)) if self.is_replaceable() => {
+                AcquireState::Replaceable
+            }
+            (AcquireCaller::Waiting(_), Some(_)) => AcquireState::MaybeSent,
+        }
+    }
+
+    fn is_replaceable(&self) -> bool {
+        self.level == Some(Level::Two) && self.claim.terms.retries
+    }
+
+    /// Notes that the request was not granted and never will be.
+    pub(crate) fn settle(&self) {
+        if self.level == Some(Level::Two) {
+            self.claim.settle();
+        }
+    }
+
+    /// Tells the caller, if it waits.
+    pub(crate) fn fail(self, error: Error) {
+        if let AcquireCaller::Waiting(call) = self.caller {
+            call.fail(error);
+        }
+    }
+}
+
+pub(crate) struct PendingAcquires {
+    entries: BTreeMap<Owner, PendingAcquire>,
+    deadlines: BTreeSet<(Instant, Owner)>,
+    /// The number of entries whose caller waits.
+    callers: usize,
+    /// The number of entries that were sent at level 1.
+    unclaimed: usize,
+    /// The newest round trip that was measured on this connection.
+    pub(crate) round_trip: Duration,
+}
+
+impl PendingAcquires {
+    pub(crate) fn new(round_trip: Duration) -> Self {
+        Self {
+            entries: BTreeMap::new(),
+            deadlines: BTreeSet::new(),
+            callers: 0,
+            unclaimed: 0,
+            round_trip,
+        }
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.entries.len()
+    }
+
+    pub(crate) fn contains(&self, owner: Owner) -> bool {
+        self.entries.contains_key(&owner)
+    }
+
+    pub(crate) fn has_callers(&self) -> bool {
+        self.callers > 0
+    }
+
+    pub(crate) fn has_unclaimed(&self) -> bool {
+        self.unclaimed > 0
+    }
+
+    /// Returns whether this acquire needs level 2, if it is there and unsent.
+    pub(crate) fn needs_level2(&self, owner: Owner) -> Option<bool> {
+        let entry = self.entries.get(&owner)?;
+        entry.sent.is_none().then(|| entry.claim.terms.needs_level2)
+    }
+
+    /// Returns the level at which this acquire was sent.
+    pub(crate) fn level(&self, owner: Owner) -> Option<Level> {
+        self.entries.get(&owner)?.level
+    }
+
+    pub(crate) fn next_deadline(&self) -> Option<Instant> {
+        self.deadlines.first().map(|(deadline, _)| *deadline)
+    }
+
+    pub(crate) fn insert(&mut self, call: AcquireCall) {
+        self.callers += 1;
+        let owner = call.owner;
+        let entry = PendingAcquire {
+            claim: Arc::clone(&call.claim),
+            level: None,
+            lease: call.lease,
+            deadline: call.deadline,
+            wait_over: call.deadline,
+            sent: None,
+            is_late: false,
+            caller: AcquireCaller::Waiting(call),
+        };
+        self.deadlines.insert((entry.deadline, owner));
+        self.entries.insert(owner, entry);
+    }
+
+    pub(crate) fn remove(&mut self, owner: Owner) -> Option<PendingAcquire> {
+        let entry = self.entries.remove(&owner)?;
+        self.deadlines.remove(&(entry.deadline, owner));
+        self.callers -= usize::from(matches!(entry.caller, AcquireCaller::Waiting(_)));
+        self.unclaimed -= usize::from(entry.level == Some(Level::One));
+        Some(entry)
+    }
+
+    /// Returns the state of the acquire that an answer names, if there is one.
+    pub(crate) fn state(&self, owner: Owner, key: &Key) -> Option<AcquireState> {
+        let entry = self.entries.get(&owner)?;
+        (entry.claim.key == *key).then(|| entry.state())
+    }
+
+    /// Appends the frame of an acquire to `out`, if its caller still waits and has time.
+    pub(crate) fn encode(
+        &mut self,
+        owner: Owner,
+        out: &mut Vec<u8>,
+        now: Instant,
+        sent: SentFrame,
+        level: Level,
+    ) {
+        // A call that left for another leader and came back has two places in the queue.
+        let entry = self.entries.get_mut(&owner);
+        let Some(entry) = entry.filter(|entry| entry.sent.is_none()) else {
+            return;
+        };
+        let AcquireCaller::Waiting(call) = &entry.caller else {
+            return;
+        };
+        if call.is_cancelled() || call.deadline <= now {
+            let event = match call.is_cancelled() {
+                true => AcquireEvent::CallerDropped,
+                false => AcquireEvent::Deadline,
+            };
+            // The end of an unsent request does not end the session.
+            let _ = self.happen(owner, event, now);
+            return;
+        }
+        if level == Level::Two && !entry.claim.open(call.attempt) {
+            let _ = self.happen(owner, AcquireEvent::Closing, now);
+            return;
+        }
+        let (wait, lease, key) = (call.wait(now), entry.lease, entry.claim.key.clone());
+        let request = match level {
+            Level::One => Request::Acquire(Acquire {
+                wait,
+                lease,
+                owner,
+                key,
+            }),
+            Level::Two => Request::Claim(level2::Acquire {
+                wait,
+                lease,
+                owner,
+                limit: entry.claim.terms.limit,
+                claim: entry.claim.secret,
+                attempt: call.attempt,
+                key,
+                label: entry.claim.terms.label.clone(),
+            }),
+        };
+        let wait_over = now + Duration::from_secs(wait.0.into());
+        let deadline = call.await_answer.then(|| wait_over.max(call.deadline));
+        entry.sent = Some(sent);
+        entry.wait_over = wait_over;
+        entry.level = Some(level);
+        self.unclaimed += usize::from(level == Level::One);
+        encode_request(&request, out);
+        if let Some(deadline) = deadline {
+            self.set_deadline(owner, deadline);
+        }
+    }
+
+    /// Ends or changes the acquires whose deadline has passed. `has_others` is true if other
+    /// kinds of request are in flight on the same connection.
+    pub(crate) fn tick(&mut self, now: Instant, has_others: bool) -> Result<(), DisconnectReason> {
+        while let Some((deadline, owner)) = self.deadlines.first().copied() {
+            if deadline > now {
+                break;
+            }
+            // The end of the session would cost other acquires their places in the queues, and
+            // releases their answers. So it waits for them, or until the server owes an answer.
+            if (self.has_callers() || has_others) && self.is_cancelled_early(owner, now) {
+                self.set_deadline(owner, now + LATE_ANSWER_TIMEOUT);
+            } else {
+                self.happen(owner, AcquireEvent::Deadline, now)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns true for an acquire whose caller is gone and whose answer is not overdue.
+    fn is_cancelled_early(&self, owner: Owner, now: Instant) -> bool {
+        self.entries.get(&owner).is_some_and(|entry| {
+            entry.state() == AcquireState::Cancelled && now < entry.wait_over + LATE_ANSWER_TIMEOUT
+        })
+    }
+
+    /// Cancels an acquire whose caller is gone.
+    pub(crate) fn cancel(&mut self, owner: Owner, now: Instant) {
+        // This event does not end the session.
+        let _ = self.happen(owner, AcquireEvent::CallerDropped, now);
+    }
+
+    /// Ends the waiting of all callers, as the client is being closed.
+    pub(crate) fn close(&mut self, now: Instant) {
+        let owners: Vec<_> = self.entries.keys().copied().collect();
+        for owner in owners {
+            // Nor does this one.
+            let _ = self.happen(owner, AcquireEvent::Closing, now);
+        }
+        // No caller will retry, so the withdrawals can follow on this connection.
+        self.entries.values().for_each(|entry| entry.claim.end());
+    }
+
+    /// Handles the news that another node leads. Returns the calls that go there.
+    pub(crate) fn leader_changed(&mut self, now: Instant) -> Vec<AcquireCall> {
+        let states = self
+            .entries
+            .iter()
+            .map(|(owner, entry)| (*owner, entry.state()));
+        let mut rerouted = Vec::new();
+        for (owner, state) in states.collect::<Vec<_>>() {
+            if react(state, AcquireEvent::LeaderChanged) != AcquireAction::Reroute {
+                // This event does not end the session.
+                let _ = self.happen(owner, AcquireEvent::LeaderChanged, now);
+            } else if let Some(AcquireCaller::Waiting(call)) =
+                self.remove(owner).map(|entry| entry.caller)
+            {
+                rerouted.push(call);
+            }
+        }
+        rerouted
+    }
+
+    /// Changes an acquire after an event that is neither an answer nor the session's end.
+    fn happen(
+        &mut self,
+        owner: Owner,
+        event: AcquireEvent,
+        now: Instant,
+    ) -> Result<(), DisconnectReason> {
+        let Some(entry) = self.entries.get_mut(&owner) else {
+            return Ok(());
+        };
+        match react(entry.state(), event) {
+            AcquireAction::AwaitRefusal => {
+                entry.is_late = true;
+                self.set_deadline(owner, now + self.round_trip.min(ROUND_TRIP_MAX));
+            }
+            AcquireAction::Keep => {}
+            AcquireAction::Cancel => self.release_caller(owner, now),
+            AcquireAction::Fail(failure) => {
+                if let Some(entry) = self.remove(owner) {
+                    entry.fail(failure.into());
+                }
+            }
+            AcquireAction::Forget => drop(self.remove(owner)),
+            AcquireAction::CloseSession => return Err(DisconnectReason::Lost),
+            AcquireAction::Deliver
+            | AcquireAction::ReleaseGrant
+            | AcquireAction::Reroute
+            | AcquireAction::ProtocolError => {
+                unreachable!("only an answer or the session's end leads to these")
+            }
+        }
+        Ok(())
+    }
+
+    fn set_deadline(&mut self, owner: Owner, deadline: Instant) {
+        if let Some(entry) = self.entries.get_mut(&owner) {
+            self.deadlines.remove(&(entry.deadline, owner));
+            entry.deadline = deadline;
+            self.deadlines.insert((deadline, owner));
+        }
+    }
+
+    /// Answers the caller, if it still waits, and keeps the request for a late answer.
+    fn release_caller(&mut self, owner: Owner, now: Instant) {
+        let Some(mut entry) = self.remove(owner) else {
+            return;
+        };
+        if let AcquireCaller::Waiting(call) = entry.caller {
+            entry.caller = AcquireCaller::Gone {
+                _permit: call.answer(Err(Error::Indeterminate)),
+            };
+            entry.deadline = now + LATE_ANSWER_TIMEOUT;
+        }
+        self.unclaimed += usize::from(entry.level == Some(Level::One));
+        self.deadlines.insert((entry.deadline, owner));
+        self.entries.insert(owner, entry);
+    }
+
+    /// Ends all acquires with the session. Answers those whose outcome is settled by that and
+    /// returns those that may go to another connection.
+    ///
+    /// `answered` is the time at which the newest answered release was sent. `bytes_taken` is the
+    /// number of bytes that the socket took in all.
+    pub(crate) fn end(
+        self,
+        reason: &DisconnectReason,
+        answered: Option<ClockReading>,
+        bytes_taken: u64,
+    ) -> Vec<AcquireCall> {
+        let event = match reason {
+            DisconnectReason::Refused | DisconnectReason::NotLeading => {
+                AcquireEvent::SessionRefused
+            }
+            DisconnectReason::Auth => AcquireEvent::AuthRefused,
+            DisconnectReason::Lost
+            | DisconnectReason::Protocol
+            | DisconnectReason::UnknownReason(_)
+            | DisconnectReason::Closed => AcquireEvent::SessionLost,
+        };
+        let mut rerouted = Vec::new();
+        for mut entry in self.entries.into_values() {
+            entry.sent = entry.sent.filter(|sent| sent.is_possible(bytes_taken));
+            if entry.sent.is_none() || event != AcquireEvent::SessionLost {
+                entry.settle();
+            }
+            if let (AcquireCaller::Waiting(call), Some(sent)) = (&mut entry.caller, entry.sent) {
+                // The lock table answered a request that was sent later, so a leader had this one.
+                call.was_queued |= answered > Some(sent.at);
+            }
+            match (react(entry.state(), event), entry.caller) {
+                (AcquireAction::Reroute, AcquireCaller::Waiting(call)) => rerouted.push(call),
+                (AcquireAction::Fail(failure), AcquireCaller::Waiting(call)) => {
+                    call.fail(error_with_reason(failure, reason));
+                }
+                _ => {}
+            }
+        }
+        rerouted
+    }
+}
+
+/// Returns the error for a request that may have been sent. It names the server's reason for ending
+/// the session if that is one that this version does not know.
+fn error_with_reason(failure: AcquireFailure, reason: &DisconnectReason) -> Error {
+    match (failure, reason) {
+        (AcquireFailure::Indeterminate, DisconnectReason::UnknownReason(reason)) => {
+            Error::UnknownReason {
+                reason: reason.clone(),
+                sent: true,
+            }
+        }
+        (failure, _) => failure.into(),
+    }
+}

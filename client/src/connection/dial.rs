@@ -1,0 +1,267 @@
+//! From an address to an authenticated connection: resolving, TCP, TLS and the handshake.
+
+use std::io;
+use std::net::SocketAddr;
+use std::pin::Pin;
+#[cfg(any(test, feature = "simulation"))]
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use socket2::{SockRef, TcpKeepalive};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, ReadBuf};
+use tokio::net::TcpStream;
+use tokio::time::{Instant, timeout};
+#[cfg(feature = "tls")]
+use tokio_rustls::client::TlsStream;
+use wire::{
+    AuthToken, Decode, HANDSHAKE_LINE_BYTES_MAX, Nonce, Reason, decode_challenge,
+    decode_unknown_reason, digest,
+};
+
+#[cfg(feature = "tls")]
+use crate::Tls;
+use crate::connection::happy_eyeballs::{alternate_families, connect_to_first};
+#[cfg(any(test, feature = "simulation"))]
+use crate::connection::memory::{MemoryNetwork, MemoryStream};
+use crate::error::DisconnectReason;
+use crate::logging;
+
+/// The time limit for resolving a name. It is not part of [`CONNECT_TIMEOUT`]: if a host's first
+/// nameserver is gone, the second one is asked only after 5 s.
+const RESOLVE_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The time limit for connecting to a resolved name, TLS and handshake included.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The time after which a quiet connection is probed, to notice that its host is gone.
+const KEEP_ALIVE_AFTER: Duration = Duration::from_secs(30);
+
+/// The time between two such probes, and the number of unanswered ones that ends the connection.
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(10);
+const KEEP_ALIVE_PROBES: u32 = 3;
+
+/// The means by which servers are reached.
+pub(crate) enum Transport {
+    Tcp,
+    #[cfg(feature = "tls")]
+    Tls(Tls),
+    /// Servers in the same process.
+    #[cfg(any(test, feature = "simulation"))]
+    Memory(Arc<dyn MemoryNetwork>),
+}
+
+/// Makes connections and authenticates on them.
+pub(crate) struct Dialer {
+    #[cfg_attr(not(feature = "tls"), allow(dead_code, reason = "it is always TCP"))]
+    pub(crate) transport: Transport,
+    pub(crate) auth_token: AuthToken,
+}
+
+/// A connection on which the client has answered the server's challenge.
+pub(crate) struct Connection {
+    pub(crate) stream: Stream,
+    /// The time until the server's challenge came. That is one round trip, as the server sends it
+    /// when it learns that the connection is made.
+    pub(crate) round_trip: Duration,
+}
+
+/// The bytes of a connection.
+pub(crate) enum Stream {
+    Plain(TcpStream),
+    #[cfg(feature = "tls")]
+    Tls(Box<TlsStream<TcpStream>>),
+    #[cfg(any(test, feature = "simulation"))]
+    Memory(Box<dyn MemoryStream>),
+}
+
+/// One of the addresses that a name was resolved to.
+enum ResolvedAddress {
+    Tcp(SocketAddr),
+    #[cfg(any(test, feature = "simulation"))]
+    Memory(Arc<dyn MemoryNetwork>, String),
+}
+
+impl Dialer {
+    /// Connects to `address` and sends the proof of the auth token. A server does not answer a
+    /// right one, so a wrong one is noticed only by the first frame.
+    pub(crate) async fn dial(&self, address: &str) -> Result<Connection, DisconnectReason> {
+        let resolved = timeout(RESOLVE_TIMEOUT, self.resolve(address)).await;
+        let resolved = resolved
+            .unwrap_or_else(|late| Err(late.into()))
+            .map_err(|error| {
+                logging::debug!(address, %error, "resolving the name failed");
+                DisconnectReason::Lost
+            })?;
+        connect_to_first(resolved, CONNECT_TIMEOUT, |to| self.connect(to, address)).await
+    }
+
+    /// Resolves the name. This is done for each dial, as a node that moves gets another address.
+    async fn resolve(&self, address: &str) -> io::Result<Vec<ResolvedAddress>> {
+        #[cfg(any(test, feature = "simulation"))]
+        if let Transport::Memory(network) = &self.transport {
+            let found = network.resolve(address).await.into_iter();
+            let found = found.map(|to| ResolvedAddress::Memory(network.clone(), to));
+            return Ok(found.collect());
+        }
+        let found = tokio::net::lookup_host(address).await?;
+        let ordered = alternate_families(found.collect());
+        Ok(ordered.into_iter().map(ResolvedAddress::Tcp).collect())
+    }
+
+    async fn connect(
+        &self,
+        to: ResolvedAddress,
+        address: &str,
+    ) -> Result<Connection, DisconnectReason> {
+        let mut stream = self.open(to, address).await.map_err(|error| {
+            logging::debug!(address, %error, "connecting failed");
+            match error.kind() {
+                // TLS says this if the other end does not speak it, or if its certificate is not
+                // accepted.
+                io::ErrorKind::InvalidData => DisconnectReason::Protocol,
+                _ => DisconnectReason::Lost,
+            }
+        })?;
+        let opened = Instant::now();
+        let nonce = read_challenge(&mut stream).await?;
+        let round_trip = opened.elapsed();
+        let mut answer = digest(&self.auth_token, &nonce).to_vec();
+        answer.push(b'\n');
+        let sent = async {
+            stream.write_all(&answer).await?;
+            stream.flush().await
+        };
+        sent.await.map_err(|_| DisconnectReason::Lost)?;
+        Ok(Connection { stream, round_trip })
+    }
+
+    #[cfg_attr(
+        not(feature = "tls"),
+        allow(unused_variables, reason = "TLS checks the address")
+    )]
+    async fn open(&self, to: ResolvedAddress, address: &str) -> io::Result<Stream> {
+        let tcp = match to {
+            ResolvedAddress::Tcp(socket) => open_tcp(socket).await?,
+            #[cfg(any(test, feature = "simulation"))]
+            ResolvedAddress::Memory(network, to) => {
+                return network.connect(&to).await.map(Stream::Memory);
+            }
+        };
+        #[cfg(feature = "tls")]
+        if let Transport::Tls(tls) = &self.transport {
+            return Ok(Stream::Tls(Box::new(tls.connect(address, tcp).await?)));
+        }
+        Ok(Stream::Plain(tcp))
+    }
+}
+
+async fn open_tcp(socket: SocketAddr) -> io::Result<TcpStream> {
+    let tcp = TcpStream::connect(socket).await?;
+    tcp.set_nodelay(true)?;
+    let keep_alive = TcpKeepalive::new()
+        .with_time(KEEP_ALIVE_AFTER)
+        .with_interval(KEEP_ALIVE_INTERVAL)
+        .with_retries(KEEP_ALIVE_PROBES);
+    SockRef::from(&tcp).set_tcp_keepalive(&keep_alive)?;
+    Ok(tcp)
+}
+
+/// Reads the server's challenge, or the error that it sends instead of one or behind one.
+async fn read_challenge(stream: &mut Stream) -> Result<Nonce, DisconnectReason> {
+    let mut line = Vec::with_capacity(HANDSHAKE_LINE_BYTES_MAX + 1);
+    loop {
+        let unknown_or = |error: &[u8], otherwise| {
+            Err(decode_unknown_reason(error).map_or(otherwise, DisconnectReason::UnknownReason))
+        };
+        match decode_challenge(&line) {
+            Decode::Complete(nonce, consumed) if consumed == line.len() => return Ok(nonce),
+            // A server that stops says so without waiting for the answer to its challenge.
+            Decode::Complete(_, consumed) if line[consumed] == b'E' => {
+                return unknown_or(&line[consumed..], DisconnectReason::Lost);
+            }
+            // Nothing else may follow before the answer.
+            Decode::Complete(..) => return Err(DisconnectReason::Protocol),
+            Decode::Refused(Reason::NotActive | Reason::NoLeader) => {
+                return Err(DisconnectReason::Lost);
+            }
+            Decode::Refused(_) => return unknown_or(&line, DisconnectReason::Protocol),
+            Decode::Incomplete(_) => {}
+        }
+        let mut piece = [0; HANDSHAKE_LINE_BYTES_MAX + 1];
+        let room = piece.len() - line.len();
+        let count = stream
+            .read(&mut piece[..room])
+            .await
+            .map_err(|_| DisconnectReason::Lost)?;
+        if count == 0 {
+            return Err(DisconnectReason::Lost);
+        }
+        line.extend_from_slice(&piece[..count]);
+    }
+}
+
+impl Stream {
+    /// Returns ready if the socket takes bytes.
+    pub(crate) fn poll_write_ready(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        match self {
+            Self::Plain(tcp) => tcp.poll_write_ready(cx),
+            #[cfg(feature = "tls")]
+            Self::Tls(tls) => tls.get_ref().0.poll_write_ready(cx),
+            #[cfg(any(test, feature = "simulation"))]
+            Self::Memory(_) => Poll::Ready(Ok(())),
+        }
+    }
+}
+
+impl AsyncRead for Stream {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        match self.get_mut() {
+            Self::Plain(tcp) => Pin::new(tcp).poll_read(cx, buf),
+            #[cfg(feature = "tls")]
+            Self::Tls(tls) => Pin::new(tls).poll_read(cx, buf),
+            #[cfg(any(test, feature = "simulation"))]
+            Self::Memory(memory) => Pin::new(memory).poll_read(cx, buf),
+        }
+    }
+}
+
+impl AsyncWrite for Stream {
+    fn poll_write(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        match self.get_mut() {
+            Self::Plain(tcp) => Pin::new(tcp).poll_write(cx, buf),
+            #[cfg(feature = "tls")]
+            Self::Tls(tls) => Pin::new(tls).poll_write(cx, buf),
+            #[cfg(any(test, feature = "simulation"))]
+            Self::Memory(memory) => Pin::new(memory).poll_write(cx, buf),
+        }
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        match self.get_mut() {
+            Self::Plain(tcp) => Pin::new(tcp).poll_flush(cx),
+            #[cfg(feature = "tls")]
+            Self::Tls(tls) => Pin::new(tls).poll_flush(cx),
+            #[cfg(any(test, feature = "simulation"))]
+            Self::Memory(memory) => Pin::new(memory).poll_flush(cx),
+        }
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        match self.get_mut() {
+            Self::Plain(tcp) => Pin::new(tcp).poll_shutdown(cx),
+            #[cfg(feature = "tls")]
+            Self::Tls(tls) => Pin::new(tls).poll_shutdown(cx),
+            #[cfg(any(test, feature = "simulation"))]
+            Self::Memory(memory) => Pin::new(memory).poll_shutdown(cx),
+        }
+    }
+}

@@ -1,0 +1,559 @@
+//! The dispatcher gives each call to a connection, or queues it until there is one.
+//!
+//! It is the one thing that callers and connections share. Its lock is held for a few steps on
+//! plain data, never across an await, and no value whose drop does more than free memory is dropped
+//! under it. A call that cannot be sent is queued here until its deadline. Each event that can
+//! change that (a connection, a leader, the end of a pause) makes the dispatcher try the queued
+//! calls again.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use tokio::runtime::Handle;
+use tokio::sync::mpsc::error::SendError;
+use tokio::sync::{Notify, oneshot, watch};
+use tokio::time::Instant;
+use wire::level2::Claim;
+use wire::{Key, Owner, Token};
+
+use crate::call::claim::BackgroundWithdrawal;
+use crate::call::limits::CallLimits;
+use crate::call::request::{
+    BackgroundRelease, Call, Permit, RELEASE_TIMEOUT, ReleaseCall, ReleaseCaller, ReleaseOutcome,
+    Repeatable, RepeatableCall,
+};
+use crate::clock::{Clock, timeout_at};
+use crate::connection::dial::Dialer;
+use crate::connection::lifecycle::{ClientPhase, Lifecycle};
+use crate::connection::queue::CallQueue;
+use crate::connection::routes::{Route, Routes, SessionMessage, SessionSender};
+use crate::error::{BusyCause, DisconnectReason};
+use crate::{Error, logging};
+
+/// The longest time that closing takes.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The time after a call's end for which a caller in another runtime than the client's still waits
+/// for the client's tasks to end the call. A runtime with a single thread may not be running.
+const FOREIGN_ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The precision of the deadlines of queued calls, and the interval at which a client that is being
+/// closed checks whether its calls have ended.
+const TICK: Duration = Duration::from_millis(5);
+
+/// The settings of a client.
+pub(crate) struct ClientSettings {
+    pub(crate) dialer: Dialer,
+    /// See [`ClientBuilder::probing`](crate::ClientBuilder::probing).
+    pub(crate) probing: bool,
+    /// The most addresses of leaders that are dialled beside the configured ones.
+    pub(crate) followed_max: usize,
+    pub(crate) acquires_max: usize,
+    pub(crate) clock: Clock,
+    /// The source of the random part of the pauses between dials.
+    pub(crate) random: fn() -> u32,
+    /// The runtime of the client's tasks.
+    pub(crate) runtime: Handle,
+}
+
+/// The state that all callers and connections of one client share.
+pub(crate) struct Dispatcher {
+    pub(crate) settings: ClientSettings,
+    pub(crate) limits: CallLimits,
+    state: Mutex<RoutesAndQueue>,
+    pub(crate) lifecycle: Lifecycle,
+    /// Wakes the dispatcher's own task.
+    wake: Notify,
+    /// Wakes the callers that wait until the client is ready.
+    changed: watch::Sender<()>,
+    /// Ends the pause before the next dial of an address; one for each.
+    dial_now: Vec<Notify>,
+    next_owner: AtomicU64,
+    /// See [`Client::busy_cause`](crate::Client::busy_cause).
+    busy_cause: Mutex<Option<BusyCause>>,
+}
+
+struct RoutesAndQueue {
+    routes: Routes,
+    queue: CallQueue<Call>,
+}
+
+impl Dispatcher {
+    pub(crate) fn new(addresses: Vec<String>, settings: ClientSettings) -> Self {
+        Self {
+            limits: CallLimits::new(settings.acquires_max, settings.runtime.clone()),
+            dial_now: (0..addresses.len() + settings.followed_max)
+                .map(|_| Notify::new())
+                .collect(),
+            state: Mutex::new(RoutesAndQueue {
+                routes: Routes::new(addresses).following(settings.followed_max),
+                queue: CallQueue::default(),
+            }),
+            settings,
+            lifecycle: Lifecycle::new(),
+            wake: Notify::new(),
+            changed: watch::Sender::new(()),
+            next_owner: AtomicU64::new(1),
+            busy_cause: Mutex::new(None),
+        }
+    }
+
+    /// Returns an owner that was not used before; always `None` once all are used up.
+    pub(crate) fn next_owner(&self) -> Option<Owner> {
+        let next = |owner: u64| owner.checked_add(1);
+        let taken = self
+            .next_owner
+            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, next);
+        taken.ok().map(Owner)
+    }
+
+    #[cfg(test)]
+    pub(crate) fn set_next_owner(&self, owner: u64) {
+        self.next_owner.store(owner, Ordering::Relaxed);
+    }
+
+    /// Awaits the answer to a call that ends at `deadline`.
+    pub(crate) async fn receive<T>(
+        &self,
+        answer: impl Future<Output = Result<Result<T, Error>, oneshot::error::RecvError>>,
+        deadline: Instant,
+    ) -> Result<T, Error> {
+        let home = &self.settings.runtime;
+        let answer = if Handle::try_current().is_ok_and(|current| current.id() == home.id()) {
+            // The runtime that polls this also runs the client's tasks, and they keep the deadline.
+            Some(answer.await)
+        } else {
+            timeout_at(home, deadline + FOREIGN_ANSWER_TIMEOUT, answer).await
+        };
+        answer
+            .and_then(Result::ok)
+            .unwrap_or(Err(Error::Indeterminate))
+    }
+
+    /// Gives a call to a connection, or queues it.
+    pub(crate) fn submit(&self, mut call: Call) {
+        let refused_from = match &mut call {
+            Call::Acquire(_) => ClientPhase::Closing,
+            Call::Release(_) => ClientPhase::Closed,
+            Call::Repeatable(repeatable) => {
+                let Some(owner) = self.next_owner() else {
+                    return fail(call, Error::Closed);
+                };
+                repeatable.owner = owner;
+                ClientPhase::Closed
+            }
+        };
+        let (rejected, is_queue_empty) = {
+            let mut state = self.state();
+            // Both are checked under the lock. A change of either is followed by taking the lock to
+            // end the queued calls. So no call can be queued after that and wait for ever.
+            let is_cancelled = matches!(&call, Call::Acquire(acquire) if acquire.is_cancelled());
+            let rejected = if is_cancelled || self.lifecycle.phase() >= refused_from {
+                Some((call, Error::Closed))
+            } else if state.queue.is_empty() {
+                state.send_or_queue(call, Instant::now())
+            } else {
+                // Calls that came earlier go first.
+                state.queue.push(call);
+                None
+            };
+            (rejected, state.queue.is_empty())
+        };
+        if !is_queue_empty {
+            self.wake.notify_one();
+        }
+        if let Some((call, error)) = rejected {
+            fail(call, error);
+        }
+    }
+
+    /// Submits a renewal, a withdrawal or a watch.
+    pub(crate) fn submit_repeatable(
+        &self,
+        key: Key,
+        request: Repeatable,
+        deadline: Instant,
+        permit: Arc<Permit>,
+    ) {
+        self.submit(Call::Repeatable(RepeatableCall {
+            owner: Owner::default(),
+            key,
+            request,
+            deadline,
+            sent: false,
+            _permit: permit,
+        }));
+    }
+
+    /// Returns at `moment`, or as soon as the client is being closed.
+    pub(crate) async fn pause_until(&self, moment: Instant) {
+        let closing = self.lifecycle.reached(ClientPhase::Closing);
+        // Boxed, because few calls ever pause.
+        Box::pin(timeout_at(&self.settings.runtime, moment, closing)).await;
+    }
+
+    /// Returns the cause of the newest refusal by a busy server, to read or to set it.
+    pub(crate) fn busy_cause(&self) -> MutexGuard<'_, Option<BusyCause>> {
+        self.busy_cause
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Cancels an acquire whose caller is gone.
+    pub(crate) fn cancel_acquire(&self, owner: Owner) {
+        let queued = {
+            let mut state = self.state();
+            let queued = state.queue.remove(owner);
+            if queued.is_none() {
+                state.routes.tell_all(|| SessionMessage::Cancel(owner));
+            }
+            queued
+        };
+        // Not under the lock.
+        drop(queued);
+    }
+
+    /// Releases a grant and returns the outcome.
+    pub(crate) async fn release(
+        &self,
+        key: Key,
+        token: Token,
+        deadline: Instant,
+        permit: Permit,
+    ) -> Result<ReleaseOutcome, Error> {
+        let (reply, answer) = oneshot::channel();
+        self.submit(Call::Release(ReleaseCall {
+            key,
+            token,
+            deadline,
+            sent: false,
+            caller: Some(ReleaseCaller::new(reply)),
+            _permit: permit,
+        }));
+        self.receive(answer, deadline).await
+    }
+
+    /// Returns whether any connection is open.
+    pub(crate) fn is_connected(&self) -> bool {
+        !self.is_closed() && self.state().routes.is_connected()
+    }
+
+    pub(crate) fn unlisted_leader(&self) -> Option<String> {
+        self.state().routes.unlisted_leader().map(str::to_owned)
+    }
+
+    /// Returns once a call could be sent.
+    pub(crate) async fn wait_ready(&self, deadline: Instant) -> Result<(), Error> {
+        let mut changed = self.changed.subscribe();
+        loop {
+            if self.is_closing() {
+                return Err(Error::Closed);
+            }
+            let now = Instant::now();
+            let until = match self.state().routes.choose(now) {
+                Route::Session(_) => return Ok(()),
+                Route::Unavailable(reason) => return Err(reason.into()),
+                Route::Wait(until) => until,
+            };
+            if now >= deadline {
+                return Err(self.state().routes.unserved());
+            }
+            let until = until.map_or(deadline, |until| until.min(deadline));
+            let _ = timeout_at(&self.settings.runtime, until, changed.changed()).await;
+        }
+    }
+
+    #[cfg(feature = "tracing")]
+    pub(crate) fn address(&self, index: usize) -> String {
+        self.state().routes.address(index).to_owned()
+    }
+
+    /// See [`Routes::begin_dial`].
+    pub(crate) fn begin_dial(&self, index: usize) -> String {
+        self.state().routes.begin_dial(index).to_owned()
+    }
+
+    /// See [`Routes::is_other_node`].
+    pub(crate) fn is_other_node(&self, index: usize, address: &str) -> bool {
+        self.state().routes.is_other_node(index, address)
+    }
+
+    /// See [`Routes::connected`].
+    pub(crate) fn connected(&self, index: usize, session: SessionSender) {
+        let mut state = self.state();
+        state.routes.connected(index, session, Instant::now());
+        drop(state);
+        self.notify();
+    }
+
+    /// See [`Routes::disconnected`].
+    pub(crate) fn disconnected(&self, index: usize, reason: DisconnectReason) {
+        let mut state = self.state();
+        state.routes.disconnected(index, reason, Instant::now());
+        drop(state);
+        self.notify();
+    }
+
+    /// See [`Routes::leader_announced`].
+    pub(crate) fn leader_announced(&self, from: usize, address: &str) {
+        let mut state = self.state();
+        let leader = state.routes.leader_announced(from, address, Instant::now());
+        drop(state);
+        self.dial_leader(leader, address);
+    }
+
+    /// See [`Routes::moved`].
+    pub(crate) fn moved(&self, from: usize, address: &str) {
+        let leader = self.state().routes.moved(from, address, Instant::now());
+        self.dial_leader(leader, address);
+    }
+
+    /// Ends the pause before the next dial of a new leader.
+    fn dial_leader(&self, leader: Option<usize>, address: &str) {
+        if let Some(leader) = leader {
+            logging::debug!(address, "leader");
+            self.dial_now[leader].notify_one();
+        }
+        self.notify();
+    }
+
+    /// See [`Routes::no_leader_known`].
+    pub(crate) fn no_leader_known(&self) {
+        self.state().routes.no_leader_known();
+    }
+
+    /// See [`Routes::served`].
+    pub(crate) fn served(&self, index: usize) {
+        self.state().routes.served(index);
+        self.notify();
+    }
+
+    /// Wakes all that may go on after a change of the routes or of the phase.
+    fn notify(&self) {
+        self.wake.notify_one();
+        self.changed.send_replace(());
+    }
+
+    /// Returns once the node at this address is said to lead, so that dialling it is worthwhile.
+    pub(crate) async fn dial_requested(&self, index: usize) {
+        self.dial_now[index].notified().await;
+    }
+
+    /// Begins to close the client: no acquire is accepted any more, and the calls under way end.
+    pub(crate) fn close(&self) {
+        self.limits.close_acquires();
+        self.lifecycle.advance(ClientPhase::Closing);
+        self.notify();
+    }
+
+    /// Returns once the client is closed and its tasks have ended.
+    pub(crate) async fn tasks_ended(&self) {
+        let deadline = Instant::now() + CLOSE_TIMEOUT;
+        let ended = self.lifecycle.tasks_ended();
+        let _ = timeout_at(&self.settings.runtime, deadline, ended).await;
+    }
+
+    /// Returns whether no acquire is accepted any more.
+    pub(crate) fn is_closing(&self) -> bool {
+        self.lifecycle.phase() >= ClientPhase::Closing
+    }
+
+    /// Returns whether every call has ended.
+    pub(crate) fn is_closed(&self) -> bool {
+        self.lifecycle.phase() == ClientPhase::Closed
+    }
+
+    /// Returns once every call has ended.
+    pub(crate) async fn closed(&self) {
+        self.lifecycle.reached(ClientPhase::Closed).await;
+    }
+
+    /// Serves the queue while the client is open, then closes the client.
+    pub(crate) async fn run(&self) {
+        let closing = self.lifecycle.reached(ClientPhase::Closing);
+        tokio::pin!(closing);
+        loop {
+            let now = Instant::now();
+            let next = self.tick(now);
+            tokio::select! {
+                biased;
+                () = &mut closing => break,
+                () = self.wake.notified() => {}
+                () = tokio::time::sleep_until(next.unwrap_or(now)), if next.is_some() => {}
+            }
+        }
+        self.end_acquires();
+        let deadline = Instant::now() + CLOSE_TIMEOUT;
+        while !self.limits.is_idle() && Instant::now() < deadline {
+            self.tick(Instant::now());
+            tokio::time::sleep(TICK).await;
+        }
+        self.end_all();
+    }
+
+    /// Ends all calls and sessions.
+    pub(crate) fn end_all(&self) {
+        self.limits.close();
+        self.lifecycle.advance(ClientPhase::Closed);
+        self.notify();
+        // A session that connects after this sees that the client is closed.
+        let mut queue = {
+            let mut state = self.state();
+            state.routes.tell_all(|| SessionMessage::End);
+            std::mem::take(&mut state.queue)
+        };
+        while let Some(call) = queue.pop() {
+            fail(call, Error::Closed);
+        }
+    }
+
+    /// Ends the acquires, in the queue and in the sessions.
+    fn end_acquires(&self) {
+        let mut acquires = Vec::new();
+        {
+            let mut state = self.state();
+            state.routes.tell_all(|| SessionMessage::Close);
+            while let Some(acquire) = state.queue.pop_acquire() {
+                acquires.push(acquire);
+            }
+        }
+        for call in acquires {
+            fail(call, Error::Closed);
+        }
+    }
+
+    /// Sends the queued calls for which there is a connection, and ends those whose deadline has
+    /// passed. Returns the time of the next tick.
+    fn tick(&self, now: Instant) -> Option<Instant> {
+        let mut failed = Vec::new();
+        let next = {
+            let mut state = self.state();
+            while let Some(call) = state.queue.pop_expired(now) {
+                failed.push((call, state.routes.unserved()));
+            }
+            let route_from = state.send_queued(now, &mut failed);
+            let deadline = state.queue.next_deadline();
+            let deadline = deadline.map(|deadline| deadline.max(now + TICK));
+            deadline.into_iter().chain(route_from).min()
+        };
+        for (call, error) in failed {
+            fail(call, error);
+        }
+        next
+    }
+
+    fn state(&self) -> MutexGuard<'_, RoutesAndQueue> {
+        // Every change under the lock is a single step, so the state is consistent after a panic.
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl BackgroundRelease for Dispatcher {
+    fn release_in_background(&self, key: Key, token: Token) {
+        let Some(permit) = self.limits.admit_background_release() else {
+            logging::warn!(%key, %token, "too many releases, this grant is left to its lease");
+            return;
+        };
+        self.submit(Call::Release(ReleaseCall {
+            key,
+            token,
+            deadline: Instant::now() + RELEASE_TIMEOUT,
+            sent: false,
+            caller: None,
+            _permit: permit,
+        }));
+    }
+}
+
+impl BackgroundWithdrawal for Dispatcher {
+    fn withdraw_in_background(&self, key: Key, claim: Claim) {
+        let Some(permit) = self.limits.admit_background_release() else {
+            logging::warn!(
+                ?key,
+                "too many withdrawals, a possible grant is left to its lease"
+            );
+            return;
+        };
+        let deadline = Instant::now() + RELEASE_TIMEOUT;
+        self.submit_repeatable(
+            key,
+            Repeatable::Withdraw { claim },
+            deadline,
+            Arc::new(permit),
+        );
+    }
+}
+
+impl RoutesAndQueue {
+    /// Gives `call` to a session or queues it. Returns it if no session will ever take it.
+    fn send_or_queue(&mut self, call: Call, now: Instant) -> Option<(Call, Error)> {
+        match self.routes.choose(now) {
+            Route::Session(session) => {
+                let sent = session.send(SessionMessage::Call(call));
+                if let Err(SendError(SessionMessage::Call(call))) = sent {
+                    self.queue.push(call);
+                }
+                None
+            }
+            Route::Wait(_) => {
+                self.queue.push(call);
+                None
+            }
+            Route::Unavailable(reason) if outlasts(&call, &reason) => {
+                self.queue.push(call);
+                None
+            }
+            Route::Unavailable(reason) => Some((call, reason.into())),
+        }
+    }
+
+    /// Sends the queued calls, oldest first, until one finds no connection; nor do all behind it.
+    /// Returns the time from which on there is one, if that is known.
+    fn send_queued(&mut self, now: Instant, failed: &mut Vec<(Call, Error)>) -> Option<Instant> {
+        while !self.queue.is_empty() {
+            match self.routes.choose(now) {
+                Route::Wait(until) => return until,
+                // The session is ending and reports that as soon as the lock is free.
+                Route::Session(session) if session.is_closed() => return None,
+                Route::Session(_) => {}
+                Route::Unavailable(reason) => {
+                    self.reject_queued(&reason, failed);
+                    return None;
+                }
+            }
+            let call = self.queue.pop().expect("the queue is not empty");
+            failed.extend(self.send_or_queue(call, now));
+        }
+        None
+    }
+
+    /// Ends the queued calls for which waiting does not help.
+    fn reject_queued(&mut self, reason: &DisconnectReason, failed: &mut Vec<(Call, Error)>) {
+        let mut queue = std::mem::take(&mut self.queue);
+        while let Some(call) = queue.pop() {
+            match outlasts(&call, reason) {
+                true => self.queue.push(call),
+                false => failed.push((call, reason.clone().into())),
+            }
+        }
+    }
+}
+
+/// Returns whether `call` waits for the next connection although the last one failed for good. A
+/// withdrawal has no caller to report that to, and one bad frame does not rule out a good server.
+fn outlasts(call: &Call, reason: &DisconnectReason) -> bool {
+    let is_withdrawal = |call: &RepeatableCall| matches!(call.request, Repeatable::Withdraw { .. });
+    *reason == DisconnectReason::Protocol
+        && matches!(call, Call::Repeatable(call) if is_withdrawal(call))
+}
+
+/// Ends a call that no session has. No byte of an acquire was sent then; a release may have been.
+fn fail(call: Call, error: Error) {
+    match call {
+        Call::Acquire(acquire) => acquire.fail(error),
+        Call::Release(release) if release.sent => release.give_up(),
+        Call::Release(release) => release.answer(Err(error)),
+        Call::Repeatable(call) => call.give_up(error),
+    }
+}

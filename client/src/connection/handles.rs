@@ -1,0 +1,71 @@
+//! The handles to the dispatcher. Their drop closes the client when no caller or no task is left.
+
+use std::fmt;
+use std::ops::Deref;
+use std::sync::Arc;
+
+use crate::connection::dispatcher::Dispatcher;
+
+/// Counts one of the tasks that work for a client, until it is dropped.
+///
+/// Fault answered: calls that wait for ever for tasks that are gone. Tasks end after the client was
+/// closed. If one ends before that, it panicked, or its runtime ended, which drops all tasks. Then
+/// the drop of this closes the client.
+pub(crate) struct TaskGuard(Arc<Dispatcher>);
+
+impl TaskGuard {
+    pub(crate) fn new(dispatcher: &Arc<Dispatcher>) -> Self {
+        dispatcher.lifecycle.task_started();
+        Self(Arc::clone(dispatcher))
+    }
+
+    pub(crate) fn dispatcher(&self) -> &Arc<Dispatcher> {
+        &self.0
+    }
+}
+
+impl Drop for TaskGuard {
+    fn drop(&mut self) {
+        if !self.0.is_closed() {
+            self.0.end_all();
+        }
+        self.0.lifecycle.task_ended();
+    }
+}
+
+/// A share in an open client. The drop of the last one begins to close the client.
+#[derive(Clone)]
+pub(crate) struct DispatcherHandle(Arc<CloseOnDrop>);
+
+struct CloseOnDrop(Arc<Dispatcher>);
+
+impl DispatcherHandle {
+    pub(crate) fn new(dispatcher: Arc<Dispatcher>) -> Self {
+        Self(Arc::new(CloseOnDrop(dispatcher)))
+    }
+
+    /// Returns the dispatcher in a form that does not keep the client open.
+    pub(crate) fn shared(&self) -> &Arc<Dispatcher> {
+        &self.0.0
+    }
+}
+
+impl fmt::Debug for DispatcherHandle {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("DispatcherHandle(..)")
+    }
+}
+
+impl Deref for DispatcherHandle {
+    type Target = Dispatcher;
+
+    fn deref(&self) -> &Dispatcher {
+        &self.0.0
+    }
+}
+
+impl Drop for CloseOnDrop {
+    fn drop(&mut self) {
+        self.0.close();
+    }
+}

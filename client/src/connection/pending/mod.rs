@@ -1,0 +1,563 @@
+//! The requests of one connection that wait to be written or for their answer. Plain data: time,
+//! calls and replies go in, frames and answers come out. [`session`](crate::connection::session) does the I/O.
+//!
+//! Four rules hold here:
+//!
+//! - Only releases are written before the server's level is known ([`crate::legacy::negotiation`]).
+//! - An acquire counts as sent from the moment at which its frame is made, just before it is
+//!   written. When the connection ends, a frame of which the socket took no byte counts as unsent
+//!   after all. The rest is decided by the table in [`acquire_state`](crate::call::state).
+//! - A caller whose deadline passes waits for one round trip more, at most 500 ms. If the answer
+//!   comes within [`LATE_ANSWER_TIMEOUT`](crate::call::request::LATE_ANSWER_TIMEOUT) after that, the others
+//!   keep their connection. So they do when a caller gives up before its wait is over.
+//! - A lease counts from the latest moment that is surely before the grant. The server decides in
+//!   the order in which it answers. So if a release is answered before the grant, it was also sent
+//!   before the grant. While an acquire waits and no release is under way anyway, a probe is sent
+//!   every [`PROBE_INTERVAL`]: a release of token 0, which changes nothing. At level 2 the grant
+//!   itself tells how long its request waited, so no probes are needed.
+
+#[cfg(test)]
+mod exhaustive;
+mod releases;
+mod repeatables;
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::Instant;
+use wire::level2::{Cause, HELLO_KEY, Level, Reason, Reply};
+use wire::{Key, Owner, Token};
+
+use self::releases::{PROBE_KEY, PendingReleases};
+use self::repeatables::PendingRepeatables;
+use crate::call::pending::{AcquireCaller, PendingAcquires};
+use crate::call::request::{BackgroundRelease, Call, Grant, ReleaseOutcome, SentFrame};
+use crate::call::state::{AcquireAction, AcquireEvent, AcquireState, react};
+use crate::clock::{Clock, ClockReading, LeaseValidity};
+use crate::error::DisconnectReason;
+use crate::legacy::negotiation::{Negotiation, Verdict};
+use crate::{Error, logging};
+
+/// The interval at which a connection with waiting acquires sends a release.
+const PROBE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The number of ended calls whose place in the queue may be left over, besides one for each call
+/// that has not ended.
+const LEFTOVERS_MAX: usize = 64;
+
+/// News that a reply brings, besides an answer to a call.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum NodeNews {
+    Nothing,
+    /// The lock table answered.
+    Served,
+    /// The node at this address leads.
+    Leader(String),
+}
+
+/// A request in the queue for the socket. The request itself is in one of the tables.
+enum UnwrittenRequest {
+    Acquire(Owner),
+    Release(u64),
+    Repeatable(Owner),
+}
+
+/// All requests of one connection that have no answer.
+pub(crate) struct PendingRequests {
+    releaser: Arc<dyn BackgroundRelease>,
+    clock: Clock,
+    /// False if no probes are sent, and leases count from the sending of their acquires.
+    probing: bool,
+    negotiation: Negotiation,
+    queue: VecDeque<UnwrittenRequest>,
+    /// The requests that wait for the negotiation.
+    held: VecDeque<UnwrittenRequest>,
+    acquires: PendingAcquires,
+    releases: PendingReleases,
+    repeatables: PendingRepeatables,
+    /// The time at which the newest answered release was sent.
+    answered: Option<ClockReading>,
+    /// True if the server may have announced itself as the leader, which it does before it serves.
+    may_have_led: bool,
+    /// The time from which the next probe is counted: that of the newest release, or that of the
+    /// first acquire after a time without any.
+    quiet_since: Instant,
+}
+
+impl PendingRequests {
+    /// `round_trip` is that of the handshake.
+    pub(crate) fn new(
+        releaser: Arc<dyn BackgroundRelease>,
+        clock: Clock,
+        probing: bool,
+        round_trip: Duration,
+        now: Instant,
+    ) -> Self {
+        Self {
+            releaser,
+            clock,
+            probing,
+            negotiation: Negotiation::Unasked,
+            queue: VecDeque::new(),
+            held: VecDeque::new(),
+            acquires: PendingAcquires::new(round_trip),
+            releases: PendingReleases::default(),
+            repeatables: PendingRepeatables::default(),
+            answered: None,
+            may_have_led: false,
+            quiet_since: now,
+        }
+    }
+
+    /// Asks for the server's level. Otherwise the first call that needs to know it does.
+    pub(crate) fn greet(&mut self, now: Instant) {
+        self.negotiation = Negotiation::Asked(self.probe(HELLO_KEY, now));
+    }
+
+    /// Returns whether the hello has no answer.
+    pub(crate) fn is_greeting(&self) -> bool {
+        matches!(self.negotiation, Negotiation::Asked(_))
+    }
+
+    /// Queues a release of token 0 and returns its number.
+    fn probe(&mut self, key: &str, now: Instant) -> u64 {
+        let number = self.releases.insert_probe(key, now);
+        self.queue.push_back(UnwrittenRequest::Release(number));
+        number
+    }
+
+    /// Adds a call.
+    pub(crate) fn submit(&mut self, call: Call, now: Instant) {
+        let unwritten = match call {
+            Call::Acquire(call) => {
+                if !self.acquires.has_callers() {
+                    self.quiet_since = now;
+                }
+                let owner = call.owner;
+                self.acquires.insert(call);
+                UnwrittenRequest::Acquire(owner)
+            }
+            Call::Release(call) => UnwrittenRequest::Release(self.releases.insert(call)),
+            Call::Repeatable(call) => {
+                let owner = call.owner;
+                self.repeatables.insert(call);
+                UnwrittenRequest::Repeatable(owner)
+            }
+        };
+        self.remove_leftovers();
+        self.place(unwritten, now);
+    }
+
+    /// Queues a request for the socket, holds it until the level is known, or fails it.
+    fn place(&mut self, unwritten: UnwrittenRequest, now: Instant) {
+        let verdict = match unwritten {
+            UnwrittenRequest::Acquire(owner) => match self.acquires.needs_level2(owner) {
+                Some(needs_level2) => self.negotiation.verdict(needs_level2),
+                None => return,
+            },
+            UnwrittenRequest::Release(_) => Verdict::Send,
+            UnwrittenRequest::Repeatable(_) => self.negotiation.verdict(true),
+        };
+        match verdict {
+            Verdict::Send => return self.queue.push_back(unwritten),
+            Verdict::Unsupported => return self.fail_unsupported(&unwritten),
+            Verdict::Hold => {}
+            Verdict::HoldAndGreet => self.greet(now),
+            Verdict::HoldAndProbe => {
+                self.negotiation = Negotiation::Confirming(self.probe(PROBE_KEY, now));
+            }
+        }
+        self.held.push_back(unwritten);
+    }
+
+    fn fail_unsupported(&mut self, unwritten: &UnwrittenRequest) {
+        match *unwritten {
+            UnwrittenRequest::Acquire(owner) => {
+                if let Some(entry) = self.acquires.remove(owner) {
+                    entry.fail(Error::Unsupported);
+                }
+            }
+            UnwrittenRequest::Repeatable(owner) => self.repeatables.fail(owner, Error::Unsupported),
+            UnwrittenRequest::Release(_) => {}
+        }
+    }
+
+    fn negotiated(&mut self, negotiation: Negotiation, now: Instant) {
+        self.negotiation = negotiation;
+        for unwritten in std::mem::take(&mut self.held) {
+            self.place(unwritten, now);
+        }
+    }
+
+    /// A call that ends unsent leaves its place in the queue behind until the socket comes to it. A
+    /// socket that takes nothing never does, and calls that come and go would fill the queue. So
+    /// such places are removed when there are too many.
+    fn remove_leftovers(&mut self) {
+        let (acquires, releases, repeatables) = (&self.acquires, &self.releases, &self.repeatables);
+        let requests = acquires.len() + releases.len() + repeatables.len();
+        for queue in [&mut self.queue, &mut self.held] {
+            if queue.len() > 2 * requests + LEFTOVERS_MAX {
+                queue.retain(|unwritten| match unwritten {
+                    UnwrittenRequest::Acquire(owner) => acquires.contains(*owner),
+                    UnwrittenRequest::Release(number) => releases.contains(*number),
+                    UnwrittenRequest::Repeatable(owner) => repeatables.contains(*owner),
+                });
+            }
+        }
+    }
+
+    /// Cancels an acquire whose caller is gone.
+    pub(crate) fn cancel(&mut self, owner: Owner, now: Instant) {
+        self.acquires.cancel(owner, now);
+    }
+
+    /// Ends the waiting of all callers of acquires, as the client is being closed.
+    pub(crate) fn close(&mut self, now: Instant) {
+        self.acquires.close(now);
+    }
+
+    /// Returns the calls that go to another node, which leads now. Releases may be tried there as
+    /// well: however often a token is released, that ends at most one grant. Acquires that were
+    /// sent stay: this node may have granted them.
+    pub(crate) fn superseded(&mut self, now: Instant) -> Vec<Call> {
+        let repeatables = self.repeatables.take_calls(u64::MAX).into_iter();
+        let mut calls: Vec<_> = repeatables.map(Call::Repeatable).collect();
+        calls.extend(self.releases.take_calls().into_iter().map(Call::Release));
+        calls.extend(
+            self.acquires
+                .leader_changed(now)
+                .into_iter()
+                .map(Call::Acquire),
+        );
+        calls
+    }
+
+    /// Returns whether there are requests, and all of them are acquires whose caller is gone.
+    pub(crate) fn has_only_cancelled(&self) -> bool {
+        self.acquires.len() > 0 && !self.acquires.has_callers() && !self.has_others()
+    }
+
+    /// Returns whether there are requests other than acquires.
+    fn has_others(&self) -> bool {
+        self.releases.len() + self.repeatables.len() > 0
+    }
+
+    /// Returns whether there is anything to write at `now`.
+    pub(crate) fn has_output(&self, now: Instant) -> bool {
+        !self.queue.is_empty() || self.next_probe().is_some_and(|due| due <= now)
+    }
+
+    /// Appends the frames of the queued requests to `out`, until that has about `bytes_max` bytes.
+    /// They count as sent. `offset` is the number of bytes on the connection before those in `out`.
+    pub(crate) fn encode(
+        &mut self,
+        out: &mut Vec<u8>,
+        bytes_max: usize,
+        offset: u64,
+        now: Instant,
+    ) {
+        if self.next_probe().is_some_and(|due| due <= now) {
+            self.remove_leftovers();
+            self.probe(PROBE_KEY, now);
+        }
+        let at = self.clock.now();
+        while out.len() < bytes_max {
+            let sent = SentFrame {
+                at,
+                offset: offset + out.len() as u64,
+            };
+            match self.queue.pop_front() {
+                Some(UnwrittenRequest::Acquire(owner)) => {
+                    let level = self.negotiation.level();
+                    self.acquires.encode(owner, out, now, sent, level);
+                }
+                Some(UnwrittenRequest::Repeatable(owner)) => {
+                    self.repeatables.encode(owner, out, now, sent);
+                }
+                Some(UnwrittenRequest::Release(number)) => {
+                    if self.releases.encode(number, out, sent) {
+                        self.quiet_since = now;
+                    }
+                }
+                None => break,
+            }
+        }
+    }
+
+    /// Returns the time of the next probe, if one is needed.
+    fn next_probe(&self) -> Option<Instant> {
+        let has_level1 = self.negotiation.level() == Level::One || self.acquires.has_unclaimed();
+        let is_needed =
+            self.probing && has_level1 && self.releases.len() == 0 && self.acquires.has_callers();
+        is_needed.then(|| self.quiet_since + PROBE_INTERVAL)
+    }
+
+    /// Returns the time after `now` at which there is something to do without a new event.
+    pub(crate) fn next_tick(&self, now: Instant) -> Option<Instant> {
+        let acquire = self.acquires.next_deadline();
+        let release = self.releases.next_deadline();
+        // A probe whose time has come waits for the socket.
+        let probe = self.next_probe().filter(|due| *due > now);
+        let repeatable = self.repeatables.next_deadline();
+        [acquire, release, repeatable, probe]
+            .into_iter()
+            .flatten()
+            .min()
+    }
+
+    /// Ends or changes the requests whose deadline has passed at `now`.
+    pub(crate) fn tick(&mut self, now: Instant) -> Result<(), DisconnectReason> {
+        let ticked = self.acquires.tick(now, self.has_others());
+        let ticked = ticked.and_then(|()| self.releases.tick(now));
+        let ticked = ticked.and_then(|()| self.repeatables.tick(now));
+        // A hello that was dropped unsent will never be answered.
+        let ticked = ticked.and_then(|()| match self.negotiation.awaited() {
+            Some(number) if !self.releases.contains(number) => Err(DisconnectReason::Lost),
+            _ => Ok(()),
+        });
+        ticked.inspect_err(|_| logging::info!("no answer in time, closing the connection"))
+    }
+
+    /// Notes that the server may have announced itself as the leader.
+    pub(crate) fn may_lead(&mut self) {
+        self.may_have_led = true;
+    }
+
+    /// Takes a reply, and answers the call that it is for.
+    pub(crate) fn reply(
+        &mut self,
+        reply: Reply,
+        now: Instant,
+    ) -> Result<NodeNews, DisconnectReason> {
+        match reply {
+            Reply::Granted { token, owner, key } => self.granted(token, owner, key, None)?,
+            Reply::Claimed {
+                token,
+                owner,
+                waited_ms,
+                key,
+            } => {
+                let waited = Duration::from_millis(waited_ms.into());
+                self.granted(token, owner, key, Some(waited))?;
+            }
+            Reply::Refused { owner, cause, key } if self.acquires.contains(owner) => {
+                let event = match cause {
+                    Cause::Limit | Cause::Quarantine | Cause::DiskFull => AcquireEvent::Busy,
+                    Cause::Forbidden => AcquireEvent::Forbidden,
+                    Cause::Repeated | Cause::Superseded => AcquireEvent::Overtaken,
+                    Cause::Ended => return Err(DisconnectReason::Protocol),
+                };
+                self.not_acquired(owner, &key, event)?;
+            }
+            Reply::Refused { owner, ref key, .. }
+            | Reply::Renewed { owner, ref key, .. }
+            | Reply::Withdrawn { owner, ref key, .. }
+            | Reply::Holders { owner, ref key, .. } => {
+                self.repeatables
+                    .answer(owner, key, &reply, self.clock, now)?;
+            }
+            Reply::Level(level) => {
+                let hello = HELLO_KEY.parse().expect("the hello's key is valid");
+                // An `H` that the server pushed answers nothing.
+                let _ = self
+                    .releases
+                    .answer(Token::new(0), &hello, ReleaseOutcome::NotCurrent);
+                self.negotiated(self.negotiation.offered(level), now);
+                return Ok(NodeNews::Nothing);
+            }
+            Reply::TimedOut { owner, key } => {
+                self.not_acquired(owner, &key, AcquireEvent::TimedOut)?;
+            }
+            Reply::Busy { owner, key } => self.not_acquired(owner, &key, AcquireEvent::Busy)?,
+            Reply::Released { token, key } => {
+                self.release_answered(token, &key, ReleaseOutcome::Released)?;
+            }
+            Reply::NotCurrent { token, key } => {
+                self.release_answered(token, &key, ReleaseOutcome::NotCurrent)?;
+                let awaited = self.negotiation.awaited();
+                if awaited.is_some_and(|number| !self.releases.contains(number)) {
+                    self.negotiated(Negotiation::Settled(Level::One), now);
+                }
+            }
+            Reply::Leader(address) => return Ok(NodeNews::Leader(address)),
+            // Only the nodes of a cluster say these, and such a node announces itself before it
+            // serves.
+            Reply::Moved(_) | Reply::Error(Reason::NoLeader) if !self.may_have_led => {
+                return Err(DisconnectReason::NotLeading);
+            }
+            Reply::Moved(_) | Reply::Error(Reason::NoLeader | Reason::NotActive) => {
+                return Err(DisconnectReason::Refused);
+            }
+            Reply::Error(Reason::AuthFailed) => return Err(DisconnectReason::Auth),
+            // The link or this process stood still inside a frame. A new connection mends that.
+            Reply::Error(Reason::BadRequest) => return Err(DisconnectReason::Lost),
+            Reply::Error(_) => return Err(DisconnectReason::Protocol),
+        }
+        Ok(NodeNews::Served)
+    }
+
+    /// Takes an `A`, or a `g` with the time that its request `waited`.
+    fn granted(
+        &mut self,
+        token: Token,
+        owner: Owner,
+        key: Key,
+        waited: Option<Duration>,
+    ) -> Result<(), DisconnectReason> {
+        let state = self.acquires.state(owner, &key);
+        let state = state.filter(|state| *state != AcquireState::Unsent);
+        let is_claimed = state.is_some() && self.acquires.level(owner) == Some(Level::Two);
+        if is_claimed != waited.is_some() {
+            return Err(DisconnectReason::Protocol);
+        }
+        let Some(state) = state else {
+            // No such request was sent. An unsent one with this owner is not changed by the answer.
+            self.releaser.release_in_background(key, token);
+            return Ok(());
+        };
+        let entry = self.acquires.remove(owner).expect("it has a state");
+        if react(state, AcquireEvent::Granted) != AcquireAction::Deliver {
+            match is_claimed {
+                true => entry.claim.discard_grant(),
+                false => self.releaser.release_in_background(key, token),
+            }
+            // Its place under the limit becomes free last, so a client that is being closed waits
+            // for the release.
+            entry.fail(Error::Indeterminate);
+            return Ok(());
+        }
+        let (Some(sent), AcquireCaller::Waiting(call)) = (entry.sent, entry.caller) else {
+            unreachable!("only a sent request whose caller waits gets its grant");
+        };
+        let answered = self.answered.filter(|_| self.probing && !is_claimed);
+        // The lease cannot have begun after its grant arrived, whatever the server says.
+        let waited = waited.map(|waited| waited.min(self.clock.now().since(sent.at)));
+        let validity = LeaseValidity {
+            since: answered.map_or(sent.at, |at| at.max(sent.at)),
+            length: Duration::from_nanos(entry.lease.nanos()) + waited.unwrap_or_default(),
+            clock: self.clock,
+        };
+        let claim = is_claimed.then(|| entry.claim.secret);
+        let grant = Grant::new(Arc::clone(&self.releaser), key, token, claim, validity);
+        drop(call.answer(Ok(grant)));
+        Ok(())
+    }
+
+    fn not_acquired(
+        &mut self,
+        owner: Owner,
+        key: &Key,
+        event: AcquireEvent,
+    ) -> Result<(), DisconnectReason> {
+        let state = self.acquires.state(owner, key);
+        let action = react(state.ok_or(DisconnectReason::Protocol)?, event);
+        if action == AcquireAction::ProtocolError {
+            return Err(DisconnectReason::Protocol);
+        }
+        let entry = self.acquires.remove(owner).expect("it has a state");
+        entry.settle();
+        if let AcquireAction::Fail(failure) = action {
+            entry.fail(failure.into());
+        }
+        Ok(())
+    }
+
+    fn release_answered(
+        &mut self,
+        token: Token,
+        key: &Key,
+        outcome: ReleaseOutcome,
+    ) -> Result<(), DisconnectReason> {
+        let sent = self.releases.answer(token, key, outcome)?;
+        self.answered = self.answered.max(Some(sent.at));
+        self.acquires.round_trip = self.clock.now().since(sent.at);
+        Ok(())
+    }
+
+    /// Ends all requests with the session. Answers those whose outcome is settled by that and
+    /// returns those that may go to another connection. `bytes_taken` is the number of bytes that
+    /// the socket took in all.
+    pub(crate) fn end(mut self, reason: &DisconnectReason, bytes_taken: u64) -> Vec<Call> {
+        let acquires = self.acquires.end(reason, self.answered, bytes_taken);
+        // A server that refuses the auth token has read nothing behind it, and one that does not
+        // lead has done nothing.
+        let bytes_taken = match reason {
+            DisconnectReason::Auth | DisconnectReason::NotLeading => 0,
+            _ => bytes_taken,
+        };
+        let releases = self.releases.end(bytes_taken);
+        let acquires = acquires.into_iter().map(Call::Acquire);
+        let repeatables = self.repeatables.take_calls(bytes_taken).into_iter();
+        // Renewals first: they have the least time.
+        let calls = repeatables.map(Call::Repeatable).chain(acquires);
+        calls.chain(releases.map(Call::Release)).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::sync::{Semaphore, oneshot};
+    use wire::Lease;
+    use wire::level2::{Claim, Label, Limit};
+
+    use super::*;
+    use crate::call::claim::{BackgroundWithdrawal, CallClaim, ClaimTerms};
+    use crate::call::request::AcquireCall;
+
+    struct NoReleases;
+
+    impl BackgroundRelease for NoReleases {
+        fn release_in_background(&self, _: Key, _: Token) {
+            panic!("nothing was granted");
+        }
+    }
+
+    impl BackgroundWithdrawal for NoReleases {
+        fn withdraw_in_background(&self, _: Key, _: Claim) {
+            panic!("nothing was sent");
+        }
+    }
+
+    #[tokio::test]
+    async fn calls_that_come_and_go_do_not_fill_the_queue_of_a_socket_that_takes_nothing() {
+        let limit = Arc::new(Semaphore::new(1));
+        let now = Instant::now();
+        let mut pending = PendingRequests::new(
+            Arc::new(NoReleases),
+            Clock::System,
+            true,
+            Duration::ZERO,
+            now,
+        );
+        let terms = ClaimTerms {
+            limit: Limit::EXCLUSIVE,
+            label: Label::default(),
+            needs_level2: false,
+            retries: false,
+        };
+        for owner in (1..=10_000).map(Owner) {
+            if owner == Owner(5000) {
+                assert!(pending.held.len() <= 2 * LEFTOVERS_MAX);
+                pending.reply(Reply::Level(Level::Two), now).unwrap();
+            }
+            let claim = CallClaim::draw(Arc::new(NoReleases), "k".parse().unwrap(), terms.clone());
+            let call = AcquireCall {
+                owner,
+                claim: claim.unwrap(),
+                attempt: 1,
+                lease: Lease::from_seconds(30).unwrap(),
+                immediate: false,
+                deadline: now + PROBE_INTERVAL,
+                await_answer: false,
+                was_queued: false,
+                reply: oneshot::channel().0,
+                permit: Arc::new(Arc::clone(&limit).try_acquire_owned().unwrap()),
+            };
+            pending.submit(Call::Acquire(call), now);
+            pending.cancel(owner, now);
+        }
+        let queued = pending.queue.len();
+        assert!(queued <= 2 * LEFTOVERS_MAX, "{queued}");
+    }
+}

@@ -1,0 +1,255 @@
+//! The renewals, withdrawals and watches of one connection that have no answer. Repeating one of
+//! them does no harm, so they go to the next leader whether they were sent or not.
+//!
+//! Fault answered: a lock that is lost because its renewal went to a node that has gone silent.
+//! If no renewal is answered for a third of the lease, the session is closed.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use tokio::time::Instant;
+use wire::level2::{Cause, Renew, Reply, Request, Watch, Withdraw, encode_request};
+use wire::{Key, Owner, Wait};
+
+use crate::Error;
+use crate::call::request::{
+    LATE_ANSWER_TIMEOUT, RELEASE_TIMEOUT, Repeatable, RepeatableCall, SentFrame, whole_seconds,
+};
+use crate::clock::{Clock, LeaseValidity};
+use crate::error::DisconnectReason;
+
+struct PendingRepeatable {
+    key: Key,
+    /// `None` once it was given up or is tried elsewhere.
+    call: Option<RepeatableCall>,
+    sent: Option<SentRequest>,
+}
+
+#[derive(Clone, Copy)]
+struct SentRequest {
+    frame: SentFrame,
+    /// The time at which the session is closed without an answer.
+    overdue: Instant,
+    /// For a renewal: a third of its lease.
+    patience: Option<Duration>,
+}
+
+impl PendingRepeatable {
+    fn next_deadline(&self) -> Option<Instant> {
+        let call = self.call.as_ref().map(|call| call.deadline);
+        let overdue = self.sent.map(|sent| sent.overdue);
+        call.into_iter().chain(overdue).min()
+    }
+
+    /// Takes the call out, to end it or to try it elsewhere, and notes whether it was sent here.
+    fn take_call(&mut self, bytes_taken: u64) -> Option<RepeatableCall> {
+        let mut call = self.call.take()?;
+        let frame = self.sent.map(|sent| sent.frame);
+        call.sent |= frame.is_some_and(|frame| frame.is_possible(bytes_taken));
+        Some(call)
+    }
+}
+
+#[derive(Default)]
+pub(super) struct PendingRepeatables {
+    entries: BTreeMap<Owner, PendingRepeatable>,
+    deadlines: BTreeSet<(Instant, Owner)>,
+    /// The time of the newest `k`.
+    last_renewal: Option<Instant>,
+}
+
+impl PendingRepeatables {
+    pub(super) fn len(&self) -> usize {
+        self.entries.len()
+    }
+
+    pub(super) fn contains(&self, owner: Owner) -> bool {
+        self.entries.contains_key(&owner)
+    }
+
+    pub(super) fn next_deadline(&self) -> Option<Instant> {
+        self.deadlines.first().map(|(deadline, _)| *deadline)
+    }
+
+    pub(super) fn insert(&mut self, call: RepeatableCall) {
+        let (owner, key) = (call.owner, call.key.clone());
+        let (call, sent) = (Some(call), None);
+        self.put(owner, PendingRepeatable { key, call, sent });
+    }
+
+    /// Adds an entry, unless nothing is left to wait for.
+    fn put(&mut self, owner: Owner, entry: PendingRepeatable) {
+        if let Some(deadline) = entry.next_deadline() {
+            self.deadlines.insert((deadline, owner));
+            self.entries.insert(owner, entry);
+        }
+    }
+
+    fn remove(&mut self, owner: Owner) -> Option<PendingRepeatable> {
+        let entry = self.entries.remove(&owner)?;
+        self.deadlines.remove(&(entry.next_deadline()?, owner));
+        Some(entry)
+    }
+
+    /// Ends an unsent call.
+    pub(super) fn fail(&mut self, owner: Owner, error: Error) {
+        if let Some(call) = self.remove(owner).and_then(|entry| entry.call) {
+            call.give_up(error);
+        }
+    }
+
+    /// Appends the frame of a request to `out`, unless its caller is gone.
+    pub(super) fn encode(
+        &mut self,
+        owner: Owner,
+        out: &mut Vec<u8>,
+        now: Instant,
+        frame: SentFrame,
+    ) {
+        let Some(mut entry) = self.remove(owner) else {
+            return;
+        };
+        let Some(call) = entry.call.as_ref().filter(|call| !call.is_cancelled()) else {
+            return;
+        };
+        let (key, mut patience) = (entry.key.clone(), None);
+        let request = match call.request {
+            Repeatable::Renew {
+                token,
+                claim,
+                lease,
+                ..
+            } => {
+                patience = Some(Duration::from_nanos(lease.nanos()) / 3);
+                Request::Renew(Renew {
+                    lease,
+                    owner,
+                    token,
+                    claim,
+                    key,
+                })
+            }
+            Repeatable::Withdraw { claim } => Request::Withdraw(Withdraw {
+                owner,
+                token: None,
+                claim,
+                key,
+            }),
+            Repeatable::Watch { after, .. } => {
+                // The end of the call's time is left for the answer.
+                let left = call
+                    .deadline
+                    .saturating_duration_since(now + RELEASE_TIMEOUT);
+                let seconds = whole_seconds(left).and_then(|seconds| seconds.try_into().ok());
+                Request::Watch(Watch {
+                    wait: Wait(seconds.unwrap_or(u8::MAX)),
+                    owner,
+                    after,
+                    key,
+                })
+            }
+        };
+        encode_request(&request, out);
+        entry.sent = Some(SentRequest {
+            frame,
+            overdue: patience.map_or(call.deadline + LATE_ANSWER_TIMEOUT, |third| now + third),
+            patience,
+        });
+        self.put(owner, entry);
+    }
+
+    /// Ends the calls whose deadline has passed, and the session if an answer is overdue.
+    pub(super) fn tick(&mut self, now: Instant) -> Result<(), DisconnectReason> {
+        while let Some((deadline, owner)) = self.deadlines.first().copied() {
+            if deadline > now {
+                break;
+            }
+            let mut entry = self.remove(owner).expect("each deadline has its entry");
+            if entry.call.as_ref().is_some_and(|call| call.deadline <= now) {
+                let call = entry.take_call(u64::MAX).expect("it has a call");
+                call.give_up(Error::NoLeader);
+            }
+            if let Some(sent) = &mut entry.sent {
+                // A server that answers other renewals is only slow.
+                let extended = self.last_renewal.zip(sent.patience);
+                let extended = extended.map(|(answered, patience)| answered + patience);
+                sent.overdue = extended.map_or(sent.overdue, |time| time.max(sent.overdue));
+            }
+            let is_overdue = entry.sent.is_some_and(|sent| sent.overdue <= now);
+            self.put(owner, entry);
+            if is_overdue {
+                return Err(DisconnectReason::Lost);
+            }
+        }
+        Ok(())
+    }
+
+    /// Takes the answer to the request with this owner and key.
+    pub(super) fn answer(
+        &mut self,
+        owner: Owner,
+        key: &Key,
+        reply: &Reply,
+        clock: Clock,
+        now: Instant,
+    ) -> Result<(), DisconnectReason> {
+        let entry = self.entries.get(&owner).filter(|entry| entry.key == *key);
+        let entry = entry.ok_or(DisconnectReason::Protocol)?;
+        let since = entry.sent.ok_or(DisconnectReason::Protocol)?.frame.at;
+        let request = entry.call.as_ref().map(|call| &call.request);
+        if request.is_some_and(|request| !is_answered_by(request, reply)) {
+            return Err(DisconnectReason::Protocol);
+        }
+        if matches!(reply, Reply::Renewed { .. }) {
+            self.last_renewal = Some(now);
+        }
+        let Some(call) = self.remove(owner).and_then(|entry| entry.call) else {
+            return Ok(());
+        };
+        // A caller that is gone needs no answer.
+        match (call.request, reply) {
+            (Repeatable::Renew { reply, .. }, Reply::Renewed { lease_ms, .. }) => {
+                let length = Duration::from_millis((*lease_ms).into());
+                let _ = reply.send(Ok(LeaseValidity {
+                    since,
+                    length,
+                    clock,
+                }));
+            }
+            (Repeatable::Watch { reply, .. }, Reply::Holders { holders, .. }) => {
+                let _ = reply.send(Ok(holders.clone()));
+            }
+            (request, Reply::Refused { cause, .. }) => {
+                let error = match (&request, cause) {
+                    (_, Cause::Forbidden) => Error::Forbidden,
+                    (Repeatable::Renew { .. }, _) => Error::LockLost,
+                    _ => Error::Busy,
+                };
+                request.fail(error);
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// Returns all calls, to be tried elsewhere. The answers to those that were sent stay due.
+    pub(super) fn take_calls(&mut self, bytes_taken: u64) -> Vec<RepeatableCall> {
+        self.deadlines.clear();
+        let mut calls = Vec::new();
+        for (owner, mut entry) in std::mem::take(&mut self.entries) {
+            calls.extend(entry.take_call(bytes_taken));
+            self.put(owner, entry);
+        }
+        calls
+    }
+}
+
+fn is_answered_by(request: &Repeatable, reply: &Reply) -> bool {
+    matches!(
+        (request, reply),
+        (_, Reply::Refused { .. })
+            | (Repeatable::Renew { .. }, Reply::Renewed { .. })
+            | (Repeatable::Withdraw { .. }, Reply::Withdrawn { .. })
+            | (Repeatable::Watch { .. }, Reply::Holders { .. })
+    )
+}

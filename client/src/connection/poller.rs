@@ -1,0 +1,115 @@
+//! Following the holders of a key, with one long poll after another.
+//!
+//! Each poll names the version that the last one returned. Versions are the same on every node, so
+//! a poll that is repeated on a new leader misses no change of the newest state.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+use wire::Key;
+use wire::level2::{Holder, Holders, Version};
+
+use crate::Error;
+use crate::call::request::{Permit, RELEASE_TIMEOUT, Repeatable};
+use crate::connection::dispatcher::Dispatcher;
+
+/// The time for which the server holds a poll if nothing changes.
+const POLL_WAIT: Duration = Duration::from_secs(30);
+
+/// The pause after a poll that failed.
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+
+type PollAnswer = oneshot::Receiver<Result<Arc<Holders>, Error>>;
+
+/// The polls of one key.
+pub(crate) struct KeyPoller {
+    pub(crate) key: Key,
+    seen: Version,
+    /// The place of a ticket's own watch, which it keeps between polls.
+    ticket_permit: Option<Arc<Permit>>,
+    /// Kept here and not in a future, because the server cannot cancel a poll.
+    in_flight: Option<(PollAnswer, Instant)>,
+}
+
+impl KeyPoller {
+    pub(crate) fn new(key: Key) -> Self {
+        Self {
+            key,
+            seen: Version::NONE,
+            ticket_permit: None,
+            in_flight: None,
+        }
+    }
+
+    /// Makes the poller of a ticket. It gives up when the server is at a limit.
+    pub(crate) fn of_ticket(key: Key, permit: Permit) -> Self {
+        Self {
+            key,
+            seen: Version::NONE,
+            ticket_permit: Some(Arc::new(permit)),
+            in_flight: None,
+        }
+    }
+
+    pub(crate) async fn next(&mut self, dispatcher: &Dispatcher) -> Result<Vec<Holder>, Error> {
+        loop {
+            match self.poll(dispatcher).await {
+                Ok(state) if state.version == self.seen => {}
+                Ok(state) => {
+                    self.seen = state.version;
+                    return Ok(Arc::unwrap_or_clone(state).holders);
+                }
+                Err(Error::Busy) if self.ticket_permit.is_some() => return Err(Error::Busy),
+                Err(error) if error.is_temporary() => {
+                    dispatcher.pause_until(Instant::now() + RETRY_PAUSE).await;
+                }
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
+    async fn poll(&mut self, dispatcher: &Dispatcher) -> Result<Arc<Holders>, Error> {
+        let (answer, deadline) = match &mut self.in_flight {
+            Some(in_flight) => in_flight,
+            None => {
+                let permit = match &self.ticket_permit {
+                    Some(permit) => Arc::clone(permit),
+                    None => {
+                        let admitted = dispatcher.limits.admit_watch(Instant::now() + POLL_WAIT);
+                        Arc::new(admitted.await?)
+                    }
+                };
+                let deadline = Instant::now() + POLL_WAIT + RELEASE_TIMEOUT;
+                let answer = submit(dispatcher, self.key.clone(), self.seen, deadline, permit);
+                self.in_flight.insert((answer, deadline))
+            }
+        };
+        let state = dispatcher.receive(answer, *deadline).await;
+        self.in_flight = None;
+        state
+    }
+}
+
+/// Returns the current holders of `key`.
+pub(crate) async fn holders(dispatcher: &Dispatcher, key: Key) -> Result<Vec<Holder>, Error> {
+    let deadline = Instant::now() + RELEASE_TIMEOUT;
+    // It is answered at once, so it shares the limit of releases and not that of long polls.
+    let permit = Arc::new(dispatcher.limits.admit_release(deadline).await?);
+    let answer = submit(dispatcher, key, Version::NONE, deadline, permit);
+    let state = dispatcher.receive(answer, deadline).await?;
+    Ok(Arc::unwrap_or_clone(state).holders)
+}
+
+fn submit(
+    dispatcher: &Dispatcher,
+    key: Key,
+    after: Version,
+    deadline: Instant,
+    permit: Arc<Permit>,
+) -> PollAnswer {
+    let (reply, answer) = oneshot::channel();
+    dispatcher.submit_repeatable(key, Repeatable::Watch { after, reply }, deadline, permit);
+    answer
+}

@@ -1,0 +1,112 @@
+//! Keeps one address connected: dials, serves the connection, dials again.
+//!
+//! Fault answered: many clients that reconnect at the same time to a node which has just restarted
+//! or changed its role, and keep it busy. So there is a random pause before each new dial. After a
+//! connection that worked it is 0 to [`PAUSE_FIRST`]. With each dial that fails after that it
+//! grows: it is half to the whole of a time that begins at [`PAUSE_FIRST`] and doubles up to
+//! [`PAUSE_MAX`]. News that the node there leads ends a pause, as the node can serve now.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::connection::handles::TaskGuard;
+use crate::connection::session;
+use crate::logging;
+
+/// The longest pause after a connection that worked, and after the first dial that failed.
+const PAUSE_FIRST: Duration = Duration::from_millis(100);
+
+/// The longest pause.
+const PAUSE_MAX: Duration = Duration::from_millis(3200);
+
+/// The time after which a connection counts as one that worked, even if nothing was asked on it.
+const WORKING_AFTER: Duration = Duration::from_secs(5);
+
+/// Does the same as [`keep_connected`], once the address of a followed leader is at `index`.
+pub(crate) async fn keep_followed(task: TaskGuard, index: usize) {
+    tokio::select! {
+        biased;
+        () = task.dispatcher().closed() => return,
+        () = task.dispatcher().dial_requested(index) => {}
+    }
+    keep_connected(task, index).await;
+}
+
+/// Keeps the address at `index` connected until the client is closed.
+pub(crate) async fn keep_connected(task: TaskGuard, index: usize) {
+    let dispatcher = task.dispatcher();
+    let mut failures = 0;
+    // False after a refused hello: another would end the next connection, too, and so on.
+    let mut greets = true;
+    loop {
+        let address = dispatcher.begin_dial(index);
+        let started = Instant::now();
+        let dialled = tokio::select! {
+            biased;
+            () = dispatcher.closed() => return,
+            dialled = dispatcher.settings.dialer.dial(&address) => dialled,
+        };
+        match dialled {
+            Ok(connection) => {
+                logging::debug!(address, "connected");
+                let end = session::run(Arc::clone(dispatcher), index, connection, greets).await;
+                greets = !end.refused_hello;
+                if end.served || started.elapsed() >= WORKING_AFTER {
+                    failures = 0;
+                }
+            }
+            Err(reason) => dispatcher.disconnected(index, reason),
+        }
+        let random = (dispatcher.settings.random)();
+        tokio::select! {
+            biased;
+            () = dispatcher.closed() => return,
+            () = dispatcher.dial_requested(index) => {}
+            () = tokio::time::sleep(pause(failures, random)) => {}
+        }
+        failures = failures.saturating_add(1);
+    }
+}
+
+/// Returns the pause after this many failures. `random` is its random part: 0 for the shortest
+/// pause and `u32::MAX` for the longest.
+fn pause(failures: u32, random: u32) -> Duration {
+    let share = f64::from(random) / f64::from(u32::MAX);
+    let Some(doublings) = failures.checked_sub(1) else {
+        return PAUSE_FIRST.mul_f64(share);
+    };
+    let full = PAUSE_FIRST
+        .saturating_mul(1 << doublings.min(16))
+        .min(PAUSE_MAX);
+    full.mul_f64(0.5 + 0.5 * share)
+}
+
+/// Returns a random number. If the system has none, clients reconnect at the same time, which is no
+/// reason to stop.
+pub(crate) fn random() -> u32 {
+    getrandom::u32().unwrap_or(u32::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pauses_are_spread_and_grow_to_their_limit() {
+        for (failures, least_ms, most_ms) in [
+            (0, 0, 100),
+            (1, 50, 100),
+            (2, 100, 200),
+            (6, 1600, 3200),
+            (7, 1600, 3200),
+            (u32::MAX, 1600, 3200),
+        ] {
+            let ms = Duration::from_millis;
+            assert_eq!(pause(failures, 0), ms(least_ms), "{failures}");
+            assert_eq!(pause(failures, u32::MAX), ms(most_ms), "{failures}");
+        }
+        assert_ne!([random(), random()], [random(), random()]);
+    }
+}

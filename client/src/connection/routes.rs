@@ -1,0 +1,475 @@
+//! Chooses the connection for the next request. Plain data: events in, a choice out.
+//!
+//! There is one connection to each configured address. The nodes of a cluster announce who leads
+//! (`L`). So the leader is normally known before anything is sent, and after a change the next
+//! request goes to the new leader over a connection that is open already. The newest announcement
+//! counts, whichever node made it. It can be wrong, as a leader that was cut off still announces
+//! itself. That costs one `M`, which is definitive.
+//!
+//! Fault answered: calls that wait for ever although a connected leader would serve them. A node
+//! announces a leader only once. So a wrong announcement that comes later must not erase the
+//! others, and a right one may be missing (a node does not announce a change that it saw undone at
+//! once). Therefore:
+//!
+//! - Each connection keeps the last announcement of its node. When the leader's connection ends,
+//!   the newest of those that can still be true counts, first that of a node that announced itself.
+//! - When no leader was connected for [`LEADER_TIMEOUT`], which is longer than an election, every
+//!   connected node is tried in turn, whatever was announced.
+//! - A node that refused a request counts as the leader again only when it announces itself. It
+//!   does so only once it can serve. So each node is asked in vain at most once before the others
+//!   are.
+//!
+//! A call that no leader takes gets only definitive refusals, so it can go on. A property test
+//! checks the bound on the time that this takes, against random announcements, connections and
+//! refusals.
+//!
+//! If no node announces a leader at a configured address (in single mode, or if the nodes know each
+//! other by other addresses), any connection is tried, after a short pause in which its node could
+//! have announced one.
+//!
+//! An address that is not configured is dialled only by a client that follows leaders. It counts as
+//! unlisted until it is connected; its node then announces itself. So an address that the client
+//! can't reach delays no call.
+
+use std::time::Duration;
+
+use tokio::sync::mpsc::UnboundedSender;
+use tokio::time::Instant;
+use wire::Owner;
+
+use crate::Error;
+use crate::call::request::Call;
+use crate::error::DisconnectReason;
+
+/// The time that a new connection has for an announcement before its node is tried without one.
+const ANNOUNCEMENT_TIMEOUT: Duration = Duration::from_millis(50);
+
+/// The same in a cluster, whose nodes announce a leader as soon as they know one. It is longer than
+/// an election.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// A message to a session.
+pub(crate) enum SessionMessage {
+    /// Carry this call.
+    Call(Call),
+    /// The caller of this acquire is gone.
+    Cancel(Owner),
+    /// Another node leads now.
+    Superseded,
+    /// The client is being closed: no caller waits for an acquire any more.
+    Close,
+    /// End the session.
+    End,
+}
+
+/// The sending end of a session's messages.
+pub(crate) type SessionSender = UnboundedSender<SessionMessage>;
+
+/// One address, and what is known of the node there.
+#[derive(Clone)]
+struct KnownNode {
+    address: String,
+    connection: NodeConnection,
+    /// True if it refused a request and has neither announced itself nor served since.
+    refused: bool,
+    /// True from the choice of the address or the start of a dial to the end of that connection.
+    is_in_use: bool,
+}
+
+#[derive(Clone)]
+enum NodeConnection {
+    /// The first connection was not made yet.
+    NotTried,
+    Down(DisconnectReason),
+    Up(ConnectedNode),
+}
+
+#[derive(Clone)]
+struct ConnectedNode {
+    session: SessionSender,
+    since: Instant,
+    announced: Announcement,
+}
+
+/// The last announcement that a node made on its connection.
+#[derive(Clone, Copy)]
+enum Announcement {
+    Nothing,
+    /// A leader whose address is not configured. It may be a configured node, or the announcing
+    /// one, by another name.
+    Unlisted,
+    /// The leader's index, and a number that grows with each announcement.
+    Leader {
+        index: usize,
+        number: u64,
+    },
+}
+
+/// The way of a call.
+pub(crate) enum Route<'a> {
+    Session(&'a SessionSender),
+    /// There is none yet. Ask again when something happens, or at this time.
+    Wait(Option<Instant>),
+    /// There is none, for this reason, and waiting does not help.
+    Unavailable(DisconnectReason),
+}
+
+/// All addresses, and what is known of their nodes.
+#[derive(Clone)]
+pub(crate) struct Routes {
+    /// The configured nodes, then the followed ones.
+    nodes: Vec<KnownNode>,
+    configured: usize,
+    followed_max: usize,
+    /// The node that counts as the leader, connected or not.
+    leader: Option<usize>,
+    /// The node that answered last, if no connected node counts as the leader.
+    served: Option<usize>,
+    /// The time since which neither of these two is connected.
+    leaderless_since: Option<Instant>,
+    /// The leader's address, if a node refused a request for it, no news has come since, and it is
+    /// not configured.
+    unlisted_leader: Option<String>,
+    /// True once a node has spoken of leaders.
+    is_cluster: bool,
+    /// The number of announcements.
+    announcements: u64,
+    /// The node to try next when no leader is known.
+    next: usize,
+}
+
+impl Routes {
+    pub(crate) fn new(addresses: Vec<String>) -> Self {
+        Self {
+            configured: addresses.len(),
+            followed_max: 0,
+            nodes: addresses.into_iter().map(KnownNode::new).collect(),
+            leader: None,
+            served: None,
+            leaderless_since: None,
+            unlisted_leader: None,
+            is_cluster: false,
+            announcements: 0,
+            next: 0,
+        }
+    }
+
+    /// Keeps up to this many announced addresses beside the configured ones.
+    pub(crate) fn following(self, followed_max: usize) -> Self {
+        Self {
+            followed_max,
+            ..self
+        }
+    }
+
+    /// Returns the address to dial. It stays at `index` until [`Self::disconnected`].
+    pub(crate) fn begin_dial(&mut self, index: usize) -> &str {
+        self.nodes[index].is_in_use = true;
+        self.address(index)
+    }
+
+    pub(crate) fn address(&self, index: usize) -> &str {
+        &self.nodes[index].address
+    }
+
+    /// Returns whether the node at `address` is surely another one than that at `index`. An address
+    /// that is not configured may be another name of the same node.
+    pub(crate) fn is_other_node(&self, index: usize, address: &str) -> bool {
+        let other = self.index_of(address).filter(|other| *other != index);
+        // A followed address is its node's own name.
+        other.is_some_and(|other| other < self.configured || index >= self.configured)
+    }
+
+    fn index_of(&self, address: &str) -> Option<usize> {
+        self.nodes.iter().position(|node| node.address == address)
+    }
+
+    /// Adds an announced address if there is room, or a followed one that is not in use.
+    fn follow(&mut self, address: &str) -> Option<usize> {
+        let node = KnownNode::new(address.to_owned());
+        let mut followed = self.configured..self.nodes.len();
+        if followed.len() < self.followed_max {
+            self.nodes.push(node);
+            return Some(followed.end);
+        }
+        let index = followed.find(|index| !self.nodes[*index].is_in_use)?;
+        self.nodes[index] = node;
+        Some(index)
+    }
+
+    pub(crate) fn is_connected(&self) -> bool {
+        self.nodes.iter().any(KnownNode::is_connected)
+    }
+
+    /// Returns the error of a call whose time is over before a session could take it.
+    pub(crate) fn unserved(&self) -> Error {
+        if self.is_connected() {
+            return Error::NoLeader;
+        }
+        let unknown = self.nodes.iter().find_map(|node| match &node.connection {
+            NodeConnection::Down(reason @ DisconnectReason::UnknownReason(_)) => Some(reason),
+            _ => None,
+        });
+        if let Some(unknown) = unknown {
+            return unknown.clone().into();
+        }
+        // A refusal ends the connection, but that node was reached.
+        let has_refused = self.nodes.iter().any(|node| {
+            matches!(
+                node.connection,
+                NodeConnection::Down(DisconnectReason::Refused | DisconnectReason::NotLeading)
+            )
+        });
+        if has_refused {
+            Error::NoLeader
+        } else {
+            Error::NotConnected
+        }
+    }
+
+    /// Sends every session the same message.
+    pub(crate) fn tell_all(&self, message: impl Fn() -> SessionMessage) {
+        for node in &self.nodes {
+            node.tell(message());
+        }
+    }
+
+    /// The node at `index` is connected.
+    pub(crate) fn connected(&mut self, index: usize, session: SessionSender, now: Instant) {
+        self.nodes[index].connection = NodeConnection::Up(ConnectedNode {
+            session,
+            since: now,
+            announced: Announcement::Nothing,
+        });
+        self.update_leaderless(now);
+    }
+
+    /// The connection to the node at `index` has ended or could not be made. The announcement on it
+    /// is void: if its node still leads, it says so on the next connection.
+    pub(crate) fn disconnected(&mut self, index: usize, reason: DisconnectReason, now: Instant) {
+        self.nodes[index].refused |= matches!(
+            reason,
+            DisconnectReason::Refused | DisconnectReason::NotLeading
+        );
+        self.nodes[index].connection = NodeConnection::Down(reason);
+        self.nodes[index].is_in_use = false;
+        self.served.take_if(|served| *served == index);
+        if self.next == index {
+            self.next = (index + 1) % self.nodes.len();
+        }
+        if self.leader == Some(index) {
+            self.leader = self.announced_leader();
+        }
+        self.update_leaderless(now);
+    }
+
+    /// The node at `from` announces that `address` leads. Returns the address's index if it is
+    /// worth dialling now.
+    pub(crate) fn leader_announced(
+        &mut self,
+        from: usize,
+        address: &str,
+        now: Instant,
+    ) -> Option<usize> {
+        self.is_cluster = true;
+        self.announcements += 1;
+        let number = self.announcements;
+        let known = self.index_of(address);
+        let leader =
+            known.filter(|index| *index < self.configured || self.nodes[*index].is_connected());
+        if let NodeConnection::Up(connected) = &mut self.nodes[from].connection {
+            connected.announced = leader.map_or(Announcement::Unlisted, |index| {
+                Announcement::Leader { index, number }
+            });
+        }
+        let Some(leader) = leader else {
+            return known.or_else(|| self.follow(address));
+        };
+        self.unlisted_leader = None;
+        self.nodes[leader].refused &= leader != from;
+        if self.nodes[leader].refused {
+            // It announces itself as soon as it can serve.
+            return (!self.nodes[leader].is_connected()).then_some(leader);
+        }
+        self.served = None;
+        if self.leader == Some(leader) {
+            return None;
+        }
+        if let Some(former) = self.leader {
+            self.nodes[former].tell(SessionMessage::Superseded);
+        }
+        self.leader = Some(leader);
+        self.update_leaderless(now);
+        Some(leader)
+    }
+
+    /// The node at `from` refused a request because `address` leads. Returns the same as
+    /// [`Self::leader_announced`].
+    pub(crate) fn moved(&mut self, from: usize, address: &str, now: Instant) -> Option<usize> {
+        if self.nodes[from].address == address {
+            // It says that it leads, but its refusal proves the opposite.
+            self.no_leader_known();
+            return None;
+        }
+        self.unlisted_leader = Some(address.to_owned());
+        self.leader_announced(from, address, now)
+    }
+
+    /// See [`Client::unlisted_leader`](crate::Client::unlisted_leader).
+    pub(crate) fn unlisted_leader(&self) -> Option<&str> {
+        self.unlisted_leader.as_deref()
+    }
+
+    /// A node says that it knows no leader.
+    pub(crate) fn no_leader_known(&mut self) {
+        self.unlisted_leader = None;
+        self.is_cluster = true;
+    }
+
+    /// The session of the node at `index` got an answer from the lock table.
+    pub(crate) fn served(&mut self, index: usize) {
+        self.unlisted_leader = None;
+        self.nodes[index].refused = false;
+        if self.nodes[index].is_connected() && self.connected_leader().is_none() {
+            self.leader = None;
+            self.served = Some(index);
+            self.leaderless_since = None;
+        }
+    }
+
+    /// Chooses the way of the next call.
+    pub(crate) fn choose(&mut self, now: Instant) -> Route<'_> {
+        let index = match self.choose_node(now) {
+            Ok(index) => index,
+            Err(until) => {
+                let failure = self.lasting_failure();
+                return failure.map_or(Route::Wait(until), Route::Unavailable);
+            }
+        };
+        match &self.nodes[index].connection {
+            NodeConnection::Up(connected) => Route::Session(&connected.session),
+            _ => Route::Wait(None),
+        }
+    }
+
+    /// Returns the connected node to ask or, if there is none yet, the time from which on there is.
+    fn choose_node(&mut self, now: Instant) -> Result<usize, Option<Instant>> {
+        if self.nodes.len() == 1 && self.nodes[0].is_connected() {
+            return Ok(0);
+        }
+        if let Some(index) = self.connected_leader().or(self.served) {
+            return Ok(index);
+        }
+        let mut earliest = None;
+        for offset in 0..self.nodes.len() {
+            let index = (self.next + offset) % self.nodes.len();
+            let NodeConnection::Up(connected) = &self.nodes[index].connection else {
+                continue;
+            };
+            let from = self.tried_from(connected);
+            if from > now {
+                earliest = Some(earliest.map_or(from, |earliest: Instant| earliest.min(from)));
+                continue;
+            }
+            // The leader that was announced last can't be reached, so an older announcement is the
+            // best there is.
+            if let Some(leader) = self.announced_leader() {
+                self.leader = Some(leader);
+                self.leaderless_since = None;
+                return Ok(leader);
+            }
+            self.next = index;
+            return Ok(index);
+        }
+        Err(earliest)
+    }
+
+    /// Returns the time from which on a connected node is tried although none is known to lead.
+    fn tried_from(&self, connected: &ConnectedNode) -> Instant {
+        let is_leader_unknown = match connected.announced {
+            Announcement::Nothing => !self.is_cluster,
+            Announcement::Unlisted => self.leader.is_none(),
+            Announcement::Leader { .. } => false,
+        };
+        if is_leader_unknown {
+            return connected.since + ANNOUNCEMENT_TIMEOUT;
+        }
+        let leaderless_since = self.leaderless_since.unwrap_or(connected.since);
+        leaderless_since.max(connected.since) + LEADER_TIMEOUT
+    }
+
+    /// Returns the leader by the newest announcement that can still be true. That of a node that
+    /// announced itself comes first.
+    fn announced_leader(&self) -> Option<usize> {
+        let announcements = self.nodes.iter().enumerate().filter_map(|(from, node)| {
+            let NodeConnection::Up(connected) = &node.connection else {
+                return None;
+            };
+            let Announcement::Leader { index, number } = connected.announced else {
+                return None;
+            };
+            let leader = &self.nodes[index];
+            let can_be_true = leader.is_connected() && !leader.refused;
+            can_be_true.then_some((index == from, number, index))
+        });
+        announcements.max().map(|(_, _, index)| index)
+    }
+
+    fn connected_leader(&self) -> Option<usize> {
+        self.leader
+            .filter(|leader| self.nodes[*leader].is_connected())
+    }
+
+    fn update_leaderless(&mut self, now: Instant) {
+        if self.connected_leader().or(self.served).is_some() {
+            self.leaderless_since = None;
+        } else {
+            self.leaderless_since.get_or_insert(now);
+        }
+    }
+
+    /// Returns the reason why no address will serve, if there is one: each was tried, none is
+    /// connected, and at least one failed in a way that waiting does not mend.
+    fn lasting_failure(&self) -> Option<DisconnectReason> {
+        let mut failure = None;
+        for node in &self.nodes {
+            match &node.connection {
+                NodeConnection::NotTried | NodeConnection::Up(_) => return None,
+                NodeConnection::Down(DisconnectReason::Auth) => {
+                    failure = Some(DisconnectReason::Auth);
+                }
+                NodeConnection::Down(DisconnectReason::Protocol) => {
+                    failure = failure.or(Some(DisconnectReason::Protocol));
+                }
+                // A reason that is not known may pass, too.
+                NodeConnection::Down(_) => {}
+            }
+        }
+        failure
+    }
+}
+
+impl KnownNode {
+    fn new(address: String) -> Self {
+        Self {
+            address,
+            connection: NodeConnection::NotTried,
+            refused: false,
+            is_in_use: true,
+        }
+    }
+
+    fn is_connected(&self) -> bool {
+        matches!(self.connection, NodeConnection::Up(_))
+    }
+
+    fn tell(&self, message: SessionMessage) {
+        if let NodeConnection::Up(connected) = &self.connection {
+            // A session that has ended needs no message.
+            let _ = connected.session.send(message);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

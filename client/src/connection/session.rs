@@ -1,0 +1,377 @@
+//! One connection: a task that reads, writes, takes messages and keeps time for its
+//! [`PendingRequests`].
+//!
+//! All that has arrived is processed before anything is written, so the requests of many callers
+//! share one write. Frames are made only when the socket takes bytes, so the wait in a frame is
+//! right at the time of its sending.
+//!
+//! Callers that are answered together often make their next requests within a turn of the runtime.
+//! So after several answers the task yields before it writes. The server then gets those requests
+//! at once, and pays for one log entry and one sync. No timer is involved, and a single answer
+//! causes no yield.
+
+use std::convert::Infallible;
+use std::future::{Future as _, poll_fn};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use tokio::io::{AsyncRead as _, AsyncWrite as _, ReadBuf};
+use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
+use tokio::task::yield_now;
+use tokio::time::{Instant, Sleep};
+use wire::decode_unknown_reason;
+use wire::level2::{Cause, Decode, REPLY_BYTES_MAX, Reason, Reply, decode_reply};
+
+use crate::connection::dial::{Connection, Stream};
+use crate::connection::dispatcher::Dispatcher;
+use crate::connection::pending::{NodeNews, PendingRequests};
+use crate::connection::routes::SessionMessage;
+use crate::error::{BusyCause, DisconnectReason};
+use crate::logging;
+
+/// The size of the input buffer, until a long list of holders needs more.
+const READ_BYTES: usize = 16 * 1024;
+
+/// The approximate number of bytes that are written at once.
+const WRITE_BYTES: usize = 16 * 1024;
+
+/// The most messages that are taken at once.
+const MESSAGES: usize = 256;
+
+/// The yields after several answers. The first caller's request ends one of them early.
+const YIELDS: usize = 2;
+
+/// The facts about an ended connection that matter for the next one.
+pub(crate) struct SessionEnd {
+    /// True if the lock table ever answered on it.
+    pub(crate) served: bool,
+    /// True if the node refused the hello, as an older one does while it follows.
+    pub(crate) refused_hello: bool,
+}
+
+/// Serves calls over `connection` until it ends. Then every call was answered or handed on. Unless
+/// `greets` is set, the hello is only sent when a call needs it.
+pub(crate) async fn run(
+    dispatcher: Arc<Dispatcher>,
+    index: usize,
+    connection: Connection,
+    greets: bool,
+) -> SessionEnd {
+    let (sender, messages) = unbounded_channel();
+    let settings = &dispatcher.settings;
+    let mut session = Session {
+        pending: PendingRequests::new(
+            Arc::<Dispatcher>::clone(&dispatcher),
+            settings.clock,
+            settings.probing,
+            connection.round_trip,
+            Instant::now(),
+        ),
+        index,
+        stream: connection.stream,
+        messages,
+        taken: Vec::with_capacity(MESSAGES),
+        input: vec![0; READ_BYTES],
+        filled: 0,
+        output: Vec::with_capacity(WRITE_BYTES),
+        written: 0,
+        unflushed: false,
+        bytes_taken: 0,
+        timer: Box::pin(tokio::time::sleep_until(Instant::now())),
+        timer_set_to: None,
+        served: false,
+        closing: false,
+        input_ended: false,
+        dispatcher,
+    };
+    if greets {
+        session.pending.greet(Instant::now());
+    }
+    session.dispatcher.connected(index, sender);
+    // If the client was closed before that, this session was not told.
+    let reason = if session.dispatcher.is_closed() {
+        DisconnectReason::Closed
+    } else {
+        let Err(reason) = session.serve().await;
+        reason
+    };
+    session.end(reason)
+}
+
+struct Session {
+    dispatcher: Arc<Dispatcher>,
+    index: usize,
+    pending: PendingRequests,
+    stream: Stream,
+    messages: UnboundedReceiver<SessionMessage>,
+    /// The messages that are being processed.
+    taken: Vec<SessionMessage>,
+    input: Vec<u8>,
+    /// The number of bytes in `input` that are read and not decoded yet.
+    filled: usize,
+    output: Vec<u8>,
+    /// The number of bytes of `output` that are written.
+    written: usize,
+    unflushed: bool,
+    /// The number of bytes that the stream took in all.
+    bytes_taken: u64,
+    timer: Pin<Box<Sleep>>,
+    /// The time at which `timer` ends: not after the next tick, but perhaps before it.
+    timer_set_to: Option<Instant>,
+    /// True once the lock table has answered.
+    served: bool,
+    /// True once the client is being closed.
+    closing: bool,
+    /// True once this end has said that it sends nothing more.
+    input_ended: bool,
+}
+
+impl Session {
+    async fn serve(&mut self) -> Result<Infallible, DisconnectReason> {
+        loop {
+            poll_fn(|cx| self.poll_answers(cx)).await?;
+            for _ in 0..YIELDS {
+                yield_now().await;
+            }
+            // A read comes first, as always: a caller may have kept the thread past the deadline
+            // of a call whose answer is there. It causes no yield, or nothing might be written.
+            poll_fn(|cx| Poll::Ready(self.read(cx).and_then(|_| self.advance(cx)))).await?;
+        }
+    }
+
+    /// Does all that can be done now. Ready, without a write, once several answers came together.
+    fn poll_answers(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), DisconnectReason>> {
+        if self.read(cx)? > 1 {
+            return Poll::Ready(Ok(()));
+        }
+        self.advance(cx)?;
+        Poll::Pending
+    }
+
+    /// Takes messages, keeps time and writes. Afterwards each of these has the task's waker.
+    fn advance(&mut self, cx: &mut Context<'_>) -> Result<(), DisconnectReason> {
+        self.take_messages(cx)?;
+        loop {
+            let now = Instant::now();
+            self.pending.tick(now)?;
+            self.write(cx, now)?;
+            if !self.is_tick_due(cx, now) {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Takes all replies that have arrived. Returns their number.
+    fn read(&mut self, cx: &mut Context<'_>) -> Result<usize, DisconnectReason> {
+        let mut replies = 0;
+        loop {
+            if self.filled == self.input.len() {
+                // No incomplete reply is that long.
+                self.input.resize(REPLY_BYTES_MAX, 0);
+            }
+            let mut buf = ReadBuf::new(&mut self.input[self.filled..]);
+            match Pin::new(&mut self.stream).poll_read(cx, &mut buf) {
+                Poll::Pending => return Ok(replies),
+                Poll::Ready(Err(_)) => return Err(DisconnectReason::Lost),
+                Poll::Ready(Ok(())) => {
+                    let count = buf.filled().len();
+                    if count == 0 {
+                        return Err(DisconnectReason::Lost);
+                    }
+                    self.filled += count;
+                }
+            }
+            replies += self.decode()?;
+        }
+    }
+
+    fn decode(&mut self) -> Result<usize, DisconnectReason> {
+        let (mut start, mut replies) = (0, 0);
+        let now = Instant::now();
+        loop {
+            match decode_reply(&self.input[start..self.filled]) {
+                Decode::Complete(reply, consumed) => {
+                    start += consumed;
+                    replies += 1;
+                    self.take_reply(reply, now)?;
+                }
+                Decode::Incomplete(keep_alives) => {
+                    start += keep_alives;
+                    break;
+                }
+                Decode::Refused(fault) => {
+                    let frame = &self.input[start..self.filled];
+                    if let Some(reason) = decode_unknown_reason(frame) {
+                        logging::warn!(reason, "the server gave a reason that is not known");
+                        return Err(DisconnectReason::UnknownReason(reason));
+                    }
+                    logging::warn!(%fault, "the server broke the protocol");
+                    return Err(DisconnectReason::Protocol);
+                }
+            }
+        }
+        self.input.copy_within(start..self.filled, 0);
+        self.filled -= start;
+        Ok(replies)
+    }
+
+    fn take_reply(&mut self, reply: Reply, now: Instant) -> Result<(), DisconnectReason> {
+        match &reply {
+            Reply::Moved(address) => self.dispatcher.moved(self.index, address),
+            Reply::Error(Reason::NoLeader) => self.dispatcher.no_leader_known(),
+            Reply::Busy { .. } => *self.dispatcher.busy_cause() = None,
+            Reply::Refused { cause, .. } => {
+                if let Some(cause) = busy_cause(*cause) {
+                    *self.dispatcher.busy_cause() = Some(cause);
+                }
+            }
+            _ => {}
+        }
+        match self.pending.reply(reply, now)? {
+            NodeNews::Leader(address) => {
+                if !self.dispatcher.is_other_node(self.index, &address) {
+                    self.pending.may_lead();
+                }
+                self.dispatcher.leader_announced(self.index, &address);
+            }
+            NodeNews::Served if !self.served => {
+                self.served = true;
+                self.dispatcher.served(self.index);
+            }
+            NodeNews::Served | NodeNews::Nothing => {}
+        }
+        Ok(())
+    }
+
+    fn take_messages(&mut self, cx: &mut Context<'_>) -> Result<(), DisconnectReason> {
+        while let Poll::Ready(1..) = self.messages.poll_recv_many(cx, &mut self.taken, MESSAGES) {
+            let now = Instant::now();
+            for message in self.taken.drain(..) {
+                match message {
+                    SessionMessage::Call(call) => self.pending.submit(call, now),
+                    SessionMessage::Cancel(owner) => self.pending.cancel(owner, now),
+                    SessionMessage::Superseded => {
+                        for call in self.pending.superseded(now) {
+                            self.dispatcher.submit(call);
+                        }
+                    }
+                    SessionMessage::Close => {
+                        self.pending.close(now);
+                        self.closing = true;
+                    }
+                    // Calls in later messages end with this session.
+                    SessionMessage::End => return Err(DisconnectReason::Closed),
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn write(&mut self, cx: &mut Context<'_>, now: Instant) -> Result<(), DisconnectReason> {
+        if self.input_ended {
+            // What is asked now goes to the next connection.
+            return Ok(());
+        }
+        loop {
+            while self.written < self.output.len() {
+                let rest = &self.output[self.written..];
+                match Pin::new(&mut self.stream).poll_write(cx, rest) {
+                    Poll::Pending => return Ok(()),
+                    Poll::Ready(Err(_) | Ok(0)) => return Err(DisconnectReason::Lost),
+                    Poll::Ready(Ok(count)) => {
+                        self.written += count;
+                        self.bytes_taken += count as u64;
+                    }
+                }
+                self.unflushed = true;
+            }
+            self.output.clear();
+            self.written = 0;
+            if !self.pending.has_output(now) || self.stream.poll_write_ready(cx).is_pending() {
+                break;
+            }
+            self.pending
+                .encode(&mut self.output, WRITE_BYTES, self.bytes_taken, now);
+        }
+        if self.unflushed {
+            match Pin::new(&mut self.stream).poll_flush(cx) {
+                Poll::Pending => {}
+                Poll::Ready(Ok(())) => self.unflushed = false,
+                Poll::Ready(Err(_)) => return Err(DisconnectReason::Lost),
+            }
+        }
+        self.end_input(cx)
+    }
+
+    /// Tells the server, when the client is being closed and nothing but acquires without a caller
+    /// is left, that no more will come. The server then drops those that queue, and closes the
+    /// connection once it has said what became of the others. So a caller that gives up knows
+    /// after one round trip that no grant is left behind.
+    fn end_input(&mut self, cx: &mut Context<'_>) -> Result<(), DisconnectReason> {
+        if self.closing && !self.unflushed && self.pending.has_only_cancelled() {
+            match Pin::new(&mut self.stream).poll_shutdown(cx) {
+                Poll::Pending => {}
+                Poll::Ready(Ok(())) => self.input_ended = true,
+                Poll::Ready(Err(_)) => return Err(DisconnectReason::Lost),
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns whether the next tick is due. If not, sets the timer to it. A timer that is set to
+    /// an earlier time is left alone, as setting it costs more than one wake-up too many.
+    fn is_tick_due(&mut self, cx: &mut Context<'_>, now: Instant) -> bool {
+        let Some(next) = self.pending.next_tick(now) else {
+            return false;
+        };
+        if self.timer_set_to.is_none_or(|set_to| next < set_to) {
+            self.timer.as_mut().reset(next);
+            self.timer_set_to = Some(next);
+        }
+        if self.timer.as_mut().poll(cx).is_pending() {
+            return false;
+        }
+        self.timer_set_to = None;
+        true
+    }
+
+    /// Tells the dispatcher, so that it sends no more calls here, and hands on those that are left.
+    fn end(mut self, reason: DisconnectReason) -> SessionEnd {
+        logging::info!(
+            address = self.dispatcher.address(self.index),
+            ?reason,
+            "connection ended"
+        );
+        self.dispatcher.disconnected(self.index, reason.clone());
+        self.messages.close();
+        let refused_hello = self.pending.is_greeting()
+            && matches!(
+                reason,
+                DisconnectReason::Refused | DisconnectReason::NotLeading
+            );
+        let mut rerouted = self.pending.end(&reason, self.bytes_taken);
+        while let Ok(message) = self.messages.try_recv() {
+            if let SessionMessage::Call(call) = message {
+                rerouted.push(call);
+            }
+        }
+        for call in rerouted {
+            self.dispatcher.submit(call);
+        }
+        SessionEnd {
+            served: self.served,
+            refused_hello,
+        }
+    }
+}
+
+fn busy_cause(cause: Cause) -> Option<BusyCause> {
+    match cause {
+        Cause::Limit => Some(BusyCause::Limit),
+        Cause::Quarantine => Some(BusyCause::Quarantine),
+        Cause::DiskFull => Some(BusyCause::DiskFull),
+        Cause::Forbidden | Cause::Repeated | Cause::Superseded | Cause::Ended => None,
+    }
+}

@@ -1,0 +1,4 @@
+//! Released names that new programs do not need. They wrap the current API, so they cannot live in
+//! [`legacy`](crate::legacy), which that API uses.
+
+pub(crate) mod broker;

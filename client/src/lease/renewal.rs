@@ -1,0 +1,177 @@
+//! Renewing a grant: once, or automatically for as long as its ticket lives.
+//!
+//! Only a `k` extends a lease, and the extension counts from before its request was written. So a
+//! task that is late or stuck can lose a lock, but can never make it look longer than it is.
+//!
+//! An exclusive ticket that renews automatically also watches its key, to learn of a forced release
+//! at once. The watch is only a hint: when the token is missing, a renewal decides. Shared tickets
+//! do not watch: each would get the list of all holders at every change.
+
+use std::future::pending;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::oneshot;
+use tokio::task::AbortHandle;
+use tokio::time::{Instant, sleep};
+use wire::level2::Claim;
+use wire::{Key, Lease, Token};
+
+use crate::call::request::{RELEASE_TIMEOUT, Repeatable};
+use crate::clock::LeaseValidity;
+use crate::connection::dispatcher::Dispatcher;
+use crate::connection::poller::KeyPoller;
+use crate::lease::held::HeldLease;
+use crate::{Error, logging};
+
+/// The shortest time between two automatic renewals, and the pause after one that failed.
+const INTERVAL_MIN: Duration = Duration::from_millis(100);
+
+/// The age at which a ticket starts to watch its key. Most tickets are released before that.
+const WATCH_AFTER: Duration = Duration::from_secs(1);
+
+/// A grant with all that a renewal names.
+#[derive(Clone)]
+pub(crate) struct RenewableGrant {
+    pub(crate) key: Key,
+    pub(crate) token: Token,
+    pub(crate) claim: Claim,
+    pub(crate) lease: Lease,
+}
+
+impl RenewableGrant {
+    /// Sends one renewal, to whichever node leads, and returns what the server promises.
+    pub(crate) async fn request(
+        &self,
+        dispatcher: &Dispatcher,
+        lease: Lease,
+        timeout: Duration,
+    ) -> Result<LeaseValidity, Error> {
+        let deadline = Instant::now() + timeout;
+        let permit = dispatcher.limits.admit_renewal()?;
+        let (reply, answer) = oneshot::channel();
+        let request = Repeatable::Renew {
+            token: self.token,
+            claim: self.claim,
+            lease,
+            reply,
+        };
+        dispatcher.submit_repeatable(self.key.clone(), request, deadline, Arc::new(permit));
+        dispatcher.receive(answer, deadline).await
+    }
+
+    /// Renews `held` and returns the time that is left of it.
+    pub(crate) async fn renew(
+        &self,
+        dispatcher: &Dispatcher,
+        held: &HeldLease,
+        timeout: Duration,
+    ) -> Result<Duration, Error> {
+        if held.loss().is_some() {
+            return Err(Error::LockLost);
+        }
+        let lease = held.next_lease(self.lease);
+        match self.request(dispatcher, lease, timeout).await {
+            Ok(renewed) => held.extend(renewed, lease),
+            Err(error) => {
+                if matches!(error, Error::LockLost | Error::Forbidden) {
+                    held.refuse();
+                }
+                return Err(error);
+            }
+        }
+        let remaining = Some(held.remaining()).filter(|remaining| !remaining.is_zero());
+        remaining.ok_or(Error::LockLost)
+    }
+}
+
+/// The task that renews one ticket. Its drop stops the task.
+pub(crate) struct Renewer(AbortHandle);
+
+impl Renewer {
+    /// Starts to renew `held`, often enough that more than `budget` is always left.
+    pub(crate) fn spawn(
+        dispatcher: Arc<Dispatcher>,
+        grant: RenewableGrant,
+        held: Arc<HeldLease>,
+        budget: Duration,
+        is_exclusive: bool,
+    ) -> Self {
+        let runtime = dispatcher.settings.runtime.clone();
+        let task = runtime.spawn(async move {
+            tokio::select! {
+                biased;
+                () = keep_renewed(&dispatcher, &grant, &held, budget) => {}
+                () = watch_for_release(&dispatcher, &grant, &held), if is_exclusive => {}
+            }
+        });
+        Self(task.abort_handle())
+    }
+}
+
+impl Drop for Renewer {
+    fn drop(&mut self) {
+        self.0.abort();
+    }
+}
+
+/// Returns the time between renewals: a third of the lease, or less if the budget needs that.
+fn interval(lease: Duration, budget: Duration) -> Duration {
+    (lease / 3)
+        .min(lease.saturating_sub(budget) / 2)
+        .max(INTERVAL_MIN)
+}
+
+/// Renews until the lease is lost or the client is closed.
+async fn keep_renewed(
+    dispatcher: &Dispatcher,
+    grant: &RenewableGrant,
+    held: &HeldLease,
+    budget: Duration,
+) {
+    let lease = Duration::from_nanos(grant.lease.nanos());
+    let rest = lease - interval(lease, budget);
+    while held.renewal_due(rest, &dispatcher.settings.runtime).await {
+        match grant.renew(dispatcher, held, held.remaining()).await {
+            Ok(_) => {}
+            Err(Error::Closed) => return,
+            Err(error) => {
+                logging::debug!(key = ?grant.key, %error, "renewal failed");
+                sleep(INTERVAL_MIN).await;
+            }
+        }
+    }
+}
+
+/// Renews at once whenever the token is missing among the key's holders. Never returns: without a
+/// watch, the next regular renewal finds out.
+async fn watch_for_release(dispatcher: &Dispatcher, grant: &RenewableGrant, held: &HeldLease) {
+    sleep(WATCH_AFTER).await;
+    if let Some(permit) = dispatcher.limits.admit_ticket_watch().await {
+        // Boxed, because only a few of many tickets get this far.
+        Box::pin(async {
+            let mut poller = KeyPoller::of_ticket(grant.key.clone(), permit);
+            while let Ok(holders) = poller.next(dispatcher).await {
+                if holders.iter().all(|holder| holder.token != grant.token) {
+                    // A refusal is recorded in `held`, and any other error proves nothing.
+                    let _ = grant.renew(dispatcher, held, RELEASE_TIMEOUT).await;
+                }
+            }
+        })
+        .await;
+    }
+    pending().await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn renewals_come_at_a_third_of_the_lease_unless_the_budget_needs_them_sooner() {
+        for (budget_s, expected_ms) in [(0, 10_000), (10, 10_000), (20, 5000), (30, 100)] {
+            let interval = interval(Duration::from_secs(30), Duration::from_secs(budget_s));
+            assert_eq!(interval, Duration::from_millis(expected_ms));
+        }
+    }
+}

@@ -1,0 +1,64 @@
+//! The level of one connection's server, and its effect on a call.
+//!
+//! Fault answered: a call that fails as unsupported although the leader supports it. Any node
+//! answers a hello, and a follower that lags may still offer level 1. So after `H 1` such a call
+//! waits for the answer to a probe, which only a leader gives.
+
+use wire::level2::Level;
+
+/// The state of the negotiation. A number is that of the release whose answer is awaited.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Negotiation {
+    Unasked,
+    Asked(u64),
+    /// The node offers level 1, and may not be the leader.
+    Offered,
+    Confirming(u64),
+    Settled(Level),
+}
+
+/// The next step for an acquire, a renewal, a withdrawal or a watch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Verdict {
+    Send,
+    Hold,
+    HoldAndGreet,
+    HoldAndProbe,
+    Unsupported,
+}
+
+impl Negotiation {
+    pub(crate) fn verdict(self, needs_level2: bool) -> Verdict {
+        match (self, needs_level2) {
+            (Self::Unasked, _) => Verdict::HoldAndGreet,
+            (Self::Asked(_), _) | (Self::Confirming(_), true) => Verdict::Hold,
+            (Self::Offered, true) => Verdict::HoldAndProbe,
+            (Self::Settled(Level::One), true) => Verdict::Unsupported,
+            (Self::Settled(Level::Two), true) | (_, false) => Verdict::Send,
+        }
+    }
+
+    pub(crate) fn level(self) -> Level {
+        match self {
+            Self::Settled(level) => level,
+            _ => Level::One,
+        }
+    }
+
+    /// Returns the number of the release whose answer is awaited.
+    pub(crate) fn awaited(self) -> Option<u64> {
+        match self {
+            Self::Asked(number) | Self::Confirming(number) => Some(number),
+            _ => None,
+        }
+    }
+
+    /// Returns the state after an `H`. A level never falls.
+    pub(crate) fn offered(self, level: Level) -> Self {
+        match (self, level) {
+            (_, Level::Two) => Self::Settled(Level::Two),
+            (Self::Asked(_), Level::One) => Self::Offered,
+            (_, Level::One) => self,
+        }
+    }
+}
