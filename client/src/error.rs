@@ -15,12 +15,12 @@ pub enum Error {
     /// [`Client::busy_cause`](crate::Client::busy_cause) tells which. The lock was not acquired.
     #[error("the server is busy")]
     Busy,
-    /// The identity lacks the right or the prefix, or the lease exceeds its maximum hold. A server
-    /// at protocol level 1 reports this as [`Error::Busy`].
+    /// The identity lacks the right or the prefix, or the lease exceeds its maximum hold. An old
+    /// server reports this as [`Error::Busy`].
     #[error("this identity lacks the right or the prefix, or the lease exceeds its maximum hold")]
     Forbidden,
-    /// The call needs protocol level 2 (renewal, shared locks, several keys, watches), and the
-    /// leader does not offer it. Nothing was sent.
+    /// The leader is an [old server](crate#older-servers), which lacks renewal, shared locks,
+    /// several keys and watches. Nothing was sent.
     #[error("the leader lacks protocol level 2: finish upgrading the cluster")]
     Unsupported,
     /// The request may have reached a server, and its outcome is unknown. An acquire may have been

@@ -42,12 +42,7 @@
 //! over, or its connection was lost. The request is then withdrawn in the background, which
 //! releases the grant. A dropped [`Ticket`] is released, too. If that fails, the lease ends it.
 //!
-//! # Older servers
-//!
-//! Each connection negotiates its protocol level. At level 1, which a cluster speaks until its
-//! upgrade is complete, renewal, shared locks, several keys and watches fail with
-//! [`Error::Unsupported`], labels are dropped, and a grant whose reply was lost stays until its
-//! lease expires.
+#![doc = include_str!("legacy/older_servers.md")]
 //!
 //! # Waiting
 //!

@@ -15,7 +15,7 @@ use crate::call::claim::ClaimTerms;
 use crate::call::request::{Grant, whole_seconds};
 use crate::clock::LONG_TIME;
 use crate::connection::handles::DispatcherHandle;
-use crate::legacy::semaphore::{first_grant, permit_keys};
+use crate::legacy::semaphore::{any_permit, permit_keys};
 use crate::{Error, ReleaseOutcome, Ticket, Tickets};
 
 /// The wait of an acquire unless it is set: 10 s.
@@ -189,9 +189,7 @@ impl<Held> Acquire<Held> {
     /// There are never two holders by this. If the lost request was granted, the new one replaces
     /// that grant, so the key does not stay blocked.
     ///
-    /// A leader at protocol level 1 cannot do that. The lost grant then keeps the lock until its
-    /// lease expires, and a call that gets no grant ends with [`Error::Indeterminate`] even if the
-    /// server reports the lock as held. Its [`Error::Busy`] is not retried.
+    /// An [old server](crate#older-servers) cannot do that.
     ///
     /// # Examples
     ///
@@ -228,7 +226,7 @@ impl<Held> Acquire<Held> {
     }
 
     /// Describes the holder to operators and watchers, in up to 128 bytes without a newline: a host
-    /// and process, or an address. A server at protocol level 1 does not get it.
+    /// and process, or an address. An old server does not get it.
     ///
     /// # Examples
     ///
@@ -478,28 +476,16 @@ impl LockRequest {
     ) -> Result<Grant, Error> {
         let dispatcher = self.dispatcher.shared();
         let keys = permit_keys(name, permits, (dispatcher.settings.random)())?;
-        let with_wait = |immediate: bool| CheckedAcquire {
-            immediate,
-            // The tries took a part of a second, which the server's wait does not count.
-            await_answer: !immediate,
-            ..checked.clone()
+        let ask = |key: Key, immediate: bool| async move {
+            let checked = CheckedAcquire {
+                immediate,
+                // The tries took a part of a second, which the server's wait does not count.
+                await_answer: !immediate,
+                ..checked.clone()
+            };
+            checked.grant(dispatcher, &key).await
         };
-        let (trying, waiting) = (with_wait(true), with_wait(false));
-        for key in &keys {
-            match trying.grant(dispatcher, key).await {
-                Err(Error::Timeout) => {}
-                Err(Error::Busy) if checked.terms.retries && !checked.immediate => break,
-                outcome => return outcome,
-            }
-        }
-        if checked.immediate {
-            return Err(Error::Timeout);
-        }
-        let mut requests = Vec::new();
-        for key in &keys {
-            requests.push(Box::pin(waiting.grant(dispatcher, key)));
-        }
-        first_grant(requests).await
+        any_permit(keys, !checked.immediate, checked.terms.retries, ask).await
     }
 
     fn check(&self) -> Result<(&[Key], CheckedAcquire), Error> {
@@ -521,7 +507,7 @@ impl LockRequest {
         let terms = ClaimTerms {
             limit,
             label: label.map_err(|error| Error::InvalidInput(error.to_string()))?,
-            needs_level2: self.renew || limit != Limit::EXCLUSIVE || keys.len() > 1,
+            needs_claim: self.renew || limit != Limit::EXCLUSIVE || keys.len() > 1,
             retries: self.ask_again.is_some(),
         };
         let immediate = wait.is_zero();

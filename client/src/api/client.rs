@@ -22,6 +22,7 @@ use crate::connection::handles::{DispatcherHandle, TaskGuard};
 use crate::connection::poller;
 use crate::connection::reconnect::{keep_connected, keep_followed, random};
 use crate::lease::renewal::RenewableGrant;
+use crate::legacy::LegacySettings;
 use crate::{
     Acquire, BusyCause, Error, Leaders, Leadership, ReleaseOutcome, Ticket, Tickets, Watch,
 };
@@ -46,7 +47,7 @@ pub struct ClientBuilder {
     #[cfg(feature = "tls")]
     tls: Option<Tls>,
     follow_leader: bool,
-    probing: bool,
+    pub(crate) legacy: LegacySettings,
     acquires_max: usize,
 }
 
@@ -117,27 +118,6 @@ impl ClientBuilder {
     #[cfg(feature = "tls")]
     pub fn tls(mut self, tls: Tls) -> Self {
         self.tls = Some(tls);
-        self
-    }
-
-    /// Turns probing on or off; it is on unless set. It matters only at protocol level 1.
-    ///
-    /// With it, the client sends a release of token 0 each second while an acquire waits. It
-    /// changes nothing, but a lease can be counted from the newest one that was answered before the
-    /// grant. Without it, a lease counts from the sending of the acquire, so a long wait can use it
-    /// up. Probing is safe only with servers that answer in the order in which they decide, as
-    /// those of this project do.
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use ticketing_client::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// let builder = Client::builder().probing(false);
-    /// # Ok(()) }
-    /// ```
-    pub fn probing(mut self, probing: bool) -> Self {
-        self.probing = probing;
         self
     }
 
@@ -231,7 +211,7 @@ impl ClientBuilder {
                 auth_token: self.auth_token,
             },
             followed_max,
-            probing: self.probing,
+            legacy: self.legacy,
             acquires_max: self.acquires_max,
             clock,
             random,
@@ -268,7 +248,7 @@ impl Client {
             #[cfg(feature = "tls")]
             tls: None,
             follow_leader: false,
-            probing: true,
+            legacy: LegacySettings::default(),
             acquires_max: ACQUIRES_DEFAULT,
         }
     }
@@ -298,7 +278,7 @@ impl Client {
 
     /// Returns a request for up to [`KEYS_MAX`](crate::KEYS_MAX) locks, all or none, within one
     /// wait. Its options apply to each key. Callers that name the same keys in different orders do
-    /// not deadlock. More than one key needs protocol level 2.
+    /// not deadlock. An old server can lock only one key.
     ///
     /// If an earlier key is lost while a later one is awaited, the call ends with
     /// [`Error::InsufficientLease`].
@@ -396,8 +376,8 @@ impl Client {
         Acquire::new(self.0.clone(), keys, Some(permits), budget)
     }
 
-    /// Does the same as [`elect`](Self::elect) without renewal, so it also works at protocol
-    /// level 1. Leadership lasts for one `lease`. The leader then stops and campaigns again, behind
+    /// Does the same as [`elect`](Self::elect) without renewal, so it also works with an old
+    /// server. Leadership lasts for one `lease`. The leader then stops and campaigns again, behind
     /// the candidates that wait.
     ///
     /// The wait has no time limit and outlasts failures of the servers. Drop the future to end it.
@@ -683,8 +663,8 @@ impl Client {
         self.dispatcher().unlisted_leader()
     }
 
-    /// Returns why a server last refused one of this client's calls as [busy](Error::Busy). A
-    /// server at protocol level 1 gives no cause.
+    /// Returns why a server last refused one of this client's calls as [busy](Error::Busy). An
+    /// old server gives no cause.
     ///
     /// # Examples
     ///

@@ -210,7 +210,7 @@ impl Ticket {
     /// # Errors
     ///
     /// - [`Error::LockLost`], [`Error::Forbidden`]: the lock is lost.
-    /// - [`Error::Unsupported`]: the lock was granted at protocol level 1.
+    /// - [`Error::Unsupported`]: an old server granted the lock.
     /// - Those of [`Ticket::release`]: the lease stays as it was.
     ///
     /// # Examples
@@ -249,7 +249,7 @@ impl Ticket {
     }
 
     /// Returns the secret with which another process can renew this grant
-    /// ([`Client::renew`](crate::Client::renew)), or `None` if it was granted at protocol level 1.
+    /// ([`Client::renew`](crate::Client::renew)), or `None` if an old server granted it.
     /// Keep it out of logs and command lines.
     ///
     /// # Examples

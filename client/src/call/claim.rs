@@ -24,8 +24,8 @@ pub(crate) trait BackgroundWithdrawal: Send + Sync {
 pub(crate) struct ClaimTerms {
     pub(crate) limit: Limit,
     pub(crate) label: Label,
-    /// True if the call fails instead of falling back to level 1.
-    pub(crate) needs_level2: bool,
+    /// True if the call must not be sent without its claim, as it would be to an old server.
+    pub(crate) needs_claim: bool,
     /// True if the caller sends another attempt when one gets no answer.
     pub(crate) retries: bool,
 }
@@ -42,7 +42,7 @@ pub(crate) struct CallClaim {
 struct ClaimState {
     phase: ClaimPhase,
     open_attempts: u32,
-    /// The newest attempt that was written under the claim, and not as a request of level 1.
+    /// The newest attempt that was written with the claim in its frame.
     newest_sent: Option<u32>,
 }
 

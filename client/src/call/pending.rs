@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
-use wire::level2::{self, Level, Request, encode_request};
-use wire::{Acquire, Key, Lease, Owner};
+use wire::level2::{Acquire, encode_request};
+use wire::{Key, Lease, Owner};
 
 use crate::Error;
 use crate::call::claim::CallClaim;
@@ -15,14 +15,15 @@ use crate::call::request::{AcquireCall, LATE_ANSWER_TIMEOUT, Permit, SentFrame};
 use crate::call::state::{AcquireAction, AcquireEvent, AcquireFailure, AcquireState, react};
 use crate::clock::ClockReading;
 use crate::error::DisconnectReason;
+use crate::legacy::Adapter;
 
 /// The longest round trip for which a caller waits after its deadline.
 const ROUND_TRIP_MAX: Duration = Duration::from_millis(500);
 
 pub(crate) struct PendingAcquire {
     pub(crate) claim: Arc<CallClaim>,
-    /// The level of its frame, once that was made.
-    pub(crate) level: Option<Level>,
+    /// True once its frame was made, with the claim in it.
+    is_claimed: bool,
     pub(crate) lease: Lease,
     /// The time of its next [`AcquireEvent::Deadline`].
     deadline: Instant,
@@ -56,13 +57,17 @@ impl PendingAcquire {
         }
     }
 
+    fn is_unclaimed(&self) -> bool {
+        self.sent.is_some() && !self.is_claimed
+    }
+
     fn is_replaceable(&self) -> bool {
-        self.level == Some(Level::Two) && self.claim.terms.retries
+        self.is_claimed && self.claim.terms.retries
     }
 
     /// Notes that the request was not granted and never will be.
     pub(crate) fn settle(&self) {
-        if self.level == Some(Level::Two) {
+        if self.is_claimed {
             self.claim.settle();
         }
     }
@@ -80,7 +85,7 @@ pub(crate) struct PendingAcquires {
     deadlines: BTreeSet<(Instant, Owner)>,
     /// The number of entries whose caller waits.
     callers: usize,
-    /// The number of entries that were sent at level 1.
+    /// The number of entries that were sent without their claim.
     unclaimed: usize,
     /// The newest round trip that was measured on this connection.
     pub(crate) round_trip: Duration,
@@ -113,15 +118,17 @@ impl PendingAcquires {
         self.unclaimed > 0
     }
 
-    /// Returns whether this acquire needs level 2, if it is there and unsent.
-    pub(crate) fn needs_level2(&self, owner: Owner) -> Option<bool> {
+    /// Returns whether this acquire must keep its claim, if it is there and unsent.
+    pub(crate) fn needs_claim(&self, owner: Owner) -> Option<bool> {
         let entry = self.entries.get(&owner)?;
-        entry.sent.is_none().then(|| entry.claim.terms.needs_level2)
+        entry.sent.is_none().then(|| entry.claim.terms.needs_claim)
     }
 
-    /// Returns the level at which this acquire was sent.
-    pub(crate) fn level(&self, owner: Owner) -> Option<Level> {
-        self.entries.get(&owner)?.level
+    /// Returns whether this acquire was sent with its claim.
+    pub(crate) fn is_claimed(&self, owner: Owner) -> bool {
+        self.entries
+            .get(&owner)
+            .is_some_and(|entry| entry.is_claimed)
     }
 
     pub(crate) fn next_deadline(&self) -> Option<Instant> {
@@ -133,7 +140,7 @@ impl PendingAcquires {
         let owner = call.owner;
         let entry = PendingAcquire {
             claim: Arc::clone(&call.claim),
-            level: None,
+            is_claimed: false,
             lease: call.lease,
             deadline: call.deadline,
             wait_over: call.deadline,
@@ -149,7 +156,7 @@ impl PendingAcquires {
         let entry = self.entries.remove(&owner)?;
         self.deadlines.remove(&(entry.deadline, owner));
         self.callers -= usize::from(matches!(entry.caller, AcquireCaller::Waiting(_)));
-        self.unclaimed -= usize::from(entry.level == Some(Level::One));
+        self.unclaimed -= usize::from(entry.is_unclaimed());
         Some(entry)
     }
 
@@ -166,7 +173,7 @@ impl PendingAcquires {
         out: &mut Vec<u8>,
         now: Instant,
         sent: SentFrame,
-        level: Level,
+        legacy: &Adapter,
     ) {
         // A call that left for another leader and came back has two places in the queue.
         let entry = self.entries.get_mut(&owner);
@@ -185,35 +192,27 @@ impl PendingAcquires {
             let _ = self.happen(owner, event, now);
             return;
         }
-        if level == Level::Two && !entry.claim.open(call.attempt) {
+        if legacy.sends_claims() && !entry.claim.open(call.attempt) {
             let _ = self.happen(owner, AcquireEvent::Closing, now);
             return;
         }
         let (wait, lease, key) = (call.wait(now), entry.lease, entry.claim.key.clone());
-        let request = match level {
-            Level::One => Request::Acquire(Acquire {
-                wait,
-                lease,
-                owner,
-                key,
-            }),
-            Level::Two => Request::Claim(level2::Acquire {
-                wait,
-                lease,
-                owner,
-                limit: entry.claim.terms.limit,
-                claim: entry.claim.secret,
-                attempt: call.attempt,
-                key,
-                label: entry.claim.terms.label.clone(),
-            }),
-        };
+        let request = legacy.request(Acquire {
+            wait,
+            lease,
+            owner,
+            limit: entry.claim.terms.limit,
+            claim: entry.claim.secret,
+            attempt: call.attempt,
+            key,
+            label: entry.claim.terms.label.clone(),
+        });
         let wait_over = now + Duration::from_secs(wait.0.into());
         let deadline = call.await_answer.then(|| wait_over.max(call.deadline));
         entry.sent = Some(sent);
         entry.wait_over = wait_over;
-        entry.level = Some(level);
-        self.unclaimed += usize::from(level == Level::One);
+        entry.is_claimed = legacy.sends_claims();
+        self.unclaimed += usize::from(entry.is_unclaimed());
         encode_request(&request, out);
         if let Some(deadline) = deadline {
             self.set_deadline(owner, deadline);
@@ -335,7 +334,7 @@ impl PendingAcquires {
             };
             entry.deadline = now + LATE_ANSWER_TIMEOUT;
         }
-        self.unclaimed += usize::from(entry.level == Some(Level::One));
+        self.unclaimed += usize::from(entry.is_unclaimed());
         self.deadlines.insert((entry.deadline, owner));
         self.entries.insert(owner, entry);
     }

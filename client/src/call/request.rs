@@ -36,7 +36,7 @@ pub(crate) type Permit = OwnedSemaphorePermit;
 /// An acquire without an answer.
 pub(crate) struct AcquireCall {
     pub(crate) owner: Owner,
-    /// The key and the claim. A session at level 1 sends only the key.
+    /// The key and the claim.
     pub(crate) claim: Arc<CallClaim>,
     pub(crate) attempt: u32,
     pub(crate) lease: Lease,
@@ -186,7 +186,7 @@ impl ReleaseCall {
     }
 }
 
-/// A request of level 2 that is safe to repeat, with the channel for its answer.
+/// A request that is safe to repeat, with the channel for its answer.
 pub(crate) enum Repeatable {
     Renew {
         token: Token,

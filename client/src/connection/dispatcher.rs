@@ -29,6 +29,7 @@ use crate::connection::lifecycle::{ClientPhase, Lifecycle};
 use crate::connection::queue::CallQueue;
 use crate::connection::routes::{Route, Routes, SessionMessage, SessionSender};
 use crate::error::{BusyCause, DisconnectReason};
+use crate::legacy::LegacySettings;
 use crate::{Error, logging};
 
 /// The longest time that closing takes.
@@ -45,8 +46,7 @@ const TICK: Duration = Duration::from_millis(5);
 /// The settings of a client.
 pub(crate) struct ClientSettings {
     pub(crate) dialer: Dialer,
-    /// See [`ClientBuilder::probing`](crate::ClientBuilder::probing).
-    pub(crate) probing: bool,
+    pub(crate) legacy: LegacySettings,
     /// The most addresses of leaders that are dialled beside the configured ones.
     pub(crate) followed_max: usize,
     pub(crate) acquires_max: usize,

@@ -64,7 +64,7 @@ pub(crate) async fn run(
         pending: PendingRequests::new(
             Arc::<Dispatcher>::clone(&dispatcher),
             settings.clock,
-            settings.probing,
+            settings.legacy,
             connection.round_trip,
             Instant::now(),
         ),

@@ -2,3 +2,4 @@
 //! [`legacy`](crate::legacy), which that API uses.
 
 pub(crate) mod broker;
+mod probing;

@@ -8,7 +8,7 @@ use wire::level2::Level;
 
 /// The state of the negotiation. A number is that of the release whose answer is awaited.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Negotiation {
+pub(super) enum Negotiation {
     Unasked,
     Asked(u64),
     /// The node offers level 1, and may not be the leader.
@@ -19,7 +19,7 @@ pub(crate) enum Negotiation {
 
 /// The next step for an acquire, a renewal, a withdrawal or a watch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Verdict {
+pub(super) enum Verdict {
     Send,
     Hold,
     HoldAndGreet,
@@ -28,8 +28,8 @@ pub(crate) enum Verdict {
 }
 
 impl Negotiation {
-    pub(crate) fn verdict(self, needs_level2: bool) -> Verdict {
-        match (self, needs_level2) {
+    pub(super) fn verdict(self, needs_claim: bool) -> Verdict {
+        match (self, needs_claim) {
             (Self::Unasked, _) => Verdict::HoldAndGreet,
             (Self::Asked(_), _) | (Self::Confirming(_), true) => Verdict::Hold,
             (Self::Offered, true) => Verdict::HoldAndProbe,
@@ -38,7 +38,7 @@ impl Negotiation {
         }
     }
 
-    pub(crate) fn level(self) -> Level {
+    pub(super) fn level(self) -> Level {
         match self {
             Self::Settled(level) => level,
             _ => Level::One,
@@ -46,7 +46,7 @@ impl Negotiation {
     }
 
     /// Returns the number of the release whose answer is awaited.
-    pub(crate) fn awaited(self) -> Option<u64> {
+    pub(super) fn awaited(self) -> Option<u64> {
         match self {
             Self::Asked(number) | Self::Confirming(number) => Some(number),
             _ => None,
@@ -54,7 +54,7 @@ impl Negotiation {
     }
 
     /// Returns the state after an `H`. A level never falls.
-    pub(crate) fn offered(self, level: Level) -> Self {
+    pub(super) fn offered(self, level: Level) -> Self {
         match (self, level) {
             (_, Level::Two) => Self::Settled(Level::Two),
             (Self::Asked(_), Level::One) => Self::Offered,

@@ -30,9 +30,30 @@ pub(crate) fn permit_keys(name: &Key, permits: usize, random: u32) -> Result<Vec
     Ok(keys)
 }
 
+/// Acquires one of `keys`. `ask` acquires one key; its flag asks for an immediate try.
+pub(crate) async fn any_permit<T, F: Future<Output = Result<T, Error>>>(
+    keys: Vec<Key>,
+    waits: bool,
+    retries: bool,
+    ask: impl Fn(Key, bool) -> F,
+) -> Result<T, Error> {
+    for key in &keys {
+        match ask(key.clone(), true).await {
+            Err(Error::Timeout) => {}
+            Err(Error::Busy) if retries && waits => break,
+            outcome => return outcome,
+        }
+    }
+    if !waits {
+        return Err(Error::Timeout);
+    }
+    let requests = keys.into_iter().map(|key| Box::pin(ask(key, false)));
+    first_grant(requests.collect()).await
+}
+
 /// Returns the first grant and drops the other requests. If all fail, the error is definitive only
 /// if all are, and [`Error::Timeout`] only if all are.
-pub(crate) async fn first_grant<T>(
+async fn first_grant<T>(
     mut requests: Vec<Pin<Box<impl Future<Output = Result<T, Error>>>>>,
 ) -> Result<T, Error> {
     let mut failure = Error::Timeout;

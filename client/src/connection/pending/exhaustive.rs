@@ -10,7 +10,7 @@ use std::sync::Mutex;
 use tokio::sync::oneshot::error::TryRecvError;
 use tokio::sync::{Semaphore, oneshot};
 use wire::Lease;
-use wire::level2::{Claim, Decode, Label, Limit, Request, decode_request};
+use wire::level2::{Claim, Decode, Label, Level, Limit, Request, decode_request};
 
 use super::*;
 use crate::call::claim::{BackgroundWithdrawal, CallClaim, ClaimTerms};
@@ -159,17 +159,17 @@ impl Trial {
         let mut table = PendingRequests::new(
             background.clone(),
             Clock::Paused(now),
-            true,
+            LegacySettings::default(),
             round_trip,
             now,
         );
-        table.negotiation = Negotiation::Settled(level);
+        table.legacy.settle(level);
         let withdrawals = Arc::<Withdrawals>::default();
         let claims = [false, true].map(|retries| {
             let terms = ClaimTerms {
                 limit: Limit::EXCLUSIVE,
                 label: Label::default(),
-                needs_level2: false,
+                needs_claim: false,
                 retries,
             };
             CallClaim::draw(withdrawals.clone(), key(), terms).unwrap()

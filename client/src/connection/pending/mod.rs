@@ -3,18 +3,14 @@
 //!
 //! Four rules hold here:
 //!
-//! - Only releases are written before the server's level is known ([`crate::legacy::negotiation`]).
+//! - Only releases by token are written before the server's level is known ([`Adapter`]).
 //! - An acquire counts as sent from the moment at which its frame is made, just before it is
 //!   written. When the connection ends, a frame of which the socket took no byte counts as unsent
 //!   after all. The rest is decided by the table in [`acquire_state`](crate::call::state).
 //! - A caller whose deadline passes waits for one round trip more, at most 500 ms. If the answer
 //!   comes within [`LATE_ANSWER_TIMEOUT`](crate::call::request::LATE_ANSWER_TIMEOUT) after that, the others
 //!   keep their connection. So they do when a caller gives up before its wait is over.
-//! - A lease counts from the latest moment that is surely before the grant. The server decides in
-//!   the order in which it answers. So if a release is answered before the grant, it was also sent
-//!   before the grant. While an acquire waits and no release is under way anyway, a probe is sent
-//!   every [`PROBE_INTERVAL`]: a release of token 0, which changes nothing. At level 2 the grant
-//!   itself tells how long its request waited, so no probes are needed.
+//! - A lease counts from the sending of its acquire, plus the wait that the grant reports.
 
 #[cfg(test)]
 mod exhaustive;
@@ -26,21 +22,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
-use wire::level2::{Cause, HELLO_KEY, Level, Reason, Reply};
+use wire::level2::{Cause, HELLO_KEY, Reason, Reply};
 use wire::{Key, Owner, Token};
 
-use self::releases::{PROBE_KEY, PendingReleases};
+use self::releases::PendingReleases;
 use self::repeatables::PendingRepeatables;
 use crate::call::pending::{AcquireCaller, PendingAcquires};
 use crate::call::request::{BackgroundRelease, Call, Grant, ReleaseOutcome, SentFrame};
 use crate::call::state::{AcquireAction, AcquireEvent, AcquireState, react};
 use crate::clock::{Clock, ClockReading, LeaseValidity};
 use crate::error::DisconnectReason;
-use crate::legacy::negotiation::{Negotiation, Verdict};
+use crate::legacy::{Adapter, LegacySettings, Placement};
 use crate::{Error, logging};
-
-/// The interval at which a connection with waiting acquires sends a release.
-const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The number of ended calls whose place in the queue may be left over, besides one for each call
 /// that has not ended.
@@ -67,9 +60,7 @@ enum UnwrittenRequest {
 pub(crate) struct PendingRequests {
     releaser: Arc<dyn BackgroundRelease>,
     clock: Clock,
-    /// False if no probes are sent, and leases count from the sending of their acquires.
-    probing: bool,
-    negotiation: Negotiation,
+    legacy: Adapter,
     queue: VecDeque<UnwrittenRequest>,
     /// The requests that wait for the negotiation.
     held: VecDeque<UnwrittenRequest>,
@@ -80,9 +71,6 @@ pub(crate) struct PendingRequests {
     answered: Option<ClockReading>,
     /// True if the server may have announced itself as the leader, which it does before it serves.
     may_have_led: bool,
-    /// The time from which the next probe is counted: that of the newest release, or that of the
-    /// first acquire after a time without any.
-    quiet_since: Instant,
 }
 
 impl PendingRequests {
@@ -90,15 +78,14 @@ impl PendingRequests {
     pub(crate) fn new(
         releaser: Arc<dyn BackgroundRelease>,
         clock: Clock,
-        probing: bool,
+        legacy: LegacySettings,
         round_trip: Duration,
         now: Instant,
     ) -> Self {
         Self {
             releaser,
             clock,
-            probing,
-            negotiation: Negotiation::Unasked,
+            legacy: Adapter::new(legacy, now),
             queue: VecDeque::new(),
             held: VecDeque::new(),
             acquires: PendingAcquires::new(round_trip),
@@ -106,25 +93,18 @@ impl PendingRequests {
             repeatables: PendingRepeatables::default(),
             answered: None,
             may_have_led: false,
-            quiet_since: now,
         }
     }
 
     /// Asks for the server's level. Otherwise the first call that needs to know it does.
     pub(crate) fn greet(&mut self, now: Instant) {
-        self.negotiation = Negotiation::Asked(self.probe(HELLO_KEY, now));
+        self.legacy
+            .greet(asker(&mut self.releases, &mut self.queue, now));
     }
 
     /// Returns whether the hello has no answer.
     pub(crate) fn is_greeting(&self) -> bool {
-        matches!(self.negotiation, Negotiation::Asked(_))
-    }
-
-    /// Queues a release of token 0 and returns its number.
-    fn probe(&mut self, key: &str, now: Instant) -> u64 {
-        let number = self.releases.insert_probe(key, now);
-        self.queue.push_back(UnwrittenRequest::Release(number));
-        number
+        self.legacy.is_greeting()
     }
 
     /// Adds a call.
@@ -132,7 +112,7 @@ impl PendingRequests {
         let unwritten = match call {
             Call::Acquire(call) => {
                 if !self.acquires.has_callers() {
-                    self.quiet_since = now;
+                    self.legacy.restart_timer(now);
                 }
                 let owner = call.owner;
                 self.acquires.insert(call);
@@ -151,24 +131,20 @@ impl PendingRequests {
 
     /// Queues a request for the socket, holds it until the level is known, or fails it.
     fn place(&mut self, unwritten: UnwrittenRequest, now: Instant) {
-        let verdict = match unwritten {
-            UnwrittenRequest::Acquire(owner) => match self.acquires.needs_level2(owner) {
-                Some(needs_level2) => self.negotiation.verdict(needs_level2),
+        let needs_claim = match unwritten {
+            UnwrittenRequest::Acquire(owner) => match self.acquires.needs_claim(owner) {
+                Some(needs_claim) => needs_claim,
                 None => return,
             },
-            UnwrittenRequest::Release(_) => Verdict::Send,
-            UnwrittenRequest::Repeatable(_) => self.negotiation.verdict(true),
+            UnwrittenRequest::Release(_) => return self.queue.push_back(unwritten),
+            UnwrittenRequest::Repeatable(_) => true,
         };
-        match verdict {
-            Verdict::Send => return self.queue.push_back(unwritten),
-            Verdict::Unsupported => return self.fail_unsupported(&unwritten),
-            Verdict::Hold => {}
-            Verdict::HoldAndGreet => self.greet(now),
-            Verdict::HoldAndProbe => {
-                self.negotiation = Negotiation::Confirming(self.probe(PROBE_KEY, now));
-            }
+        let ask = asker(&mut self.releases, &mut self.queue, now);
+        match self.legacy.place(needs_claim, ask) {
+            Placement::Send => self.queue.push_back(unwritten),
+            Placement::Hold => self.held.push_back(unwritten),
+            Placement::Unsupported => self.fail_unsupported(&unwritten),
         }
-        self.held.push_back(unwritten);
     }
 
     fn fail_unsupported(&mut self, unwritten: &UnwrittenRequest) {
@@ -183,8 +159,8 @@ impl PendingRequests {
         }
     }
 
-    fn negotiated(&mut self, negotiation: Negotiation, now: Instant) {
-        self.negotiation = negotiation;
+    /// Places the held requests again, after news about the level.
+    fn negotiated(&mut self, now: Instant) {
         for unwritten in std::mem::take(&mut self.held) {
             self.place(unwritten, now);
         }
@@ -245,7 +221,7 @@ impl PendingRequests {
 
     /// Returns whether there is anything to write at `now`.
     pub(crate) fn has_output(&self, now: Instant) -> bool {
-        !self.queue.is_empty() || self.next_probe().is_some_and(|due| due <= now)
+        !self.queue.is_empty() || self.next_legacy_tick().is_some_and(|due| due <= now)
     }
 
     /// Appends the frames of the queued requests to `out`, until that has about `bytes_max` bytes.
@@ -257,9 +233,10 @@ impl PendingRequests {
         offset: u64,
         now: Instant,
     ) {
-        if self.next_probe().is_some_and(|due| due <= now) {
+        if self.next_legacy_tick().is_some_and(|due| due <= now) {
             self.remove_leftovers();
-            self.probe(PROBE_KEY, now);
+            self.legacy
+                .tick(asker(&mut self.releases, &mut self.queue, now));
         }
         let at = self.clock.now();
         while out.len() < bytes_max {
@@ -269,15 +246,14 @@ impl PendingRequests {
             };
             match self.queue.pop_front() {
                 Some(UnwrittenRequest::Acquire(owner)) => {
-                    let level = self.negotiation.level();
-                    self.acquires.encode(owner, out, now, sent, level);
+                    self.acquires.encode(owner, out, now, sent, &self.legacy);
                 }
                 Some(UnwrittenRequest::Repeatable(owner)) => {
                     self.repeatables.encode(owner, out, now, sent);
                 }
                 Some(UnwrittenRequest::Release(number)) => {
                     if self.releases.encode(number, out, sent) {
-                        self.quiet_since = now;
+                        self.legacy.restart_timer(now);
                     }
                 }
                 None => break,
@@ -285,22 +261,21 @@ impl PendingRequests {
         }
     }
 
-    /// Returns the time of the next probe, if one is needed.
-    fn next_probe(&self) -> Option<Instant> {
-        let has_level1 = self.negotiation.level() == Level::One || self.acquires.has_unclaimed();
-        let is_needed =
-            self.probing && has_level1 && self.releases.len() == 0 && self.acquires.has_callers();
-        is_needed.then(|| self.quiet_since + PROBE_INTERVAL)
+    /// Returns the time at which the adapter has something to write, if it does.
+    fn next_legacy_tick(&self) -> Option<Instant> {
+        let only_waits = self.releases.len() == 0 && self.acquires.has_callers();
+        let due = self.legacy.next_tick(self.acquires.has_unclaimed());
+        due.filter(|_| only_waits)
     }
 
     /// Returns the time after `now` at which there is something to do without a new event.
     pub(crate) fn next_tick(&self, now: Instant) -> Option<Instant> {
         let acquire = self.acquires.next_deadline();
         let release = self.releases.next_deadline();
-        // A probe whose time has come waits for the socket.
-        let probe = self.next_probe().filter(|due| *due > now);
+        // If its time has come, it waits for the socket.
+        let legacy = self.next_legacy_tick().filter(|due| *due > now);
         let repeatable = self.repeatables.next_deadline();
-        [acquire, release, repeatable, probe]
+        [acquire, release, repeatable, legacy]
             .into_iter()
             .flatten()
             .min()
@@ -312,7 +287,7 @@ impl PendingRequests {
         let ticked = ticked.and_then(|()| self.releases.tick(now));
         let ticked = ticked.and_then(|()| self.repeatables.tick(now));
         // A hello that was dropped unsent will never be answered.
-        let ticked = ticked.and_then(|()| match self.negotiation.awaited() {
+        let ticked = ticked.and_then(|()| match self.legacy.awaited() {
             Some(number) if !self.releases.contains(number) => Err(DisconnectReason::Lost),
             _ => Ok(()),
         });
@@ -363,7 +338,8 @@ impl PendingRequests {
                 let _ = self
                     .releases
                     .answer(Token::new(0), &hello, ReleaseOutcome::NotCurrent);
-                self.negotiated(self.negotiation.offered(level), now);
+                self.legacy.offered(level);
+                self.negotiated(now);
                 return Ok(NodeNews::Nothing);
             }
             Reply::TimedOut { owner, key } => {
@@ -375,9 +351,10 @@ impl PendingRequests {
             }
             Reply::NotCurrent { token, key } => {
                 self.release_answered(token, &key, ReleaseOutcome::NotCurrent)?;
-                let awaited = self.negotiation.awaited();
+                let awaited = self.legacy.awaited();
                 if awaited.is_some_and(|number| !self.releases.contains(number)) {
-                    self.negotiated(Negotiation::Settled(Level::One), now);
+                    self.legacy.declined();
+                    self.negotiated(now);
                 }
             }
             Reply::Leader(address) => return Ok(NodeNews::Leader(address)),
@@ -407,7 +384,7 @@ impl PendingRequests {
     ) -> Result<(), DisconnectReason> {
         let state = self.acquires.state(owner, &key);
         let state = state.filter(|state| *state != AcquireState::Unsent);
-        let is_claimed = state.is_some() && self.acquires.level(owner) == Some(Level::Two);
+        let is_claimed = state.is_some() && self.acquires.is_claimed(owner);
         if is_claimed != waited.is_some() {
             return Err(DisconnectReason::Protocol);
         }
@@ -430,11 +407,14 @@ impl PendingRequests {
         let (Some(sent), AcquireCaller::Waiting(call)) = (entry.sent, entry.caller) else {
             unreachable!("only a sent request whose caller waits gets its grant");
         };
-        let answered = self.answered.filter(|_| self.probing && !is_claimed);
+        let since = match is_claimed {
+            true => sent.at,
+            false => self.legacy.lease_start(sent.at),
+        };
         // The lease cannot have begun after its grant arrived, whatever the server says.
         let waited = waited.map(|waited| waited.min(self.clock.now().since(sent.at)));
         let validity = LeaseValidity {
-            since: answered.map_or(sent.at, |at| at.max(sent.at)),
+            since,
             length: Duration::from_nanos(entry.lease.nanos()) + waited.unwrap_or_default(),
             clock: self.clock,
         };
@@ -470,6 +450,7 @@ impl PendingRequests {
         outcome: ReleaseOutcome,
     ) -> Result<(), DisconnectReason> {
         let sent = self.releases.answer(token, key, outcome)?;
+        self.legacy.release_answered(sent.at);
         self.answered = self.answered.max(Some(sent.at));
         self.acquires.round_trip = self.clock.now().since(sent.at);
         Ok(())
@@ -495,11 +476,24 @@ impl PendingRequests {
     }
 }
 
+/// Returns the function with which the [`Adapter`] queues a release of token 0.
+fn asker(
+    releases: &mut PendingReleases,
+    queue: &mut VecDeque<UnwrittenRequest>,
+    now: Instant,
+) -> impl FnOnce(&str) -> u64 {
+    move |key| {
+        let number = releases.insert_no_op(key, now);
+        queue.push_back(UnwrittenRequest::Release(number));
+        number
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use tokio::sync::{Semaphore, oneshot};
     use wire::Lease;
-    use wire::level2::{Claim, Label, Limit};
+    use wire::level2::{Claim, Label, Level, Limit};
 
     use super::*;
     use crate::call::claim::{BackgroundWithdrawal, CallClaim, ClaimTerms};
@@ -526,14 +520,14 @@ mod tests {
         let mut pending = PendingRequests::new(
             Arc::new(NoReleases),
             Clock::System,
-            true,
+            LegacySettings::default(),
             Duration::ZERO,
             now,
         );
         let terms = ClaimTerms {
             limit: Limit::EXCLUSIVE,
             label: Label::default(),
-            needs_level2: false,
+            needs_claim: false,
             retries: false,
         };
         for owner in (1..=10_000).map(Owner) {
@@ -548,7 +542,7 @@ mod tests {
                 attempt: 1,
                 lease: Lease::from_seconds(30).unwrap(),
                 immediate: false,
-                deadline: now + PROBE_INTERVAL,
+                deadline: now + Duration::from_secs(1),
                 await_answer: false,
                 was_queued: false,
                 reply: oneshot::channel().0,

@@ -10,15 +10,12 @@ use crate::call::request::{
 };
 use crate::error::DisconnectReason;
 
-/// The key in probes. Any would do: token 0 never holds a key.
-pub(super) const PROBE_KEY: &str = "probe";
-
 struct PendingRelease {
     key: Key,
     token: Token,
     deadline: Instant,
     sent: Option<SentFrame>,
-    /// `None` for a probe, and for a release that was given up or is tried elsewhere.
+    /// `None` for a release of token 0, and for a release that was given up or is tried elsewhere.
     call: Option<ReleaseCall>,
     /// The caller of a release that was sent here and is tried elsewhere, too; and whether it had
     /// been sent before.
@@ -68,9 +65,9 @@ impl PendingReleases {
     }
 
     /// Adds a release of token 0, which changes nothing, and returns its number.
-    pub(super) fn insert_probe(&mut self, key: &str, now: Instant) -> u64 {
+    pub(super) fn insert_no_op(&mut self, key: &str, now: Instant) -> u64 {
         self.insert_entry(PendingRelease {
-            key: key.parse().expect("the probe's key is valid"),
+            key: key.parse().expect("the adapter's keys are valid"),
             token: Token::new(0),
             deadline: now + RELEASE_TIMEOUT,
             sent: None,
