@@ -3,6 +3,8 @@
 use std::time::Duration;
 use std::{fmt, io};
 
+use wire::level3::Cause;
+
 /// The reason why a call did not do what was asked.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
@@ -12,7 +14,7 @@ pub enum Error {
     #[error("the wait is over")]
     Timeout,
     /// The server is at one of its limits, in quarantine, or out of disk space;
-    /// [`Client::busy_cause`](crate::Client::busy_cause) tells which. The lock was not acquired.
+    /// [`AcquireError::busy_cause`] tells which. The lock was not acquired.
     #[error("the server is busy")]
     Busy,
     /// The identity lacks the right or the prefix, or the lease exceeds its maximum hold. An old
@@ -52,7 +54,8 @@ pub enum Error {
     /// No server accepts the auth token.
     #[error("the auth token was refused")]
     Auth,
-    /// The lease ended before the work under it was done, so the work was cancelled.
+    /// The lock was lost before the work under it was done, so the work was cancelled.
+    /// [`is_lock_lost`](Self::is_lock_lost) covers this and [`Error::LockLost`].
     #[error("the lease ended before the work did")]
     LeaseOver,
     /// The work under a lock was done, but the lock may have been lost before its end: another
@@ -112,6 +115,18 @@ impl Error {
         }
     }
 
+    /// Returns whether a lock was lost, whether or not the work under it ran to its end.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use ticketing_client::Error;
+    /// assert!(Error::LockLost.is_lock_lost() && Error::LeaseOver.is_lock_lost());
+    /// ```
+    pub fn is_lock_lost(&self) -> bool {
+        matches!(self, Self::LockLost | Self::LeaseOver)
+    }
+
     /// Returns whether the same call may succeed later without anyone's help.
     pub(crate) fn is_temporary(&self) -> bool {
         matches!(
@@ -135,6 +150,82 @@ impl Error {
     }
 }
 
+/// The error of one acquire together with its causes, from
+/// [`Acquire::detailed`](crate::Acquire::detailed). Its message names all of them.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct AcquireError {
+    /// The error that awaiting the request returns.
+    pub error: Error,
+    /// The cause of [`Error::Busy`]. An old server gives none.
+    pub busy_cause: Option<BusyCause>,
+    /// The reason why the call could not reach the leader, if the client knows one.
+    pub obstacle: Option<Obstacle>,
+    /// True if the call timed out on a key that the same task or thread holds.
+    pub is_nested: bool,
+}
+
+impl From<Error> for AcquireError {
+    fn from(error: Error) -> Self {
+        Self {
+            error,
+            busy_cause: None,
+            obstacle: None,
+            is_nested: false,
+        }
+    }
+}
+
+impl From<AcquireError> for Error {
+    fn from(detailed: AcquireError) -> Self {
+        detailed.error
+    }
+}
+
+impl fmt::Display for AcquireError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.error.fmt(f)?;
+        if let Some(cause) = self.busy_cause {
+            write!(f, ": {cause}")?;
+        }
+        if let Some(obstacle) = &self.obstacle {
+            write!(f, ": {obstacle}")?;
+        }
+        if self.is_nested {
+            f.write_str(": this task or thread holds the key itself, and locks are not reentrant")?;
+        }
+        Ok(())
+    }
+}
+
+impl std::error::Error for AcquireError {}
+
+/// A reason why calls do not reach the leader that an operator can fix.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Obstacle {
+    /// A node refuses the auth token.
+    Auth,
+    /// A node's certificate does not pass the check.
+    Certificate,
+    /// The leader is at this address, which the client neither lists nor follows.
+    UnlistedLeader(String),
+}
+
+impl fmt::Display for Obstacle {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Auth => f.write_str("a node refuses the auth token"),
+            Self::Certificate => f.write_str("a node's TLS certificate is not trusted"),
+            Self::UnlistedLeader(address) => write!(
+                f,
+                "the leader is at {address}, which is not among the client's addresses: add it, \
+                 or turn on follow_leader (TICKETING_FOLLOW)"
+            ),
+        }
+    }
+}
+
 /// The reason why a server was busy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -145,6 +236,22 @@ pub enum BusyCause {
     Quarantine,
     /// The leader's disk is full.
     DiskFull,
+}
+
+impl BusyCause {
+    /// Returns `None` for a refusal that does not mean busy.
+    pub(crate) fn of(cause: Cause) -> Option<Self> {
+        match cause {
+            Cause::Limit => Some(Self::Limit),
+            Cause::Quarantine => Some(Self::Quarantine),
+            Cause::DiskFull => Some(Self::DiskFull),
+            Cause::Forbidden
+            | Cause::Repeated
+            | Cause::Superseded
+            | Cause::Ended
+            | Cause::Silent => None,
+        }
+    }
 }
 
 impl fmt::Display for BusyCause {
@@ -171,6 +278,9 @@ pub(crate) enum DisconnectReason {
     NotLeading,
     /// The server refused the auth token, and so all that was sent behind it.
     Auth,
+    /// The server's certificate did not pass the check.
+    #[cfg_attr(not(feature = "tls"), allow(dead_code, reason = "only TLS checks one"))]
+    Certificate,
     /// The other end broke the protocol, or does not speak it.
     Protocol,
     /// The server gave a reason that this version does not know. What was sent may have been done.
@@ -179,12 +289,19 @@ pub(crate) enum DisconnectReason {
     Closed,
 }
 
+impl DisconnectReason {
+    /// Returns whether another token or other certificate authorities may help.
+    pub(crate) fn is_about_credentials(&self) -> bool {
+        matches!(self, Self::Auth | Self::Certificate)
+    }
+}
+
 impl From<DisconnectReason> for Error {
     /// Makes the error of a call of which nothing was sent, for this reason.
     fn from(reason: DisconnectReason) -> Self {
         match reason {
             DisconnectReason::Auth => Self::Auth,
-            DisconnectReason::Protocol => Self::Protocol,
+            DisconnectReason::Certificate | DisconnectReason::Protocol => Self::Protocol,
             DisconnectReason::UnknownReason(reason) => Self::UnknownReason {
                 reason,
                 sent: false,

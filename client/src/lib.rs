@@ -11,6 +11,7 @@
 //!     .lock("order-1", budget)
 //!     .wait(Duration::from_secs(5))
 //!     .lease(Duration::from_secs(30))
+//!     .retry()
 //!     .await?;
 //! // The work, with `ticket.token()` as the fencing token of every write.
 //! ticket.release().await?;
@@ -58,7 +59,7 @@
 //! - A call that no server which leads took ends with [`Error::NoLeader`] or
 //!   [`Error::NotConnected`]. [`Error::Timeout`] always means that others held the lock.
 //! - When a leader crashes, the calls that it has end with [`Error::Indeterminate`]. With
-//!   [`ask_again`](Acquire::ask_again) they retry on the next leader.
+//!   [`retry`](Acquire::retry) they retry on the next leader.
 //!
 //! # Features
 //!
@@ -111,7 +112,7 @@ pub use api::acquire::{Acquire, DEFAULT_LEASE, DEFAULT_WAIT};
 pub use api::client::{ADDRESSES_MAX, Client, ClientBuilder};
 pub use api::election::{Leaders, Leadership};
 pub use api::ticket::Ticket;
-pub use api::ticket_set::{KEYS_MAX, Tickets};
+pub use api::ticket_set::{KEYS_MAX, TicketSet};
 pub use api::watch::Watch;
 pub use call::request::ReleaseOutcome;
 #[cfg(any(test, feature = "simulation"))]
@@ -122,8 +123,10 @@ pub use connection::tls::Tls;
 #[doc(hidden)]
 #[allow(deprecated)]
 pub use deprecated::broker::{Broker, BrokerAcquire, Builder};
-pub use error::{BusyCause, Error};
+#[allow(deprecated)]
+pub use deprecated::names::Tickets;
+pub use error::{AcquireError, BusyCause, Error, Obstacle};
 pub use lease::held::Loss;
 pub use legacy::semaphore::PERMITS_MAX;
-pub use wire::level2::{Claim, Holder, Label};
+pub use wire::level3::{Claim, Holder, Label};
 pub use wire::{Key, KeyError, Token};

@@ -4,19 +4,22 @@
 use std::fmt::{self, Display};
 use std::marker::PhantomData;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
-use wire::level2::{HOLDERS_MAX, Label, Limit};
+use wire::level3::{HOLDERS_MAX, Label, Limit};
 use wire::{Key, LEASE_SECONDS_MAX, Lease};
 
-use crate::call::attempts::{CheckedAcquire, FRAME_WAIT_MAX};
+use crate::call::attempts::{CheckedAcquire, FRAME_WAIT_MAX, OnRetry};
 use crate::call::claim::ClaimTerms;
 use crate::call::request::{Grant, whole_seconds};
 use crate::clock::LONG_TIME;
 use crate::connection::handles::DispatcherHandle;
+use crate::lease::held::LossPolicy;
+use crate::lease::renewal::interval;
 use crate::legacy::semaphore::{any_permit, permit_keys};
-use crate::{Error, ReleaseOutcome, Ticket, Tickets};
+use crate::{AcquireError, Error, ReleaseOutcome, Ticket, TicketSet, logging};
 
 /// The wait of an acquire unless it is set: 10 s.
 pub const DEFAULT_WAIT: Duration = Duration::from_secs(10);
@@ -30,7 +33,7 @@ const IMMEDIATE_TIMEOUT: Duration = Duration::from_secs(5);
 /// A request for a lock, made by [`Client::lock`](crate::Client::lock). Awaiting it sends it and
 /// returns the [`Ticket`]. It borrows nothing, and a clone asks for the same once more.
 ///
-/// [`Client::lock_all`](crate::Client::lock_all) makes one that returns [`Tickets`].
+/// [`Client::lock_all`](crate::Client::lock_all) makes one that returns [`TicketSet`].
 ///
 /// Dropping the future withdraws the request in the background, and a grant is released.
 ///
@@ -64,13 +67,14 @@ struct LockRequest {
     wait: Duration,
     lease: Duration,
     await_answer: bool,
-    ask_again: Option<fn()>,
+    retries: bool,
+    on_retry: OnRetry,
     label: String,
     permits: usize,
     renew: bool,
     max_hold: Option<Duration>,
-    /// The ticket is lost when no more than this is left of its lease.
-    notice: Duration,
+    /// `None` unless the caller has chosen one.
+    loss_policy: Option<LossPolicy>,
 }
 
 // Not derived, which would require `Held: Clone`.
@@ -104,12 +108,13 @@ impl<Held> Acquire<Held> {
             wait: DEFAULT_WAIT,
             lease: DEFAULT_LEASE,
             await_answer: false,
-            ask_again: None,
+            retries: false,
+            on_retry: OnRetry::default(),
             label: String::new(),
             permits: 1,
             renew: false,
             max_hold: None,
-            notice: Duration::ZERO,
+            loss_policy: None,
         };
         Self {
             request,
@@ -117,15 +122,9 @@ impl<Held> Acquire<Held> {
         }
     }
 
-    /// Makes the ticket count as lost this long before its lease expires.
-    pub(crate) fn notice(mut self, notice: Duration) -> Self {
-        self.request.notice = notice;
-        self
-    }
-
     /// Sets the time limit of the whole call, connecting and queueing included: 0 to 255 s,
     /// fractions of a second rounded up. 0 is one immediate try, whose answer may take 5 s. With
-    /// [`ask_again`](Self::ask_again) it may be longer, and the call keeps its place in the queue.
+    /// [`retry`](Self::retry) it may be longer, and the call keeps its place in the queue.
     ///
     /// # Examples
     ///
@@ -183,13 +182,12 @@ impl<Held> Acquire<Held> {
 
     /// Retries within the same wait: when the connection is lost or another node becomes the
     /// leader, and after a pause when the server is busy. Otherwise these end the call with
-    /// [`Error::Indeterminate`] and [`Error::Busy`]. `notice` is called before each request that
-    /// follows one without an answer.
+    /// [`Error::Indeterminate`] and [`Error::Busy`]. The call also outlasts the rotation of a token
+    /// or certificate.
     ///
     /// There are never two holders by this. If the lost request was granted, the new one replaces
-    /// that grant, so the key does not stay blocked.
-    ///
-    /// An [old server](crate#older-servers) cannot do that.
+    /// that grant, so the key does not stay blocked. An [old server](crate#older-servers) cannot do
+    /// that.
     ///
     /// # Examples
     ///
@@ -198,16 +196,34 @@ impl<Held> Acquire<Held> {
     /// # use ticketing_client::*;
     /// # async fn example(client: Client) -> Result<(), Error> {
     /// let request = client.lock("order-1", Duration::from_secs(10));
-    /// let ticket = request.ask_again(|| eprintln!("asking the next leader")).await?;
+    /// let ticket = request.retry().await?;
     /// # Ok(()) }
     /// ```
-    pub fn ask_again(mut self, notice: fn()) -> Self {
-        self.request.ask_again = Some(notice);
+    pub fn retry(mut self) -> Self {
+        self.request.retries = true;
         self
     }
 
+    /// Retries as [`retry`](Self::retry) does, and calls `listener` with the error of each attempt
+    /// that got no reply or found the server busy.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use std::time::Duration;
+    /// # use ticketing_client::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// let request = client.lock("order-1", Duration::from_secs(10));
+    /// let ticket = request.on_retry(|error| eprintln!("retrying: {error}")).await?;
+    /// # Ok(()) }
+    /// ```
+    pub fn on_retry(mut self, listener: impl Fn(&AcquireError) + Send + Sync + 'static) -> Self {
+        self.request.on_retry = OnRetry(Some(Arc::new(listener)));
+        self.retry()
+    }
+
     /// Waits without a time limit, through failovers and outages. This implies
-    /// [`ask_again`](Self::ask_again).
+    /// [`retry`](Self::retry).
     ///
     /// # Examples
     ///
@@ -221,8 +237,7 @@ impl<Held> Acquire<Held> {
     /// ```
     pub fn wait_forever(mut self) -> Self {
         self.request.wait = LONG_TIME;
-        self.request.ask_again.get_or_insert(|| ());
-        self
+        self.retry()
     }
 
     /// Describes the holder to operators and watchers, in up to 128 bytes without a newline: a host
@@ -247,8 +262,9 @@ impl<Held> Acquire<Held> {
     /// dropped. The lease then only bounds how long a crashed holder blocks the key, and the budget
     /// is the longest step between two checks of the ticket.
     ///
-    /// A renewal is sent after a third of the lease, or sooner if the budget needs that, and is
-    /// repeated on the next leader. [`Ticket::lost`] reports when that fails, and a forced release.
+    /// If renewals fail, [`Ticket::lost`] reports it one budget before the lease ends, so that the
+    /// work can stop in time; see [`notice`](Self::notice). It reports a forced release at once. A
+    /// renewal is sent after a third of the time until that signal, and follows the leader.
     /// The renewals run in the client's runtime, so do not block all its threads.
     ///
     /// # Examples
@@ -266,8 +282,9 @@ impl<Held> Acquire<Held> {
         self
     }
 
-    /// Renews as [`renew`](Self::renew) does, but the lock is lost this long after it was acquired.
-    /// This bounds a holder that is alive but stuck.
+    /// Renews as [`renew`](Self::renew) does, but the lock ends this long after it was acquired,
+    /// and is reported as lost a [`notice`](Self::notice) earlier. This bounds a holder that is
+    /// alive but stuck. With several keys it counts from the first grant.
     ///
     /// # Examples
     ///
@@ -283,6 +300,47 @@ impl<Held> Acquire<Held> {
         self.request.max_hold = Some(max_hold);
         self.request.renew = true;
         self
+    }
+
+    /// Sets how long before the end of its lease the ticket counts as [lost](Ticket::lost): the
+    /// holder's time to stop. It must be shorter than the lease. With automatic renewal it is the
+    /// budget unless set, but at most half of the lease or of the maximum hold. Otherwise it is 0.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use std::time::Duration;
+    /// # use ticketing_client::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// let request = client.lock("order-1", Duration::from_secs(10));
+    /// let ticket = request.renew().notice(Duration::from_secs(2)).await?;
+    /// # Ok(()) }
+    /// ```
+    pub fn notice(mut self, notice: Duration) -> Self {
+        self.request.loss_policy = Some(LossPolicy::Notice(notice));
+        self
+    }
+
+    /// Renews as [`renew`](Self::renew) does, and keeps trying after the lease has expired by the
+    /// client's clock. The ticket is lost only when the server refuses, or at the maximum hold.
+    ///
+    /// This is for work that cannot be stopped. A cluster that was down may still have the grant,
+    /// and a renewal then keeps the next holder out. **The lock protects nothing while
+    /// [`Ticket::remaining`] is zero.** It becomes positive again with a successful renewal.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use std::time::Duration;
+    /// # use ticketing_client::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// let request = client.lock("order-1", Duration::from_secs(10));
+    /// let ticket = request.renew_until_refused().await?;
+    /// # Ok(()) }
+    /// ```
+    pub fn renew_until_refused(mut self) -> Self {
+        self.request.loss_policy = Some(LossPolicy::UntilRefused);
+        self.renew()
     }
 
     /// Asks for a read lock: up to 1,024 readers hold the key together, but never beside an
@@ -324,6 +382,28 @@ impl<Held> Acquire<Held> {
 }
 
 impl Acquire {
+    /// Sends the request, as awaiting it does, but an error comes with its causes.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`Acquire`].
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use std::time::Duration;
+    /// # use ticketing_client::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// let request = client.lock("order-1", Duration::from_secs(10));
+    /// if let Err(error) = request.detailed().await {
+    ///     eprintln!("{error}; busy because of {:?}", error.busy_cause);
+    /// }
+    /// # Ok(()) }
+    /// ```
+    pub async fn detailed(self) -> Result<Ticket, AcquireError> {
+        self.request.send().await
+    }
+
     /// Asks for the lock, does `work` under it, and releases it.
     ///
     /// The work is cancelled (its future is dropped) when the lock is [lost](Ticket::lost).
@@ -362,7 +442,29 @@ impl Acquire {
     }
 }
 
-impl Acquire<Tickets> {
+impl Acquire<TicketSet> {
+    /// Sends the request, as awaiting it does, but an error comes with its causes.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`Acquire`].
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use std::time::Duration;
+    /// # use ticketing_client::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// let request = client.lock_all(["account-1", "account-2"], Duration::from_secs(10));
+    /// if let Err(error) = request.detailed().await {
+    ///     eprintln!("{error}; busy because of {:?}", error.busy_cause);
+    /// }
+    /// # Ok(()) }
+    /// ```
+    pub async fn detailed(self) -> Result<TicketSet, AcquireError> {
+        self.request.send_all().await
+    }
+
     /// Asks for all locks, does `work` under them, and releases them, as [`Acquire::run`] does for
     /// one. The work is cancelled when any of them is lost.
     ///
@@ -380,7 +482,7 @@ impl Acquire<Tickets> {
     /// request.run(async |tickets| println!("moving money under {tickets:?}")).await?;
     /// # Ok(()) }
     /// ```
-    pub async fn run<T>(self, work: impl AsyncFnOnce(&Tickets) -> T) -> Result<T, Error> {
+    pub async fn run<T>(self, work: impl AsyncFnOnce(&TicketSet) -> T) -> Result<T, Error> {
         let tickets = self.request.send_all().await?;
         let done = tokio::select! {
             biased;
@@ -396,51 +498,50 @@ impl IntoFuture for Acquire {
     type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send>>;
 
     fn into_future(self) -> Self::IntoFuture {
-        Box::pin(self.request.send())
+        Box::pin(async { Ok(self.request.send().await?) })
     }
 }
 
-impl IntoFuture for Acquire<Tickets> {
-    type Output = Result<Tickets, Error>;
+impl IntoFuture for Acquire<TicketSet> {
+    type Output = Result<TicketSet, Error>;
     type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send>>;
 
     fn into_future(self) -> Self::IntoFuture {
-        Box::pin(self.request.send_all())
+        Box::pin(async { Ok(self.request.send_all().await?) })
     }
 }
 
 impl LockRequest {
-    async fn send(self) -> Result<Ticket, Error> {
+    async fn send(self) -> Result<Ticket, AcquireError> {
         let (keys, checked) = self.check()?;
         let grant = match self.semaphore {
-            None => checked.grant(self.dispatcher.shared(), &keys[0]).await?,
+            None => self.grant(&keys[0], &checked).await?,
             // Boxed, so that the future of an ordinary lock stays small.
             Some(permits) => Box::pin(self.ask_for_permit(&keys[0], &checked, permits)).await?,
         };
-        let mut ticket = Ticket::new(grant, self.dispatcher.clone(), checked.lease, self.notice);
-        self.set_renewal(&mut ticket);
+        let mut ticket = self.ticket(grant, &checked);
+        self.hand_over(&mut ticket, &checked);
         Ok(ticket)
     }
 
     /// Acquires the keys one after the other, see [`crate::api::ticket_set`].
-    async fn send_all(self) -> Result<Tickets, Error> {
+    async fn send_all(self) -> Result<TicketSet, AcquireError> {
         let (keys, mut checked) = self.check()?;
         let mut tickets = Vec::with_capacity(keys.len());
         for key in keys {
             if !tickets.is_empty() && Instant::now() >= checked.deadline {
-                return Err(Error::Timeout);
+                return Err(Error::Timeout.into());
             }
             let grant = tokio::select! {
                 biased;
-                _ = Tickets::first_loss(&tickets) => {
-                    return Err(Error::InsufficientLease { granted: true });
+                _ = TicketSet::first_loss(&tickets) => {
+                    return Err(Error::InsufficientLease { granted: true }.into());
                 }
-                grant = checked.grant(self.dispatcher.shared(), key) => grant?,
+                grant = self.grant(key, &checked) => grant?,
             };
-            let dispatcher = self.dispatcher.clone();
-            let mut ticket = Ticket::new(grant, dispatcher, checked.lease, self.notice);
+            let mut ticket = self.ticket(grant, &checked);
             if tickets.len() + 1 < keys.len() {
-                ticket.keep_renewed(self.budget, self.permits == 1);
+                self.keep_renewed(&mut ticket, &checked);
             }
             tickets.push(ticket);
             // This key took a part of a second, which the server's next wait does not count.
@@ -449,22 +550,76 @@ impl LockRequest {
         for ticket in &mut tickets {
             let remaining = ticket.remaining();
             if remaining.is_zero() || remaining < self.budget {
-                return Err(Error::InsufficientLease { granted: true });
+                return Err(Error::InsufficientLease { granted: true }.into());
             }
-            self.set_renewal(ticket);
+            self.hand_over(ticket, &checked);
         }
-        Ok(Tickets::new(tickets))
+        Ok(TicketSet::new(tickets))
     }
 
-    /// Starts or stops the renewals of a ticket that the caller is about to get.
-    fn set_renewal(&self, ticket: &mut Ticket) {
+    /// Acquires one key, and reports it if the caller waits for itself.
+    async fn grant(&self, key: &Key, checked: &CheckedAcquire) -> Result<Grant, AcquireError> {
+        let is_nested = || {
+            self.dispatcher
+                .holdings
+                .blocks_caller(key, checked.terms.limit)
+        };
+        if cfg!(feature = "tracing") && !checked.immediate && is_nested() {
+            logging::warn!(%key, "this task or thread waits for a key that it holds itself");
+        }
+        let grant = checked.grant(self.dispatcher.shared(), key).await;
+        grant.map_err(|mut failure| {
+            failure.is_nested = matches!(failure.error, Error::Timeout) && is_nested();
+            failure
+        })
+    }
+
+    /// Makes the ticket of a grant. Its maximum hold starts now, even if other keys are to follow.
+    fn ticket(&self, grant: Grant, checked: &CheckedAcquire) -> Ticket {
+        let ticket = Ticket::new(
+            grant,
+            self.dispatcher.clone(),
+            checked.lease,
+            checked.terms.limit,
+        );
         if let Some(max_hold) = self.max_hold {
             ticket.limit_hold(max_hold);
         }
+        ticket
+    }
+
+    /// Sets the lost signal and the renewals of a ticket that the caller is about to get.
+    fn hand_over(&self, ticket: &mut Ticket, checked: &CheckedAcquire) {
+        if self.renew || self.loss_policy.is_some() {
+            ticket.set_loss_policy(self.loss_policy(checked));
+        }
         match self.renew {
-            true => ticket.keep_renewed(self.budget, self.permits == 1),
+            true => self.keep_renewed(ticket, checked),
             false => ticket.stop_renewing(),
         }
+    }
+
+    fn keep_renewed(&self, ticket: &mut Ticket, checked: &CheckedAcquire) {
+        let notice = match self.loss_policy(checked) {
+            LossPolicy::Notice(notice) => notice,
+            LossPolicy::UntilRefused => Duration::ZERO,
+        };
+        let lease = Duration::from_nanos(checked.lease.nanos());
+        // A budget above the notice counts, too: its holder may rely on that much being left.
+        let interval = interval(lease, self.budget.max(notice));
+        ticket.keep_renewed(interval, self.permits == 1);
+    }
+
+    fn loss_policy(&self, checked: &CheckedAcquire) -> LossPolicy {
+        let lease = Duration::from_nanos(checked.lease.nanos());
+        // At most half, so that a budget which is close to the lease leaves time to renew.
+        let half = self.max_hold.map_or(lease, |hold| hold.min(lease)) / 2;
+        let notice = if self.renew {
+            self.budget.min(half)
+        } else {
+            Duration::ZERO
+        };
+        self.loss_policy.unwrap_or(LossPolicy::Notice(notice))
     }
 
     /// Asks for one of a semaphore's keys, see [`crate::legacy::semaphore`].
@@ -483,7 +638,7 @@ impl LockRequest {
                 await_answer: !immediate,
                 ..checked.clone()
             };
-            checked.grant(dispatcher, &key).await
+            checked.grant(dispatcher, &key).await.map_err(Error::from)
         };
         any_permit(keys, !checked.immediate, checked.terms.retries, ask).await
     }
@@ -492,14 +647,21 @@ impl LockRequest {
         let started = Instant::now();
         let keys = self.keys.as_deref();
         let keys = keys.map_err(|fault| Error::InvalidInput(fault.clone()))?;
-        let wait = match self.ask_again {
-            Some(_) if self.wait > FRAME_WAIT_MAX => self.wait.min(LONG_TIME),
+        let wait = match self.retries {
+            true if self.wait > FRAME_WAIT_MAX => self.wait.min(LONG_TIME),
             _ => Duration::from_secs(seconds(self.wait, "wait", 0, u8::MAX)?.into()),
         };
         let lease = check_lease(self.lease)?;
         let budget_seconds = seconds(self.budget, "work budget", 0, LEASE_SECONDS_MAX)?;
         let is_hold_too_short = |hold: Duration| hold.is_zero() || hold < self.budget;
-        if budget_seconds > lease.seconds() || self.max_hold.is_some_and(is_hold_too_short) {
+        let is_notice_too_long = matches!(
+            self.loss_policy,
+            Some(LossPolicy::Notice(notice)) if notice.as_secs() >= lease.seconds().into()
+        );
+        if budget_seconds > lease.seconds()
+            || is_notice_too_long
+            || self.max_hold.is_some_and(is_hold_too_short)
+        {
             return Err(Error::InsufficientLease { granted: false });
         }
         let limit = self.limit()?;
@@ -508,7 +670,7 @@ impl LockRequest {
             limit,
             label: label.map_err(|error| Error::InvalidInput(error.to_string()))?,
             needs_claim: self.renew || limit != Limit::EXCLUSIVE || keys.len() > 1,
-            retries: self.ask_again.is_some(),
+            retries: self.retries,
         };
         let immediate = wait.is_zero();
         let checked = CheckedAcquire {
@@ -518,7 +680,7 @@ impl LockRequest {
             immediate,
             await_answer: self.await_answer && !immediate,
             deadline: started + if immediate { IMMEDIATE_TIMEOUT } else { wait },
-            notice: self.ask_again.unwrap_or(|| ()),
+            on_retry: self.on_retry.clone(),
         };
         Ok((keys, checked))
     }
@@ -545,7 +707,7 @@ pub(crate) async fn release_after_work(ticket: Ticket) -> Result<(), Error> {
 }
 
 /// Does the same for several locks.
-pub(crate) async fn release_all_after_work(tickets: Tickets) -> Result<(), Error> {
+pub(crate) async fn release_all_after_work(tickets: TicketSet) -> Result<(), Error> {
     let within_lease = !tickets.remaining().is_zero();
     let held = was_lock_held(&tickets.release().await, within_lease);
     held.then_some(()).ok_or(Error::LockLost)

@@ -1,21 +1,25 @@
 //! The client: how it is built, and what it offers.
 
 use std::fmt::{self, Display};
+use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use tokio::time::Instant;
-use wire::level2::{Claim, Holder};
-use wire::{AuthToken, Key, Token, is_address};
+use wire::level3::{Claim, Holder};
+use wire::{Key, Token, is_address};
 
 #[cfg(feature = "tls")]
 use crate::Tls;
 use crate::api::acquire::{check_key, check_lease};
 use crate::api::election::CAMPAIGN_WAIT;
 use crate::api::ticket_set::order_keys;
+use crate::call::carrier::Carrier as _;
 use crate::call::limits::{ACQUIRES_DEFAULT, ACQUIRES_MAX};
 use crate::call::request::RELEASE_TIMEOUT;
 use crate::clock::{Clock, LONG_TIME};
+use crate::connection::credentials::{CredentialSetting, read_token};
 use crate::connection::dial::{Dialer, Transport};
 use crate::connection::dispatcher::{ClientSettings, Dispatcher};
 use crate::connection::handles::{DispatcherHandle, TaskGuard};
@@ -24,7 +28,8 @@ use crate::connection::reconnect::{keep_connected, keep_followed, random};
 use crate::lease::renewal::RenewableGrant;
 use crate::legacy::LegacySettings;
 use crate::{
-    Acquire, BusyCause, Error, Leaders, Leadership, ReleaseOutcome, Ticket, Tickets, Watch,
+    Acquire, BusyCause, Error, Leaders, Leadership, Obstacle, ReleaseOutcome, Ticket, TicketSet,
+    Watch,
 };
 
 /// The most addresses that a client can have.
@@ -43,10 +48,10 @@ pub struct Client(DispatcherHandle);
 #[must_use]
 pub struct ClientBuilder {
     addresses: Vec<String>,
-    auth_token: AuthToken,
+    pub(super) auth_token: CredentialSetting<Vec<u8>>,
     #[cfg(feature = "tls")]
-    tls: Option<Tls>,
-    follow_leader: bool,
+    pub(super) tls: CredentialSetting<Tls>,
+    follow_leader: Option<bool>,
     pub(crate) legacy: LegacySettings,
     acquires_max: usize,
 }
@@ -70,8 +75,8 @@ impl ClientBuilder {
     }
 
     /// Lets the client dial a leader whose address a node names and [`addresses`](Self::addresses)
-    /// does not. It is off unless set. The client keeps 8 such addresses; a further one replaces
-    /// one that is not connected.
+    /// does not. Unless set, it is on with TLS and off without. The client keeps 8 such addresses;
+    /// a further one replaces one that is not connected.
     ///
     /// The nodes then decide where the client connects and answers a challenge for its auth token.
     /// Without TLS, so can an attacker on the path to a node. With TLS, the server there must have
@@ -86,7 +91,7 @@ impl ClientBuilder {
     /// # Ok(()) }
     /// ```
     pub fn follow_leader(mut self, follow: bool) -> Self {
-        self.follow_leader = follow;
+        self.follow_leader = Some(follow);
         self
     }
 
@@ -101,7 +106,45 @@ impl ClientBuilder {
     /// # Ok(()) }
     /// ```
     pub fn token(mut self, token: impl Into<Vec<u8>>) -> Self {
-        self.auth_token = AuthToken::new(token);
+        self.auth_token = CredentialSetting::of(Some(token.into()));
+        self
+    }
+
+    /// Takes the auth token from the first line of this file. It is read by [`build`](Self::build),
+    /// and again whenever a server refuses the token, so a rotation costs no lock. A file that is
+    /// unreadable or empty then leaves the old token in use.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use ticketing_client::*;
+    /// # async fn example() -> Result<(), Error> {
+    /// let builder = Client::builder().token_file("/run/secrets/ticketing-token");
+    /// # Ok(()) }
+    /// ```
+    pub fn token_file(mut self, path: impl Into<PathBuf>) -> Self {
+        self.auth_token.file = Some(path.into());
+        self
+    }
+
+    /// Calls `source` for a new auth token whenever a server refuses the old one, and for the first
+    /// one unless [`token`](Self::token) was called before. `None` keeps the old token. It runs in
+    /// the client's runtime, so it must not block for long.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use ticketing_client::*;
+    /// # async fn example() -> Result<(), Error> {
+    /// let builder = Client::builder().token_source(|| std::fs::read("raw-token").ok());
+    /// # Ok(()) }
+    /// ```
+    pub fn token_source(
+        mut self,
+        source: impl Fn() -> Option<Vec<u8>> + Send + Sync + 'static,
+    ) -> Self {
+        self.auth_token.source = Some(Arc::new(source));
+        self.auth_token.file = None;
         self
     }
 
@@ -117,7 +160,42 @@ impl ClientBuilder {
     /// ```
     #[cfg(feature = "tls")]
     pub fn tls(mut self, tls: Tls) -> Self {
-        self.tls = Some(tls);
+        self.tls = CredentialSetting::of(Some(tls));
+        self
+    }
+
+    /// Connects with TLS, and trusts the certificate authorities in this PEM file. Like a
+    /// [`token_file`](Self::token_file), it is read again whenever a certificate fails the check.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use ticketing_client::*;
+    /// # async fn example() -> Result<(), Error> {
+    /// let builder = Client::builder().ca_file("ca.pem");
+    /// # Ok(()) }
+    /// ```
+    #[cfg(feature = "tls")]
+    pub fn ca_file(mut self, path: impl Into<PathBuf>) -> Self {
+        self.tls.file = Some(path.into());
+        self
+    }
+
+    /// Connects with TLS, and does for its settings what [`token_source`](Self::token_source) does
+    /// for the auth token.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use ticketing_client::*;
+    /// # async fn example() -> Result<(), Error> {
+    /// let builder = Client::builder().tls_source(|| Tls::from_pem_file("ca.pem").ok());
+    /// # Ok(()) }
+    /// ```
+    #[cfg(feature = "tls")]
+    pub fn tls_source(mut self, source: impl Fn() -> Option<Tls> + Send + Sync + 'static) -> Self {
+        self.tls.source = Some(Arc::new(source));
+        self.tls.file = None;
         self
     }
 
@@ -147,7 +225,7 @@ impl ClientBuilder {
     /// # Errors
     ///
     /// [`Error::InvalidInput`]: an address is not valid, there are none or too many, the limit is
-    /// out of its range, or this is called outside of a tokio runtime.
+    /// out of its range, a file cannot be used, or this is called outside of a tokio runtime.
     ///
     /// # Examples
     ///
@@ -160,7 +238,12 @@ impl ClientBuilder {
     pub fn build(self) -> Result<Client, Error> {
         let transport = Transport::Tcp;
         #[cfg(feature = "tls")]
-        let transport = self.tls.clone().map_or(transport, Transport::Tls);
+        let transport = self
+            .tls
+            .clone()
+            .load(Tls::read)
+            .map_err(invalid)?
+            .map_or(transport, Transport::Tls);
         self.start(transport, Clock::System, random)
     }
 
@@ -204,11 +287,15 @@ impl ClientBuilder {
         let runtime = tokio::runtime::Handle::try_current()
             .map_err(|_| invalid("a client is built inside a tokio runtime"))?;
         let count = addresses.len();
-        let followed_max = if self.follow_leader { FOLLOWED_MAX } else { 0 };
+        let auth_token = self.auth_token.load(read_token).map_err(invalid)?;
+        // A certificate proves that the announced address belongs to the cluster.
+        let follows = self.follow_leader.unwrap_or(transport.is_verified());
+        let followed_max = if follows { FOLLOWED_MAX } else { 0 };
         let settings = ClientSettings {
             dialer: Dialer {
                 transport,
-                auth_token: self.auth_token,
+                auth_token: auth_token.unwrap_or_default(),
+                generation: AtomicU64::new(0),
             },
             followed_max,
             legacy: self.legacy,
@@ -244,10 +331,10 @@ impl Client {
     pub fn builder() -> ClientBuilder {
         ClientBuilder {
             addresses: Vec::new(),
-            auth_token: AuthToken::default(),
+            auth_token: CredentialSetting::of(None),
             #[cfg(feature = "tls")]
-            tls: None,
-            follow_leader: false,
+            tls: CredentialSetting::of(None),
+            follow_leader: None,
             legacy: LegacySettings::default(),
             acquires_max: ACQUIRES_DEFAULT,
         }
@@ -298,7 +385,7 @@ impl Client {
         &self,
         keys: impl IntoIterator<Item = impl TryInto<Key, Error: Display>>,
         budget: Duration,
-    ) -> Acquire<Tickets> {
+    ) -> Acquire<TicketSet> {
         let keys = order_keys(keys.into_iter().map(check_key));
         Acquire::new(self.0.clone(), keys, None, budget)
     }
@@ -421,7 +508,8 @@ impl Client {
     /// Waits until this process leads among all candidates for `key`. The [`Leadership`] renews
     /// itself, and others see `label` through [`leader`](Self::leader). A leader that crashes has a
     /// successor after `lease`. `notice` is the time that the leader needs to stop: if renewals
-    /// fail, [`Leadership::lost`] ends that long before the lease.
+    /// fail, [`Leadership::lost`] ends that long before the lease. A notice of 0 stands for a
+    /// third of the lease.
     ///
     /// The wait has no time limit and outlasts failures of the servers. Drop the future to end it.
     ///
@@ -456,6 +544,7 @@ impl Client {
             return Err(Error::InsufficientLease { granted: false });
         }
         let request = self.lock(key, notice).lease(lease).label(label);
+        let notice = if notice.is_zero() { lease / 3 } else { notice };
         Leadership::win(self.dispatcher(), request.renew().wait_forever(), notice).await
     }
 
@@ -575,7 +664,9 @@ impl Client {
     }
 
     /// Releases a grant by its token, see [`Ticket::detach`]. The release is tried for 5 s. If the
-    /// future is dropped, it is tried in the background.
+    /// future is dropped, it is tried in the background. Prefer
+    /// [`release_claimed`](Self::release_claimed): after a restart of a single server, another
+    /// holder may have the same token.
     ///
     /// # Errors
     ///
@@ -597,11 +688,44 @@ impl Client {
         key: impl TryInto<Key, Error: Display>,
         token: Token,
     ) -> Result<ReleaseOutcome, Error> {
-        let key = check_key(key).map_err(Error::InvalidInput)?;
+        self.release_grant(check_key(key), token, None).await
+    }
+
+    /// Releases a grant by its token and [claim](Ticket::claim), which cannot end another holder's
+    /// grant. Otherwise it is like [`release`](Self::release).
+    ///
+    /// # Errors
+    ///
+    /// Those of [`release`](Self::release), and [`Error::Unsupported`].
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use ticketing_client::*;
+    /// # async fn example(client: Client, token: Token, claim: Claim) -> Result<(), Error> {
+    /// let outcome = client.release_claimed("order-1", token, claim).await?;
+    /// # Ok(()) }
+    /// ```
+    pub async fn release_claimed(
+        &self,
+        key: impl TryInto<Key, Error: Display>,
+        token: Token,
+        claim: Claim,
+    ) -> Result<ReleaseOutcome, Error> {
+        self.release_grant(check_key(key), token, Some(claim)).await
+    }
+
+    async fn release_grant(
+        &self,
+        key: Result<Key, String>,
+        token: Token,
+        claim: Option<Claim>,
+    ) -> Result<ReleaseOutcome, Error> {
+        let key = key.map_err(Error::InvalidInput)?;
         let deadline = Instant::now() + RELEASE_TIMEOUT;
         let permit = self.dispatcher().limits.admit_release(deadline).await?;
         self.dispatcher()
-            .release(key, token, deadline, permit)
+            .release(key, token, claim, deadline, permit)
             .await
     }
 
@@ -661,6 +785,23 @@ impl Client {
     /// ```
     pub fn unlisted_leader(&self) -> Option<String> {
         self.dispatcher().unlisted_leader()
+    }
+
+    /// Returns why calls do not reach the leader at the moment, if it is something that an operator
+    /// can fix. This explains an error, or a lock that could not be renewed.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use ticketing_client::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// if let Some(obstacle) = client.obstacle() {
+    ///     eprintln!("{obstacle}");
+    /// }
+    /// # Ok(()) }
+    /// ```
+    pub fn obstacle(&self) -> Option<Obstacle> {
+        self.dispatcher().obstacle()
     }
 
     /// Returns why a server last refused one of this client's calls as [busy](Error::Busy). An

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use wire::Token;
-use wire::level2::Holder;
+use wire::level3::Holder;
 
 use crate::clock::timeout_at;
 use crate::connection::dispatcher::Dispatcher;
@@ -34,7 +34,7 @@ pub struct Leadership {
 impl Leadership {
     /// Repeats `request` until it is granted, or fails in a way that waiting does not mend.
     ///
-    /// After an unknown outcome this is as safe as [`Acquire::ask_again`], for the same reason.
+    /// After an unknown outcome this is as safe as [`Acquire::retry`], for the same reason.
     pub(crate) async fn win(
         dispatcher: &Dispatcher,
         request: Acquire,
@@ -152,6 +152,21 @@ impl Leadership {
 pub struct Leaders(pub(crate) Watch);
 
 impl Leaders {
+    /// See [`Watch::on_contact`].
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use ticketing_client::*;
+    /// # async fn example(leaders: Leaders) -> Result<(), Error> {
+    /// let leaders = leaders.on_contact(|is_live| eprintln!("in contact: {is_live}"));
+    /// # Ok(()) }
+    /// ```
+    pub fn on_contact(mut self, listener: impl FnMut(bool) + Send + Sync + 'static) -> Self {
+        self.0 = self.0.on_contact(listener);
+        self
+    }
+
     /// Returns the current leader at the first call, and afterwards waits for a change. `None`
     /// means that no one leads.
     ///

@@ -1,8 +1,8 @@
 //! A client's settings from the environment variables that the command line reads.
 
 use std::ffi::OsString;
-use std::path::Path;
 
+use crate::connection::credentials::{file_source, read_token, trim};
 use crate::{Client, ClientBuilder, Error};
 
 /// Where `ticketing dev` listens.
@@ -15,9 +15,9 @@ impl ClientBuilder {
     /// |---|---|
     /// | `TICKETING_ADDRS` | `host:port` of the nodes, with commas; else those of `ticketing dev` |
     /// | `TICKETING_AUTH_TOKEN` | the auth token |
-    /// | `TICKETING_AUTH_TOKEN_FILE` | or a file with the auth token in its first line |
-    /// | `TICKETING_CA` | a PEM file of certificate authorities; turns TLS on |
-    /// | `TICKETING_FOLLOW` | `true` for [`follow_leader`](Self::follow_leader) |
+    /// | `TICKETING_AUTH_TOKEN_FILE` | or a [`token_file`](Self::token_file) |
+    /// | `TICKETING_CA` | a PEM file of certificate authorities; turns TLS on, and is reread after a failed check |
+    /// | `TICKETING_FOLLOW` | `true` or `false` for [`follow_leader`](Self::follow_leader) |
     ///
     /// # Errors
     ///
@@ -52,8 +52,9 @@ fn from_variables(lookup: impl Fn(&str) -> Option<OsString>) -> Result<ClientBui
         (Some(_), Some(_)) => return Err(invalid(file, format!("{direct} is set, too"))),
         (Some(token), None) => builder = builder.token(token),
         (None, Some(path)) => {
-            let token = first_line(path.as_ref());
-            builder = builder.token(token.map_err(|fault| invalid(file, fault))?);
+            let token = read_token(path.as_ref()).map_err(|fault| invalid(file, fault))?;
+            builder = builder.token(token);
+            builder.auth_token.source = Some(file_source(path.into(), read_token));
         }
         (None, None) => {}
     }
@@ -63,34 +64,22 @@ fn from_variables(lookup: impl Fn(&str) -> Option<OsString>) -> Result<ClientBui
     let follow = variable("TICKETING_FOLLOW")?.map(|value| value.to_ascii_lowercase());
     match follow.as_deref() {
         Some("true" | "1" | "yes" | "on") => Ok(builder.follow_leader(true)),
-        Some("false" | "0" | "no" | "off") | None => Ok(builder),
+        Some("false" | "0" | "no" | "off") => Ok(builder.follow_leader(false)),
+        None => Ok(builder),
         Some(_) => Err(invalid("TICKETING_FOLLOW", "it must be true or false")),
     }
 }
 
 #[cfg(feature = "tls")]
 fn trust(builder: ClientBuilder, path: &str) -> Result<ClientBuilder, String> {
-    let tls = crate::Tls::from_pem_file(path).map_err(|error| format!("{path:?}: {error}"))?;
-    Ok(builder.tls(tls))
+    let mut builder = builder.tls(crate::Tls::read(path.as_ref())?);
+    builder.tls.source = Some(file_source(path.into(), crate::Tls::read));
+    Ok(builder)
 }
 
 #[cfg(not(feature = "tls"))]
 fn trust(_: ClientBuilder, _: &str) -> Result<ClientBuilder, String> {
     Err("this program was built without the client's feature `tls`".into())
-}
-
-fn first_line(path: &Path) -> Result<String, String> {
-    let text = std::fs::read_to_string(path).map_err(|error| format!("{path:?}: {error}"))?;
-    let line = text.lines().map(trim).find(|line| !line.is_empty());
-    line.map(str::to_owned)
-        .ok_or_else(|| format!("{path:?} is empty"))
-}
-
-/// Removes what editors and env files leave around a value: blanks, a BOM and a pair of quotes.
-fn trim(value: &str) -> &str {
-    let value = value.trim_matches(|c: char| c.is_whitespace() || c == '\u{feff}');
-    let unquote = |quote| value.strip_prefix(quote)?.strip_suffix(quote);
-    unquote('"').or_else(|| unquote('\'')).unwrap_or(value)
 }
 
 fn invalid(name: &str, fault: impl std::fmt::Display) -> Error {
@@ -122,7 +111,7 @@ mod tests {
             ("TICKETING_FOLLOW", "True"),
         ]);
         let read = read.unwrap();
-        assert!(read.contains(r#"["a:1", "b:2"]"#) && read.contains("follow_leader: true"));
+        assert!(read.contains(r#"["a:1", "b:2"]"#) && read.contains("follow_leader: Some(true)"));
         assert_eq!(trim("\u{feff}secret \r\n"), "secret");
     }
 

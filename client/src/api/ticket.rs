@@ -6,20 +6,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
-use wire::level2::Claim;
+use wire::level3::{Claim, Limit};
 use wire::{Key, Lease, Token};
 
 use crate::Error;
 use crate::call::request::{Grant, RELEASE_TIMEOUT, ReleaseOutcome};
 use crate::connection::handles::DispatcherHandle;
-use crate::lease::held::{HeldLease, Loss};
+use crate::lease::held::{HeldLease, Loss, LossPolicy};
 use crate::lease::renewal::{RenewableGrant, Renewer};
 
 /// A lock that this client holds until [`Ticket::remaining`] is zero. If it is dropped without
 /// [`Ticket::release`], it is released in the background and the outcome is not told.
 #[must_use = "dropping a ticket releases the lock"]
 pub struct Ticket {
-    /// First, so that the renewals stop before the grant is released.
     renewer: Option<Renewer>,
     grant: Grant,
     lease: Lease,
@@ -33,11 +32,15 @@ impl Ticket {
         grant: Grant,
         dispatcher: DispatcherHandle,
         lease: Lease,
-        notice: Duration,
+        limit: Limit,
     ) -> Self {
         Self {
             renewer: None,
-            held: Arc::new(HeldLease::new(grant.validity, notice)),
+            held: Arc::new(HeldLease::new(
+                &grant,
+                limit,
+                Arc::clone(dispatcher.shared()),
+            )),
             grant,
             lease,
             dispatcher,
@@ -45,14 +48,14 @@ impl Ticket {
     }
 
     /// Starts the automatic renewals, unless they are running.
-    pub(crate) fn keep_renewed(&mut self, budget: Duration, is_exclusive: bool) {
+    pub(crate) fn keep_renewed(&mut self, interval: Duration, is_exclusive: bool) {
         if let (None, Some(grant)) = (&self.renewer, self.renewable()) {
             let (dispatcher, held) = (Arc::clone(self.dispatcher.shared()), self.held.clone());
             self.renewer = Some(Renewer::spawn(
                 dispatcher,
                 grant,
                 held,
-                budget,
+                interval,
                 is_exclusive,
             ));
         }
@@ -64,6 +67,24 @@ impl Ticket {
 
     pub(crate) fn limit_hold(&self, max_hold: Duration) {
         self.held.limit_hold(max_hold);
+    }
+
+    pub(crate) fn set_loss_policy(&self, policy: LossPolicy) {
+        self.held.set_policy(policy);
+    }
+
+    /// Stops using the lease. Returns whether it was lost before.
+    fn retire(&mut self) -> bool {
+        self.renewer = None;
+        let was_lost = self.held.retire();
+        if was_lost && !self.grant.is_safe_to_release() {
+            self.grant.disarm();
+        }
+        was_lost
+    }
+
+    pub(crate) fn hold_remaining(&self) -> Option<Duration> {
+        self.held.hold_remaining()
     }
 
     fn renewable(&self) -> Option<RenewableGrant> {
@@ -105,7 +126,8 @@ impl Ticket {
     }
 
     /// Returns the time for which the lock is surely still held. It is counted from before the
-    /// server granted or last renewed it, on a clock that goes on while the machine sleeps.
+    /// server granted or last renewed it, on a clock that goes on while the machine sleeps. It is
+    /// zero once the lock is [lost](Self::lost).
     ///
     /// # Examples
     ///
@@ -169,6 +191,8 @@ impl Ticket {
     /// Returns a future like [`lease_over`](Self::lease_over) that also tells why. It follows
     /// renewals and needs no server to end. A loss is permanent, even if a late renewal succeeds.
     ///
+    /// With automatic renewal it ends a [notice](crate::Acquire::notice) before the lease does.
+    ///
     /// # Examples
     ///
     /// ```no_run
@@ -201,6 +225,22 @@ impl Ticket {
     /// ```
     pub fn loss(&self) -> Option<Loss> {
         self.held.loss()
+    }
+
+    /// Returns whether the lock is lost. This reads the clock, and is cheap enough for any loop.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use ticketing_client::*;
+    /// # async fn example(ticket: Ticket) -> Result<(), Error> {
+    /// while !ticket.is_lost() {
+    ///     // One step of the work, which takes less than the budget.
+    /// }
+    /// # Ok(()) }
+    /// ```
+    pub fn is_lost(&self) -> bool {
+        self.loss().is_some()
     }
 
     /// Extends the lease to its full length from now, under the same token, and returns
@@ -265,7 +305,9 @@ impl Ticket {
     }
 
     /// Releases the lock. The release is tried for 5 s, over new connections if necessary. If the
-    /// future is dropped, it is tried in the background.
+    /// future is dropped, it is tried in the background. It names the claim as well as the token, so
+    /// it cannot end another holder's grant. A ticket that is already lost reports
+    /// [`ReleaseOutcome::NotCurrent`], whatever the server replies.
     ///
     /// # Errors
     ///
@@ -285,14 +327,19 @@ impl Ticket {
     /// }
     /// # Ok(()) }
     /// ```
-    pub async fn release(self) -> Result<ReleaseOutcome, Error> {
-        let Self {
-            renewer,
-            mut grant,
-            dispatcher,
-            ..
-        } = self;
-        drop(renewer);
+    pub async fn release(mut self) -> Result<ReleaseOutcome, Error> {
+        if !self.retire() {
+            return self.send_release().await;
+        }
+        if self.grant.is_safe_to_release() {
+            // The server may still have the grant, and the next holder need not wait for its end.
+            let _ = self.send_release().await;
+        }
+        Ok(ReleaseOutcome::NotCurrent)
+    }
+
+    async fn send_release(&mut self) -> Result<ReleaseOutcome, Error> {
+        let (grant, dispatcher) = (&mut self.grant, &self.dispatcher);
         let deadline = Instant::now() + RELEASE_TIMEOUT;
         // Until there is a place for the release, a drop of this future drops the grant, which is
         // released in the background then. If no place becomes free, the same happens, and the
@@ -303,12 +350,15 @@ impl Ticket {
             error => error,
         })?;
         grant.disarm();
-        let (key, token) = (grant.key.clone(), grant.token);
-        dispatcher.release(key, token, deadline, permit).await
+        let (key, token, claim) = (grant.key.clone(), grant.token, grant.claim);
+        dispatcher
+            .release(key, token, claim, deadline, permit)
+            .await
     }
 
     /// Leaves the lock held and returns its token. The lock ends when the token is released
-    /// ([`Client::release`](crate::Client::release)), or with its lease: renewals stop.
+    /// ([`Client::release_claimed`](crate::Client::release_claimed)), or with its lease: renewals
+    /// stop.
     ///
     /// # Examples
     ///
@@ -321,6 +371,13 @@ impl Ticket {
     pub fn detach(mut self) -> Token {
         self.grant.disarm();
         self.grant.token
+    }
+}
+
+impl Drop for Ticket {
+    fn drop(&mut self) {
+        // Before the drop of the grant releases it.
+        self.retire();
     }
 }
 

@@ -20,9 +20,9 @@ pub const KEYS_MAX: usize = 16;
 /// the background.
 #[derive(Debug)]
 #[must_use = "dropping the tickets releases the locks"]
-pub struct Tickets(Vec<Ticket>);
+pub struct TicketSet(Vec<Ticket>);
 
-impl Tickets {
+impl TicketSet {
     pub(crate) fn new(tickets: Vec<Ticket>) -> Self {
         Self(tickets)
     }
@@ -38,7 +38,7 @@ impl Tickets {
     ///
     /// ```no_run
     /// # use ticketing_client::*;
-    /// # async fn example(tickets: Tickets) -> Result<(), Error> {
+    /// # async fn example(tickets: TicketSet) -> Result<(), Error> {
     /// for ticket in tickets.iter() {
     ///     println!("{} under {}", ticket.key(), ticket.token());
     /// }
@@ -54,7 +54,7 @@ impl Tickets {
     ///
     /// ```no_run
     /// # use ticketing_client::*;
-    /// # async fn example(tickets: Tickets) -> Result<(), Error> {
+    /// # async fn example(tickets: TicketSet) -> Result<(), Error> {
     /// let fence = tickets.token("account-1");
     /// # Ok(()) }
     /// ```
@@ -69,12 +69,26 @@ impl Tickets {
     ///
     /// ```no_run
     /// # use ticketing_client::*;
-    /// # async fn example(tickets: Tickets) -> Result<(), Error> {
+    /// # async fn example(tickets: TicketSet) -> Result<(), Error> {
     /// println!("{:?} left", tickets.remaining());
     /// # Ok(()) }
     /// ```
     pub fn remaining(&self) -> Duration {
         self.iter().map(Ticket::remaining).min().unwrap_or_default()
+    }
+
+    /// Returns what is left of the [maximum hold](crate::Acquire::max_hold), if one was set.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use ticketing_client::*;
+    /// # async fn example(tickets: TicketSet) -> Result<(), Error> {
+    /// println!("at most {:?} more", tickets.hold_remaining());
+    /// # Ok(()) }
+    /// ```
+    pub fn hold_remaining(&self) -> Option<Duration> {
+        self.iter().filter_map(Ticket::hold_remaining).min()
     }
 
     /// Returns why a lock was lost, or `None` while all are held.
@@ -83,7 +97,7 @@ impl Tickets {
     ///
     /// ```no_run
     /// # use ticketing_client::*;
-    /// # async fn example(tickets: Tickets) -> Result<(), Error> {
+    /// # async fn example(tickets: TicketSet) -> Result<(), Error> {
     /// while tickets.loss().is_none() {
     ///     // One step of the work.
     /// }
@@ -93,13 +107,29 @@ impl Tickets {
         self.iter().find_map(Ticket::loss)
     }
 
+    /// Returns whether any of the locks is lost.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use ticketing_client::*;
+    /// # async fn example(tickets: TicketSet) -> Result<(), Error> {
+    /// while !tickets.is_lost() {
+    ///     // One step of the work.
+    /// }
+    /// # Ok(()) }
+    /// ```
+    pub fn is_lost(&self) -> bool {
+        self.loss().is_some()
+    }
+
     /// Returns a future that ends when any of the locks is lost, see [`Ticket::lost`].
     ///
     /// # Examples
     ///
     /// ```no_run
     /// # use ticketing_client::*;
-    /// # async fn example(tickets: Tickets) -> Result<(), Error> {
+    /// # async fn example(tickets: TicketSet) -> Result<(), Error> {
     /// eprintln!("stopping: {}", tickets.lost().await);
     /// # Ok(()) }
     /// ```
@@ -117,7 +147,7 @@ impl Tickets {
     ///
     /// ```no_run
     /// # use ticketing_client::*;
-    /// # async fn example(tickets: Tickets) -> Result<(), Error> {
+    /// # async fn example(tickets: TicketSet) -> Result<(), Error> {
     /// let remaining = tickets.renew().await?;
     /// # Ok(()) }
     /// ```
@@ -134,7 +164,7 @@ impl Tickets {
     ///
     /// ```no_run
     /// # use ticketing_client::*;
-    /// # async fn example(tickets: Tickets) -> Result<(), Error> {
+    /// # async fn example(tickets: TicketSet) -> Result<(), Error> {
     /// tickets.renewed().await;
     /// println!("held for {:?} more", tickets.remaining());
     /// # Ok(()) }
@@ -154,7 +184,7 @@ impl Tickets {
     ///
     /// ```no_run
     /// # use ticketing_client::*;
-    /// # async fn example(tickets: Tickets) -> Result<(), Error> {
+    /// # async fn example(tickets: TicketSet) -> Result<(), Error> {
     /// let outcome = tickets.release().await?;
     /// # Ok(()) }
     /// ```
@@ -176,7 +206,7 @@ impl Tickets {
     ///
     /// ```no_run
     /// # use ticketing_client::*;
-    /// # async fn example(tickets: Tickets) -> Result<(), Error> {
+    /// # async fn example(tickets: TicketSet) -> Result<(), Error> {
     /// for (key, token) in tickets.detach() {
     ///     println!("ticketing release {key} {token}");
     /// }

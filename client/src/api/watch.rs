@@ -3,9 +3,10 @@
 use std::fmt;
 
 use wire::Key;
-use wire::level2::Holder;
+use wire::level3::Holder;
 
 use crate::Error;
+use crate::connection::contact::Contact;
 use crate::connection::handles::DispatcherHandle;
 use crate::connection::poller::KeyPoller;
 
@@ -18,12 +19,35 @@ pub struct Watch {
     dispatcher: DispatcherHandle,
     /// The poller, or the reason why the caller's key is invalid.
     poller: Result<KeyPoller, String>,
+    contact: Contact,
 }
 
 impl Watch {
     pub(crate) fn new(dispatcher: DispatcherHandle, key: Result<Key, String>) -> Self {
         let poller = key.map(KeyPoller::new);
-        Self { dispatcher, poller }
+        Self {
+            dispatcher,
+            poller,
+            contact: Contact::default(),
+        }
+    }
+
+    /// Calls `listener` from within [`next`](Self::next): with `false` when the watch has lost
+    /// contact, so that its last result may be out of date, and with `true` when it has regained
+    /// it. Contact is lost after 2 s without a leader, or when an answer is overdue.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use ticketing_client::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// let watch = client.watch("order-1");
+    /// let watch = watch.on_contact(|is_live| eprintln!("in contact: {is_live}"));
+    /// # Ok(()) }
+    /// ```
+    pub fn on_contact(mut self, listener: impl FnMut(bool) + Send + Sync + 'static) -> Self {
+        self.contact.listener = Some(Box::new(listener));
+        self
     }
 
     /// Returns the current holders at the first call, and afterwards waits until they have
@@ -46,7 +70,7 @@ impl Watch {
     /// ```
     pub async fn next(&mut self) -> Result<Vec<Holder>, Error> {
         match &mut self.poller {
-            Ok(poller) => poller.next(&self.dispatcher).await,
+            Ok(poller) => poller.next(&self.dispatcher, Some(&mut self.contact)).await,
             Err(fault) => Err(Error::InvalidInput(fault.clone())),
         }
     }

@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::runtime::SharedRuntime;
-use super::{Ticket, Tickets};
-use crate::Error;
+use super::{Ticket, TicketSet};
 use crate::api::acquire::{release_after_work, release_all_after_work};
+use crate::{AcquireError, Error};
 
 /// A request for a lock, see [`crate::Acquire`].
 #[derive(Debug)]
@@ -78,20 +78,71 @@ impl<Held> Acquire<Held> {
         self
     }
 
-    /// See [`crate::Acquire::ask_again`].
+    /// See [`crate::Acquire::retry`].
     ///
     /// # Examples
     ///
     /// ```no_run
     /// # use std::time::Duration;
-    /// # use ticketing_client::{Error, ReleaseOutcome, Token, blocking::*};
+    /// # use ticketing_client::{Error, blocking::*};
     /// # fn example(client: Client) -> Result<(), Error> {
     /// let request = client.lock("order-1", Duration::from_secs(10));
-    /// let ticket = request.ask_again(|| eprintln!("asking the next leader")).acquire()?;
+    /// let ticket = request.retry().acquire()?;
     /// # Ok(()) }
     /// ```
-    pub fn ask_again(mut self, notice: fn()) -> Self {
-        self.request = self.request.ask_again(notice);
+    pub fn retry(mut self) -> Self {
+        self.request = self.request.retry();
+        self
+    }
+
+    /// See [`crate::Acquire::on_retry`].
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use std::time::Duration;
+    /// # use ticketing_client::{Error, blocking::*};
+    /// # fn example(client: Client) -> Result<(), Error> {
+    /// let request = client.lock("order-1", Duration::from_secs(10));
+    /// let ticket = request.on_retry(|error| eprintln!("retrying: {error}")).acquire()?;
+    /// # Ok(()) }
+    /// ```
+    pub fn on_retry(mut self, listener: impl Fn(&AcquireError) + Send + Sync + 'static) -> Self {
+        self.request = self.request.on_retry(listener);
+        self
+    }
+
+    /// See [`crate::Acquire::notice`].
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use std::time::Duration;
+    /// # use ticketing_client::{Error, blocking::*};
+    /// # fn example(client: Client) -> Result<(), Error> {
+    /// let request = client.lock("order-1", Duration::from_secs(10));
+    /// let ticket = request.notice(Duration::from_secs(2)).acquire()?;
+    /// # Ok(()) }
+    /// ```
+    pub fn notice(mut self, notice: Duration) -> Self {
+        self.request = self.request.notice(notice);
+        self
+    }
+
+    /// See [`crate::Acquire::renew_until_refused`].
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use std::time::Duration;
+    /// # use ticketing_client::{Error, blocking::*};
+    /// # fn example(client: Client) -> Result<(), Error> {
+    /// let request = client.lock("order-1", Duration::from_secs(10));
+    /// let ticket = request.renew_until_refused().acquire()?;
+    /// # Ok(()) }
+    /// ```
+    pub fn renew_until_refused(mut self) -> Self {
+        self.request = self.request.renew_until_refused();
         self
     }
 
@@ -199,6 +250,31 @@ impl<Held> Acquire<Held> {
 }
 
 impl Acquire {
+    /// Does the same as [`acquire`](Self::acquire), but an error comes with its causes.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`crate::Acquire`].
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use std::time::Duration;
+    /// # use ticketing_client::{Error, blocking::*};
+    /// # fn example(client: Client) -> Result<(), Error> {
+    /// let request = client.lock("order-1", Duration::from_secs(10));
+    /// if let Err(error) = request.detailed() {
+    ///     eprintln!("{error}; busy because of {:?}", error.busy_cause);
+    /// }
+    /// # Ok(()) }
+    /// ```
+    pub fn detailed(self) -> Result<Ticket, AcquireError> {
+        Ok(Ticket {
+            ticket: self.runtime.wait(self.request.detailed())??,
+            runtime: self.runtime,
+        })
+    }
+
     /// Sends the request and waits for the lock.
     ///
     /// # Errors
@@ -247,7 +323,32 @@ impl Acquire {
     }
 }
 
-impl Acquire<crate::Tickets> {
+impl Acquire<crate::TicketSet> {
+    /// Does the same as [`acquire`](Self::acquire), but an error comes with its causes.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`crate::Acquire`].
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use std::time::Duration;
+    /// # use ticketing_client::{Error, blocking::*};
+    /// # fn example(client: Client) -> Result<(), Error> {
+    /// let request = client.lock_all(["account-1", "account-2"], Duration::from_secs(10));
+    /// if let Err(error) = request.detailed() {
+    ///     eprintln!("{error}; busy because of {:?}", error.busy_cause);
+    /// }
+    /// # Ok(()) }
+    /// ```
+    pub fn detailed(self) -> Result<TicketSet, AcquireError> {
+        Ok(TicketSet {
+            tickets: self.runtime.wait(self.request.detailed())??,
+            runtime: self.runtime,
+        })
+    }
+
     /// Sends the request and waits for all locks.
     ///
     /// # Errors
@@ -264,8 +365,8 @@ impl Acquire<crate::Tickets> {
     /// let tickets = request.acquire()?;
     /// # Ok(()) }
     /// ```
-    pub fn acquire(self) -> Result<Tickets, Error> {
-        Ok(Tickets {
+    pub fn acquire(self) -> Result<TicketSet, Error> {
+        Ok(TicketSet {
             tickets: self.runtime.run(self.request.into_future())?,
             runtime: self.runtime,
         })
@@ -287,7 +388,7 @@ impl Acquire<crate::Tickets> {
     /// request.run(|tickets| println!("moving money under {tickets:?}"))?;
     /// # Ok(()) }
     /// ```
-    pub fn run<T>(self, work: impl FnOnce(&Tickets) -> T) -> Result<T, Error> {
+    pub fn run<T>(self, work: impl FnOnce(&TicketSet) -> T) -> Result<T, Error> {
         let held = self.acquire()?;
         let done = work(&held);
         held.runtime.run(release_all_after_work(held.tickets))?;

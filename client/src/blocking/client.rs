@@ -5,12 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::runtime;
-use wire::level2::{Claim, Holder};
+use wire::level3::{Claim, Holder};
 use wire::{Key, Token};
 
 use super::runtime::SharedRuntime;
 use super::{Acquire, Leaders, Leadership, Ticket, Watch};
-use crate::{BusyCause, ClientBuilder, Error, ReleaseOutcome};
+use crate::{BusyCause, ClientBuilder, Error, Obstacle, ReleaseOutcome};
 
 /// A client of one server or cluster, see [`crate::Client`]. When the last clone and the last
 /// ticket are dropped, its thread ends at once. If releases may be under way in the background,
@@ -213,7 +213,7 @@ impl Client {
         &self,
         keys: impl IntoIterator<Item = impl TryInto<Key, Error: Display>>,
         budget: Duration,
-    ) -> Acquire<crate::Tickets> {
+    ) -> Acquire<crate::TicketSet> {
         Acquire {
             request: self.client.lock_all(keys, budget),
             runtime: Arc::clone(&self.runtime),
@@ -382,6 +382,44 @@ impl Client {
         token: Token,
     ) -> Result<ReleaseOutcome, Error> {
         self.runtime.run(self.client.release(key, token))
+    }
+
+    /// See [`crate::Client::release_claimed`].
+    ///
+    /// # Errors
+    ///
+    /// Those of the asynchronous function.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use ticketing_client::{Claim, Error, Token, blocking::*};
+    /// # fn example(client: Client, token: Token, claim: Claim) -> Result<(), Error> {
+    /// let outcome = client.release_claimed("order-1", token, claim)?;
+    /// # Ok(()) }
+    /// ```
+    pub fn release_claimed(
+        &self,
+        key: impl TryInto<Key, Error: Display>,
+        token: Token,
+        claim: Claim,
+    ) -> Result<ReleaseOutcome, Error> {
+        self.runtime
+            .run(self.client.release_claimed(key, token, claim))
+    }
+
+    /// See [`crate::Client::obstacle`].
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use ticketing_client::{Error, blocking::*};
+    /// # fn example(client: Client) -> Result<(), Error> {
+    /// let obstacle = client.obstacle();
+    /// # Ok(()) }
+    /// ```
+    pub fn obstacle(&self) -> Option<Obstacle> {
+        self.client.obstacle()
     }
 
     /// See [`crate::Client::wait_ready`].

@@ -3,7 +3,7 @@
 use std::ops::Deref;
 use std::sync::Arc;
 
-use wire::level2::Holder;
+use wire::level3::Holder;
 
 use super::runtime::SharedRuntime;
 use crate::{Error, ReleaseOutcome};
@@ -73,6 +73,21 @@ pub struct Leaders {
 }
 
 impl Leaders {
+    /// See [`crate::Watch::on_contact`].
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use ticketing_client::{Error, blocking::*};
+    /// # fn example(leaders: Leaders) -> Result<(), Error> {
+    /// let leaders = leaders.on_contact(|is_live| eprintln!("in contact: {is_live}"));
+    /// # Ok(()) }
+    /// ```
+    pub fn on_contact(mut self, listener: impl FnMut(bool) + Send + Sync + 'static) -> Self {
+        self.leaders = self.leaders.on_contact(listener);
+        self
+    }
+
     /// See [`crate::Leaders::next`].
     ///
     /// # Errors

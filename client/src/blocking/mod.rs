@@ -9,6 +9,7 @@
 //! let ticket = client
 //!     .lock("nightly-report", Duration::from_secs(20))
 //!     .lease(Duration::from_secs(60))
+//!     .retry()
 //!     .acquire()?;
 //! // The work, with `ticket.token()` as the fencing token of every write.
 //! let outcome = ticket.release()?;
@@ -35,8 +36,10 @@ pub use self::acquire::Acquire;
 pub use self::client::Client;
 pub use self::election::{Leaders, Leadership};
 pub use self::ticket::Ticket;
-pub use self::ticket_set::Tickets;
+pub use self::ticket_set::TicketSet;
 pub use self::watch::Watch;
 #[doc(hidden)]
 #[allow(deprecated)]
 pub use crate::deprecated::broker::blocking::Broker;
+#[allow(deprecated)]
+pub use crate::deprecated::names::blocking::Tickets;

@@ -10,16 +10,16 @@ use super::runtime::SharedRuntime;
 use super::ticket::unless_lost;
 use crate::{Error, Loss, ReleaseOutcome};
 
-/// Several locks that this client holds. It has the functions of [`crate::Tickets`], too.
+/// Several locks that this client holds. It has the functions of [`crate::TicketSet`], too.
 #[derive(Debug)]
 #[must_use = "dropping the tickets releases the locks"]
-pub struct Tickets {
-    pub(super) tickets: crate::Tickets,
+pub struct TicketSet {
+    pub(super) tickets: crate::TicketSet,
     pub(super) runtime: Arc<SharedRuntime>,
 }
 
-impl Tickets {
-    /// Blocks until a lock is lost, see [`crate::Tickets::lost`].
+impl TicketSet {
+    /// Blocks until a lock is lost, see [`crate::TicketSet::lost`].
     ///
     /// # Errors
     ///
@@ -29,7 +29,7 @@ impl Tickets {
     ///
     /// ```no_run
     /// # use ticketing_client::{Error, blocking::*};
-    /// # fn example(tickets: Tickets) -> Result<(), Error> {
+    /// # fn example(tickets: TicketSet) -> Result<(), Error> {
     /// eprintln!("stopping: {}", tickets.lost()?);
     /// # Ok(()) }
     /// ```
@@ -37,7 +37,7 @@ impl Tickets {
         self.runtime.wait(self.tickets.lost())
     }
 
-    /// See [`crate::Tickets::renew`].
+    /// See [`crate::TicketSet::renew`].
     ///
     /// # Errors
     ///
@@ -47,7 +47,7 @@ impl Tickets {
     ///
     /// ```no_run
     /// # use ticketing_client::{Error, blocking::*};
-    /// # fn example(tickets: Tickets) -> Result<(), Error> {
+    /// # fn example(tickets: TicketSet) -> Result<(), Error> {
     /// let remaining = tickets.renew()?;
     /// # Ok(()) }
     /// ```
@@ -55,7 +55,7 @@ impl Tickets {
         self.runtime.run(self.tickets.renew())
     }
 
-    /// Blocks until the next renewal, see [`crate::Tickets::renewed`].
+    /// Blocks until the next renewal, see [`crate::TicketSet::renewed`].
     ///
     /// # Errors
     ///
@@ -66,7 +66,7 @@ impl Tickets {
     ///
     /// ```no_run
     /// # use ticketing_client::{Error, blocking::*};
-    /// # fn example(tickets: Tickets) -> Result<(), Error> {
+    /// # fn example(tickets: TicketSet) -> Result<(), Error> {
     /// tickets.renewed()?;
     /// # Ok(()) }
     /// ```
@@ -75,7 +75,7 @@ impl Tickets {
             .run(unless_lost(self.tickets.renewed(), self.tickets.lost()))
     }
 
-    /// See [`crate::Tickets::release`].
+    /// See [`crate::TicketSet::release`].
     ///
     /// # Errors
     ///
@@ -85,7 +85,7 @@ impl Tickets {
     ///
     /// ```no_run
     /// # use ticketing_client::{Error, blocking::*};
-    /// # fn example(tickets: Tickets) -> Result<(), Error> {
+    /// # fn example(tickets: TicketSet) -> Result<(), Error> {
     /// let outcome = tickets.release()?;
     /// # Ok(()) }
     /// ```
@@ -93,13 +93,13 @@ impl Tickets {
         self.runtime.run(self.tickets.release())
     }
 
-    /// See [`crate::Tickets::detach`].
+    /// See [`crate::TicketSet::detach`].
     ///
     /// # Examples
     ///
     /// ```no_run
     /// # use ticketing_client::{Error, blocking::*};
-    /// # fn example(tickets: Tickets) -> Result<(), Error> {
+    /// # fn example(tickets: TicketSet) -> Result<(), Error> {
     /// let tokens = tickets.detach();
     /// # Ok(()) }
     /// ```
@@ -108,10 +108,10 @@ impl Tickets {
     }
 }
 
-impl Deref for Tickets {
-    type Target = crate::Tickets;
+impl Deref for TicketSet {
+    type Target = crate::TicketSet;
 
-    fn deref(&self) -> &crate::Tickets {
+    fn deref(&self) -> &crate::TicketSet {
         &self.tickets
     }
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use wire::level2::Holder;
+use wire::level3::Holder;
 
 use super::runtime::SharedRuntime;
 use crate::Error;
@@ -16,6 +16,21 @@ pub struct Watch {
 }
 
 impl Watch {
+    /// See [`crate::Watch::on_contact`].
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use ticketing_client::{Error, blocking::*};
+    /// # fn example(watch: Watch) -> Result<(), Error> {
+    /// let watch = watch.on_contact(|is_live| eprintln!("in contact: {is_live}"));
+    /// # Ok(()) }
+    /// ```
+    pub fn on_contact(mut self, listener: impl FnMut(bool) + Send + Sync + 'static) -> Self {
+        self.watch = self.watch.on_contact(listener);
+        self
+    }
+
     /// See [`crate::Watch::next`].
     ///
     /// # Errors

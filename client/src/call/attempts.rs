@@ -1,26 +1,30 @@
 //! One call for one key: its attempts under one claim, until a grant or the end of its wait.
 //!
-//! Without [`ask_again`](crate::Acquire::ask_again) there is one attempt. With it, another follows
-//! when the connection is lost or another node leads, after a pause when the server is busy, and
-//! shortly before the longest wait that a frame can carry expires.
+//! With [`retry`](crate::Acquire::retry), another attempt follows when the connection is lost or
+//! another node leads, after a pause when the server is busy, and shortly before the longest wait
+//! that a frame can carry expires. Any call sends another one when the server has dropped it as
+//! silent. [`retry`](super::retry) has the table.
 //!
 //! Fault answered: two grants in use for one call. The future of an attempt is dropped before the
 //! next one is submitted, so a grant for an older attempt cannot reach the caller.
 
+use std::fmt;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::oneshot;
 use tokio::time::Instant;
+use wire::level3::Cause;
 use wire::{Key, Lease, Owner};
 
-use crate::Error;
-use crate::call::claim::{CallClaim, ClaimTerms};
-use crate::call::request::{AcquireCall, Call, Grant, Permit};
-use crate::call::state::check_grant;
+use super::carrier::Carrier;
+use super::claim::{CallClaim, ClaimTerms};
+use super::request::{AcquireCall, Call, Grant, Permit};
+use super::retry::{AttemptEnd, RetryState, RetryStep, after};
+use super::state::check_grant;
 use crate::clock::timeout_at;
-use crate::connection::dispatcher::Dispatcher;
+use crate::{AcquireError, BusyCause, Error};
 
 /// The longest wait in a frame.
 pub(crate) const FRAME_WAIT_MAX: Duration = Duration::from_secs(u8::MAX as u64);
@@ -36,6 +40,26 @@ const ROUNDING_MAX: Duration = Duration::from_secs(1);
 const BUSY_PAUSE_FIRST: Duration = Duration::from_millis(50);
 const BUSY_PAUSE_MAX: Duration = Duration::from_secs(1);
 
+type RetryListener = dyn Fn(&AcquireError) + Send + Sync;
+
+/// The caller's function that is called before a retry, if there is one.
+#[derive(Clone, Default)]
+pub(crate) struct OnRetry(pub(crate) Option<Arc<RetryListener>>);
+
+impl OnRetry {
+    fn notify(&self, failure: &AcquireError) {
+        if let Some(listener) = &self.0 {
+            listener(failure);
+        }
+    }
+}
+
+impl fmt::Debug for OnRetry {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("OnRetry(..)")
+    }
+}
+
 /// The arguments of a request, checked.
 #[derive(Clone)]
 pub(crate) struct CheckedAcquire {
@@ -45,24 +69,24 @@ pub(crate) struct CheckedAcquire {
     pub(crate) immediate: bool,
     pub(crate) await_answer: bool,
     pub(crate) deadline: Instant,
-    /// Called before an attempt that follows a lost one.
-    pub(crate) notice: fn(),
+    pub(crate) on_retry: OnRetry,
 }
 
 impl CheckedAcquire {
     /// Asks for `key` and returns a grant that is released when it is dropped.
     pub(crate) async fn grant(
         &self,
-        dispatcher: &Arc<Dispatcher>,
+        carrier: &Arc<impl Carrier>,
         key: &Key,
-    ) -> Result<Grant, Error> {
-        let permit = Arc::new(dispatcher.limits.admit_acquire(self.deadline).await?);
-        let claim = CallClaim::draw(dispatcher.clone(), key.clone(), self.terms.clone())?;
+    ) -> Result<Grant, AcquireError> {
+        let permit = Arc::new(carrier.limits().admit_acquire(self.deadline).await?);
+        let claim = CallClaim::draw(carrier.clone(), key.clone(), self.terms.clone())?;
         let mut attempts = Attempts {
             request: self,
-            dispatcher,
+            carrier: &**carrier,
             claim,
             number: 1,
+            busy_pause: BUSY_PAUSE_FIRST,
             permit: Some(permit),
         };
         let mut grant = attempts.until_answered().await?;
@@ -71,7 +95,7 @@ impl CheckedAcquire {
         let latest = self.latest(self.deadline);
         check_grant(Instant::now(), latest, remaining, self.budget)?;
         if !attempts.claim.keep() {
-            return Err(Error::Indeterminate);
+            return Err(Error::Indeterminate.into());
         }
         grant.arm();
         Ok(grant)
@@ -88,77 +112,100 @@ impl CheckedAcquire {
 }
 
 /// A call in progress. Its drop withdraws the claim, unless that was kept.
-struct Attempts<'a> {
+struct Attempts<'a, C> {
     request: &'a CheckedAcquire,
-    dispatcher: &'a Dispatcher,
+    carrier: &'a C,
     claim: Arc<CallClaim>,
     number: u32,
+    busy_pause: Duration,
     /// The call's place under the limit. A call that retries keeps it between its attempts, so
     /// that a client which is being closed waits for its withdrawal.
     permit: Option<Arc<Permit>>,
 }
 
-impl Attempts<'_> {
-    async fn until_answered(&mut self) -> Result<Grant, Error> {
-        if !self.request.terms.retries {
-            return self.attempt(self.request.deadline).await;
-        }
-        // True once a request of level 1 was lost. No later answer tells what became of it.
-        let mut is_unknown = false;
-        let mut pause = BUSY_PAUSE_FIRST;
-        let error = loop {
+impl<C: Carrier> Attempts<'_, C> {
+    async fn until_answered(&mut self) -> Result<Grant, AcquireError> {
+        let mut state = match self.request.terms.retries {
+            true => RetryState::Retrying,
+            false => RetryState::Once,
+        };
+        loop {
             let deadline = self.request.deadline.min(Instant::now() + FRAME_WAIT_MAX);
-            match self.attempt_until_repeat(deadline).await {
+            let (end, failure) = match self.attempt_until_repeat(deadline).await {
                 Some(Ok(grant)) => return Ok(grant),
-                Some(Err(error)) => {
-                    let was_claimed = self.claim.was_sent(self.number);
-                    is_unknown |= error.is_unanswered() && !was_claimed;
-                    let retries = match error {
-                        // At level 1, `B` may also mean that the key is forbidden.
-                        Error::Busy if was_claimed && !self.request.immediate => {
-                            self.pause(&mut pause).await;
-                            true
-                        }
-                        Error::Busy => false,
-                        _ if error.is_unanswered() => true,
-                        _ => deadline < self.request.deadline && error.is_temporary(),
-                    };
-                    if !retries || !self.is_open() {
-                        break error;
-                    }
-                    if error.is_unanswered() {
-                        (self.request.notice)();
-                    }
-                }
-                None => {}
+                Some(Err(error)) => self.classify(error, deadline),
+                None => (AttemptEnd::FrameExpired, Error::Indeterminate.into()),
+            };
+            let step;
+            (state, step) = after(state, end);
+            if matches!(step, RetryStep::Retry | RetryStep::RetryLater) && self.is_open() {
+                self.request.on_retry.notify(&failure);
+            }
+            if step == RetryStep::RetryLater {
+                self.pause().await;
+            }
+            if step == RetryStep::Fail || !self.is_open() {
+                return Err(self.conclude(state, failure));
             }
             self.number = self.number.checked_add(1).ok_or(Error::Indeterminate)?;
-        };
-        // If an earlier attempt held the key, the last one would have replaced it and not waited.
-        let is_settled =
-            matches!(error, Error::Timeout | Error::Forbidden) || !self.claim.has_open_attempt();
-        match is_settled && !is_unknown {
-            true if self.dispatcher.is_closing() && error.is_temporary() => Err(Error::Closed),
-            true => Err(error),
-            false => Err(Error::Indeterminate),
         }
+    }
+
+    /// Returns how the attempt that had until `deadline` ended, and its error with the causes.
+    fn classify(&self, error: Error, deadline: Instant) -> (AttemptEnd, AcquireError) {
+        let (refusal, is_claimed) = (self.claim.take_refusal(), self.claim.was_sent(self.number));
+        // A refused token that the dispatcher waited out to the deadline may pass, too.
+        let may_pass = error.is_temporary()
+            || matches!(error, Error::Auth | Error::Protocol) && Instant::now() >= deadline;
+        let end = match error {
+            _ if refusal == Some(Cause::Silent) => AttemptEnd::Dropped,
+            // Without a cause, busy may also mean that the key is forbidden.
+            Error::Busy if refusal.is_some() && !self.request.immediate => AttemptEnd::Busy,
+            Error::Busy => AttemptEnd::Failed,
+            _ if error.is_unanswered() && is_claimed => AttemptEnd::Lost,
+            _ if error.is_unanswered() => AttemptEnd::LostUnclaimed,
+            _ if may_pass && deadline < self.request.deadline => AttemptEnd::FrameExpired,
+            _ => AttemptEnd::Failed,
+        };
+        let is_from_leader = matches!(error, Error::Timeout | Error::Busy | Error::Forbidden);
+        let mut failure = AcquireError::from(error);
+        failure.busy_cause = refusal.and_then(BusyCause::of);
+        if !is_from_leader {
+            failure.obstacle = self.carrier.obstacle();
+        }
+        (end, failure)
+    }
+
+    /// Returns the error of the whole call, given that of its last attempt.
+    fn conclude(&self, state: RetryState, mut failure: AcquireError) -> AcquireError {
+        // If an earlier attempt held the key, the last one would have replaced it and not waited.
+        let is_settled = matches!(failure.error, Error::Timeout | Error::Forbidden)
+            || !self.claim.has_open_attempt();
+        let is_closed = self.carrier.is_closing() && failure.error.is_temporary();
+        failure.error = match state {
+            RetryState::Once => return failure,
+            RetryState::Retrying if is_settled && is_closed => Error::Closed,
+            RetryState::Retrying if is_settled => return failure,
+            RetryState::Retrying | RetryState::InDoubt => Error::Indeterminate,
+        };
+        failure
     }
 
     /// Returns whether there is time for another attempt, and a client to send it.
     fn is_open(&self) -> bool {
-        Instant::now() < self.request.deadline && !self.dispatcher.is_closing()
+        Instant::now() < self.request.deadline && !self.carrier.is_closing()
     }
 
-    /// Waits for half to all of `pause`, and doubles it. If that leaves too little time for an
+    /// Waits for half to all of the pause, and doubles it. If that leaves too little time for an
     /// answer to another attempt, waits until the deadline.
-    async fn pause(&self, pause: &mut Duration) {
-        let share = f64::from((self.dispatcher.settings.random)()) / f64::from(u32::MAX);
-        let mut until = Instant::now() + pause.mul_f64(0.5 + 0.5 * share);
+    async fn pause(&mut self) {
+        let share = f64::from(self.carrier.random()) / f64::from(u32::MAX);
+        let mut until = Instant::now() + self.busy_pause.mul_f64(0.5 + 0.5 * share);
         if until + BUSY_PAUSE_FIRST >= self.request.deadline {
             until = self.request.deadline;
         }
-        *pause = (*pause * 2).min(BUSY_PAUSE_MAX);
-        self.dispatcher.pause_until(until).await;
+        self.busy_pause = (self.busy_pause * 2).min(BUSY_PAUSE_MAX);
+        self.carrier.pause_until(until).await;
     }
 
     /// Makes one attempt. Returns `None` if it is still queued when the next one is due.
@@ -167,10 +214,10 @@ impl Attempts<'_> {
             return Some(self.attempt(deadline).await);
         }
         let (claim, number) = (Arc::clone(&self.claim), self.number);
-        let home = &self.dispatcher.settings.runtime;
+        let home = self.carrier.runtime();
         let mut attempt = pin!(self.attempt(deadline));
         match timeout_at(home, Instant::now() + REPEAT_AFTER, &mut attempt).await {
-            // A request of level 1 cannot be replaced, so it runs to its end.
+            // An attempt without its claim cannot be replaced, so it runs to its end.
             None if !claim.was_sent(number) => Some(attempt.await),
             outcome => outcome,
         }
@@ -178,22 +225,27 @@ impl Attempts<'_> {
 
     /// Makes one request and awaits its answer.
     async fn attempt(&mut self, deadline: Instant) -> Result<Grant, Error> {
-        let (request, dispatcher) = (self.request, self.dispatcher);
+        let (request, carrier) = (self.request, self.carrier);
         let permit = match request.terms.retries {
             true => self.permit.clone(),
             false => self.permit.take(),
         };
-        let owner = dispatcher.next_owner().ok_or(Error::Closed)?;
+        let permit = match permit {
+            Some(permit) => permit,
+            // The attempt that the server dropped has given its place back.
+            None => Arc::new(carrier.limits().admit_acquire(deadline).await?),
+        };
+        let owner = carrier.next_owner().ok_or(Error::Closed)?;
         let latest = request.latest(deadline);
         // Declared first, so it is dropped after the receiver: a call that is handed on meanwhile
         // is then seen to be cancelled.
         let mut cancel = CancelOnDrop {
-            dispatcher,
+            carrier,
             owner,
             answered: false,
         };
         let (reply, answer) = oneshot::channel();
-        dispatcher.submit(Call::Acquire(AcquireCall {
+        carrier.submit(Call::Acquire(AcquireCall {
             owner,
             claim: Arc::clone(&self.claim),
             attempt: self.number,
@@ -203,31 +255,31 @@ impl Attempts<'_> {
             await_answer: latest > deadline,
             was_queued: false,
             reply,
-            permit: permit.expect("a call that does not retry makes one attempt"),
+            permit,
         }));
-        let answer = dispatcher.receive(answer, latest).await;
+        let answer = carrier.receive(answer, latest).await;
         cancel.answered = true;
         answer
     }
 }
 
-impl Drop for Attempts<'_> {
+impl<C> Drop for Attempts<'_, C> {
     fn drop(&mut self) {
         self.claim.end();
     }
 }
 
 /// Cancels the request if the caller's future is dropped before the answer.
-struct CancelOnDrop<'a> {
-    dispatcher: &'a Dispatcher,
+struct CancelOnDrop<'a, C: Carrier> {
+    carrier: &'a C,
     owner: Owner,
     answered: bool,
 }
 
-impl Drop for CancelOnDrop<'_> {
+impl<C: Carrier> Drop for CancelOnDrop<'_, C> {
     fn drop(&mut self) {
         if !self.answered {
-            self.dispatcher.cancel_acquire(self.owner);
+            self.carrier.cancel_acquire(self.owner);
         }
     }
 }

@@ -10,7 +10,7 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use wire::Key;
-use wire::level2::{CLAIM_BYTES, Claim, Label, Limit};
+use wire::level3::{CLAIM_BYTES, Cause, Claim, Label, Limit};
 
 use crate::Error;
 
@@ -44,6 +44,8 @@ struct ClaimState {
     open_attempts: u32,
     /// The newest attempt that was written with the claim in its frame.
     newest_sent: Option<u32>,
+    /// The cause with which the server refused the attempt that the caller waits for.
+    refusal: Option<Cause>,
 }
 
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
@@ -90,6 +92,20 @@ impl CallClaim {
     /// Notes that an open attempt was not granted and never will be.
     pub(crate) fn settle(&self) {
         self.state().open_attempts -= 1;
+    }
+
+    /// Notes the cause of a refusal that the caller is about to receive.
+    pub(crate) fn note_refusal(&self, cause: Cause) {
+        self.state().refusal = Some(cause);
+    }
+
+    pub(crate) fn take_refusal(&self) -> Option<Cause> {
+        self.state().refusal.take()
+    }
+
+    /// Returns whether the caller may follow the attempt that has just failed with another.
+    pub(crate) fn may_continue(&self) -> bool {
+        self.terms.retries || self.state().refusal == Some(Cause::Silent)
     }
 
     /// Returns whether the claim may hold the key or wait for it.

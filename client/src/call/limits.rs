@@ -122,6 +122,13 @@ impl CallLimits {
         self.releases.close();
     }
 
+    /// Returns whether any call is in flight.
+    pub(crate) fn has_calls(&self) -> bool {
+        !self.is_idle()
+            || self.renewals.available_permits() < RENEWALS_MAX
+            || self.watches.available_permits() < WATCHES_MAX
+    }
+
     /// Returns whether no call is in flight that closing waits for.
     pub(crate) fn is_idle(&self) -> bool {
         self.acquires.available_permits() == self.acquires_max

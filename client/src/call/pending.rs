@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
-use wire::level2::{Acquire, encode_request};
+use wire::level3::{Acquire, encode_request};
 use wire::{Key, Lease, Owner};
 
 use crate::Error;
@@ -356,6 +356,7 @@ impl PendingAcquires {
             }
             DisconnectReason::Auth => AcquireEvent::AuthRefused,
             DisconnectReason::Lost
+            | DisconnectReason::Certificate
             | DisconnectReason::Protocol
             | DisconnectReason::UnknownReason(_)
             | DisconnectReason::Closed => AcquireEvent::SessionLost,

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tokio::time::Instant;
-use wire::level2::{Claim, Holders, Version};
+use wire::level3::{Claim, Holders, Version};
 use wire::{Key, Lease, Owner, Token, Wait};
 
 use crate::Error;
@@ -75,7 +75,7 @@ impl AcquireCall {
 
     /// Answers the caller. Its place under the limit stays taken until the permit is dropped.
     pub(crate) fn answer(self, answer: Result<Grant, Error>) -> Arc<Permit> {
-        if answer.is_err() && !self.claim.terms.retries {
+        if answer.is_err() && !self.claim.may_continue() {
             // Not left to the caller, which may run only after the client has been closed.
             self.claim.end();
         }
@@ -120,7 +120,8 @@ impl SentFrame {
 pub enum ReleaseOutcome {
     /// The release ended the grant: the lock was held until then.
     Released,
-    /// The grant had ended before: its lease was over, or its token had been released.
+    /// The grant had ended before: its lease was over, or its token had been released. A ticket
+    /// that was already [lost](crate::Ticket::lost) always reports this.
     NotCurrent,
     /// The grant has ended, but it is unknown whether the lock was held until now. An earlier try
     /// of this release may have ended the grant; its answer was lost.
@@ -159,6 +160,11 @@ impl ReleaseCaller {
 pub(crate) struct ReleaseCall {
     pub(crate) key: Key,
     pub(crate) token: Token,
+    /// With it, the release cannot end another holder's grant that has the same token, as happens
+    /// after a single server has restarted.
+    pub(crate) claim: Option<Claim>,
+    /// For a release with a claim. Drawn anew whenever the call is submitted.
+    pub(crate) owner: Owner,
     /// The time at which it is given up; the lease ends the grant then.
     pub(crate) deadline: Instant,
     /// True if a byte of it may have been sent, on any connection.
@@ -258,7 +264,7 @@ pub(crate) fn whole_seconds(duration: Duration) -> Option<u64> {
 /// Releases grants that no caller has any more. The dispatcher does it; calls, which the dispatcher
 /// is made of, know it only as this.
 pub(crate) trait BackgroundRelease: Send + Sync {
-    fn release_in_background(&self, key: Key, token: Token);
+    fn release_in_background(&self, key: Key, token: Token, claim: Option<Claim>);
 }
 
 /// A grant that cannot get lost: unless it is disarmed, its drop releases it in the background. So
@@ -296,6 +302,12 @@ impl Grant {
         self.armed = true;
     }
 
+    /// Returns false if a release could end the next holder's grant: there is no claim to tell the
+    /// two apart, and the lease has expired.
+    pub(crate) fn is_safe_to_release(&self) -> bool {
+        self.claim.is_some() || !self.validity.remaining().is_zero()
+    }
+
     /// Leaves the release to the caller of this function.
     pub(crate) fn disarm(&mut self) {
         self.armed = false;
@@ -306,7 +318,7 @@ impl Drop for Grant {
     fn drop(&mut self) {
         if self.armed {
             self.releaser
-                .release_in_background(self.key.clone(), self.token);
+                .release_in_background(self.key.clone(), self.token, self.claim);
         }
     }
 }

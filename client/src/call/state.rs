@@ -56,7 +56,7 @@ pub(crate) enum AcquireEvent {
     Closing,
     /// The server granted it.
     Granted,
-    /// The server says that the wait is over.
+    /// The server says that the wait is over, or has dropped it because this client was silent.
     TimedOut,
     /// The server is at a limit.
     Busy,
@@ -146,7 +146,7 @@ pub(crate) fn react(state: AcquireState, event: AcquireEvent) -> AcquireAction {
 
         (MaybeSent | Replaceable, Deadline) => AwaitRefusal,
         (MaybeSent | Replaceable, Granted) => Deliver,
-        (MaybeSent | Replaceable, SessionRefused) => Reroute,
+        (MaybeSent | Replaceable, SessionRefused) | (Replaceable, AuthRefused) => Reroute,
 
         (Late, Deadline) => Cancel,
         (Late, Granted) => ReleaseGrant,
@@ -158,7 +158,7 @@ pub(crate) fn react(state: AcquireState, event: AcquireEvent) -> AcquireAction {
         (MaybeSent | Replaceable | Late, Forbidden) => Fail(AcquireFailure::Forbidden),
         // This client overtakes only requests that it has cancelled.
         (MaybeSent | Replaceable | Late, Overtaken) => ProtocolError,
-        (MaybeSent | Replaceable | Late, AuthRefused) => Fail(AcquireFailure::Auth),
+        (MaybeSent | Late, AuthRefused) => Fail(AcquireFailure::Auth),
         (MaybeSent | Replaceable | Late, SessionLost) => Fail(AcquireFailure::Indeterminate),
 
         (Cancelled, Deadline) => CloseSession,
@@ -226,7 +226,11 @@ mod tests {
         let again = pairs(|state, _, action| action == Reroute && state != Unsent);
         assert_eq!(
             again,
-            [(MaybeSent, SessionRefused), (Replaceable, SessionRefused)]
+            [
+                (MaybeSent, SessionRefused),
+                (Replaceable, SessionRefused),
+                (Replaceable, AuthRefused)
+            ]
         );
     }
 
@@ -246,7 +250,6 @@ mod tests {
                 (Replaceable, TimedOut),
                 (Replaceable, Busy),
                 (Replaceable, Forbidden),
-                (Replaceable, AuthRefused),
                 (Late, TimedOut),
                 (Late, Busy),
                 (Late, Forbidden),

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::pin::Pin;
 #[cfg(any(test, feature = "simulation"))]
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -21,6 +22,7 @@ use wire::{
 
 #[cfg(feature = "tls")]
 use crate::Tls;
+use crate::connection::credentials::Credential;
 use crate::connection::happy_eyeballs::{alternate_families, connect_to_first};
 #[cfg(any(test, feature = "simulation"))]
 use crate::connection::memory::{MemoryNetwork, MemoryStream};
@@ -45,17 +47,30 @@ const KEEP_ALIVE_PROBES: u32 = 3;
 pub(crate) enum Transport {
     Tcp,
     #[cfg(feature = "tls")]
-    Tls(Tls),
+    Tls(Credential<Tls>),
     /// Servers in the same process.
     #[cfg(any(test, feature = "simulation"))]
     Memory(Arc<dyn MemoryNetwork>),
+}
+
+impl Transport {
+    /// Returns whether each server proves its address by a certificate.
+    pub(crate) fn is_verified(&self) -> bool {
+        #[cfg(feature = "tls")]
+        if let Self::Tls(_) = self {
+            return true;
+        }
+        false
+    }
 }
 
 /// Makes connections and authenticates on them.
 pub(crate) struct Dialer {
     #[cfg_attr(not(feature = "tls"), allow(dead_code, reason = "it is always TCP"))]
     pub(crate) transport: Transport,
-    pub(crate) auth_token: AuthToken,
+    pub(crate) auth_token: Credential<Vec<u8>>,
+    /// The number of times that a credential has changed.
+    pub(crate) generation: AtomicU64,
 }
 
 /// A connection on which the client has answered the server's challenge.
@@ -83,6 +98,46 @@ enum ResolvedAddress {
 }
 
 impl Dialer {
+    /// Returns a number that changes whenever a credential does.
+    pub(crate) fn generation(&self) -> u64 {
+        self.generation.load(Ordering::Acquire)
+    }
+
+    /// Asks the sources of the credentials again.
+    pub(crate) fn reload(&self) {
+        let has_changed = self.auth_token.reload(Vec::eq);
+        #[cfg(feature = "tls")]
+        let has_changed = match &self.transport {
+            Transport::Tls(tls) => tls.reload(Tls::trusts_the_same) || has_changed,
+            _ => has_changed,
+        };
+        if has_changed {
+            logging::info!("loaded a new auth token or new certificate authorities");
+            self.generation.fetch_add(1, Ordering::Release);
+        }
+    }
+
+    /// Returns whether [`Self::reload`] can change anything.
+    pub(crate) fn has_source(&self) -> bool {
+        #[cfg(feature = "tls")]
+        if matches!(&self.transport, Transport::Tls(tls) if tls.has_source()) {
+            return true;
+        }
+        self.auth_token.has_source()
+    }
+
+    /// Returns the reason to report for a connection that was dialled in `generation`. A refusal
+    /// of credentials that have been replaced since then must not fail any call.
+    pub(crate) fn review(&self, reason: &DisconnectReason, generation: u64) -> DisconnectReason {
+        if reason.is_about_credentials() {
+            self.reload();
+            if self.generation() != generation {
+                return DisconnectReason::Lost;
+            }
+        }
+        reason.clone()
+    }
+
     /// Connects to `address` and sends the proof of the auth token. A server does not answer a
     /// right one, so a wrong one is noticed only by the first frame.
     pub(crate) async fn dial(&self, address: &str) -> Result<Connection, DisconnectReason> {
@@ -117,8 +172,9 @@ impl Dialer {
         let mut stream = self.open(to, address).await.map_err(|error| {
             logging::debug!(address, %error, "connecting failed");
             match error.kind() {
-                // TLS says this if the other end does not speak it, or if its certificate is not
-                // accepted.
+                #[cfg(feature = "tls")]
+                _ if Tls::is_untrusted(&error) => DisconnectReason::Certificate,
+                // TLS says this if the other end does not speak it.
                 io::ErrorKind::InvalidData => DisconnectReason::Protocol,
                 _ => DisconnectReason::Lost,
             }
@@ -126,7 +182,7 @@ impl Dialer {
         let opened = Instant::now();
         let nonce = read_challenge(&mut stream).await?;
         let round_trip = opened.elapsed();
-        let mut answer = digest(&self.auth_token, &nonce).to_vec();
+        let mut answer = digest(&AuthToken::new(self.auth_token.get()), &nonce).to_vec();
         answer.push(b'\n');
         let sent = async {
             stream.write_all(&answer).await?;
@@ -150,7 +206,9 @@ impl Dialer {
         };
         #[cfg(feature = "tls")]
         if let Transport::Tls(tls) = &self.transport {
-            return Ok(Stream::Tls(Box::new(tls.connect(address, tcp).await?)));
+            return Ok(Stream::Tls(Box::new(
+                tls.get().connect(address, tcp).await?,
+            )));
         }
         Ok(Stream::Plain(tcp))
     }

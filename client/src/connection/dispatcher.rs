@@ -14,9 +14,10 @@ use tokio::runtime::Handle;
 use tokio::sync::mpsc::error::SendError;
 use tokio::sync::{Notify, oneshot, watch};
 use tokio::time::Instant;
-use wire::level2::Claim;
+use wire::level3::Claim;
 use wire::{Key, Owner, Token};
 
+use crate::call::carrier::Carrier;
 use crate::call::claim::BackgroundWithdrawal;
 use crate::call::limits::CallLimits;
 use crate::call::request::{
@@ -25,12 +26,13 @@ use crate::call::request::{
 };
 use crate::clock::{Clock, timeout_at};
 use crate::connection::dial::Dialer;
+use crate::connection::holdings::Holdings;
 use crate::connection::lifecycle::{ClientPhase, Lifecycle};
 use crate::connection::queue::CallQueue;
 use crate::connection::routes::{Route, Routes, SessionMessage, SessionSender};
 use crate::error::{BusyCause, DisconnectReason};
 use crate::legacy::LegacySettings;
-use crate::{Error, logging};
+use crate::{Error, Obstacle, logging};
 
 /// The longest time that closing takes.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -61,6 +63,7 @@ pub(crate) struct ClientSettings {
 pub(crate) struct Dispatcher {
     pub(crate) settings: ClientSettings,
     pub(crate) limits: CallLimits,
+    pub(crate) holdings: Holdings,
     state: Mutex<RoutesAndQueue>,
     pub(crate) lifecycle: Lifecycle,
     /// Wakes the dispatcher's own task.
@@ -69,6 +72,8 @@ pub(crate) struct Dispatcher {
     changed: watch::Sender<()>,
     /// Ends the pause before the next dial of an address; one for each.
     dial_now: Vec<Notify>,
+    /// Ends the long pauses before dials when a call comes.
+    demand: Notify,
     next_owner: AtomicU64,
     /// See [`Client::busy_cause`](crate::Client::busy_cause).
     busy_cause: Mutex<Option<BusyCause>>,
@@ -77,6 +82,9 @@ pub(crate) struct Dispatcher {
 struct RoutesAndQueue {
     routes: Routes,
     queue: CallQueue<Call>,
+    /// True once a node has accepted the credentials. Until then a refusal is taken for a mistake
+    /// in the settings, and afterwards for a rotation.
+    was_accepted: bool,
 }
 
 impl Dispatcher {
@@ -89,9 +97,12 @@ impl Dispatcher {
             state: Mutex::new(RoutesAndQueue {
                 routes: Routes::new(addresses).following(settings.followed_max),
                 queue: CallQueue::default(),
+                was_accepted: false,
             }),
             settings,
             lifecycle: Lifecycle::new(),
+            holdings: Holdings::default(),
+            demand: Notify::new(),
             wake: Notify::new(),
             changed: watch::Sender::new(()),
             next_owner: AtomicU64::new(1),
@@ -99,73 +110,9 @@ impl Dispatcher {
         }
     }
 
-    /// Returns an owner that was not used before; always `None` once all are used up.
-    pub(crate) fn next_owner(&self) -> Option<Owner> {
-        let next = |owner: u64| owner.checked_add(1);
-        let taken = self
-            .next_owner
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, next);
-        taken.ok().map(Owner)
-    }
-
     #[cfg(test)]
     pub(crate) fn set_next_owner(&self, owner: u64) {
         self.next_owner.store(owner, Ordering::Relaxed);
-    }
-
-    /// Awaits the answer to a call that ends at `deadline`.
-    pub(crate) async fn receive<T>(
-        &self,
-        answer: impl Future<Output = Result<Result<T, Error>, oneshot::error::RecvError>>,
-        deadline: Instant,
-    ) -> Result<T, Error> {
-        let home = &self.settings.runtime;
-        let answer = if Handle::try_current().is_ok_and(|current| current.id() == home.id()) {
-            // The runtime that polls this also runs the client's tasks, and they keep the deadline.
-            Some(answer.await)
-        } else {
-            timeout_at(home, deadline + FOREIGN_ANSWER_TIMEOUT, answer).await
-        };
-        answer
-            .and_then(Result::ok)
-            .unwrap_or(Err(Error::Indeterminate))
-    }
-
-    /// Gives a call to a connection, or queues it.
-    pub(crate) fn submit(&self, mut call: Call) {
-        let refused_from = match &mut call {
-            Call::Acquire(_) => ClientPhase::Closing,
-            Call::Release(_) => ClientPhase::Closed,
-            Call::Repeatable(repeatable) => {
-                let Some(owner) = self.next_owner() else {
-                    return fail(call, Error::Closed);
-                };
-                repeatable.owner = owner;
-                ClientPhase::Closed
-            }
-        };
-        let (rejected, is_queue_empty) = {
-            let mut state = self.state();
-            // Both are checked under the lock. A change of either is followed by taking the lock to
-            // end the queued calls. So no call can be queued after that and wait for ever.
-            let is_cancelled = matches!(&call, Call::Acquire(acquire) if acquire.is_cancelled());
-            let rejected = if is_cancelled || self.lifecycle.phase() >= refused_from {
-                Some((call, Error::Closed))
-            } else if state.queue.is_empty() {
-                state.send_or_queue(call, Instant::now())
-            } else {
-                // Calls that came earlier go first.
-                state.queue.push(call);
-                None
-            };
-            (rejected, state.queue.is_empty())
-        };
-        if !is_queue_empty {
-            self.wake.notify_one();
-        }
-        if let Some((call, error)) = rejected {
-            fail(call, error);
-        }
     }
 
     /// Submits a renewal, a withdrawal or a watch.
@@ -186,13 +133,6 @@ impl Dispatcher {
         }));
     }
 
-    /// Returns at `moment`, or as soon as the client is being closed.
-    pub(crate) async fn pause_until(&self, moment: Instant) {
-        let closing = self.lifecycle.reached(ClientPhase::Closing);
-        // Boxed, because few calls ever pause.
-        Box::pin(timeout_at(&self.settings.runtime, moment, closing)).await;
-    }
-
     /// Returns the cause of the newest refusal by a busy server, to read or to set it.
     pub(crate) fn busy_cause(&self) -> MutexGuard<'_, Option<BusyCause>> {
         self.busy_cause
@@ -200,25 +140,12 @@ impl Dispatcher {
             .unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Cancels an acquire whose caller is gone.
-    pub(crate) fn cancel_acquire(&self, owner: Owner) {
-        let queued = {
-            let mut state = self.state();
-            let queued = state.queue.remove(owner);
-            if queued.is_none() {
-                state.routes.tell_all(|| SessionMessage::Cancel(owner));
-            }
-            queued
-        };
-        // Not under the lock.
-        drop(queued);
-    }
-
     /// Releases a grant and returns the outcome.
     pub(crate) async fn release(
         &self,
         key: Key,
         token: Token,
+        claim: Option<Claim>,
         deadline: Instant,
         permit: Permit,
     ) -> Result<ReleaseOutcome, Error> {
@@ -226,6 +153,8 @@ impl Dispatcher {
         self.submit(Call::Release(ReleaseCall {
             key,
             token,
+            claim,
+            owner: Owner::default(),
             deadline,
             sent: false,
             caller: Some(ReleaseCaller::new(reply)),
@@ -290,8 +219,9 @@ impl Dispatcher {
     /// See [`Routes::disconnected`].
     pub(crate) fn disconnected(&self, index: usize, reason: DisconnectReason) {
         let mut state = self.state();
+        let before = state.routes.obstacle();
         state.routes.disconnected(index, reason, Instant::now());
-        drop(state);
+        log_new_obstacle(state, before);
         self.notify();
     }
 
@@ -305,7 +235,10 @@ impl Dispatcher {
 
     /// See [`Routes::moved`].
     pub(crate) fn moved(&self, from: usize, address: &str) {
-        let leader = self.state().routes.moved(from, address, Instant::now());
+        let mut state = self.state();
+        let before = state.routes.obstacle();
+        let leader = state.routes.moved(from, address, Instant::now());
+        log_new_obstacle(state, before);
         self.dial_leader(leader, address);
     }
 
@@ -316,6 +249,37 @@ impl Dispatcher {
             self.dial_now[leader].notify_one();
         }
         self.notify();
+    }
+
+    /// See [`Routes::accepted`].
+    pub(crate) fn accepted(&self) {
+        let mut state = self.state();
+        state.was_accepted = true;
+        state.routes.accepted();
+    }
+
+    /// Returns whether refused credentials have worked before, and can be reloaded.
+    pub(crate) fn expects_new_credentials(&self) -> bool {
+        let state = self.state();
+        state.was_accepted && state.routes.refusal().is_some() && self.settings.dialer.has_source()
+    }
+
+    /// Returns once [`Routes::has_leader`] is `expected`.
+    pub(crate) async fn until_has_leader(&self, expected: bool) {
+        let mut changed = self.changed.subscribe();
+        while self.state().routes.has_leader() != expected {
+            // The sender lives as long as `self`.
+            let _ = changed.changed().await;
+        }
+    }
+
+    /// Returns once the client holds a grant or has a call in flight.
+    pub(crate) async fn demanded(&self) {
+        // Made before the check, so that no call is missed. A grant begins with a call, too.
+        let call = self.demand.notified();
+        if self.holdings.is_empty() && !self.limits.has_calls() {
+            call.await;
+        }
     }
 
     /// See [`Routes::no_leader_known`].
@@ -352,11 +316,6 @@ impl Dispatcher {
         let deadline = Instant::now() + CLOSE_TIMEOUT;
         let ended = self.lifecycle.tasks_ended();
         let _ = timeout_at(&self.settings.runtime, deadline, ended).await;
-    }
-
-    /// Returns whether no acquire is accepted any more.
-    pub(crate) fn is_closing(&self) -> bool {
-        self.lifecycle.phase() >= ClientPhase::Closing
     }
 
     /// Returns whether every call has ended.
@@ -430,7 +389,13 @@ impl Dispatcher {
         let next = {
             let mut state = self.state();
             while let Some(call) = state.queue.pop_expired(now) {
-                failed.push((call, state.routes.unserved()));
+                let refusal = state
+                    .routes
+                    .refusal()
+                    .filter(|reason| state.outlasts(&call, reason));
+                let error =
+                    refusal.map_or_else(|| state.routes.unserved(), |reason| reason.clone().into());
+                failed.push((call, error));
             }
             let route_from = state.send_queued(now, &mut failed);
             let deadline = state.queue.next_deadline();
@@ -449,8 +414,114 @@ impl Dispatcher {
     }
 }
 
+impl Carrier for Dispatcher {
+    fn limits(&self) -> &CallLimits {
+        &self.limits
+    }
+
+    fn runtime(&self) -> &Handle {
+        &self.settings.runtime
+    }
+
+    fn random(&self) -> u32 {
+        (self.settings.random)()
+    }
+
+    fn next_owner(&self) -> Option<Owner> {
+        let next = |owner: u64| owner.checked_add(1);
+        let taken = self
+            .next_owner
+            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, next);
+        taken.ok().map(Owner)
+    }
+
+    async fn receive<T>(
+        &self,
+        answer: impl Future<Output = Result<Result<T, Error>, oneshot::error::RecvError>>,
+        deadline: Instant,
+    ) -> Result<T, Error> {
+        let home = &self.settings.runtime;
+        let answer = if Handle::try_current().is_ok_and(|current| current.id() == home.id()) {
+            // The runtime that polls this also runs the client's tasks, and they keep the deadline.
+            Some(answer.await)
+        } else {
+            timeout_at(home, deadline + FOREIGN_ANSWER_TIMEOUT, answer).await
+        };
+        answer
+            .and_then(Result::ok)
+            .unwrap_or(Err(Error::Indeterminate))
+    }
+
+    fn submit(&self, mut call: Call) {
+        let (refused_from, owner) = match &mut call {
+            Call::Acquire(_) => (ClientPhase::Closing, None),
+            Call::Release(release) => (
+                ClientPhase::Closed,
+                release.claim.and(Some(&mut release.owner)),
+            ),
+            Call::Repeatable(call) => (ClientPhase::Closed, Some(&mut call.owner)),
+        };
+        if let Some(owner) = owner {
+            match self.next_owner() {
+                Some(next) => *owner = next,
+                None => return fail(call, Error::Closed),
+            }
+        }
+        self.demand.notify_waiters();
+        let (rejected, is_queue_empty) = {
+            let mut state = self.state();
+            // Both are checked under the lock. A change of either is followed by taking the lock to
+            // end the queued calls. So no call can be queued after that and wait for ever.
+            let is_cancelled = matches!(&call, Call::Acquire(acquire) if acquire.is_cancelled());
+            let rejected = if is_cancelled || self.lifecycle.phase() >= refused_from {
+                Some((call, Error::Closed))
+            } else if state.queue.is_empty() {
+                state.send_or_queue(call, Instant::now())
+            } else {
+                // Calls that came earlier go first.
+                state.queue.push(call);
+                None
+            };
+            (rejected, state.queue.is_empty())
+        };
+        if !is_queue_empty {
+            self.wake.notify_one();
+        }
+        if let Some((call, error)) = rejected {
+            fail(call, error);
+        }
+    }
+
+    async fn pause_until(&self, moment: Instant) {
+        let closing = self.lifecycle.reached(ClientPhase::Closing);
+        // Boxed, because few calls ever pause.
+        Box::pin(timeout_at(&self.settings.runtime, moment, closing)).await;
+    }
+
+    fn cancel_acquire(&self, owner: Owner) {
+        let queued = {
+            let mut state = self.state();
+            let queued = state.queue.remove(owner);
+            if queued.is_none() {
+                state.routes.tell_all(|| SessionMessage::Cancel(owner));
+            }
+            queued
+        };
+        // Not under the lock.
+        drop(queued);
+    }
+
+    fn is_closing(&self) -> bool {
+        self.lifecycle.phase() >= ClientPhase::Closing
+    }
+
+    fn obstacle(&self) -> Option<Obstacle> {
+        self.state().routes.obstacle()
+    }
+}
+
 impl BackgroundRelease for Dispatcher {
-    fn release_in_background(&self, key: Key, token: Token) {
+    fn release_in_background(&self, key: Key, token: Token, claim: Option<Claim>) {
         let Some(permit) = self.limits.admit_background_release() else {
             logging::warn!(%key, %token, "too many releases, this grant is left to its lease");
             return;
@@ -458,6 +529,8 @@ impl BackgroundRelease for Dispatcher {
         self.submit(Call::Release(ReleaseCall {
             key,
             token,
+            claim,
+            owner: Owner::default(),
             deadline: Instant::now() + RELEASE_TIMEOUT,
             sent: false,
             caller: None,
@@ -500,11 +573,13 @@ impl RoutesAndQueue {
                 self.queue.push(call);
                 None
             }
-            Route::Unavailable(reason) if outlasts(&call, &reason) => {
+            Route::Unavailable(reason) => {
+                if !self.outlasts(&call, &reason) {
+                    return Some((call, reason.into()));
+                }
                 self.queue.push(call);
                 None
             }
-            Route::Unavailable(reason) => Some((call, reason.into())),
         }
     }
 
@@ -528,11 +603,26 @@ impl RoutesAndQueue {
         None
     }
 
+    /// Returns whether `call` waits for the next connection although all failed for `reason`.
+    fn outlasts(&self, call: &Call, reason: &DisconnectReason) -> bool {
+        let is_rotation = self.was_accepted && reason.is_about_credentials();
+        match call {
+            Call::Acquire(call) => is_rotation && call.claim.terms.retries && !call.immediate,
+            Call::Release(call) => is_rotation && call.caller.is_none(),
+            Call::Repeatable(call) => match call.request {
+                Repeatable::Renew { .. } => is_rotation,
+                // It has no caller to report to, and one bad frame does not rule out a good server.
+                Repeatable::Withdraw { .. } => is_rotation || *reason == DisconnectReason::Protocol,
+                Repeatable::Watch { .. } => false,
+            },
+        }
+    }
+
     /// Ends the queued calls for which waiting does not help.
     fn reject_queued(&mut self, reason: &DisconnectReason, failed: &mut Vec<(Call, Error)>) {
         let mut queue = std::mem::take(&mut self.queue);
         while let Some(call) = queue.pop() {
-            match outlasts(&call, reason) {
+            match self.outlasts(&call, reason) {
                 true => self.queue.push(call),
                 false => failed.push((call, reason.clone().into())),
             }
@@ -540,12 +630,13 @@ impl RoutesAndQueue {
     }
 }
 
-/// Returns whether `call` waits for the next connection although the last one failed for good. A
-/// withdrawal has no caller to report that to, and one bad frame does not rule out a good server.
-fn outlasts(call: &Call, reason: &DisconnectReason) -> bool {
-    let is_withdrawal = |call: &RepeatableCall| matches!(call.request, Repeatable::Withdraw { .. });
-    *reason == DisconnectReason::Protocol
-        && matches!(call, Call::Repeatable(call) if is_withdrawal(call))
+/// Unlocks the state, and logs its obstacle unless that is the one from `before` a change.
+fn log_new_obstacle(state: MutexGuard<'_, RoutesAndQueue>, before: Option<Obstacle>) {
+    let obstacle = state.routes.obstacle();
+    drop(state);
+    if let Some(obstacle) = obstacle.filter(|obstacle| Some(obstacle) != before.as_ref()) {
+        logging::warn!(%obstacle, "calls cannot reach the leader");
+    }
 }
 
 /// Ends a call that no session has. No byte of an acquire was sent then; a release may have been.

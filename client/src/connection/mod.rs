@@ -4,10 +4,13 @@
 //! [`queue`]. For each address, [`reconnect`] alternates between a [`dial`] and a [`session`], whose
 //! unanswered requests are [`pending`].
 
+pub(crate) mod contact;
+pub(crate) mod credentials;
 pub(crate) mod dial;
 pub(crate) mod dispatcher;
 pub(crate) mod handles;
 pub(crate) mod happy_eyeballs;
+pub(crate) mod holdings;
 pub(crate) mod lifecycle;
 #[cfg(any(test, feature = "simulation"))]
 pub(crate) mod memory;

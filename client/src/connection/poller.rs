@@ -8,11 +8,13 @@ use std::time::Duration;
 
 use tokio::sync::oneshot;
 use tokio::time::Instant;
-use wire::Key;
-use wire::level2::{Holder, Holders, Version};
+use wire::level3::{Holder, Holders, Version};
+use wire::{Key, level2};
 
 use crate::Error;
+use crate::call::carrier::Carrier as _;
 use crate::call::request::{Permit, RELEASE_TIMEOUT, Repeatable};
+use crate::connection::contact::Contact;
 use crate::connection::dispatcher::Dispatcher;
 
 /// The time for which the server holds a poll if nothing changes.
@@ -53,16 +55,26 @@ impl KeyPoller {
         }
     }
 
-    pub(crate) async fn next(&mut self, dispatcher: &Dispatcher) -> Result<Vec<Holder>, Error> {
+    /// Returns the holders once they differ from those that it returned last. A user's watch has a
+    /// `contact` to keep up to date.
+    pub(crate) async fn next(
+        &mut self,
+        dispatcher: &Dispatcher,
+        mut contact: Option<&mut Contact>,
+    ) -> Result<Vec<Holder>, Error> {
         loop {
-            match self.poll(dispatcher).await {
-                Ok(state) if state.version == self.seen => {}
+            let state = match &mut contact {
+                Some(contact) => self.poll_with_contact(dispatcher, contact).await,
+                None => self.poll(dispatcher, self.seen).await,
+            };
+            match state {
+                Ok(state) if state.version() == self.seen => {}
                 Ok(state) => {
-                    self.seen = state.version;
-                    return Ok(Arc::unwrap_or_clone(state).holders);
+                    self.seen = state.version();
+                    return Ok(level2::Holders::from(&*state).holders);
                 }
                 Err(Error::Busy) if self.ticket_permit.is_some() => return Err(Error::Busy),
-                Err(error) if error.is_temporary() => {
+                Err(error) if may_pass(&error, dispatcher) => {
                     dispatcher.pause_until(Instant::now() + RETRY_PAUSE).await;
                 }
                 Err(error) => return Err(error),
@@ -70,7 +82,42 @@ impl KeyPoller {
         }
     }
 
-    async fn poll(&mut self, dispatcher: &Dispatcher) -> Result<Arc<Holders>, Error> {
+    async fn poll_with_contact(
+        &mut self,
+        dispatcher: &Dispatcher,
+        contact: &mut Contact,
+    ) -> Result<Arc<Holders>, Error> {
+        loop {
+            // A poll without a version is answered at once, which shows that contact is back.
+            let after = if contact.is_lost() {
+                Version::NONE
+            } else {
+                self.seen
+            };
+            let state = tokio::select! {
+                biased;
+                state = self.poll(dispatcher, after) => state,
+                () = contact.timed_out(dispatcher) => {
+                    self.in_flight = None;
+                    contact.set(false, &self.key);
+                    continue;
+                }
+            };
+            match &state {
+                Ok(_) => contact.set(true, &self.key),
+                Err(Error::Busy | Error::ClientCapacity) => {}
+                Err(error) if may_pass(error, dispatcher) => contact.set(false, &self.key),
+                Err(_) => {}
+            }
+            return state;
+        }
+    }
+
+    async fn poll(
+        &mut self,
+        dispatcher: &Dispatcher,
+        after: Version,
+    ) -> Result<Arc<Holders>, Error> {
         let (answer, deadline) = match &mut self.in_flight {
             Some(in_flight) => in_flight,
             None => {
@@ -82,7 +129,7 @@ impl KeyPoller {
                     }
                 };
                 let deadline = Instant::now() + POLL_WAIT + RELEASE_TIMEOUT;
-                let answer = submit(dispatcher, self.key.clone(), self.seen, deadline, permit);
+                let answer = submit(dispatcher, self.key.clone(), after, deadline, permit);
                 self.in_flight.insert((answer, deadline))
             }
         };
@@ -92,6 +139,12 @@ impl KeyPoller {
     }
 }
 
+/// Returns whether a watch continues after `error`.
+fn may_pass(error: &Error, dispatcher: &Dispatcher) -> bool {
+    error.is_temporary()
+        || matches!(error, Error::Auth | Error::Protocol) && dispatcher.expects_new_credentials()
+}
+
 /// Returns the current holders of `key`.
 pub(crate) async fn holders(dispatcher: &Dispatcher, key: Key) -> Result<Vec<Holder>, Error> {
     let deadline = Instant::now() + RELEASE_TIMEOUT;
@@ -99,7 +152,7 @@ pub(crate) async fn holders(dispatcher: &Dispatcher, key: Key) -> Result<Vec<Hol
     let permit = Arc::new(dispatcher.limits.admit_release(deadline).await?);
     let answer = submit(dispatcher, key, Version::NONE, deadline, permit);
     let state = dispatcher.receive(answer, deadline).await?;
-    Ok(Arc::unwrap_or_clone(state).holders)
+    Ok(level2::Holders::from(&*state).holders)
 }
 
 fn submit(

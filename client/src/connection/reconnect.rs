@@ -5,11 +5,14 @@
 //! connection that worked it is 0 to [`PAUSE_FIRST`]. With each dial that fails after that it
 //! grows: it is half to the whole of a time that begins at [`PAUSE_FIRST`] and doubles up to
 //! [`PAUSE_MAX`]. News that the node there leads ends a pause, as the node can serve now.
+//!
+//! Handles: a lease that runs out during such a pause. While the client holds a grant or has a call
+//! in flight, no pause is longer than [`PAUSE_IN_DEMAND_MAX`], and a new call ends a longer one.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use crate::connection::handles::TaskGuard;
 use crate::connection::session;
@@ -20,6 +23,9 @@ const PAUSE_FIRST: Duration = Duration::from_millis(100);
 
 /// The longest pause.
 const PAUSE_MAX: Duration = Duration::from_millis(3200);
+
+/// The longest pause of a client that holds a grant or has a call in flight.
+const PAUSE_IN_DEMAND_MAX: Duration = Duration::from_millis(200);
 
 /// The time after which a connection counts as one that worked, even if nothing was asked on it.
 const WORKING_AFTER: Duration = Duration::from_secs(5);
@@ -37,34 +43,54 @@ pub(crate) async fn keep_followed(task: TaskGuard, index: usize) {
 /// Keeps the address at `index` connected until the client is closed.
 pub(crate) async fn keep_connected(task: TaskGuard, index: usize) {
     let dispatcher = task.dispatcher();
+    let dialer = &dispatcher.settings.dialer;
     let mut failures = 0;
     // False after a refused hello: another would end the next connection, too, and so on.
     let mut greets = true;
     loop {
         let address = dispatcher.begin_dial(index);
-        let started = Instant::now();
+        let (started, generation) = (Instant::now(), dialer.generation());
         let dialled = tokio::select! {
             biased;
             () = dispatcher.closed() => return,
-            dialled = dispatcher.settings.dialer.dial(&address) => dialled,
+            dialled = dialer.dial(&address) => dialled,
         };
-        match dialled {
+        let reason = match dialled {
             Ok(connection) => {
                 logging::debug!(address, "connected");
-                let end = session::run(Arc::clone(dispatcher), index, connection, greets).await;
+                let end = session::run(
+                    Arc::clone(dispatcher),
+                    index,
+                    connection,
+                    generation,
+                    greets,
+                )
+                .await;
                 greets = !end.refused_hello;
                 if end.served || started.elapsed() >= WORKING_AFTER {
                     failures = 0;
                 }
+                end.reason
             }
-            Err(reason) => dispatcher.disconnected(index, reason),
-        }
+            Err(reason) => {
+                dispatcher.disconnected(index, dialer.review(&reason, generation));
+                reason
+            }
+        };
         let random = (dispatcher.settings.random)();
         tokio::select! {
             biased;
             () = dispatcher.closed() => return,
             () = dispatcher.dial_requested(index) => {}
-            () = tokio::time::sleep(pause(failures, random)) => {}
+            () = sleep(pause(failures, random, PAUSE_MAX)) => {}
+            () = async {
+                sleep(pause(failures, random, PAUSE_IN_DEMAND_MAX)).await;
+                dispatcher.demanded().await;
+            } => {}
+        }
+        if reason.is_about_credentials() {
+            // They may have been replaced during the pause.
+            dialer.reload();
         }
         failures = failures.saturating_add(1);
     }
@@ -72,14 +98,12 @@ pub(crate) async fn keep_connected(task: TaskGuard, index: usize) {
 
 /// Returns the pause after this many failures. `random` is its random part: 0 for the shortest
 /// pause and `u32::MAX` for the longest.
-fn pause(failures: u32, random: u32) -> Duration {
+fn pause(failures: u32, random: u32, max: Duration) -> Duration {
     let share = f64::from(random) / f64::from(u32::MAX);
     let Some(doublings) = failures.checked_sub(1) else {
         return PAUSE_FIRST.mul_f64(share);
     };
-    let full = PAUSE_FIRST
-        .saturating_mul(1 << doublings.min(16))
-        .min(PAUSE_MAX);
+    let full = PAUSE_FIRST.saturating_mul(1 << doublings.min(16)).min(max);
     full.mul_f64(0.5 + 0.5 * share)
 }
 
@@ -104,8 +128,12 @@ mod tests {
             (u32::MAX, 1600, 3200),
         ] {
             let ms = Duration::from_millis;
-            assert_eq!(pause(failures, 0), ms(least_ms), "{failures}");
-            assert_eq!(pause(failures, u32::MAX), ms(most_ms), "{failures}");
+            assert_eq!(pause(failures, 0, PAUSE_MAX), ms(least_ms), "{failures}");
+            assert_eq!(
+                pause(failures, u32::MAX, PAUSE_MAX),
+                ms(most_ms),
+                "{failures}"
+            );
         }
         assert_ne!([random(), random()], [random(), random()]);
     }

@@ -37,9 +37,9 @@ use tokio::sync::mpsc::UnboundedSender;
 use tokio::time::Instant;
 use wire::Owner;
 
-use crate::Error;
 use crate::call::request::Call;
 use crate::error::DisconnectReason;
+use crate::{Error, Obstacle};
 
 /// The time that a new connection has for an announcement before its node is tried without one.
 const ANNOUNCEMENT_TIMEOUT: Duration = Duration::from_millis(50);
@@ -130,6 +130,8 @@ pub(crate) struct Routes {
     /// The leader's address, if a node refused a request for it, no news has come since, and it is
     /// not configured.
     unlisted_leader: Option<String>,
+    /// The newest refusal of credentials, unless a node has accepted them since.
+    refusal: Option<DisconnectReason>,
     /// True once a node has spoken of leaders.
     is_cluster: bool,
     /// The number of announcements.
@@ -148,6 +150,7 @@ impl Routes {
             served: None,
             leaderless_since: None,
             unlisted_leader: None,
+            refusal: None,
             is_cluster: false,
             announcements: 0,
             next: 0,
@@ -251,6 +254,9 @@ impl Routes {
             reason,
             DisconnectReason::Refused | DisconnectReason::NotLeading
         );
+        if reason.is_about_credentials() {
+            self.refusal = Some(reason.clone());
+        }
         self.nodes[index].connection = NodeConnection::Down(reason);
         self.nodes[index].is_in_use = false;
         self.served.take_if(|served| *served == index);
@@ -295,8 +301,11 @@ impl Routes {
         if self.leader == Some(leader) {
             return None;
         }
-        if let Some(former) = self.leader {
-            self.nodes[former].tell(SessionMessage::Superseded);
+        // Not only the former leader: a node that was tried without an announcement has calls, too.
+        for (index, node) in self.nodes.iter().enumerate() {
+            if index != leader {
+                node.tell(SessionMessage::Superseded);
+            }
         }
         self.leader = Some(leader);
         self.update_leaderless(now);
@@ -318,6 +327,35 @@ impl Routes {
     /// See [`Client::unlisted_leader`](crate::Client::unlisted_leader).
     pub(crate) fn unlisted_leader(&self) -> Option<&str> {
         self.unlisted_leader.as_deref()
+    }
+
+    /// A node has accepted the credentials.
+    pub(crate) fn accepted(&mut self) {
+        self.refusal = None;
+    }
+
+    /// Returns the newest refusal of credentials, unless a leader serves in spite of it.
+    pub(crate) fn refusal(&self) -> Option<&DisconnectReason> {
+        let leader = self.connected_leader().or(self.served);
+        self.refusal.as_ref().filter(|_| leader.is_none())
+    }
+
+    /// See [`Client::obstacle`](crate::Client::obstacle).
+    pub(crate) fn obstacle(&self) -> Option<Obstacle> {
+        let unlisted = self
+            .unlisted_leader
+            .as_ref()
+            .filter(|_| self.followed_max == 0);
+        match self.refusal() {
+            Some(DisconnectReason::Auth) => Some(Obstacle::Auth),
+            Some(_) => Some(Obstacle::Certificate),
+            None => unlisted.cloned().map(Obstacle::UnlistedLeader),
+        }
+    }
+
+    /// Returns whether a connected node is known to lead, or is a single server.
+    pub(crate) fn has_leader(&self) -> bool {
+        self.connected_leader().or(self.served).is_some() || !self.is_cluster && self.is_connected()
     }
 
     /// A node says that it knows no leader.
@@ -432,14 +470,18 @@ impl Routes {
     /// connected, and at least one failed in a way that waiting does not mend.
     fn lasting_failure(&self) -> Option<DisconnectReason> {
         let mut failure = None;
-        for node in &self.nodes {
+        for (index, node) in self.nodes.iter().enumerate() {
             match &node.connection {
                 NodeConnection::NotTried | NodeConnection::Up(_) => return None,
+                // A followed address may be a name that is not meant for clients.
+                NodeConnection::Down(_) if index >= self.configured => {}
                 NodeConnection::Down(DisconnectReason::Auth) => {
                     failure = Some(DisconnectReason::Auth);
                 }
-                NodeConnection::Down(DisconnectReason::Protocol) => {
-                    failure = failure.or(Some(DisconnectReason::Protocol));
+                NodeConnection::Down(
+                    reason @ (DisconnectReason::Certificate | DisconnectReason::Protocol),
+                ) => {
+                    failure = failure.or(Some(reason.clone()));
                 }
                 // A reason that is not known may pass, too.
                 NodeConnection::Down(_) => {}

@@ -21,8 +21,9 @@ use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 use tokio::task::yield_now;
 use tokio::time::{Instant, Sleep};
 use wire::decode_unknown_reason;
-use wire::level2::{Cause, Decode, REPLY_BYTES_MAX, Reason, Reply, decode_reply};
+use wire::level3::{Decode, REPLY_BYTES_MAX, Reason, Reply, decode_reply};
 
+use crate::call::carrier::Carrier as _;
 use crate::connection::dial::{Connection, Stream};
 use crate::connection::dispatcher::Dispatcher;
 use crate::connection::pending::{NodeNews, PendingRequests};
@@ -44,6 +45,7 @@ const YIELDS: usize = 2;
 
 /// The facts about an ended connection that matter for the next one.
 pub(crate) struct SessionEnd {
+    pub(crate) reason: DisconnectReason,
     /// True if the lock table ever answered on it.
     pub(crate) served: bool,
     /// True if the node refused the hello, as an older one does while it follows.
@@ -51,11 +53,13 @@ pub(crate) struct SessionEnd {
 }
 
 /// Serves calls over `connection` until it ends. Then every call was answered or handed on. Unless
-/// `greets` is set, the hello is only sent when a call needs it.
+/// `greets` is set, the hello is only sent when a call needs it. `generation` is that of the
+/// dialer before the dial.
 pub(crate) async fn run(
     dispatcher: Arc<Dispatcher>,
     index: usize,
     connection: Connection,
+    generation: u64,
     greets: bool,
 ) -> SessionEnd {
     let (sender, messages) = unbounded_channel();
@@ -80,6 +84,7 @@ pub(crate) async fn run(
         bytes_taken: 0,
         timer: Box::pin(tokio::time::sleep_until(Instant::now())),
         timer_set_to: None,
+        accepted: false,
         served: false,
         closing: false,
         input_ended: false,
@@ -96,7 +101,7 @@ pub(crate) async fn run(
         let Err(reason) = session.serve().await;
         reason
     };
-    session.end(reason)
+    session.end(reason, generation)
 }
 
 struct Session {
@@ -119,6 +124,8 @@ struct Session {
     timer: Pin<Box<Sleep>>,
     /// The time at which `timer` ends: not after the next tick, but perhaps before it.
     timer_set_to: Option<Instant>,
+    /// True once a reply has shown that the auth token was accepted.
+    accepted: bool,
     /// True once the lock table has answered.
     served: bool,
     /// True once the client is being closed.
@@ -218,12 +225,16 @@ impl Session {
     }
 
     fn take_reply(&mut self, reply: Reply, now: Instant) -> Result<(), DisconnectReason> {
+        if !self.accepted && reply != Reply::Error(Reason::AuthFailed) {
+            self.accepted = true;
+            self.dispatcher.accepted();
+        }
         match &reply {
             Reply::Moved(address) => self.dispatcher.moved(self.index, address),
             Reply::Error(Reason::NoLeader) => self.dispatcher.no_leader_known(),
             Reply::Busy { .. } => *self.dispatcher.busy_cause() = None,
             Reply::Refused { cause, .. } => {
-                if let Some(cause) = busy_cause(*cause) {
+                if let Some(cause) = BusyCause::of(*cause) {
                     *self.dispatcher.busy_cause() = Some(cause);
                 }
             }
@@ -338,13 +349,14 @@ impl Session {
     }
 
     /// Tells the dispatcher, so that it sends no more calls here, and hands on those that are left.
-    fn end(mut self, reason: DisconnectReason) -> SessionEnd {
+    fn end(mut self, reason: DisconnectReason, generation: u64) -> SessionEnd {
         logging::info!(
             address = self.dispatcher.address(self.index),
             ?reason,
             "connection ended"
         );
-        self.dispatcher.disconnected(self.index, reason.clone());
+        let reported = self.dispatcher.settings.dialer.review(&reason, generation);
+        self.dispatcher.disconnected(self.index, reported);
         self.messages.close();
         let refused_hello = self.pending.is_greeting()
             && matches!(
@@ -361,17 +373,9 @@ impl Session {
             self.dispatcher.submit(call);
         }
         SessionEnd {
+            reason,
             served: self.served,
             refused_hello,
         }
-    }
-}
-
-fn busy_cause(cause: Cause) -> Option<BusyCause> {
-    match cause {
-        Cause::Limit => Some(BusyCause::Limit),
-        Cause::Quarantine => Some(BusyCause::Quarantine),
-        Cause::DiskFull => Some(BusyCause::DiskFull),
-        Cause::Forbidden | Cause::Repeated | Cause::Superseded | Cause::Ended => None,
     }
 }

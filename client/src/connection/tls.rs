@@ -17,7 +17,11 @@ use crate::Error;
 
 /// The settings of TLS. Each server must prove itself by a certificate of an authority in them.
 #[derive(Clone)]
-pub struct Tls(pub(crate) Arc<ClientConfig>);
+pub struct Tls {
+    pub(crate) config: Arc<ClientConfig>,
+    /// The authorities in `config`, if this crate made it.
+    pub(crate) roots: Option<Arc<RootCertStore>>,
+}
 
 impl Tls {
     /// Trusts the certificate authorities of the system.
@@ -72,12 +76,16 @@ impl Tls {
                 "no certificate authority {place}"
             )));
         }
+        let roots = Arc::new(roots);
         let config = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
             .with_safe_default_protocol_versions()
             .map_err(|error| invalid(&error))?
-            .with_root_certificates(roots)
+            .with_root_certificates(Arc::clone(&roots))
             .with_no_client_auth();
-        Ok(Self(Arc::new(config)))
+        Ok(Self {
+            config: Arc::new(config),
+            roots: Some(roots),
+        })
     }
 
     /// Trusts the certificate authorities in this PEM file.
@@ -98,6 +106,22 @@ impl Tls {
         Self::from_pem(std::fs::read(path)?)
     }
 
+    /// Does the same as [`Tls::from_pem_file`], with an error that names the file.
+    pub(crate) fn read(path: &Path) -> Result<Self, String> {
+        Self::from_pem_file(path).map_err(|error| format!("{path:?}: {error}"))
+    }
+
+    pub(crate) fn trusts_the_same(&self, other: &Self) -> bool {
+        self.roots.as_ref().map(|store| &store.roots)
+            == other.roots.as_ref().map(|store| &store.roots)
+    }
+
+    /// Returns whether a handshake failed on the server's certificate.
+    pub(crate) fn is_untrusted(error: &io::Error) -> bool {
+        let cause = error.get_ref().and_then(|cause| cause.downcast_ref());
+        matches!(cause, Some(rustls::Error::InvalidCertificate(_)))
+    }
+
     /// Does the handshake with the server, which must have a certificate for `address`.
     pub(crate) async fn connect(
         &self,
@@ -110,7 +134,7 @@ impl Tls {
             .trim_end_matches(']')
             .to_owned();
         let name = ServerName::try_from(host).map_err(io::Error::other)?;
-        TlsConnector::from(Arc::clone(&self.0))
+        TlsConnector::from(Arc::clone(&self.config))
             .connect(name, tcp)
             .await
     }

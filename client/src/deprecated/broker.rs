@@ -151,7 +151,10 @@ impl crate::Tls {
     #[doc(hidden)]
     #[deprecated(note = "use `Tls::from_pem`: this function ties a program to a version of rustls")]
     pub fn new(config: std::sync::Arc<rustls::ClientConfig>) -> Self {
-        Self(config)
+        Self {
+            config,
+            roots: None,
+        }
     }
 }
 

@@ -2,4 +2,5 @@
 //! [`legacy`](crate::legacy), which that API uses.
 
 pub(crate) mod broker;
+pub(crate) mod names;
 mod probing;

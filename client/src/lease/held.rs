@@ -3,19 +3,27 @@
 //! Fault answered: a holder that was told to stop and then finds its lock valid again, because a
 //! late renewal arrived. Every reading and every extension first checks, under one lock, whether
 //! the lease has been lost, and a loss is permanent. No task or connection is needed to notice it.
+//!
+//! Handles: a holder that learns of the loss when the next one has already begun. The lease counts
+//! as lost a [notice](LossPolicy::Notice) before its deadline, which is the holder's time to stop.
 
 use std::fmt;
 use std::pin::pin;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
 use tokio::time::Instant;
-use wire::Lease;
+use wire::level3::Limit;
+use wire::{Lease, Token};
 
-use crate::call::request::whole_seconds;
-use crate::clock::{LeaseValidity, sleep_until};
+use crate::call::carrier::Carrier as _;
+use crate::call::request::{Grant, whole_seconds};
+use crate::clock::{LONG_TIME, LeaseValidity, sleep_until};
+use crate::connection::dispatcher::Dispatcher;
+use crate::connection::holdings::Holding;
+use crate::logging;
 
 /// The interval at which a waiting future reads the clock. Its timer stops while the machine
 /// sleeps, the clock does not.
@@ -25,7 +33,8 @@ const LEASE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Loss {
-    /// The lease expired by the client's own clock: it was not renewed in time.
+    /// The lease was not renewed in time: by the client's own clock it has expired, or only the
+    /// [notice](crate::Acquire::notice) is left of it.
     Expired,
     /// The server refused a renewal. The lock was released by force or by its token, the server
     /// lost it in a restart or recovery, or the identity lost its right to it.
@@ -44,22 +53,34 @@ impl fmt::Display for Loss {
     }
 }
 
+/// The moment at which the client's own clock makes a lease count as lost.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum LossPolicy {
+    /// When no more than this is left.
+    Notice(Duration),
+    /// Only at the maximum hold. Otherwise it takes a refusal.
+    UntilRefused,
+}
+
 /// The state that a ticket shares with its renewals and with the futures that wait for its end.
 pub(crate) struct HeldLease {
     state: Mutex<LeaseState>,
     changed: Notify,
+    dispatcher: Arc<Dispatcher>,
+    token: Token,
 }
 
 struct LeaseState {
     validity: LeaseValidity,
     /// The caller's maximum hold.
     hold: Option<LeaseValidity>,
-    /// The lease counts as lost when no more than this is left.
-    notice: Duration,
+    policy: LossPolicy,
     /// True if the server will not extend the lease any further.
     is_capped: bool,
     renewals: u64,
     loss: Option<Loss>,
+    /// `None` once the lease is lost or its ticket is gone.
+    holding: Option<Holding>,
 }
 
 impl LeaseState {
@@ -72,6 +93,15 @@ impl LeaseState {
         }
     }
 
+    /// Returns the time until the lease counts as lost, unless it is renewed.
+    fn until_loss(&self) -> Duration {
+        match self.policy {
+            LossPolicy::Notice(notice) => self.remaining().saturating_sub(notice),
+            LossPolicy::UntilRefused if self.loss.is_some() || self.is_final() => self.remaining(),
+            LossPolicy::UntilRefused => self.hold.map_or(LONG_TIME, |hold| hold.remaining()),
+        }
+    }
+
     /// Returns whether a renewal would add nothing.
     fn is_final(&self) -> bool {
         self.is_capped || self.hold.is_some_and(|hold| self.validity.outlasts(&hold))
@@ -79,17 +109,21 @@ impl LeaseState {
 }
 
 impl HeldLease {
-    pub(crate) fn new(validity: LeaseValidity, notice: Duration) -> Self {
+    /// Takes the lease of a grant that the current task or thread has acquired with `limit`.
+    pub(crate) fn new(grant: &Grant, limit: Limit, dispatcher: Arc<Dispatcher>) -> Self {
         Self {
             state: Mutex::new(LeaseState {
-                validity,
+                validity: grant.validity,
                 hold: None,
-                notice,
+                policy: LossPolicy::Notice(Duration::ZERO),
+                holding: Some(dispatcher.holdings.add(&grant.key, limit)),
                 is_capped: false,
                 renewals: 0,
                 loss: None,
             }),
             changed: Notify::new(),
+            dispatcher,
+            token: grant.token,
         }
     }
 
@@ -103,6 +137,28 @@ impl HeldLease {
 
     pub(crate) fn renewals(&self) -> u64 {
         self.state().renewals
+    }
+
+    pub(crate) fn until_loss(&self) -> Duration {
+        self.state().until_loss()
+    }
+
+    pub(crate) fn hold_remaining(&self) -> Option<Duration> {
+        self.state().hold.map(|hold| hold.remaining())
+    }
+
+    pub(crate) fn set_policy(&self, policy: LossPolicy) {
+        self.change(|state| state.policy = policy);
+    }
+
+    /// Notes that the ticket is released, dropped or detached. Returns whether it was lost before.
+    /// The lease still runs out for those that wait for its end, but that is no loss to log.
+    pub(crate) fn retire(&self) -> bool {
+        let mut state = self.state();
+        if let Some(holding) = state.holding.take() {
+            self.dispatcher.holdings.remove(holding);
+        }
+        state.loss.is_some()
     }
 
     /// Ends the lease after `length` from now at the latest.
@@ -138,13 +194,12 @@ impl HeldLease {
 
     /// Takes the server's refusal of a renewal.
     pub(crate) fn refuse(&self) {
-        self.change(|state| state.loss = Some(Loss::Refused));
+        self.change(|state| self.lose(state, Loss::Refused));
     }
 
     /// Returns when the lease is lost, or at once if no timer is left.
     pub(crate) async fn lost(&self, home: &Handle) -> Loss {
-        let until_notice = |state: &LeaseState| state.remaining().saturating_sub(state.notice);
-        self.wait(home, until_notice).await;
+        self.wait(home, LeaseState::until_loss).await;
         self.loss().unwrap_or(Loss::Expired)
     }
 
@@ -152,9 +207,9 @@ impl HeldLease {
     /// lease is lost.
     pub(crate) async fn renewal_due(&self, rest: Duration, home: &Handle) -> bool {
         self.wait(home, |state| match state.is_final() {
-            true => state.remaining(),
+            true => state.until_loss(),
             false => state
-                .remaining()
+                .until_loss()
                 .min(state.validity.remaining().saturating_sub(rest)),
         })
         .await;
@@ -206,12 +261,25 @@ impl HeldLease {
     /// Locks the state, and records the loss if its time has come.
     fn state(&self) -> MutexGuard<'_, LeaseState> {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
-        if state.loss.is_none() && state.remaining() <= state.notice {
-            state.loss = Some(match state.is_final() {
-                true => Loss::MaxHold,
-                false => Loss::Expired,
-            });
+        if state.loss.is_none() && state.until_loss().is_zero() {
+            let loss = match (state.policy, state.is_final()) {
+                (LossPolicy::Notice(_), false) => Loss::Expired,
+                _ => Loss::MaxHold,
+            };
+            self.lose(&mut state, loss);
         }
         state
+    }
+
+    /// Records a loss, and logs it if a ticket still relies on the lease.
+    fn lose(&self, state: &mut LeaseState, loss: Loss) {
+        state.loss = Some(loss);
+        if let Some(holding) = state.holding.take() {
+            let (key, token) = (&holding.1, self.token);
+            let obstacle = self.dispatcher.obstacle();
+            let obstacle = obstacle.map_or_else(String::new, |obstacle| format!(": {obstacle}"));
+            logging::warn!(%key, %token, "lock lost: {loss}{obstacle}");
+            self.dispatcher.holdings.remove(holding);
+        }
     }
 }

@@ -14,9 +14,10 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, sleep};
-use wire::level2::Claim;
+use wire::level3::Claim;
 use wire::{Key, Lease, Token};
 
+use crate::call::carrier::Carrier as _;
 use crate::call::request::{RELEASE_TIMEOUT, Repeatable};
 use crate::clock::LeaseValidity;
 use crate::connection::dispatcher::Dispatcher;
@@ -89,19 +90,19 @@ impl RenewableGrant {
 pub(crate) struct Renewer(AbortHandle);
 
 impl Renewer {
-    /// Starts to renew `held`, often enough that more than `budget` is always left.
+    /// Starts to renew `held` at this `interval`.
     pub(crate) fn spawn(
         dispatcher: Arc<Dispatcher>,
         grant: RenewableGrant,
         held: Arc<HeldLease>,
-        budget: Duration,
+        interval: Duration,
         is_exclusive: bool,
     ) -> Self {
         let runtime = dispatcher.settings.runtime.clone();
         let task = runtime.spawn(async move {
             tokio::select! {
                 biased;
-                () = keep_renewed(&dispatcher, &grant, &held, budget) => {}
+                () = keep_renewed(&dispatcher, &grant, &held, interval) => {}
                 () = watch_for_release(&dispatcher, &grant, &held), if is_exclusive => {}
             }
         });
@@ -115,11 +116,10 @@ impl Drop for Renewer {
     }
 }
 
-/// Returns the time between renewals: a third of the lease, or less if the budget needs that.
-fn interval(lease: Duration, budget: Duration) -> Duration {
-    (lease / 3)
-        .min(lease.saturating_sub(budget) / 2)
-        .max(INTERVAL_MIN)
+/// Returns the time between renewals: a third of the time until only `reserve` is left, so that
+/// two of them can fail.
+pub(crate) fn interval(lease: Duration, reserve: Duration) -> Duration {
+    (lease.saturating_sub(reserve) / 3).max(INTERVAL_MIN)
 }
 
 /// Renews until the lease is lost or the client is closed.
@@ -127,12 +127,15 @@ async fn keep_renewed(
     dispatcher: &Dispatcher,
     grant: &RenewableGrant,
     held: &HeldLease,
-    budget: Duration,
+    interval: Duration,
 ) {
     let lease = Duration::from_nanos(grant.lease.nanos());
-    let rest = lease - interval(lease, budget);
+    let rest = lease.saturating_sub(interval);
     while held.renewal_due(rest, &dispatcher.settings.runtime).await {
-        match grant.renew(dispatcher, held, held.remaining()).await {
+        match grant
+            .renew(dispatcher, held, held.until_loss().min(lease))
+            .await
+        {
             Ok(_) => {}
             Err(Error::Closed) => return,
             Err(error) => {
@@ -151,7 +154,7 @@ async fn watch_for_release(dispatcher: &Dispatcher, grant: &RenewableGrant, held
         // Boxed, because only a few of many tickets get this far.
         Box::pin(async {
             let mut poller = KeyPoller::of_ticket(grant.key.clone(), permit);
-            while let Ok(holders) = poller.next(dispatcher).await {
+            while let Ok(holders) = poller.next(dispatcher, None).await {
                 if holders.iter().all(|holder| holder.token != grant.token) {
                     // A refusal is recorded in `held`, and any other error proves nothing.
                     let _ = grant.renew(dispatcher, held, RELEASE_TIMEOUT).await;
@@ -168,9 +171,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn renewals_come_at_a_third_of_the_lease_unless_the_budget_needs_them_sooner() {
-        for (budget_s, expected_ms) in [(0, 10_000), (10, 10_000), (20, 5000), (30, 100)] {
-            let interval = interval(Duration::from_secs(30), Duration::from_secs(budget_s));
+    fn renewals_come_at_a_third_of_the_time_that_the_reserve_leaves() {
+        for (reserve_s, expected_ms) in [(0, 10_000), (9, 7000), (27, 1000), (30, 100)] {
+            let interval = interval(Duration::from_secs(30), Duration::from_secs(reserve_s));
             assert_eq!(interval, Duration::from_millis(expected_ms));
         }
     }

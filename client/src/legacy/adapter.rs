@@ -9,7 +9,7 @@
 use std::time::Duration;
 
 use tokio::time::Instant;
-use wire::level2::{Acquire, HELLO_KEY, Level, Request};
+use wire::level3::{Acquire, HELLO_KEY, Level, Request};
 
 use super::negotiation::{Negotiation, Verdict};
 use crate::clock::ClockReading;

@@ -4,7 +4,7 @@
 //! answers a hello, and a follower that lags may still offer level 1. So after `H 1` such a call
 //! waits for the answer to a probe, which only a leader gives.
 
-use wire::level2::Level;
+use wire::level3::Level;
 
 /// The state of the negotiation. A number is that of the release whose answer is awaited.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,7 +34,7 @@ impl Negotiation {
             (Self::Asked(_), _) | (Self::Confirming(_), true) => Verdict::Hold,
             (Self::Offered, true) => Verdict::HoldAndProbe,
             (Self::Settled(Level::One), true) => Verdict::Unsupported,
-            (Self::Settled(Level::Two), true) | (_, false) => Verdict::Send,
+            (Self::Settled(_), true) | (_, false) => Verdict::Send,
         }
     }
 
@@ -56,7 +56,7 @@ impl Negotiation {
     /// Returns the state after an `H`. A level never falls.
     pub(super) fn offered(self, level: Level) -> Self {
         match (self, level) {
-            (_, Level::Two) => Self::Settled(Level::Two),
+            (_, Level::Two | Level::Three) => Self::Settled(level.max(self.level())),
             (Self::Asked(_), Level::One) => Self::Offered,
             (_, Level::One) => self,
         }

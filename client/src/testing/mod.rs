@@ -26,7 +26,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
 use tokio::sync::mpsc::unbounded_channel;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
-use wire::level2::{Decode, Holder, Level, decode_request, encode_reply};
+use wire::level3::{Decode, Holder, Level, decode_request, encode_reply};
 use wire::{DIGEST_BYTES, NONCE_RANDOM_BYTES, Nonce};
 
 use self::table::LockTable;
@@ -116,7 +116,7 @@ impl Server {
                     self.change(|_| ());
                 }
             }
-            while let Decode::Complete(request, length) = decode_request(&input, Level::Two) {
+            while let Decode::Complete(request, length) = decode_request(&input, Level::Three) {
                 input.drain(..length);
                 self.change(|table| table.request(request, &session, Instant::now()));
             }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::time::Instant;
-use wire::level2::{Acquire, Cause, Holder, Holders, Level, Reply, Request, Version, Watch};
+use wire::level3::{Acquire, Cause, Holder, Holders, Level, Reply, Request, Version, Watch};
 use wire::{Key, Lease, Release, Token, Wait};
 
 /// How long before the end of its wait a request times out, as on a real server.
@@ -75,8 +75,9 @@ impl LockTable {
     /// Answers a request, or leaves it to [`Self::advance`].
     pub(super) fn request(&mut self, request: Request, session: &Session, now: Instant) {
         let reply = match request {
-            Request::Hello => Reply::Level(Level::Two),
-            Request::Acquire(_) => unreachable!("at level 2 the client sends claims"),
+            Request::Hello => Reply::Level(Level::Three),
+            Request::Ping => return,
+            Request::Acquire(_) => unreachable!("the client sends claims"),
             Request::Claim(request) => {
                 let lock = self.lock(&request.key);
                 return lock.enqueue(Waiting::new(request.wait, request, session, now));
@@ -94,11 +95,15 @@ impl LockTable {
             Request::Withdraw(request) => {
                 let (lock, claim) = (self.lock(&request.key), request.claim);
                 let place = lock.queue.iter().position(|one| one.request.claim == claim);
+                let place = place.filter(|_| request.token.is_none());
                 if let Some(waiting) = place.and_then(|place| lock.queue.remove(place)) {
                     waiting.supersede();
                 }
                 Reply::Withdrawn {
-                    released: lock.end(|grant| grant.request.claim == claim),
+                    released: lock.end(|grant| {
+                        grant.request.claim == claim
+                            && request.token.is_none_or(|token| token == grant.token)
+                    }),
                     owner: request.owner,
                     key: request.key,
                 }
@@ -225,10 +230,11 @@ impl Lock {
                 continue;
             }
             let Watch { owner, key, .. } = waiting.request;
-            let holders = Arc::new(Holders {
-                version,
-                holders: self.holders(),
-            });
+            let holders = self
+                .grants
+                .iter()
+                .map(|grant| (grant.token, grant.request.label.as_str()));
+            let holders = Arc::new(Holders::new(version, holders));
             let _ = waiting.session.send(Reply::Holders {
                 owner,
                 holders,

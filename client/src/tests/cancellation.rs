@@ -16,6 +16,7 @@ use std::task::Poll;
 use wire::Request;
 
 use super::*;
+use crate::call::carrier::Carrier as _;
 
 /// The server's reaction to the acquire of `k`, and to the releases of `k` and `r`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

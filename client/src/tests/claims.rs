@@ -28,7 +28,7 @@ async fn each_call_has_a_claim_of_its_own_and_a_ticket_is_never_withdrawn() {
     assert_eq!(first.claim(), Some(one.claim));
     let _ = second.detach();
     drop(first);
-    peer.expect_release(7).await;
+    peer.expect_claimed_release(7).await;
     peer.expect_silence(60_000).await;
 }
 

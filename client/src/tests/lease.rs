@@ -218,5 +218,6 @@ async fn work_is_cancelled_when_the_lease_is_over() {
     assert_error!(outcome.unwrap_err(), Error::LeaseOver);
     let after = cancelled.get().unwrap() - asked;
     assert!((3000..3010).contains(&after.as_millis()), "{after:?}");
-    peer.expect_release(7).await;
+    // Without a claim, a release could end the next holder's grant.
+    peer.expect_silence(10_000).await;
 }

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-pub(super) use wire::level2::{
+pub(super) use wire::level3::{
     Acquire as Attempt, Cause, Holder, Holders, Level, Renew, Reply as Reply2, Request, Version,
-    Watch as Poll,
+    Watch as Poll, Withdraw,
 };
 use wire::{Key, Owner};
 
@@ -33,13 +33,13 @@ pub(super) async fn two_nodes() -> ([Server; 2], Client, [Peer; 2]) {
     (servers, client, peers)
 }
 
-/// Acquires `k` under token 7 with a lease of 30 s, as `set` makes of the request.
+/// Acquires `k` under token 7 with a lease of 30 s and no budget, as `set` makes of the request.
 pub(super) async fn hold(
     client: &Client,
     peer: &mut Peer,
     set: fn(Acquire) -> Acquire,
 ) -> (Ticket, Attempt) {
-    let call = ask_with(client, "k", 1000, set);
+    let call = ask_with(client, "k", 0, set);
     let attempt = peer.attempt().await;
     peer.grant_attempt(7, &attempt).await;
     (outcome(call).await.unwrap(), attempt)
@@ -95,6 +95,30 @@ impl Peer {
         .await;
     }
 
+    /// Returns the next request, which must release this token under a claim.
+    pub(super) async fn claimed_release(&mut self, token: u64) -> Withdraw {
+        match self.request2().await {
+            Request::Withdraw(release) if release.token == Some(Token::new(token)) => release,
+            other => panic!("expected a release of {token} with its claim, got {other:?}"),
+        }
+    }
+
+    pub(super) async fn withdrawn(&mut self, withdraw: Withdraw, released: bool) {
+        let (owner, key) = (withdraw.owner, withdraw.key);
+        self.say2(Reply2::Withdrawn {
+            owner,
+            released,
+            key,
+        })
+        .await;
+    }
+
+    /// Expects a release of this token under a claim, and confirms it.
+    pub(super) async fn expect_claimed_release(&mut self, token: u64) {
+        let release = self.claimed_release(token).await;
+        self.withdrawn(release, true).await;
+    }
+
     /// Expects that the connection stays open and silent for this long.
     pub(super) async fn expect_silence(&mut self, millis: u64) {
         let request = tokio::time::timeout(ms(millis), self.next2()).await;
@@ -147,10 +171,10 @@ impl Peer {
             token: Token::new(*token),
             label: format!("{token:128}").try_into().unwrap(),
         };
-        let holders = Arc::new(Holders {
+        let holders = Arc::new(Holders::from(&wire::level2::Holders {
             version: Version(version),
             holders: tokens.iter().map(holder).collect(),
-        });
+        }));
         let (owner, key) = (poll.owner, poll.key.clone());
         self.say2(Reply2::Holders {
             owner,

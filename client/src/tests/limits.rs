@@ -113,7 +113,7 @@ async fn a_grant_beyond_the_limit_on_background_releases_is_left_to_its_lease() 
     let key: crate::Key = "k".parse().unwrap();
     for token in 1..=fitting + 2 {
         let dispatcher = client.dispatcher();
-        dispatcher.release_in_background(key.clone(), Token::new(token));
+        dispatcher.release_in_background(key.clone(), Token::new(token), None);
     }
     let mut releases = Vec::new();
     for token in 1..=fitting {

@@ -11,21 +11,26 @@ mod cancellation;
 mod claims;
 mod closing;
 mod connection;
+mod credentials;
 mod durations;
 mod following;
 mod frames;
+mod heartbeat;
 #[cfg(feature = "testing")]
 mod in_memory;
 mod leadership;
 mod lease;
 mod level2;
 mod limits;
+mod losses;
 mod negotiation;
 mod network;
 #[path = "../../tests/support/peer.rs"]
 mod peer;
+mod recovery;
 mod release;
 mod renewal;
+mod reports;
 mod runtimes;
 mod semaphore;
 mod several_keys;

@@ -52,7 +52,7 @@ async fn renewals_come_at_each_third_until_the_ticket_is_dropped() {
     }
     assert_eq!(ticket.loss(), None);
     drop(ticket);
-    peer.expect_release(7).await;
+    peer.expect_claimed_release(7).await;
     peer.expect_silence(60_000).await;
 }
 

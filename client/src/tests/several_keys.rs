@@ -2,13 +2,13 @@
 
 use super::level2::*;
 use super::*;
-use crate::{Loss, ReleaseOutcome, Tickets};
+use crate::{Loss, ReleaseOutcome, TicketSet};
 
 /// Asks for `b` and `a`, grants `a` under token 1, and returns the request for `b`.
 async fn first_of_two(
     client: &Client,
     peer: &mut Peer,
-) -> (JoinHandle<Result<Tickets, Error>>, Attempt) {
+) -> (JoinHandle<Result<TicketSet, Error>>, Attempt) {
     let request = client.lock_all(["b", "a", "b"], ms(1000)).wait(ms(100_000));
     let call = tokio::spawn(request.into_future());
     let first = peer.attempt().await;
@@ -42,9 +42,9 @@ async fn earlier_keys_are_renewed_only_while_a_later_one_is_awaited() {
     peer.expect_silence(25_000).await;
     assert_eq!(tickets.lost().await, Loss::Expired);
     let (outcome, ()) = tokio::join!(tickets.release(), async {
-        let (a, b) = (peer.release().await, peer.release().await);
-        peer.not_current(&a).await;
-        peer.released(&b).await;
+        let (a, b) = (peer.claimed_release(1).await, peer.claimed_release(2).await);
+        peer.withdrawn(a, false).await;
+        peer.withdrawn(b, true).await;
     });
     assert_eq!(outcome.unwrap(), ReleaseOutcome::NotCurrent);
 }
@@ -55,7 +55,7 @@ async fn earlier_keys_are_released_when_a_later_one_fails() {
     let (call, second) = first_of_two(&client, &mut peer).await;
     peer.time_out_attempt(&second).await;
     assert_error!(call.await.unwrap().unwrap_err(), Error::Timeout);
-    peer.expect_release(1).await;
+    peer.expect_claimed_release(1).await;
 }
 
 #[tokio::test(start_paused = true)]

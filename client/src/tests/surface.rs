@@ -1,7 +1,7 @@
 //! The public API as a whole: its traits, its examples, and the blocking twin of each method.
 
 use super::*;
-use crate::{Key, Leaders, Leadership, Tickets, Watch};
+use crate::{Key, Leaders, Leadership, TicketSet, Watch};
 
 const BLOCKING: [&str; 6] = [
     include_str!("../blocking/acquire.rs"),
@@ -88,7 +88,7 @@ async fn types_are_send_and_sync_and_futures_are_send() {
         Acquire,
         Ticket,
         Leadership,
-        Tickets,
+        TicketSet,
         Watch,
         Leaders,
         Error,

@@ -7,7 +7,7 @@ use std::future::Future;
 use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
-use wire::level2::{self, Level};
+use wire::level3::{self, Level};
 use wire::{
     Acquire, AuthToken, DIGEST_BYTES, Decode, Nonce, Release, Reply, Request, Token,
     decode_request, encode_reply, verify,
@@ -37,26 +37,26 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
 
     /// Expects a hello and answers it.
     pub(crate) async fn offer(&mut self, level: Level) {
-        assert_eq!(self.request2().await, level2::Request::Hello);
-        self.say2(level2::Reply::Level(level)).await;
+        assert_eq!(self.request2().await, level3::Request::Hello);
+        self.say2(level3::Reply::Level(level)).await;
     }
 
     /// Returns the next request of either level.
-    pub(crate) async fn request2(&mut self) -> level2::Request {
+    pub(crate) async fn request2(&mut self) -> level3::Request {
         let request = soon("a request", self.next2()).await;
         request.expect("the client closed the connection")
     }
 
     /// Does the same without a time limit. Returns `None` at the end of the stream.
-    pub(crate) async fn next2(&mut self) -> Option<level2::Request> {
+    pub(crate) async fn next2(&mut self) -> Option<level3::Request> {
         loop {
-            match level2::decode_request(&self.buffer, Level::Two) {
-                level2::Decode::Complete(request, consumed) => {
+            match level3::decode_request(&self.buffer, Level::Three) {
+                level3::Decode::Complete(request, consumed) => {
                     self.buffer.drain(..consumed);
                     return Some(request);
                 }
-                level2::Decode::Incomplete(_) => {}
-                level2::Decode::Refused(reason) => panic!("the client sent {reason}"),
+                level3::Decode::Incomplete(_) => {}
+                level3::Decode::Refused(reason) => panic!("the client sent {reason}"),
             }
             if self.stream.read_buf(&mut self.buffer).await.unwrap_or(0) == 0 {
                 return None;
@@ -64,9 +64,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
         }
     }
 
-    pub(crate) async fn say2(&mut self, reply: level2::Reply) {
+    pub(crate) async fn say2(&mut self, reply: level3::Reply) {
         let mut bytes = Vec::new();
-        level2::encode_reply(&reply, &mut bytes);
+        level3::encode_reply(&reply, &mut bytes);
         self.raw(&bytes).await;
     }
 

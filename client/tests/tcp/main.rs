@@ -18,7 +18,7 @@ use rustls_pki_types::PrivateKeyDer;
 use ticketing_client::{Client, Error, Tls};
 use tokio::net::TcpListener;
 use tokio_rustls::TlsAcceptor;
-use wire::Token;
+use wire::{Reply, Token};
 
 use self::peer::{Peer, soon};
 
@@ -26,6 +26,20 @@ async fn listener() -> (TcpListener, String) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     (listener, address)
+}
+
+/// Returns the TLS side of a server, and its self-signed certificate.
+fn acceptor() -> (TlsAcceptor, String) {
+    let CertifiedKey { cert, signing_key } =
+        generate_simple_self_signed(["127.0.0.1".into()]).unwrap();
+    let key = PrivateKeyDer::try_from(signing_key.serialize_der()).unwrap();
+    let config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
+        .with_safe_default_protocol_versions()
+        .unwrap()
+        .with_no_client_auth()
+        .with_single_cert(vec![cert.der().clone()], key)
+        .unwrap();
+    (TlsAcceptor::from(Arc::new(config)), cert.pem())
 }
 
 async fn try_lock(client: &Client) -> Result<Token, Error> {
@@ -59,20 +73,11 @@ async fn an_address_that_refuses_does_not_matter() {
 
 #[tokio::test]
 async fn tls_is_spoken_with_a_server_that_proves_itself_and_with_no_other() {
-    let CertifiedKey { cert, signing_key } =
-        generate_simple_self_signed(["127.0.0.1".into()]).unwrap();
-    let key = PrivateKeyDer::try_from(signing_key.serialize_der()).unwrap();
-    let config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
-        .with_safe_default_protocol_versions()
-        .unwrap()
-        .with_no_client_auth()
-        .with_single_cert(vec![cert.der().clone()], key)
-        .unwrap();
-    let acceptor = TlsAcceptor::from(Arc::new(config));
+    let (acceptor, ours) = acceptor();
     let stranger = generate_simple_self_signed(["127.0.0.1".into()]).unwrap();
-    let (ours, theirs) = (cert.pem(), stranger.cert.pem());
+    let theirs = stranger.cert.pem();
     for (tls, expected) in [
-        (Tls::from_pem(cert.pem().as_bytes()).unwrap(), true),
+        (Tls::from_pem(&ours).unwrap(), true),
         (
             Tls::from_pem(format!("\u{feff}{ours}{theirs}")).unwrap(),
             true,
@@ -107,6 +112,26 @@ async fn tls_is_spoken_with_a_server_that_proves_itself_and_with_no_other() {
             Err(error) => assert!(matches!(error, Error::Protocol) && !expected, "{error:?}"),
         }
     }
+}
+
+#[tokio::test]
+async fn the_ca_file_is_reread_and_a_client_with_tls_follows_the_leader() {
+    let ((_, old), (acceptor, new)) = (acceptor(), acceptor());
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, old).unwrap();
+    let ((listed, address), (unlisted, leader)) = (listener().await, listener().await);
+    let builder = Client::builder().addresses([address]).token("secret");
+    let client = builder.ca_file(file.path()).build().unwrap();
+    std::fs::write(&file, new).unwrap();
+    let accept = async |listener: &TcpListener| {
+        let (stream, _) = soon("a dial", listener.accept()).await.unwrap();
+        acceptor.accept(stream).await
+    };
+    assert!(accept(&listed).await.is_err());
+    let mut follower = Peer::handshake(accept(&listed).await.unwrap()).await;
+    follower.say(Reply::Leader(leader)).await;
+    Peer::handshake(accept(&unlisted).await.unwrap()).await;
+    drop(client);
 }
 
 #[test]

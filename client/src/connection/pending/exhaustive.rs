@@ -10,7 +10,7 @@ use std::sync::Mutex;
 use tokio::sync::oneshot::error::TryRecvError;
 use tokio::sync::{Semaphore, oneshot};
 use wire::Lease;
-use wire::level2::{Claim, Decode, Label, Level, Limit, Request, decode_request};
+use wire::level3::{Claim, Decode, Label, Level, Limit, Request, decode_request};
 
 use super::*;
 use crate::call::claim::{BackgroundWithdrawal, CallClaim, ClaimTerms};
@@ -57,7 +57,7 @@ enum Step {
 struct BackgroundReleases(Mutex<Vec<Token>>);
 
 impl BackgroundRelease for BackgroundReleases {
-    fn release_in_background(&self, _: Key, token: Token) {
+    fn release_in_background(&self, _: Key, token: Token, _: Option<Claim>) {
         self.0.lock().unwrap().push(token);
     }
 }
@@ -321,6 +321,8 @@ impl Trial {
         let call = ReleaseCall {
             key: key(),
             token: RELEASED,
+            claim: None,
+            owner: Owner::default(),
             deadline: now + RELEASE_TIMEOUT,
             sent: false,
             caller: Some(ReleaseCaller::new(reply)),
@@ -405,7 +407,9 @@ impl Trial {
                     self.acquire(index).note_frame(frame);
                 }
                 Request::Renew(_) => self.renewal.as_mut().unwrap().note_frame(frame),
-                Request::Hello | Request::Withdraw(_) | Request::Watch(_) => unreachable!(),
+                Request::Hello | Request::Ping | Request::Withdraw(_) | Request::Watch(_) => {
+                    unreachable!()
+                }
                 Request::Release(release) => {
                     assert_eq!(self.level, Level::One, "level 2 needs no probes");
                     if release.token == RELEASED {

@@ -14,6 +14,7 @@
 
 #[cfg(test)]
 mod exhaustive;
+mod heartbeat;
 mod releases;
 mod repeatables;
 
@@ -22,9 +23,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
-use wire::level2::{Cause, HELLO_KEY, Reason, Reply};
+use wire::level3::{Cause, HELLO_KEY, Reason, Reply};
 use wire::{Key, Owner, Token};
 
+use self::heartbeat::Heartbeat;
 use self::releases::PendingReleases;
 use self::repeatables::PendingRepeatables;
 use crate::call::pending::{AcquireCaller, PendingAcquires};
@@ -61,6 +63,7 @@ pub(crate) struct PendingRequests {
     releaser: Arc<dyn BackgroundRelease>,
     clock: Clock,
     legacy: Adapter,
+    heartbeat: Heartbeat,
     queue: VecDeque<UnwrittenRequest>,
     /// The requests that wait for the negotiation.
     held: VecDeque<UnwrittenRequest>,
@@ -86,6 +89,7 @@ impl PendingRequests {
             releaser,
             clock,
             legacy: Adapter::new(legacy, now),
+            heartbeat: Heartbeat::default(),
             queue: VecDeque::new(),
             held: VecDeque::new(),
             acquires: PendingAcquires::new(round_trip),
@@ -136,8 +140,10 @@ impl PendingRequests {
                 Some(needs_claim) => needs_claim,
                 None => return,
             },
-            UnwrittenRequest::Release(_) => return self.queue.push_back(unwritten),
-            UnwrittenRequest::Repeatable(_) => true,
+            UnwrittenRequest::Release(number) if !self.releases.has_claim(number) => {
+                return self.queue.push_back(unwritten);
+            }
+            UnwrittenRequest::Release(_) | UnwrittenRequest::Repeatable(_) => true,
         };
         let ask = asker(&mut self.releases, &mut self.queue, now);
         match self.legacy.place(needs_claim, ask) {
@@ -155,7 +161,7 @@ impl PendingRequests {
                 }
             }
             UnwrittenRequest::Repeatable(owner) => self.repeatables.fail(owner, Error::Unsupported),
-            UnwrittenRequest::Release(_) => {}
+            UnwrittenRequest::Release(number) => self.releases.fail(number, Error::Unsupported),
         }
     }
 
@@ -221,7 +227,8 @@ impl PendingRequests {
 
     /// Returns whether there is anything to write at `now`.
     pub(crate) fn has_output(&self, now: Instant) -> bool {
-        !self.queue.is_empty() || self.next_legacy_tick().is_some_and(|due| due <= now)
+        let timers = [self.next_legacy_tick(), self.next_ping()];
+        !self.queue.is_empty() || timers.into_iter().flatten().any(|due| due <= now)
     }
 
     /// Appends the frames of the queued requests to `out`, until that has about `bytes_max` bytes.
@@ -240,6 +247,9 @@ impl PendingRequests {
         }
         let at = self.clock.now();
         while out.len() < bytes_max {
+            if let Some(UnwrittenRequest::Acquire(_)) = self.queue.front() {
+                self.heartbeat.start(out, now);
+            }
             let sent = SentFrame {
                 at,
                 offset: offset + out.len() as u64,
@@ -259,6 +269,14 @@ impl PendingRequests {
                 None => break,
             }
         }
+        let is_ping_due = self.next_ping().is_some_and(|due| due <= now);
+        self.heartbeat.finish(out, is_ping_due, now);
+    }
+
+    fn next_ping(&self) -> Option<Instant> {
+        self.heartbeat
+            .next_ping()
+            .filter(|_| self.acquires.len() > 0)
     }
 
     /// Returns the time at which the adapter has something to write, if it does.
@@ -272,10 +290,11 @@ impl PendingRequests {
     pub(crate) fn next_tick(&self, now: Instant) -> Option<Instant> {
         let acquire = self.acquires.next_deadline();
         let release = self.releases.next_deadline();
-        // If its time has come, it waits for the socket.
+        // If the time of these two has come, they wait for the socket.
         let legacy = self.next_legacy_tick().filter(|due| *due > now);
+        let ping = self.next_ping().filter(|due| *due > now);
         let repeatable = self.repeatables.next_deadline();
-        [acquire, release, repeatable, legacy]
+        [acquire, release, repeatable, legacy, ping]
             .into_iter()
             .flatten()
             .min()
@@ -321,9 +340,27 @@ impl PendingRequests {
                     Cause::Limit | Cause::Quarantine | Cause::DiskFull => AcquireEvent::Busy,
                     Cause::Forbidden => AcquireEvent::Forbidden,
                     Cause::Repeated | Cause::Superseded => AcquireEvent::Overtaken,
+                    Cause::Silent => AcquireEvent::TimedOut,
                     Cause::Ended => return Err(DisconnectReason::Protocol),
                 };
-                self.not_acquired(owner, &key, event)?;
+                self.not_acquired(owner, &key, event, Some(cause))?;
+            }
+            Reply::Refused { owner, key, .. } if !self.repeatables.contains(owner) => {
+                // The identity may not release. A release by token gets `N` for that.
+                self.releases
+                    .answer_claimed(owner, &key, ReleaseOutcome::NotCurrent)?;
+            }
+            Reply::Withdrawn {
+                owner,
+                released,
+                key,
+            } if !self.repeatables.contains(owner) => {
+                let outcome = match released {
+                    true => ReleaseOutcome::Released,
+                    false => ReleaseOutcome::NotCurrent,
+                };
+                let sent = self.releases.answer_claimed(owner, &key, outcome)?;
+                self.note_answer(sent);
             }
             Reply::Refused { owner, ref key, .. }
             | Reply::Renewed { owner, ref key, .. }
@@ -339,13 +376,16 @@ impl PendingRequests {
                     .releases
                     .answer(Token::new(0), &hello, ReleaseOutcome::NotCurrent);
                 self.legacy.offered(level);
+                self.heartbeat.offered(level);
                 self.negotiated(now);
                 return Ok(NodeNews::Nothing);
             }
             Reply::TimedOut { owner, key } => {
-                self.not_acquired(owner, &key, AcquireEvent::TimedOut)?;
+                self.not_acquired(owner, &key, AcquireEvent::TimedOut, None)?;
             }
-            Reply::Busy { owner, key } => self.not_acquired(owner, &key, AcquireEvent::Busy)?,
+            Reply::Busy { owner, key } => {
+                self.not_acquired(owner, &key, AcquireEvent::Busy, None)?
+            }
             Reply::Released { token, key } => {
                 self.release_answered(token, &key, ReleaseOutcome::Released)?;
             }
@@ -390,14 +430,14 @@ impl PendingRequests {
         }
         let Some(state) = state else {
             // No such request was sent. An unsent one with this owner is not changed by the answer.
-            self.releaser.release_in_background(key, token);
+            self.releaser.release_in_background(key, token, None);
             return Ok(());
         };
         let entry = self.acquires.remove(owner).expect("it has a state");
         if react(state, AcquireEvent::Granted) != AcquireAction::Deliver {
             match is_claimed {
                 true => entry.claim.discard_grant(),
-                false => self.releaser.release_in_background(key, token),
+                false => self.releaser.release_in_background(key, token, None),
             }
             // Its place under the limit becomes free last, so a client that is being closed waits
             // for the release.
@@ -429,6 +469,7 @@ impl PendingRequests {
         owner: Owner,
         key: &Key,
         event: AcquireEvent,
+        cause: Option<Cause>,
     ) -> Result<(), DisconnectReason> {
         let state = self.acquires.state(owner, key);
         let action = react(state.ok_or(DisconnectReason::Protocol)?, event);
@@ -438,6 +479,9 @@ impl PendingRequests {
         let entry = self.acquires.remove(owner).expect("it has a state");
         entry.settle();
         if let AcquireAction::Fail(failure) = action {
+            if let Some(cause) = cause {
+                entry.claim.note_refusal(cause);
+            }
             entry.fail(failure.into());
         }
         Ok(())
@@ -451,9 +495,14 @@ impl PendingRequests {
     ) -> Result<(), DisconnectReason> {
         let sent = self.releases.answer(token, key, outcome)?;
         self.legacy.release_answered(sent.at);
+        self.note_answer(sent);
+        Ok(())
+    }
+
+    /// Notes that the lock table has answered a release.
+    fn note_answer(&mut self, sent: SentFrame) {
         self.answered = self.answered.max(Some(sent.at));
         self.acquires.round_trip = self.clock.now().since(sent.at);
-        Ok(())
     }
 
     /// Ends all requests with the session. Answers those whose outcome is settled by that and
@@ -493,7 +542,7 @@ fn asker(
 mod tests {
     use tokio::sync::{Semaphore, oneshot};
     use wire::Lease;
-    use wire::level2::{Claim, Label, Level, Limit};
+    use wire::level3::{Claim, Label, Level, Limit};
 
     use super::*;
     use crate::call::claim::{BackgroundWithdrawal, CallClaim, ClaimTerms};
@@ -502,7 +551,7 @@ mod tests {
     struct NoReleases;
 
     impl BackgroundRelease for NoReleases {
-        fn release_in_background(&self, _: Key, _: Token) {
+        fn release_in_background(&self, _: Key, _: Token, _: Option<Claim>) {
             panic!("nothing was granted");
         }
     }

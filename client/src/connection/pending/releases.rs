@@ -3,8 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use tokio::time::Instant;
-use wire::{Key, Release, Request, Token, encode_request};
+use wire::level3::{Claim, Request, Withdraw, encode_request};
+use wire::{Key, Owner, Release, Token};
 
+use crate::Error;
 use crate::call::request::{
     LATE_ANSWER_TIMEOUT, RELEASE_TIMEOUT, ReleaseCall, ReleaseCaller, ReleaseOutcome, SentFrame,
 };
@@ -13,6 +15,8 @@ use crate::error::DisconnectReason;
 struct PendingRelease {
     key: Key,
     token: Token,
+    /// `Some` if it is sent as a `w`, whose reply names this owner.
+    claim: Option<(Owner, Claim)>,
     deadline: Instant,
     sent: Option<SentFrame>,
     /// `None` for a release of token 0, and for a release that was given up or is tried elsewhere.
@@ -33,7 +37,7 @@ impl PendingRelease {
 
 #[derive(Default)]
 pub(super) struct PendingReleases {
-    /// By a number that grows in the order of sending.
+    /// By a number that grows in the order of arrival.
     entries: BTreeMap<u64, PendingRelease>,
     next_number: u64,
     deadlines: BTreeSet<(Instant, u64)>,
@@ -48,6 +52,29 @@ impl PendingReleases {
         self.entries.contains_key(&number)
     }
 
+    pub(super) fn has_claim(&self, number: u64) -> bool {
+        self.entries
+            .get(&number)
+            .is_some_and(|entry| entry.claim.is_some())
+    }
+
+    /// Ends an unsent release.
+    pub(super) fn fail(&mut self, number: u64, error: Error) {
+        match self.remove(number).and_then(|entry| entry.call) {
+            Some(call) if call.sent => call.give_up(),
+            Some(call) => call.answer(Err(error)),
+            None => {}
+        }
+    }
+
+    fn remove(&mut self, number: u64) -> Option<PendingRelease> {
+        let entry = self.entries.remove(&number)?;
+        self.deadlines.remove(&(entry.deadline, number));
+        self.deadlines
+            .remove(&(entry.deadline + LATE_ANSWER_TIMEOUT, number));
+        Some(entry)
+    }
+
     pub(super) fn next_deadline(&self) -> Option<Instant> {
         self.deadlines.first().map(|(deadline, _)| *deadline)
     }
@@ -57,6 +84,7 @@ impl PendingReleases {
         self.insert_entry(PendingRelease {
             key: call.key.clone(),
             token: call.token,
+            claim: call.claim.map(|claim| (call.owner, claim)),
             deadline: call.deadline,
             sent: None,
             call: Some(call),
@@ -69,6 +97,7 @@ impl PendingReleases {
         self.insert_entry(PendingRelease {
             key: key.parse().expect("the adapter's keys are valid"),
             token: Token::new(0),
+            claim: None,
             deadline: now + RELEASE_TIMEOUT,
             sent: None,
             call: None,
@@ -90,11 +119,17 @@ impl PendingReleases {
             return false;
         };
         entry.sent = Some(sent);
-        let release = Release {
-            token: entry.token,
-            key: entry.key.clone(),
+        let (key, token) = (entry.key.clone(), entry.token);
+        let request = match entry.claim {
+            Some((owner, claim)) => Request::Withdraw(Withdraw {
+                owner,
+                token: Some(token),
+                claim,
+                key,
+            }),
+            None => Request::Release(Release { token, key }),
         };
-        encode_request(&Request::Release(release), out);
+        encode_request(&request, out);
         true
     }
 
@@ -124,25 +159,43 @@ impl PendingReleases {
         Ok(())
     }
 
-    /// Takes the answer to a release, and returns the time and place at which that was sent.
+    /// Takes the answer to a release by token, and returns the time and place at which that was
+    /// sent.
     pub(super) fn answer(
         &mut self,
         token: Token,
         key: &Key,
         outcome: ReleaseOutcome,
     ) -> Result<SentFrame, DisconnectReason> {
-        // The oldest equal one. Answers come in the order of sending, so it is nearly always the
-        // first.
+        let is_meant = |entry: &PendingRelease| entry.claim.is_none() && entry.token == token;
+        self.answer_oldest(is_meant, key, outcome)
+    }
+
+    /// Does the same for a release with a claim.
+    pub(super) fn answer_claimed(
+        &mut self,
+        owner: Owner,
+        key: &Key,
+        outcome: ReleaseOutcome,
+    ) -> Result<SentFrame, DisconnectReason> {
+        let is_meant = |entry: &PendingRelease| entry.claim.is_some_and(|(own, _)| own == owner);
+        self.answer_oldest(is_meant, key, outcome)
+    }
+
+    fn answer_oldest(
+        &mut self,
+        is_meant: impl Fn(&PendingRelease) -> bool,
+        key: &Key,
+        outcome: ReleaseOutcome,
+    ) -> Result<SentFrame, DisconnectReason> {
+        // Answers come in the order of sending, so it is nearly always the first.
         let mut sent = self
             .entries
             .iter()
-            .map_while(|(number, entry)| Some((*number, entry, entry.sent?)));
-        let found = sent.find(|(_, entry, _)| entry.token == token && entry.key == *key);
+            .filter_map(|(number, entry)| Some((*number, entry, entry.sent?)));
+        let found = sent.find(|(_, entry, _)| is_meant(entry) && entry.key == *key);
         let (number, _, sent) = found.ok_or(DisconnectReason::Protocol)?;
-        let entry = self.entries.remove(&number).expect("it was just found");
-        self.deadlines.remove(&(entry.deadline, number));
-        self.deadlines
-            .remove(&(entry.deadline + LATE_ANSWER_TIMEOUT, number));
+        let entry = self.remove(number).expect("it was just found");
         if let Some(call) = entry.call {
             call.answer(Ok(outcome));
         } else if let Some((caller, was_sent)) = entry.shared_caller {
@@ -156,11 +209,13 @@ impl PendingReleases {
     pub(super) fn take_calls(&mut self) -> Vec<ReleaseCall> {
         let mut calls = Vec::new();
         self.entries.retain(|number, entry| {
-            if entry.sent.is_none() {
+            // The hello has no call, and stays.
+            let moves = entry.sent.is_none() && entry.call.is_some();
+            if moves {
                 self.deadlines.remove(&(entry.deadline, *number));
                 calls.extend(entry.call.take());
             }
-            entry.sent.is_some()
+            !moves
         });
         for entry in self.entries.values_mut() {
             let caller = entry.call.as_ref().and_then(|call| {

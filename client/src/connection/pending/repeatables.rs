@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use tokio::time::Instant;
-use wire::level2::{Cause, Renew, Reply, Request, Watch, Withdraw, encode_request};
+use wire::level3::{Cause, Renew, Reply, Request, Watch, Withdraw, encode_request};
 use wire::{Key, Owner, Wait};
 
 use crate::Error;

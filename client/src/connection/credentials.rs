@@ -1,0 +1,117 @@
+//! The auth token and the certificate authorities, which can be replaced while the client runs.
+//!
+//! Handles: a rotation that would end every lasting lock. After a refusal the client asks the
+//! credential's source again. A source that has nothing to offer leaves the old value in place,
+//! because a file may be empty or missing for a moment while it is replaced.
+
+use std::fmt;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+/// Returns the current value of a credential, or `None` to keep the old one.
+pub(crate) type Source<T> = Arc<dyn Fn() -> Option<T> + Send + Sync>;
+
+/// A credential as the builder has it.
+#[derive(Clone)]
+pub(crate) struct CredentialSetting<T> {
+    pub(crate) value: Option<T>,
+    pub(crate) source: Option<Source<T>>,
+    /// The file to read when the client is built. It takes the place of the other two.
+    pub(crate) file: Option<PathBuf>,
+}
+
+impl<T> CredentialSetting<T> {
+    pub(crate) fn of(value: Option<T>) -> Self {
+        Self {
+            value,
+            source: None,
+            file: None,
+        }
+    }
+
+    /// Returns the credential, or `None` if none is set. `read` parses a file.
+    pub(crate) fn load(
+        self,
+        read: fn(&Path) -> Result<T, String>,
+    ) -> Result<Option<Credential<T>>, String>
+    where
+        T: 'static,
+    {
+        let (value, source) = match self.file {
+            Some(path) => (Some(read(&path)?), Some(file_source(path, read))),
+            None => (self.value, self.source),
+        };
+        let value = match (value, &source) {
+            (Some(value), _) => value,
+            (None, Some(source)) => source().ok_or("a credential's source has no first value")?,
+            (None, None) => return Ok(None),
+        };
+        Ok(Some(Credential {
+            value: Mutex::new(value),
+            source,
+        }))
+    }
+}
+
+impl<T> fmt::Debug for CredentialSetting<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Credential")
+            .field("file", &self.file)
+            .finish_non_exhaustive()
+    }
+}
+
+/// Returns a source that rereads a regular file. A pipe has nothing more to give, and could block.
+pub(crate) fn file_source<T: 'static>(
+    path: PathBuf,
+    read: fn(&Path) -> Result<T, String>,
+) -> Source<T> {
+    Arc::new(move || path.is_file().then(|| read(&path).ok())?)
+}
+
+/// A credential of a running client.
+#[derive(Default)]
+pub(crate) struct Credential<T> {
+    value: Mutex<T>,
+    source: Option<Source<T>>,
+}
+
+impl<T: Clone> Credential<T> {
+    pub(crate) fn get(&self) -> T {
+        self.value().clone()
+    }
+
+    pub(crate) fn has_source(&self) -> bool {
+        self.source.is_some()
+    }
+
+    /// Asks the source again. Returns whether the value has changed.
+    pub(crate) fn reload(&self, is_same: impl FnOnce(&T, &T) -> bool) -> bool {
+        let Some(new) = self.source.as_ref().and_then(|source| source()) else {
+            return false;
+        };
+        let mut value = self.value();
+        let has_changed = !is_same(&value, &new);
+        *value = new;
+        has_changed
+    }
+
+    fn value(&self) -> MutexGuard<'_, T> {
+        self.value.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Reads the auth token from the first line of a file that is not blank.
+pub(crate) fn read_token(path: &Path) -> Result<Vec<u8>, String> {
+    let text = std::fs::read_to_string(path).map_err(|error| format!("{path:?}: {error}"))?;
+    let line = text.lines().map(trim).find(|line| !line.is_empty());
+    line.map(Vec::from)
+        .ok_or_else(|| format!("{path:?} is empty"))
+}
+
+/// Removes what editors and env files leave around a value: blanks, a BOM and a pair of quotes.
+pub(crate) fn trim(value: &str) -> &str {
+    let value = value.trim_matches(|c: char| c.is_whitespace() || c == '\u{feff}');
+    let unquote = |quote| value.strip_prefix(quote)?.strip_suffix(quote);
+    unquote('"').or_else(|| unquote('\'')).unwrap_or(value)
+}

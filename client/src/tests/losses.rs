@@ -1,0 +1,163 @@
+//! When a lock counts as lost, and what its release does then.
+
+use tokio::time::sleep;
+
+use super::level2::*;
+use super::*;
+use crate::{Loss, ReleaseOutcome};
+
+#[tokio::test(start_paused = true)]
+async fn the_lost_signal_comes_one_budget_early_but_at_most_half_a_lease() {
+    type Set = fn(Acquire) -> Acquire;
+    let cases: [(u64, Set, u64); 6] = [
+        (3000, Acquire::renew, 27_000),
+        (29_000, Acquire::renew, 15_000),
+        (10_000, |request| request.max_hold(ms(10_000)), 5000),
+        (3000, |request| request.renew().notice(ms(0)), 30_000),
+        (3000, |request| request.notice(ms(1000)), 29_000),
+        (3000, |request| request, 30_000),
+    ];
+    for (budget_ms, set, lost_ms) in cases {
+        let (_server, client, mut peer) = connected2().await;
+        let (started, call) = (Instant::now(), ask_with(&client, "k", budget_ms, set));
+        let attempt = peer.attempt().await;
+        peer.grant_attempt(7, &attempt).await;
+        let ticket = outcome(call).await.unwrap();
+        assert!(!ticket.is_lost());
+        ticket.lost().await;
+        assert_eq!((started.elapsed(), ticket.is_lost()), (ms(lost_ms), true));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_election_without_a_notice_signals_a_third_of_the_lease_early() {
+    let (_server, client, mut peer) = connected2().await;
+    let started = Instant::now();
+    let (leadership, ()) = tokio::join!(client.elect("k", "", ms(30_000), ms(0)), async {
+        let attempt = peer.attempt().await;
+        peer.grant_attempt(7, &attempt).await;
+    });
+    leadership.unwrap().lost().await;
+    assert_eq!(started.elapsed(), ms(20_000));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_budget_that_is_close_to_the_lease_keeps_its_lock() {
+    let (_server, client, mut peer) = connected2().await;
+    let call = ask_with(&client, "k", 29_000, Acquire::renew);
+    let attempt = peer.attempt().await;
+    peer.grant_attempt(7, &attempt).await;
+    let ticket = outcome(call).await.unwrap();
+    for _ in 0..200 {
+        let renew = peer.renewal().await;
+        assert!(ticket.remaining() > ms(29_000));
+        peer.renewed(&renew).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn renewing_until_refused_outlasts_the_deadline() {
+    let network = Network::default();
+    let mut server = network.server("a:1");
+    let (client, mut peer) = (server.client(), accept(&mut server).await);
+    let (ticket, _) = hold(&client, &mut peer, Acquire::renew_until_refused).await;
+    drop((server, peer));
+    sleep(ms(100_000)).await;
+    assert_eq!((ticket.remaining(), ticket.loss()), (ms(0), None));
+    let mut server = network.server("a:1");
+    let mut peer = accept(&mut server).await;
+    let renew = peer.renewal().await;
+    tokio::join!(ticket.renewed(), peer.renewed(&renew));
+    assert_eq!(ticket.remaining(), ms(30_000));
+    let renew = peer.renewal().await;
+    peer.refuse(renew.owner, &renew.key, Cause::Ended).await;
+    assert_eq!(ticket.lost().await, Loss::Refused);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_maximum_hold_includes_the_wait_for_a_later_key() {
+    let (_server, client, mut peer) = connected2().await;
+    let started = Instant::now();
+    let request = client.lock_all(["a", "b"], ms(0)).max_hold(ms(5000));
+    let (tickets, ()) = tokio::join!(request, async {
+        for (token, waited_ms) in [(7, 0), (8, 900)] {
+            let attempt = peer.attempt().await;
+            sleep(ms(waited_ms)).await;
+            peer.grant_attempt(token, &attempt).await;
+        }
+    });
+    let tickets = tickets.unwrap();
+    assert_eq!(tickets.hold_remaining(), Some(ms(4100)));
+    assert_eq!(tickets.lost().await, Loss::MaxHold);
+    assert_eq!(started.elapsed(), ms(5000));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_release_names_the_claim_and_its_reply_never_hides_a_loss() {
+    for (work_ms, released, expected) in [
+        (0, true, ReleaseOutcome::Released),
+        (0, false, ReleaseOutcome::NotCurrent),
+        (30_000, true, ReleaseOutcome::NotCurrent),
+    ] {
+        let (_server, client, mut peer) = connected2().await;
+        let (ticket, attempt) = hold(&client, &mut peer, |request| request).await;
+        sleep(ms(work_ms)).await;
+        let (outcome, ()) = tokio::join!(ticket.release(), async {
+            let release = peer.claimed_release(7).await;
+            assert_eq!(release.claim, attempt.claim);
+            peer.withdrawn(release, released).await;
+        });
+        assert_eq!(outcome.unwrap(), expected);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_release_with_a_claim_follows_the_leader_and_takes_the_first_reply() {
+    for (is_former_first, expected) in [
+        (true, ReleaseOutcome::Released),
+        (false, ReleaseOutcome::Over),
+    ] {
+        let (_servers, client, [mut old, mut new]) = two_nodes().await;
+        let (ticket, attempt) = hold(&client, &mut old, |request| request).await;
+        let release = client.release_claimed("k", ticket.detach(), attempt.claim);
+        let (outcome, ()) = tokio::join!(release, async {
+            let first = old.claimed_release(7).await;
+            new.say(Reply::Leader("b:1".into())).await;
+            let second = new.claimed_release(7).await;
+            if is_former_first {
+                old.withdrawn(first, true).await;
+                sleep(ms(1)).await;
+            }
+            new.withdrawn(second, false).await;
+        });
+        assert_eq!(outcome.unwrap(), expected);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_release_without_the_right_has_released_nothing() {
+    let (_server, client, mut peer) = connected2().await;
+    let (ticket, _) = hold(&client, &mut peer, |request| request).await;
+    let (outcome, ()) = tokio::join!(ticket.release(), async {
+        let release = peer.claimed_release(7).await;
+        peer.refuse(release.owner, &release.key, Cause::Forbidden)
+            .await;
+    });
+    assert_eq!(outcome.unwrap(), ReleaseOutcome::NotCurrent);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_expired_ticket_without_a_claim_is_not_released() {
+    let (_server, client, mut peer) = connected().await;
+    let (released, dropped) = (
+        ticket(&client, &mut peer, 1).await,
+        ticket(&client, &mut peer, 2).await,
+    );
+    sleep(ms(30_000)).await;
+    assert_eq!(
+        released.release().await.unwrap(),
+        ReleaseOutcome::NotCurrent
+    );
+    drop(dropped);
+    peer.expect_silence(10_000).await;
+}

@@ -1,0 +1,65 @@
+//! How soon a client is back at a leader after a silence or an outage.
+
+use tokio::time::sleep;
+
+use super::level2::*;
+use super::*;
+
+#[tokio::test(start_paused = true)]
+async fn calls_leave_a_silent_node_that_served_without_announcing_itself() {
+    let (mut servers, client) = network::client::<2>();
+    let (mut old, mut new) = (accept(&mut servers[0]).await, accept(&mut servers[1]).await);
+    let (ticket, _) = hold(&client, &mut old, |request| request.shared().renew()).await;
+    let _waiting = ask_with(&client, "other", 0, Acquire::wait_forever);
+    old.attempt().await;
+    old.renewal().await;
+    let started = Instant::now();
+    new.say(Reply::Leader("b:1".into())).await;
+    assert_eq!(new.renewal().await.token, ticket.token());
+    assert_eq!(new.attempt().await.attempt, 2);
+    assert_eq!(started.elapsed(), ms(0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stale_announcement_of_a_silent_node_does_not_cost_the_lock() {
+    let (_servers, client, [mut leader, mut silent]) = two_nodes().await;
+    let (ticket, _) = hold(&client, &mut leader, |request| request.shared().renew()).await;
+    silent.say(Reply::Leader("b:1".into())).await;
+    silent.renewal().await;
+    let renew = leader.renewal().await;
+    tokio::join!(ticket.renewed(), leader.renewed(&renew));
+    assert_eq!(ticket.loss(), None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_holder_and_a_waiter_find_a_restarted_server_within_200_ms() {
+    for holds in [true, false] {
+        let network = Network::default();
+        let mut server = network.server("a:1");
+        let client = server.client();
+        let mut peer = accept(&mut server).await;
+        let _ticket = match holds {
+            true => Some(hold(&client, &mut peer, |request| request).await),
+            false => None,
+        };
+        drop((server, peer));
+        let _waiting = (!holds).then(|| ask(&client, "k", 60_000));
+        sleep(ms(7010)).await;
+        let started = Instant::now();
+        network.server("a:1").connection().await;
+        assert!(started.elapsed() <= ms(200), "{:?}", started.elapsed());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_call_ends_the_long_pause_of_an_idle_client() {
+    let network = Network::default();
+    let client = network.server("a:1").client();
+    sleep(ms(7010)).await;
+    let mut server = network.server("a:1");
+    sleep(ms(1000)).await;
+    assert!(!server.is_dialled(), "an idle client is in no hurry");
+    let (started, _call) = (Instant::now(), ask(&client, "k", 5000));
+    server.connection().await;
+    assert_eq!(started.elapsed(), ms(0));
+}

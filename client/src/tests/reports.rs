@@ -1,0 +1,185 @@
+//! The causes in an error, the log lines, and the contact of a watch.
+
+use std::sync::{Arc, Mutex};
+
+use tokio::sync::mpsc::unbounded_channel;
+use tokio::time::sleep;
+
+use super::level2::*;
+use super::*;
+use crate::{BusyCause, Obstacle};
+
+#[tokio::test(start_paused = true)]
+async fn each_call_gets_its_own_cause_of_busy() {
+    let (_server, client, mut peer) = connected2().await;
+    let ask = |key| client.lock(key, ms(0)).detailed();
+    let (first, second, ()) = tokio::join!(ask("a"), ask("b"), async {
+        for cause in [Cause::Quarantine, Cause::DiskFull] {
+            let attempt = peer.attempt().await;
+            peer.refuse(attempt.owner, &attempt.key, cause).await;
+        }
+    });
+    let (first, second) = (first.unwrap_err(), second.unwrap_err());
+    assert_eq!(first.busy_cause, Some(BusyCause::Quarantine));
+    assert_eq!(
+        second.to_string(),
+        "the server is busy: the leader's disk is full"
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_listener_gets_the_error_of_each_attempt_that_is_retried() {
+    let (mut server, client, mut peer) = connected2().await;
+    let seen = Arc::new(Mutex::new(Vec::new()));
+    let log = Arc::clone(&seen);
+    let _call = ask_with(&client, "k", 0, |request| {
+        request.on_retry(move |failure| {
+            log.lock()
+                .unwrap()
+                .push((failure.error.is_definitive(), failure.busy_cause));
+        })
+    });
+    let attempt = peer.attempt().await;
+    peer.refuse(attempt.owner, &attempt.key, Cause::Limit).await;
+    peer.attempt().await;
+    drop(peer);
+    accept(&mut server).await.attempt().await;
+    assert_eq!(
+        *seen.lock().unwrap(),
+        [(true, Some(BusyCause::Limit)), (false, None)]
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_error_names_the_leader_that_is_not_followed_and_the_setting() {
+    let (_server, client, mut peer) = connected2().await;
+    let (failure, ()) = tokio::join!(client.lock("k", ms(0)).detailed(), async {
+        peer.attempt().await;
+        peer.say(Reply::Moved("b:1".into())).await;
+    });
+    let failure = failure.unwrap_err();
+    assert_eq!(
+        failure.obstacle,
+        Some(Obstacle::UnlistedLeader("b:1".into()))
+    );
+    assert!(
+        ["b:1", "follow_leader"]
+            .iter()
+            .all(|part| failure.to_string().contains(part))
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_timeout_reports_that_the_caller_holds_the_key_itself() {
+    // The permits of both requests, whether the first one is made by another task, and whether its
+    // ticket is gone before the second.
+    for (permits, is_other_task, is_gone, expected) in [
+        (1, false, false, true),
+        (1, true, false, false),
+        (1, false, true, false),
+        (2, false, false, false),
+    ] {
+        let (_server, client, mut peer) = connected2().await;
+        let request = client.lock("k", ms(0)).permits(permits);
+        let first = request.clone().into_future();
+        let first = async {
+            match is_other_task {
+                true => tokio::spawn(first).await.unwrap(),
+                false => first.await,
+            }
+        };
+        let (ticket, ()) = tokio::join!(first, async {
+            let attempt = peer.attempt().await;
+            peer.grant_attempt(7, &attempt).await;
+        });
+        let mut ticket = Some(ticket.unwrap());
+        let _ = ticket.take_if(|_| is_gone).map(Ticket::detach);
+        let (failure, ()) = tokio::join!(request.detailed(), async {
+            let attempt = peer.attempt().await;
+            peer.time_out_attempt(&attempt).await;
+        });
+        let failure = failure.unwrap_err();
+        assert_eq!(failure.is_nested, expected);
+        assert_eq!(
+            failure.to_string().contains("holds the key itself"),
+            expected
+        );
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_watch_reports_an_outage_and_an_overdue_answer_but_no_short_gap() {
+    let (mut server, client, mut peer) = connected2().await;
+    let (sender, mut reports) = unbounded_channel();
+    let mut watch = client
+        .watch("k")
+        .on_contact(move |contact| sender.send(contact).unwrap());
+    let watching = tokio::spawn(async move {
+        watch.next().await.unwrap();
+        // A caller that keeps dropping its wait is informed all the same.
+        while tokio::time::timeout(ms(300), watch.next()).await.is_err() {}
+    });
+    let poll = peer.poll().await;
+    peer.held_by(&poll, 1, &[7]).await;
+    drop(peer);
+    let mut peer = accept(&mut server).await;
+    peer.poll().await;
+    sleep(ms(5000)).await;
+    assert!(reports.is_empty());
+
+    let started = Instant::now();
+    drop(peer);
+    assert_eq!(
+        (reports.recv().await, started.elapsed()),
+        (Some(false), ms(2000))
+    );
+    let mut peer = accept(&mut server).await;
+    let poll = peer.poll().await;
+    assert_eq!(poll.after, Version::NONE);
+    peer.held_by(&poll, 1, &[7]).await;
+    assert_eq!(reports.recv().await, Some(true));
+
+    let started = Instant::now();
+    assert_eq!(
+        (reports.recv().await, started.elapsed()),
+        (Some(false), ms(35_000))
+    );
+    assert!(!watching.is_finished(), "nothing has changed");
+}
+
+#[cfg(feature = "tracing")]
+#[tokio::test(start_paused = true)]
+async fn a_loss_and_a_nested_acquire_are_logged_once_and_a_release_in_time_is_not() {
+    // For all threads, because a subscriber for one can miss events that another thread met first.
+    let log = tempfile::NamedTempFile::new().unwrap();
+    let subscriber = tracing_subscriber::fmt().with_writer(log.reopen().unwrap());
+    subscriber
+        .with_max_level(tracing::Level::WARN)
+        .with_ansi(false)
+        .init();
+    let (_server, client, mut peer) = connected2().await;
+    let mut tickets = Vec::new();
+    for key in ["log-released", "log-checked", "log-unchecked"] {
+        let (ticket, ()) = tokio::join!(client.lock(key, ms(0)), async {
+            let attempt = peer.attempt().await;
+            peer.grant_attempt(7, &attempt).await;
+        });
+        tickets.push(ticket.unwrap());
+    }
+    let lost = tickets[0].lost();
+    drop(tickets.remove(0));
+    client.lock("log-unchecked", ms(0)).await.unwrap_err();
+    lost.await;
+    assert!(tickets[0].is_lost() && tickets[0].is_lost());
+    drop(tickets);
+    let log = std::fs::read_to_string(log.path()).unwrap();
+    let count = |text, key| {
+        log.lines()
+            .filter(|line| line.contains(text) && line.contains(key))
+            .count()
+    };
+    assert_eq!(count("lock lost", "log-released"), 0, "{log}");
+    assert_eq!(count("lock lost", "log-checked"), 1, "{log}");
+    assert_eq!(count("lock lost", "log-unchecked"), 1, "{log}");
+    assert_eq!(count("holds itself", "log-unchecked"), 1, "{log}");
+}
