@@ -219,8 +219,8 @@ impl Serving {
     }
 
     /// Refuses the queued acquires of a session whose client seems to be dead. Each would otherwise
-    /// be granted in its turn, and block the key for a whole lease. None of them is proposed, so the
-    /// refusal is definitive.
+    /// be granted in its turn, and block the key for a whole lease. None of them is proposed, so
+    /// the refusal is definitive.
     pub(super) fn drop_silent(&mut self, id: SessionId, step: &mut Step) {
         let Some(session) = step.sessions.get(id) else {
             return;

@@ -1,8 +1,8 @@
 //! The lists with which watches are answered.
 //!
-//! Handles: *many watches of a key with many holders.* A long list is built and hashed once for each
-//! state of its key, and all answers share it. The cache has at most one list for each key, so the
-//! grants bound it.
+//! Handles: *many watches of a key with many holders.* A long list is built and hashed once for
+//! each state of its key, and all answers share it. The cache has at most one list for each key, so
+//! the grants bound it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

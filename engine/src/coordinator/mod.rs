@@ -251,7 +251,7 @@ impl Coordinator {
 
     /// Returns when to send [`Event::Tick`] next, in the same time as `now`. Ask again after every
     /// event and every batch. A tick that came is not asked for again, so a caller that can't take
-    /// a batch just then does not spin. Only [due watches](Self::has_due_watches) ask again at once.
+    /// a batch just then does not spin. Only [due watches](Self::has_due_watches) ask again.
     pub fn wakeup(&self) -> Option<u64> {
         let serving = self.serving.as_ref()?;
         let wakeups = [

@@ -1,7 +1,7 @@
 //! When a repeated claim may pass the queue.
 //!
-//! A higher attempt of a claim that holds its key stands at the front ([`Place::Holder`]), so that a
-//! client that has lost a reply does not wait for its own grant. That place must never extend a
+//! A higher attempt of a claim that holds its key stands at the front ([`Place::Holder`]), so that
+//! a client that has lost a reply does not wait for its own grant. That place must never extend a
 //! hold. Handles:
 //!
 //! - *A release and an acquire under one claim.* The table would make a new grant with a new
@@ -57,8 +57,8 @@ impl Serving {
         replaced.is_some_and(|(limit, charged)| limit != Limit::EXCLUSIVE && charged == name)
     }
 
-    /// Takes in the queued attempt under `claim` again, because the grant or the earlier attempt that
-    /// gave it its place is gone. It passes the limits anew, since it may now wait for long.
+    /// Takes in the queued attempt under `claim` again, because the grant or the earlier attempt
+    /// that gave it its place is gone. It passes the limits anew, since it may now wait for long.
     /// [`promote`](Self::promote) the key afterwards.
     pub(super) fn requeue(&mut self, key: &Key, claim: Option<Claim>, step: &mut Step) {
         let first = self

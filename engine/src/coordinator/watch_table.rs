@@ -101,8 +101,8 @@ impl Watches {
         self.deadlines.insert((watch.deadline, id));
     }
 
-    /// Takes the next session's turn, and returns its oldest due watch. For its other watches, [give
-    /// it another](Self::give_turn).
+    /// Takes the next session's turn, and returns its oldest due watch. For its other watches,
+    /// [give it another](Self::give_turn).
     pub(super) fn next_turn(&mut self) -> Option<(SessionId, WatchId)> {
         let later = self.turns.range(SessionId(self.next_session)..).next();
         let session = *later.or(self.turns.first())?;

@@ -44,7 +44,7 @@ const SHARE_OF_FREE: usize = 3;
 /// The bytes of lists that are built or sent between two ticks.
 pub(super) const BURST_BYTES: usize = 1 << 20;
 
-/// What even the shortest answer counts against [`BURST_BYTES`]: it may cost a system call.
+/// The cost of even the shortest answer against [`BURST_BYTES`]: it may need a system call.
 pub(super) const ANSWER_BYTES_MIN: usize = 4_096;
 
 impl Serving {

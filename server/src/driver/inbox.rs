@@ -45,7 +45,7 @@ pub(crate) enum SessionMessage {
         /// The session.
         session: SessionId,
     },
-    /// A [long list](engine::coordinator::is_long_list) of holders is written, so the next may come.
+    /// A [long list](engine::coordinator::is_long_list) is written, so the next may come.
     ListWritten {
         /// The session.
         session: SessionId,

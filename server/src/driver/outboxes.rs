@@ -28,7 +28,7 @@ struct SessionOutbox {
     ended: bool,
     /// True if the newest reply was [`NOT_ACTIVE`].
     refused: bool,
-    /// What the session was told last.
+    /// The value that the session was last woken with.
     has_waiters: bool,
     /// The coordinator gives a session one long list at a time.
     list: Option<UnsentList>,

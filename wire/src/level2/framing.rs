@@ -193,12 +193,6 @@ impl Frame<'_> {
         Token::new(self.number())
     }
 
-    /// Reads the token of a grant, which is never 0.
-    pub(crate) fn issued_token(&mut self) -> Result<Token, Reason> {
-        let token = Some(self.token()).filter(|token| token.get() != 0);
-        token.ok_or(Reason::BadRequest)
-    }
-
     pub(crate) fn lease(&mut self) -> Result<Lease, Reason> {
         Lease::from_seconds(self.byte()).map_err(|_| Reason::BadLease)
     }

@@ -10,10 +10,11 @@ pub(crate) mod framing;
 mod reply;
 mod request;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 mod types;
 
 pub use framing::{Decode, FRAME_BYTES_MAX, Reason};
+pub(crate) use reply::scan_holders;
 pub use reply::{Cause, Holder, Holders, REPLY_BYTES_MAX, Reply, decode_reply, encode_reply};
 pub use request::{
     Acquire, HELLO_KEY, Renew, Request, Watch, Withdraw, decode_request, encode_request,

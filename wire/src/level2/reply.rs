@@ -1,10 +1,11 @@
 //! The replies of both levels: bytes to values and back.
 
+use std::ops::Range;
 use std::sync::Arc;
 
-use super::framing::{Decode, FRAME_BYTES_MAX, Frame, Reason, decode, op};
+use super::framing::{Decode, FRAME_BYTES_MAX, Frame, Reason, decode, encode, op};
 use super::types::{HOLDERS_MAX, LABEL_BYTES_MAX, Label, Level, Version};
-use crate::{Key, Owner, Token, level3};
+use crate::{Key, Owner, Token};
 
 /// The longest reply in bytes: an `h` with all its `e` frames. A buffer for [`decode_reply`] must
 /// be able to grow to this size.
@@ -215,11 +216,7 @@ pub fn decode_reply(buf: &[u8]) -> Decode<Reply> {
         Some(b'b') => decode(buf, 9, refused),
         Some(b'k') => decode(buf, 12, renewed),
         Some(b'd') => decode(buf, 9, withdrawn),
-        Some(b'h') => level3::Holders::decode(buf).map(|(owner, holders, key)| Reply::Holders {
-            owner,
-            holders: Arc::new(Holders::from(&holders)),
-            key,
-        }),
+        Some(b'h') => holders(buf),
         // An `E` keeps the limit of level 1. Only its new reasons are decoded here.
         Some(b'E') if crate::decode_unknown_reason(buf).is_some() => decode(buf, 0, |frame| {
             let reason = Reason::from_bytes(frame.body);
@@ -238,9 +235,15 @@ fn level(mut frame: Frame<'_>) -> Result<Reply, Reason> {
     }
 }
 
+fn issued(token: Token) -> Result<Token, Reason> {
+    (token.get() != 0)
+        .then_some(token)
+        .ok_or(Reason::BadRequest)
+}
+
 fn claimed(mut frame: Frame<'_>) -> Result<Reply, Reason> {
     Ok(Reply::Claimed {
-        token: frame.issued_token()?,
+        token: issued(frame.token())?,
         owner: frame.owner(),
         waited_ms: u32::from_be_bytes(frame.bytes()),
         key: frame.key()?,
@@ -277,7 +280,128 @@ fn withdrawn(mut frame: Frame<'_>) -> Result<Reply, Reason> {
     })
 }
 
+fn holders(buf: &[u8]) -> Decode<Reply> {
+    let mut holders = Vec::new();
+    let scanned = scan_holders(buf, |token, label| {
+        let label = label.parse().expect("it was checked");
+        holders.push(Holder { token, label });
+    });
+    scanned.map(|(owner, version, key, _)| Reply::Holders {
+        owner,
+        holders: Arc::new(Holders { version, holders }),
+        key,
+    })
+}
+
+/// Checks the `h` at the front of `buf`, and gives each holder to `each`. Returns the fields of the
+/// `h`, and the position of its `e` frames.
+pub(crate) fn scan_holders(
+    buf: &[u8],
+    mut each: impl FnMut(Token, &str),
+) -> Decode<(Owner, Version, Key, Range<usize>)> {
+    let head = decode(buf, 18, |mut frame| {
+        let (owner, version) = (frame.owner(), Version(frame.number()));
+        let count = u16::from_be_bytes(frame.bytes());
+        if count > HOLDERS_MAX {
+            return Err(Reason::BadRequest);
+        }
+        Ok((owner, version, count, frame.key()?))
+    });
+    let ((owner, version, count, key), mut consumed) = match head {
+        Decode::Complete(head, consumed) => (head, consumed),
+        Decode::Incomplete(keep_alives) => return Decode::Incomplete(keep_alives),
+        Decode::Refused(reason) => return Decode::Refused(reason),
+    };
+    let incomplete = Decode::Incomplete(buf.iter().take_while(|byte| **byte == b'\n').count());
+    let start = consumed;
+    for _ in 0..count {
+        let rest = &buf[consumed..];
+        // No keep-alive either: the whole reply must have a bound.
+        if rest.first().is_some_and(|op| *op != b'e') {
+            return Decode::Refused(Reason::BadRequest);
+        }
+        match decode(rest, 8, |frame| holder(frame, &mut each)) {
+            Decode::Complete((), bytes) => consumed += bytes,
+            Decode::Incomplete(_) => return incomplete,
+            Decode::Refused(reason) => return Decode::Refused(reason),
+        }
+    }
+    Decode::Complete((owner, version, key, start..consumed), consumed)
+}
+
+fn holder(mut frame: Frame<'_>, each: impl FnOnce(Token, &str)) -> Result<(), Reason> {
+    let token = issued(frame.token())?;
+    let label = std::str::from_utf8(frame.body).map_err(|_| Reason::BadLabel)?;
+    Label::check(label).map_err(|_| Reason::BadLabel)?;
+    each(token, label);
+    Ok(())
+}
+
 /// Appends the frames of `reply` to `out`.
 pub fn encode_reply(reply: &Reply, out: &mut Vec<u8>) {
-    level3::encode_reply(&reply.clone().into(), out);
+    let of_owner = |owner: &Owner| owner.0.to_be_bytes();
+    let of_token = |token: &Token| token.get().to_be_bytes();
+    let (op, parts): (u8, &[&[u8]]) = match reply {
+        Reply::Granted { token, owner, key } => {
+            (b'A', &[&of_token(token), &of_owner(owner), key.as_bytes()])
+        }
+        Reply::TimedOut { owner, key } => (b'T', &[&of_owner(owner), key.as_bytes()]),
+        Reply::Busy { owner, key } => (b'B', &[&of_owner(owner), key.as_bytes()]),
+        Reply::Released { token, key } => (b'R', &[&of_token(token), key.as_bytes()]),
+        Reply::NotCurrent { token, key } => (b'N', &[&of_token(token), key.as_bytes()]),
+        Reply::Moved(address) => (b'M', &[address.as_bytes()]),
+        Reply::Leader(address) => (b'L', &[address.as_bytes()]),
+        Reply::Error(reason) => (b'E', &[reason.as_str().as_bytes()]),
+        Reply::Level(level) => (b'H', &[&[*level as u8]]),
+        Reply::Claimed {
+            token,
+            owner,
+            waited_ms,
+            key,
+        } => {
+            let (token, owner) = (of_token(token), of_owner(owner));
+            let waited = waited_ms.to_be_bytes();
+            return encode(b'g', &[&token, &owner, &waited, key.as_bytes()], out);
+        }
+        Reply::Refused { owner, cause, key } => {
+            (b'b', &[&of_owner(owner), &[*cause as u8], key.as_bytes()])
+        }
+        Reply::Renewed {
+            owner,
+            lease_ms,
+            key,
+        } => {
+            let lease = lease_ms.to_be_bytes();
+            return encode(b'k', &[&of_owner(owner), &lease, key.as_bytes()], out);
+        }
+        Reply::Withdrawn {
+            owner,
+            released,
+            key,
+        } => {
+            let released = [u8::from(*released)];
+            return encode(b'd', &[&of_owner(owner), &released, key.as_bytes()], out);
+        }
+        Reply::Holders {
+            owner,
+            holders,
+            key,
+        } => return encode_holders(*owner, holders, key, out),
+    };
+    encode(op, parts, out);
+}
+
+fn encode_holders(owner: Owner, state: &Holders, key: &Key, out: &mut Vec<u8>) {
+    let count = u16::try_from(state.holders.len()).expect("a key has at most HOLDERS_MAX holders");
+    let head: [&[u8]; 4] = [
+        &owner.0.to_be_bytes(),
+        &state.version.0.to_be_bytes(),
+        &count.to_be_bytes(),
+        key.as_bytes(),
+    ];
+    encode(b'h', &head, out);
+    for Holder { token, label } in &state.holders {
+        let (token, label) = (token.get().to_be_bytes(), label.as_str().as_bytes());
+        encode(b'e', &[&token, label], out);
+    }
 }

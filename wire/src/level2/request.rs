@@ -1,6 +1,6 @@
 //! The requests of both levels: bytes to values and back.
 
-use super::framing::{Decode, Frame, Reason, decode, op};
+use super::framing::{Decode, Frame, Reason, decode, encode, op};
 use super::types::{Claim, Label, Level, Limit, Version};
 use crate::{Key, Lease, Owner, Release, Token, Wait};
 
@@ -181,5 +181,75 @@ fn watch(mut frame: Frame<'_>) -> Result<Request, Reason> {
 
 /// Appends the frame of `request` to `out`.
 pub fn encode_request(request: &Request, out: &mut Vec<u8>) {
-    crate::level3::encode_request(&request.clone().into(), out);
+    match request {
+        Request::Acquire(acquire) => {
+            crate::encode_request(&crate::Request::Acquire(acquire.clone()), out);
+        }
+        Request::Release(Release { token, key }) => {
+            encode(b'R', &[&token.get().to_be_bytes(), key.as_bytes()], out);
+        }
+        Request::Hello => encode(b'R', &[&[0; 8], HELLO_KEY.as_bytes()], out),
+        Request::Claim(acquire) => acquire.encode(out),
+        Request::Renew(renew) => renew.encode(out),
+        Request::Withdraw(withdraw) => withdraw.encode(out),
+        Request::Watch(watch) => watch.encode(out),
+    }
+}
+
+impl Acquire {
+    /// Appends its frame to `out`.
+    pub(crate) fn encode(&self, out: &mut Vec<u8>) {
+        let label = self.label.as_str().as_bytes();
+        let parts: [&[u8]; 8] = [
+            &[self.wait.0, self.lease.seconds()],
+            &self.owner.0.to_be_bytes(),
+            &self.limit.get().to_be_bytes(),
+            &self.claim.to_bytes(),
+            &self.attempt.to_be_bytes(),
+            self.key.as_bytes(),
+            if label.is_empty() { b"" } else { b" " },
+            label,
+        ];
+        encode(b'a', &parts, out);
+    }
+}
+
+impl Renew {
+    /// Appends its frame to `out`.
+    pub(crate) fn encode(&self, out: &mut Vec<u8>) {
+        let parts: [&[u8]; 5] = [
+            &[self.lease.seconds()],
+            &self.owner.0.to_be_bytes(),
+            &self.token.get().to_be_bytes(),
+            &self.claim.to_bytes(),
+            self.key.as_bytes(),
+        ];
+        encode(b'r', &parts, out);
+    }
+}
+
+impl Withdraw {
+    /// Appends its frame to `out`.
+    pub(crate) fn encode(&self, out: &mut Vec<u8>) {
+        let parts: [&[u8]; 4] = [
+            &self.owner.0.to_be_bytes(),
+            &self.token.map_or(0, Token::get).to_be_bytes(),
+            &self.claim.to_bytes(),
+            self.key.as_bytes(),
+        ];
+        encode(b'w', &parts, out);
+    }
+}
+
+impl Watch {
+    /// Appends its frame to `out`.
+    pub(crate) fn encode(&self, out: &mut Vec<u8>) {
+        let parts: [&[u8]; 4] = [
+            &[self.wait.0],
+            &self.owner.0.to_be_bytes(),
+            &self.after.0.to_be_bytes(),
+            self.key.as_bytes(),
+        ];
+        encode(b'o', &parts, out);
+    }
 }

@@ -30,7 +30,7 @@ fn acquire() -> Acquire {
     }
 }
 
-fn requests() -> Vec<Request> {
+pub(crate) fn requests() -> Vec<Request> {
     let (owner, token, claim) = (OWNER, Token::new(7), claim());
     vec![
         Request::Hello,
@@ -73,7 +73,7 @@ fn holders(labels: &[&str]) -> Reply {
     }
 }
 
-fn replies() -> Vec<Reply> {
+pub(crate) fn replies() -> Vec<Reply> {
     let owner = OWNER;
     vec![
         Reply::Level(Level::Two),
@@ -102,13 +102,13 @@ fn replies() -> Vec<Reply> {
     ]
 }
 
-fn request_bytes(request: &Request) -> Vec<u8> {
+pub(crate) fn request_bytes(request: &Request) -> Vec<u8> {
     let mut bytes = Vec::new();
     encode_request(request, &mut bytes);
     bytes
 }
 
-fn reply_bytes(reply: &Reply) -> Vec<u8> {
+pub(crate) fn reply_bytes(reply: &Reply) -> Vec<u8> {
     let mut bytes = Vec::new();
     encode_reply(reply, &mut bytes);
     bytes

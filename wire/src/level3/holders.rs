@@ -2,8 +2,8 @@
 
 use std::fmt;
 
-use super::{Decode, HOLDERS_MAX, Holder, Label, Reason, Version};
-use crate::level2::framing::{decode, encode};
+use super::{Decode, Holder, Label, Version};
+use crate::level2::framing::encode;
 use crate::{Key, Owner, Token, level2};
 
 /// The holders of a key at one moment, in order of token. They are encoded once, into one
@@ -17,7 +17,8 @@ pub struct Holders {
 }
 
 impl Holders {
-    /// Makes a list of tokens and labels. A client accepts at most [`HOLDERS_MAX`] of them.
+    /// Makes a list of tokens and labels. A client accepts at most
+    /// [`HOLDERS_MAX`](super::HOLDERS_MAX) of them.
     ///
     /// # Panics
     ///
@@ -74,45 +75,20 @@ impl Holders {
 
     /// Decodes the `h` at the front of `buf`, and its `e` frames.
     pub(crate) fn decode(buf: &[u8]) -> Decode<(Owner, Self, Key)> {
-        let head = decode(buf, 18, |mut frame| {
-            let (owner, version) = (frame.owner(), Version(frame.number()));
-            let count = u16::from_be_bytes(frame.bytes());
-            if count > HOLDERS_MAX {
-                return Err(Reason::BadRequest);
-            }
-            Ok((owner, version, count, frame.key()?))
-        });
-        let ((owner, version, count, key), start) = match head {
-            Decode::Complete(head, consumed) => (head, consumed),
-            Decode::Incomplete(keep_alives) => return Decode::Incomplete(keep_alives),
-            Decode::Refused(reason) => return Decode::Refused(reason),
-        };
-        let incomplete = Decode::Incomplete(buf.iter().take_while(|byte| **byte == b'\n').count());
-        let mut end = start;
-        for _ in 0..count {
-            let rest = &buf[end..];
-            // No keep-alive either: the whole reply must have a bound.
-            if rest.first().is_some_and(|op| *op != b'e') {
-                return Decode::Refused(Reason::BadRequest);
-            }
-            let checked = decode(rest, 8, |mut frame| {
-                frame.issued_token()?;
-                let label = std::str::from_utf8(frame.body).map_err(|_| Reason::BadLabel)?;
-                Label::check(label).map_err(|_| Reason::BadLabel)
-            });
-            match checked {
-                Decode::Complete((), bytes) => end += bytes,
-                Decode::Incomplete(_) => return incomplete,
-                Decode::Refused(reason) => return Decode::Refused(reason),
-            }
-        }
-        let frames = buf[start..end].into();
-        let holders = Self {
-            version,
-            count,
-            frames,
-        };
-        Decode::Complete((owner, holders, key), end)
+        let mut count = 0;
+        let scanned = level2::scan_holders(buf, |_, _| count += 1);
+        scanned.map(|(owner, version, key, frames)| {
+            let frames = buf[frames].into();
+            (
+                owner,
+                Self {
+                    version,
+                    count,
+                    frames,
+                },
+                key,
+            )
+        })
     }
 }
 

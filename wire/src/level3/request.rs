@@ -2,7 +2,7 @@
 
 use super::{Acquire, Decode, HELLO_KEY, Level, Reason, Renew, Watch, Withdraw};
 use crate::level2::framing::{decode, encode, op};
-use crate::{Release, Token, level2};
+use crate::{Release, level2};
 
 /// A client's request.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -88,48 +88,10 @@ pub fn encode_request(request: &Request, out: &mut Vec<u8>) {
             encode(b'R', &[&token.get().to_be_bytes(), key.as_bytes()], out);
         }
         Request::Hello => encode(b'R', &[&[0; 8], HELLO_KEY.as_bytes()], out),
-        Request::Claim(acquire) => {
-            let label = acquire.label.as_str().as_bytes();
-            let parts: [&[u8]; 8] = [
-                &[acquire.wait.0, acquire.lease.seconds()],
-                &acquire.owner.0.to_be_bytes(),
-                &acquire.limit.get().to_be_bytes(),
-                &acquire.claim.to_bytes(),
-                &acquire.attempt.to_be_bytes(),
-                acquire.key.as_bytes(),
-                if label.is_empty() { b"" } else { b" " },
-                label,
-            ];
-            encode(b'a', &parts, out);
-        }
-        Request::Renew(renew) => {
-            let parts: [&[u8]; 5] = [
-                &[renew.lease.seconds()],
-                &renew.owner.0.to_be_bytes(),
-                &renew.token.get().to_be_bytes(),
-                &renew.claim.to_bytes(),
-                renew.key.as_bytes(),
-            ];
-            encode(b'r', &parts, out);
-        }
-        Request::Withdraw(withdraw) => {
-            let parts: [&[u8]; 4] = [
-                &withdraw.owner.0.to_be_bytes(),
-                &withdraw.token.map_or(0, Token::get).to_be_bytes(),
-                &withdraw.claim.to_bytes(),
-                withdraw.key.as_bytes(),
-            ];
-            encode(b'w', &parts, out);
-        }
-        Request::Watch(watch) => {
-            let parts: [&[u8]; 4] = [
-                &[watch.wait.0],
-                &watch.owner.0.to_be_bytes(),
-                &watch.after.0.to_be_bytes(),
-                watch.key.as_bytes(),
-            ];
-            encode(b'o', &parts, out);
-        }
+        Request::Claim(acquire) => acquire.encode(out),
+        Request::Renew(renew) => renew.encode(out),
+        Request::Withdraw(withdraw) => withdraw.encode(out),
+        Request::Watch(watch) => watch.encode(out),
         Request::Ping => encode(b'p', &[], out),
     }
 }

@@ -1,8 +1,7 @@
-//! What level 3 adds. The tests of level 2 cover the frames that both share.
-
-use proptest::prelude::*;
+//! The additions of level 3, and its agreement with level 2 on all other frames.
 
 use super::*;
+use crate::level2::tests::{replies, reply_bytes, request_bytes, requests};
 use crate::{Owner, Token};
 
 #[test]
@@ -65,12 +64,48 @@ fn a_list_returns_its_holders_even_if_a_token_contains_a_newline() {
     assert_eq!(list.len(), 2);
 }
 
-proptest! {
-    #[test]
-    fn a_reply_of_level_2_means_the_same(op in prop::sample::select(&b"ATRgbkdh"[..]), rest: Vec<u8>) {
-        let bytes = [&[op][..], &rest, b"\n"].concat();
-        if let Decode::Complete(reply, length) = level2::decode_reply(&bytes) {
-            prop_assert_eq!(decode_reply(&bytes), Decode::Complete(reply.into(), length));
-        }
+#[test]
+fn frames_of_lower_levels_keep_their_bytes() {
+    let (token, owner, key) = (Token::new(7), Owner(10), || "job".parse().unwrap());
+    let (wait, lease) = (crate::Wait(5), crate::Lease::from_seconds(30).unwrap());
+    let level_1 = [
+        level2::Request::Acquire(crate::Acquire {
+            wait,
+            lease,
+            owner,
+            key: key(),
+        }),
+        level2::Request::Release(crate::Release { token, key: key() }),
+    ];
+    for old in requests().into_iter().chain(level_1) {
+        let (expected, mut bytes) = (request_bytes(&old), Vec::new());
+        let request = Request::from(old);
+        encode_request(&request, &mut bytes);
+        assert_eq!(bytes, expected);
+        assert_eq!(
+            decode_request(&bytes, Level::Three),
+            Decode::Complete(request, bytes.len())
+        );
+    }
+    let level_1 = [
+        level2::Reply::Granted {
+            token,
+            owner,
+            key: key(),
+        },
+        level2::Reply::TimedOut { owner, key: key() },
+        level2::Reply::Busy { owner, key: key() },
+        level2::Reply::Released { token, key: key() },
+        level2::Reply::NotCurrent { token, key: key() },
+        level2::Reply::Moved("a:1".to_owned()),
+        level2::Reply::Leader("a:1".to_owned()),
+        level2::Reply::Error(Reason::BadClaim),
+    ];
+    for old in replies().into_iter().chain(level_1) {
+        let (expected, mut bytes) = (reply_bytes(&old), Vec::new());
+        let reply = Reply::from(old);
+        encode_reply(&reply, &mut bytes);
+        assert_eq!(bytes, expected);
+        assert_eq!(decode_reply(&bytes), Decode::Complete(reply, bytes.len()));
     }
 }

@@ -440,8 +440,14 @@ impl Life {
             (
                 Request::Claim(_),
                 Reply::Refused {
-                    cause:
-                        cause @ (Cause::Limit | Cause::Repeated | Cause::Superseded | Cause::Silent),
+                    cause: cause @ (Cause::Limit | Cause::Repeated | Cause::Superseded),
+                    ..
+                },
+            )
+            | (
+                Request::Claim(_),
+                Reply::Refused {
+                    cause: cause @ Cause::Silent,
                     ..
                 },
             )
