@@ -8,20 +8,21 @@ import java.time.Duration;
  * <p>Renewal and a limit above 1 need protocol level 2. An older leader makes the call fail with {@link
  * UnsupportedException}.
  *
- * @param maxWait the time limit of the whole call: 0 to 255 s, or any time with {@code askAgain}. 0 is one immediate
+ * @param maxWait the time limit of the whole call: 0 to 255 s, or any time with retries. 0 is one immediate
  *     try, whose answer may take 5 s. The server counts whole seconds, so after a slow connect the call can end up to
  *     a second later
  * @param lease the duration of the grant, and of each renewal: 1 to 250 s
  * @param workBudget the time that the work needs, its longest pauses and its commit or rollback included. A
- *     grant with less left of its lease is given back. With {@code renew} it is the longest step between two checks
- *     of the ticket
- * @param askAgain whether to retry, within the same wait, after a failover and while the server is busy. That never
- *     makes two holders. At level 1 a lost request may have been granted: then the lock stays taken until that lease
- *     ends, and a call that gets no grant ends as {@link TicketingException.Reason#INDETERMINATE}
- * @param label describes the holder to those who watch the key: up to 128 bytes of UTF-8 without a newline. A leader
- *     at level 1 does not get it
+ *     grant with less left of its lease is given back. With {@code renew} it is also the time to stop: the lock
+ *     counts as lost this long before the lease ends, at most half a lease
+ * @param askAgain the former name of {@link #retry}: whether to retry, within the same wait, after a failover and while
+ *     the server is busy. That never makes two holders. An old server cannot withdraw a lost request: then the lock
+ *     stays taken until that lease ends, and a call that gets no grant ends as
+ *     {@link TicketingException.Reason#INDETERMINATE}
+ * @param label describes the holder to those who watch the key: up to 128 bytes of UTF-8 without a newline. An old
+ *     leader does not get it
  * @param limit the number of holders that the call accepts, itself included: 1 to 1,024
- * @param renew whether to renew the lease at a third of its duration, until the ticket is released or the client is
+ * @param renew whether to renew the lease until the ticket is released or the client is
  *     closed
  * @param maxHold the time after the grant at which the lock counts as lost. It needs {@code renew}
  */
@@ -49,7 +50,7 @@ public record AcquireOptions(
         if (maxHold.compareTo(FOREVER) > 0) maxHold = FOREVER;
         if (maxWait.isNegative() || !askAgain && wholeSeconds(maxWait) > Frames.WAIT_SECONDS_MAX) {
             throw new IllegalArgumentException(
-                    "maxWait must be 0 to 255 seconds, or longer after withAskAgain(), not " + maxWait);
+                    "maxWait must be 0 to 255 seconds, or longer after withRetry(), not " + maxWait);
         }
         if (lease.isNegative() || lease.isZero() || lease.compareTo(Duration.ofSeconds(LEASE_SECONDS_MAX)) > 0) {
             throw new IllegalArgumentException("lease must be 1 to " + LEASE_SECONDS_MAX + " seconds, not " + lease);
@@ -74,7 +75,7 @@ public record AcquireOptions(
         this(maxWait, lease, workBudget, askAgain, "", 1, false, FOREVER);
     }
 
-    /** Returns the same with another time limit. For more than 255 s, call {@link #withAskAgain} first. */
+    /** Returns the same with another time limit. For more than 255 s, call {@link #withRetry} first. */
     public AcquireOptions withMaxWait(Duration maxWait) {
         return new AcquireOptions(maxWait, lease, workBudget, askAgain, label, limit, renew, maxHold);
     }
@@ -90,8 +91,26 @@ public record AcquireOptions(
     }
 
     /** Returns the same, retrying after a failover and while the server is busy. */
-    public AcquireOptions withAskAgain() {
+    public AcquireOptions withRetry() {
         return new AcquireOptions(maxWait, lease, workBudget, true, label, limit, renew, maxHold);
+    }
+
+    /** Returns whether the call retries. */
+    public boolean retry() {
+        return askAgain;
+    }
+
+    /** @deprecated use {@link #withRetry} */
+    @Deprecated
+    public AcquireOptions withAskAgain() {
+        return withRetry();
+    }
+
+    /** @deprecated use {@link #retry} */
+    @Deprecated
+    @Override
+    public boolean askAgain() {
+        return askAgain;
     }
 
     /** Returns the same with a label. */

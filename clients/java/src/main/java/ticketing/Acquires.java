@@ -10,7 +10,7 @@ import java.util.concurrent.ThreadLocalRandom;
  * The acquires of a dispatcher, from their start to their end: {@link AcquireState} for one attempt, and the retries
  * and withdrawals around it. All methods need the dispatcher's lock.
  *
- * <p>At level 2 it handles a grant whose reply was lost. The attempts of a call share a claim. A higher attempt
+ * <p>It handles a grant whose reply was lost. The attempts of a call share a claim. A higher attempt
  * replaces such a grant, and a call that ends without a ticket withdraws it. So the grant of an older attempt is never
  * used, and never released by its token.
  */
@@ -111,6 +111,13 @@ final class Acquires implements Session.AcquireEvents {
 
     @Override
     public void denied(Call.Acquire call, Cause cause) {
+        if (cause == Cause.SILENT) {
+            // The server only dropped it from the queue, so the next attempt is safe without retries too.
+            call.wasQueued = true;
+            if (hasTime(call)) dispatcher.submit(nextAttempt(call));
+            else happen(call, AcquireState.Event.TIMED_OUT, null);
+            return;
+        }
         if (!cause.isPassing() || call.request.isImmediate() || !canRetry(call)) {
             fail(call, cause.exception());
             return;
@@ -139,6 +146,8 @@ final class Acquires implements Session.AcquireEvents {
             call.wasQueued |= session.hasAnsweredSince(call.sentAt);
             if (event == AcquireState.Event.SESSION_LOST && canRetry(call)) {
                 call.isLost |= !call.isClaimed;
+                rerouted.add(nextAttempt(call));
+            } else if (event == AcquireState.Event.AUTH_REFUSED && call.isLasting() && hasTime(call)) {
                 rerouted.add(nextAttempt(call));
             } else if (call.state.after(event) == AcquireState.Action.REROUTE) {
                 rerouted.add(unsent(call));
@@ -181,8 +190,11 @@ final class Acquires implements Session.AcquireEvents {
     }
 
     private boolean canRetry(Call.Acquire call) {
-        boolean hasTime = call.state == AcquireState.SENT && time.now() < call.request.deadline();
-        return call.request.options().askAgain() && hasTime && !isClosing;
+        return call.request.options().retry() && hasTime(call);
+    }
+
+    private boolean hasTime(Call.Acquire call) {
+        return call.state == AcquireState.SENT && time.now() < call.request.deadline() && !isClosing;
     }
 
     /** Leaves the newest attempt with its connection, and prepares the next one. */
@@ -238,7 +250,7 @@ final class Acquires implements Session.AcquireEvents {
     /** Ends a grant that no caller has. */
     private void giveBack(Call.Acquire call, Grant grant) {
         if (grant.claim() != null) withdraw(call);
-        else dispatcher.giveBack(grant.key(), grant.token());
+        else dispatcher.release(grant, false);
     }
 
     /** Withdraws the claim of a call that ends without a ticket, if it may hold the key or wait for it. */
@@ -248,7 +260,9 @@ final class Acquires implements Session.AcquireEvents {
 
     /** Withdraws a claim, unless that is in progress. An earlier withdrawal may have overtaken the request. */
     private void withdraw(Call.Acquire call) {
-        if (call.withdrawal == null || call.withdrawal.isDone()) call.withdrawal = dispatcher.withdraw(call);
+        if (call.withdrawal == null || call.withdrawal.isDone()) {
+            call.withdrawal = dispatcher.withdraw(call.key, 0, call.claim);
+        }
     }
 
     private void setDeadline(Call.Acquire call, long delay) {

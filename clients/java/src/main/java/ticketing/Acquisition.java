@@ -18,7 +18,7 @@ final class Acquisition extends Pending<Ticket> {
                         return;
                     }
                     ticket = new Ticket(grant, backend);
-                    if (request.options().renew()) ticket.startRenewing(request.options());
+                    if (request.options().renew()) ticket.lease.startRenewing(request.options());
                     answer.complete(ticket);
                 });
     }
@@ -34,7 +34,7 @@ final class Acquisition extends Pending<Ticket> {
 
     @Override
     void abandon() {
-        if (ticket != null) ticket.end();
+        if (ticket != null) ticket.lease.end();
         backend.abandon(call);
     }
 }

@@ -3,10 +3,33 @@ package ticketing;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.Executor;
+import java.util.concurrent.TimeUnit;
 
 /** How callers get the answers that the dispatcher gives. */
 final class Answers {
+    /** The time for which a release holds up the JVM's exit. After one has taken that long, none is awaited. */
+    private static final long EXIT_WAIT_SECONDS = 4;
+
+    private static final Thread NO_HOOK = new Thread();
+    private static volatile boolean isExitOverdue;
+
     private Answers() {}
+
+    /**
+     * Returns a release, after waiting for it if the JVM is exiting. Shutdown hooks run side by side, so the client's
+     * own hook may have ended before the program's starts a release.
+     */
+    static <T> CompletableFuture<T> beforeExit(CompletableFuture<T> release) {
+        try {
+            Runtime.getRuntime().removeShutdownHook(NO_HOOK);
+        } catch (IllegalStateException exiting) {
+            CompletableFuture<Boolean> isOverdue = release.handle((outcome, failure) -> false);
+            if (!isExitOverdue && isOverdue.completeOnTimeout(true, EXIT_WAIT_SECONDS, TimeUnit.SECONDS).join()) {
+                isExitOverdue = true;
+            }
+        }
+        return release;
+    }
 
     /** Waits for an answer. An exception gets the stack of this thread. */
     static <T> T await(CompletableFuture<T> answer) throws InterruptedException {

@@ -32,6 +32,19 @@ interface Backend {
         return release(key, token, RELEASE_TIMEOUT);
     }
 
+    /** Releases a ticket's grant. {@code isLost} is true if its lease may have ended. */
+    default CompletableFuture<ReleaseOutcome> release(Grant grant, boolean isLost) {
+        return release(grant.key(), grant.token());
+    }
+
+    /** Notes that a ticket was made (1) or has ended (-1). */
+    default void countTickets(int change) {}
+
+    /** Returns a fault in the settings that may explain a loss, or null. */
+    default TicketingException obstacle() {
+        return null;
+    }
+
     /**
      * Renews a grant. This is tried for {@code timeout} ns, or until the future is cancelled under the lock. It fails
      * with the reason {@code BUSY} if the server refuses.
@@ -39,10 +52,11 @@ interface Backend {
     CompletableFuture<Renewal> renew(Grant grant, int leaseSeconds, long timeout);
 
     /**
-     * Returns the holders of a key once their version is another one, or unchanged after a while. This is tried as
-     * {@link #renew} is. A watch for a ticket fails with {@code TOO_MANY_CALLS} if many others are in progress.
+     * Returns the holders of a key once their version is another one, or unchanged after a while. Cancelling the
+     * future under the lock ends it. A watch for a ticket fails with {@code TOO_MANY_CALLS} if many others are in
+     * progress.
      */
-    CompletableFuture<Listing> holders(String key, long version, long timeout, boolean isForTicket);
+    CompletableFuture<Listing> holders(String key, long version, Call.Query.Kind kind);
 
     /** Ends the acquires, finishes the releases, and frees all resources. Returns the end of that. */
     CompletableFuture<Void> close();

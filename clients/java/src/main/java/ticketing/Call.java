@@ -19,8 +19,11 @@ abstract sealed class Call {
         this.keyBytes = Frames.keyBytes(key);
     }
 
-    /** Returns whether it must not be sent to a leader at level 1. */
+    /** Returns whether it must not be sent to an old leader. */
     abstract boolean needsLevel2();
+
+    /** Returns whether it waits for new credentials after a refusal. */
+    abstract boolean isLasting();
 
     /**
      * What a caller asks for. {@code deadline} is the end of the call in ns, by the clock that ends calls. {@code
@@ -38,6 +41,11 @@ abstract sealed class Call {
 
         int leaseSeconds() {
             return (int) AcquireOptions.wholeSeconds(options.lease());
+        }
+
+        Grant grant(long token, ClockReading since, Claim claim) {
+            long margin = options.renew() ? Math.min(options.workBudget().toNanos(), leaseSeconds() * 500_000_000L) : 0;
+            return new Grant(key, token, leaseSeconds(), margin, since, claim, new CompletableFuture<>());
         }
 
         /** Returns true for one immediate try. */
@@ -69,10 +77,10 @@ abstract sealed class Call {
         /** True if a server that led had the request in its queue before it refused the connection. */
         boolean wasQueued;
 
-        /** True if a request at level 1 was lost with its connection. No later answer tells what became of it. */
+        /** True if a request without the claim was lost. No later answer tells what became of it. */
         boolean isLost;
 
-        /** Null until an attempt is sent at level 2. */
+        /** Null until an attempt is sent under it. */
         Claim claim;
 
         /** True if the newest attempt went under the claim. */
@@ -100,6 +108,11 @@ abstract sealed class Call {
             return request.options().renew() || request.options().limit() > 1;
         }
 
+        @Override
+        boolean isLasting() {
+            return request.options().retry() && !request.isImmediate();
+        }
+
         /** Returns whether the call's wait is longer than the frame that was sent could say. */
         boolean isPartial() {
             return !request.isImmediate() && request.deadline() > waitEnd;
@@ -113,30 +126,34 @@ abstract sealed class Call {
             this.session = session;
             sentAt = at;
             waitEnd = now + wait * 1_000_000_000L;
-            isClaimed = session.level >= 2;
-            if (isClaimed) {
-                if (claim == null) claim = new Claim();
-                openAttempts++;
-                Frames.putAcquire(out, wait, owner, request, claim, ++attempts);
-            } else {
-                Frames.putAcquire(out, wait, request.leaseSeconds(), owner, keyBytes);
-            }
+            isClaimed = !session.legacy.put(out, this, wait);
+            if (!isClaimed) return;
+            if (claim == null) claim = new Claim();
+            openAttempts++;
+            Frames.putAcquire(out, wait, owner, request, claim, ++attempts);
         }
     }
 
-    /** A level-2 request that is safe to repeat on any node. The first answer counts. */
+    /** A request that is safe to repeat on any node. The first answer counts. */
     static final class Query extends Call {
         enum Kind {
             RENEWAL(Reply.Renewed.class),
+            /** A release by token and claim, or of all that a claim has. */
             WITHDRAWAL(Reply.Withdrawn.class),
+            /** A release by token alone. */
+            RELEASE(Reply.Released.class),
+            /** A release of token 0 that belongs to one session, such as its hello. */
+            CHECK(Reply.Released.class),
+            LOOKUP(Reply.Holders.class),
+            /** A poll that fails with {@code NO_LEADER} when it loses contact. */
             WATCH(Reply.Holders.class),
             /** A watch that a ticket can do without. */
             TICKET_WATCH(Reply.Holders.class);
 
             /** The type of its answer, unless that is a refusal. */
-            final Class<? extends Reply.Answer> answerType;
+            final Class<? extends Reply> answerType;
 
-            Kind(Class<? extends Reply.Answer> answerType) {
+            Kind(Class<? extends Reply> answerType) {
                 this.answerType = answerType;
             }
 
@@ -146,7 +163,7 @@ abstract sealed class Call {
         }
 
         /** An answer to the frame that was sent at {@code sentAt}, with the holders that followed it. */
-        record Result(Reply.Answer answer, ClockReading sentAt, List<Holder> holders) {}
+        record Result(Reply answer, ClockReading sentAt, List<Holder> holders) {}
 
         final Kind kind;
 
@@ -161,6 +178,23 @@ abstract sealed class Call {
         /** The connection that has it. */
         Session session;
 
+        /** That of a release by token alone, whose answer has no owner. */
+        long token;
+
+        /** True if a try without an answer may have been executed. */
+        boolean wasTried;
+
+        /** The time at which a watch that no connection has loses contact. */
+        long contactUntil;
+
+        static Query release(Kind kind, String key, long token) {
+            byte[] bytes = Frames.keyBytes(key);
+            long patience = Session.RELEASE_ANSWER_TIMEOUT;
+            Query query = new Query(kind, key, patience, (out, owner) -> Frames.putRelease(out, token, bytes));
+            query.token = token;
+            return query;
+        }
+
         Query(Kind kind, String key, long patience, ObjLongConsumer<ByteBuffer> frame) {
             super(key);
             this.kind = kind;
@@ -168,37 +202,24 @@ abstract sealed class Call {
             this.frame = frame;
         }
 
-        boolean isWithdrawal() {
-            return kind == Kind.WITHDRAWAL;
+        /** Returns whether it is still sent while the client closes. */
+        boolean isEnding() {
+            return kind == Kind.WITHDRAWAL || kind == Kind.RELEASE;
+        }
+
+        /** Returns whether it may end a grant. A ready check, which releases token 0, does not. */
+        boolean mayEndGrant() {
+            return kind == Kind.WITHDRAWAL || token != 0;
         }
 
         @Override
         boolean needsLevel2() {
-            return true;
-        }
-    }
-
-    /** A release without an answer. */
-    static final class Release extends Call {
-        final long token;
-
-        /** Only callers that wait or go on in another thread may depend on it. */
-        final CompletableFuture<ReleaseOutcome> answer = new CompletableFuture<>();
-
-        /** The connection that has it. */
-        Session session;
-
-        /** True if an earlier try may have ended the grant. */
-        boolean wasTried;
-
-        Release(String key, long token) {
-            super(key);
-            this.token = token;
+            return kind.answerType != Reply.Released.class;
         }
 
         @Override
-        boolean needsLevel2() {
-            return false;
+        boolean isLasting() {
+            return mayEndGrant() || needsLevel2() && kind != Kind.LOOKUP;
         }
     }
 }

@@ -9,7 +9,8 @@ enum Cause {
     FORBIDDEN("the identity lacks the right for this key, or the lease exceeds its maximum hold"),
     REPEATED("the request was repeated"),
     SUPERSEDED("the request was replaced or withdrawn"),
-    ENDED("the grant has ended");
+    ENDED("the grant has ended"),
+    SILENT("the client showed no sign of life");
 
     final String description;
 
@@ -27,8 +28,9 @@ enum Cause {
     }
 
     TicketingException exception() {
-        return this == FORBIDDEN
-                ? new ForbiddenException()
-                : new TicketingException(TicketingException.Reason.BUSY, description);
+        if (this == FORBIDDEN) return new ForbiddenException();
+        TicketingException busy = new TicketingException(TicketingException.Reason.BUSY, description);
+        busy.busyCause = isPassing() ? BusyCause.valueOf(name()) : null;
+        return busy;
     }
 }

@@ -1,6 +1,9 @@
 package ticketing;
 
+import java.io.IOException;
 import java.nio.charset.StandardCharsets;
+import java.nio.file.Path;
+import java.security.GeneralSecurityException;
 import java.time.Duration;
 import java.util.Collection;
 import java.util.List;
@@ -23,13 +26,18 @@ import javax.net.ssl.SSLContext;
  */
 public sealed class Client implements Locker, AutoCloseable permits MemoryClient {
     private final Backend backend;
+    private final Nesting nesting = new Nesting();
 
     /** The settings of a client that is to be built. */
     public static final class Builder {
         private final List<String> addresses;
         private byte[] authToken = {};
         private SSLContext tls;
-        private boolean followsLeader;
+        private Path tokenFile;
+        private Path caFile;
+
+        /** Null unless it is set. */
+        private Boolean followsLeader;
 
         private Builder(String... addresses) {
             this.addresses = List.of(addresses).stream().distinct().toList();
@@ -43,18 +51,32 @@ public sealed class Client implements Locker, AutoCloseable permits MemoryClient
         /** Sets a secret that need not be text. */
         public Builder authToken(byte[] authToken) {
             this.authToken = authToken.clone();
+            tokenFile = null;
+            return this;
+        }
+
+        /** Reads the secret from the first line of a file that is not empty: now, and again after each refusal. */
+        public Builder tokenFile(Path file) throws IOException {
+            authToken(Credentials.readToken(file)).tokenFile = file;
+            return this;
+        }
+
+        /** Connects with TLS, and reads the authorities from a PEM file: now, and again after a failed check. */
+        public Builder caFile(Path file) throws IOException, GeneralSecurityException {
+            tls(Tls.trust(file)).caFile = file;
             return this;
         }
 
         /** Connects with TLS. {@link Tls} makes contexts. */
         public Builder tls(SSLContext tls) {
             this.tls = tls;
+            caFile = null;
             return this;
         }
 
         /**
-         * Lets the client dial a leader that a node names, so one address is enough. The nodes then decide where
-         * the client connects; without TLS, so can an attacker on the path.
+         * Lets the client dial a leader that a node names, so one address is enough. With TLS that is the default.
+         * Without it, an attacker on the path can then decide where the client connects.
          */
         public Builder followLeader(boolean followsLeader) {
             this.followsLeader = followsLeader;
@@ -63,7 +85,8 @@ public sealed class Client implements Locker, AutoCloseable permits MemoryClient
 
         /** Builds the client, which starts to connect. */
         public Client build() {
-            return new Client(Connections.open(addresses, authToken, tls, followsLeader));
+            boolean follows = followsLeader == null ? tls != null : followsLeader;
+            return new Client(Connections.open(addresses, new Credentials(authToken, tls, tokenFile, caFile), follows));
         }
     }
 
@@ -98,16 +121,16 @@ public sealed class Client implements Locker, AutoCloseable permits MemoryClient
     /** Does what {@link #fromEnv()} does, with these variables. */
     public static Client fromEnv(Map<String, String> variables) {
         Environment environment = new Environment(variables);
-        return builder(environment.addresses())
-                .authToken(environment.authToken())
-                .tls(environment.tls())
-                .followLeader(environment.followsLeader())
-                .build();
+        Builder builder = builder(environment.addresses()).authToken(environment.authToken()).tls(environment.tls());
+        builder.tokenFile = environment.file("TICKETING_AUTH_TOKEN_FILE");
+        builder.caFile = environment.file("TICKETING_CA");
+        builder.followsLeader = environment.followsLeader();
+        return builder.build();
     }
 
     @Override
     public Ticket acquire(String key, AcquireOptions options) throws InterruptedException {
-        return Pending.await(backend, () -> ticket(key, options));
+        return nesting.await(backend, List.of(key), options, () -> ticket(key, options), List::of);
     }
 
     @Override
@@ -118,7 +141,8 @@ public sealed class Client implements Locker, AutoCloseable permits MemoryClient
     @Override
     public TicketSet lockAll(Collection<String> keys, AcquireOptions options) throws InterruptedException {
         List<String> sorted = SetAcquisition.sorted(keys);
-        return Pending.await(backend, () -> new SetAcquisition(backend, sorted, options));
+        return nesting.await(
+                backend, sorted, options, () -> new SetAcquisition(backend, sorted, options), set -> set.tickets);
     }
 
     @Override
@@ -129,7 +153,12 @@ public sealed class Client implements Locker, AutoCloseable permits MemoryClient
 
     @Override
     public Leadership elect(String key, String label, Duration lease) throws InterruptedException {
-        return Pending.await(backend, () -> new Candidacy(backend, key, label, lease));
+        return nesting.await(
+                backend,
+                List.of(key),
+                AcquireOptions.DEFAULT,
+                () -> new Candidacy(backend, key, label, lease),
+                leadership -> List.of(leadership.ticket));
     }
 
     @Override
@@ -139,7 +168,7 @@ public sealed class Client implements Locker, AutoCloseable permits MemoryClient
 
     @Override
     public List<Holder> holders(String key) throws InterruptedException {
-        return Answers.await(backend.holders(key, 0, Backend.RELEASE_TIMEOUT, false)).holders();
+        return Answers.await(backend.holders(key, 0, Call.Query.Kind.LOOKUP)).holders();
     }
 
     @Override
@@ -155,21 +184,23 @@ public sealed class Client implements Locker, AutoCloseable permits MemoryClient
     @Override
     public <T, E extends Exception> T withLock(String key, AcquireOptions options, Work<T, E> work)
             throws E, InterruptedException {
-        try (Ticket ticket = acquire(key, options)) {
-            LeaseWatch watch = new LeaseWatch(ticket);
-            T done;
-            try {
-                done = work.run(ticket);
-            } catch (Throwable failure) {
-                if (!watch.end()) throw failure;
-                TicketingException over = ticket.lossException();
-                over.addSuppressed(failure);
-                throw over;
-            }
+        Ticket ticket = acquire(key, options);
+        LeaseWatch watch = new LeaseWatch(ticket);
+        T done;
+        try {
+            done = work.run(ticket);
+        } catch (Throwable failure) {
             watch.end();
-            if (ticket.finish()) return done;
-            throw new TicketingException(TicketingException.Reason.LOCK_LOST);
+            Answers.beforeExit(ticket.startRelease());
+            if (!ticket.isLost()) throw failure;
+            TicketingException over = ticket.lease.lossException(TicketingException.Reason.LEASE_OVER);
+            over.addSuppressed(failure);
+            throw over;
         }
+        watch.end();
+        // The work is done, so an interrupt must not end this wait. Without an answer the client's own clock decides.
+        if (ticket.startRelease().exceptionally(unanswered -> null).join() != ReleaseOutcome.NOT_CURRENT) return done;
+        throw ticket.lease.lossException(TicketingException.Reason.LOCK_LOST);
     }
 
     @Override
@@ -186,7 +217,7 @@ public sealed class Client implements Locker, AutoCloseable permits MemoryClient
         if (timeout.isNegative() || timeout.isZero()) {
             throw new IllegalArgumentException("timeout must be positive, not " + timeout);
         }
-        Answers.await(backend.release(Session.PROBE_KEY, 0, TimeUnit.NANOSECONDS.convert(timeout)));
+        Answers.await(backend.release(Session.READY_KEY, 0, TimeUnit.NANOSECONDS.convert(timeout)));
     }
 
     /**

@@ -5,7 +5,6 @@ import java.util.List;
 import java.util.Map;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
-import javax.net.ssl.SSLContext;
 
 /** Sets up the backend for real servers: a dispatcher, and one connector for each address. */
 final class Connections {
@@ -19,8 +18,8 @@ final class Connections {
 
     private static final Pattern ADDRESS = Pattern.compile("[^/]+:(\\d{1,5})");
 
-    private final byte[] authToken;
-    private final SSLContext tls;
+    private final Credentials credentials;
+    private final int configured;
     private final Dispatcher dispatcher;
 
     /** By the index of their node. The dispatcher's lock guards it. */
@@ -29,21 +28,22 @@ final class Connections {
     /** The client's threads are daemons, so the program could exit before a release is sent. This waits for it. */
     private final Thread exitHook;
 
-    private Connections(List<String> addresses, byte[] authToken, SSLContext tls, int followedMax) {
-        this.authToken = authToken;
-        this.tls = tls;
+    private Connections(List<String> addresses, Credentials credentials, int followedMax) {
+        this.credentials = credentials;
+        configured = addresses.size();
         dispatcher = new Dispatcher(addresses, followedMax, SystemTime::new, this::dialNow);
+        dispatcher.mayRecover = credentials.tokenFile() != null || credentials.caFile() != null;
         exitHook = new Thread(() -> dispatcher.releasesEnded().join(), "ticketing-exit");
     }
 
-    /** Checks the addresses, and starts to connect. {@code tls} may be null. */
-    static Backend open(List<String> addresses, byte[] authToken, SSLContext tls, boolean followsLeader) {
+    /** Checks the addresses, and starts to connect. */
+    static Backend open(List<String> addresses, Credentials credentials, boolean followsLeader) {
         if (addresses.isEmpty() || addresses.size() > ADDRESSES_MAX) {
             throw new IllegalArgumentException("1 to " + ADDRESSES_MAX + " addresses are needed");
         }
         addresses.forEach(Connections::checkAddress);
-        Connections connections = new Connections(addresses, authToken, tls, followsLeader ? FOLLOWED_MAX : 0);
-        connections.start(addresses.size());
+        Connections connections = new Connections(addresses, credentials, followsLeader ? FOLLOWED_MAX : 0);
+        connections.start();
         return connections.dispatcher;
     }
 
@@ -59,11 +59,11 @@ final class Connections {
         }
     }
 
-    private void start(int nodes) {
+    private void start() {
         unlessExiting(() -> Runtime.getRuntime().addShutdownHook(exitHook));
         synchronized (dispatcher) {
             dispatcher.whenClosed(this::stop);
-            for (int index = 0; index < nodes; index++) dialNow(index);
+            for (int index = 0; index < configured; index++) dialNow(index);
         }
     }
 
@@ -79,7 +79,9 @@ final class Connections {
             running.dialNow();
             return;
         }
-        Connector connector = new Connector(dispatcher, index, dispatcher.address(index), new Dialer(authToken, tls));
+        // The files may have changed long before a leader is followed.
+        boolean isStale = index >= configured;
+        var connector = new Connector(dispatcher, index, dispatcher.address(index), new Dialer(credentials), isStale);
         connectors.put(index, connector);
         Threads.background("ticketing-read", connector).start();
     }

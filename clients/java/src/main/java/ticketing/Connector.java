@@ -23,6 +23,9 @@ final class Connector implements Runnable {
 
     private static final long PAUSE_MS_MAX = 3200;
 
+    /** The longest pause while a call is pending or a ticket is held. */
+    private static final long PAUSE_IN_USE_MS_MAX = 200;
+
     /** The time in ns after which a connection counts as one that worked, even if nothing was asked. */
     private static final long WORKING_AFTER = 5_000_000_000L;
 
@@ -36,7 +39,11 @@ final class Connector implements Runnable {
     private final Semaphore dialNow = new Semaphore(0);
     private volatile boolean isStopped;
 
-    Connector(Dispatcher dispatcher, int index, String address, Dialer dialer) {
+    /** True if the files of the credentials are read before the next dial. */
+    private boolean isStale;
+
+    Connector(Dispatcher dispatcher, int index, String address, Dialer dialer, boolean isStale) {
+        this.isStale = isStale;
         this.dispatcher = dispatcher;
         this.index = index;
         this.address = address;
@@ -63,6 +70,7 @@ final class Connector implements Runnable {
         int failures = 0;
         String logged = null;
         while (!isStopped) {
+            if (isStale) dialer.rereadCredentials();
             long started = System.nanoTime();
             DisconnectReason reason;
             try {
@@ -85,7 +93,8 @@ final class Connector implements Runnable {
             String message = "no connection to " + (cause.startsWith(address) ? cause : address + ": " + cause);
             Connections.LOG.log(message.equals(logged) || reason.isRefusal() ? Level.DEBUG : Level.WARNING, message);
             logged = message;
-            rest(pauseMs(failures, ThreadLocalRandom.current().nextDouble()));
+            isStale = reason.isCredentialFault();
+            rest(failures, ThreadLocalRandom.current().nextDouble());
             failures++;
         }
     }
@@ -116,9 +125,15 @@ final class Connector implements Runnable {
         }
     }
 
-    private void rest(long ms) {
+    /** Pauses before the next dial. It does so in steps, so a lease never runs out during a long pause. */
+    private void rest(int failures, double random) {
+        long started = dispatcher.time().now();
+        long step = (long) (PAUSE_IN_USE_MS_MAX * (0.5 + 0.5 * random));
         try {
-            dialNow.tryAcquire(ms, TimeUnit.MILLISECONDS);
+            for (long left = pauseMs(failures, random); left > 0; left -= step) {
+                if (dialNow.tryAcquire(Math.min(left, step), TimeUnit.MILLISECONDS)) break;
+                if (dispatcher.isInUse(started)) break;
+            }
         } catch (InterruptedException impossible) {
             throw new IllegalStateException("this thread is never interrupted", impossible);
         }

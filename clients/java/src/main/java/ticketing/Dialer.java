@@ -11,7 +11,6 @@ import java.net.UnknownHostException;
 import java.util.List;
 import java.util.regex.Pattern;
 import javax.net.ssl.SNIHostName;
-import javax.net.ssl.SSLContext;
 import javax.net.ssl.SSLException;
 import javax.net.ssl.SSLParameters;
 import javax.net.ssl.SSLSocket;
@@ -22,14 +21,13 @@ final class Dialer {
     /** The time limit in ms for connecting to a resolved name, TLS and the handshake included. */
     private static final int CONNECT_MS_MAX = 5000;
 
-    /** The time in s after which a quiet connection is probed, to notice that its host is gone. */
+    /** The time in s after which a quiet connection gets a keepalive, to notice that its host is gone. */
     private static final int KEEP_ALIVE_AFTER_S = 30;
 
     /** A host name of one label, like that of a service in Kubernetes or Compose. */
     private static final Pattern SHORT_NAME = Pattern.compile("[A-Za-z]([A-Za-z0-9-]{0,61}[A-Za-z0-9])?");
 
-    private final byte[] authToken;
-    private final SSLContext tls;
+    private Credentials credentials;
 
     /** The socket of the attempt under way. */
     private Socket dialled;
@@ -43,10 +41,12 @@ final class Dialer {
      */
     record Connection(Socket socket, Socket tcp, long roundTrip) {}
 
-    /** Connects without TLS if {@code tls} is null. */
-    Dialer(byte[] authToken, SSLContext tls) {
-        this.authToken = authToken;
-        this.tls = tls;
+    Dialer(Credentials credentials) {
+        this.credentials = credentials;
+    }
+
+    void rereadCredentials() {
+        credentials = credentials.reread();
     }
 
     /** Connects to {@code address}. The addresses of its name share the time. */
@@ -99,11 +99,11 @@ final class Dialer {
             if (tcp.supportedOptions().contains(ExtendedSocketOptions.TCP_KEEPIDLE)) {
                 tcp.setOption(ExtendedSocketOptions.TCP_KEEPIDLE, KEEP_ALIVE_AFTER_S);
             }
-            Socket socket = tls == null ? tcp : startTls(tcp, host, to.getPort());
+            Socket socket = credentials.tls() == null ? tcp : startTls(tcp, host, to.getPort());
             long opened = System.nanoTime();
             String nonce = Handshake.readNonce(socket.getInputStream());
             long roundTrip = System.nanoTime() - opened;
-            socket.getOutputStream().write(Handshake.proof(authToken, nonce));
+            socket.getOutputStream().write(Handshake.proof(credentials.authToken(), nonce));
             isConnected = true;
             return new Connection(socket, tcp, roundTrip);
         } finally {
@@ -116,7 +116,7 @@ final class Dialer {
     }
 
     private SSLSocket startTls(Socket tcp, String host, int port) throws IOException {
-        SSLSocket socket = (SSLSocket) tls.getSocketFactory().createSocket(tcp, host, port, true);
+        SSLSocket socket = (SSLSocket) credentials.tls().getSocketFactory().createSocket(tcp, host, port, true);
         SSLParameters parameters = socket.getSSLParameters();
         // Makes it check that the certificate is that of the host.
         parameters.setEndpointIdentificationAlgorithm("HTTPS");

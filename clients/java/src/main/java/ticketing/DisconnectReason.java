@@ -40,6 +40,11 @@ record DisconnectReason(Kind kind, String detail) {
                 detail);
     }
 
+    /** Returns whether another token or other authorities may fix it. */
+    boolean isCredentialFault() {
+        return kind == Kind.AUTH || kind == Kind.TLS;
+    }
+
     /** Returns whether the node was reached, and refused to serve. */
     boolean isRefusal() {
         return event() == AcquireState.Event.SESSION_REFUSED;

@@ -11,7 +11,6 @@ import java.util.concurrent.CompletableFuture;
 import java.util.function.Function;
 import java.util.function.IntConsumer;
 import java.util.function.ObjLongConsumer;
-import java.util.stream.Stream;
 
 /**
  * Gives each call to the connection of the node that leads, or queues it until there is one.
@@ -19,7 +18,7 @@ import java.util.stream.Stream;
  * <p>It is the one thing that callers and connections share. Its lock is held for a few steps on plain
  * data, and never while a thread waits for anything else.
  *
- * <p>A call is in one place: in the queue, or with one connection. Releases and queries are the exception: when
+ * <p>A call is in one place: in the queue, or with one connection. Queries are the exception: when
  * another node leads, they are tried there too, and the first answer counts. However often a token is released, that
  * ends at most one grant. {@link Acquires} decides what becomes of an acquire.
  */
@@ -29,6 +28,9 @@ final class Dispatcher implements Backend, Session.Events {
 
     /** The seconds for which a server keeps a watch on a key that does not change. */
     private static final int WATCH_WAIT_SECONDS = 30;
+
+    /** The time without a leader after which a watch has lost contact. */
+    static final long CONTACT_TIMEOUT = 2_000_000_000L;
 
     /** The longest time that closing takes. */
     private static final long CLOSE_TIMEOUT = 5_000_000_000L;
@@ -45,11 +47,16 @@ final class Dispatcher implements Backend, Session.Events {
 
     private final Acquires acquires;
     private final Set<Call.Query> queries = new HashSet<>();
-    private final Set<Call.Release> releases = new HashSet<>();
     private final CompletableFuture<Void> closed = new CompletableFuture<>();
     private long nextOwner = 1;
     private Time.Timer routeTimer;
     private boolean isClosing;
+    private int releases;
+    private int tickets;
+    private long submittedAt;
+
+    /** True if refused credentials may work later: they come from a file, or were accepted before. */
+    boolean mayRecover;
 
     /** True once closing has ended the calls, and so started the releases that they cause. */
     private boolean isDraining;
@@ -87,17 +94,16 @@ final class Dispatcher implements Backend, Session.Events {
         ObjLongConsumer<ByteBuffer> frame =
                 (out, owner) -> Frames.putRenew(out, leaseSeconds, owner, grant.token(), grant.claim(), key);
         return ask(
-                new Call.Query(Call.Query.Kind.RENEWAL, grant.key(), grant.lease() / 3, frame),
+                new Call.Query(Call.Query.Kind.RENEWAL, grant.key(), grant.renewalInterval(), frame),
                 timeout,
                 result -> new Renewal(result.sentAt(), ((Reply.Renewed) result.answer()).leaseMs() * 1_000_000));
     }
 
     @Override
-    public synchronized CompletableFuture<Listing> holders(
-            String key, long version, long timeout, boolean isForTicket) {
+    public synchronized CompletableFuture<Listing> holders(String key, long version, Call.Query.Kind kind) {
         byte[] keyBytes = Frames.keyBytes(key);
         int wait = version == 0 ? 0 : WATCH_WAIT_SECONDS;
-        Call.Query.Kind kind = isForTicket ? Call.Query.Kind.TICKET_WATCH : Call.Query.Kind.WATCH;
+        long timeout = kind == Call.Query.Kind.LOOKUP ? RELEASE_TIMEOUT : AcquireOptions.FOREVER.toNanos();
         long patience = wait * 1_000_000_000L + Session.RELEASE_ANSWER_TIMEOUT;
         ObjLongConsumer<ByteBuffer> frame = (out, owner) -> Frames.putWatch(out, wait, owner, version, keyBytes);
         return ask(
@@ -106,25 +112,63 @@ final class Dispatcher implements Backend, Session.Events {
                 result -> new Listing(((Reply.Holders) result.answer()).version(), List.copyOf(result.holders())));
     }
 
-    /** Ends whatever the claim of a call holds or waits for. If that fails, a grant ends with its lease. */
-    CompletableFuture<?> withdraw(Call.Acquire call) {
-        ObjLongConsumer<ByteBuffer> frame = (out, owner) -> Frames.putWithdraw(out, owner, call.claim, call.keyBytes);
-        Call.Query query = new Call.Query(Call.Query.Kind.WITHDRAWAL, call.key, Session.RELEASE_ANSWER_TIMEOUT, frame);
-        return ask(query, RELEASE_TIMEOUT, result -> result)
-                .whenComplete(
-                        (result, failure) -> {
-                            if (failure != null) warn("withdrawing a request for " + call.key, failure);
-                        });
+    @Override
+    public synchronized CompletableFuture<ReleaseOutcome> release(String key, long token, long timeout) {
+        return askToEnd(Call.Query.release(Call.Query.Kind.RELEASE, key, token), timeout);
+    }
+
+    @Override
+    public synchronized CompletableFuture<ReleaseOutcome> release(Grant grant, boolean isLost) {
+        if (grant.claim() == null) return Legacy.release(this, grant, isLost);
+        // The claim tells this grant from a later one with the same token, as after the restart of a single server.
+        return withdraw(grant.key(), grant.token(), grant.claim())
+                .exceptionallyCompose(
+                        failure ->
+                                failure instanceof ForbiddenException
+                                        ? CompletableFuture.completedFuture(ReleaseOutcome.NOT_CURRENT)
+                                        : CompletableFuture.failedFuture(failure));
+    }
+
+    /** Ends the claim's grant with this token, or with token 0 whatever the claim holds or waits for. */
+    CompletableFuture<ReleaseOutcome> withdraw(String key, long token, Claim claim) {
+        byte[] keyBytes = Frames.keyBytes(key);
+        ObjLongConsumer<ByteBuffer> frame = (out, owner) -> Frames.putWithdraw(out, owner, token, claim, keyBytes);
+        Call.Query query = new Call.Query(Call.Query.Kind.WITHDRAWAL, key, Session.RELEASE_ANSWER_TIMEOUT, frame);
+        return askToEnd(query, RELEASE_TIMEOUT);
+    }
+
+    private CompletableFuture<ReleaseOutcome> askToEnd(Call.Query query, long timeout) {
+        if (releases >= RELEASES_MAX) {
+            return CompletableFuture.failedFuture(new TicketingException(TicketingException.Reason.TOO_MANY_CALLS));
+        }
+        releases++;
+        CompletableFuture<ReleaseOutcome> outcome = ask(query, timeout, result -> outcomeOf(query, result.answer()));
+        outcome.whenComplete(
+                (ended, failure) -> {
+                    releases--;
+                    if (failure == null || !query.mayEndGrant()) return;
+                    Threads.warn("releasing " + query.key + " failed; its lease will end it: " + failure.getMessage());
+                });
+        return outcome;
+    }
+
+    private static ReleaseOutcome outcomeOf(Call.Query query, Reply answer) {
+        boolean wasCurrent =
+                answer instanceof Reply.Released reply ? reply.wasCurrent() : ((Reply.Withdrawn) answer).wasCurrent();
+        if (wasCurrent) return ReleaseOutcome.RELEASED;
+        return query.wasTried ? ReleaseOutcome.OVER : ReleaseOutcome.NOT_CURRENT;
     }
 
     /** Starts a query. Cancelling the future that this returns ends it. */
     private <T> CompletableFuture<T> ask(Call.Query query, long timeout, Function<Call.Query.Result, T> convert) {
-        if (closed.isDone() || isClosing && !query.isWithdrawal()) {
+        if (closed.isDone() || isClosing && !query.isEnding()) {
             return CompletableFuture.failedFuture(new TicketingException(TicketingException.Reason.CLOSED));
         }
         CompletableFuture<T> converted = new CompletableFuture<>();
         queries.add(query);
         query.timer = time.after(timeout, () -> fail(query, unserved()));
+        query.contactUntil = time.now() + CONTACT_TIMEOUT;
+        awaitContact(query);
         query.answer.whenComplete(
                 (result, failure) -> {
                     queries.remove(query);
@@ -137,35 +181,36 @@ final class Dispatcher implements Backend, Session.Events {
         return converted;
     }
 
-    @Override
-    public synchronized CompletableFuture<ReleaseOutcome> release(String key, long token, long timeout) {
-        Call.Release call = new Call.Release(key, token);
-        if (closed.isDone()) {
-            call.answer.completeExceptionally(new TicketingException(TicketingException.Reason.CLOSED));
-        } else if (releases.size() >= RELEASES_MAX) {
-            call.answer.completeExceptionally(
-                    new TicketingException(TicketingException.Reason.TOO_MANY_CALLS));
-        } else {
-            releases.add(call);
-            call.timer = time.after(timeout, () -> fail(call, routes.unserved()));
-            submit(call);
-        }
-        return call.answer;
-    }
-
-    /** Releases a grant that no caller has. If that fails, its lease ends it. */
-    void giveBack(String key, long token) {
-        release(key, token);
+    /** Fails a watch unless a connection has it in time. */
+    private void awaitContact(Call call) {
+        if (!(call instanceof Call.Query query) || query.kind != Call.Query.Kind.WATCH) return;
+        query.timer.cancel();
+        Runnable check =
+                () -> {
+                    if (query.session == null) fail(query, new TicketingException(TicketingException.Reason.NO_LEADER));
+                };
+        query.timer = time.after(Math.max(0, query.contactUntil - time.now()), check);
     }
 
     /** Returns the end of the releases and withdrawals that are in progress. It has no failure. */
     synchronized CompletableFuture<?> releasesEnded() {
-        // A ready check is a release of token 0, with a timeout of any length.
-        Stream<CompletableFuture<?>> answers =
-                Stream.concat(
-                        releases.stream().filter(call -> call.token != 0).map(call -> call.answer),
-                        queries.stream().filter(Call.Query::isWithdrawal).map(call -> call.answer));
+        var answers = queries.stream().filter(Call.Query::mayEndGrant).map(call -> call.answer);
         return CompletableFuture.allOf(answers.toArray(CompletableFuture[]::new)).exceptionally(failure -> null);
+    }
+
+    @Override
+    public synchronized void countTickets(int change) {
+        tickets += change;
+    }
+
+    /** Returns whether a ticket is held, a call is pending, or one was made after this time. */
+    synchronized boolean isInUse(long since) {
+        return tickets > 0 || !acquires.isEmpty() || !queries.isEmpty() || submittedAt > since;
+    }
+
+    @Override
+    public synchronized TicketingException obstacle() {
+        return routes.misconfiguration();
     }
 
     /** Runs {@code step} under the lock when the last call has ended. */
@@ -188,7 +233,7 @@ final class Dispatcher implements Backend, Session.Events {
             isClosing = true;
             acquires.close();
             for (Call.Query query : List.copyOf(queries)) {
-                if (!query.isWithdrawal()) fail(query, new TicketingException(TicketingException.Reason.CLOSED));
+                if (!query.isEnding()) fail(query, new TicketingException(TicketingException.Reason.CLOSED));
             }
             isDraining = true;
             time.after(CLOSE_TIMEOUT, this::endAll);
@@ -220,8 +265,10 @@ final class Dispatcher implements Backend, Session.Events {
     @Override
     public void fail(Call call, TicketingException failure) {
         if (call instanceof Call.Acquire acquire) acquires.fail(acquire, failure);
-        if (call instanceof Call.Release release) failRelease(release, failure);
-        if (call instanceof Call.Query query) query.answer.completeExceptionally(failure);
+        if (!(call instanceof Call.Query query)) return;
+        boolean isUnknown = query.mayEndGrant() && (query.wasTried || query.session != null);
+        if (isUnknown) failure = new TicketingException(TicketingException.Reason.INDETERMINATE, failure.getMessage());
+        query.answer.completeExceptionally(failure);
     }
 
     @Override
@@ -230,14 +277,14 @@ final class Dispatcher implements Backend, Session.Events {
     }
 
     @Override
-    public void released(Call.Release call, ReleaseOutcome outcome) {
-        end(call);
-        call.answer.complete(outcome);
+    public void accepted(Session session) {
+        mayRecover = true;
+        routes.accepted(session.index);
     }
 
     @Override
     public void strayGrant(String key, long token) {
-        giveBack(key, token);
+        release(key, token);
     }
 
     @Override
@@ -273,13 +320,12 @@ final class Dispatcher implements Backend, Session.Events {
     public void ended(Session session, DisconnectReason reason) {
         routes.disconnected(session.index, reason, time.now());
         List<Call> rerouted = new ArrayList<>(acquires.sessionEnded(session, reason));
-        rerouted.addAll(session.queries.takeBack());
         // A server that refuses the auth token has read nothing behind it, and one that does not lead has
         // done nothing.
         DisconnectReason.Kind kind = reason.kind();
         boolean mayBeDone =
                 kind != DisconnectReason.Kind.AUTH && kind != DisconnectReason.Kind.NOT_LEADING;
-        rerouted.addAll(takeReleases(session, mayBeDone));
+        rerouted.addAll(session.queries.takeBack(mayBeDone));
         queueFirst(rerouted);
         sendQueued();
     }
@@ -287,8 +333,8 @@ final class Dispatcher implements Backend, Session.Events {
     /** Another node leads. */
     private void superseded(Session former) {
         queueFirst(acquires.superseded(former));
-        queueFirst(former.queries.takeBack());
-        queueFirst(takeReleases(former, true));
+        queueFirst(former.queries.takeBack(true));
+        former.superseded();
     }
 
     /** Puts calls that a connection had before those in the queue, which are newer. */
@@ -297,26 +343,15 @@ final class Dispatcher implements Backend, Session.Events {
         queue = new LinkedHashSet<>();
         for (Call call : calls) queueOf(call).add(call);
         queue.addAll(former);
+        calls.forEach(this::awaitContact);
     }
 
     private Set<Call> queueOf(Call call) {
         return call instanceof Call.Query query && query.kind == Call.Query.Kind.RENEWAL ? renewals : queue;
     }
 
-    /** Returns the releases that a connection has, to be tried elsewhere. */
-    private List<Call.Release> takeReleases(Session session, boolean mayBeDone) {
-        List<Call.Release> calls = new ArrayList<>();
-        for (Session.SentRelease sent : session.releases()) {
-            Call.Release call = sent.call();
-            if (call == null || call.session != session || !releases.contains(call)) continue;
-            call.session = null;
-            call.wasTried |= mayBeDone;
-            calls.add(call);
-        }
-        return calls;
-    }
-
     void submit(Call call) {
+        submittedAt = time.now();
         queueOf(call).add(call);
         sendQueued();
     }
@@ -338,7 +373,8 @@ final class Dispatcher implements Backend, Session.Events {
             List<Call> failed = new ArrayList<>(renewals);
             failed.addAll(queue);
             // The malformed frame that ended a call must not end its withdrawal too. The next connection may work.
-            failed.removeIf(call -> call instanceof Call.Query query && query.isWithdrawal());
+            failed.removeIf(call -> call instanceof Call.Query query && query.kind == Call.Query.Kind.WITHDRAWAL);
+            if (mayRecover && route.failure().isCredentialFault()) failed.removeIf(Call::isLasting);
             for (Call call : failed) queueOf(call).remove(call);
             for (Call call : failed) fail(call, route.failure().unsentException());
         } else {
@@ -357,28 +393,6 @@ final class Dispatcher implements Backend, Session.Events {
         if (index >= 0) dialNow.accept(index);
     }
 
-    private void failRelease(Call.Release call, TicketingException exception) {
-        // Token 0 changes nothing, so its outcome is never unknown.
-        boolean isUnknown = call.token != 0 && (call.wasTried || call.session != null);
-        TicketingException failure =
-                isUnknown ? new TicketingException(TicketingException.Reason.INDETERMINATE) : exception;
-        end(call);
-        call.answer.completeExceptionally(failure);
-        if (call.token == 0) return;
-        warn("releasing " + call.key + " with token " + Long.toUnsignedString(call.token), failure);
-    }
-
-    private static void warn(String action, Throwable failure) {
-        String message = action + " failed; its lease will end it: " + failure.getMessage();
-        // A log handler may wait, which nothing may do under the lock.
-        Threads.ANSWERS.execute(() -> Connections.LOG.log(System.Logger.Level.WARNING, message));
-    }
-
-    private void end(Call.Release call) {
-        releases.remove(call);
-        end((Call) call);
-    }
-
     /** Forgets a call that has ended. */
     void end(Call call) {
         call.timer.cancel();
@@ -387,14 +401,14 @@ final class Dispatcher implements Backend, Session.Events {
     }
 
     private void endIfIdle() {
-        if (isDraining && acquires.isEmpty() && releases.isEmpty() && queries.isEmpty()) endAll();
+        if (isDraining && acquires.isEmpty() && queries.isEmpty()) endAll();
     }
 
     /** Ends all calls and connections. */
     private void endAll() {
         if (!closed.complete(null)) return;
         if (routeTimer != null) routeTimer.cancel();
-        for (Call call : Stream.concat(releases.stream(), queries.stream()).toList()) {
+        for (Call call : List.copyOf(queries)) {
             fail(call, new TicketingException(TicketingException.Reason.CLOSED));
         }
         for (Session session : routes.sessions()) {

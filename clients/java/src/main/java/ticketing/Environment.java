@@ -2,7 +2,6 @@ package ticketing;
 
 import java.io.IOException;
 import java.nio.charset.StandardCharsets;
-import java.nio.file.Files;
 import java.nio.file.Path;
 import java.security.GeneralSecurityException;
 import java.util.Arrays;
@@ -38,11 +37,7 @@ record Environment(Map<String, String> variables) {
                     if (!token.isEmpty()) {
                         throw new IllegalArgumentException("TICKETING_AUTH_TOKEN is set too: give one of them");
                     }
-                    // Latin-1 keeps every byte as it is.
-                    for (String line : Files.readString(Path.of(path), StandardCharsets.ISO_8859_1).split("\r?\n")) {
-                        if (!line.isEmpty()) return line.getBytes(StandardCharsets.ISO_8859_1);
-                    }
-                    throw new IllegalArgumentException("the file has no token");
+                    return Credentials.readToken(Path.of(path));
                 });
     }
 
@@ -51,10 +46,16 @@ record Environment(Map<String, String> variables) {
         return read("TICKETING_CA", null, path -> Tls.trust(Path.of(path)));
     }
 
-    boolean followsLeader() {
+    /** Returns the path in a variable, or null. */
+    Path file(String name) {
+        return read(name, null, Path::of);
+    }
+
+    /** Returns null if it is not set. */
+    Boolean followsLeader() {
         return read(
                 "TICKETING_FOLLOW",
-                false,
+                null,
                 value ->
                         switch (value) {
                             case "true", "1", "yes" -> true;

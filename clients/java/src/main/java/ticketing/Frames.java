@@ -25,7 +25,7 @@ final class Frames {
     /** The key of the release that asks a node for its level. */
     static final String HELLO_KEY = "\0level2";
 
-    private static final byte NEWLINE = '\n';
+    static final byte NEWLINE = '\n';
 
     private Frames() {}
 
@@ -77,11 +77,6 @@ final class Frames {
         return bytes;
     }
 
-    /** Appends the frame that asks for a lock. {@code wait} and {@code lease} are in seconds. */
-    static void putAcquire(ByteBuffer out, int wait, int lease, long owner, byte[] key) {
-        out.put((byte) 'A').put((byte) wait).put((byte) lease).putLong(owner).put(key).put(NEWLINE);
-    }
-
     /** Appends the frame that releases a grant. */
     static void putRelease(ByteBuffer out, long token, byte[] key) {
         out.put((byte) 'R').putLong(token).put(key).put(NEWLINE);
@@ -101,9 +96,13 @@ final class Frames {
         claim.put(out.put((byte) 'r').put((byte) lease).putLong(owner).putLong(token)).put(key).put(NEWLINE);
     }
 
-    /** Appends a withdrawal with token 0, which ends whatever the claim holds or waits for. */
-    static void putWithdraw(ByteBuffer out, long owner, Claim claim, byte[] key) {
-        claim.put(out.put((byte) 'w').putLong(owner).putLong(0)).put(key).put(NEWLINE);
+    /** Appends the frame that ends the claim's grant with this token, or with token 0 all that the claim has. */
+    static void putWithdraw(ByteBuffer out, long owner, long token, Claim claim, byte[] key) {
+        claim.put(out.put((byte) 'w').putLong(owner).putLong(token)).put(key).put(NEWLINE);
+    }
+
+    static void putPing(ByteBuffer out) {
+        out.put((byte) 'p').put(NEWLINE);
     }
 
     static void putWatch(ByteBuffer out, int wait, long owner, long version, byte[] key) {
@@ -159,7 +158,7 @@ final class Frames {
             case 'H' -> new Reply.Level(in.get(header) & 0xff);
             case 'b' -> new Reply.Denied(in.getLong(header), Cause.of(in.get(header + 8)), body);
             case 'k' -> new Reply.Renewed(in.getLong(header), unsigned(in, header + 8), body);
-            case 'd' -> new Reply.Withdrawn(in.getLong(header), body);
+            case 'd' -> new Reply.Withdrawn(in.getLong(header), in.get(header + 8) == 1, body);
             case 'h' -> new Reply.Holders(in.getLong(header), in.getLong(header + 8), in.getChar(header + 16), body);
             case 'e' -> new Reply.Listed(new Holder(in.getLong(header), body));
             case 'T', 'B' -> new Reply.NotGranted(op == 'B', in.getLong(header), body);

@@ -5,12 +5,19 @@ import java.util.concurrent.CompletableFuture;
 /**
  * A lock that the server gave to this client. {@code since} is a moment that is surely not after the
  * grant. {@code expired} is completed, under the backend's lock, when the lease is found to have ended. {@code
- * claim} is null for a server's grant at level 1, and in memory.
+ * claim} is null in memory, and from an old server. The lock counts as lost {@code margin} ns before the lease ends.
  */
 record Grant(
-        String key, long token, int leaseSeconds, ClockReading since, Claim claim, CompletableFuture<Void> expired) {
-    Grant(String key, long token, int leaseSeconds, ClockReading since, Claim claim) {
-        this(key, token, leaseSeconds, since, claim, new CompletableFuture<>());
+        String key,
+        long token,
+        int leaseSeconds,
+        long margin,
+        ClockReading since,
+        Claim claim,
+        CompletableFuture<Void> expired) {
+    /** Returns the ns between renewals, which leave time for two more tries before the lost signal. */
+    long renewalInterval() {
+        return (lease() - margin) / 3;
     }
 
     /** Returns the duration of the lease in ns. */
@@ -21,7 +28,7 @@ record Grant(
     /** Returns the same after a renewal, which never shortens a lease. */
     Grant renewed(Backend.Renewal renewal) {
         ClockReading moved = renewal.sentAt().plus(renewal.lasts() - lease());
-        return moved.isAfter(since) ? new Grant(key, token, leaseSeconds, moved, claim, expired) : this;
+        return moved.isAfter(since) ? new Grant(key, token, leaseSeconds, margin, moved, claim, expired) : this;
     }
 
     /** Returns the ns that are surely left of the lease; 0 if it is over. */

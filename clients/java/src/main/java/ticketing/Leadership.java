@@ -8,7 +8,7 @@ public final class Leadership implements AutoCloseable {
     /** A lease that outlasts a failover of the cluster. */
     public static final Duration DEFAULT_LEASE = Duration.ofSeconds(10);
 
-    private final Ticket ticket;
+    final Ticket ticket;
 
     Leadership(Ticket ticket) {
         this.ticket = ticket;
@@ -24,6 +24,11 @@ public final class Leadership implements AutoCloseable {
         return ticket.remaining();
     }
 
+    /** Returns whether the leadership is lost, see {@link Ticket#isLost}. */
+    public boolean isLost() {
+        return ticket.isLost();
+    }
+
     /** Returns a future that is completed when the leadership is lost, see {@link Ticket#lost}. */
     public CompletableFuture<Loss> lost() {
         return ticket.lost();
@@ -34,7 +39,7 @@ public final class Leadership implements AutoCloseable {
         return ticket.release();
     }
 
-    /** Resigns in the background, unless that was done already. */
+    /** Resigns in the background, and throws after a loss: see {@link Ticket#close}. */
     @Override
     public void close() {
         ticket.close();

@@ -8,7 +8,7 @@ final class LeaseWatch {
 
     LeaseWatch(Ticket ticket) {
         // In the timer's own thread: no pool, however busy, delays the interrupt.
-        ticket.expired().thenRun(this::interrupt);
+        ticket.lease.loss.thenRun(this::interrupt);
     }
 
     private synchronized void interrupt() {

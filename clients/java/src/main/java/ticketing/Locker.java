@@ -53,9 +53,8 @@ public interface Locker {
     /**
      * Does {@code work} under the lock {@code key}, and releases it. The work may release the ticket early.
      *
-     * <p>When the lock is lost, the thread is interrupted, and the call ends with {@link
-     * TicketingException.Reason#LEASE_OVER}. If another client may have held the lock before the end of work
-     * that was done, it ends with {@link TicketingException.Reason#LOCK_LOST}. A release that fails after work
+     * <p>When the lock is lost, the thread is interrupted, and the call ends with a {@link LockLostException}. So does
+     * work that was done if another client may have held the lock before its end. A release that fails after work
      * within the lease is no error: the lease ends the grant.
      */
     <T, E extends Exception> T withLock(String key, AcquireOptions options, Work<T, E> work)
@@ -67,8 +66,8 @@ public interface Locker {
     /**
      * Acquires all keys, up to 16, or none. It takes them in order of their bytes under one deadline, so callers that
      * name them in different orders cannot deadlock. It renews the earlier ones while it waits, so more than one key
-     * needs protocol level 2. If one of those is lost meanwhile, it fails with {@link
-     * TicketingException.Reason#LEASE_OVER}.
+     * needs protocol level 2. If one of those is lost meanwhile, it fails with a {@link
+     * LockLostException}.
      */
     TicketSet lockAll(Collection<String> keys, AcquireOptions options) throws InterruptedException;
 
@@ -87,7 +86,8 @@ public interface Locker {
     /**
      * Waits without end until this candidate leads the election {@code key}. Candidates are served in order of arrival.
      * The label tells others who leads, for example by its address. If a leader dies, the next one takes over within
-     * the lease; choose one that outlasts a failover of the cluster.
+     * the lease; choose one that outlasts a failover of the cluster. The leadership counts as lost a third of the lease
+     * before that ends.
      */
     Leadership elect(String key, String label, Duration lease) throws InterruptedException;
 

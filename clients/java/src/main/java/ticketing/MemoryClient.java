@@ -21,4 +21,12 @@ public final class MemoryClient extends Client {
     public boolean expire(String key) {
         return table.expire(key);
     }
+
+    /**
+     * Makes the next acquire fail for this reason, such as {@code BUSY} or {@code INDETERMINATE}, even if it retries.
+     * It then holds nothing. Further calls add failures for the acquires after that.
+     */
+    public void failNext(TicketingException.Reason reason) {
+        table.failNext(reason);
+    }
 }

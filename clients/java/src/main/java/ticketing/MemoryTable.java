@@ -1,10 +1,12 @@
 package ticketing;
 
+import java.util.ArrayDeque;
 import java.util.HashMap;
 import java.util.LinkedHashMap;
 import java.util.LinkedHashSet;
 import java.util.List;
 import java.util.Map;
+import java.util.Queue;
 import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 import java.util.stream.Stream;
@@ -14,6 +16,9 @@ import java.util.stream.Stream;
  * order before it does that.
  */
 final class MemoryTable implements Backend {
+    /** A server's default limit on the waiters of a key. */
+    private static final int WAITERS_MAX = 2048;
+
     private record Held(Grant grant, AcquireOptions options, Time.Timer expiry) {}
 
     private static final class Key {
@@ -40,6 +45,7 @@ final class MemoryTable implements Backend {
 
     private final Time time = new SystemTime(this);
     private final Map<String, Key> keys = new HashMap<>();
+    private final Queue<TicketingException.Reason> failures = new ArrayDeque<>();
     private long token;
     private boolean isClosed;
 
@@ -51,6 +57,13 @@ final class MemoryTable implements Backend {
     @Override
     public synchronized Call.Acquire acquire(Call.AcquireRequest request) {
         Call.Acquire call = new Call.Acquire(0, request);
+        boolean isFull = key(call.key).waiters.size() >= WAITERS_MAX && !request.isImmediate();
+        if (!failures.isEmpty() || isFull) {
+            TicketingException.Reason reason = failures.isEmpty() ? TicketingException.Reason.BUSY : failures.remove();
+            boolean isBusy = reason == TicketingException.Reason.BUSY;
+            call.answer.completeExceptionally(isBusy ? Cause.LIMIT.exception() : new TicketingException(reason));
+            return call;
+        }
         call.timer = time.after(request.deadline() - time.now(), () -> fail(call, TicketingException.Reason.TIMEOUT));
         key(call.key).waiters.add(call);
         serve(key(call.key));
@@ -85,8 +98,7 @@ final class MemoryTable implements Backend {
     }
 
     @Override
-    public synchronized CompletableFuture<Listing> holders(
-            String name, long version, long timeout, boolean isForTicket) {
+    public synchronized CompletableFuture<Listing> holders(String name, long version, Call.Query.Kind kind) {
         Frames.keyBytes(name);
         if (isClosed) return closed();
         Key key = key(name);
@@ -101,12 +113,17 @@ final class MemoryTable implements Backend {
     public synchronized CompletableFuture<Void> close() {
         isClosed = true;
         for (Key key : List.copyOf(keys.values())) {
-            for (Call.Acquire call : List.copyOf(key.waiters)) fail(call, TicketingException.Reason.CLOSED);
+            // A server may have granted them in the same moment.
+            for (Call.Acquire call : List.copyOf(key.waiters)) fail(call, TicketingException.Reason.INDETERMINATE);
             for (CompletableFuture<Listing> watch : List.copyOf(key.watches)) {
                 watch.completeExceptionally(new TicketingException(TicketingException.Reason.CLOSED));
             }
         }
         return CompletableFuture.completedFuture(null);
+    }
+
+    synchronized void failNext(TicketingException.Reason reason) {
+        failures.add(reason);
     }
 
     synchronized boolean expire(String key) {
@@ -145,7 +162,7 @@ final class MemoryTable implements Backend {
             Call.Acquire call = key.waiters.iterator().next();
             key.waiters.remove(call);
             call.timer.cancel();
-            Grant grant = new Grant(call.key, ++token, call.request.leaseSeconds(), time.read(), null);
+            Grant grant = call.request.grant(++token, time.read(), null);
             hold(grant, call.request.options());
             key.version++;
             call.answer.complete(grant);

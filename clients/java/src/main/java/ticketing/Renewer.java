@@ -3,7 +3,7 @@ package ticketing;
 import java.util.List;
 
 /**
- * Renews one ticket at a third of its lease. It runs on the backend's timers and takes no thread, so users' callbacks
+ * Renews one ticket when that is due. It runs on the backend's timers and takes no thread, so users' callbacks
  * cannot delay it. All methods need the backend's lock.
  *
  * <p>For an exclusive lock it also watches the key, to learn of a forced release before the next renewal would. A
@@ -17,7 +17,7 @@ final class Renewer {
     /** The ns before the watch starts. Most tickets are released earlier, and a server cannot cancel a watch. */
     private static final long WATCH_DELAY = 1_000_000_000L;
 
-    private final Ticket ticket;
+    private final Lease ticket;
     private final Backend backend;
     private final long lease;
     private Time.Timer renewalTimer;
@@ -25,7 +25,7 @@ final class Renewer {
     private KeyWatch watch;
     private boolean isStopped;
 
-    Renewer(Ticket ticket, Backend backend, long lease) {
+    Renewer(Lease ticket, Backend backend, long lease) {
         this.ticket = ticket;
         this.backend = backend;
         this.lease = lease;
@@ -47,7 +47,7 @@ final class Renewer {
         long dueIn = ticket.renewalDueIn();
         if (isStopped) return;
         if (dueIn > 0) {
-            checkAfter(Math.min(dueIn, Ticket.LEASE_CHECK_INTERVAL));
+            checkAfter(Math.min(dueIn, Lease.LEASE_CHECK_INTERVAL));
         } else {
             ticket.startRenewal()
                     .whenComplete(
@@ -63,12 +63,12 @@ final class Renewer {
     }
 
     private void watch() {
-        watch = new KeyWatch(backend, ticket.key(), true, this::changed, this::watchEnded);
+        watch = new KeyWatch(backend, ticket.grant.key(), null, this::changed, this::watchEnded);
         watch.start();
     }
 
     private void changed(List<Holder> holders) {
-        if (holders.stream().noneMatch(holder -> holder.token() == ticket.token())) ticket.startRenewal();
+        if (holders.stream().noneMatch(holder -> holder.token() == ticket.grant.token())) ticket.startRenewal();
     }
 
     private void watchEnded(Throwable failure) {

@@ -25,7 +25,7 @@ sealed interface Reply {
     record Renewed(long owner, long leaseMs, String key) implements Answer {}
 
     /** {@code d}. */
-    record Withdrawn(long owner, String key) implements Answer {}
+    record Withdrawn(long owner, boolean wasCurrent, String key) implements Answer {}
 
     /** {@code h}. So many {@link Listed} follow. */
     record Holders(long owner, long version, int count, String key) implements Answer {}

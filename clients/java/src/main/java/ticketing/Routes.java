@@ -50,6 +50,9 @@ final class Routes<S> {
         /** The reason why it is not connected; null before the first connection was tried. */
         DisconnectReason down;
 
+        /** A failure of the credentials. Unlike {@code down}, it stays until the node has accepted them. */
+        DisconnectReason credentialFault;
+
         /** True if it refused a request and has neither announced itself nor served since. */
         boolean hasRefused;
 
@@ -96,6 +99,9 @@ final class Routes<S> {
     /** The leader's address, if a node refused a request for it and no leader has served since. */
     private String referredTo;
 
+    /** The leader's address that was last logged as outside the list. */
+    private String unfollowed;
+
     /** True once a node has spoken of leaders. */
     private boolean isCluster;
 
@@ -104,7 +110,7 @@ final class Routes<S> {
     /** The node to try next when no leader is known. */
     private int next;
 
-    /** {@code superseded} is told the connection of a leader when another node leads. */
+    /** {@code superseded} is told the connections of all other nodes when a new one leads. */
     Routes(List<String> addresses, int followedMax, Consumer<S> superseded) {
         for (String address : addresses) nodes.add(new Node(address));
         this.configured = addresses.size();
@@ -151,19 +157,36 @@ final class Routes<S> {
 
     /** Returns the exception of a call whose time is over before a connection could take it. */
     TicketingException unserved() {
+        TicketingException misconfiguration = misconfiguration();
+        if (misconfiguration != null) return misconfiguration;
         // A refusal ends the connection, but that node was reached.
         if (nodes.stream().anyMatch(node -> node.isConnected() || node.down != null && node.down.isRefusal())) {
-            int index = indexOf(referredTo);
-            boolean isUnlisted = referredTo != null && (index == NONE || index >= configured);
-            String problem = followedMax > 0 ? "could not be reached" : "is not among the addresses";
-            String detail = isUnlisted ? "the leader is at " + referredTo + ", which " + problem : null;
-            return new TicketingException(TicketingException.Reason.NO_LEADER, detail);
+            return new TicketingException(TicketingException.Reason.NO_LEADER);
         }
         String detail = null;
         for (Node node : nodes) {
             if (detail == null && node.down != null) detail = node.down.detail();
         }
         return new TicketingException(TicketingException.Reason.NOT_CONNECTED, detail);
+    }
+
+    /** Returns the exception for a leader outside the list or for refused credentials, or null. */
+    TicketingException misconfiguration() {
+        if (referredTo != null && !isConfigured(indexOf(referredTo))) {
+            String unlisted = "is not among the addresses: add it, or set followLeader (TICKETING_FOLLOW)";
+            String problem = followedMax > 0 ? "could not be reached" : unlisted;
+            String detail = "the leader is at " + referredTo + ", which " + problem;
+            return new TicketingException(TicketingException.Reason.NO_LEADER, detail);
+        }
+        for (Node node : nodes) {
+            if (node.credentialFault != null) return node.credentialFault.unsentException();
+        }
+        return null;
+    }
+
+    /** The node at {@code index} accepts the credentials. */
+    void accepted(int index) {
+        nodes.get(index).credentialFault = null;
     }
 
     /** The node at {@code index} is connected. */
@@ -189,6 +212,7 @@ final class Routes<S> {
         node.hasRefused |= reason.isRefusal();
         node.session = null;
         node.down = reason;
+        node.credentialFault = reason.isCredentialFault() ? reason : null;
         if (served == index) served = NONE;
         if (next == index) next = (index + 1) % nodes.size();
         if (leader == index) leader = announcedLeader();
@@ -200,6 +224,11 @@ final class Routes<S> {
      * it is configured and worth dialling now, otherwise a negative number.
      */
     int leaderAnnounced(int from, String address, long now) {
+        return leaderAnnounced(from, address, now, NONE);
+    }
+
+    /** The calls of the node at {@code refusing} are not superseded, as it is about to refuse them. */
+    private int leaderAnnounced(int from, String address, long now, int refusing) {
         isCluster = true;
         announcements++;
         int index = indexOf(address);
@@ -214,9 +243,11 @@ final class Routes<S> {
         boolean wasKnown = isLeaderKnown();
         served = NONE;
         if (leader != index) {
-            S former = leader == NONE ? null : nodes.get(leader).session;
             leader = index;
-            if (former != null) superseded.accept(former);
+            for (int other = 0; other < nodes.size(); other++) {
+                S session = nodes.get(other).session;
+                if (session != null && other != leader && other != refusing) superseded.accept(session);
+            }
         } else {
             index = NONE;
         }
@@ -232,7 +263,11 @@ final class Routes<S> {
             return NONE;
         }
         referredTo = address;
-        return leaderAnnounced(from, address, now);
+        if (followedMax == 0 && indexOf(address) == NONE && !address.equals(unfollowed)) {
+            unfollowed = address;
+            Threads.warn(misconfiguration().getMessage());
+        }
+        return leaderAnnounced(from, address, now, from);
     }
 
     /** A node says that it knows no leader. */
@@ -282,8 +317,9 @@ final class Routes<S> {
     /** Returns the time from which on a connected node is tried although none is known to lead. */
     private long triedFrom(Node node) {
         if (node.isDue) return node.connectedSince;
+        // A followed address may be unreachable from here, and another name of a configured one.
         boolean isLeaderUnknown =
-                node.announcement == 0 ? !isCluster : node.announcedLeader == NONE && leader == NONE;
+                node.announcement == 0 ? !isCluster : !isConfigured(node.announcedLeader) && !isConfigured(leader);
         if (isLeaderUnknown) return node.connectedSince + ANNOUNCEMENT_TIMEOUT;
         return Math.max(leaderlessSince, node.connectedSince) + LEADER_TIMEOUT;
     }
@@ -305,6 +341,10 @@ final class Routes<S> {
             }
         }
         return best;
+    }
+
+    private boolean isConfigured(int index) {
+        return index != NONE && index < configured;
     }
 
     private int connectedLeader() {

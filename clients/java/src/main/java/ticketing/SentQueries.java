@@ -2,12 +2,14 @@ package ticketing;
 
 import java.nio.ByteBuffer;
 import java.util.ArrayList;
+import java.util.Iterator;
 import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.stream.Stream;
 
 /**
- * The renewals, withdrawals and watches that one session has sent and that have no answer. All methods need the
+ * The queries that one session has sent and that have no answer. All methods need the
  * dispatcher's lock.
  *
  * <p>It handles a connection that falls silent, because its host is gone or its process stopped: that is closed when
@@ -36,6 +38,9 @@ final class SentQueries {
     /** By owner. */
     private final Map<Long, Sent> sent = new LinkedHashMap<>();
 
+    /** The same for those whose answers have no owner, in the order of sending. */
+    private final Map<Long, Sent> releases = new LinkedHashMap<>();
+
     /** The answer whose holders are arriving, or null. */
     private Reply.Holders listing;
 
@@ -60,10 +65,14 @@ final class SentQueries {
         long owner = events.nextOwner();
         Sent query = new Sent(call, at);
         query.overdue = time.after(call.patience, () -> suspect(query));
-        sent.put(owner, query);
+        (call.kind.answerType == Reply.Released.class ? releases : sent).put(owner, query);
         if (call.kind.isWatch()) watches++;
         call.session = session;
         call.frame.accept(out, owner);
+    }
+
+    boolean hasReleases() {
+        return !releases.isEmpty();
     }
 
     /** Returns whether the next frame must be a holder. */
@@ -77,8 +86,21 @@ final class SentQueries {
         if (query == null || !query.call.key.equals(answer.key())) return false;
         if (!(answer instanceof Reply.Denied) && !query.call.kind.answerType.isInstance(answer)) return false;
         if (answer instanceof Reply.Holders holders && holders.count() > 0) listing = holders;
-        else complete(answer);
+        else complete(sent.remove(answer.owner()), answer);
         return true;
+    }
+
+    /** Takes the answer to a release. Returns false if it fits none. */
+    boolean take(Reply.Released answer) {
+        // Answers come in the order of sending, so it is nearly always the first.
+        for (Iterator<Sent> unanswered = releases.values().iterator(); unanswered.hasNext(); ) {
+            Sent query = unanswered.next();
+            if (query.call.token != answer.token() || !query.call.key.equals(answer.key())) continue;
+            unanswered.remove();
+            complete(query, answer);
+            return true;
+        }
+        return false;
     }
 
     void take(Holder holder) {
@@ -87,26 +109,35 @@ final class SentQueries {
         holders.add(holder);
         if (holders.size() < answer.count()) return;
         listing = null;
-        complete(answer);
+        complete(sent.remove(answer.owner()), answer);
     }
 
     /** Returns the queries that still need an answer, to be tried elsewhere. */
-    List<Call.Query> takeBack() {
+    List<Call.Query> takeBack(boolean mayBeDone) {
         List<Call.Query> calls = new ArrayList<>();
-        for (Sent query : sent.values()) {
-            if (query.call.session != session || query.call.answer.isDone()) continue;
-            query.call.session = null;
-            calls.add(query.call);
+        for (Sent query : all()) {
+            Call.Query call = query.call;
+            if (call.session != session || call.answer.isDone() || call.kind == Call.Query.Kind.CHECK) continue;
+            call.session = null;
+            call.wasTried |= mayBeDone;
+            // A follower that refuses at once does not count as contact.
+            boolean hadLeader = session.hasServed || time.now() - query.at.awake() > Dispatcher.CONTACT_TIMEOUT;
+            if (hadLeader) call.contactUntil = time.now() + Dispatcher.CONTACT_TIMEOUT;
+            calls.add(call);
         }
         return calls;
     }
 
     void stopTimers() {
-        sent.values().forEach(query -> query.overdue.cancel());
+        all().forEach(query -> query.overdue.cancel());
     }
 
-    private void complete(Reply.Answer answer) {
-        Sent query = sent.remove(answer.owner());
+    private List<Sent> all() {
+        return Stream.concat(sent.values().stream(), releases.values().stream()).toList();
+    }
+
+    private void complete(Sent query, Reply answer) {
+        if (answer instanceof Reply.Released || answer instanceof Reply.Withdrawn) session.released(query.at);
         query.overdue.cancel();
         if (query.call.kind.isWatch()) watches--;
         if (query.call.kind == Call.Query.Kind.RENEWAL) renewedAt = time.now();
@@ -123,6 +154,9 @@ final class SentQueries {
                 return;
             }
             events.suspected();
+        }
+        if (query.call.kind == Call.Query.Kind.WATCH && query.call.session == session) {
+            events.fail(query.call, new TicketingException(TicketingException.Reason.NO_LEADER));
         }
         session.end(new DisconnectReason(DisconnectReason.Kind.LOST, "no answer in time"));
     }

@@ -6,10 +6,8 @@ import java.util.Collection;
 import java.util.HashMap;
 import java.util.Iterator;
 import java.util.LinkedHashMap;
-import java.util.LinkedHashSet;
 import java.util.List;
 import java.util.Map;
-import java.util.Set;
 import java.util.function.Consumer;
 
 /**
@@ -17,28 +15,20 @@ import java.util.function.Consumer;
  *
  * <p>It sends a hello when it is first chosen for a call, and nothing else until the node has shown its level. An
  * older follower refuses a hello together with the connection, so sending it earlier would make the client reconnect
- * in a loop. Only a leader's level decides what is supported, so at level 1 the lock table must have answered: the
- * hello if the node is an older one, otherwise a probe.
- *
- * <p>At level 2 a grant says how long it waited. At level 1 a lease counts from the latest moment that is surely
- * before the grant. The server decides in the order in which it answers. So if a release is answered before the grant,
- * it was also sent before the grant. While an acquire waits and no release is in flight anyway, a probe is sent each
- * second: a release of token 0, which changes nothing.
+ * in a loop.
  */
 final class Session {
-    /** The interval at which a connection with waiting acquires sends a release. */
-    private static final long PROBE_INTERVAL = 1_000_000_000L;
+    /** The time between two pings while acquires wait. A server at level 3 drops them after 3 s of silence. */
+    private static final long PING_INTERVAL = 500_000_000L;
 
-    /** The key in probes. Any would do: token 0 never holds a key. */
-    static final String PROBE_KEY = "probe";
+    /** The key in a release of token 0. Any would do: that token never holds a key. */
+    static final String READY_KEY = "ready";
 
     /** The time that a server has to answer a release before the connection counts as lost. */
     static final long RELEASE_ANSWER_TIMEOUT = 6_500_000_000L;
 
     /** The number of bytes that are written at once. */
     private static final int WRITE_BYTES = 16 * 1024;
-
-    private static final long NEVER = Long.MAX_VALUE;
 
     /** What a session tells the dispatcher about its acquires. The dispatcher's lock is held then. */
     interface AcquireEvents {
@@ -65,7 +55,8 @@ final class Session {
         /** A renewal is overdue, so the session is about to be closed. */
         void suspected();
 
-        void released(Call.Release call, ReleaseOutcome outcome);
+        /** A frame shows that the node accepts the credentials. */
+        void accepted(Session session);
 
         /** There is a grant that belongs to no request. */
         void strayGrant(String key, long token);
@@ -85,10 +76,6 @@ final class Session {
         void ended(Session session, DisconnectReason reason);
     }
 
-    /** A release that was sent. A probe has no call. */
-    record SentRelease(
-            String key, long token, ClockReading at, long due, Call.Release call, boolean wasTriedBefore) {}
-
     final int index;
 
     /** In ns; that of the handshake at first, then that of the newest release. */
@@ -101,15 +88,13 @@ final class Session {
     int level;
 
     final SentQueries queries;
+    final Legacy legacy;
 
     /** The older attempts of acquires that have no answer, by owner. */
     private final Map<Long, Call.Acquire> setAside = new HashMap<>();
 
     /** The acquires without an answer, by owner, in the order of sending. */
     private final Map<Long, Call.Acquire> acquires = new LinkedHashMap<>();
-
-    /** The releases without an answer, in the order of sending. */
-    private final Set<SentRelease> releases = new LinkedHashSet<>();
 
     /** The frames that are being sent. */
     private final ByteBuffer out = ByteBuffer.allocate(WRITE_BYTES);
@@ -120,7 +105,7 @@ final class Session {
     private final AcquireEvents acquireEvents;
 
     /** The time at which the newest answered release was sent, or null. */
-    private ClockReading answered;
+    ClockReading answered;
 
     /** True if the node may have announced itself as the leader, which it does before it serves. */
     private boolean mayHaveLed;
@@ -131,11 +116,11 @@ final class Session {
     private boolean isWriting;
     private boolean isGreeted;
 
-    /** The time of the newest release, or that of the first acquire after a time without any. */
-    private long quietSince;
+    /** The key of the release of token 0 that the next write begins with, or null. */
+    private String dueCheck;
 
-    private Time.Timer tick;
-    private long tickAt = NEVER;
+    private boolean isPinging;
+    private boolean isPingDue;
 
     Session(int index, long roundTrip, Link link, Time time, Events events, AcquireEvents acquireEvents) {
         this.index = index;
@@ -145,27 +130,30 @@ final class Session {
         this.events = events;
         this.acquireEvents = acquireEvents;
         queries = new SentQueries(this, time, events);
+        legacy = new Legacy(this, time);
     }
 
-    /** Sends calls from the front of {@code queue}, and a probe if one is due, unless it is sending. */
+    /** Sends the session's own frames, and calls from the front of {@code queue}, unless it is sending. */
     void write(Collection<Call> queue) {
+        if (isWriting || endReason != null || queue.isEmpty() && dueCheck == null && !isPingDue) return;
         long now = time.now();
-        boolean isProbeDue = probeDue() <= now;
-        if (isWriting || endReason != null || (queue.isEmpty() && !isProbeDue)) return;
         ClockReading at = time.read();
         out.clear();
-        if (!isGreeted) putRelease(new Call.Release(Frames.HELLO_KEY, 0), true, now, at);
-        else if (isProbeDue) putRelease(new Call.Release(PROBE_KEY, 0), true, now, at);
-        isGreeted = true;
+        if (!isGreeted && !queue.isEmpty()) {
+            isGreeted = true;
+            dueCheck = Frames.HELLO_KEY;
+        }
+        if (dueCheck != null) queries.put(out, Call.Query.release(Call.Query.Kind.CHECK, dueCheck, 0), at);
+        if (isPingDue) Frames.putPing(out);
+        dueCheck = null;
+        isPingDue = false;
         // The callers of these may change the queue.
         List<Runnable> failures = new ArrayList<>();
         Iterator<Call> calls = queue.iterator();
-        while (isNegotiated() && out.remaining() > Frames.LEVEL_2_FRAME_BYTES_MAX && calls.hasNext()) {
+        while (legacy.isNegotiated() && out.remaining() > Frames.LEVEL_2_FRAME_BYTES_MAX && calls.hasNext()) {
             Call call = calls.next();
             if (call.needsLevel2() && level < 2) {
                 failures.add(() -> events.fail(call, new UnsupportedException()));
-            } else if (call instanceof Call.Release release) {
-                putRelease(release, false, now, at);
             } else if (call instanceof Call.Query query && queries.hasRoomFor(query)) {
                 queries.put(out, query, at);
             } else if (call instanceof Call.Query) {
@@ -173,7 +161,11 @@ final class Session {
             } else if (call instanceof Call.Acquire acquire) {
                 // Its timer ends it in this moment.
                 if (acquire.request.deadline() <= now) continue;
-                if (acquires.isEmpty()) quietSince = now;
+                if (level >= 3 && !isPinging) {
+                    isPinging = true;
+                    Frames.putPing(out);
+                    time.after(PING_INTERVAL, this::keepPinging);
+                }
                 acquires.put(acquire.owner, acquire);
                 acquire.put(out, this, now, at);
                 acquireEvents.sent(acquire);
@@ -183,7 +175,6 @@ final class Session {
         if (out.position() > 0) {
             isWriting = true;
             link.send(out.flip());
-            setTick();
         }
         failures.forEach(Runnable::run);
     }
@@ -203,8 +194,23 @@ final class Session {
                 });
     }
 
-    private boolean isNegotiated() {
-        return level >= 2 || hasServed;
+    /** Sends a release of token 0, which changes nothing. */
+    void check(String key) {
+        dueCheck = key;
+        write(List.of());
+    }
+
+    /** Another node leads. If a stale announcement leads back here, a new hello shows whether this one is silent. */
+    void superseded() {
+        isGreeted = false;
+    }
+
+    /** Pings until no acquire is unanswered. That lets the server drop the waiters of a frozen process. */
+    private void keepPinging() {
+        isPinging = isPingDue = endReason == null && !acquires.isEmpty();
+        if (!isPinging) return;
+        time.after(PING_INTERVAL, this::keepPinging);
+        write(List.of());
     }
 
     /** The bytes of the last write are sent. */
@@ -212,7 +218,6 @@ final class Session {
         isWriting = false;
         events.writable(this);
         write(List.of());
-        setTick();
     }
 
     /** Takes the frames that have arrived whole out of {@code bytes}. */
@@ -232,7 +237,6 @@ final class Session {
     void end(DisconnectReason reason) {
         if (endReason != null) return;
         endReason = reason;
-        if (tick != null) tick.cancel();
         link.close();
         queries.stopTimers();
         if (reason.event() != AcquireState.Event.SESSION_LOST) {
@@ -247,26 +251,19 @@ final class Session {
         return acquires.values();
     }
 
-    /** Returns the releases without an answer. */
-    Collection<SentRelease> releases() {
-        return releases;
-    }
-
     /** Returns whether the lock table answered a request that was sent after {@code at}. */
     boolean hasAnsweredSince(ClockReading at) {
         return answered != null && answered.isAfter(at);
     }
 
-    private void putRelease(Call.Release call, boolean isProbe, long now, ClockReading at) {
-        long due = now + RELEASE_ANSWER_TIMEOUT;
-        Call.Release answeredCall = isProbe ? null : call;
-        releases.add(new SentRelease(call.key, call.token, at, due, answeredCall, call.wasTried));
-        call.session = this;
-        quietSince = now;
-        Frames.putRelease(out, call.token, call.keyBytes);
+    /** A release or a withdrawal that was sent at {@code at} is answered. */
+    void released(ClockReading at) {
+        roundTrip = time.now() - at.awake();
+        if (!hasAnsweredSince(at)) answered = at;
     }
 
     private void take(Reply reply) {
+        if (!(reply instanceof Reply.Refused)) events.accepted(this);
         if (reply instanceof Reply.Listed != queries.isListing()) {
             end(new DisconnectReason(DisconnectReason.Kind.PROTOCOL, "a list of holders has the wrong length"));
         } else if (reply instanceof Reply.Listed listed) {
@@ -289,7 +286,8 @@ final class Session {
                 endUnasked();
             }
         } else if (reply instanceof Reply.Released released) {
-            takeReleased(released);
+            if (queries.take(released)) served();
+            else endUnasked();
         } else if (reply instanceof Reply.Leader leader) {
             mayHaveLed |= events.leaderAnnounced(this, leader.address());
         } else if (reply instanceof Reply.Moved moved) {
@@ -315,8 +313,11 @@ final class Session {
     /** Takes the answer to a hello, or the news of a higher level. */
     private void takeLevel(int offered) {
         level = Math.max(level, Math.max(1, offered));
-        SentRelease hello = takeRelease(0, Frames.HELLO_KEY);
-        if (hello != null && hello.call() != null) events.released(hello.call(), ReleaseOutcome.NOT_CURRENT);
+        // A node answers a hello whether or not it leads, so this is no answer of the lock table.
+        ClockReading before = answered;
+        queries.take(new Reply.Released(false, 0, Frames.HELLO_KEY));
+        answered = before;
+        legacy.offered();
         events.writable(this);
     }
 
@@ -328,14 +329,11 @@ final class Session {
         } else if (call == null) {
             events.strayGrant(granted.key(), granted.token());
             return;
+        } else if (call.isClaimed) {
+            long waited = Math.min(granted.waitedMs() * 1_000_000, time.read().since(call.sentAt));
+            acquireEvents.granted(call, call.request.grant(granted.token(), call.sentAt.plus(waited), call.claim));
         } else {
-            ClockReading since = hasAnsweredSince(call.sentAt) ? answered : call.sentAt;
-            if (call.isClaimed) {
-                since = call.sentAt.plus(Math.min(granted.waitedMs() * 1_000_000, time.read().since(call.sentAt)));
-            }
-            Claim claim = call.isClaimed ? call.claim : null;
-            int lease = call.request.leaseSeconds();
-            acquireEvents.granted(call, new Grant(call.key, granted.token(), lease, since, claim));
+            acquireEvents.granted(call, legacy.grant(call, granted.token()));
         }
         served();
     }
@@ -361,34 +359,6 @@ final class Session {
         return call != null && call.key.equals(key) ? sent.remove(owner) : null;
     }
 
-    private void takeReleased(Reply.Released reply) {
-        SentRelease release = takeRelease(reply.token(), reply.key());
-        if (release == null) {
-            endUnasked();
-            return;
-        }
-        if (!hasAnsweredSince(release.at())) answered = release.at();
-        if (release.call() != null) {
-            ReleaseOutcome ended = release.wasTriedBefore() ? ReleaseOutcome.OVER : ReleaseOutcome.NOT_CURRENT;
-            events.released(release.call(), reply.wasCurrent() ? ReleaseOutcome.RELEASED : ended);
-        }
-        served();
-        setTick();
-    }
-
-    /** Removes the release that a reply answers. Returns null if there is none. */
-    private SentRelease takeRelease(long token, String key) {
-        // Answers come in the order of sending, so it is nearly always the first.
-        for (Iterator<SentRelease> sent = releases.iterator(); sent.hasNext(); ) {
-            SentRelease release = sent.next();
-            if (release.token() != token || !release.key().equals(key)) continue;
-            sent.remove();
-            roundTrip = time.now() - release.at().awake();
-            return release;
-        }
-        return null;
-    }
-
     private void endUnasked() {
         end(new DisconnectReason(DisconnectReason.Kind.PROTOCOL, "an answer without a request"));
     }
@@ -405,36 +375,5 @@ final class Session {
         if (hasServed) return;
         hasServed = true;
         events.served(this);
-    }
-
-    /** Returns the time at which the next probe is due, if one is needed. */
-    private long probeDue() {
-        if (!releases.isEmpty()) return NEVER;
-        if (isGreeted && !isNegotiated()) return quietSince;
-        // A level never falls, so an acquire without a claim is among the oldest.
-        boolean isNeeded = !acquires.isEmpty() && !acquires.values().iterator().next().isClaimed;
-        return isNeeded ? quietSince + PROBE_INTERVAL : NEVER;
-    }
-
-    /** Sets the timer for the next probe, or for the end of a server's time to answer a release. */
-    private void setTick() {
-        long due = releases.isEmpty() ? NEVER : releases.iterator().next().due();
-        // A probe whose time has come waits for the connection to take bytes.
-        long at = Math.min(due, isWriting ? NEVER : probeDue());
-        // A timer that is set to an earlier time is left alone.
-        if (endReason != null || at >= tickAt) return;
-        if (tick != null) tick.cancel();
-        tickAt = at;
-        tick = time.after(Math.max(0, at - time.now()), this::tick);
-    }
-
-    private void tick() {
-        tickAt = NEVER;
-        if (!releases.isEmpty() && releases.iterator().next().due() <= time.now()) {
-            end(new DisconnectReason(DisconnectReason.Kind.LOST, "no answer in time"));
-            return;
-        }
-        write(List.of());
-        setTick();
     }
 }

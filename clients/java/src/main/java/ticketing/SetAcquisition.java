@@ -43,7 +43,9 @@ final class SetAcquisition extends Pending<TicketSet> {
 
     private void acquireNext() {
         String key = keys.get(held.size());
-        AcquireOptions step = held.size() < keys.size() - 1 ? options.withRenew() : options;
+        // A key that is renewed only while the others are awaited gets no early lost signal.
+        AcquireOptions renewed = (options.renew() ? options : options.withWorkBudget(Duration.ZERO)).withRenew();
+        AcquireOptions step = held.size() < keys.size() - 1 ? renewed : options;
         long now = backend.time().now();
         // If the wait is used up, the other keys may still be free.
         Call.AcquireRequest request =
@@ -63,7 +65,7 @@ final class SetAcquisition extends Pending<TicketSet> {
         } else {
             next = null;
             held.add(ticket);
-            ticket.expired().thenRun(() -> fail(ticket.lossException()));
+            ticket.lease.owner = reason -> fail(ticket.lease.lossException(TicketingException.Reason.LEASE_OVER));
             if (answer.isDone()) return;
             if (held.size() < keys.size()) acquireNext();
             else finish();
@@ -72,8 +74,8 @@ final class SetAcquisition extends Pending<TicketSet> {
 
     private void finish() {
         for (Ticket ticket : held) {
-            if (options.renew()) ticket.startRenewing(options);
-            else ticket.stopRenewing();
+            if (options.renew()) ticket.lease.startRenewing(options);
+            else ticket.lease.stopRenewing();
         }
         TicketSet set = new TicketSet(backend, held);
         // An earlier lease may be a third used. If its renewal fails, the lease is insufficient.
@@ -94,6 +96,6 @@ final class SetAcquisition extends Pending<TicketSet> {
     void abandon() {
         answer.cancel(false);
         if (next != null) next.abandon();
-        held.forEach(Ticket::close);
+        held.forEach(Ticket::startRelease);
     }
 }

@@ -3,6 +3,8 @@ package ticketing;
 import java.util.concurrent.Executor;
 import java.util.concurrent.ForkJoinPool;
 import java.util.concurrent.ForkJoinWorkerThread;
+import java.util.concurrent.LinkedBlockingQueue;
+import java.util.concurrent.ThreadPoolExecutor;
 import java.util.concurrent.TimeUnit;
 
 /**
@@ -25,7 +27,19 @@ final class Threads {
     /** Reports the end of leases. It is separate, so that work in a callback of an acquire cannot delay that. */
     static final Executor LEASES = pool("ticketing-lease");
 
+    /** The number of unwritten warnings at which further ones are dropped. */
+    private static final int WARNINGS_MAX = 65_536;
+
+    private static final Executor LOG =
+            new ThreadPoolExecutor(0, 1, IDLE_SECONDS, TimeUnit.SECONDS, new LinkedBlockingQueue<>(WARNINGS_MAX),
+                    work -> background("ticketing-log", work), new ThreadPoolExecutor.DiscardPolicy());
+
     private Threads() {}
+
+    /** Logs in a thread of its own. A log handler may wait, which nothing may do under a backend's lock. */
+    static void warn(String message) {
+        LOG.execute(() -> Connections.LOG.log(System.Logger.Level.WARNING, message));
+    }
 
     static Thread background(String name, Runnable work) {
         Thread thread = new Thread(work, name);

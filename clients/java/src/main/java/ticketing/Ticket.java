@@ -1,56 +1,27 @@
 package ticketing;
 
+import java.lang.ref.Cleaner;
+import java.lang.ref.Reference;
 import java.time.Duration;
-import java.util.HashSet;
 import java.util.List;
-import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 
 /** A lock that this client holds until {@link #remaining} is zero. */
 public final class Ticket implements AutoCloseable {
-    /** The interval in ns at which the clock is read. Timers stop while the machine sleeps, it doesn't. */
-    static final long LEASE_CHECK_INTERVAL = 1_000_000_000L;
+    private static final Cleaner CLEANER = Cleaner.create();
 
-    private final Backend backend;
+    /** Timers refer only to this, so a ticket that the program has dropped can be collected. */
+    final Lease lease;
 
-    /** Is replaced by each renewal. The backend's lock guards it, and all below. */
-    private volatile Grant grant;
-
-    /** Is completed once, and never after a release. */
-    private final CompletableFuture<Loss> loss = new CompletableFuture<>();
-
-    /** Is set once the end of the lease is awaited. */
-    private Time.Timer leaseCheck;
-
-    /** Null unless it is renewed automatically. */
-    private Renewer renewer;
-
-    /** True once the server reported the identity's maximum hold. */
-    private boolean isCapped;
-
-    /** The caller's maximum hold in ns, which counts from {@code heldSince}. */
-    private long maxHold = AcquireOptions.FOREVER.toNanos();
-
-    private ClockReading heldSince;
-
-    /** The renewals that have no answer. */
-    private final Set<CompletableFuture<?>> renewals = new HashSet<>();
-
-    /** True once it is lost or given up. */
-    private boolean isEnded;
-
-    private CompletableFuture<ReleaseOutcome> released;
-
+    /** This needs the backend's lock. */
     Ticket(Grant grant, Backend backend) {
-        this.grant = grant;
-        this.backend = backend;
-        heldSince = grant.since();
-        grant.expired().thenRun(this::expire);
+        lease = new Lease(grant, backend);
+        CLEANER.register(this, lease::warnIfHeld);
     }
 
     /** Returns the lock's name. */
     public String key() {
-        return grant.key();
+        return lease.grant.key();
     }
 
     /**
@@ -58,7 +29,7 @@ public final class Ticket implements AutoCloseable {
      * receiver must refuse a token that is less than one it has seen.
      */
     public long token() {
-        return grant.token();
+        return lease.grant.token();
     }
 
     /**
@@ -67,23 +38,30 @@ public final class Ticket implements AutoCloseable {
      * hold, and is zero once the lock is lost or a release has started.
      */
     public Duration remaining() {
-        synchronized (backend) {
-            return Duration.ofNanos(left());
-        }
+        return lease.remaining();
+    }
+
+    /** Returns whether the lock is lost. It reads the clock and allocates nothing, so a loop may call it. */
+    public boolean isLost() {
+        return lease.isLost();
     }
 
     /**
-     * Returns a future that is completed, with the reason, when the lock is lost, so that work can be stopped in time:
-     * when the lease expires by the client's own clock, a renewal is refused, or the maximum hold is reached. After a
-     * sleep of the machine that is noticed within a second. After a release it is not completed any more.
+     * Returns a future that is completed, with the reason, when the lock is lost: when the lease expires by the
+     * client's own clock, a renewal is refused, or the maximum hold is reached. With automatic renewal that is one work
+     * budget before the lease expires. After a sleep of the machine it is noticed within a second. After a release it
+     * is not completed any more.
      */
     public CompletableFuture<Loss> lost() {
-        return Answers.apart(expired(), Threads.LEASES);
+        lease.isLost();
+        return lease.lost.future();
     }
 
-    /** Returns {@link #lost} without the reason. */
+    /** @deprecated use {@link #lost} */
+    @Deprecated
     public CompletableFuture<Void> leaseOver() {
-        return lost().thenApply(reason -> null);
+        lease.isLost();
+        return lease.over.future();
     }
 
     /**
@@ -95,17 +73,17 @@ public final class Ticket implements AutoCloseable {
      *     other reason the lease is as it was
      */
     public Duration renew() throws InterruptedException {
-        return Answers.await(startRenewal());
+        return Answers.await(lease.startRenewal());
     }
 
     /** Renews the lease as {@link #renew} does, without waiting. */
     public CompletableFuture<Duration> renewAsync() {
-        return Answers.apart(startRenewal(), Threads.ANSWERS);
+        return Answers.apart(lease.startRenewal(), Threads.ANSWERS);
     }
 
     /**
      * Releases the lock and waits for the answer. This is tried for 5 s, over new connections if necessary.
-     * Further calls return the same outcome.
+     * Further calls return the same outcome. After a loss that is {@code NOT_CURRENT}.
      *
      * @throws TicketingException if it failed; the lease ends the grant then
      * @throws InterruptedException if the thread was interrupted; the release goes on
@@ -116,13 +94,25 @@ public final class Ticket implements AutoCloseable {
 
     /** Releases the lock as {@link #release} does, without waiting. */
     public CompletableFuture<ReleaseOutcome> releaseAsync() {
-        return Answers.apart(startRelease(), Threads.ANSWERS);
+        return Answers.apart(Answers.beforeExit(startRelease()), Threads.ANSWERS);
     }
 
-    /** Releases the lock in the background, unless that was done already. The exit of the JVM waits for it. */
+    /**
+     * Releases the lock in the background, unless that was done already. The exit of the JVM waits for it.
+     *
+     * @throws LockLostException if this call releases it, and it is known to be lost
+     */
     @Override
     public void close() {
-        startRelease();
+        close(List.of(this));
+    }
+
+    static void close(List<Ticket> tickets) {
+        List<Ticket> open = tickets.stream().filter(ticket -> ticket.lease.released == null).toList();
+        open.stream().map(Ticket::startRelease).toList().forEach(Answers::beforeExit);
+        for (Ticket ticket : open) {
+            if (ticket.isLost()) throw ticket.lease.lossException(TicketingException.Reason.LOCK_LOST);
+        }
     }
 
     @Override
@@ -130,138 +120,11 @@ public final class Ticket implements AutoCloseable {
         return "Ticket[" + key() + ", token " + Long.toUnsignedString(token()) + "]";
     }
 
-    /** Returns the loss of the lock. What depends on it runs under the backend's lock, and must not wait. */
-    CompletableFuture<Loss> expired() {
-        synchronized (backend) {
-            if (leaseCheck == null) checkLease();
-        }
-        return loss;
-    }
-
-    /** Returns the exception for the use of a ticket that has ended. */
-    TicketingException lossException() {
-        String why = loss.isDone() ? loss.join().description : "it was released";
-        return new TicketingException(TicketingException.Reason.LEASE_OVER, "the lock " + key() + " is not held", why);
-    }
-
-    /** Releases the lock unless the work did. Returns whether it was held until its release. */
-    boolean finish() throws InterruptedException {
-        // The server's answer decides. Without one the client's own clock does.
-        try {
-            ReleaseOutcome outcome = release();
-            return outcome == ReleaseOutcome.OVER ? !loss.isDone() : outcome == ReleaseOutcome.RELEASED;
-        } catch (TicketingException unanswered) {
-            return !loss.isDone();
-        }
-    }
-
     CompletableFuture<ReleaseOutcome> startRelease() {
-        synchronized (backend) {
-            if (released == null) {
-                // An expiry before this moment is a loss.
-                left();
-                end();
-                released = backend.release(grant.key(), grant.token());
-            }
-            return released;
+        try {
+            return lease.startRelease();
+        } finally {
+            Reference.reachabilityFence(this);
         }
-    }
-
-    CompletableFuture<Duration> startRenewal() {
-        synchronized (backend) {
-            long left = left();
-            if (left == 0) return CompletableFuture.failedFuture(lossException());
-            CompletableFuture<Duration> result = new CompletableFuture<>();
-            // The server need not keep the lock beyond the maximum hold.
-            long lease = Math.max(1, Math.min(grant.lease(), holdLeft(backend.time().read())));
-            int seconds = (int) AcquireOptions.wholeSeconds(Duration.ofNanos(lease));
-            CompletableFuture<Backend.Renewal> renewal = backend.renew(grant, seconds, left);
-            renewals.add(renewal);
-            renewal.whenComplete(
-                    (renewed, failure) -> {
-                        renewals.remove(renewal);
-                        // A ticket that has ended stays so, whatever the answer.
-                        if (left() > 0) take(renewed, seconds, failure);
-                        if (isEnded) result.completeExceptionally(lossException());
-                        else if (failure != null) result.completeExceptionally(failure);
-                        else result.complete(remaining());
-                    });
-            return result;
-        }
-    }
-
-    private void take(Backend.Renewal renewed, int askedSeconds, Throwable failure) {
-        if (failure == null) {
-            grant = grant.renewed(renewed);
-            isCapped = renewed.lasts() < askedSeconds * 1_000_000_000L;
-        } else if (Answers.hasReason(failure, TicketingException.Reason.BUSY)) {
-            lose(Loss.REFUSED);
-        }
-    }
-
-    // All below needs the backend's lock.
-
-    /** Returns the ns that remain. It also records an expiry, so a later confirmation cannot revive the lock. */
-    long left() {
-        ClockReading now = backend.time().read();
-        long left = isEnded ? 0 : Math.max(0, Math.min(grant.remaining(now), holdLeft(now)));
-        if (left == 0) expire();
-        return left;
-    }
-
-    /** Starts automatic renewal, or gives it another maximum hold, which counts from now. */
-    void startRenewing(AcquireOptions options) {
-        if (isEnded) return;
-        maxHold = options.maxHold().toNanos();
-        heldSince = backend.time().read();
-        if (renewer != null) return;
-        renewer = new Renewer(this, backend, grant.lease());
-        renewer.start(options.limit() == 1);
-    }
-
-    void stopRenewing() {
-        if (renewer != null) renewer.stop();
-    }
-
-    /** Returns the ns until a third of the lease has passed, or until the end if no renewal would add anything. */
-    long renewalDueIn() {
-        long left = left();
-        ClockReading now = backend.time().read();
-        return isAtMaxHold(now) ? left : grant.remaining(now) - grant.lease() * 2 / 3;
-    }
-
-    private long holdLeft(ClockReading now) {
-        return maxHold - now.since(heldSince);
-    }
-
-    /** Returns whether the lease reaches a maximum hold. */
-    private boolean isAtMaxHold(ClockReading now) {
-        return isCapped || grant.endsIn(now) >= holdLeft(now);
-    }
-
-    /** Stops all that keeps or observes the lock, without releasing it. */
-    void end() {
-        isEnded = true;
-        stopRenewing();
-        if (leaseCheck != null) leaseCheck.cancel();
-        for (CompletableFuture<?> renewal : List.copyOf(renewals)) renewal.cancel(false);
-    }
-
-    private void expire() {
-        if (isEnded) return;
-        // A test can end a lease in memory before the maximum hold.
-        boolean isEarly = grant.expired().isDone() && holdLeft(backend.time().read()) > 0;
-        lose(!isEarly && isAtMaxHold(backend.time().read()) ? Loss.MAX_HOLD : Loss.EXPIRED);
-    }
-
-    private void lose(Loss reason) {
-        isEnded = true;
-        loss.complete(reason);
-        end();
-    }
-
-    private void checkLease() {
-        long left = left();
-        if (left > 0) leaseCheck = backend.time().after(Math.min(left, LEASE_CHECK_INTERVAL), this::checkLease);
     }
 }

@@ -14,15 +14,18 @@ public final class TicketSet implements AutoCloseable {
     public static final int KEYS_MAX = 16;
 
     private final Backend backend;
-    private final List<Ticket> tickets;
-    private final CompletableFuture<Loss> loss = new CompletableFuture<>();
+    final List<Ticket> tickets;
+    private final Signal<Loss> lost;
 
     /** This needs the backend's lock. */
     TicketSet(Backend backend, List<Ticket> tickets) {
         this.backend = backend;
         this.tickets = List.copyOf(tickets);
-        loss.thenRun(() -> this.tickets.forEach(Ticket::stopRenewing));
-        for (Ticket ticket : tickets) ticket.expired().thenAccept(loss::complete);
+        List<Lease> leases = tickets.stream().map(ticket -> ticket.lease).toList();
+        CompletableFuture<Loss> loss = new CompletableFuture<>();
+        lost = new Signal<>(loss);
+        loss.thenRun(() -> leases.forEach(Lease::stopRenewing));
+        for (Lease lease : leases) lease.owner = loss::complete;
     }
 
     /** Returns the fencing token of each key, see {@link Ticket#token}. */
@@ -37,9 +40,18 @@ public final class TicketSet implements AutoCloseable {
         return tickets.stream().map(Ticket::remaining).min(Comparator.naturalOrder()).orElseThrow();
     }
 
+    /** Returns whether any lock is lost, see {@link Ticket#isLost}. */
+    public boolean isLost() {
+        for (int index = 0; index < tickets.size(); index++) {
+            if (tickets.get(index).isLost()) return true;
+        }
+        return false;
+    }
+
     /** Returns a future that is completed when any lock is lost, see {@link Ticket#lost}. */
     public CompletableFuture<Loss> lost() {
-        return Answers.apart(loss, Threads.LEASES);
+        isLost();
+        return lost.future();
     }
 
     /** Renews each lock, see {@link Ticket#renew}. */
@@ -59,13 +71,13 @@ public final class TicketSet implements AutoCloseable {
 
     /** Releases the locks as {@link #release} does, without waiting. */
     public CompletableFuture<ReleaseOutcome> releaseAsync() {
-        return Answers.apart(startRelease(), Threads.ANSWERS);
+        return Answers.apart(Answers.beforeExit(startRelease()), Threads.ANSWERS);
     }
 
-    /** Releases the locks in the background, unless that was done already. The exit of the JVM waits for it. */
+    /** Releases the locks in the background, and throws after a loss: see {@link Ticket#close}. */
     @Override
     public void close() {
-        startRelease();
+        Ticket.close(tickets);
     }
 
     @Override
@@ -74,7 +86,8 @@ public final class TicketSet implements AutoCloseable {
     }
 
     CompletableFuture<Duration> startRenewal() {
-        CompletableFuture<?>[] renewals = tickets.stream().map(Ticket::startRenewal).toArray(CompletableFuture[]::new);
+        CompletableFuture<?>[] renewals =
+                tickets.stream().map(ticket -> ticket.lease.startRenewal()).toArray(CompletableFuture[]::new);
         return CompletableFuture.allOf(renewals).thenApply(renewed -> remaining());
     }
 
@@ -83,7 +96,7 @@ public final class TicketSet implements AutoCloseable {
         synchronized (backend) {
             for (Ticket ticket : tickets) worst = worst.thenCombine(ticket.startRelease(), TicketSet::worse);
         }
-        return worst;
+        return isLost() ? worst.handle((outcome, failure) -> ReleaseOutcome.NOT_CURRENT) : worst;
     }
 
     private static ReleaseOutcome worse(ReleaseOutcome one, ReleaseOutcome other) {

@@ -1,7 +1,10 @@
 package ticketing;
 
+import java.util.Optional;
+
 /** A call did not do what was asked. Its subclasses single out special cases of a reason. */
-public sealed class TicketingException extends RuntimeException permits ForbiddenException, UnsupportedException {
+public sealed class TicketingException extends RuntimeException
+        permits ForbiddenException, LockLostException, UnsupportedException {
     private static final long serialVersionUID = 1L;
 
     /** The reasons, told apart by what a caller does about them. */
@@ -55,6 +58,9 @@ public sealed class TicketingException extends RuntimeException permits Forbidde
     /** The reason. */
     private final Reason reason;
 
+    /** Null unless a busy server gave one. */
+    BusyCause busyCause;
+
     TicketingException(Reason reason) {
         this(reason, null);
     }
@@ -73,6 +79,11 @@ public sealed class TicketingException extends RuntimeException permits Forbidde
     /** Returns the reason. */
     public Reason reason() {
         return reason;
+    }
+
+    /** Returns why the server was busy, if it reported that. */
+    public Optional<BusyCause> busyCause() {
+        return Optional.ofNullable(busyCause);
     }
 
     /**

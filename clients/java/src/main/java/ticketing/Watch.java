@@ -3,6 +3,7 @@ package ticketing;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.concurrent.CompletableFuture;
+import java.util.function.Consumer;
 import java.util.function.Function;
 
 /**
@@ -23,6 +24,8 @@ public final class Watch<T> implements AutoCloseable {
     private T newest;
     private T delivered;
     private Throwable failure;
+    private Consumer<Boolean> onContact;
+    private CompletableFuture<?> reported = CompletableFuture.completedFuture(null);
 
     private final class Next extends Pending<T> {
         Next() {
@@ -39,7 +42,7 @@ public final class Watch<T> implements AutoCloseable {
 
     Watch(Backend backend, String key, Function<List<Holder>, T> convert) {
         this.backend = backend;
-        polls = new KeyWatch(backend, key, false, holders -> changed(convert.apply(holders)), this::end);
+        polls = new KeyWatch(backend, key, this::report, holders -> changed(convert.apply(holders)), this::end);
         synchronized (backend) {
             polls.start();
         }
@@ -58,6 +61,25 @@ public final class Watch<T> implements AutoCloseable {
     /** Does what {@link #next} does, without waiting. If the future is cancelled or times out, no state is lost. */
     public CompletableFuture<T> nextAsync() {
         return Pending.async(backend, Next::new);
+    }
+
+    /**
+     * Sets a callback that gets false when the watch loses contact with the leader, so that its last state may be
+     * outdated, and true when it regains contact. Returns this watch.
+     */
+    public Watch<T> onContact(Consumer<Boolean> callback) {
+        synchronized (backend) {
+            onContact = callback;
+            if (!polls.hasContact) report(false);
+        }
+        return this;
+    }
+
+    private void report(boolean hasContact) {
+        Consumer<Boolean> callback = onContact;
+        if (callback == null) return;
+        // In order, and outside the lock.
+        reported = reported.whenCompleteAsync((done, thrown) -> callback.accept(hasContact), Threads.LEASES);
     }
 
     /** Ends the watch, and the calls that wait for its next state. */

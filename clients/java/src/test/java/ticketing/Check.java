@@ -1,6 +1,7 @@
 package ticketing;
 
 import java.util.Objects;
+import java.util.concurrent.Callable;
 
 /** The assertions of the tests. */
 final class Check {
@@ -23,6 +24,13 @@ final class Check {
 
     static void that(boolean isTrue, String what) {
         if (!isTrue) throw new AssertionError(what);
+    }
+
+    /** Waits for up to a minute: the machine may be busy. */
+    static void eventually(String what, Callable<Boolean> condition) throws Exception {
+        for (long started = System.nanoTime(); !condition.call(); Thread.sleep(5)) {
+            that(System.nanoTime() - started < 60_000_000_000L, "this did not happen: " + what);
+        }
     }
 
     static <E extends Exception> E thrown(Class<E> expected, Step step) {

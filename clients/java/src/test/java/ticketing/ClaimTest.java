@@ -7,12 +7,14 @@ import static ticketing.TicketingException.Reason.TIMEOUT;
 
 import java.time.Duration;
 import java.util.List;
+import java.util.concurrent.BlockingQueue;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.LinkedBlockingQueue;
 
 /** Negotiation, and acquires at level 2, against scripted servers in memory. */
 public class ClaimTest {
     private static final AcquireOptions ENDLESS =
-            AcquireOptions.DEFAULT.withAskAgain().withMaxWait(AcquireOptions.FOREVER);
+            AcquireOptions.DEFAULT.withRetry().withMaxWait(AcquireOptions.FOREVER);
 
     private final Cluster cluster = new Cluster(1, 2);
     private Peer peer = cluster.connect(0);
@@ -78,6 +80,7 @@ public class ClaimTest {
             TicketingException failure = failureOf(call.answer);
             Check.equal(failure.reason(), BUSY);
             Check.that(failure.getMessage().endsWith(cause.description), failure.getMessage());
+            Check.equal(failure.busyCause().map(BusyCause::name).orElse("FORBIDDEN"), cause.name());
             Check.equal(failure instanceof ForbiddenException, cause == Cause.FORBIDDEN);
         }
         Check.equal(peer.take(), List.of());
@@ -140,6 +143,82 @@ public class ClaimTest {
         Check.equal(answerOf(call.answer), 1L);
     }
 
+    public void testAWaiterPingsAndRepeatsAnAttemptThatWasDroppedAsSilent() {
+        Cluster current = new Cluster(1, 3);
+        Peer node = current.connect(0);
+        Call.Acquire call = current.ask("k", 60);
+        current.time.passMs(1000);
+        List<Request> sent = node.take();
+        Check.equal(sent.stream().map(Request::op).toList(), List.of('p', 'a', 'p', 'p'));
+        node.deny(sent.get(1), Cause.SILENT);
+        Request again = node.next('a');
+        Check.equal(List.of(again.claim(), again.attempt(), again.waitSeconds()), List.of(sent.get(1).claim(), 2, 59));
+        node.grant(1, again);
+        current.time.passMs(5000);
+        Check.equal(List.of(answerOf(call.answer), node.take()), List.of(1L, List.of()));
+    }
+
+    public void testALostTicketWithoutAClaimSendsNoRelease() {
+        Cluster older = new Cluster(1);
+        Peer node = older.connect(0);
+        Call.Acquire call = older.ask("k", 60);
+        node.grant(1, node.next('A'));
+        Ticket ticket = new Ticket(call.answer.join(), older.dispatcher);
+        older.time.passMs(30_000);
+        Check.equal(answerOf(ticket.startRelease()), ReleaseOutcome.NOT_CURRENT);
+        Check.equal(node.take(), List.of());
+    }
+
+    public void testALastingWaitOutlastsARefusedToken() {
+        Call.Acquire lasting = cluster.ask("k", 60, true);
+        Call.Acquire brief = cluster.ask("k", 2, true);
+        peer.take();
+        peer.say('E', "auth_failed");
+        cluster.time.passMs(2000);
+        Check.equal(answerOf(brief.answer), TicketingException.Reason.AUTH);
+        peer = cluster.connect(0);
+        peer.grant(1, peer.next('a'));
+        Check.equal(answerOf(lasting.answer), 1L);
+    }
+
+    public void testACallLeavesANodeThatWasNeverAnnouncedAndReturnsFromAStaleLeader() {
+        Cluster two = new Cluster(2, 2);
+        Peer silent = two.connect(0);
+        Peer next = two.connect(1);
+        two.ask("k", ENDLESS);
+        two.time.passMs(50);
+        silent.next('a');
+        next.say('L', "b:1");
+        next.next('a');
+        silent.isFrozen = true;
+        silent.say('L', "a:1");
+        two.time.passMs(6500);
+        Check.equal(next.next('a').attempt(), 4);
+    }
+
+    public void testAWatchReportsItsContact() throws Exception {
+        BlockingQueue<Boolean> contacts = new LinkedBlockingQueue<>();
+        Watch<List<Holder>> watch = new Client(cluster.dispatcher).watch("k").onContact(contacts::add);
+        peer.list(peer.next('o'), 5);
+        watch.next();
+        // A failover within 2 s is not reported, and neither is a quiet key.
+        peer.lose();
+        cluster.time.passMs(1999);
+        peer = cluster.connect(0);
+        cluster.time.passMs(30_000);
+        peer.list(peer.next('o'), 5);
+        for (long silence : new long[] {2000, 36_500}) {
+            if (silence == 2000) peer.lose();
+            cluster.time.passMs(silence);
+            Check.equal(contacts.take(), false);
+            peer = cluster.connect(0);
+            Request poll = peer.next('o');
+            peer.list(poll, 5);
+            Check.equal(List.of(poll.token(), contacts.take()), List.of(0L, true));
+        }
+        Check.that(contacts.isEmpty() && !watch.nextAsync().isDone(), "nothing else is reported");
+    }
+
     public void testARetryMovesToANewLeaderAtOnce() {
         Cluster two = new Cluster(2, 2);
         Peer former = two.connect(0);
@@ -165,7 +244,7 @@ public class ClaimTest {
         // The second key is not with any server as the client closes.
         peer.deny(second, Cause.LIMIT);
         cluster.dispatcher.close();
-        Check.equal(peer.next('R').token(), 1L);
+        Check.equal(peer.next('w').token(), 1L);
     }
 
     public void testAWatchSurvivesItsConnectionAndEndsWhenForbidden() throws Exception {

@@ -42,7 +42,7 @@ final class Cluster {
     }
 
     Call.Acquire ask(String key, int waitSeconds, boolean asksAgain) {
-        AcquireOptions options = asksAgain ? AcquireOptions.DEFAULT.withAskAgain() : AcquireOptions.DEFAULT;
+        AcquireOptions options = asksAgain ? AcquireOptions.DEFAULT.withRetry() : AcquireOptions.DEFAULT;
         return ask(key, options.withMaxWait(Duration.ofSeconds(waitSeconds)));
     }
 

@@ -14,7 +14,7 @@ public final class Counters {
     private static final int TASKS = 24;
 
     private static final AcquireOptions OPTIONS =
-            AcquireOptions.DEFAULT.withMaxWait(Duration.ofSeconds(5)).withLease(Duration.ofSeconds(3)).withAskAgain();
+            AcquireOptions.DEFAULT.withMaxWait(Duration.ofSeconds(5)).withLease(Duration.ofSeconds(3)).withRetry();
 
     private static final AcquireOptions RENEWED =
             OPTIONS.withMaxWait(Duration.ofSeconds(60)).withLease(Duration.ofSeconds(10))

@@ -63,7 +63,7 @@ public class DispatcherTest {
         peer.say('M', "x:1");
         cluster.time.passMs(1000);
         String message = Check.thrown(TicketingException.class, () -> Answers.await(asked.answer)).getMessage();
-        Check.that(message.matches("no server that leads.*x:1, which is not among the addresses"), message);
+        Check.that(message.matches("no server that leads.*x:1, which is not among the addresses.*followLeader.*"), message);
     }
 
     public void testFollowedAddressesAreBoundedAndADeadOneMakesRoom() {
@@ -255,7 +255,7 @@ public class DispatcherTest {
         Call.Acquire asked = cluster.ask("k", 60);
         peer.grant(1, peer.next('A'));
         Ticket ticket = new Ticket(asked.answer.join(), cluster.dispatcher);
-        CompletableFuture<Void> over = ticket.leaseOver();
+        CompletableFuture<Loss> over = ticket.lost();
         cluster.time.passMs(29_999);
         Check.that(!ticket.remaining().isZero() && !over.isDone(), "it is not over");
         cluster.time.passMs(1);

@@ -8,6 +8,10 @@ import java.util.List;
 final class Peer implements Link {
     Session session;
     boolean isClosed;
+
+    /** True if it does not even answer a hello. */
+    boolean isFrozen;
+
     private final ManualTime time;
     private final int level;
     private final long roundTripMs;
@@ -23,7 +27,7 @@ final class Peer implements Link {
     public void send(ByteBuffer bytes) {
         while (bytes.hasRemaining()) {
             Request request = Request.take(bytes);
-            if (!request.isHello() || level == 0) requests.add(request);
+            if (!request.isHello() || level == 0 || isFrozen) requests.add(request);
             else time.after(roundTripMs * 1_000_000, level == 1 ? () -> answer('N', request) : () -> offer(level));
         }
         time.after(0, () -> session.written());
@@ -77,6 +81,10 @@ final class Peer implements Link {
 
     void withdrawn(Request withdrawal) {
         send(Request.reply2('d', withdrawal.key(), 1, 0, withdrawal.owner()));
+    }
+
+    void released(Request withdrawal) {
+        send(Request.reply2('d', withdrawal.key(), 1, 1, withdrawal.owner()));
     }
 
     void list(Request watch, long version, Holder... holders) {

@@ -17,7 +17,7 @@ public class ProtocolTest {
 
     public void testRequestsHaveTheBytesThatTheProtocolSays() {
         ByteBuffer acquire = ByteBuffer.allocate(200);
-        Frames.putAcquire(acquire, 5, 30, 0x1122334455667788L, Frames.keyBytes("order-1"));
+        Legacy.putAcquire(acquire, 5, 30, 0x1122334455667788L, Frames.keyBytes("order-1"));
         Check.equal(hex(acquire), "41051e11223344556677886f726465722d310a");
         ByteBuffer release = ByteBuffer.allocate(200);
         Frames.putRelease(release, 10, Frames.keyBytes("ä"));
@@ -33,7 +33,7 @@ public class ProtocolTest {
         Frames.putRelease(out, 0, Frames.keyBytes(Frames.HELLO_KEY));
         Frames.putAcquire(out, 5, 10, new Call.AcquireRequest("job", reader, 0), claim, 2);
         Frames.putRenew(out, 30, 10, 7, claim, key);
-        Frames.putWithdraw(out, 10, claim, key);
+        Frames.putWithdraw(out, 10, 0, claim, key);
         Frames.putWatch(out, 30, 10, 0, key);
         Check.equal(
                 hex(out),
@@ -48,7 +48,7 @@ public class ProtocolTest {
                         "670000000000000007000000000000000a000003e86a6f620a", new Reply.Granted(7, 10, "job", 1000),
                         "62000000000000000a046a6f620a", new Reply.Denied(10, Cause.FORBIDDEN, "job"),
                         "6b000000000000000a000075306a6f620a", new Reply.Renewed(10, 30_000, "job"),
-                        "64000000000000000a016a6f620a", new Reply.Withdrawn(10, "job"),
+                        "64000000000000000a016a6f620a", new Reply.Withdrawn(10, true, "job"),
                         "68000000000000000a000000000000003300026a6f620a", new Reply.Holders(10, 0x33, 2, "job"),
                         "6500000000000000076120620a", new Reply.Listed(new Holder(7, "a b")));
         for (String frame : replies.keySet()) {

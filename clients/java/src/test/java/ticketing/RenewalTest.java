@@ -43,9 +43,61 @@ public class RenewalTest {
         }
         Check.that(!work.end(), "the work was interrupted");
         ticket.close();
-        leader.answer('R', leader.next('R'));
+        leader.released(leader.next('w'));
         cluster.time.passMs(60_000);
         Check.that(leader.take().isEmpty() && !ticket.lost().isDone(), "a release ends all");
+    }
+
+    public void testTheLostSignalComesOneBudgetEarlyButAtMostHalfALease() {
+        for (long[] seconds : new long[][] {{6, 24}, {29, 15}}) {
+            Ticket ticket = hold(READER.withWorkBudget(Duration.ofSeconds(seconds[0])));
+            long third = seconds[1] * 1000 / 3;
+            leader.renewed(renewalAfter(third), 30_000);
+            Request unanswered = renewalAfter(third);
+            cluster.time.passMs(third - 1);
+            leader.deny(unanswered, Cause.ENDED);
+            Check.that(ticket.isLost(), "a refusal signals at once");
+            RenewalTest silent = new RenewalTest();
+            ticket = silent.hold(READER.withWorkBudget(Duration.ofSeconds(seconds[0])));
+            silent.checkLostAfter(seconds[1] * 1000, ticket);
+        }
+    }
+
+    public void testALeadershipIsLostAThirdOfItsLeaseEarly() {
+        Candidacy candidacy = new Candidacy(cluster.dispatcher, "k", "", Duration.ofSeconds(30));
+        leader.grant(7, leader.next('a'));
+        checkLostAfter(20_000, candidacy.answer.join().ticket);
+    }
+
+    private void checkLostAfter(long ms, Ticket ticket) {
+        cluster.time.passMs(ms - 1);
+        Check.that(!ticket.lease.loss.isDone(), "it is lost too early");
+        cluster.time.passMs(1);
+        Check.equal(ticket.lease.loss.getNow(null), Loss.EXPIRED);
+    }
+
+    public void testATicketIsReleasedByTokenAndClaimAndNoAnswerHidesALoss() {
+        for (ReleaseOutcome expected : List.of(ReleaseOutcome.RELEASED, ReleaseOutcome.NOT_CURRENT)) {
+            Ticket ticket = hold(AcquireOptions.DEFAULT);
+            if (expected == ReleaseOutcome.NOT_CURRENT) cluster.time.passMs(30_000);
+            CompletableFuture<ReleaseOutcome> outcome = ticket.startRelease();
+            Request release = leader.next('w');
+            leader.released(release);
+            Check.equal(List.of(release.token(), outcome.join()), List.of(7L, expected));
+        }
+    }
+
+    public void testARenewalOutlastsARefusedTokenAndTheLossNamesIt() {
+        Ticket ticket = hold(READER);
+        leader.say('E', "auth_failed");
+        other.say('E', "auth_failed");
+        cluster.time.passMs(10_000);
+        CompletableFuture<Duration> renewal = ticket.lease.startRenewal();
+        cluster.time.passMs(19_999);
+        Check.that(!renewal.isDone(), "it waits for another token");
+        cluster.time.passMs(1);
+        String message = Check.thrown(LockLostException.class, ticket::close).getMessage();
+        Check.that(message.contains("auth token"), message);
     }
 
     public void testARefusalIsALossAtOnce() {
@@ -65,7 +117,7 @@ public class RenewalTest {
 
     public void testASilentLeaderIsSuspectedAndAnUnansweredRenewalExtendsNothing() {
         Ticket ticket = hold(READER);
-        CompletableFuture<Loss> lost = ticket.expired();
+        CompletableFuture<Loss> lost = ticket.lease.loss;
         renewalAfter(10_000);
         cluster.time.passMs(10_000);
         other.next('r');
@@ -102,7 +154,7 @@ public class RenewalTest {
     }
 
     private void checkMaxHoldAfter(long ms, Ticket ticket) {
-        CompletableFuture<Loss> lost = ticket.expired();
+        CompletableFuture<Loss> lost = ticket.lease.loss;
         Check.equal(ticket.remaining(), Duration.ofMillis(ms));
         cluster.time.passMs(ms - 1);
         Check.that(leader.take().isEmpty() && !lost.isDone(), "it is held without a renewal");

@@ -17,7 +17,7 @@ record Request(
         int attempt,
         String label) {
     static int headerBytes(int op) {
-        return Map.of('A', 10, 'R', 8, 'a', 32, 'r', 33, 'w', 32, 'o', 17).get((char) op);
+        return Map.of('A', 10, 'R', 8, 'a', 32, 'r', 33, 'w', 32, 'o', 17, 'p', 0).get((char) op);
     }
 
     /** Takes the next frame, which must be whole, out of {@code in}. */
@@ -25,7 +25,7 @@ record Request(
         char op = (char) in.get();
         int waitSeconds = isAmong(op, "Aao") ? in.get() & 0xff : 0;
         int lease = isAmong(op, "Aar") ? in.get() & 0xff : 0;
-        long owner = op == 'R' ? 0 : in.getLong();
+        long owner = isAmong(op, "Rp") ? 0 : in.getLong();
         long token = isAmong(op, "Rrwo") ? in.getLong() : 0;
         int limit = op == 'a' ? in.getShort() : 0;
         String claim = isAmong(op, "arw") ? in.getLong() + "/" + in.getLong() : "";

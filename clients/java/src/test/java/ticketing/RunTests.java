@@ -6,7 +6,7 @@ import java.util.List;
 
 /**
  * Runs all tests without a test library: each method of these classes whose name begins with {@code test}.
- * Maven's Surefire finds the same.
+ * Maven's Surefire finds the same. An argument selects the tests whose names match it, as a regular expression.
  */
 public final class RunTests {
     private static final List<Class<?>> CLASSES =
@@ -19,6 +19,7 @@ public final class RunTests {
                     BrokerTest.class,
                     RandomTest.class,
                     ClientTest.class,
+                    MemoryTest.class,
                     RuntimeTest.class);
 
     private RunTests() {}
@@ -29,6 +30,7 @@ public final class RunTests {
         for (Class<?> tests : CLASSES) {
             for (Method test : tests.getMethods()) {
                 if (!test.getName().startsWith("test")) continue;
+                if (arguments.length > 0 && !test.getName().matches(".*(" + arguments[0] + ").*")) continue;
                 run++;
                 try {
                     test.invoke(tests.getConstructor().newInstance());

@@ -18,6 +18,7 @@ import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.ForkJoinPool;
 import java.util.concurrent.Semaphore;
 import java.util.concurrent.TimeUnit;
+import java.util.concurrent.locks.LockSupport;
 import java.util.function.BiPredicate;
 import java.util.stream.IntStream;
 import javax.net.ServerSocketFactory;
@@ -68,8 +69,19 @@ public class RuntimeTest {
             case "busy-pool" -> workWhileTheCommonPoolIsBusy(broker);
             case "many-calls" -> makeManyCalls(broker);
             case "many-renewals" -> renewWhileCallbacksBlock(arguments[1]);
+            case "hook" -> closeInAShutdownHook(broker.acquire("k", LONG));
             default -> broker.acquire("k", LONG).close();
         }
+    }
+
+    private static void closeInAShutdownHook(Ticket ticket) {
+        Runnable late =
+                () -> {
+                    // By then the client's own hook has found nothing to wait for.
+                    LockSupport.parkNanos(500_000_000L);
+                    ticket.close();
+                };
+        Runtime.getRuntime().addShutdownHook(new Thread(late));
     }
 
     private static void workWhileTheCommonPoolIsBusy(Broker broker) throws Exception {
@@ -110,7 +122,7 @@ public class RuntimeTest {
         AcquireOptions renewing = LONG.withLease(Duration.ofSeconds(15)).withRenew();
         for (int number = 0; number < MANY; number++) client.acquireAsync("k" + number, renewing);
         // The service grants this once it has seen a renewal for each key.
-        client.acquire("renewed", LONG.withAskAgain());
+        client.acquire("renewed", LONG.withRetry());
         long threads = ManagementFactory.getThreadMXBean().getTotalStartedThreadCount();
         Check.that(threads < 100, threads + " threads");
     }
@@ -156,6 +168,14 @@ public class RuntimeTest {
     }
 
     public void testTheExitWaitsForARelease() throws Exception {
+        checkReleasedAtExit("exit");
+    }
+
+    public void testTheExitWaitsForAReleaseInAShutdownHook() throws Exception {
+        checkReleasedAtExit("hook");
+    }
+
+    private static void checkReleasedAtExit(String program) throws Exception {
         CountDownLatch first = new CountDownLatch(1);
         // The first release is lost with its connection, so only a JVM that waits can finish it.
         BiPredicate<Request, Socket> losing =
@@ -166,7 +186,7 @@ public class RuntimeTest {
                     return true;
                 };
         try (Service service = new Service(ServerSocketFactory.getDefault(), losing, "secret")) {
-            run("exit", 2, service);
+            run(program, 2, service);
             Check.that(service.isEmpty(), "the lock is still held");
         }
     }

@@ -22,7 +22,7 @@ final class Service implements AutoCloseable {
 
     private final ServerSocket server;
     private final BiPredicate<Request, Socket> answer;
-    private final String authToken;
+    volatile String authToken;
     private final List<Socket> sockets = new CopyOnWriteArrayList<>();
     private final Map<String, Long> held = new HashMap<>();
     private long token;
@@ -49,6 +49,10 @@ final class Service implements AutoCloseable {
         while (token < grants || !held.isEmpty()) wait();
     }
 
+    int connections() {
+        return sockets.size();
+    }
+
     synchronized boolean isEmpty() {
         return held.isEmpty();
     }
@@ -56,6 +60,10 @@ final class Service implements AutoCloseable {
     @Override
     public void close() throws IOException {
         server.close();
+        disconnect();
+    }
+
+    void disconnect() throws IOException {
         for (Socket socket : sockets) socket.close();
     }
 

@@ -1,0 +1,224 @@
+package ticketing;
+
+import java.time.Duration;
+import java.util.HashSet;
+import java.util.List;
+import java.util.Set;
+import java.util.concurrent.CompletableFuture;
+import java.util.function.Consumer;
+
+/** A grant from its delivery until its release or loss: the deadline, renewal and the lost signal. */
+final class Lease {
+    /** The interval in ns at which the clock is read. Timers stop while the machine sleeps, it doesn't. */
+    static final long LEASE_CHECK_INTERVAL = 1_000_000_000L;
+
+    private final Backend backend;
+
+    /** Is replaced by each renewal. The backend's lock guards it, and all below. */
+    volatile Grant grant;
+
+    /** Is completed once, and never after a release. What depends on it runs under the lock, and must not wait. */
+    final CompletableFuture<Loss> loss = new CompletableFuture<>();
+
+    /** Is completed, in the same way, once it is lost or given up. */
+    final CompletableFuture<Void> ended = new CompletableFuture<>();
+
+    final Signal<Loss> lost = new Signal<>(loss);
+    final Signal<Void> over = new Signal<>(loss.thenApply(reason -> null));
+
+    /** Is told of the loss too. It can be replaced, so that the lease does not keep a former owner reachable. */
+    Consumer<Loss> owner = reason -> {};
+
+    /** The time of the lost signal, as of the last reading of the clocks. */
+    private volatile long lostAt;
+
+    private volatile String whyLost = "the server no longer had it";
+
+    private Time.Timer leaseCheck;
+
+    /** Null unless it is renewed automatically. */
+    private Renewer renewer;
+
+    /** True once the server reported the identity's maximum hold. */
+    private boolean isCapped;
+
+    /** The caller's maximum hold in ns, which counts from {@code heldSince}. */
+    private long maxHold = AcquireOptions.FOREVER.toNanos();
+
+    private ClockReading heldSince;
+
+    /** The renewals that have no answer. */
+    private final Set<CompletableFuture<?>> renewals = new HashSet<>();
+
+    /** True once it is lost or given up. */
+    private boolean isEnded;
+
+    volatile CompletableFuture<ReleaseOutcome> released;
+
+    /** This needs the backend's lock. */
+    Lease(Grant grant, Backend backend) {
+        this.grant = grant;
+        this.backend = backend;
+        heldSince = grant.since();
+        backend.countTickets(1);
+        grant.expired().thenRun(this::expire);
+        checkLease();
+    }
+
+    Duration remaining() {
+        synchronized (backend) {
+            return Duration.ofNanos(left());
+        }
+    }
+
+    boolean isLost() {
+        if (!ended.isDone() && backend.time().now() >= lostAt) remaining();
+        return loss.isDone();
+    }
+
+    void warnIfHeld() {
+        if (!ended.isDone()) Threads.warn("the ticket of " + grant.key() + " was garbage collected without a release");
+    }
+
+    LockLostException lossException(TicketingException.Reason reason) {
+        return new LockLostException(reason, grant.key(), whyLost);
+    }
+
+    private TicketingException endException() {
+        if (loss.isDone()) return lossException(TicketingException.Reason.LEASE_OVER);
+        String message = "the lock " + grant.key() + " is not held";
+        return new TicketingException(TicketingException.Reason.LEASE_OVER, message, "it was released");
+    }
+
+    CompletableFuture<ReleaseOutcome> startRelease() {
+        synchronized (backend) {
+            if (released != null) return released;
+            // An expiry before this moment is a loss, which no answer may hide.
+            boolean isLost = left() == 0;
+            // The loss may have released it, as one of several keys.
+            if (released != null) return released;
+            end();
+            CompletableFuture<ReleaseOutcome> answer = backend.release(grant, isLost);
+            released = isLost ? answer.handle((outcome, failure) -> ReleaseOutcome.NOT_CURRENT) : answer;
+            answer.thenAccept(
+                    outcome -> {
+                        if (!isLost && outcome == ReleaseOutcome.NOT_CURRENT) warnOfLoss();
+                    });
+            return released;
+        }
+    }
+
+    CompletableFuture<Duration> startRenewal() {
+        synchronized (backend) {
+            long left = left();
+            if (left == 0) return CompletableFuture.failedFuture(endException());
+            CompletableFuture<Duration> result = new CompletableFuture<>();
+            // The server need not keep the lock beyond the maximum hold and the time to stop.
+            long lease = Math.max(1, Math.min(grant.lease(), holdLeft(backend.time().read()) + grant.margin()));
+            int seconds = (int) AcquireOptions.wholeSeconds(Duration.ofNanos(lease));
+            CompletableFuture<Backend.Renewal> renewal = backend.renew(grant, seconds, left);
+            renewals.add(renewal);
+            renewal.whenComplete(
+                    (renewed, failure) -> {
+                        renewals.remove(renewal);
+                        // A ticket that has ended stays so, whatever the answer.
+                        if (left() > 0) take(renewed, seconds, failure);
+                        if (isEnded) result.completeExceptionally(endException());
+                        else if (failure != null) result.completeExceptionally(failure);
+                        else result.complete(remaining());
+                    });
+            return result;
+        }
+    }
+
+    private void take(Backend.Renewal renewed, int askedSeconds, Throwable failure) {
+        if (failure == null) {
+            grant = grant.renewed(renewed);
+            isCapped = renewed.lasts() < askedSeconds * 1_000_000_000L;
+        } else if (Answers.hasReason(failure, TicketingException.Reason.BUSY)) {
+            lose(Loss.REFUSED);
+        }
+    }
+
+    // All below needs the backend's lock.
+
+    /** Returns the ns that remain. It also records an expiry, so a later confirmation cannot revive the lock. */
+    long left() {
+        if (isEnded) return 0;
+        ClockReading now = backend.time().read();
+        long lostIn = Math.min(grant.remaining(now) - grant.margin(), holdLeft(now));
+        lostAt = now.awake() + lostIn;
+        if (lostIn > 0) return Math.min(grant.remaining(now), holdLeft(now));
+        expire();
+        return 0;
+    }
+
+    /** Starts automatic renewal, or gives it another maximum hold, which counts from now. */
+    void startRenewing(AcquireOptions options) {
+        if (isEnded) return;
+        maxHold = options.maxHold().toNanos();
+        heldSince = backend.time().read();
+        checkLease();
+        if (isEnded || renewer != null) return;
+        renewer = new Renewer(this, backend, grant.lease());
+        renewer.start(options.limit() == 1);
+    }
+
+    void stopRenewing() {
+        if (renewer != null) renewer.stop();
+    }
+
+    /** Returns the ns until a renewal is due, or until the end if no renewal would add anything. */
+    long renewalDueIn() {
+        long left = left();
+        ClockReading now = backend.time().read();
+        return isAtMaxHold(now) ? left : grant.remaining(now) - grant.lease() + grant.renewalInterval();
+    }
+
+    private long holdLeft(ClockReading now) {
+        return maxHold - now.since(heldSince);
+    }
+
+    /** Returns whether the lease reaches a maximum hold. */
+    private boolean isAtMaxHold(ClockReading now) {
+        return isCapped || grant.endsIn(now) - grant.margin() >= holdLeft(now);
+    }
+
+    /** Stops all that keeps or observes the lock, without releasing it. */
+    void end() {
+        isEnded = true;
+        if (ended.complete(null)) backend.countTickets(-1);
+        stopRenewing();
+        if (leaseCheck != null) leaseCheck.cancel();
+        for (CompletableFuture<?> renewal : List.copyOf(renewals)) renewal.cancel(false);
+    }
+
+    private void expire() {
+        if (isEnded) return;
+        // A test can end a lease in memory before the maximum hold.
+        boolean isEarly = grant.expired().isDone() && holdLeft(backend.time().read()) > 0;
+        lose(!isEarly && isAtMaxHold(backend.time().read()) ? Loss.MAX_HOLD : Loss.EXPIRED);
+    }
+
+    private void lose(Loss reason) {
+        isEnded = true;
+        TicketingException obstacle = reason == Loss.EXPIRED && renewer != null ? backend.obstacle() : null;
+        whyLost = reason.description + (obstacle == null ? "" : ": " + obstacle.getMessage());
+        warnOfLoss();
+        loss.complete(reason);
+        owner.accept(reason);
+        end();
+    }
+
+    private void warnOfLoss() {
+        String token = Long.toUnsignedString(grant.token());
+        Threads.warn("the lock " + grant.key() + " was lost under token " + token + ": " + whyLost);
+    }
+
+    private void checkLease() {
+        if (leaseCheck != null) leaseCheck.cancel();
+        if (left() == 0) return;
+        long delay = Math.min(lostAt - backend.time().now(), LEASE_CHECK_INTERVAL);
+        leaseCheck = backend.time().after(delay, this::checkLease);
+    }
+}
