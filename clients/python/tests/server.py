@@ -1,11 +1,13 @@
 """A server that grants every lock, and ends the grants that it is told to end."""
 
 import asyncio
+import base64
+import hashlib
 import ssl
 import struct
 from pathlib import Path
 
-HEADER_BYTES = {ord("A"): 10, ord("R"): 8, ord("a"): 32, ord("r"): 33, ord("w"): 32, ord("o"): 17}
+HEADER_BYTES = {ord("A"): 10, ord("R"): 8, ord("a"): 32, ord("r"): 33, ord("w"): 32, ord("o"): 17, ord("p"): 0}
 
 #: The certificate of the server with TLS. It is its own authority.
 CERTIFICATE = Path(__file__).with_name("cert.pem")
@@ -17,6 +19,13 @@ class Server:
 
     def __init__(self, lost=(), tls=False, leader=None, level=1):
         self.level = level
+        #: The auth token that it accepts; any if None.
+        self.auth_token = None
+        #: It reads requests and answers none while this is set.
+        self.is_silent = False
+        #: The op of each request.
+        self.ops = []
+        self.writers = []
         #: The key and the claim of each request of level 2, by its op.
         self.claimed = {op: [] for op in "arw"}
         #: The grants of level 2: the token of each key.
@@ -52,7 +61,12 @@ class Server:
         self.connections += 1
         try:
             writer.write(b"SHA-256 aB3dEf_g\n")
-            await reader.readline()
+            self.writers.append(writer)
+            proof = await reader.readline()
+            if self.auth_token is not None and proof != _proof(self.auth_token):
+                writer.write(b"Eauth_failed\n")
+                await reader.read()
+                raise ConnectionResetError
             while True:
                 op = (await reader.readexactly(1))[0]
                 header = await reader.readexactly(HEADER_BYTES[op])
@@ -60,10 +74,13 @@ class Server:
                 if writer.is_closing():
                     # The client has left. asyncio would log each further write.
                     raise ConnectionResetError
-                if self.leader is not None:
+                self.ops.append(chr(op))
+                if self.is_silent or op == ord("p"):
+                    pass
+                elif self.leader is not None:
                     writer.write(f"M{self.leader}\n".encode())
-                elif self.level == 2 and (op, key) == (ord("R"), b"\0level2\n"):
-                    writer.write(b"H\2\n")
+                elif self.level >= 2 and (op, key) == (ord("R"), b"\0level2\n"):
+                    writer.write(b"H%c\n" % self.level)
                 elif chr(op).islower():
                     self._level_2(writer, chr(op), header, key.split()[0])
                 elif op == ord("A"):
@@ -96,6 +113,9 @@ class Server:
             lease, owner = header[0], header[1:9]
             renewed = b"k" + owner + struct.pack(">I", lease * 1000)
             writer.write((renewed if name in self.held else b"b" + owner + b"\7") + line)
+        elif op == "w" and header[8:16] != bytes(8):
+            is_held = (name, header[16:]) in self.claimed["a"] and self._release(header[8:16], line).startswith(b"R")
+            writer.write(b"d" + header[:8] + bytes([is_held]) + line)
         elif op == "w":
             self.claimed[op].append((name, header[16:]))
             if header[16:] in self._queued:
@@ -112,6 +132,16 @@ class Server:
         if token:
             writer.write(b"e" + struct.pack(">Q", token) + b"\n")
 
+    def send(self, frame):
+        """Writes to every connection."""
+        for writer in self.writers:
+            if not writer.is_closing():
+                writer.write(frame)
+
+    def drop_waiters(self, name):
+        while self._queued:
+            self.send(b"b" + self._queued.popitem()[1] + b"\x08" + name.encode() + b"\n")
+
     def force_release(self, name):
         self.held.pop(name, None)
         for poll in [poll for poll in self.polls if poll[2] == name]:
@@ -125,6 +155,10 @@ class Server:
         self.released.append(name)
         self.force_release(name)
         return b"R" + token + key
+
+
+def _proof(auth_token):
+    return base64.urlsafe_b64encode(hashlib.sha256(auth_token + b"aB3dEf_g").digest()).rstrip(b"=") + b"\n"
 
 
 async def until(condition):

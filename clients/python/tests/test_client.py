@@ -82,4 +82,4 @@ class Locks(unittest.IsolatedAsyncioTestCase):
                     await client.wait_ready(60)
                     await client.acquire("a", wait=60)
             self.assertEqual(leader.asked, ["a"])
-            self.assertIn(f"DEBUG:ticketing:connected to {leader.address}", log.output)
+            self.assertIn(f"DEBUG:ticketing.connection:connected to {leader.address}", log.output)

@@ -1,55 +1,59 @@
 """The clients in memory, and through them what all clients offer on top of acquire and release."""
 
 import asyncio
+import gc
+import os
+import socket
+import subprocess
 import unittest
+from concurrent.futures import ThreadPoolExecutor
 
 import ticketing
 import ticketing.blocking
 from ticketing.testing import BlockingMemoryClient, MemoryClient
 
+from .server import until
+
 RELEASED = ticketing.ReleaseOutcome.RELEASED
 
 
-class Asyncio(unittest.IsolatedAsyncioTestCase):
+class Cases:
+    """They run against the table in memory and against a real server, which must behave alike."""
+
     async def test_a_held_lock_is_no_error_for_a_try(self):
-        async with MemoryClient() as client:
+        async with await self.client() as client:
             async with client.try_lock("a") as first, client.try_lock("a") as second:
                 self.assertEqual((first.token, second), (1, None))
             self.assertEqual((await client.try_acquire("a")).token, 2)
 
     async def test_waiters_are_served_in_order_and_a_cancelled_one_is_skipped(self):
-        async with MemoryClient() as client:
+        async with await self.client() as client:
             holder = await client.acquire("a")
             first, second, third = (asyncio.ensure_future(client.acquire("a", wait=60)) for _ in range(3))
             await asyncio.sleep(0)
             first.cancel()
+            await asyncio.wait([first])
+            await client.holders("a")
             await holder.release()
             self.assertEqual((await second).token, 2)
-            self.assertTrue(client.expire("a"))
+            await client.release("a", 2)
             self.assertEqual((await third).token, 3)
             self.assertIs(await second.result().release(), ticketing.ReleaseOutcome.NOT_CURRENT)
 
-    async def test_an_expired_lease_cancels_the_block(self):
-        async with MemoryClient() as client:
-            with self.assertRaises(ticketing.LeaseOver):
-                async with client.lock("a"):
-                    client.expire("a")
-                    await asyncio.Event().wait()
-
     async def test_the_decorator_holds_the_lock_that_the_arguments_name(self):
-        async with MemoryClient() as client:
+        async with await self.client() as client:
 
             @client.locked(lambda order: f"order-{order}")
             async def ship(order):
                 return ticketing.current_ticket().key, await client.try_acquire(f"order-{order}")
 
             self.assertEqual(await ship(7), ("order-7", None))
-            self.assertFalse(client.expire("order-7"))
+            self.assertEqual(await client.holders("order-7"), [])
             self.assertRaises(LookupError, ticketing.current_ticket)
             self.assertRaises(TypeError, client.locked("a"), print)
 
     async def test_readers_share_permits_are_counted_and_a_waiting_writer_is_not_overtaken(self):
-        async with MemoryClient() as client:
+        async with await self.client() as client:
             readers = [await client.acquire("a", shared=True, label=name) for name in ("one", "two")]
             self.assertEqual(await client.holders("a"), [(1, "one"), (2, "two")])
             writer = asyncio.ensure_future(client.acquire("a", wait=None, retry=True))
@@ -60,6 +64,159 @@ class Asyncio(unittest.IsolatedAsyncioTestCase):
             self.assertEqual((await writer).token, 3)
             permits = [await client.try_acquire("b", permits=2) for _ in range(3)]
             self.assertEqual([permit is not None for permit in permits], [True, True, False])
+
+    async def test_the_next_candidate_leads_when_the_leader_resigns_or_is_deposed(self):
+        async with await self.client() as client:
+            leaders = client.watch_leader("e")
+            self.assertIsNone(await leaders.__anext__())
+            first = await client.elect("e", "first")
+            second = asyncio.ensure_future(client.elect("e", "second"))
+            self.assertEqual(await leaders.__anext__(), (1, "first"))
+            await client.holders("e")
+            await first.resign()
+            with self.assertRaisesRegex(ticketing.LeaseOver, "refused"):
+                async with await second:
+                    self.assertEqual(await leaders.__anext__() or await leaders.__anext__(), (2, "second"))
+                    await self.force_release(client, "e")
+                    await asyncio.Event().wait()
+            self.assertIsNone(await client.leader("e"))
+
+    async def test_bad_options_are_named(self):
+        async with await self.client() as client:
+            for options, words in (
+                ({"wait": None}, "retry=True"),
+                ({"max_hold": 5}, "needs renew"),
+                ({"renew": True, "max_hold": 0}, "max_hold must"),
+                ({"label": "a\nb"}, "a label"),
+                ({"label": "é" * 65}, "a label"),
+                ({"permits": 0}, "permits must"),
+                ({"permits": 1025}, "permits must"),
+                ({"permits": 2.5}, "permits is an int"),
+                ({"permits": 2, "shared": True}, "exclude"),
+                ({"renewal": True}, "'renewal'"),
+            ):
+                with self.assertRaisesRegex((ValueError, TypeError), words):
+                    await client.acquire("a", **options)
+            for keys in ([], "ab", [f"k{number}" for number in range(17)]):
+                with self.assertRaisesRegex((ValueError, TypeError), "keys"):
+                    await client.acquire_all(keys)
+
+    async def test_a_ticket_that_does_not_watch_learns_of_a_forced_release_only_when_it_asks(self):
+        async with await self.client() as client:
+            for options in ({}, {"renew": True, "shared": True}):
+                with self.assertLogs("ticketing", "WARNING") as log, self.assertRaises(ticketing.LockLost):
+                    async with client.lock("a", lease=250, **options) as ticket:
+                        await self.force_release(client, "a")
+                        loss = ticket.loss
+                self.assertEqual((loss, len(log.output)), (None, 1))
+
+    async def test_a_lock_that_is_lost_early_is_held_until_its_release_which_reports_the_loss(self):
+        async with await self.client() as client:
+            ticket = await client.acquire("a", lease=250, renew=True, max_hold=0.01)
+            self.assertIs(await ticket.lost(), ticketing.Loss.MAX_HOLD)
+            self.assertEqual(await client.holders("a"), [(1, "")])
+            self.assertIs(await ticket.release(), ticketing.ReleaseOutcome.NOT_CURRENT)
+            self.assertEqual(await client.holders("a"), [])
+
+    async def test_a_nested_acquire_is_named_and_another_task_is_not_blamed(self):
+        async with await self.client() as client, client.lock("a", lease=250):
+            with self.assertRaisesRegex(ticketing.LockTimeout, "others"):
+                await asyncio.ensure_future(client.acquire("a", wait=0))
+            with self.assertRaisesRegex(ticketing.LockTimeout, "holds 'a' itself"):
+                await client.acquire("a", wait=0)
+            with self.assertLogs("ticketing", "WARNING") as log, self.assertRaises(ticketing.Error):
+                await client.acquire("a", wait=1)
+            self.assertIn("holds 'a' itself", log.output[0])
+
+    async def test_a_ticket_that_is_collected_without_a_release_is_logged(self):
+        async with await self.client() as client:
+            with self.assertLogs("ticketing", "WARNING") as log:
+                await (await client.acquire("released")).release()
+                await client.acquire("dropped", renew=True)
+                await until(lambda: gc.collect() >= 0 and log.output)
+            self.assertRegex("".join(log.output), "^WARNING:ticketing:lost 'dropped'.*garbage collected[^:]*$")
+
+    async def test_busy_has_a_cause_and_a_retry_outlasts_it(self):
+        async with await self.client(MAX_WAITERS="1") as client:
+            end = await self.make_busy(client, "a")
+            with self.assertRaises(ticketing.Busy) as caught:
+                await client.acquire("a", wait=60)
+            self.assertEqual((caught.exception.cause, caught.exception.is_definitive), ("limit", True))
+            retrying = asyncio.ensure_future(client.acquire("a", wait=60, retry=True))
+            await end()
+            await retrying
+
+    async def test_an_unknown_outcome_is_not_definitive(self):
+        async with await self.client() as client:
+            with self.assertRaises(ticketing.Indeterminate) as caught:
+                await self.acquire_without_an_answer(client, "a")
+            self.assertFalse(caught.exception.is_definitive)
+
+
+@unittest.skipUnless("SERVER_BINARY" in os.environ, "clients/test names the server")
+class AtAServer(Cases, unittest.IsolatedAsyncioTestCase):
+    async def client(self, **settings):
+        with socket.socket() as unused:
+            unused.bind(("127.0.0.1", 0))
+            port = str(unused.getsockname()[1])
+        command = [os.environ["SERVER_BINARY"], "serve", "--port", port, "--admin-bind", "off"]
+        quiet = {"stdout": subprocess.DEVNULL, "stderr": subprocess.DEVNULL}
+        self.server = await asyncio.create_subprocess_exec(*command, env={"AUTH_TOKEN": "secret", **settings}, **quiet)
+        self.addAsyncCleanup(self.kill)
+        client = ticketing.Client([f"127.0.0.1:{port}"], auth_token="secret")
+        await client.wait_ready(60)
+        return client
+
+    async def kill(self):
+        if self.server.returncode is None:
+            self.server.kill()
+        await self.server.wait()
+
+    async def force_release(self, client, key):
+        for holder in await client.holders(key):
+            await client.release(key, holder.token)
+
+    async def make_busy(self, client, key):
+        holder = await client.acquire(key)
+        waiter = asyncio.ensure_future(client.acquire(key, wait=60))
+        await client.holders(key)
+
+        async def end():
+            await holder.release()
+            await (await waiter).release()
+
+        return end
+
+    async def acquire_without_an_answer(self, client, key):
+        async with client.lock(key):
+            call = asyncio.ensure_future(client.acquire(key, wait=60))
+            await client.holders(key)
+            await self.kill()
+            await call
+
+
+class InMemory(Cases, unittest.IsolatedAsyncioTestCase):
+    async def client(self, **_):
+        return MemoryClient()
+
+    async def force_release(self, client, key):
+        client.force_release(key)
+
+    async def make_busy(self, client, key):
+        for _ in range(2):
+            client.fail_next("busy")
+        return lambda: asyncio.sleep(0)
+
+    async def acquire_without_an_answer(self, client, key):
+        client.fail_next("indeterminate")
+        await client.acquire(key)
+
+    async def test_an_expired_lease_cancels_the_block(self):
+        async with MemoryClient() as client:
+            with self.assertRaises(ticketing.LockLost):
+                async with client.lock("a"):
+                    client.expire("a")
+                    await asyncio.Event().wait()
 
     async def test_the_lost_signal_says_why_and_a_loss_is_final(self):
         async with MemoryClient() as client:
@@ -73,21 +230,6 @@ class Asyncio(unittest.IsolatedAsyncioTestCase):
                     await ticket.renew()
             ticket = await client.acquire("a")
             self.assertEqual(await asyncio.gather(ticket.lost(), ticket.release()), [None, RELEASED])
-
-    async def test_the_next_candidate_leads_when_the_leader_resigns_or_is_deposed(self):
-        async with MemoryClient() as client:
-            leaders = client.watch_leader("e")
-            self.assertIsNone(await leaders.__anext__())
-            first = await client.elect("e", "first")
-            second = asyncio.ensure_future(client.elect("e", "second"))
-            self.assertEqual(await leaders.__anext__(), (1, "first"))
-            await first.resign()
-            with self.assertRaisesRegex(ticketing.LeaseOver, "refused"):
-                async with await second:
-                    self.assertEqual(await leaders.__anext__(), (2, "second"))
-                    client.force_release("e")
-                    await asyncio.Event().wait()
-            self.assertIsNone(await client.leader("e"))
 
     async def test_several_keys_are_acquired_in_order_and_lost_together(self):
         async with MemoryClient() as client:
@@ -111,26 +253,6 @@ class Asyncio(unittest.IsolatedAsyncioTestCase):
                 with self.assertRaises(error):
                     await call
 
-    async def test_bad_options_are_named(self):
-        async with MemoryClient() as client:
-            for options, words in (
-                ({"wait": None}, "retry=True"),
-                ({"max_hold": 5}, "needs renew"),
-                ({"renew": True, "max_hold": 0}, "max_hold must"),
-                ({"label": "a\nb"}, "a label"),
-                ({"label": "é" * 65}, "a label"),
-                ({"permits": 0}, "permits must"),
-                ({"permits": 1025}, "permits must"),
-                ({"permits": 2.5}, "permits is an int"),
-                ({"permits": 2, "shared": True}, "exclude"),
-                ({"renewal": True}, "'renewal'"),
-            ):
-                with self.assertRaisesRegex((ValueError, TypeError), words):
-                    await client.acquire("a", **options)
-            for keys in ([], "ab", [f"k{number}" for number in range(17)]):
-                with self.assertRaisesRegex((ValueError, TypeError), "keys"):
-                    await client.acquire_all(keys)
-
 
 class Blocking(unittest.TestCase):
     def test_a_held_lock_is_no_error_for_a_try(self):
@@ -150,6 +272,11 @@ class Blocking(unittest.TestCase):
 
             self.assertRaises(ticketing.LockLost, work)
             self.assertRaises(TypeError, client.locked("a"), asyncio.sleep)
+
+    def test_a_nested_acquire_is_named_in_the_thread_that_holds_the_key(self):
+        with BlockingMemoryClient() as client, client.lock("a"), ThreadPoolExecutor() as pool:
+            self.assertRaisesRegex(ticketing.LockTimeout, "itself", client.acquire, "a", wait=0)
+            self.assertIn("others", str(pool.submit(client.acquire, "a", wait=0).exception()))
 
     def test_an_election_is_observed_and_its_loss_is_reported(self):
         with BlockingMemoryClient() as client:

@@ -1,50 +1,79 @@
 """Renewal and withdrawal where they meet the runtime: threads, forks, exits and the garbage collector."""
 
 import asyncio
+import contextlib
 import threading
 import unittest
 from unittest import mock
 
 import ticketing
 import ticketing.blocking
+from ticketing._call.claim import Claim
 from ticketing._call.remote import TICKET_WATCHES_MAX
 from ticketing._lease import clock as _clock
 from ticketing._lease.grant import Grant
+from ticketing.testing import MemoryClient
 
 from .server import Server, until
 from .test_runtime import finish, in_thread, start
 
 
+@contextlib.contextmanager
+def clock_at(seconds):
+    now = mock.Mock(return_value=seconds)
+    with mock.patch.multiple(_clock, _since_boot=now, _raw=now):
+        yield now
+
+
 class Leases(unittest.TestCase):
     def test_a_lease_follows_its_renewals_and_an_answer_after_its_end_revives_nothing(self):
-        with mock.patch.object(_clock, "now", return_value=(0.0,)) as now:
-            grant = Grant(b"a", 1, 30, (0.0,))
-            now.return_value = (20.0,)
-            grant.extend((15.0,), 30, 30)
-            grant.extend((10.0,), 30, 30)
+        with clock_at(0.0) as now:
+            grant = Grant(Claim(b"a", None), 1, 30, (0.0, 0.0))
+            now.return_value = 20.0
+            grant.extend((15.0, 15.0), 30, 30)
+            grant.extend((10.0, 10.0), 30, 30)
             self.assertEqual(grant.remaining(), 25)
-            now.return_value = (45.0,)
-            grant.extend((40.0,), 30, 30)
+            now.return_value = 45.0
+            grant.extend((40.0, 40.0), 30, 30)
             self.assertEqual((grant.remaining(), grant.loss()), (0, ticketing.Loss.EXPIRED))
 
     def test_a_short_renewal_is_the_last(self):
-        with mock.patch.object(_clock, "now", return_value=(10.0,)) as now:
-            grant = Grant(b"a", 1, 30, (0.0,))
-            grant.extend((10.0,), 30, 25)
+        with clock_at(10.0) as now:
+            grant = Grant(Claim(b"a", None), 1, 30, (0.0, 0.0))
+            grant.extend((10.0, 10.0), 30, 25)
             self.assertEqual(grant.remaining(), 25)
-            now.return_value = (35.0,)
+            now.return_value = 35.0
             self.assertIs(grant.loss(), ticketing.Loss.MAX_HOLD)
 
     def test_the_callers_maximum_hold_shortens_the_last_renewal_and_ends_the_lease(self):
-        with mock.patch.object(_clock, "now", return_value=(0.0,)) as now:
-            grant = Grant(b"a", 1, 30, (0.0,))
+        with clock_at(0.0) as now:
+            grant = Grant(Claim(b"a", None), 1, 30, (0.0, 0.0))
             grant.limit_hold(34.5)
-            now.return_value = (10.0,)
+            now.return_value = 10.0
             self.assertEqual((grant.is_extendable(), grant.next_lease_s()), (True, 25))
-            grant.extend((10.0,), 25, 25)
+            grant.extend((10.0, 10.0), 25, 25)
             self.assertEqual((grant.is_extendable(), grant.remaining()), (False, 24.5))
-            now.return_value = (34.5,)
+            now.return_value = 34.5
             self.assertIs(grant.loss(), ticketing.Loss.MAX_HOLD)
+
+    def test_a_renewed_lock_is_lost_one_budget_but_at_most_half_a_lease_early(self):
+        async def check(take, lost_at):
+            with clock_at(0.0) as now:
+                async with MemoryClient() as client:
+                    ticket = await take(client)
+                    now.return_value = lost_at - 0.01
+                    self.assertIsNone(ticket.loss)
+                    now.return_value = lost_at
+                    with self.assertLogs("ticketing", "WARNING") as log:
+                        self.assertIs(await ticket.lost(), ticketing.Loss.EXPIRED)
+                        self.assertEqual(ticket.remaining(), 0)
+                        self.assertIs(await ticket.release(), ticketing.ReleaseOutcome.NOT_CURRENT)
+                    self.assertEqual(len(log.output), 1)
+
+        asyncio.run(check(lambda client: client.acquire("a", lease=240, work_budget=3, renew=True), 237))
+        asyncio.run(check(lambda client: client.acquire("a", lease=240, work_budget=239, renew=True), 120))
+        asyncio.run(check(lambda client: client.acquire("a", lease=240, work_budget=3), 240))
+        asyncio.run(check(lambda client: client.elect("a", "me", lease=240), 160))
 
 
 class Renewal(unittest.IsolatedAsyncioTestCase):
@@ -59,6 +88,44 @@ class Renewal(unittest.IsolatedAsyncioTestCase):
         async with Server(level=2) as server:
             self.assertIsNone(await in_thread(work))
             self.assertEqual((set(server.claimed["r"]), server.released), (set(server.claimed["a"]), ["a"]))
+
+    async def test_it_continues_while_the_event_loop_is_blocked(self):
+        async def work():
+            client = ticketing.Client([server.address])
+            async with client, client.lock("a", wait=60, lease=5, renew=True) as ticket:
+                while len(server.claimed["r"]) < 3 and ticket.loss is None:
+                    threading.Event().wait(0.01)
+
+        async with Server(level=2) as server:
+            self.assertIsNone(await in_thread(lambda: asyncio.run(work())))
+            await until(lambda: server.connections == 0)
+
+    async def test_names_are_resolved_without_an_executor_and_after_the_main_thread_has_returned(self):
+        program = """
+            import threading
+            NAMES = [ADDRESSES[0].replace("127.0.0.1", "localhost")]
+            async def main():
+                loop, busy = asyncio.get_running_loop(), threading.Event()
+                for _ in range(40):
+                    loop.run_in_executor(None, busy.wait)
+                try:
+                    async with ticketing.Client(NAMES) as client:
+                        await client.wait_ready(20)
+                finally:
+                    busy.set()
+            def work():
+                threading.main_thread().join()
+                with client.lock("a", wait=20):
+                    pass
+            asyncio.run(main())
+            client = ticketing.blocking.Client(NAMES)
+            # This starts the client's thread, which newer versions of Python refuse later, and does not connect.
+            client._runner.run(lambda: asyncio.sleep(0))
+            threading.Thread(target=work).start()
+        """
+        async with Server(level=2) as server:
+            self.assertEqual(await finish(await start(program, server)), (0, ""))
+            self.assertEqual(server.released, ["a"])
 
     async def test_it_stops_for_a_ticket_that_is_dropped_or_at_its_maximum_hold(self):
         async with Server(level=2) as server, ticketing.Client([server.address]) as client:
@@ -83,7 +150,7 @@ class Renewal(unittest.IsolatedAsyncioTestCase):
 
         async def hold():
             keys = (f"k{number}" for number in range(10_000))
-            acquire = client._runner.client.acquire
+            acquire = client._client.acquire
             tickets = await asyncio.gather(*(acquire(key, wait=250, lease=250, renew=True) for key in keys))
             for ticket in tickets:
                 # As if a third of the lease had passed.

@@ -116,13 +116,15 @@ class NoLockIsLeftHeld(unittest.IsolatedAsyncioTestCase):
 
     async def test_by_an_interrupt_as_the_grant_arrives(self):
         program = """
-            import concurrent.futures
-            result = concurrent.futures.Future.result
-            def interrupted(future, timeout=None):
-                concurrent.futures.Future.result = result
-                result(future)
-                raise KeyboardInterrupt
-            concurrent.futures.Future.result = interrupted
+            latch = ticketing._threads.latch
+            def interrupted():
+                ticketing._threads.latch = latch
+                wait, wake = latch()
+                def interrupt():
+                    wait()
+                    raise KeyboardInterrupt
+                return interrupt, wake
+            ticketing._threads.latch = interrupted
             client = ticketing.blocking.Broker(ADDRESSES)
         """
         for call in ('client.acquire("a", wait=30)', 'with client.lock("a", wait=30): pass'):
@@ -238,8 +240,10 @@ class Causes(unittest.IsolatedAsyncioTestCase):
 
     async def test_a_follower_was_reached(self):
         async with Server(leader="leader.invalid:5225") as server, ticketing.Broker([server.address]) as client:
-            with self.assertRaisesRegex(ticketing.NoLeader, "leader.invalid:5225, which is not among the addresses"):
+            words = "leader.invalid:5225, which is not among the addresses.*follow_leader"
+            with self.assertLogs("ticketing", "WARNING") as log, self.assertRaisesRegex(ticketing.NoLeader, words):
                 await client.acquire("a", wait=2)
+            self.assertRegex("".join(log.output), words)
 
     async def test_a_block_may_release_its_ticket(self):
         def block(address):

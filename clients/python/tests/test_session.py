@@ -5,6 +5,7 @@ import unittest
 from unittest import mock
 
 from ticketing._call import request as _request
+from ticketing._call.claim import Claim
 from ticketing._connection import queries as _queries
 from ticketing._connection.session import Session
 
@@ -28,8 +29,9 @@ class Cancellation(unittest.IsolatedAsyncioTestCase):
             owner = Owner()
             session = Session(owner, 0, b"")
             session.data_received(b"SHA-256 aB3dEf_g\n")
+            session.level = 1
             request = _request.check(session._loop.time(), 60, 30, 0, {})
-            call = asyncio.ensure_future(session.acquire(b"a", request, None))
+            call = asyncio.ensure_future(session.acquire(Claim(b"a", None), request))
             await asyncio.sleep(0)
             grant = b"A" + (7).to_bytes(8, "big") + next(iter(session._acquires)).to_bytes(8, "big") + b"a\n"
             if is_granted_first:

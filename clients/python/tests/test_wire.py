@@ -2,12 +2,13 @@
 
 import unittest
 
+from ticketing import _legacy
 from ticketing._connection import wire as _wire
 
 
 class Frames(unittest.TestCase):
     def test_the_documented_examples_are_encoded_as_documented(self):
-        frame = _wire.encode_acquire(5, 30, 0x1122334455667788, b"order-1")
+        frame = _legacy.encode_acquire(5, 30, 0x1122334455667788, b"order-1")
         self.assertEqual(frame.hex(" "), "41 05 1e 11 22 33 44 55 66 77 88 6f 72 64 65 72 2d 31 0a")
         proof = _wire.proof(b"secret", b"aB3dEf_g")
         self.assertEqual(proof, b"WvDLEd0VIA9cVatiwxXYXRGMDSXw0ibHllLgAMBffdg\n")
@@ -44,7 +45,10 @@ class Frames(unittest.TestCase):
                 _wire.encode_renew(30, 10, 7, claim, b"job"),
                 f"72 1e 000000000000000a 0000000000000007 {claim.hex()} 6a6f62 0a",
             ),
-            (_wire.encode_withdraw(10, claim, b"job"), f"77 000000000000000a 0000000000000000 {claim.hex()} 6a6f62 0a"),
+            (
+                _wire.encode_withdraw(10, 0, claim, b"job"),
+                f"77 000000000000000a 0000000000000000 {claim.hex()} 6a6f62 0a",
+            ),
             (_wire.encode_watch(30, 10, 0, b"job"), "6f 1e 000000000000000a 0000000000000000 6a6f62 0a"),
         ):
             self.assertEqual(frame, bytes.fromhex(documented))
@@ -55,6 +59,6 @@ class Frames(unittest.TestCase):
         for end in range(len(frames)):
             self.assertEqual(_wire.decode(frames[:end], 0), (None, 0))
         self.assertEqual(_wire.decode(frames, 0), (("h", (10, 0x33, 2), b"job", ((7, "a b"), (8, ""))), len(frames)))
-        for faulty in (head + b"Lhost:1\n", frames[len(head) :], b"b" + bytes(8) + b"\x08job\n", b"H\0\n"):
+        for faulty in (head + b"Lhost:1\n", frames[len(head) :], b"b" + bytes(8) + b"\x09job\n", b"H\0\n"):
             with self.assertRaises(_wire.MalformedFrame):
                 _wire.decode(bytearray(faulty), 0)

@@ -3,7 +3,7 @@
 For programs that use asyncio::
 
     async with ticketing.Client(["127.0.0.1:5225"], auth_token="secret") as client:
-        async with client.lock("order-1", wait=5, lease=30) as ticket:
+        async with client.lock("order-1", wait=5, lease=30, retry=True) as ticket:
             ...  # the work, with ticket.token as the fencing token of every write
 
 :mod:`ticketing.blocking` has the same for all others.
@@ -12,7 +12,7 @@ An outcome is never guessed: :attr:`Error.is_definitive` says whether it is cert
 """
 
 from ._api.client import Client, current_ticket
-from ._api.ticket import Leadership, MultiTicket, Ticket
+from ._api.ticket import Leadership, Ticket, TicketSet
 from ._backend import Holder, ReleaseOutcome
 from ._call.request import Options
 from ._errors import (
@@ -35,8 +35,9 @@ from ._errors import (
 )
 from ._lease.grant import Loss
 
-#: The former name of :class:`Client`.
+# Deprecated names.
 Broker = Client
+MultiTicket = TicketSet
 
 __all__ = [
     "AuthRefused",
@@ -61,6 +62,7 @@ __all__ = [
     "ProtocolError",
     "ReleaseOutcome",
     "Ticket",
+    "TicketSet",
     "TlsError",
     "UnknownReason",
     "Unsupported",

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import enum
+import math
 from typing import NamedTuple, Protocol
 
 from ._call.request import Request
@@ -50,17 +51,16 @@ class Backend(Protocol):
     async def acquire(self, key: bytes, request: Request) -> Grant:
         """Acquires a lock. If the call is cancelled, a grant that arrives later is released."""
 
-    def give_back(self, grant: Grant) -> None:
-        """Ends, in the background, a grant that no caller has received."""
-
     async def renew(self, grant: Grant, deadline: float) -> None:
         """Extends or ends the grant, according to the answer. Without an answer it raises."""
 
-    async def poll(self, key: bytes, version: int, wait_s: int, deadline: float) -> State:
-        """Returns the holders once their version differs from ``version``, or after ``wait_s``."""
+    async def poll(self, key: bytes, version: int, wait_s: int, deadline: float, patience: float = math.inf) -> State:
+        """Returns the holders once their version differs from ``version``, or after ``wait_s``. It raises
+        :class:`NoLeader` if no leader has had the poll for ``patience`` seconds, or the answer is that late."""
 
-    def release(self, key: bytes, token: int) -> asyncio.Future[ReleaseOutcome]:
-        """Starts a release, which continues whether or not it is awaited. Do not cancel the future."""
+    def release(self, key: bytes, token: int, grant: Grant | None = None) -> asyncio.Future[ReleaseOutcome]:
+        """Starts a release, which continues whether or not it is awaited. Do not cancel the future. With ``grant`` it
+        ends that grant only, even if another one has the same token."""
 
     async def wait_ready(self, timeout: float) -> None:
         """Returns once requests are served."""

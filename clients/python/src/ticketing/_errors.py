@@ -18,13 +18,18 @@ class LockTimeout(Error):
 class Busy(Error):
     """The server is at one of its limits. The lock was not acquired."""
 
+    #: ``"limit"``, ``"quarantine"``, ``"disk_full"`` or ``"forbidden"``; None if the server gave no cause.
+    cause: str | None = None
+
 
 class Forbidden(Busy):
     """The client's identity may not do this, or the lease exceeds its maximum hold. A retry does not help."""
 
+    cause = "forbidden"
+
 
 class Unsupported(Error):
-    """The call needs protocol level 2, which the leader does not offer. Nothing was sent."""
+    """The leader is too old for this call. Nothing was sent."""
 
 
 class Indeterminate(Error):
@@ -78,13 +83,11 @@ class Closed(Error):
     """The client is closed."""
 
 
-class LeaseOver(Error):
-    """The lease ended before the work under it was done, so the work was cancelled."""
-
-    is_definitive = False
-
-
 class LockLost(Error):
     """Another client may have held the lock before the work was done, or before it was renewed."""
 
     is_definitive = False
+
+
+class LeaseOver(LockLost):
+    """The lock was lost during a block, which was cancelled. Catch :class:`LockLost`, which covers every loss."""

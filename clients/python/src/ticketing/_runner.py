@@ -1,10 +1,10 @@
-"""The thread in which the blocking client runs the asyncio client.
+"""A thread with an event loop. The blocking client runs in one, and so do the asyncio client's standby renewals.
 
 Faults handled:
 
 - A forked child has no copy of the thread. So the thread starts at the first call of each process.
 - A caller can be interrupted at any moment, also when its result is ready. So a call can be undone afterwards.
-- A call that races with ``close`` must end. It is either submitted before the loop is told to stop, and then
+- A call that races with ``stop`` must end. It is either submitted before the loop is told to stop, and then
   completes or is cancelled, or it is refused.
 - The thread is a daemon, so the program could exit before a release is sent. An exit handler waits for it.
 """
@@ -13,48 +13,50 @@ from __future__ import annotations
 
 import asyncio
 import atexit
-import concurrent.futures
 import contextlib
-import functools
+import contextvars
 import os
 import threading
 import weakref
+from _thread import RLock
 from collections.abc import Callable, Coroutine
 from typing import Any, Generic, TypeVar
 
-from ._api.client import Client
+from . import _threads
 from ._errors import Closed
 
 Result = TypeVar("Result")
+
+#: The thread for which a task of a runner works.
+CALLER: contextvars.ContextVar[weakref.ref[Any]] = contextvars.ContextVar("ticketing.caller")
+
+#: The state that a forked child inherited. It is never collected: its finalizers would unregister the parent's
+#: sockets from the epoll instance that both processes share.
+INHERITED: list[object] = []
 
 _RUNNERS: weakref.WeakSet[Runner] = weakref.WeakSet()
 
 
 class Runner:
-    """Runs coroutines of one client for any thread."""
+    """Runs coroutines for any thread. ``drain`` runs when the program exits."""
 
-    def __init__(self, client: Client) -> None:
-        self.client = client
-        self._is_closed = False
-        self._forget_thread()
+    def __init__(self, drain: Callable[[], Coroutine[Any, Any, None]] | None = None) -> None:
+        self._drain = drain
+        self._is_stopped = False
+        # A signal handler may call the client while its thread holds this. gevent does not patch this class.
+        self._mutex = RLock()
+        #: The loop, and a function that waits for its thread.
+        self._running: tuple[asyncio.AbstractEventLoop, Callable[[], object]] | None = None
         _RUNNERS.add(self)
-
-    def _forget_thread(self) -> None:
-        # A signal handler may call the client while its thread holds this.
-        self._mutex = threading.RLock()
-        self._running: tuple[asyncio.AbstractEventLoop, threading.Thread] | None = None
 
     def submit(self, callback: Callable[[], object]) -> None:
         """Has the thread call ``callback``."""
         with self._mutex:
-            if self._is_closed:
+            if self._is_stopped:
                 raise Closed("the client is closed")
             if self._running is None:
-                # Not the program's loop policy: uvloop does not survive a fork.
-                loop = asyncio.SelectorEventLoop()
-                thread = threading.Thread(target=self._serve, args=(loop,), name="ticketing", daemon=True)
-                thread.start()
-                self._running = loop, thread
+                loop = _threads.new_loop()
+                self._running = loop, _threads.start("ticketing", lambda: _serve(loop))
             self._running[0].call_soon_threadsafe(callback)
 
     def run(self, start: Callable[[], Coroutine[Any, Any, Result]]) -> Result:
@@ -66,40 +68,47 @@ class Runner:
             call.undo(lambda _: None)
             raise
 
-    def close(self) -> None:
+    def stop(self, close: Callable[[], Coroutine[Any, Any, None]]) -> None:
+        """Runs ``close`` if the thread was started, and ends the thread."""
         with self._mutex:
-            running = self._running
-            if running is None:
-                self._is_closed = True
+            if self._running is None:
+                self._is_stopped = True
                 return
+            loop, join = self._running
         try:
             with contextlib.suppress(Closed):
-                self.run(self.client.close)
+                self.run(close)
         finally:
             with self._mutex:
-                if not self._is_closed:
-                    self._is_closed = True
-                    running[0].call_soon_threadsafe(running[0].stop)
-        running[1].join()
-
-    def _serve(self, loop: asyncio.AbstractEventLoop) -> None:
-        loop.run_forever()
-        loop.run_until_complete(_cancel_other_tasks())
-        loop.close()
+                if not self._is_stopped:
+                    self._is_stopped = True
+                    loop.call_soon_threadsafe(loop.stop)
+        join()
 
 
 class Call(Generic[Result]):
     """One coroutine, from the caller's thread to the runner's and back."""
 
+    _task: asyncio.Task[Result]
+
     def __init__(self, runner: Runner, start: Callable[[], Coroutine[Any, Any, Result]]) -> None:
         self._runner = runner
         self._start = start
-        self._task: asyncio.Task[Result] | None = None
-        self._result: concurrent.futures.Future[Result] = concurrent.futures.Future()
 
     def run(self) -> Result:
-        self._runner.submit(self._begin)
-        return self._result.result()
+        wait, wake = _threads.latch()
+        caller = weakref.ref(threading.current_thread())
+
+        def begin() -> None:
+            CALLER.set(caller)
+            self._task = asyncio.get_running_loop().create_task(self._start())
+            self._task.add_done_callback(lambda _: wake())
+
+        self._runner.submit(begin)
+        wait()
+        if self._task.cancelled():
+            raise Closed("the client is closed")
+        return self._task.result()
 
     def undo(self, give_back: Callable[[Result], object]) -> None:
         """Cancels the call. If it has a result all the same, ``give_back`` gets that, in the runner's thread."""
@@ -109,7 +118,7 @@ class Call(Generic[Result]):
                 give_back(task.result())
 
         def cancel() -> None:
-            if self._task is None:
+            if not hasattr(self, "_task"):
                 return
             if self._task.cancel():
                 self._task.add_done_callback(on_done)
@@ -119,16 +128,11 @@ class Call(Generic[Result]):
         with contextlib.suppress(Closed):
             self._runner.submit(cancel)
 
-    def _begin(self) -> None:
-        self._task = asyncio.get_running_loop().create_task(self._start())
-        self._task.add_done_callback(self._end)
 
-    def _end(self, task: asyncio.Task[Result]) -> None:
-        error = Closed("the client is closed") if task.cancelled() else task.exception()
-        if error is None:
-            self._result.set_result(task.result())
-        else:
-            self._result.set_exception(error)
+def _serve(loop: asyncio.AbstractEventLoop) -> None:
+    loop.run_forever()
+    loop.run_until_complete(_cancel_other_tasks())
+    loop.close()
 
 
 async def _cancel_other_tasks() -> None:
@@ -138,21 +142,18 @@ async def _cancel_other_tasks() -> None:
     await asyncio.gather(*tasks, return_exceptions=True)
 
 
-async def _drain(client: Client) -> None:
-    await client._backend().drain()
-
-
 @atexit.register
 def _drain_at_exit() -> None:
     for runner in list(_RUNNERS):
-        if runner._running is not None and runner.client._bound is not None:
+        if runner._running is not None and runner._drain is not None:
             with contextlib.suppress(Closed):
-                runner.run(functools.partial(_drain, runner.client))
+                runner.run(runner._drain)
 
 
 def _forget_threads_in_child() -> None:
     for runner in _RUNNERS:
-        runner._forget_thread()
+        INHERITED.append(runner._running)
+        runner._mutex, runner._running = RLock(), None
 
 
 if hasattr(os, "register_at_fork"):

@@ -3,7 +3,7 @@
 ::
 
     with ticketing.blocking.Client(["127.0.0.1:5225"], auth_token="secret") as client:
-        with client.lock("order-1", wait=5, lease=30) as ticket:
+        with client.lock("order-1", wait=5, lease=30, retry=True) as ticket:
             ...  # the work, with ticket.token as the fencing token of every write
 
 A client has one thread, in which an event loop runs the asyncio client. That thread renews leases while the caller
@@ -20,7 +20,7 @@ import functools
 import inspect
 import os
 import ssl
-from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Iterator, Mapping
+from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 from ._api import client as _client
@@ -35,10 +35,9 @@ from ._runner import Call, Runner
 if TYPE_CHECKING:
     from typing_extensions import Self, Unpack
 
-__all__ = ["Broker", "Client", "Leadership", "MultiTicket", "Ticket", "current_ticket"]
+__all__ = ["Broker", "Client", "Leadership", "MultiTicket", "Ticket", "TicketSet", "current_ticket"]
 
 Function = TypeVar("Function", bound=Callable[..., Any])
-Item = TypeVar("Item")
 AsyncHold = TypeVar("AsyncHold", bound=_ticket.Hold)
 BlockingHold = TypeVar("BlockingHold", bound="_Hold")
 
@@ -54,9 +53,17 @@ class Client:
         *,
         auth_token: str | bytes = b"",
         tls: ssl.SSLContext | None = None,
-        follow_leader: bool = False,
+        follow_leader: bool | None = None,
+        token_file: _settings.File = None,
+        ca_file: _settings.File = None,
     ) -> None:
-        self._runner = Runner(_client.Client(addresses, auth_token=auth_token, tls=tls, follow_leader=follow_leader))
+        files = {"token_file": token_file, "ca_file": ca_file}
+        self._wrap(_client.Client(addresses, auth_token=auth_token, tls=tls, follow_leader=follow_leader, **files))
+
+    def _wrap(self, client: _client.Client) -> None:
+        client._binding.standby = None
+        self._client = client
+        self._runner = Runner(client._binding.drain)
 
     @classmethod
     def from_env(cls, environ: Mapping[str, str] | None = None) -> Self:
@@ -80,7 +87,7 @@ class Client:
     ) -> Ticket:
         """Acquires a lock, see :meth:`ticketing.Client.acquire`. An exception that comes meanwhile, like
         ``KeyboardInterrupt``, withdraws the request."""
-        start = self._runner.client.acquire
+        start = self._client.acquire
         return self._take(Ticket, lambda: start(key, wait=wait, lease=lease, work_budget=work_budget, **options))
 
     def try_acquire(
@@ -104,7 +111,7 @@ class Client:
         """Holds a lock while a block runs. :class:`ticketing.LockLost` is raised at its end if another client
         may have held the lock before. Nothing ends the block earlier: see :attr:`Ticket.loss`. The block may
         release the ticket early. A child that is forked in the block leaves the release to its parent."""
-        start = self._runner.client.acquire
+        start = self._client.acquire
         return self._hold(Ticket, lambda: start(key, wait=wait, lease=lease, work_budget=work_budget, **options))
 
     @contextlib.contextmanager
@@ -158,10 +165,10 @@ class Client:
         lease: float = 30.0,
         work_budget: float = 0.0,
         **options: Unpack[Options],
-    ) -> MultiTicket:
+    ) -> TicketSet:
         """Acquires up to 16 locks, or none, see :meth:`ticketing.Client.acquire_all`."""
-        start, names = self._runner.client.acquire_all, _listed(keys)
-        return self._take(MultiTicket, lambda: start(names, wait=wait, lease=lease, work_budget=work_budget, **options))
+        start, names = self._client.acquire_all, _listed(keys)
+        return self._take(TicketSet, lambda: start(names, wait=wait, lease=lease, work_budget=work_budget, **options))
 
     def lock_all(
         self,
@@ -171,43 +178,54 @@ class Client:
         lease: float = 30.0,
         work_budget: float = 0.0,
         **options: Unpack[Options],
-    ) -> contextlib.AbstractContextManager[MultiTicket]:
+    ) -> contextlib.AbstractContextManager[TicketSet]:
         """Like :meth:`lock`, for the locks of :meth:`acquire_all`."""
-        start, names = self._runner.client.acquire_all, _listed(keys)
-        return self._hold(MultiTicket, lambda: start(names, wait=wait, lease=lease, work_budget=work_budget, **options))
+        start, names = self._client.acquire_all, _listed(keys)
+        return self._hold(TicketSet, lambda: start(names, wait=wait, lease=lease, work_budget=work_budget, **options))
 
-    def elect(self, key: str, label: str, *, lease: float = 10.0) -> Leadership:
+    def elect(self, key: str, label: str, *, lease: float = 10.0, work_budget: float | None = None) -> Leadership:
         """Waits until this caller leads, see :meth:`ticketing.Client.elect`."""
-        return self._take(Leadership, lambda: self._runner.client.elect(key, label, lease=lease))
+        return self._take(Leadership, lambda: self._client.elect(key, label, lease=lease, work_budget=work_budget))
 
     def holders(self, key: str, *, timeout: float = 5.0) -> list[Holder]:
         """Returns the holders of a lock, see :meth:`ticketing.Client.holders`."""
-        return self._runner.run(lambda: self._runner.client.holders(key, timeout=timeout))
+        return self._runner.run(lambda: self._client.holders(key, timeout=timeout))
 
     def leader(self, key: str, *, timeout: float = 5.0) -> Holder | None:
         """Returns the winner of the election ``key``, or None while there is none."""
-        return self._runner.run(lambda: self._runner.client.leader(key, timeout=timeout))
+        return self._runner.run(lambda: self._client.leader(key, timeout=timeout))
 
-    def watch(self, key: str) -> Iterator[list[Holder]]:
+    def watch(self, key: str, *, on_contact: Callable[[bool], object] | None = None) -> Iterator[list[Holder]]:
         """Yields the holders of a lock now and after each change, see :meth:`ticketing.Client.watch`. Closing the
-        client ends a thread's wait with :class:`ticketing.Closed`."""
-        return self._iterate(self._runner.client.watch(key))
+        client ends a thread's wait with :class:`ticketing.Closed`. ``on_contact`` is called in the thread that
+        iterates."""
+        events = self._client._watch(key)
 
-    def watch_leader(self, key: str) -> Iterator[Holder | None]:
+        async def take() -> list[Holder] | bool:
+            return await events.__anext__()
+
+        while True:
+            event = self._runner.run(take)
+            if not isinstance(event, bool):
+                yield event
+            elif on_contact is not None:
+                on_contact(event)
+
+    def watch_leader(self, key: str, *, on_contact: Callable[[bool], object] | None = None) -> Iterator[Holder | None]:
         """Yields the winner of the election ``key`` now and after each change; None while there is none."""
-        return self._iterate(self._runner.client.watch_leader(key))
+        return (next(iter(holders), None) for holders in self.watch(key, on_contact=on_contact))
 
     def release(self, key: str, token: int) -> ReleaseOutcome:
         """Releases a grant by its token. It is tried for 5 s."""
-        return self._runner.run(lambda: self._runner.client.release(key, token))
+        return self._runner.run(lambda: self._client.release(key, token))
 
     def wait_ready(self, timeout: float = 5.0) -> None:
         """Returns once a leader serves, see :meth:`ticketing.Client.wait_ready`."""
-        self._runner.run(lambda: self._runner.client.wait_ready(timeout))
+        self._runner.run(lambda: self._client.wait_ready(timeout))
 
     def close(self) -> None:
         """Ends the calls that wait, finishes the releases and closes all connections. This takes at most 5 s."""
-        self._runner.close()
+        self._runner.stop(self._client.close)
 
     def _take(
         self, wrap: Callable[[Runner, AsyncHold], BlockingHold], start: Callable[[], Coroutine[Any, Any, AsyncHold]]
@@ -240,17 +258,6 @@ class Client:
         if not was_held:
             raise ticket._lock_lost()
 
-    def _iterate(self, items: AsyncIterator[Item]) -> Iterator[Item]:
-        async def take() -> Item:
-            return await items.__anext__()
-
-        while True:
-            yield self._runner.run(take)
-
-
-#: The former name of :class:`Client`.
-Broker = Client
-
 
 class _Hold:
     """One or more locks that are held until :meth:`remaining` is 0."""
@@ -279,7 +286,7 @@ class _Hold:
         self._runner.run(self._ticket.renew)
 
     def remaining(self) -> float:
-        """Returns the seconds for which the lock is surely still held: 0 once a release has started."""
+        """Returns the seconds for which the lock is surely still held: 0 once it is lost or a release has started."""
         return self._ticket.remaining()
 
     def wait_lease_over(self, timeout: float) -> bool:
@@ -303,7 +310,7 @@ class _Hold:
         try:
             return self._runner.run(self._ticket._finish)
         except Closed:
-            return self.remaining() > 0 or self._ticket._is_released_in_time
+            return self.loss is None
 
     def _lock_lost(self) -> LockLost:
         return LockLost(self._ticket._explain("the lock was lost before the work was done"))
@@ -320,10 +327,10 @@ class Ticket(_Hold):
         self.token = ticket.token
 
 
-class MultiTicket(_Hold):
+class TicketSet(_Hold):
     """Several locks. They are lost when one of them is, and released together."""
 
-    def __init__(self, runner: Runner, ticket: _ticket.MultiTicket) -> None:
+    def __init__(self, runner: Runner, ticket: _ticket.TicketSet) -> None:
         super().__init__(runner, ticket)
         #: The fencing token of each key.
         self.tokens = ticket.tokens
@@ -348,6 +355,11 @@ class Leadership(Ticket):
                 self._runner.submit(self._ticket._release_in_background)
         elif not self._finish() and kind is None:
             raise self._lock_lost()
+
+
+# Deprecated names.
+Broker = Client
+MultiTicket = TicketSet
 
 
 def current_ticket() -> Ticket:

@@ -2,6 +2,7 @@
 
 They are real clients in everything but the network: the same checks, blocks, errors, renewals, shared locks,
 watches and growing tokens. Leases expire in real time, or when the test calls ``expire`` or ``force_release``.
+Like a server, the table keeps its own leases, and does not tell a ticket what it could not know.
 """
 
 from __future__ import annotations
@@ -10,16 +11,19 @@ import asyncio
 import contextlib
 import math
 from collections import deque
-from typing import NamedTuple
+from typing import Literal, NamedTuple
 
 from . import blocking
+from ._api.binding import Binding
 from ._api.client import Client
 from ._backend import Holder, ReleaseOutcome, State
+from ._call.claim import Claim
 from ._call.request import Request
-from ._errors import Closed, LockTimeout
-from ._lease import clock as _clock
+from ._connection.queries import refusal
+from ._connection.wire import Cause
+from ._errors import Closed, Error, Indeterminate, LockTimeout
+from ._lease import clock
 from ._lease.grant import Grant, Loss
-from ._runner import Runner
 
 __all__ = ["BlockingMemoryClient", "MemoryClient"]
 
@@ -29,15 +33,23 @@ class MemoryClient(Client):
 
     def __init__(self) -> None:
         self._table = _Table()
-        self._set_up(lambda: self._table)
+        self._binding = Binding(lambda: self._table)
 
     def expire(self, key: str) -> bool:
         """Ends the leases on ``key`` now, as if their time had passed. Returns whether the lock was held."""
         return self._table.end(key.encode(), Loss.EXPIRED)
 
     def force_release(self, key: str) -> bool:
-        """Takes ``key`` from its holders, as an operator can. Returns whether the lock was held."""
+        """Takes ``key`` from its holders, as an operator can. Returns whether the lock was held. Only a renewed
+        exclusive ticket notices at once; any other does at its next renewal or its release."""
         return self._table.end(key.encode(), Loss.REFUSED)
+
+    def fail_next(self, failure: Literal["busy", "indeterminate"]) -> None:
+        """Makes the next attempt to acquire raise :class:`ticketing.Busy` or :class:`ticketing.Indeterminate`. Failures
+        queue up. A call that retries consumes them, as it would with a server."""
+        if failure not in ("busy", "indeterminate"):
+            raise ValueError(f'the failure is "busy" or "indeterminate", not {failure!r}')
+        self._table.failures.append(refusal(Cause.LIMIT) if failure == "busy" else Indeterminate("there was no answer"))
 
 
 class BlockingMemoryClient(blocking.Client):
@@ -45,7 +57,7 @@ class BlockingMemoryClient(blocking.Client):
 
     def __init__(self) -> None:
         self._memory = MemoryClient()
-        self._runner = Runner(self._memory)
+        self._wrap(self._memory)
 
     def expire(self, key: str) -> bool:
         """Ends the leases on ``key`` now, as if their time had passed. Returns whether the lock was held."""
@@ -63,9 +75,15 @@ class BlockingMemoryClient(blocking.Client):
 
         return self._runner.run(force_release)
 
+    def fail_next(self, failure: Literal["busy", "indeterminate"]) -> None:
+        """Makes the next attempt to acquire fail, see :meth:`MemoryClient.fail_next`."""
+        self._memory.fail_next(failure)
+
 
 class _Entry(NamedTuple):
+    #: The lease as the holder counts it, and as the table does.
     grant: Grant
+    lease: Grant
     request: Request
 
 
@@ -73,8 +91,9 @@ class _Table:
     """The backend. The first waiter of a key waits for its holders, the others for their turn."""
 
     def __init__(self) -> None:
-        # The table tells a ticket directly that its lock has ended.
+        # The table stands in for the watches of tickets.
         self.spare_watches = 0
+        self.failures: deque[Error] = deque()
         self._held: dict[bytes, list[_Entry]] = {}
         self._queues: dict[bytes, deque[object]] = {}
         self._changed: asyncio.Future[None] | None = None
@@ -85,6 +104,10 @@ class _Table:
         return contextlib.nullcontext()
 
     async def acquire(self, key: bytes, request: Request) -> Grant:
+        while self.failures:
+            failure = self.failures.popleft()
+            if not request.retry or (request.is_immediate and failure.is_definitive):
+                raise failure
         loop = asyncio.get_running_loop()
         queue, place = self._queues.setdefault(key, deque()), object()
         queue.append(place)
@@ -94,10 +117,7 @@ class _Table:
                 holders = self._holders(key)
                 limit = min(each.limit for each in (request, *(holder.request for holder in holders)))
                 if len(holders) < limit and queue[0] is place:
-                    self._token += 1
-                    grant = Grant(key, self._token, request.lease_s, _clock.now())
-                    self._held[key] = [*holders, _Entry(grant, request)]
-                    return grant
+                    return self._grant(key, request)
                 if request.is_immediate or loop.time() >= request.deadline:
                     raise LockTimeout("others held the lock until the wait was over")
                 await self._wait_for_change(key, request.deadline)
@@ -105,39 +125,56 @@ class _Table:
             queue.remove(place)
             self._notify()
 
-    def give_back(self, grant: Grant) -> None:
-        self.release(grant.key, grant.token)
+    def _grant(self, key: bytes, request: Request) -> Grant:
+        self._token += 1
+        token, now = self._token, clock.now()
+        claim = Claim(key, lambda _: self._free(key, token))
+        claim.open_attempts = 1
+        grant, lease = (Grant(claim, token, request.lease_s, now) for _ in range(2))
+        self._held[key] = [*self._holders(key), _Entry(grant, lease, request)]
+        return grant
 
     async def renew(self, grant: Grant, deadline: float) -> None:
         self._check_open()
-        if any(holder.grant is grant for holder in self._holders(grant.key)):
-            grant.extend(_clock.now(), grant.lease_s, grant.lease_s)
-        else:
-            grant.end(Loss.REFUSED)
+        leases = [holder.lease for holder in self._holders(grant.key) if holder.grant is grant]
+        if not leases:
+            return grant.end(Loss.REFUSED)
+        now, seconds = clock.now(), grant.next_lease_s()
+        for each in (*leases, grant):
+            each.extend(now, seconds, seconds)
 
-    async def poll(self, key: bytes, version: int, wait_s: int, deadline: float) -> State:
+    async def poll(self, key: bytes, version: int, wait_s: int, deadline: float, patience: float = math.inf) -> State:
         while True:
             self._check_open()
-            holders = [Holder(grant.token, request.label.decode()) for grant, request in self._holders(key)]
+            holders = [Holder(grant.token, request.label.decode()) for grant, _, request in self._holders(key)]
             current = hash(tuple(holders)) or 1
             if current != version:
                 return current, holders
             await self._wait_for_change(key, deadline)
 
-    def release(self, key: bytes, token: int) -> asyncio.Future[ReleaseOutcome]:
-        holders = self._holders(key)
-        self._held[key] = [holder for holder in holders if holder.grant.token != token]
-        is_current = len(self._held[key]) < len(holders)
-        self._notify()
+    def release(self, key: bytes, token: int, grant: Grant | None = None) -> asyncio.Future[ReleaseOutcome]:
+        holders = [holder for holder in self._holders(key) if holder.grant.token == token]
+        self._free(key, token)
+        if holders and grant is None:
+            _notice_release(holders[0])
         outcome: asyncio.Future[ReleaseOutcome] = asyncio.get_running_loop().create_future()
-        outcome.set_result(ReleaseOutcome.RELEASED if is_current else ReleaseOutcome.NOT_CURRENT)
+        result = ReleaseOutcome.RELEASED if holders else ReleaseOutcome.NOT_CURRENT
+        # As with a server, other tasks run before the reply arrives.
+        outcome.get_loop().call_soon(outcome.set_result, result)
         return outcome
+
+    def _free(self, key: bytes, token: int) -> None:
+        self._held[key] = [holder for holder in self._holders(key) if holder.grant.token != token]
+        self._notify()
 
     def end(self, key: bytes, loss: Loss) -> bool:
         holders = self._holders(key)
         for holder in holders:
-            holder.grant.end(loss)
-        self._notify()
+            self._free(key, holder.grant.token)
+            if loss is Loss.EXPIRED:
+                holder.grant.end(loss)
+            else:
+                _notice_release(holder)
         return bool(holders)
 
     async def wait_ready(self, timeout: float) -> None:
@@ -158,17 +195,23 @@ class _Table:
             raise Closed("the client is closed")
 
     def _holders(self, key: bytes) -> list[_Entry]:
-        return [holder for holder in self._held.get(key, []) if holder.grant.remaining() > 0]
+        return [holder for holder in self._held.get(key, []) if holder.lease.remaining() > 0]
 
     async def _wait_for_change(self, key: bytes, deadline: float) -> None:
         """Returns at a change of the table, when a lease on ``key`` may have expired, or at the deadline."""
         loop = asyncio.get_running_loop()
         if self._changed is None or self._changed.get_loop() is not loop:
             self._changed = loop.create_future()
-        timeout = min([deadline - loop.time(), *(holder.grant.remaining() for holder in self._holders(key))])
+        timeout = min([deadline - loop.time(), *(holder.lease.remaining() for holder in self._holders(key))])
         await asyncio.wait([self._changed], timeout=None if timeout == math.inf else timeout)
 
     def _notify(self) -> None:
         if self._changed is not None:
             self._changed.set_result(None)
             self._changed = None
+
+
+def _notice_release(holder: _Entry) -> None:
+    """Ends a ticket that would watch its key at a server."""
+    if holder.request.renew and holder.request.limit == 1:
+        holder.grant.end(Loss.REFUSED)

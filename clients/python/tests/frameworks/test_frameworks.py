@@ -39,6 +39,7 @@ def start(ticketing_server, tmp_path):
     def start(command, *descriptors):
         options = {"cwd": tmp_path, "env": environment, "pass_fds": descriptors, "start_new_session": True}
         processes.append(subprocess.Popen([sys.executable, "-m", *command.split()], **options))
+        return processes[-1]
 
     yield start
     for process in processes:
@@ -52,6 +53,7 @@ def start(ticketing_server, tmp_path):
     [
         ("uvicorn asgi_app:app --lifespan off --fd {}", "uvloop"),
         ("gunicorn wsgi_app:app --preload --workers 2 --bind fd://{}", "worker"),
+        ("gunicorn wsgi_app:app --preload --worker-class gevent --bind fd://{}", "worker"),
     ],
 )
 def test_every_request_gets_the_lock(start, command, place):
@@ -73,6 +75,10 @@ def test_every_task_of_a_prefork_worker_gets_the_lock(start, tmp_path):
     while len(list(tmp_path.glob("*.done"))) < CALLS and time.monotonic() < until:
         time.sleep(0.05)
     assert {file.stem for file in tmp_path.glob("*.done")} == {f"worker-{token + 1}" for token in range(CALLS)}
+
+
+def test_two_clients_and_django_work_under_gevent(start):
+    assert start("gevent_app").wait(PATIENCE) == 0
 
 
 def test_uvloop_resolves_names_and_reports_a_tls_failure(ticketing_server):

@@ -7,21 +7,21 @@ import contextlib
 import contextvars
 import functools
 import inspect
+import logging
 import math
-import os
 import ssl
-import weakref
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterable, Mapping
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 
-from .._backend import WATCH_WAIT, Backend, Holder, ReleaseOutcome
+from .._backend import WATCH_WAIT, Holder, ReleaseOutcome
 from .._call import acquiring as _acquiring
 from .._call import request as _request
 from .._call.remote import Remote
 from .._call.request import Options
-from .._errors import Busy, Closed, Forbidden, InsufficientLease, LockTimeout
+from .._errors import Busy, Forbidden, InsufficientLease, LockTimeout, NoLeader
 from . import settings as _settings
-from .ticket import Leadership, MultiTicket, Ticket, holding
+from .binding import Binding
+from .ticket import Leadership, Ticket, TicketSet, holding
 
 if TYPE_CHECKING:
     from typing_extensions import Self, Unpack
@@ -29,23 +29,24 @@ if TYPE_CHECKING:
 #: Seconds before a watch is retried at a server that has too many.
 WATCH_RETRY_PAUSE = 1.0
 
+#: Seconds without a leader, or by which its answer is late, after which a watch has lost contact.
+CONTACT_TIMEOUT = 2.0
+
 AsyncFunction = TypeVar("AsyncFunction", bound=Callable[..., Awaitable[Any]])
 
 _CURRENT_TICKET: contextvars.ContextVar[Ticket] = contextvars.ContextVar("ticketing.current_ticket")
 
-_CLIENTS: weakref.WeakSet[Client] = weakref.WeakSet()
-
-#: The state that a forked child inherited. It is never collected: its finalizers would unregister the parent's
-#: sockets from the epoll instance that both processes share.
-_INHERITED: list[object] = []
+_log = logging.getLogger("ticketing")
 
 
 class Client:
     """A client of one server or cluster.
 
     ``addresses`` are those of all nodes, each as ``host:port`` and spelled as in the cluster's own configuration.
-    ``tls`` turns TLS on. With ``follow_leader`` the client also dials a leader that a node names, so one address is
-    enough. The nodes then decide where it connects; without TLS, so can an attacker on the path.
+    ``tls`` turns TLS on. ``token_file`` and ``ca_file`` replace ``auth_token`` and ``tls``, and are read again when a
+    node refuses the token or its certificate is not trusted. With ``follow_leader`` the client also dials a leader
+    that a node names, so one address is enough. That is the default if it verifies the nodes by TLS; without TLS, an
+    attacker on the path could decide where it connects.
 
     It connects at its first use, and belongs to that event loop until the loop is closed. A forked child makes its
     own connections. Close it, or use it with ``async with``.
@@ -57,16 +58,12 @@ class Client:
         *,
         auth_token: str | bytes = b"",
         tls: ssl.SSLContext | None = None,
-        follow_leader: bool = False,
+        follow_leader: bool | None = None,
+        token_file: _settings.File = None,
+        ca_file: _settings.File = None,
     ) -> None:
-        settings = _settings.check(addresses, auth_token, tls, follow_leader)
-        self._set_up(lambda: Remote(settings))
-
-    def _set_up(self, create_backend: Callable[[], Backend]) -> None:
-        self._create_backend = create_backend
-        self._bound: tuple[asyncio.AbstractEventLoop, Backend] | None = None
-        self._is_closed = False
-        _CLIENTS.add(self)
+        settings = _settings.Settings(addresses, auth_token, tls, follow_leader, token_file, ca_file)
+        self._binding = Binding(lambda: Remote(settings))
 
     @classmethod
     def from_env(cls, environ: Mapping[str, str] | None = None) -> Self:
@@ -76,7 +73,7 @@ class Client:
         return cls(**_settings.from_environment(environ))
 
     async def __aenter__(self) -> Self:
-        self._backend()
+        self._binding.backend()
         return self
 
     async def __aexit__(self, *_: object) -> None:
@@ -99,13 +96,14 @@ class Client:
         ``work_budget`` is left of it when the grant comes, the lock is given back.
 
         :class:`Options` lists the further arguments. With ``retry`` the wait may be longer, or None for no limit. With
-        ``renew`` the work budget is the longest step between two checks of the ticket.
+        ``renew`` the work budget is the time that the work needs to stop: the lock counts as lost that long, but at most
+        half a lease, before its lease ends.
 
         Cancelling the call withdraws the request. A grant that comes all the same is given back.
         """
         name = _request.check_key(key)
         request = _request.check(asyncio.get_running_loop().time(), wait, lease, work_budget, options)
-        return await _acquiring.acquire(Ticket, self._backend, [name], request)
+        return await _acquiring.acquire(Ticket, self._binding, [name], request)
 
     async def try_acquire(
         self, key: str, *, lease: float = 30.0, work_budget: float = 0.0, **options: Unpack[Options]
@@ -128,9 +126,8 @@ class Client:
     ) -> AsyncIterator[Ticket]:
         """Holds a lock while a block runs: ``async with client.lock("key") as ticket``.
 
-        The block is cancelled when the lock is lost, and :class:`LeaseOver` is raised. :class:`LockLost` is
-        raised if the block was done, but another client may have held the lock before its end. The block may
-        release the ticket early.
+        The block is cancelled when the lock is lost. :class:`LockLost` is raised then, and also if the block was done
+        but another client may have held the lock before its end. The block may release the ticket early.
         """
         ticket = await self.acquire(key, wait=wait, lease=lease, work_budget=work_budget, **options)
         async with holding(ticket):
@@ -186,12 +183,12 @@ class Client:
         lease: float = 30.0,
         work_budget: float = 0.0,
         **options: Unpack[Options],
-    ) -> MultiTicket:
+    ) -> TicketSet:
         """Acquires up to 16 locks within one wait, or none. Callers cannot deadlock, in whatever order they name the
         keys. The options are those of :meth:`acquire`, and apply to each key."""
         names = _request.check_keys(keys)
         request = _request.check(asyncio.get_running_loop().time(), wait, lease, work_budget, options)
-        return await _acquiring.acquire(MultiTicket, self._backend, names, request)
+        return await _acquiring.acquire(TicketSet, self._binding, names, request)
 
     @contextlib.asynccontextmanager
     async def lock_all(
@@ -202,89 +199,96 @@ class Client:
         lease: float = 30.0,
         work_budget: float = 0.0,
         **options: Unpack[Options],
-    ) -> AsyncIterator[MultiTicket]:
+    ) -> AsyncIterator[TicketSet]:
         """Like :meth:`lock`, for the locks of :meth:`acquire_all`."""
         tickets = await self.acquire_all(keys, wait=wait, lease=lease, work_budget=work_budget, **options)
         async with holding(tickets):
             yield tickets
 
-    async def elect(self, key: str, label: str, *, lease: float = 10.0) -> Leadership:
+    async def elect(self, key: str, label: str, *, lease: float = 10.0, work_budget: float | None = None) -> Leadership:
         """Waits, without a limit and across failovers, until this caller leads. ``label`` tells the others who that
-        is, for example by an address. If the leader dies, the next candidate takes over within ``lease``."""
+        is, for example by an address. If the leader dies, the next candidate takes over within ``lease``.
+        Leadership counts as lost ``work_budget`` before the lease ends: a third of the lease unless set."""
         name = _request.check_key(key)
         options = Options(label=label, renew=True, retry=True)
-        request = _request.check(asyncio.get_running_loop().time(), None, lease, 0, options)
+        budget = lease / 3 if work_budget is None else work_budget
+        request = _request.check(asyncio.get_running_loop().time(), None, lease, budget, options)
+        request = request._replace(work_budget=request.margin)
         while True:
             # The process may have been paused as the grant arrived.
             with contextlib.suppress(InsufficientLease):
-                return await _acquiring.acquire(Leadership, self._backend, [name], request)
+                return await _acquiring.acquire(Leadership, self._binding, [name], request)
 
     async def holders(self, key: str, *, timeout: float = 5.0) -> list[Holder]:
         """Returns the holders of a lock, the oldest first. The list may be outdated: only a ticket proves a lock."""
         name = _request.check_key(key)
         deadline = asyncio.get_running_loop().time() + _request.check_timeout(timeout)
-        _, holders = await self._backend().poll(name, 0, 0, deadline)
+        _, holders = await self._binding.backend().poll(name, 0, 0, deadline)
         return holders
 
     async def leader(self, key: str, *, timeout: float = 5.0) -> Holder | None:
         """Returns the winner of the election ``key``, or None while there is none."""
         return next(iter(await self.holders(key, timeout=timeout)), None)
 
-    async def watch(self, key: str) -> AsyncGenerator[list[Holder], None]:
+    async def watch(
+        self, key: str, *, on_contact: Callable[[bool], object] | None = None
+    ) -> AsyncGenerator[list[Holder], None]:
         """Yields the holders of a lock now and after each change, also across failovers. Quick changes may be merged,
-        but the newest state always arrives."""
-        name, known = _request.check_key(key), 0
+        but the newest state always arrives. ``on_contact`` gets False when no leader has served the watch for 2 s, and
+        True when one does again."""
+        async for event in self._watch(key):
+            if not isinstance(event, bool):
+                yield event
+            elif on_contact is not None:
+                on_contact(event)
+
+    async def _watch(self, key: str) -> AsyncGenerator[list[Holder] | bool, None]:
+        """Yields each new list of holders, and each change of contact."""
+        name, known, has_contact = _request.check_key(key), 0, True
         while True:
             try:
-                version, holders = await self._backend().poll(name, known, WATCH_WAIT, math.inf)
+                # No state has version 0, so a leader replies to that at once.
+                asked = known if has_contact else 0
+                state = await self._binding.backend().poll(name, asked, WATCH_WAIT, math.inf, CONTACT_TIMEOUT)
             except Forbidden:
                 raise
-            except Busy:
-                await asyncio.sleep(WATCH_RETRY_PAUSE)
+            except (Busy, NoLeader) as error:
+                if has_contact:
+                    _log.warning("the watch of %r has lost contact: %s", key, error)
+                    has_contact = False
+                    yield False
+                await asyncio.sleep(WATCH_RETRY_PAUSE if isinstance(error, Busy) else 0)
                 continue
-            if version != known:
-                known = version
-                yield holders
+            if not has_contact:
+                _log.info("the watch of %r has contact again", key)
+                has_contact = True
+                yield True
+            if state[0] != known:
+                known = state[0]
+                yield state[1]
 
-    async def watch_leader(self, key: str) -> AsyncGenerator[Holder | None, None]:
+    async def watch_leader(
+        self, key: str, *, on_contact: Callable[[bool], object] | None = None
+    ) -> AsyncGenerator[Holder | None, None]:
         """Yields the winner of the election ``key`` now and after each change; None while there is none."""
-        async for holders in self.watch(key):
+        async for holders in self.watch(key, on_contact=on_contact):
             yield next(iter(holders), None)
 
     async def release(self, key: str, token: int) -> ReleaseOutcome:
         """Releases a grant by its token. It is tried for 5 s."""
         name, number = _request.check_key(key), _request.check_token(token)
-        return await asyncio.shield(self._backend().release(name, number))
+        return await asyncio.shield(self._binding.backend().release(name, number))
 
     async def wait_ready(self, timeout: float = 5.0) -> None:
         """Returns once a leader has answered a request that changes nothing. Otherwise it raises the error that
         names the cause, after ``timeout`` seconds at the latest. Calls work without this."""
         _request.check_timeout(timeout)
-        await self._backend().wait_ready(timeout)
+        await self._binding.backend().wait_ready(timeout)
 
     async def close(self) -> None:
         """Ends the calls that wait, finishes the releases and withdrawals, and closes all connections. This takes at
         most 5 s. Locks that are still held are no longer renewed, and end with their leases."""
-        try:
-            if self._bound is not None and not self._is_closed:
-                await self._backend().close()
-        finally:
-            self._is_closed = True
-
-    def _backend(self) -> Backend:
-        """Returns the backend of the running event loop."""
-        if self._is_closed:
-            raise Closed("the client is closed")
-        loop = asyncio.get_running_loop()
-        if self._bound is not None:
-            bound_loop, backend = self._bound
-            if bound_loop is loop:
-                return backend
-            if not bound_loop.is_closed():
-                raise RuntimeError("the client belongs to another event loop: create one client for each loop")
-            backend.abandon()
-        self._bound = loop, self._create_backend()
-        return self._bound[1]
+        await self._binding.close()
 
 
 def current_ticket() -> Ticket:
@@ -293,14 +297,3 @@ def current_ticket() -> Ticket:
     if ticket is None:
         raise LookupError("no function with the decorator Client.locked is running")
     return ticket
-
-
-def _unbind_in_child() -> None:
-    for client in _CLIENTS:
-        if client._bound is not None:
-            _INHERITED.append(client._bound)
-            client._bound = None
-
-
-if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_unbind_in_child)

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import ssl
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
-from typing import TypedDict
+from typing import Any, NamedTuple, Union
 
-from .._connection import wire as _wire
+from .._connection import wire
 
 #: The maximum number of configured addresses.
 ADDRESSES_MAX = 16
@@ -19,19 +20,65 @@ DEV_ADDRESSES = "127.0.0.1:5225,127.0.0.1:5226,127.0.0.1:5227"
 _BOOLEANS = {"true": True, "1": True, "yes": True, "false": False, "0": False, "no": False}
 
 
-class Settings(TypedDict):
-    """The arguments of a client."""
+File = Union[str, "os.PathLike[str]", None]
 
-    addresses: list[str]
+
+class Credentials(NamedTuple):
+    """What a dial uses."""
+
     auth_token: bytes
     tls: ssl.SSLContext | None
-    follow_leader: bool
 
 
-def check(
-    addresses: Iterable[str], auth_token: str | bytes, tls: ssl.SSLContext | None, follow_leader: bool
-) -> Settings:
-    """Checks the arguments in the caller's thread, where an exception reaches the caller."""
+class Settings:
+    """The arguments of a client. They are checked in the caller's thread, where an exception reaches the caller."""
+
+    def __init__(
+        self,
+        addresses: Iterable[str],
+        auth_token: str | bytes = b"",
+        tls: ssl.SSLContext | None = None,
+        follow_leader: bool | None = None,
+        token_file: File = None,
+        ca_file: File = None,
+    ) -> None:
+        self.addresses = _check_addresses(addresses)
+        if not isinstance(auth_token, (str, bytes, bytearray)):
+            raise TypeError(f"auth_token must be str or bytes, not {type(auth_token).__name__}")
+        if not isinstance(tls, (ssl.SSLContext, bool, type(None))):
+            raise TypeError(f"tls must be an ssl.SSLContext, not {type(tls).__name__}")
+        if (auth_token and token_file) or (tls and ca_file):
+            raise ValueError("token_file excludes auth_token, and ca_file excludes tls")
+        # The program may change its directory before a file is read again.
+        self._token_file, self._ca_file = (path and os.path.abspath(path) for path in (token_file, ca_file))
+        self._ca_bytes = b""
+        secret = auth_token.encode() if isinstance(auth_token, str) else bytes(auth_token)
+        if token_file:
+            secret = _read("token_file", token_file, _token_in)
+        if ca_file:
+            tls = _read("ca_file", ca_file, _authorities_in)
+        self.credentials = Credentials(secret, tls or None)
+        is_verified = tls.check_hostname if isinstance(tls, ssl.SSLContext) else bool(tls)
+        self.follows_leader = is_verified if follow_leader is None else follow_leader
+        #: True once a node has accepted the credentials. From then on a refusal may be part of a rotation.
+        self.was_accepted = False
+
+    def reread(self) -> None:
+        """Reads the token file and the CA file again. One that is unreadable or empty keeps its old value, and so does
+        a pipe, which would block."""
+        auth_token, tls = self.credentials
+        with contextlib.suppress(OSError, ValueError):
+            if self._token_file and os.path.isfile(self._token_file):
+                auth_token = _token_in(self._token_file)
+        with contextlib.suppress(OSError):
+            if self._ca_file and os.path.isfile(self._ca_file):
+                pem = Path(self._ca_file).read_bytes()
+                if pem != self._ca_bytes:
+                    tls, self._ca_bytes = _authorities_in(self._ca_file), pem
+        self.credentials = Credentials(auth_token, tls)
+
+
+def _check_addresses(addresses: Iterable[str]) -> list[str]:
     if isinstance(addresses, str):
         raise ValueError(f"addresses must be a list, such as [{addresses!r}]")  # noqa: TRY004
     distinct = list(dict.fromkeys(addresses))
@@ -39,12 +86,7 @@ def check(
         raise ValueError(f"1 to {ADDRESSES_MAX} addresses are needed")
     for address in distinct:
         split(address)
-    if not isinstance(auth_token, (str, bytes, bytearray)):
-        raise TypeError(f"auth_token must be str or bytes, not {type(auth_token).__name__}")
-    if not isinstance(tls, (ssl.SSLContext, bool, type(None))):
-        raise TypeError(f"tls must be an ssl.SSLContext, not {type(tls).__name__}")
-    secret = auth_token.encode() if isinstance(auth_token, str) else bytes(auth_token)
-    return Settings(addresses=distinct, auth_token=secret, tls=tls or None, follow_leader=follow_leader)
+    return distinct
 
 
 def split(address: str) -> tuple[str, int]:
@@ -58,39 +100,48 @@ def split(address: str) -> tuple[str, int]:
 def is_address(address: str) -> bool:
     host, _, port = address.rpartition(":")
     is_port = port.isdecimal() and 0 < int(port) < 65536
-    return is_port and bool(host) and "/" not in host and len(address) < _wire.FRAME_BYTES_MAX
+    return is_port and bool(host) and "/" not in host and len(address) < wire.FRAME_BYTES_MAX
 
 
-def from_environment(environ: Mapping[str, str] | None) -> Settings:
-    """Reads the variables that the command line reads. An empty variable counts as not set."""
+def from_environment(environ: Mapping[str, str] | None) -> dict[str, Any]:
+    """Returns a client's arguments from the variables of the command line. An empty variable counts as not set."""
     environ = os.environ if environ is None else environ
     addresses = [address.strip() for address in (environ.get("TICKETING_ADDRS") or DEV_ADDRESSES).split(",")]
     if not all(map(is_address, addresses)):
         raise ValueError(f"TICKETING_ADDRS is {environ['TICKETING_ADDRS']!r}: an address is host:port")
-    follow = environ.get("TICKETING_FOLLOW") or "false"
-    if follow not in _BOOLEANS:
+    follow = environ.get("TICKETING_FOLLOW")
+    if follow and follow not in _BOOLEANS:
         raise ValueError(f"TICKETING_FOLLOW is {follow!r}: it must be true or false")
-    return check(addresses, _auth_token(environ), _tls(environ.get("TICKETING_CA")), _BOOLEANS[follow])
-
-
-def _auth_token(environ: Mapping[str, str]) -> bytes:
-    token, path = environ.get("TICKETING_AUTH_TOKEN", ""), environ.get("TICKETING_AUTH_TOKEN_FILE")
-    if not path:
-        return os.fsencode(token)
-    if token:
+    token = os.fsencode(environ.get("TICKETING_AUTH_TOKEN", ""))
+    if token and environ.get("TICKETING_AUTH_TOKEN_FILE"):
         raise ValueError("TICKETING_AUTH_TOKEN and TICKETING_AUTH_TOKEN_FILE are both set: give one of them")
+    arguments: dict[str, Any] = {"addresses": addresses, "auth_token": token, "tls": None}
+    arguments["follow_leader"] = _BOOLEANS.get(follow or "")
+    for variable, file, value, read in (
+        ("TICKETING_AUTH_TOKEN_FILE", "token_file", "auth_token", _token_in),
+        ("TICKETING_CA", "ca_file", "tls", _authorities_in),
+    ):
+        if path := environ.get(variable):
+            content = _read(variable, path, read)
+            # A pipe can be read only once.
+            arguments.update({file: path} if os.path.isfile(path) else {value: content})
+    return arguments
+
+
+def _read(name: str, path: str | os.PathLike[str], read: Callable[[str], Any]) -> Any:
     try:
-        lines = Path(path).read_bytes().split(b"\n")
-    except OSError as error:
-        raise ValueError(f"TICKETING_AUTH_TOKEN_FILE is {path!r}: {error.strerror}") from error
+        return read(os.fspath(path))
+    except (OSError, ValueError) as error:
+        raise ValueError(f"{name} is {path!r}: {getattr(error, 'strerror', None) or error}") from error
+
+
+def _token_in(path: str) -> bytes:
+    lines = Path(path).read_bytes().split(b"\n")
     first = next(filter(None, (line.removesuffix(b"\r") for line in lines)), None)
     if first is None:
-        raise ValueError(f"TICKETING_AUTH_TOKEN_FILE is {path!r}: the file has no token")
+        raise ValueError("the file has no token")
     return first
 
 
-def _tls(path: str | None) -> ssl.SSLContext | None:
-    try:
-        return ssl.create_default_context(cafile=path) if path else None
-    except OSError as error:
-        raise ValueError(f"TICKETING_CA is {path!r}: {error}") from error
+def _authorities_in(path: str) -> ssl.SSLContext:
+    return ssl.create_default_context(cafile=path)

@@ -4,17 +4,21 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import functools
+import logging
 import os
+import sys
 import weakref
 from collections.abc import AsyncIterator, Callable
 from types import TracebackType
 from typing import TYPE_CHECKING, Any
 
-from .._backend import Backend, ReleaseOutcome
+from .._backend import ReleaseOutcome
 from .._call.request import Request
 from .._errors import Closed, Error, LeaseOver, LockLost
 from .._lease.grant import Grant, Loss
 from .._lease.renewal import Renewal
+from .binding import Binding
 
 if TYPE_CHECKING:
     from typing_extensions import Self
@@ -25,40 +29,54 @@ LEASE_CHECK_INTERVAL = 1.0
 #: Seconds for which a call of ``renew`` is tried.
 RENEW_TIMEOUT = 5.0
 
+_log = logging.getLogger("ticketing")
+
 
 class Hold:
     """One or more locks that are held until :meth:`remaining` is 0."""
 
-    def __init__(self, backend: Callable[[], Backend], grants: list[Grant]) -> None:
-        self._backend = backend
+    def __init__(self, binding: Binding, grants: list[Grant]) -> None:
+        self._binding = binding
         self._grants = grants
         self._renewals: list[Renewal] = []
         self._process = os.getpid()
+        self._is_delivered = False
         #: The first release, which decides whether the lock was held until the end of the work.
         self._release: asyncio.Future[ReleaseOutcome] | None = None
-        self._loss_before_release: Loss | None = None
-        self._is_released_in_time = False
+        #: The grant that was lost first, before any release.
+        self._lost: Grant | None = None
+
+    def __del__(self, is_finalizing: Callable[[], bool] = sys.is_finalizing) -> None:
+        if is_finalizing() or not self._is_delivered or self._binding.is_closed or os.getpid() != self._process:
+            return
+        for grant in self._grants:
+            grant.report("its ticket was garbage collected without a release, so it ends with its lease")
 
     def remaining(self) -> float:
-        """Returns the seconds for which the lock is surely still held: 0 once a release has started."""
+        """Returns the seconds for which the lock is surely still held: 0 once it is lost or a release has started."""
         return self._lease_left() if self._release is None else 0.0
 
     @property
     def loss(self) -> Loss | None:
-        """The reason why the lock was lost; None while it is held, and after a release in time. A loss is final."""
-        if self._release is not None:
-            return self._loss_before_release
-        return next(filter(None, (grant.loss() for grant in self._grants)), None)
+        """The reason why the lock was lost; None while it is held, and after a release in time. A loss is final.
+        This reads the clock, and is cheap enough for every turn of a loop."""
+        if self._release is None and self._lost is None:
+            for grant in self._grants:
+                if grant.loss():
+                    self._lost = grant
+                    break
+        return None if self._lost is None else self._lost.loss()
 
     async def lost(self) -> Loss | None:
-        """Waits until the lock is lost, and returns the reason. Returns None if it is released before."""
-        await self._wait_while(self.remaining)
+        """Waits until the lock is lost, and returns the reason. Returns None if it is released before. A renewed lock
+        is lost one work budget before its lease ends."""
+        await self._wait_while(self._until_lost_or_released)
         return self.loss
 
     async def lease_over(self) -> None:
-        """Returns when the lease has expired, on a clock that continues while the machine sleeps. A release
-        does not end this wait."""
-        await self._wait_while(self._lease_left)
+        """Returns when the lease has expired or the lock is lost, on a clock that continues while the machine sleeps.
+        A release does not end this wait."""
+        await self._wait_while(self._until_lost)
 
     async def renew(self) -> None:
         """Starts a new lease under the same token. It is tried for 5 s. :class:`LockLost` is raised if the lock is no
@@ -66,42 +84,90 @@ class Hold:
         if os.getpid() != self._process:
             raise Closed("the ticket belongs to the parent process, which alone may renew it")
         if self.remaining() > 0:
-            backend = self._backend()
+            backend = self._binding.backend()
             deadline = asyncio.get_running_loop().time() + min(RENEW_TIMEOUT, self.remaining())
             renewals = (backend.renew(grant, deadline) for grant in self._grants)
             for error in await asyncio.gather(*renewals, return_exceptions=True):
                 if error is not None and self.remaining() > 0:
                     raise error
         if self.remaining() == 0:
-            raise LockLost(f"the lock is no longer held: {self.loss.value if self.loss else 'it was released'}")
+            raise LockLost(self._explain("the lock is no longer held", ": it was released"))
 
     async def release(self) -> ReleaseOutcome:
         """Releases the lock. It is tried for 5 s, even if the caller is cancelled. After an error the lock ends
-        with its lease."""
-        return await asyncio.shield(self._release_once() if self._release is None else self._release_all())
+        with its lease. A lock that was already lost is ``NOT_CURRENT``, whatever the server replies."""
+        try:
+            outcome = await asyncio.shield(self._release_once() if self._release is None else self._release_all())
+        except Error:
+            if not self.loss:
+                raise
+        return ReleaseOutcome.NOT_CURRENT if self.loss else outcome
 
     def _lease_left(self) -> float:
-        return min(grant.remaining() for grant in self._grants)
+        return min(map(Grant.remaining, self._grants))
+
+    def _until_lost(self) -> float:
+        return min(map(Grant.until_lost, self._grants))
+
+    def _until_lost_or_released(self) -> float:
+        return self._until_lost() if self._release is None else 0.0
+
+    def _call_after(self, seconds_left: Callable[[], float], callback: Callable[[], object]) -> Callable[[], None]:
+        """Has the event loop call ``callback`` once no seconds are left. Returns a function that cancels this."""
+        loop = asyncio.get_running_loop()
+        timer: asyncio.TimerHandle
+
+        def check() -> None:
+            nonlocal timer
+            if listener in self._grants[0].listeners:
+                timer.cancel()
+                left = seconds_left()
+                if left > 0:
+                    timer = loop.call_later(min(left, LEASE_CHECK_INTERVAL), check)
+                else:
+                    cancel()
+                    callback()
+
+        def cancel() -> None:
+            timer.cancel()
+            for grant in self._grants:
+                grant.listeners.discard(listener)
+
+        listener = functools.partial(loop.call_soon_threadsafe, check)
+        for grant in self._grants:
+            grant.listeners.add(listener)
+        timer = loop.call_later(min(seconds_left(), LEASE_CHECK_INTERVAL), check)
+        return cancel
 
     async def _wait_while(self, seconds_left: Callable[[], float]) -> None:
-        while seconds_left() > 0:
-            waiter = asyncio.get_running_loop().create_future()
-            for grant in self._grants:
-                grant.waiters.add(waiter)
-            try:
-                await asyncio.wait([waiter], timeout=min(seconds_left(), LEASE_CHECK_INTERVAL))
-            finally:
-                for grant in self._grants:
-                    grant.waiters.discard(waiter)
+        ended = asyncio.Event()
+        cancel = self._call_after(seconds_left, ended.set)
+        try:
+            await ended.wait()
+        finally:
+            cancel()
+
+    def _deliver(self) -> None:
+        """From now on a loss is logged."""
+        self._is_delivered = True
+        for grant in self._grants:
+            grant.in_use.append(None)
 
     def _start_renewing(self, request: Request) -> None:
-        reference = weakref.ref(self)
+        reference, backend = weakref.ref(self), self._binding.backend()
 
         def is_wanted() -> bool:
             hold = reference()
-            return hold is not None and hold.remaining() > 0
+            return hold is not None and bool(hold._renewals) and not hold.loss and not hold._binding.is_closed
 
-        self._renewals = [Renewal(self._backend(), grant, is_wanted, request) for grant in self._grants]
+        for grant in self._grants:
+            grant.limit_hold(request.max_hold)
+            grant.margin = request.margin
+            self._renewals.append(Renewal(lambda: backend, grant, is_wanted))
+            if request.limit == 1:
+                self._renewals[-1].watch()
+            if self._binding.standby is not None:
+                self._binding.standby.add(grant, is_wanted)
 
     def _stop_renewing(self) -> None:
         while self._renewals:
@@ -109,17 +175,24 @@ class Hold:
 
     def _release_once(self) -> asyncio.Future[ReleaseOutcome]:
         if self._release is None:
-            self._loss_before_release = self.loss
-            self._is_released_in_time = self._loss_before_release is None
+            is_lost = bool(self.loss)
             self._release = self._release_all()
+            if not is_lost:
+                self._release.add_done_callback(self._released)
             # A forked child must leave its copy of the parent's event loop alone.
             if os.getpid() == self._process:
                 self._stop_renewing()
                 self._grants[0].wake()
+            for grant in self._grants:
+                grant.in_use.clear()
         return self._release
 
+    def _released(self, release: asyncio.Future[ReleaseOutcome]) -> None:
+        if not release.cancelled() and not release.exception() and release.result() is ReleaseOutcome.NOT_CURRENT:
+            _log.warning("lost %r: the server no longer had the grant when it was released", self)
+
     def _release_all(self) -> asyncio.Future[ReleaseOutcome]:
-        releases = [self._backend().release(grant.key, grant.token) for grant in self._grants]
+        releases = [self._binding.backend().release(grant.key, grant.token, grant) for grant in self._grants]
         if len(releases) == 1:
             return releases[0]
         combined = asyncio.ensure_future(_combine(releases))
@@ -137,11 +210,10 @@ class Hold:
             outcome = await asyncio.shield(self._release_once())
         except Error:
             outcome = ReleaseOutcome.OVER
-        # The server's answer decides. Without one, the client's clock does.
-        return self._is_released_in_time if outcome is ReleaseOutcome.OVER else outcome is ReleaseOutcome.RELEASED
+        return not self.loss and outcome is not ReleaseOutcome.NOT_CURRENT
 
-    def _explain(self, message: str) -> str:
-        return message if self.loss is None else f"{message}: {self.loss.value}"
+    def _explain(self, message: str, otherwise: str = "") -> str:
+        return f"{message}: {self._lost.explanation}" if self.loss and self._lost else message + otherwise
 
 
 class Ticket(Hold):
@@ -162,7 +234,7 @@ class Ticket(Hold):
         return f"{type(self).__name__}(key={self.key!r}, token={self.token}, remaining={self.remaining():.3f})"
 
 
-class MultiTicket(Hold):
+class TicketSet(Hold):
     """Several locks. They are lost when one of them is, and released together."""
 
     @property
@@ -171,7 +243,7 @@ class MultiTicket(Hold):
         return {grant.key.decode(): grant.token for grant in self._grants}
 
     def __repr__(self) -> str:
-        return f"MultiTicket(tokens={self.tokens}, remaining={self.remaining():.3f})"
+        return f"TicketSet(tokens={self.tokens}, remaining={self.remaining():.3f})"
 
 
 class Leadership(Ticket):
@@ -209,18 +281,17 @@ async def holding(ticket: Hold) -> AsyncIterator[None]:
     assert block is not None
     is_expired = False
 
-    async def cancel_when_expired() -> None:
+    def cancel_block() -> None:
         nonlocal is_expired
-        await ticket.lost()
         if ticket._release is None:
             is_expired = True
             block.cancel()
 
-    watch = asyncio.get_running_loop().create_task(cancel_when_expired())
+    stop_watching = ticket._call_after(ticket._until_lost_or_released, cancel_block)
     try:
         yield
     except BaseException as error:
-        watch.cancel()
+        stop_watching()
         ticket._release_in_background()
         if is_expired:
             if not _uncancel(block) and isinstance(error, asyncio.CancelledError):
@@ -229,7 +300,7 @@ async def holding(ticket: Hold) -> AsyncIterator[None]:
             # The exception may end the program, and with it a release in the background.
             await ticket._finish()
         raise
-    watch.cancel()
+    stop_watching()
     if is_expired:
         _uncancel(block)
     if not await ticket._finish():

@@ -4,57 +4,86 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import logging
 import math
-from collections.abc import Callable
+import weakref
 from typing import TypeVar
 
+from .._api.binding import Binding
 from .._api.ticket import Hold
-from .._backend import Backend
-from .._errors import Error, InsufficientLease, LockLost
+from .._errors import Error, InsufficientLease, LockLost, LockTimeout
 from .._lease.grant import Grant
+from .._runner import CALLER
 from .request import TRY_TIMEOUT, Request
 
 AnyHold = TypeVar("AnyHold", bound=Hold)
 
+_NESTED = "this thread or task holds %r itself"
 
-async def acquire(kind: type[AnyHold], backend: Callable[[], Backend], keys: list[bytes], request: Request) -> AnyHold:
+_log = logging.getLogger("ticketing")
+
+
+async def acquire(kind: type[AnyHold], binding: Binding, keys: list[bytes], request: Request) -> AnyHold:
     """Acquires the keys in their order, under one deadline."""
-    source = backend()
+    source = binding.backend()
+    caller = CALLER.get(None) or weakref.ref(asyncio.current_task())
     grants: list[Grant] = []
+
+    def is_nested(key: bytes) -> bool:
+        own = binding.held.get((key, caller))
+        return own is not None and min(own.limit, request.limit) == 1 and not own.loss() and bool(own.in_use)
+
     with source.acquiring():
         try:
             for key in keys:
+                # It is not refused, because another task may release the ticket.
+                if not request.is_immediate and is_nested(key):
+                    _log.warning(f"a nested acquire waits: {_NESTED}", key.decode())
                 # The earlier keys need a leader that can renew them.
                 each = request if key == keys[-1] else request._replace(renew=True)
-                grants.append(await (_acquire_next(source, grants, key, each) if grants else source.acquire(key, each)))
-            hold = kind(backend, grants)
+                grant = await (_acquire_next(binding, grants, key, each) if grants else source.acquire(key, each))
+                grant.limit = request.limit
+                grants.append(grant)
+            hold = kind(binding, grants)
             if len(grants) > 1 and hold.remaining() < request.work_budget:
                 with contextlib.suppress(Error):
                     await hold.renew()
-            if hold.remaining() <= 0 or hold.remaining() < request.work_budget:
+            if hold.remaining() <= max(request.work_budget, 0):
                 raise InsufficientLease("too little was left of the lease when the grant came")
+            hold._deliver()
             if request.renew:
                 hold._start_renewing(request)
-            return hold
-        except (Exception, asyncio.CancelledError):
             for grant in grants:
-                source.give_back(grant)
+                binding.held[grant.key, caller] = grant
+            return hold
+        except (Exception, asyncio.CancelledError) as error:
+            for grant in grants:
+                _give_back(grant)
+            if isinstance(error, LockTimeout) and is_nested(key):
+                raise LockTimeout(f"the wait is over: {_NESTED % key.decode()}") from None
             raise
 
 
-async def _acquire_next(source: Backend, grants: list[Grant], key: bytes, request: Request) -> Grant:
+def _give_back(grant: Grant) -> None:
+    """Ends, in the background, a grant that no caller has received."""
+    grant.claim.abandon()
+    grant.claim.grant_unused(grant.token)
+
+
+async def _acquire_next(binding: Binding, grants: list[Grant], key: bytes, request: Request) -> Grant:
     """Acquires one more key while it renews the earlier ones. It gives up as soon as one of those is lost."""
     now = asyncio.get_running_loop().time()
     if now >= request.deadline:
         # The last grant came in the second by which its wait was rounded up.
         request = request._replace(is_immediate=True, deadline=now + TRY_TIMEOUT)
-    earlier = Hold(lambda: source, grants.copy())
-    earlier._start_renewing(request._replace(max_hold=math.inf))
-    acquiring, lost = asyncio.ensure_future(source.acquire(key, request)), asyncio.ensure_future(earlier.lost())
+    earlier = Hold(binding, grants.copy())
+    earlier._start_renewing(request._replace(max_hold=math.inf, work_budget=0))
+    acquiring = asyncio.ensure_future(binding.backend().acquire(key, request))
+    lost = asyncio.ensure_future(earlier.lost())
 
     def give_back(task: asyncio.Future[Grant]) -> None:
         if not task.cancelled() and task.exception() is None:
-            source.give_back(task.result())
+            _give_back(task.result())
 
     try:
         await asyncio.wait([acquiring, lost], return_when=asyncio.FIRST_COMPLETED)

@@ -1,7 +1,7 @@
 """The backend for real servers: what each call sends, and what it does when a connection fails.
 
-An acquire whose outcome is unknown is repeated only if its caller asked for that. At level 2 it is repeated under its
-claim, so the leader replaces a grant that nobody received, and it is withdrawn if the call ends without a ticket.
+An acquire whose outcome is unknown is repeated only if its caller asked for that. It is repeated under its claim,
+so the leader replaces a grant that nobody received, and it is withdrawn if the call ends without a ticket.
 Releases, withdrawals, renewals and polls are safe to repeat, so they go to whichever node leads until one answers.
 """
 
@@ -11,18 +11,31 @@ import asyncio
 import contextlib
 import functools
 import logging
+import math
 import random
+import weakref
 from collections.abc import Callable, Iterator
-from typing import Any
+from typing import Any, TypeVar
 
+from .. import _legacy
 from .._api import settings as _settings
 from .._backend import Holder, ReleaseOutcome, State
-from .._connection import wire as _wire
-from .._connection.connections import Connections, Purpose
-from .._connection.queries import Answer, Queries, refusal, unsupported
-from .._connection.session import LATE_ANSWER_TIMEOUT, PROBE_KEY, ReleaseAnswer
-from .._errors import Busy, Error, Forbidden, Indeterminate, LockTimeout, NoLeader, NotConnected, UnknownReason
-from .._lease.grant import Claim, Grant
+from .._connection import wire
+from .._connection.connections import Connections
+from .._connection.queries import Answer, Queries, refusal
+from .._connection.session import LATE_ANSWER_TIMEOUT, LEADER_CHECK_KEY, ReleaseAnswer, Session
+from .._errors import (
+    Busy,
+    Error,
+    Forbidden,
+    Indeterminate,
+    LockTimeout,
+    NoLeader,
+    NotConnected,
+    UnknownReason,
+)
+from .._lease.grant import Grant
+from .claim import Claim
 from .request import Request
 
 #: Seconds for which a release or a withdrawal is tried, over new connections if necessary.
@@ -35,6 +48,8 @@ BUSY_PAUSE_MAX = 1.0
 #: The maximum number of tickets that watch their key: a quarter of what a session may have.
 TICKET_WATCHES_MAX = 256
 
+Result = TypeVar("Result")
+
 _log = logging.getLogger("ticketing")
 
 
@@ -45,14 +60,12 @@ class _Call:
         self.claim = claim
         #: True if a server that led had an attempt in its queue.
         self.was_queued = False
-        #: True if an attempt at level 1 has an unknown outcome. Nothing can withdraw it.
-        self.has_lost_request = False
 
     def explain(self, error: Error) -> Error:
         """Returns the error of the whole call, whose last attempt ended with ``error``."""
         # A leader answers `T` only if the claim does not hold the key.
         is_open = self.claim.open_attempts > 0 and not isinstance(error, (LockTimeout, Forbidden))
-        if error.is_definitive and (is_open or self.has_lost_request):
+        if error.is_definitive and (is_open or self.claim.stray_attempts > 0):
             return Indeterminate(f"an earlier attempt had no answer, and then: {error}")
         if self.was_queued and isinstance(error, (NoLeader, NotConnected, UnknownReason)) and error.is_definitive:
             return LockTimeout("others held the lock until the wait was over")
@@ -65,11 +78,17 @@ class Remote:
     def __init__(self, settings: _settings.Settings) -> None:
         self.spare_watches = TICKET_WATCHES_MAX
         self._loop = asyncio.get_running_loop()
-        self._connections = Connections(settings, self.release)
+        self._connections = Connections(settings, self.release, self._is_in_demand)
         #: The releases and withdrawals in progress.
         self._cleanups: set[asyncio.Task[Any]] = set()
         self._acquires = 0
+        self._queries = 0
+        self._grants: weakref.WeakSet[Grant] = weakref.WeakSet()
         self._closing: asyncio.Task[None] | None = None
+
+    def _is_in_demand(self) -> bool:
+        is_calling = self._acquires or self._queries or self._cleanups
+        return bool(is_calling) or any(not grant.loss() and grant.in_use for grant in self._grants)
 
     # Acquiring.
 
@@ -98,13 +117,10 @@ class Remote:
     async def _acquire(self, call: _Call, request: Request) -> Grant:
         pause = BUSY_PAUSE_FIRST
         while True:
-            session = await self._connections.route(request.deadline, Purpose.CALL)
-            if session.level < 2 and (request.renew or request.limit > 1):
-                raise unsupported()
-            is_claimed = session.level >= 2
-            outlasts_frame = request.deadline - self._loop.time() > _wire.WAIT_SECONDS_MAX
+            session = await self._connections.route(request.deadline, is_lasting=request.retry)
+            outlasts_frame = request.deadline - self._loop.time() > wire.WAIT_SECONDS_MAX
             try:
-                answer = await session.acquire(call.claim.key, request, call.claim if is_claimed else None)
+                answer = await session.acquire(call.claim, request)
             except NoLeader:
                 if not outlasts_frame:
                     raise self._connections.no_leader() from None
@@ -112,56 +128,76 @@ class Remote:
                 if not outlasts_frame:
                     raise
             except Busy as error:
-                # At level 1 a refusal has no cause, so it may be one that waiting does not fix.
-                if not (request.retry and is_claimed) or request.is_immediate or isinstance(error, Forbidden):
+                # A refusal without a cause may be one that waiting does not fix.
+                if not request.retry or request.is_immediate or error.cause in (None, "forbidden"):
                     raise
                 await self._connections.pause(min(random.uniform(pause / 2, pause), self._left(request.deadline)))
                 if self._left(request.deadline) <= 0:
                     raise
                 pause = min(2 * pause, BUSY_PAUSE_MAX)
             except (Indeterminate, UnknownReason):
-                call.has_lost_request |= not is_claimed
                 if not request.retry or self._left(request.deadline) <= 0:
                     raise
             else:
                 if isinstance(answer, Grant):
+                    self._grants.add(answer)
                     return answer
                 call.was_queued |= answer.was_queued
+                if self._left(request.deadline) <= 0:
+                    raise self._connections.unserved()
 
     def _left(self, deadline: float) -> float:
         return deadline - self._loop.time()
 
-    def give_back(self, grant: Grant) -> None:
-        if grant.claim is None:
-            self.release(grant.key, grant.token)
-        else:
-            grant.claim.abandon()
+    async def _answer(self, answer: asyncio.Future[Result], deadline: float, missing: Result) -> Result:
+        """Returns the answer, or ``missing`` at the deadline. This costs less than ``asyncio.wait``."""
+        if deadline == math.inf:
+            return await answer
+        timer = self._loop.call_at(deadline, lambda: None if answer.done() else answer.set_result(missing))
+        try:
+            return await answer
+        finally:
+            timer.cancel()
 
     # Releasing and withdrawing.
 
-    def release(self, key: bytes, token: int) -> asyncio.Future[ReleaseOutcome]:
-        task = self._loop.create_task(self._release(key, token, self._loop.time() + RELEASE_TIMEOUT))
+    def release(self, key: bytes, token: int, grant: Grant | None = None) -> asyncio.Future[ReleaseOutcome]:
+        task = self._loop.create_task(self._release(key, token, grant, self._loop.time() + RELEASE_TIMEOUT))
         self._track(task, f"releasing {key.decode(errors='replace')!r} with token {token}")
         return task
 
-    async def _release(self, key: bytes, token: int, deadline: float) -> ReleaseOutcome:
+    async def _release(self, key: bytes, token: int, grant: Grant | None, deadline: float) -> ReleaseOutcome:
         # True if an earlier try may have ended the grant.
         was_sent = False
         while True:
+            if grant is not None and not grant.claim.is_stored and _legacy.must_not_release(grant):
+                return ReleaseOutcome.OVER if was_sent else ReleaseOutcome.NOT_CURRENT
             try:
-                session = await self._connections.route(deadline, Purpose.RELEASE)
-                answer = await asyncio.wait_for(session.release(key, token), self._left(deadline))
-            except asyncio.TimeoutError:
-                raise Indeterminate("there was no answer to the release") from None
+                session = await self._connections.route(deadline, is_cleanup=True)
             except Error as error:
                 if was_sent:
-                    raise Indeterminate("there was no answer to the release") from error
+                    raise Indeterminate(f"there was no answer to the release, and then: {error}") from error
                 raise
+            answer = await self._release_at(session, key, token, grant, deadline)
             if answer is ReleaseAnswer.RELEASED:
                 return ReleaseOutcome.RELEASED
             if answer is ReleaseAnswer.NOT_CURRENT:
                 return ReleaseOutcome.OVER if was_sent else ReleaseOutcome.NOT_CURRENT
             was_sent |= answer is ReleaseAnswer.UNANSWERED
+            if self._left(deadline) <= 0:
+                raise Indeterminate("there was no answer to the release")
+
+    async def _release_at(
+        self, session: Session, key: bytes, token: int, grant: Grant | None, deadline: float
+    ) -> ReleaseAnswer:
+        if grant is not None and grant.claim.is_stored and not session.legacy.is_needed:
+            reply = await self._answer(session.queries.withdraw(grant.claim, token), deadline, None)
+            if reply is None:
+                return session.unanswered_release()
+            return ReleaseAnswer.RELEASED if reply.op == "d" and reply.numbers[1] else ReleaseAnswer.NOT_CURRENT
+        if grant is not None and _legacy.must_not_release(grant):
+            return ReleaseAnswer.NOT_CURRENT
+        return await self._answer(session.release(key, token), deadline, ReleaseAnswer.UNANSWERED)
 
     def _withdraw_in_background(self, claim: Claim) -> None:
         # The garbage collector may end a call after its loop was closed.
@@ -177,12 +213,12 @@ class Remote:
     async def _withdraw(self, claim: Claim) -> None:
         deadline = self._loop.time() + RELEASE_TIMEOUT
         try:
-            reply = await self._ask(lambda queries: queries.withdraw(claim), deadline, Purpose.WITHDRAWAL)
+            reply = await self._ask(lambda queries: queries.withdraw(claim), deadline, is_cleanup=True)
         except Error:
             claim.is_withdrawing = False
             raise
         if reply.op == "b":
-            raise refusal(reply)
+            raise refusal(reply.numbers[1])
 
     def _track(self, task: asyncio.Task[Any], what: str) -> None:
         self._cleanups.add(task)
@@ -198,40 +234,63 @@ class Remote:
     # Renewing and watching.
 
     async def renew(self, grant: Grant, deadline: float) -> None:
-        claim = grant.claim
-        if claim is None:
-            raise unsupported()
-        await self._ask(lambda queries: queries.renew(grant, claim), deadline, Purpose.CALL)
+        if not grant.claim.is_stored:
+            raise _legacy.unsupported()
+        grant.obstacle = self._connections.obstacle
+        await self._ask(lambda queries: queries.renew(grant), deadline, is_lasting=True)
 
-    async def poll(self, key: bytes, version: int, wait_s: int, deadline: float) -> State:
+    async def poll(self, key: bytes, version: int, wait_s: int, deadline: float, patience: float = math.inf) -> State:
+        # A watch waits without a deadline. A leader answers version 0 at once.
+        is_watch, due = deadline == math.inf, wait_s if version else 0
         try:
-            reply = await self._ask(lambda queries: queries.poll(key, version, wait_s), deadline, Purpose.CALL)
+            reply = await self._ask(
+                lambda queries: queries.poll(key, version, wait_s), deadline, patience, due, is_lasting=is_watch
+            )
         except Indeterminate:
             raise self._connections.no_leader() from None
         if reply.op == "b":
-            raise refusal(reply)
+            raise refusal(reply.numbers[1])
         return reply.numbers[1], [Holder(token, label) for token, label in reply.holders]
 
-    async def _ask(self, send: Callable[[Queries], Answer], deadline: float, purpose: Purpose) -> _wire.Reply:
-        """Sends a request of level 2 to one leader after another, until it is answered."""
-        while True:
-            session = await self._connections.route(deadline, purpose)
-            if session.level < 2:
-                raise unsupported()
-            answer = send(session.queries)
-            await self._connections.wait(answer, deadline)
-            reply = answer.result() if answer.done() else None
-            if reply is not None:
-                return reply
-            if self._left(deadline) <= 0 or not answer.done():
-                raise Indeterminate("there was no answer")
+    async def _ask(
+        self,
+        send: Callable[[Queries], Answer],
+        deadline: float,
+        patience: float = math.inf,
+        due: float = 0,
+        **kind: bool,
+    ) -> wire.Reply:
+        """Sends a query to one leader after another, until it is answered. It gives up early if no leader has had the
+        query for ``patience`` seconds, or if the answer, which is ``due`` seconds after sending, is that late."""
+        self._queries += 1
+        try:
+            search_until = self._loop.time() + patience
+            while True:
+                session = await self._connections.route(deadline, search_until, **kind)
+                if session.legacy.is_needed:
+                    raise _legacy.unsupported()
+                overdue = min(deadline, self._loop.time() + due + patience)
+                reply = await self._answer(send(session.queries), overdue, None)
+                if reply is not None:
+                    return reply
+                if self._left(overdue) <= 0:
+                    raise Indeterminate("there was no answer")
+                if session.has_served:
+                    search_until = self._loop.time() + patience
+        finally:
+            self._queries -= 1
 
     async def wait_ready(self, timeout: float) -> None:
+        deadline, answer = self._loop.time() + timeout, ReleaseAnswer.UNANSWERED
+        self._queries += 1
         try:
-            # Only a leader answers a release, and token 0 changes nothing.
-            await self._release(PROBE_KEY, 0, self._loop.time() + timeout)
-        except Indeterminate as error:
-            raise (error.__cause__ or self._connections.no_leader()) from None
+            while answer is not ReleaseAnswer.NOT_CURRENT:
+                session = await self._connections.route(deadline)
+                if self._left(deadline) <= 0:
+                    raise self._connections.no_leader()
+                answer = await self._release_at(session, LEADER_CHECK_KEY, 0, None, deadline)
+        finally:
+            self._queries -= 1
 
     # Closing.
 

@@ -7,7 +7,7 @@ import operator
 from collections.abc import Iterable
 from typing import NamedTuple, TypedDict
 
-from .._connection import wire as _wire
+from .._connection import wire
 
 #: The maximum number of keys in one call.
 KEYS_MAX = 16
@@ -48,15 +48,20 @@ class Request(NamedTuple):
     max_hold: float
     retry: bool
 
+    @property
+    def margin(self) -> float:
+        """Seconds before its deadline at which a renewed lock counts as lost. The other half is left for renewing."""
+        return min(self.work_budget, self.lease_s / 2, self.max_hold / 2)
+
 
 def check(now: float, wait: float | None, lease: float, work_budget: float, options: Options) -> Request:
-    unknown = options.keys() - Options.__annotations__.keys()
+    unknown = options.keys() - Options.__optional_keys__
     if unknown:
         raise TypeError(f"unexpected keyword argument {min(unknown)!r}")
     renew, retry, max_hold = options.get("renew", False), options.get("retry", False), options.get("max_hold")
     wait_s = _check_wait(math.inf if wait is None else wait, retry)
-    if not 0 < lease <= _wire.LEASE_SECONDS_MAX:
-        raise ValueError(f"lease must be 1 to {_wire.LEASE_SECONDS_MAX} seconds, not {lease}")
+    if not 0 < lease <= wire.LEASE_SECONDS_MAX:
+        raise ValueError(f"lease must be 1 to {wire.LEASE_SECONDS_MAX} seconds, not {lease}")
     if work_budget > math.ceil(lease):
         raise ValueError("the lease does not cover the work budget")
     if max_hold is not None and not renew:
@@ -80,8 +85,8 @@ def check_key(key: str) -> bytes:
     if not isinstance(key, str):
         raise TypeError(f"a key is a str, not {type(key).__name__}")
     name = key.encode()
-    if not 1 <= len(name) <= _wire.KEY_BYTES_MAX or any(byte in b" \r\n" for byte in name):
-        raise ValueError(f"a key has 1 to {_wire.KEY_BYTES_MAX} bytes and no space or line end: {key!r}")
+    if not 1 <= len(name) <= wire.KEY_BYTES_MAX or " " in key or "\r" in key or "\n" in key:
+        raise ValueError(f"a key has 1 to {wire.KEY_BYTES_MAX} bytes and no space or line end: {key!r}")
     return name
 
 
@@ -112,8 +117,8 @@ def check_timeout(timeout: float) -> float:
 
 
 def _check_wait(wait: float, retry: bool) -> float:
-    if not 0 <= wait <= (math.inf if retry else _wire.WAIT_SECONDS_MAX):
-        raise ValueError(f"wait must be 0 to {_wire.WAIT_SECONDS_MAX} seconds, or more with retry=True, not {wait}")
+    if not 0 <= wait <= (math.inf if retry else wire.WAIT_SECONDS_MAX):
+        raise ValueError(f"wait must be 0 to {wire.WAIT_SECONDS_MAX} seconds, or more with retry=True, not {wait}")
     return wait if wait == math.inf else math.ceil(wait)
 
 
@@ -121,18 +126,18 @@ def _check_label(label: str) -> bytes:
     if not isinstance(label, str):
         raise TypeError(f"a label is a str, not {type(label).__name__}")
     text = label.encode()
-    if len(text) > _wire.LABEL_BYTES_MAX or b"\n" in text:
-        raise ValueError(f"a label has at most {_wire.LABEL_BYTES_MAX} bytes and no newline: {label!r}")
+    if len(text) > wire.LABEL_BYTES_MAX or b"\n" in text:
+        raise ValueError(f"a label has at most {wire.LABEL_BYTES_MAX} bytes and no newline: {label!r}")
     return text
 
 
 def _check_limit(shared: bool, permits: int | None) -> int:
     if permits is None:
-        return _wire.HOLDERS_MAX if shared else 1
+        return wire.HOLDERS_MAX if shared else 1
     if shared:
         raise ValueError("shared and permits exclude each other")
     if not isinstance(permits, int) or isinstance(permits, bool):
         raise TypeError(f"permits is an int, not {type(permits).__name__}")
-    if not 1 <= permits <= _wire.HOLDERS_MAX:
-        raise ValueError(f"permits must be 1 to {_wire.HOLDERS_MAX}, not {permits}")
+    if not 1 <= permits <= wire.HOLDERS_MAX:
+        raise ValueError(f"permits must be 1 to {wire.HOLDERS_MAX}, not {permits}")
     return permits

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import copy
-import enum
 import logging
 import math
 import random
@@ -16,7 +15,7 @@ from typing import Any
 
 from .._api import settings as _settings
 from .._errors import AuthRefused, Closed, Error, NoLeader, NotConnected, ProtocolError, TlsError, UnknownReason
-from . import sockets as _sockets
+from . import sockets
 from .routes import Routes
 from .session import EndReason, Session
 
@@ -32,25 +31,23 @@ PAUSE_FIRST = 0.1
 #: The longest pause before a new dial, in seconds.
 PAUSE_MAX = 3.2
 
+#: The same while the client holds a lock or has a call pending.
+PAUSE_IN_DEMAND_MAX = 0.2
+
+#: Seconds that a leader has to reply after another node has named it. Then the former leader is checked.
+HEARSAY_TIMEOUT = 1.0
+
 #: Seconds after which a connection counts as one that worked, even if nothing was asked on it.
 WORKING_AFTER = 5.0
 
 _NO_LEADER = "no server that leads took the request"
+_UNLISTED = "is not among the addresses: add it, or set follow_leader or TICKETING_FOLLOW"
 
 _log = logging.getLogger("ticketing")
-_log.addHandler(logging.NullHandler())
 
-
-class Purpose(enum.Enum):
-    """The kind of request that a connection is needed for."""
-
-    #: It needs a known level, and ends when the client starts to close.
-    CALL = enum.auto()
-    #: It works at any level, and is still sent while the client closes.
-    RELEASE = enum.auto()
-    #: It needs a known level, and is still sent while the client closes. No caller could retry it, so it waits for a
-    #: new connection even after a protocol error, which may be what made it necessary.
-    WITHDRAWAL = enum.auto()
+# Connections come and go in normal operation, so a program that has not configured logging does not print these.
+_dial_log = logging.getLogger("ticketing.connection")
+_dial_log.addHandler(logging.NullHandler())
 
 
 class _Connector:
@@ -63,24 +60,38 @@ class _Connector:
         #: The reason why the address is not connected; None while it is, or was not tried yet.
         self.failure: Error | None = None
 
+    async def rest(self, seconds: float) -> None:
+        with contextlib.suppress(asyncio.TimeoutError):
+            await asyncio.wait_for(self.dial_now.wait(), seconds)
+
 
 class Connections:
-    """Keeps all addresses connected. ``release`` gets the grants that arrive for no call."""
+    """Keeps all addresses connected. ``release`` gets the grants that arrive for no call. ``is_in_demand`` returns
+    whether the client holds a lock or has a call pending."""
 
-    def __init__(self, settings: _settings.Settings, release: Callable[[bytes, int], object]) -> None:
+    def __init__(
+        self, settings: _settings.Settings, release: Callable[[bytes, int], object], is_in_demand: Callable[[], bool]
+    ) -> None:
         self._settings = settings
+        self._credentials = settings.credentials
+        self._is_in_demand = is_in_demand
+        #: The connectors whose pause a call may end.
+        self._resting: set[_Connector] = set()
         self._release = release
         self._loop = asyncio.get_running_loop()
-        self._routes: Routes[Session] = Routes(settings["addresses"], FOLLOWED_MAX if settings["follow_leader"] else 0)
+        self._routes: Routes[Session] = Routes(settings.addresses, FOLLOWED_MAX if settings.follows_leader else 0)
         self._connectors: dict[int, _Connector] = {}
         self._sessions: set[Session] = set()
         #: The address to which a node last referred a request, until a leader serves.
         self._referred_to: str | None = None
+        self._logged_leader: str | None = None
+        #: The newest refusal of the auth token, until a leader serves.
+        self._auth_refusal: Error | None = None
         self._changed: asyncio.Future[None] | None = None
         #: Done once only releases and withdrawals are sent.
         self._closing: asyncio.Future[None] = self._loop.create_future()
         self._is_closed = False
-        for index in range(len(settings["addresses"])):
+        for index in range(len(settings.addresses)):
             self._start_connector(index)
 
     # Closing.
@@ -113,24 +124,37 @@ class Connections:
 
     # Choosing a connection.
 
-    async def route(self, deadline: float, purpose: Purpose) -> Session:
-        """Returns the connection for the next request."""
+    async def route(
+        self, deadline: float, search_until: float = math.inf, *, is_cleanup: bool = False, is_lasting: bool = False
+    ) -> Session:
+        """Returns the connection for the next request, with its level known. From ``search_until`` on it raises
+        :class:`NoLeader`, whatever the cause.
+
+        A cleanup is still sent while the client closes. It and a lasting call outlast a refused token or certificate,
+        which may be in rotation. No caller could retry a cleanup, so it also outlasts a protocol error, which may be
+        what made it necessary. A client that was never accepted is misconfigured, and fails at once.
+        """
+        while self._resting:
+            self._resting.pop().dial_now.set()
         while True:
-            if self._is_closed or (self._closing.done() and purpose is Purpose.CALL):
+            if self._is_closed or (self._closing.done() and not is_cleanup):
                 raise Closed("the client is closed")
             now = self._loop.time()
             session, until = self._routes.choose(now)
             if session is not None:
-                if session.level or purpose is Purpose.RELEASE:
+                if session.level:
                     return session
                 # Only now: an older node that does not lead would refuse the hello on every new connection.
                 session.negotiate()
             lasting = self._lasting_failure()
-            if lasting is not None and (purpose is not Purpose.WITHDRAWAL or now >= deadline):
+            may_pass = is_cleanup or (is_lasting and isinstance(lasting, (AuthRefused, TlsError)))
+            if lasting is not None and not (may_pass and self._settings.was_accepted) and not self._reread():
                 raise lasting
             if now >= deadline:
-                raise self._unserved()
-            await self.wait_for_change(deadline if until is None else min(deadline, until))
+                raise self.unserved()
+            if now >= search_until:
+                raise NoLeader(self.obstacle())
+            await self.wait_for_change(min(deadline, search_until, until or math.inf))
 
     async def wait_for_change(self, until: float) -> None:
         if self._changed is None or self._changed.done():
@@ -150,8 +174,8 @@ class Connections:
         if self._changed is not None and not self._changed.done():
             self._changed.set_result(None)
 
-    def _failures(self, kind: type[Error]) -> list[Error]:
-        return [each.failure for each in self._connectors.values() if isinstance(each.failure, kind)]
+    def _failures(self, kind: type[Error] | tuple[type[Error], ...]) -> list[Error]:
+        return [each.failure for each in tuple(self._connectors.values()) if isinstance(each.failure, kind)]
 
     def _lasting_failure(self) -> Error | None:
         """Returns the reason why no address will serve: each was tried, none is connected, and at least one
@@ -161,8 +185,13 @@ class Connections:
         lasting = self._failures(AuthRefused) or self._failures(ProtocolError)
         return copy.copy(lasting[0]) if lasting else None
 
-    def _unserved(self) -> Error:
+    def unserved(self) -> Error:
         """Returns the error of a call that timed out before it could be sent."""
+        # A node that is dialled again counts as connected until it has refused the token again.
+        is_unanswered = not any(session.replies for session in tuple(self._sessions))
+        lasting = self._lasting_failure() or (copy.copy(self._auth_refusal) if is_unanswered else None)
+        if lasting is not None:
+            return lasting
         # A refusal ends the connection, but that node was reached.
         if self._routes.is_connected() or self._failures(NoLeader):
             return self.no_leader()
@@ -173,11 +202,28 @@ class Connections:
         return NotConnected(f"no server could be reached: {causes}")
 
     def no_leader(self) -> NoLeader:
+        causes = [_NO_LEADER, *map(str, self._failures((AuthRefused, TlsError))[:1])]
         leader = self._referred_to
-        if leader is None or leader in self._settings["addresses"]:
-            return NoLeader(_NO_LEADER)
-        problem = "could not be reached" if self._settings["follow_leader"] else "is not among the addresses"
-        return NoLeader(f"{_NO_LEADER}: the leader is at {leader}, which {problem}")
+        if leader is not None and leader not in self._settings.addresses:
+            problem = "could not be reached" if self._settings.follows_leader else _UNLISTED
+            causes.append(f"the leader is at {leader}, which {problem}")
+        return NoLeader(": ".join(causes))
+
+    def obstacle(self) -> str:
+        """Returns why requests get no answer. Any thread may call this."""
+        return "" if self._is_closed else str(self.unserved())
+
+    def _reread(self) -> bool:
+        """Reads the files of the credentials again. Returns whether they have changed, and then dials at once."""
+        self._settings.reread()
+        if self._credentials == self._settings.credentials:
+            return False
+        self._credentials = self._settings.credentials
+        for connector in self._connectors.values():
+            if isinstance(connector.failure, (AuthRefused, TlsError)):
+                connector.failure = None
+                connector.dial_now.set()
+        return True
 
     # Connecting.
 
@@ -197,7 +243,7 @@ class Connections:
             started = self._loop.time()
             session = await self._dial(index)
             if session.end_reason is None:
-                _log.debug("connected to %s", address)
+                _dial_log.debug("connected to %s", address)
                 await session.ended
                 if session.has_served or self._loop.time() >= started + WORKING_AFTER:
                     failures, logged = 0, None
@@ -207,23 +253,30 @@ class Connections:
             cause = str(connector.failure)
             # A node that stays down is reported once. A refusal is part of every change of leader.
             is_news = cause != logged and not isinstance(connector.failure, NoLeader) and not self._is_closed
-            _log.log(logging.WARNING if is_news else logging.DEBUG, "no connection: %s", cause)
+            _dial_log.log(logging.WARNING if is_news else logging.DEBUG, "no connection: %s", cause)
             logged = cause
             longest = min(PAUSE_MAX, PAUSE_FIRST * 2 ** min(max(0, failures - 1), 16))
             pause = random.uniform(longest / 2 if failures else 0.0, longest)
             failures += 1
-            with contextlib.suppress(asyncio.TimeoutError):
-                await asyncio.wait_for(connector.dial_now.wait(), pause)
+            # A call ends only the second part, so that many calls do not cause as many dials.
+            first_part = min(pause, random.uniform(PAUSE_IN_DEMAND_MAX / 2, PAUSE_IN_DEMAND_MAX))
+            await connector.rest(first_part)
+            if pause > first_part and not self._is_in_demand():
+                self._resting.add(connector)
+                await connector.rest(pause - first_part)
+                self._resting.discard(connector)
+            if isinstance(connector.failure, (AuthRefused, TlsError)):
+                self._reread()
             connector.dial_now.clear()
 
     async def _dial(self, index: int) -> Session:
         """Connects and authenticates. If that fails, the session has ended."""
         host, port = _settings.split(self._routes.address(index))
-        session = Session(self, index, self._settings["auth_token"])
-        tls = self._settings["tls"]
+        auth_token, tls = self._credentials
+        session = Session(self, index, auth_token)
 
         async def connect() -> None:
-            connection = self._connectors[index].socket = await _sockets.connect(host, port)
+            connection = self._connectors[index].socket = await sockets.connect(host, port)
             name = host if tls is not None else None
             await self._loop.create_connection(lambda: session, sock=connection, ssl=tls, server_hostname=name)
             await session.opened
@@ -243,7 +296,7 @@ class Connections:
             raise
         except Exception as error:  # noqa: BLE001
             # Nothing awaits the connector, so an exception that ended it would never be seen.
-            _log.exception("connecting to %s failed unexpectedly", self._routes.address(index))
+            _dial_log.exception("connecting to %s failed unexpectedly", self._routes.address(index))
             session.end(EndReason.LOST, repr(error))
         return session
 
@@ -259,8 +312,11 @@ class Connections:
 
     def session_ended(self, session: Session) -> None:
         self._sessions.discard(session)
+        self._settings.was_accepted |= session.level > 0 or session.has_served
         failure = _failure_of(session, self._routes.address(session.index))
         self._connectors[session.index].failure = failure
+        if isinstance(failure, AuthRefused):
+            self._auth_refusal = failure
         self._routes.disconnected(session.index, isinstance(failure, NoLeader), self._loop.time())
         self.notify()
 
@@ -271,10 +327,23 @@ class Connections:
         if address != self._referred_to:
             self._referred_to = None
         self._supersede(former)
+        named = self._routes.leader()
+        if former is not None and named is not None and named not in (former, session):
+            self._loop.call_later(HEARSAY_TIMEOUT, self._doubt, named, named.replies, former)
         return self._routes.is_other_node(session.index, address)
+
+    def _doubt(self, named: Session, replies: int, former: Session) -> None:
+        """An outdated announcement may name a leader that has gone silent. The true one does not announce itself
+        again."""
+        if self._routes.leader() is named and named.replies == replies and self._routes.announces_itself(former.index):
+            former.ask_if_leading()
 
     def moved(self, session: Session, address: str) -> None:
         former = self._routes.leader()
+        is_unlisted = address not in self._settings.addresses and not self._settings.follows_leader
+        if is_unlisted and address != self._logged_leader:
+            self._logged_leader = address
+            _log.warning("the leader is at %s, which %s", address, _UNLISTED)
         self._referred_to = address
         self._follow(address)
         self._dial_leader(self._routes.moved(session.index, address, self._loop.time()))
@@ -308,6 +377,7 @@ class Connections:
         self._routes.no_leader_known()
 
     def served(self, session: Session) -> None:
+        self._settings.was_accepted, self._auth_refusal = True, None
         self._referred_to = None
         self._routes.served(session.index)
         self.notify()

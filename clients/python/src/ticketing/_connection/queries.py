@@ -1,4 +1,4 @@
-"""The renewals, withdrawals and polls on one connection: requests of level 2 that are safe to repeat elsewhere."""
+"""The renewals, withdrawals and polls on one connection: requests that are safe to repeat elsewhere."""
 
 from __future__ import annotations
 
@@ -6,21 +6,22 @@ import asyncio
 from collections.abc import Callable
 from typing import NamedTuple, Optional, Protocol
 
-from .._errors import Busy, Error, Forbidden, Indeterminate, Unsupported
-from .._lease import clock as _clock
-from .._lease.grant import Claim, Grant, Loss
-from . import wire as _wire
+from .._call.claim import Claim
+from .._errors import Busy, Error, Forbidden, Indeterminate
+from .._lease import clock
+from .._lease.grant import Grant, Loss
+from . import wire
 
 #: Seconds after which a connection is closed on which a request that does not wait has no answer.
 ANSWER_TIMEOUT = 6.5
 
 #: The server's reply. None tells the caller to try the next leader.
-Answer = asyncio.Future[Optional[_wire.Reply]]
+Answer = asyncio.Future[Optional[wire.Reply]]
 
 _CAUSES: dict[int, str] = {
-    _wire.Cause.LIMIT: "a limit or the identity's quota is reached",
-    _wire.Cause.QUARANTINE: "the cluster was recovered and is in quarantine until earlier leases have expired",
-    _wire.Cause.DISK_FULL: "the leader's disk is full",
+    wire.Cause.LIMIT: "a limit or the identity's quota is reached",
+    wire.Cause.QUARANTINE: "the cluster was recovered and is in quarantine until earlier leases have expired",
+    wire.Cause.DISK_FULL: "the leader's disk is full",
 }
 
 
@@ -46,7 +47,7 @@ class _Query(NamedTuple):
     op: str
     answer: Answer
     #: Gets the reply at once, also if no caller waits any more.
-    apply: Callable[[_wire.Reply], None]
+    apply: Callable[[wire.Reply], None]
     timers: list[asyncio.TimerHandle]
 
 
@@ -58,36 +59,39 @@ class Queries:
         self._loop = asyncio.get_running_loop()
         self._sent: dict[int, _Query] = {}
 
-    def renew(self, grant: Grant, claim: Claim) -> Answer:
-        sent_at, owner, lease_s = _clock.now(), self._connection.new_owner(), grant.next_lease_s()
+    def renew(self, grant: Grant) -> Answer:
+        sent_at, owner, lease_s = clock.now(), self._connection.new_owner(), grant.next_lease_s()
 
-        def apply(reply: _wire.Reply) -> None:
+        def apply(reply: wire.Reply) -> None:
             if reply.op == "k":
                 grant.extend(sent_at, lease_s, reply.numbers[1] / 1000)
             else:
                 grant.end(Loss.REFUSED)
 
-        frame = _wire.encode_renew(lease_s, owner, grant.token, claim.secret, grant.key)
+        frame = wire.encode_renew(lease_s, owner, grant.token, grant.claim.secret, grant.key)
         query = self._send(owner, grant.key, frame, "k", apply)
-        patience = grant.lease_s / 3
+        patience = (grant.lease_s - grant.margin) / 3
         timer = self._loop.call_later(patience, self._connection.suspect, self._connection.replies, patience)
         query.timers.append(timer)
         return query.answer
 
-    def withdraw(self, claim: Claim) -> Answer:
-        def apply(_: _wire.Reply) -> None:
+    def withdraw(self, claim: Claim, token: int = 0) -> Answer:
+        """Ends the claim's grant with this token, or with 0 whatever the claim holds or waits for."""
+
+        def apply(_: wire.Reply) -> None:
             claim.is_withdrawing = False
 
         owner = self._connection.new_owner()
-        return self._send(owner, claim.key, _wire.encode_withdraw(owner, claim.secret, claim.key), "d", apply).answer
+        frame = wire.encode_withdraw(owner, token, claim.secret, claim.key)
+        return self._send(owner, claim.key, frame, "d", apply).answer
 
     def poll(self, key: bytes, version: int, wait_s: int) -> Answer:
         owner = self._connection.new_owner()
-        frame = _wire.encode_watch(wait_s, owner, version, key)
+        frame = wire.encode_watch(wait_s, owner, version, key)
         return self._send(owner, key, frame, "h", lambda _: None, wait_s).answer
 
     def _send(
-        self, owner: int, key: bytes, frame: bytes, op: str, apply: Callable[[_wire.Reply], None], wait_s: int = 0
+        self, owner: int, key: bytes, frame: bytes, op: str, apply: Callable[[wire.Reply], None], wait_s: int = 0
     ) -> _Query:
         timer = self._loop.call_later(wait_s + ANSWER_TIMEOUT, self._overdue, owner, self._connection.replies)
         query = self._sent[owner] = _Query(key, op, self._loop.create_future(), apply, [timer])
@@ -101,10 +105,10 @@ class Queries:
         timer = self._loop.call_later(ANSWER_TIMEOUT, self._overdue, owner, self._connection.replies)
         self._sent[owner].timers[0] = timer
 
-    def answered(self, reply: _wire.Reply) -> None:
+    def answered(self, reply: wire.Reply) -> None:
         query = self._sent.get(reply.numbers[0])
         if query is None or query.key != reply.body or reply.op not in (query.op, "b"):
-            raise _wire.MalformedFrame("an answer to no request")
+            raise wire.MalformedFrame("an answer to no request")
         del self._sent[reply.numbers[0]]
         for timer in query.timers:
             timer.cancel()
@@ -126,17 +130,14 @@ class Queries:
         self._sent.clear()
 
 
-def refusal(reply: _wire.Reply) -> Error:
+def refusal(cause: int) -> Error:
     """Returns the error for a ``b``."""
-    cause = reply.numbers[1]
-    if cause == _wire.Cause.FORBIDDEN:
+    if cause == wire.Cause.FORBIDDEN:
         return Forbidden("forbidden: the identity lacks the right or the prefix, or the lease exceeds its maximum hold")
     if cause in _CAUSES:
-        return Busy(f"the server is busy: {_CAUSES[cause]}")
-    if cause == _wire.Cause.SUPERSEDED:
-        return Busy("the request was replaced or withdrawn")
-    return Indeterminate(f"the server refused the request as {_wire.Cause(cause).name.lower()}")
-
-
-def unsupported() -> Unsupported:
-    return Unsupported("the leader does not offer protocol level 2: finish upgrading the servers")
+        error = Busy(f"the server is busy: {_CAUSES[cause]}")
+        error.cause = wire.Cause(cause).name.lower()
+        return error
+    if cause in (wire.Cause.UNKNOWN, wire.Cause.SUPERSEDED):
+        return Busy("the request was replaced or withdrawn" if cause else "the server is busy")
+    return Indeterminate(f"the server refused the request as {wire.Cause(cause).name.lower()}")

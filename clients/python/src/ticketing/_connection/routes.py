@@ -88,6 +88,9 @@ class Routes(Generic[Session]):
     def _find(self, address: str) -> int | None:
         return next((index for index, node in enumerate(self._nodes) if address and node.address == address), None)
 
+    def announces_itself(self, index: int) -> bool:
+        return self._nodes[index].session is not None and self._nodes[index].leader == index
+
     def is_connected(self) -> bool:
         return any(node.session is not None for node in self._nodes)
 

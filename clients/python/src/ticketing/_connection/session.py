@@ -9,10 +9,9 @@ definitive:
 - If no answer comes to a call that is over, the connection is closed, which removes the request from the
   server's queue.
 
-A lease counts from the latest moment that is surely before the grant. Servers answer in the order in which
-they decide. So if a release is answered before the grant, it was also sent before the grant. While an
-acquire of level 1 waits, a release of token 0 is sent each second, which changes nothing. At level 2 the grant
-says how long its request waited.
+A lease counts from before its request was sent, plus the time that the grant reports as waited.
+
+While an acquire is unanswered, the session pings, so that the server can drop the waiters of a frozen client.
 """
 
 from __future__ import annotations
@@ -24,11 +23,13 @@ import math
 from collections import deque
 from typing import NamedTuple, Protocol, cast
 
+from .. import _legacy
+from .._call.claim import Claim
 from .._call.request import Request
-from .._errors import AuthRefused, Busy, Error, Indeterminate, LockTimeout, NoLeader, UnknownReason
-from .._lease import clock as _clock
-from .._lease.grant import Claim, Grant
-from . import wire as _wire
+from .._errors import Error, Indeterminate, LockTimeout, NoLeader, UnknownReason
+from .._lease import clock
+from .._lease.grant import Grant
+from . import wire
 from .queries import ANSWER_TIMEOUT, Queries, refusal
 
 #: The longest round trip, in seconds, for which a caller waits after its deadline.
@@ -38,11 +39,11 @@ ROUND_TRIP_MAX = 0.5
 #: They begin no earlier than the end of the server's wait.
 LATE_ANSWER_TIMEOUT = 1.5
 
-#: Seconds between two releases on a connection on which acquires wait.
-PROBE_INTERVAL = 1.0
+#: Seconds between two pings. The server drops a session's waiters after 3 s without a byte.
+PING_INTERVAL = 0.5
 
-#: The key in probes. Any would do: token 0 never holds a key.
-PROBE_KEY = b"probe"
+#: The key in a release of token 0, which changes nothing and which only a leader answers. Any key would do.
+LEADER_CHECK_KEY = b"leader"
 
 #: Seconds before the end of a frame's wait at which a longer call sends its next attempt, to keep its place.
 REPEAT_AHEAD = 5.0
@@ -71,7 +72,7 @@ class EndReason(enum.Enum):
 
 
 class Refused(NamedTuple):
-    """An acquire that may be asked for again, on another connection."""
+    """An acquire that may be sent again at once."""
 
     #: True if a server that led had it in its queue.
     was_queued: bool
@@ -117,15 +118,19 @@ class SessionOwner(Protocol):
 
 class _Acquire:
     def __init__(
-        self, key: bytes, request: Request, claim: Claim | None, due: float, answer: asyncio.Future[Grant | Refused]
+        self,
+        claim: Claim,
+        request: Request,
+        sent_at: clock.Reading,
+        due: float,
+        answer: asyncio.Future[Grant | Refused],
     ) -> None:
-        self.key = key
-        self.request = request
         self.claim = claim
+        self.request = request
+        self.sent_at = sent_at
         #: The time at which the server's wait is over, by the loop's clock.
         self.due = due
         self.answer = answer
-        self.sent_at = _clock.now()
         #: True once the wait is over: a grant that comes now is given back.
         self.is_late = False
         self.timer: asyncio.TimerHandle | None = None
@@ -134,17 +139,12 @@ class _Acquire:
         if self.timer is not None:
             self.timer.cancel()
 
-    def refused(self) -> None:
-        """Notes that this attempt holds nothing, and never will."""
-        if self.claim is not None:
-            self.claim.open_attempts -= 1
-
 
 class _Release:
     def __init__(self, answer: asyncio.Future[ReleaseAnswer] | None, timer: asyncio.TimerHandle) -> None:
         self.answer = answer
         self.timer = timer
-        self.sent_at = _clock.now()
+        self.sent_at = clock.now()
 
 
 class Session(asyncio.Protocol):
@@ -161,6 +161,9 @@ class Session(asyncio.Protocol):
         self.level = 0
         self.replies = 0
         self.queries = Queries(self)
+        self.legacy = _legacy.Adapter(self, owner.release_in_background)
+        #: The time at which the newest answered release was sent.
+        self.answered: clock.Reading | None = None
         self._owner = owner
         self._auth_token = auth_token
         self._loop = asyncio.get_running_loop()
@@ -176,11 +179,8 @@ class Session(asyncio.Protocol):
         self._acquires: dict[int, _Acquire] = {}
         self._releases: dict[tuple[int, bytes], deque[_Release]] = {}
         self._has_sent_hello = False
-        self._was_offered_level_1 = False
-        #: The time at which the newest answered release was sent.
-        self._answered: _clock.Reading | None = None
         self._may_have_led = False
-        self._probe: asyncio.TimerHandle | None = None
+        self._ping: asyncio.TimerHandle | None = None
 
     # What the event loop calls.
 
@@ -200,7 +200,7 @@ class Session(asyncio.Protocol):
             if not self.opened.done() and not self._take_challenge():
                 return
             self._take_replies()
-        except _wire.MalformedFrame:
+        except wire.MalformedFrame:
             self.end(EndReason.PROTOCOL)
 
     # The handshake.
@@ -209,19 +209,19 @@ class Session(asyncio.Protocol):
         """Answers the server's challenge. Returns whether that has happened."""
         end = self._input.find(b"\n")
         if end < 0:
-            if len(self._input) > _wire.HANDSHAKE_LINE_BYTES_MAX:
-                raise _wire.MalformedFrame("no challenge")
+            if len(self._input) > wire.HANDSHAKE_LINE_BYTES_MAX:
+                raise wire.MalformedFrame("no challenge")
             return False
         line = bytes(self._input[:end])
         del self._input[: end + 1]
-        nonce = _wire.nonce(line)
+        nonce = wire.nonce(line)
         if nonce is None:
             if not line.startswith(b"E"):
-                raise _wire.MalformedFrame("no challenge")
+                raise wire.MalformedFrame("no challenge")
             self._take_error(line[1:])
             return False
         self._round_trip = self._loop.time() - self._connected_at
-        self.write(_wire.proof(self._auth_token, nonce))
+        self.write(wire.proof(self._auth_token, nonce))
         if self._input.startswith(b"E"):
             # A server that stops says so without waiting for the proof.
             self._take_replies()
@@ -235,27 +235,22 @@ class Session(asyncio.Protocol):
     def _take_replies(self) -> None:
         start = 0
         while self.end_reason is None:
-            reply, start = _wire.decode(self._input, start)
+            reply, start = wire.decode(self._input, start)
             if reply is None:
                 break
-            self._take_reply(reply)
+            self._take_reply(self.legacy.translate(reply))
         del self._input[:start]
 
-    def _take_reply(self, reply: _wire.Reply) -> None:
+    def _take_reply(self, reply: wire.Reply) -> None:
         op, numbers, body, _ = reply
         self.replies += 1
-        if op.islower() and self.level < 2:
-            raise _wire.MalformedFrame("a frame of a level that was not offered")
-        if op == "A":
-            self._granted(numbers[0], numbers[1], body, None)
-        elif op == "g":
+        if op == "g":
             self._granted(numbers[0], numbers[1], body, numbers[2] / 1000)
         elif op == "T":
             self._not_acquired(numbers[0], body, LockTimeout("others held the lock until the wait was over"))
-        elif op == "B":
-            self._not_acquired(numbers[0], body, Busy("the server is busy"))
         elif op == "b" and numbers[0] in self._acquires:
-            self._not_acquired(numbers[0], body, refusal(reply))
+            is_silent = numbers[1] == wire.Cause.SILENT
+            self._not_acquired(numbers[0], body, Refused(was_queued=True) if is_silent else refusal(numbers[1]))
         elif op in "bkdh":
             self.queries.answered(reply)
         elif op == "R":
@@ -288,7 +283,7 @@ class Session(asyncio.Protocol):
         elif reason == b"bad_request":
             # The link or this process stood still inside a frame. A new connection mends that.
             self.end(EndReason.LOST)
-        elif reason in _KNOWN_FAULTS or not _wire.is_unknown_reason(reason):
+        elif reason in _KNOWN_FAULTS or not wire.is_unknown_reason(reason):
             self.end(EndReason.PROTOCOL)
         else:
             self.end(EndReason.UNKNOWN, reason.decode("ascii"))
@@ -299,66 +294,57 @@ class Session(asyncio.Protocol):
 
     def _level_offered(self, level: int) -> None:
         if not self._has_sent_hello:
-            raise _wire.MalformedFrame("an answer to no hello")
-        if (0, _wire.HELLO_KEY) in self._releases:
-            self._take_release(0, _wire.HELLO_KEY, ReleaseAnswer.NOT_CURRENT)
-        if level >= 2 or self.has_served:
-            self._set_level(min(level, 2))
+            raise wire.MalformedFrame("an answer to no hello")
+        if (0, wire.HELLO_KEY) in self._releases:
+            self._take_release(0, wire.HELLO_KEY, ReleaseAnswer.NOT_CURRENT)
+        if level >= 2:
+            self.set_level(level)
         else:
-            # A follower may lag behind the leader, whose level alone counts. Only a leader answers a probe.
-            self._was_offered_level_1 = True
-            self._send_release(PROBE_KEY, 0, None)
+            self.legacy.offered()
 
-    def _set_level(self, level: int) -> None:
+    def set_level(self, level: int) -> None:
         if level > self.level:
             self.level = level
             self._owner.notify()
 
-    def _granted(self, token: int, owner: int, key: bytes, waited: float | None) -> None:
+    def _granted(self, token: int, owner: int, key: bytes, waited: float) -> None:
         call = self._acquires.get(owner)
-        if call is None or call.key != key:
+        if call is None or call.claim.key != key:
             return self._owner.release_in_background(key, token)
         self._forget(owner, call)
         if call.is_late or call.answer.done():
-            self._give_back(call, token)
+            call.claim.grant_unused(token)
             return _fail(call.answer, Indeterminate("the grant came after the end of the wait"))
-        if waited is None:
-            since, waited = call.sent_at if self._answered is None else max(call.sent_at, self._answered), 0.0
-        else:
-            since, waited = call.sent_at, min(waited, _clock.passed(call.sent_at))
-        call.answer.set_result(Grant(key, token, call.request.lease_s, since, call.claim, waited))
+        waited = min(waited, clock.passed(call.sent_at))
+        call.answer.set_result(Grant(call.claim, token, call.request.lease_s, call.sent_at, waited))
 
-    def _give_back(self, call: _Acquire, token: int) -> None:
-        if call.claim is None:
-            self._owner.release_in_background(call.key, token)
-        else:
-            call.claim.grant_unused()
-
-    def _not_acquired(self, owner: int, key: bytes, error: Error) -> None:
+    def _not_acquired(self, owner: int, key: bytes, answer: Error | Refused) -> None:
         call = self._acquires.get(owner)
-        if call is None or call.key != key:
-            raise _wire.MalformedFrame("an answer to no request")
+        if call is None or call.claim.key != key:
+            raise wire.MalformedFrame("an answer to no request")
         self._forget(owner, call)
-        if error.is_definitive:
-            call.refused()
-        _fail(call.answer, error)
+        if isinstance(answer, Refused) or answer.is_definitive:
+            call.claim.refused()
+        if isinstance(answer, Error):
+            _fail(call.answer, answer)
+        elif not call.answer.done():
+            call.answer.set_result(answer)
 
     def _released(self, token: int, key: bytes, answer: ReleaseAnswer) -> None:
         sent_at = self._take_release(token, key, answer)
-        self._answered = sent_at if self._answered is None else max(self._answered, sent_at)
-        if self._was_offered_level_1 or (token, key) == (0, _wire.HELLO_KEY):
-            self._set_level(1)
+        self.answered = sent_at if self.answered is None else max(self.answered, sent_at)
+        self.legacy.release_answered(token, key)
 
-    def _take_release(self, token: int, key: bytes, answer: ReleaseAnswer) -> _clock.Reading:
+    def _take_release(self, token: int, key: bytes, answer: ReleaseAnswer) -> clock.Reading:
         """Answers the oldest such release. Returns when it was sent."""
         releases = self._releases.get((token, key))
         if not releases:
-            raise _wire.MalformedFrame("an answer to no release")
+            raise wire.MalformedFrame("an answer to no release")
         release = releases.popleft()
         release.timer.cancel()
         if not releases:
             del self._releases[token, key]
-        self._round_trip = _clock.passed(release.sent_at)
+        self._round_trip = clock.passed(release.sent_at)
         if release.answer is not None and not release.answer.done():
             release.answer.set_result(answer)
         return release.sent_at
@@ -368,33 +354,39 @@ class Session(asyncio.Protocol):
     def negotiate(self) -> None:
         """Asks for the level, unless that was done."""
         if not self._has_sent_hello:
-            self._send_release(_wire.HELLO_KEY, 0, None)
+            self._send_release(wire.HELLO_KEY, 0, None)
 
-    async def acquire(self, key: bytes, request: Request, claim: Claim | None) -> Grant | Refused:
-        """Sends one attempt, at level 2 if it has a claim. The server counts whole seconds, so its answer can come up
-        to a second after the deadline."""
-        now, owner = self._loop.time(), self.new_owner()
+    async def acquire(self, claim: Claim, request: Request) -> Grant | Refused:
+        """Sends one attempt. The server counts whole seconds, so its answer can come up to a second after the
+        deadline."""
+        now, sent_at, owner = self._loop.time(), clock.now(), self.new_owner()
         left = request.deadline - now
-        wait_s = 0 if request.is_immediate else max(1, math.ceil(min(left, _wire.WAIT_SECONDS_MAX)))
-        call = self._acquires[owner] = _Acquire(key, request, claim, now + wait_s, self._loop.create_future())
-        if claim is not None and left > _wire.WAIT_SECONDS_MAX:
-            call.timer = self._loop.call_at(call.due - REPEAT_AHEAD, self._give_up, owner, call)
-        else:
-            call.timer = self._loop.call_at(call.due if wait_s else request.deadline, self._wait_over, owner, call)
-        if claim is None:
-            self.write(_wire.encode_acquire(wait_s, request.lease_s, owner, key))
-            if self._probe is None:
-                self._probe = self._loop.call_later(PROBE_INTERVAL, self._send_probe)
+        wait_s = 0 if request.is_immediate else max(1, math.ceil(min(left, wire.WAIT_SECONDS_MAX)))
+        if self.legacy.is_needed:
+            claim, frame = self.legacy.acquire(claim, request, wait_s, owner, sent_at)
         else:
             claim.attempt += 1
             claim.open_attempts += 1
-            fields = request.lease_s, owner, request.limit, claim.secret, claim.attempt, key, request.label
-            self.write(_wire.encode_claimed(wait_s, *fields))
+            fields = request.lease_s, owner, request.limit, claim.secret, claim.attempt, claim.key, request.label
+            frame = wire.encode_claimed(wait_s, *fields)
+        call = self._acquires[owner] = _Acquire(claim, request, sent_at, now + wait_s, self._loop.create_future())
+        if claim.is_stored and left > wire.WAIT_SECONDS_MAX:
+            call.timer = self._loop.call_at(call.due - REPEAT_AHEAD, self._give_up, owner, call)
+        else:
+            call.timer = self._loop.call_at(call.due if wait_s else request.deadline, self._wait_over, owner, call)
+        if self._ping is None and self.level >= 3:
+            self._send_ping()
+        self.write(frame)
         try:
             return await call.answer
         except asyncio.CancelledError:
             self._withdraw(owner, call)
             raise
+
+    def _send_ping(self) -> None:
+        self._ping = self._loop.call_later(PING_INTERVAL, self._send_ping) if self._acquires else None
+        if self._acquires:
+            self.write(wire.PING)
 
     def _wait_over(self, owner: int, call: _Acquire) -> None:
         call.is_late = True
@@ -415,7 +407,7 @@ class Session(asyncio.Protocol):
         elif not call.answer.cancelled() and call.answer.exception() is None:
             answer = call.answer.result()
             if isinstance(answer, Grant):
-                self._give_back(call, answer.token)
+                call.claim.grant_unused(answer.token)
 
     def _forget(self, owner: int, call: _Acquire) -> None:
         del self._acquires[owner]
@@ -432,7 +424,7 @@ class Session(asyncio.Protocol):
     def has_withdrawn(self) -> bool:
         """Returns whether the server owes an answer to an acquire whose call has ended without a ticket."""
         calls = self._acquires.values()
-        return any(call.answer.done() and (call.claim is None or call.claim.is_abandoned) for call in calls)
+        return any(call.answer.done() and call.claim.is_abandoned for call in calls)
 
     def new_owner(self) -> int:
         return next(_OWNERS)
@@ -445,14 +437,17 @@ class Session(asyncio.Protocol):
             self.end_as_silent()
 
     def ask_if_leading(self) -> None:
-        """Sends a probe. A leader answers it, and a follower names the leader."""
+        """Moves the client here if this node leads. A follower names the leader."""
 
         def answered(answer: asyncio.Future[ReleaseAnswer]) -> None:
             if answer.result() is ReleaseAnswer.NOT_CURRENT and self.end_reason is None:
                 self._owner.found_leading(self)
 
-        if not self._releases:
-            self.release(PROBE_KEY, 0).add_done_callback(answered)
+        if check := self.check_leader():
+            check.add_done_callback(answered)
+
+    def check_leader(self) -> asyncio.Future[ReleaseAnswer] | None:
+        return None if self._releases or self.end_reason else self.release(LEADER_CHECK_KEY, 0)
 
     def release(self, key: bytes, token: int) -> asyncio.Future[ReleaseAnswer]:
         """Releases a grant."""
@@ -464,22 +459,15 @@ class Session(asyncio.Protocol):
         # The host may be gone, or the process may have been stopped.
         timer = self._loop.call_later(ANSWER_TIMEOUT, self.end_as_silent)
         self._releases.setdefault((token, key), deque()).append(_Release(answer, timer))
-        self._has_sent_hello |= (token, key) == (0, _wire.HELLO_KEY)
-        self.write(_wire.encode_release(token, key))
-
-    def _send_probe(self) -> None:
-        self._probe = None
-        if self.end_reason is None and any(call.claim is None for call in self._acquires.values()):
-            if not self._releases:
-                self._send_release(PROBE_KEY, 0, None)
-            self._probe = self._loop.call_later(PROBE_INTERVAL, self._send_probe)
+        self._has_sent_hello |= (token, key) == (0, wire.HELLO_KEY)
+        self.write(wire.encode_release(token, key))
 
     def superseded(self) -> None:
         """Another node leads: the releases may be tried there as well. However often a token is released,
         that ends at most one grant. An acquire stays, as this node may have granted it, unless it may be retried
         under its claim."""
         for owner, call in self._acquires.items():
-            if call.claim is not None and call.request.retry and not call.is_late and not call.answer.done():
+            if call.claim.is_stored and call.request.retry and not call.is_late and not call.answer.done():
                 self._give_up(owner, call)
         self.queries.hand_back()
         for releases in self._releases.values():
@@ -515,16 +503,16 @@ class Session(asyncio.Protocol):
                 self._transport.abort()
             else:
                 self._transport.close()
-        if self._probe is not None:
-            self._probe.cancel()
+        if self._ping is not None:
+            self._ping.cancel()
+        self.legacy.end()
         self._owner.session_ended(self)
         for call in self._acquires.values():
             call.stop_timer()
             self._end_acquire(call, reason)
         self._acquires.clear()
         self.queries.end()
-        is_undone = reason in (EndReason.NOT_LEADING, EndReason.AUTH)
-        answer = ReleaseAnswer.REFUSED if is_undone else ReleaseAnswer.UNANSWERED
+        answer = self.unanswered_release()
         for releases in self._releases.values():
             for release in releases:
                 release.timer.cancel()
@@ -535,22 +523,26 @@ class Session(asyncio.Protocol):
             if not waiter.done():
                 waiter.set_result(None)
 
+    def unanswered_release(self) -> ReleaseAnswer:
+        """Returns what became of a release that got no answer here."""
+        is_undone = self.end_reason in (EndReason.NOT_LEADING, EndReason.AUTH)
+        return ReleaseAnswer.REFUSED if is_undone else ReleaseAnswer.UNANSWERED
+
     def _end_acquire(self, call: _Acquire, reason: EndReason) -> None:
-        if reason in (EndReason.REFUSED, EndReason.NOT_LEADING, EndReason.AUTH):
-            call.refused()
+        is_refused = reason in (EndReason.REFUSED, EndReason.NOT_LEADING, EndReason.AUTH)
+        if is_refused:
+            call.claim.refused()
         if call.answer.done():
             return
         # The lock table answered a request that was sent later, so a leader had this one.
-        was_queued = self._answered is not None and self._answered > call.sent_at
-        if reason in (EndReason.REFUSED, EndReason.NOT_LEADING):
+        was_queued = self.answered is not None and self.answered > call.sent_at
+        if is_refused:
             if not call.is_late:
                 call.answer.set_result(Refused(was_queued))
             elif was_queued:
                 _fail(call.answer, LockTimeout("others held the lock until the wait was over"))
             else:
                 _fail(call.answer, NoLeader("no server that leads took the request"))
-        elif reason is EndReason.AUTH:
-            _fail(call.answer, AuthRefused("the auth token was refused"))
         elif reason is EndReason.UNKNOWN:
             _fail(call.answer, UnknownReason(self.detail, sent=True))
         else:

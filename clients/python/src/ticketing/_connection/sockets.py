@@ -6,10 +6,13 @@ The addresses of a host are raced here because uvloop lacks asyncio's ``happy_ey
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import os
 import socket
 import weakref
 from typing import Any
+
+from .. import _threads
 
 #: Seconds after which the next address of a host is tried as well.
 EYEBALLS_DELAY = 0.25
@@ -20,12 +23,7 @@ _SOCKETS: weakref.WeakSet[socket.socket] = weakref.WeakSet()
 async def connect(host: str, port: int) -> socket.socket:
     """Returns a connection to the first address of the host that accepts one."""
     loop = asyncio.get_running_loop()
-    try:
-        # An IP address needs no thread of the loop's executor, which the program may keep busy.
-        found = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM, flags=socket.AI_NUMERICHOST)
-    except socket.gaierror:
-        found = await loop.getaddrinfo(host, port, type=socket.SOCK_STREAM)
-    untried = list(found)
+    untried = await _resolve(host, port)
     attempts: set[asyncio.Task[socket.socket]] = set()
     failure: BaseException = OSError("the host has no address")
     try:
@@ -46,6 +44,35 @@ async def connect(host: str, port: int) -> socket.socket:
         for attempt in attempts:
             if not attempt.cancel() and not attempt.cancelled() and attempt.exception() is None:
                 attempt.result().close()
+
+
+async def _resolve(host: str, port: int) -> list[Any]:
+    """Uses a thread of its own. The application may keep the loop's executor busy, and no executor accepts work once
+    the main thread has returned."""
+    getaddrinfo = _threads.original("socket", "getaddrinfo")
+    with contextlib.suppress(socket.gaierror):
+        return list(getaddrinfo(host, port, type=socket.SOCK_STREAM, flags=socket.AI_NUMERICHOST))
+    loop = asyncio.get_running_loop()
+    found: asyncio.Future[list[Any] | Exception] = loop.create_future()
+
+    def look_up() -> None:
+        try:
+            result = getaddrinfo(host, port, type=socket.SOCK_STREAM)
+        except (OSError, ValueError) as error:
+            result = error
+        # The loop may be closed by now.
+        with contextlib.suppress(RuntimeError):
+            loop.call_soon_threadsafe(lambda: None if found.done() else found.set_result(result))
+
+    try:
+        _threads.start("ticketing-resolver", look_up)
+    except RuntimeError:
+        # Some versions of Python start no thread once the main thread has returned.
+        look_up()
+    result = await found
+    if isinstance(result, Exception):
+        raise result
+    return result
 
 
 async def _attempt(family: int, target: Any) -> socket.socket:

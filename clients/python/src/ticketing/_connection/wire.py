@@ -12,7 +12,7 @@ KEY_BYTES_MAX = 128
 LEASE_SECONDS_MAX = 250
 WAIT_SECONDS_MAX = 255
 FRAME_BYTES_MAX = 192
-LEVEL_2_FRAME_BYTES_MAX = 512
+LONG_FRAME_BYTES_MAX = 512
 HANDSHAKE_LINE_BYTES_MAX = 256
 LABEL_BYTES_MAX = 128
 HOLDERS_MAX = 1024
@@ -21,16 +21,19 @@ CLAIM_BYTES = 16
 #: A release of token 0 with this key asks for the server's level.
 HELLO_KEY = b"\0level2"
 
+#: Shows the server that a client with a queued acquire is alive.
+PING = b"p\n"
+
 _CHALLENGE = b"SHA-256 "
 _NONCE_BYTES = 8
 
-_LEVEL_1_HEADERS = {"A": "QQ", "T": "Q", "B": "Q", "R": "Q", "N": "Q", "M": "", "L": "", "E": ""}
-_LEVEL_2_HEADERS = {"H": "B", "g": "QQI", "b": "QB", "k": "QI", "d": "QB", "h": "QQH", "e": "Q"}
+_SHORT_FRAMES = {"A": "QQ", "T": "Q", "B": "Q", "R": "Q", "N": "Q", "M": "", "L": "", "E": ""}
+_LONG_FRAMES = {"H": "B", "g": "QQI", "b": "QB", "k": "QI", "d": "QB", "h": "QQH", "e": "Q"}
 
 # The header of each reply, and the maximum length of its frame.
 _LAYOUTS = {
     ord(op): (struct.Struct(f">{fields}"), bytes_max)
-    for headers, bytes_max in ((_LEVEL_1_HEADERS, FRAME_BYTES_MAX), (_LEVEL_2_HEADERS, LEVEL_2_FRAME_BYTES_MAX))
+    for headers, bytes_max in ((_SHORT_FRAMES, FRAME_BYTES_MAX), (_LONG_FRAMES, LONG_FRAME_BYTES_MAX))
     for op, fields in headers.items()
 }
 
@@ -38,6 +41,8 @@ _LAYOUTS = {
 class Cause(enum.IntEnum):
     """The cause in a ``b``."""
 
+    #: No frame has this one.
+    UNKNOWN = 0
     LIMIT = 1
     QUARANTINE = 2
     DISK_FULL = 3
@@ -45,6 +50,7 @@ class Cause(enum.IntEnum):
     REPEATED = 5
     SUPERSEDED = 6
     ENDED = 7
+    SILENT = 8
 
 
 class MalformedFrame(Exception):
@@ -63,10 +69,6 @@ class Reply(NamedTuple):
     holders: tuple[tuple[int, str], ...] = ()
 
 
-def encode_acquire(wait_s: int, lease_s: int, owner: int, key: bytes) -> bytes:
-    return b"A" + bytes((wait_s, lease_s)) + owner.to_bytes(8, "big") + key + b"\n"
-
-
 def encode_release(token: int, key: bytes) -> bytes:
     return b"R" + token.to_bytes(8, "big") + key + b"\n"
 
@@ -82,8 +84,8 @@ def encode_renew(lease_s: int, owner: int, token: int, claim: bytes, key: bytes)
     return b"r" + struct.pack(">BQQ16s", lease_s, owner, token, claim) + key + b"\n"
 
 
-def encode_withdraw(owner: int, claim: bytes, key: bytes) -> bytes:
-    return b"w" + struct.pack(">QQ16s", owner, 0, claim) + key + b"\n"
+def encode_withdraw(owner: int, token: int, claim: bytes, key: bytes) -> bytes:
+    return b"w" + struct.pack(">QQ16s", owner, token, claim) + key + b"\n"
 
 
 def encode_watch(wait_s: int, owner: int, version: int, key: bytes) -> bytes:
@@ -134,7 +136,7 @@ def _is_valid(reply: Reply) -> bool:
     if reply.op in "Hg":
         return reply.numbers[0] > 0
     if reply.op == "b":
-        return min(Cause) <= reply.numbers[1] <= max(Cause)
+        return Cause.LIMIT <= reply.numbers[1] <= Cause.SILENT
     if reply.op == "h":
         return reply.numbers[2] <= HOLDERS_MAX
     return reply.op != "e"

@@ -7,20 +7,25 @@ one on which more time has passed counts: an error can only make a lease look sh
 
 from __future__ import annotations
 
+import functools
 import time
+from collections.abc import Callable
 
-_CLOCKS = tuple(getattr(time, name) for name in ("CLOCK_BOOTTIME", "CLOCK_MONOTONIC_RAW") if hasattr(time, name))
+#: A moment on both clocks, in seconds. Later ones are never less.
+Reading = tuple[float, float]
 
-#: A moment on all clocks, in seconds. Later ones are never less.
-Reading = tuple[float, ...]
+
+def _reader(name: str) -> Callable[[], float]:
+    return functools.partial(time.clock_gettime, getattr(time, name)) if hasattr(time, name) else time.monotonic
+
+
+_since_boot, _raw = _reader("CLOCK_BOOTTIME"), _reader("CLOCK_MONOTONIC_RAW")
 
 
 def now() -> Reading:
-    if not _CLOCKS:
-        return (time.monotonic(),)
-    return tuple(time.clock_gettime(clock) for clock in _CLOCKS)
+    return _since_boot(), _raw()
 
 
 def passed(since: Reading) -> float:
     """Returns the seconds since ``since``."""
-    return max(new - old for new, old in zip(now(), since))
+    return max(_since_boot() - since[0], _raw() - since[1])

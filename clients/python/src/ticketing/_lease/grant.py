@@ -1,4 +1,4 @@
-"""A grant's lease as the client counts it, and the claim under which it was acquired.
+"""A grant's lease as the client counts it.
 
 A lease ends for the client no later than for the server: each term is counted from before its request was sent, and
 only an answer extends it. A loss is final, because the holder may already have acted on it.
@@ -6,14 +6,16 @@ only an answer extends it. A loss is final, because the holder may already have 
 
 from __future__ import annotations
 
-import asyncio
+import contextlib
 import enum
+import logging
 import math
-import os
 from collections.abc import Callable
 
-from .._connection import wire as _wire
-from . import clock as _clock
+from .._call.claim import Claim
+from . import clock
+
+_log = logging.getLogger("ticketing")
 
 
 class Loss(enum.Enum):
@@ -27,48 +29,27 @@ class Loss(enum.Enum):
     MAX_HOLD = "the maximum hold was reached"
 
 
-class Claim:
-    """Identifies one acquire across its attempts, so that a leader can replace or withdraw what it granted."""
-
-    def __init__(self, key: bytes, withdraw: Callable[[Claim], None]) -> None:
-        self.key = key
-        #: From the system, so a forked child never repeats a claim of its parent. It must not be logged.
-        self.secret = os.urandom(_wire.CLAIM_BYTES)
-        self.attempt = 0
-        #: The number of attempts that were sent and not refused.
-        self.open_attempts = 0
-        #: True once the call has ended without a ticket.
-        self.is_abandoned = False
-        #: True from the start of a withdrawal until its answer, which covers every grant that arrives meanwhile.
-        self.is_withdrawing = False
-        self._withdraw = withdraw
-
-    def abandon(self) -> None:
-        """Withdraws whatever may have been granted."""
-        self.is_abandoned = True
-        if self.open_attempts and not self.is_withdrawing:
-            self.is_withdrawing = True
-            self._withdraw(self)
-
-    def grant_unused(self) -> None:
-        """Handles a grant that no caller took. While the call lasts, its next attempt or its end takes care of it."""
-        if self.is_abandoned:
-            self.abandon()
-
-
 class Grant:
-    """A lock that was granted. Any thread may read it; only its event loop changes it."""
+    """A lock that was granted. Any thread may use it: of two racing updates, either leaves a safe deadline."""
 
-    def __init__(
-        self, key: bytes, token: int, lease_s: int, since: _clock.Reading, claim: Claim | None = None, waited: float = 0
-    ) -> None:
+    def __init__(self, claim: Claim, token: int, lease_s: int, since: clock.Reading, waited: float = 0) -> None:
         """The grant was made no earlier than ``waited`` seconds after ``since``."""
-        self.key = key
+        self.claim = claim
+        self.key = claim.key
         self.token = token
         self.lease_s = lease_s
-        self.claim = claim
-        #: Futures that are completed when the lease ends early.
-        self.waiters: set[asyncio.Future[None]] = set()
+        #: The number of holders that it accepts.
+        self.limit = 1
+        #: Seconds before the deadline at which the lock counts as lost, so that the work has time to stop.
+        self.margin = 0.0
+        #: Returns what keeps renewals from a leader, if anything does.
+        self.obstacle: Callable[[], str] = str
+        #: Describes the loss, once there is one.
+        self.explanation = ""
+        #: Called, in any thread, when the lease ends early.
+        self.listeners: set[Callable[[], object]] = set()
+        #: Has one item while a ticket holds the grant and no loss is logged. One thread alone can pop it.
+        self.in_use: list[None] = []
         #: A moment, and the seconds that the grant lasts from then. One value, so that threads read a matching pair.
         self._term = since, waited + lease_s
         #: The caller's maximum hold, in the same form.
@@ -78,15 +59,19 @@ class Grant:
         self._loss: Loss | None = None
 
     def remaining(self) -> float:
-        """Returns the seconds that are surely left of the lease, within the maximum hold."""
+        """Returns the seconds that are surely left of the lease, within the maximum hold; 0 once it is lost."""
         left = min(_left(self._term), _left(self._hold))
-        if left <= 0 and self._loss is None:
-            self._loss = Loss.EXPIRED if self.is_extendable() else Loss.MAX_HOLD
+        if left <= self.margin:
+            self._lose(Loss.EXPIRED if self.is_extendable() else Loss.MAX_HOLD)
         return left if self._loss is None else 0.0
+
+    def until_lost(self) -> float:
+        """Returns the seconds until the lock is lost unless it is renewed."""
+        return max(0.0, self.remaining() - self.margin)
 
     def limit_hold(self, seconds: float) -> None:
         """Ends the lease after this time from now at the latest, however it is renewed."""
-        self._hold = _clock.now(), seconds
+        self._hold = clock.now(), seconds
 
     def is_extendable(self) -> bool:
         """Returns whether the lease ends before any maximum hold."""
@@ -99,7 +84,7 @@ class Grant:
     def loss(self) -> Loss | None:
         return None if self.remaining() > 0 else self._loss
 
-    def extend(self, since: _clock.Reading, requested_s: int, granted: float) -> None:
+    def extend(self, since: clock.Reading, requested_s: int, granted: float) -> None:
         """Applies the answer to a renewal that was sent after ``since``."""
         if self.remaining() > 0:
             self._is_last_term |= granted < requested_s
@@ -107,15 +92,29 @@ class Grant:
 
     def end(self, loss: Loss) -> None:
         """Ends the lease now."""
-        self._loss = self.loss() or loss
+        self._lose(self.loss() or loss)
         self.wake()
 
     def wake(self) -> None:
-        for waiter in self.waiters:
-            if not waiter.done():
-                waiter.set_result(None)
+        for listener in tuple(self.listeners):
+            # Its event loop may be closed.
+            with contextlib.suppress(RuntimeError):
+                listener()
+
+    def report(self, text: str) -> None:
+        """Logs that the holder has lost the lock, at most once."""
+        with contextlib.suppress(IndexError):
+            self.in_use.pop()
+            _log.warning("lost %r with token %d: %s", self.key.decode(), self.token, text)
+
+    def _lose(self, loss: Loss) -> None:
+        if self._loss is None:
+            obstacle = self.obstacle() if loss is Loss.EXPIRED else ""
+            self.explanation = f"{loss.value}: {obstacle}" if obstacle else loss.value
+            self._loss = loss
+            self.report(self.explanation)
 
 
-def _left(term: tuple[_clock.Reading, float]) -> float:
+def _left(term: tuple[clock.Reading, float]) -> float:
     since, seconds = term
-    return seconds if seconds == math.inf else seconds - _clock.passed(since)
+    return seconds if seconds == math.inf else seconds - clock.passed(since)

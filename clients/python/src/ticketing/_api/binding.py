@@ -1,0 +1,69 @@
+"""Ties a client and its tickets to one event loop at a time, and to one process."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import weakref
+from collections.abc import Callable
+
+from .._backend import Backend
+from .._errors import Closed
+from .._lease.grant import Grant
+from .._lease.standby import Standby
+from .._runner import INHERITED
+
+_BINDINGS: weakref.WeakSet[Binding] = weakref.WeakSet()
+
+
+class Binding:
+    """What a client shares with its tickets."""
+
+    def __init__(self, create_backend: Callable[[], Backend]) -> None:
+        self._create_backend = create_backend
+        self._bound: tuple[asyncio.AbstractEventLoop, Backend] | None = None
+        #: None if the event loop is the client's own, which the application cannot block.
+        self.standby: Standby | None = Standby(create_backend)
+        #: The newest grant of each key and caller, to recognise a nested acquire.
+        self.held: weakref.WeakValueDictionary[tuple[bytes, object], Grant] = weakref.WeakValueDictionary()
+        self.is_closed = False
+        _BINDINGS.add(self)
+
+    def backend(self) -> Backend:
+        """Returns the backend of the running event loop."""
+        if self.is_closed:
+            raise Closed("the client is closed")
+        loop = asyncio.get_running_loop()
+        if self._bound is not None:
+            bound_loop, backend = self._bound
+            if bound_loop is loop:
+                return backend
+            if not bound_loop.is_closed():
+                raise RuntimeError("the client belongs to another event loop: create one client for each loop")
+            backend.abandon()
+        self._bound = loop, self._create_backend()
+        return self._bound[1]
+
+    async def drain(self) -> None:
+        if self._bound is not None:
+            await self.backend().drain()
+
+    async def close(self) -> None:
+        try:
+            if self._bound is not None and not self.is_closed:
+                await self.backend().close()
+        finally:
+            self.is_closed = True
+            if self.standby is not None:
+                self.standby.close()
+
+
+def _unbind_in_child() -> None:
+    for binding in _BINDINGS:
+        INHERITED.append((binding._bound, binding.standby))
+        binding._bound = None
+        binding.standby = binding.standby and Standby(binding._create_backend)
+
+
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_unbind_in_child)

@@ -1,0 +1,69 @@
+"""Renews the leases of an asyncio client whose event loop is too busy to do it.
+
+Handles: an application that blocks its loop. Calls and renewals run in that loop, which saves two thread switches for
+each call. A thread checks each renewed lease a little later, and renews it over connections of its own if the loop has
+not. Renewals only ever extend a lease, so it is harmless if both send one.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections import deque
+from collections.abc import Callable
+
+from .._backend import Backend
+from .._runner import Runner
+from .grant import Grant
+from .renewal import Renewal
+
+#: Seconds for which new grants are collected before the thread takes them. Most are released by then.
+COLLECT_FOR = 0.05
+
+#: The share of a lease's usable time after which the thread renews. The application's loop is due at a third.
+DUE_AFTER = 1 / 2
+
+#: One thread serves all clients of a process.
+_RUNNER = Runner()
+
+
+class Standby:
+    """The standby renewals of one client. It connects when the first of them is due."""
+
+    def __init__(self, create_backend: Callable[[], Backend]) -> None:
+        self._create_backend = create_backend
+        self._backend: Backend | None = None
+        self._new: deque[tuple[Grant, Callable[[], bool]]] = deque()
+        self._is_collecting = False
+        self._is_used = False
+        self._closing: asyncio.Task[None] | None = None
+
+    def add(self, grant: Grant, is_wanted: Callable[[], bool]) -> None:
+        self._new.append((grant, is_wanted))
+        if not self._is_collecting:
+            self._is_collecting = self._is_used = True
+            # Some versions of Python start no thread once the main thread has returned.
+            with contextlib.suppress(RuntimeError):
+                _RUNNER.submit(lambda: asyncio.get_running_loop().call_later(COLLECT_FOR, self._take_new))
+
+    def close(self) -> None:
+        """Closes the connections in the background. No grant may be wanted any more."""
+        if self._is_used:
+            with contextlib.suppress(RuntimeError):
+                _RUNNER.submit(self._close)
+
+    def _close(self) -> None:
+        if self._backend is not None:
+            self._closing = asyncio.ensure_future(self._backend.close())
+
+    def _take_new(self) -> None:
+        # First, so that a grant that is added meanwhile is either taken below or starts another round.
+        self._is_collecting = False
+        while self._new:
+            grant, is_wanted = self._new.popleft()
+            if is_wanted():
+                Renewal(self._connect, grant, is_wanted, DUE_AFTER)
+
+    def _connect(self) -> Backend:
+        self._backend = self._backend or self._create_backend()
+        return self._backend

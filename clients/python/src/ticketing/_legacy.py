@@ -1,0 +1,135 @@
+"""The adapter for servers that offer only protocol level 1. The rest of the client is written for claims.
+
+It sends an acquire as ``A``, and translates the replies ``A`` and ``B`` to ``g`` and ``b``. Such a server stores no
+claim, so a grant is given back and released by its token alone, and nothing can be renewed, shared or watched.
+
+An ``A`` does not report how long its request waited. But servers answer in the order in which they decide, so a release
+that is answered before the grant was also sent before the grant. While an acquire waits, a probe is sent each second: a
+release of token 0, which changes nothing. The lease counts from the newest one that was answered.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from typing import Protocol
+
+from ._call.claim import Claim
+from ._call.request import Request
+from ._connection import wire
+from ._errors import Unsupported
+from ._lease import clock
+from ._lease.grant import Grant
+
+#: Seconds between two probes on a connection on which acquires wait.
+PROBE_INTERVAL = 1.0
+
+Release = Callable[[bytes, int], object]
+
+
+class Connection(Protocol):
+    """A session, as the adapter sees it."""
+
+    level: int
+    has_served: bool
+    #: The time at which the newest answered release was sent.
+    answered: clock.Reading | None
+
+    def set_level(self, level: int) -> None: ...
+
+    def check_leader(self) -> object:
+        """Sends a release of token 0, unless a release is in flight."""
+
+
+class _Unclaimed(Claim):
+    """Stands in for the claim of ``call`` during one attempt."""
+
+    is_stored = False
+
+    def __init__(self, call: Claim, release: Release) -> None:
+        super().__init__(call.key, lambda _: None)
+        self.is_abandoned = True
+        self._call = call
+        self._release = release
+        call.stray_attempts += 1
+
+    def refused(self) -> None:
+        self._call.stray_attempts -= 1
+
+    def grant_unused(self, token: int) -> None:
+        self._release(self.key, token)
+
+
+class Adapter:
+    """The part of one session that deals with level 1. ``release`` gets the grants that no caller takes."""
+
+    def __init__(self, connection: Connection, release: Release) -> None:
+        self._connection = connection
+        self._release = release
+        self._was_offered = False
+        #: The time at which each unanswered ``A`` was sent, by its owner.
+        self._sent_at: dict[int, clock.Reading] = {}
+        self._timer: asyncio.TimerHandle | None = None
+
+    @property
+    def is_needed(self) -> bool:
+        return self._connection.level == 1
+
+    def offered(self) -> None:
+        """Handles ``H 1``. A follower may lag behind the leader, whose level alone counts and which alone answers a
+        probe."""
+        self._was_offered = True
+        if self._connection.has_served:
+            self._connection.set_level(1)
+        else:
+            self._connection.check_leader()
+
+    def release_answered(self, token: int, key: bytes) -> None:
+        """A leader that predates the hello answers it like any release."""
+        if self._was_offered or (token, key) == (0, wire.HELLO_KEY):
+            self._connection.set_level(1)
+
+    def acquire(
+        self, claim: Claim, request: Request, wait_s: int, owner: int, now: clock.Reading
+    ) -> tuple[Claim, bytes]:
+        """Returns the claim and the frame for an attempt. Its label is dropped."""
+        if request.renew or request.limit > 1:
+            raise unsupported()
+        self._sent_at[owner] = now
+        self._timer = self._timer or asyncio.get_running_loop().call_later(PROBE_INTERVAL, self._probe)
+        return _Unclaimed(claim, self._release), encode_acquire(wait_s, request.lease_s, owner, claim.key)
+
+    def translate(self, reply: wire.Reply) -> wire.Reply:
+        """Returns the reply as a current server would have sent it."""
+        op, numbers, key, _ = reply
+        if op.islower() and self._connection.level < 2:
+            raise wire.MalformedFrame("a frame of a level that was not offered")
+        if op not in "ABT":
+            return reply
+        sent_at, answered = self._sent_at.pop(numbers[-1], None), self._connection.answered
+        if op == "A":
+            waited = 0 if sent_at is None or answered is None else max(0, min(a - s for a, s in zip(answered, sent_at)))
+            return wire.Reply("g", (*numbers, int(waited * 1000)), key)
+        return wire.Reply("b", (*numbers, wire.Cause.UNKNOWN), key) if op == "B" else reply
+
+    def end(self) -> None:
+        self._sent_at.clear()
+
+    def _probe(self) -> None:
+        self._timer = None
+        if self._sent_at:
+            self._connection.check_leader()
+            self._timer = asyncio.get_running_loop().call_later(PROBE_INTERVAL, self._probe)
+
+
+def encode_acquire(wait_s: int, lease_s: int, owner: int, key: bytes) -> bytes:
+    return b"A" + bytes((wait_s, lease_s)) + owner.to_bytes(8, "big") + key + b"\n"
+
+
+def must_not_release(grant: Grant) -> bool:
+    """Returns whether a release by token could end a successor's grant: a single server that restarts reuses tokens."""
+    return grant.loss() is not None
+
+
+def unsupported() -> Unsupported:
+    return Unsupported("the leader does not offer protocol level 2: finish upgrading the servers")
