@@ -3,7 +3,12 @@
 //! A try is answered, or refused, or its outcome is unknown. After a refusal an acquire was surely
 //! not granted, so it is sent again with what is left of its wait. After an unknown outcome it is
 //! not: the caller decides. Renewals, withdrawals and watches can be repeated in either case.
+//!
+//! Handles: *a leader that goes silent.* Its tunnel stays open for seconds. So a request that can
+//! be repeated leaves it as soon as this node knows the next leader, and the time that it lost there
+//! does not count against its wait for a leader.
 
+use std::mem::take;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,7 +16,7 @@ use engine::coordinator::uses_release_lane;
 use raft::Node;
 use raft::node::TunnelError;
 use tokio::sync::{Semaphore, watch};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 use wire::Wait;
 use wire::level3::{Reason, Reply, Request, Withdraw};
 
@@ -32,7 +37,8 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a try may still take when the server stops.
 const STOP_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The pause between two tries doubles from the first to the second. A change of leader ends it.
+/// The pause between two tries doubles from the first to the second. A change of leader ends it,
+/// and starts again from the first.
 const PAUSE_MIN: Duration = Duration::from_millis(5);
 const PAUSE_MAX: Duration = Duration::from_millis(500);
 
@@ -110,14 +116,16 @@ impl Gateway {
         &self,
         caller: &Caller,
         request: Request,
-        patience: Duration,
+        mut patience: Duration,
     ) -> Result<Reply, Failure> {
         let (started, mut pause) = (Instant::now(), PAUSE_MIN);
         let changes_a_grant = uses_release_lane(&request);
         let (mut may_have_run, mut switch_due) = (false, None);
+        let (mut is_first, limit) = (true, started + patience + ANSWER_TIMEOUT);
         loop {
             let delay = started.elapsed();
-            let failure = match self.try_in_time(caller, delayed(&request, delay)).await {
+            let tried = self.try_in_time(caller, delayed(&request, delay), limit);
+            let failure = match tried.await {
                 Ok(Reply::Error(Reason::AuthFailed)) => return Err(Failure::Unauthorized),
                 Ok(Reply::Error(Reason::BadOp)) => Failure::NotUpgraded,
                 Ok(Reply::Moved(_) | Reply::Error(_)) => {
@@ -126,7 +134,7 @@ impl Gateway {
                     Failure::NoLeader
                 }
                 Ok(reply) => return Ok(counted_from_call(reply, delay)),
-                Err(Failure::Unknown) if matches!(request, Request::Claim(_)) => {
+                Err(Failure::Unknown) if !is_repeatable(&request) => {
                     return Err(Failure::Unknown);
                 }
                 Err(Failure::Unknown) => {
@@ -136,6 +144,9 @@ impl Gateway {
                 Err(failure) => failure,
             };
             let elapsed = started.elapsed();
+            if take(&mut is_first) && is_repeatable(&request) {
+                patience = patience.max(ANSWER_TIMEOUT.min(elapsed + LEADER_WAIT_MIN));
+            }
             let until = match failure {
                 Failure::NotUpgraded => *switch_due.get_or_insert(elapsed + SWITCH_WAIT),
                 _ => patience,
@@ -148,12 +159,21 @@ impl Gateway {
                     failure
                 });
             }
-            let _ = timeout(pause.min(left), self.leader_changed()).await;
-            pause = PAUSE_MAX.min(pause * 2);
+            pause = match timeout(pause.min(left), self.leader_changed()).await {
+                // A new leader refuses for a moment, until it has applied its first entry.
+                Ok(()) => PAUSE_MIN,
+                Err(_) => PAUSE_MAX.min(pause * 2),
+            };
         }
     }
 
-    async fn try_in_time(&self, caller: &Caller, mut request: Request) -> Result<Reply, Failure> {
+    /// Makes one try, which ends by `limit` at the latest.
+    async fn try_in_time(
+        &self,
+        caller: &Caller,
+        mut request: Request,
+        limit: Instant,
+    ) -> Result<Reply, Failure> {
         let wait = Duration::from_nanos(wait_of(&mut request).map_or(0, |wait| wait.nanos()));
         let stopped = async {
             let _ = self.stop.clone().changed().await;
@@ -162,7 +182,7 @@ impl Gateway {
         tokio::select! {
             biased;
             outcome = self.try_once(caller, request) => outcome,
-            () = sleep(wait + ANSWER_TIMEOUT) => Err(Failure::Unknown),
+            () = sleep_until(limit.min(Instant::now() + wait + ANSWER_TIMEOUT)) => Err(Failure::Unknown),
             () = stopped => Err(Failure::Unknown),
         }
     }
@@ -176,7 +196,11 @@ impl Gateway {
                 })?;
                 let call = link.send(caller, &request).ok_or(Failure::NoLeader)?;
                 self.metrics.relayed.add_one();
-                call.reply().await
+                tokio::select! {
+                    biased;
+                    reply = call.reply() => reply,
+                    () = follower.outdated(&link), if is_repeatable(&request) => None,
+                }
             }
             _ => self.local.call(caller.proven(), request).await,
         };
@@ -189,6 +213,11 @@ impl Gateway {
             None => std::future::pending().await,
         }
     }
+}
+
+/// Returns true if `request` may be sent again after an unknown outcome.
+fn is_repeatable(request: &Request) -> bool {
+    !matches!(request, Request::Claim(_))
 }
 
 fn wait_of(request: &mut Request) -> Option<&mut Wait> {

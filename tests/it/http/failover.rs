@@ -56,6 +56,22 @@ fn a_dead_leader_gives_unknown_and_a_retry_resolves_it() {
 }
 
 #[test]
+fn renewals_and_releases_move_from_a_silent_leader_to_the_next() {
+    let (with, leader, [linked, unlinked]) = cluster();
+    let [renewed, released] = ["renewed", "released"].map(|key| with.caller(linked).hold(key));
+    with.servers.nodes[leader].pause();
+    // One follower sends into its open tunnel, and the other dials a node that never answers.
+    let mut callers = [linked, linked, unlinked].map(|node| with.caller(node));
+    callers[0].send("release", json!({"handle": released["handle"]}));
+    for caller in &mut callers[1..] {
+        caller.send("renew", json!({"handle": renewed["handle"]}));
+    }
+    for mut caller in callers {
+        ok(caller.answer());
+    }
+}
+
+#[test]
 fn a_grant_under_a_drawn_claim_is_withdrawn_when_its_outcome_is_unknown() {
     let (mut with, leader, followers) = cluster();
     let mut caller = with.caller(leader);

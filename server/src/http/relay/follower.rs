@@ -10,7 +10,7 @@ use raft::node::TunnelError;
 use raft::transport::Tunnel;
 use raft::{Node, Status};
 use tokio::sync::{mpsc, oneshot, watch};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 use wire::level3::{Reply, Request};
 
 use super::messages::{self, Answer, Caller, ToLeader};
@@ -80,16 +80,33 @@ impl Follower {
         if let Some(last) = dialled.as_ref().filter(is_current) {
             return last.link.clone();
         }
-        let opened = timeout(DIAL_TIMEOUT, Box::pin(self.node.open_tunnel(leader))).await;
-        let opened = opened.unwrap_or(Err(TunnelError::Unreachable));
+        let opened = tokio::select! {
+            biased;
+            opened = Box::pin(self.node.open_tunnel(leader)) => opened,
+            // A dial to a silent node must not delay the requests for its successor.
+            () = replaced(self.status.clone(), leader) => Err(TunnelError::Unreachable),
+            () = sleep(DIAL_TIMEOUT) => Err(TunnelError::Unreachable),
+        };
         let link = opened.map(|tunnel| Link::start(tunnel, leader, self.status.clone()));
         let at = Instant::now();
         dialled.insert(Dialled { leader, at, link }).link.clone()
     }
+
+    /// Waits until this node knows of a leader other than the one at the end of `link`.
+    pub(in crate::http) async fn outdated(&self, link: &Link) {
+        replaced(self.status.clone(), link.leader).await;
+    }
+}
+
+/// Waits until `status` names another node than `leader`, or the node has stopped.
+async fn replaced(mut status: watch::Receiver<Status>, leader: u64) {
+    let is_other = |status: &Status| status.leader.as_ref().is_some_and(|l| l.id != leader);
+    let _ = status.wait_for(is_other).await;
 }
 
 /// The requests on one tunnel.
 pub(in crate::http) struct Link {
+    leader: u64,
     queue: mpsc::Sender<ToLeader>,
     next_id: AtomicU64,
     /// `None` once the tunnel has ended.
@@ -97,18 +114,18 @@ pub(in crate::http) struct Link {
 }
 
 impl Link {
-    fn start(tunnel: Tunnel, leader: u64, mut status: watch::Receiver<Status>) -> Arc<Self> {
+    fn start(tunnel: Tunnel, leader: u64, status: watch::Receiver<Status>) -> Arc<Self> {
         let (queue, mut queued) = mpsc::channel(QUEUE_MAX);
         let link = Arc::new(Self {
+            leader,
             queue,
             next_id: AtomicU64::new(0),
             pending: Mutex::new(Some(BTreeMap::new())),
         });
         let own = Arc::clone(&link);
         tokio::spawn(async move {
-            let is_other = |status: &Status| status.leader.as_ref().is_some_and(|l| l.id != leader);
             let replaced = async {
-                let _ = status.wait_for(is_other).await;
+                replaced(status, leader).await;
                 sleep(HANDOVER_TIMEOUT).await;
             };
             own.carry(tunnel, &mut queued, replaced).await;
