@@ -1,6 +1,7 @@
 //! The messages of sessions to the driver.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use engine::coordinator::SessionId;
 use support::clock::Clock;
@@ -76,6 +77,8 @@ pub(crate) struct Inbox {
     pub(crate) release_lane: Arc<Semaphore>,
     /// Tells when requests arrived.
     pub(crate) clock: Arc<dyn Clock>,
+    /// Set by the driver after each round.
+    pub(super) has_waiting_requests: Arc<AtomicBool>,
 }
 
 /// The driver has ended, so no request is answered any more.
@@ -83,6 +86,11 @@ pub(crate) struct Inbox {
 pub(crate) struct DriverGone;
 
 impl Inbox {
+    /// Returns true if this node has queued acquires or unanswered watches, of any session.
+    pub(crate) fn has_waiting_requests(&self) -> bool {
+        self.has_waiting_requests.load(Ordering::Relaxed)
+    }
+
     /// Sends a message. Waits while too many are on their way.
     pub(crate) async fn send(&self, message: SessionMessage) -> Result<(), DriverGone> {
         self.messages.send(message).await.map_err(|_| DriverGone)

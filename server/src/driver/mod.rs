@@ -52,6 +52,7 @@ mod task;
 mod tests;
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use engine::coordinator::{Coordinator, Effect, Event, Limits, SessionId, uses_release_lane};
@@ -119,11 +120,13 @@ pub(crate) fn start(
     let (phase_sender, phase) = watch::channel(StopPhase::Serving);
     let (quiet_sender, quiet) = watch::channel(false);
     let release_lane = Arc::new(Semaphore::new(RELEASES_IN_FLIGHT_MAX));
+    let has_waiting_requests = Arc::default();
     let driver = Driver {
         coordinator: Coordinator::new(own, limits),
         clock: Arc::clone(&clock),
         consensus,
         release_lane: Arc::clone(&release_lane),
+        has_waiting_requests: Arc::clone(&has_waiting_requests),
         outboxes: Outboxes::default(),
         pipeline: Pipeline::default(),
         requesters: Requesters::new(identities),
@@ -140,6 +143,7 @@ pub(crate) fn start(
         messages: message_sender,
         release_lane,
         clock,
+        has_waiting_requests,
     };
     let task = DriverTask::new(phase_sender, quiet, Queries(query_sender), task);
     (inbox, task)
@@ -150,6 +154,7 @@ struct Driver<C> {
     clock: Arc<dyn Clock>,
     consensus: C,
     release_lane: Arc<Semaphore>,
+    has_waiting_requests: Arc<AtomicBool>,
     outboxes: Outboxes,
     pipeline: Pipeline,
     requesters: Requesters,
@@ -260,6 +265,10 @@ impl<C: Consensus> Driver<C> {
     }
 
     fn wake_sessions(&mut self) {
+        let gauges = self.coordinator.gauges();
+        let any_waits = gauges.waiters + gauges.watches > 0;
+        self.has_waiting_requests
+            .store(any_waits, Ordering::Relaxed);
         self.outboxes.cut_stalled();
         let has_waiters = |session| self.coordinator.has_waiters(session);
         self.outboxes.wake_changed(has_waiters);

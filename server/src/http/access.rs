@@ -13,14 +13,13 @@ use std::sync::Arc;
 use hyper::HeaderMap;
 use hyper::header::{AUTHORIZATION, ORIGIN};
 use subtle::ConstantTimeEq;
-use support::admission::ConnectionSlot;
 use wire::AuthToken;
 
 use super::hosts;
 use super::problem::{Code, Problem};
 use super::relay::Caller;
 use crate::identities::Identities;
-use crate::sessions::{ClientFailure, CountedConnection, ServerView};
+use crate::sessions::{ClientFailure, ClientSlot, CountedConnection, ServerView};
 
 const SCHEME: &[u8] = b"Bearer ";
 
@@ -33,7 +32,7 @@ pub(super) struct Access {
 /// The slot of one connection, and the token that it has proven.
 pub(super) struct Admission {
     client: SocketAddr,
-    slot: ConnectionSlot,
+    slot: ClientSlot,
     proven: Option<Proven>,
 }
 
@@ -46,7 +45,7 @@ struct Proven {
 }
 
 impl Admission {
-    pub(super) fn new(client: SocketAddr, slot: ConnectionSlot) -> Self {
+    pub(super) fn new(client: SocketAddr, slot: ClientSlot) -> Self {
         let proven = None;
         Self {
             client,
@@ -59,6 +58,20 @@ impl Admission {
     pub(super) fn is_proven(&self) -> bool {
         self.proven.is_some()
     }
+
+    /// Returns true if the connection is above the node's limit or its identity's quota.
+    pub(super) fn is_spare(&self) -> bool {
+        let counted = self
+            .proven
+            .as_ref()
+            .and_then(|proven| proven.counted.as_ref());
+        self.slot.is_spare() || counted.is_some_and(|counted| counted.over_quota().is_some())
+    }
+}
+
+/// Returns the error for a request that finds `MAX_CONNECTIONS` reached.
+pub(super) fn node_is_full() -> Problem {
+    Code::Limit.because("this node has too many connections")
 }
 
 impl Access {
@@ -67,10 +80,12 @@ impl Access {
     }
 
     /// Returns the caller of a request. From the first one on, its connection cannot be evicted.
+    /// Only a request that `is_for_holders` passes above a connection limit.
     pub(super) fn check(
         &self,
         admission: &mut Admission,
         headers: &HeaderMap,
+        is_for_holders: bool,
     ) -> Result<Arc<Caller>, Problem> {
         let token = bearer_token(headers)?;
         let identities = self.server.identities().get();
@@ -81,14 +96,14 @@ impl Access {
             before => {
                 // As on the client port, a lower quota closes no connection.
                 let counted = before.and_then(|before| before.counted);
-                self.prove(admission.client, token, identities, counted)?
+                self.prove(admission.client, token, identities, counted, is_for_holders)?
             }
         };
         if token.is_empty() {
             self.refuse_web_pages(headers)?;
         }
-        if !admission.slot.establish() {
-            return Err(Code::Limit.because("this node has too many connections"));
+        if admission.slot.is_spare() && !is_for_holders || !admission.slot.establish() {
+            return Err(node_is_full());
         }
         Ok(Arc::clone(&admission.proven.insert(proven).caller))
     }
@@ -99,6 +114,7 @@ impl Access {
         token: &[u8],
         identities: Arc<Identities>,
         counted: Option<CountedConnection>,
+        may_use_spare: bool,
     ) -> Result<Proven, Problem> {
         let metrics = self.server.metrics();
         if !identities.accepts_bearer(token) {
@@ -110,12 +126,12 @@ impl Access {
         }
         let counted = match counted {
             Some(counted) => Ok(Some(counted)),
-            None => metrics
-                .by_identity
-                .admit(&identities, &AuthToken::new(token)),
+            None => {
+                let token = AuthToken::new(token);
+                metrics.count_for_identity(address, &identities, &token, may_use_spare)
+            }
         };
         let counted = counted.map_err(|identity| {
-            metrics.log_over_quota(address, &identity);
             Code::Limit.because(format!(
                 "{identity} has reached its max_connections on this node"
             ))

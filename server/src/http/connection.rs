@@ -4,7 +4,8 @@
 //! from an idle connection and closes without a response, so the time limits are kept here.
 //!
 //! hyper keeps reading while a request is served, and drops the request's future when the caller
-//! closes the connection. A connection without a valid token gets one response.
+//! closes the connection. A connection without a valid token, or above a connection limit, gets one
+//! response.
 //!
 //! While an acquire is unanswered, the kernel [probes](Probes) the caller's host. The node cannot
 //! know whether another node has queued it, so every acquire that takes long is treated as queued.
@@ -35,7 +36,7 @@ use super::metrics::HttpMetrics;
 use super::problem::{self, Code, Problem};
 use super::request_head::{HEAD_BYTES_MAX, HEAD_FIELDS_MAX};
 use super::routes::Route;
-use crate::sessions::{CHECK_PERIOD, Probes, Socket, discard};
+use crate::sessions::{CHECK_PERIOD, ClientSlots, Probes, Socket, discard};
 
 /// The time for a request to arrive: from its first byte, or for the first one from the accept.
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
@@ -104,6 +105,7 @@ pub(super) async fn serve(
     admission: Admission,
     deadline: Instant,
     shared: Arc<Shared>,
+    slots: &ClientSlots,
 ) {
     let connection = Connection(Arc::new(Mutex::new(State {
         phase: Phase::Receiving(deadline),
@@ -116,6 +118,9 @@ pub(super) async fn serve(
     let mut stream = stream.expect("it is taken only here");
     // Otherwise a stop would wait for this caller.
     drop(shared);
+    if connection.state().admission.is_spare() {
+        return slots.turn_away(stream, last);
+    }
     let closed = async {
         stream.write_all(last.as_bytes()).await?;
         stream.shutdown().await
@@ -160,7 +165,10 @@ impl Connection {
             }
         });
         match is_too_slow.await {
-            true => timeout_response(&shared.metrics),
+            true => {
+                let detail = format!("the request did not arrive within {REQUEST_TIMEOUT:?}");
+                last_response(Code::RequestTimeout.because(detail), &shared.metrics)
+            }
             false => String::new(),
         }
     }
@@ -180,7 +188,8 @@ impl Connection {
         let mut state = self.state();
         state.probe(false);
         let has_read_all = matches!(state.phase, Phase::Serving(_));
-        if !has_read_all || !state.admission.is_proven() || shared.stop.has_changed().is_err() {
+        let may_stay = state.admission.is_proven() && !state.admission.is_spare();
+        if !has_read_all || !may_stay || shared.stop.has_changed().is_err() {
             let close = HeaderValue::from_static("close");
             response.headers_mut().insert(header::CONNECTION, close);
         }
@@ -199,9 +208,17 @@ impl Connection {
         if let Some(document) = route.public_document() {
             return Ok(document);
         }
-        let caller = shared
-            .access
-            .check(&mut self.state().admission, &head.headers)?;
+        let (access, is_for_holders) = (&shared.access, route.is_for_holders());
+        let checked = access.check(&mut self.state().admission, &head.headers, is_for_holders);
+        let caller = match checked {
+            Err(problem) if problem.code == Code::Limit => {
+                // In a crowd the connection may be closed at once. Unread input would turn that
+                // into a reset, which can destroy the response.
+                let _ = read(body).await;
+                return Err(problem);
+            }
+            checked => checked?,
+        };
         let body = read(body).await?;
         let next_probe = (route == Route::Acquire).then(|| Instant::now() + CHECK_PERIOD);
         self.state().phase = Phase::Serving(next_probe);
@@ -258,12 +275,10 @@ fn response(outcome: Result<Bytes, Problem>, route: Option<Route>) -> Response<F
         .expect("the header fields are constants")
 }
 
-/// Returns the whole response to a request that did not arrive in time.
-fn timeout_response(metrics: &HttpMetrics) -> String {
-    let code = Code::RequestTimeout;
+/// Returns a whole response that ends a connection, for a request that hyper has not read.
+pub(super) fn last_response(problem: Problem, metrics: &HttpMetrics) -> String {
+    let (code, body) = (problem.code, problem.to_json());
     metrics.count(Some(code));
-    let detail = format!("the request did not arrive within {REQUEST_TIMEOUT:?}");
-    let body = code.because(detail).to_json();
     format!(
         "HTTP/1.1 {}\r\ncontent-type: {}\r\ncontent-length: {}\r\nconnection: close\r\n\r\n{body}",
         code.status(),

@@ -2,7 +2,8 @@
 //!
 //! They take the slots of the client port, so `MAX_CONNECTIONS` bounds both together. Until its
 //! first request with a valid token a connection can be evicted, by the rules of
-//! [`support::admission`].
+//! [`support::admission`]. A full node still reads a request on a spare slot, serves it if it is a
+//! renewal or a release, and otherwise answers 429.
 
 use std::net::SocketAddr;
 use std::pin::pin;
@@ -15,7 +16,7 @@ use tokio::task::yield_now;
 use tokio::time::{Instant, timeout_at};
 use tokio_rustls::TlsAcceptor;
 
-use super::access::Admission;
+use super::access::{Admission, node_is_full};
 use super::connection::{self, REQUEST_TIMEOUT, Shared};
 use super::request_head;
 use crate::sessions::{ClientFailure, ServerView, Socket, set_options};
@@ -30,11 +31,21 @@ pub(super) async fn accept_all(
     let mut acceptor = Acceptor::new(listener, "HTTP connections");
     loop {
         let (socket, client) = acceptor.accept().await;
-        let Some((slot, eviction)) = server.slots().admit(client.ip()) else {
-            server.metrics().record(client, ClientFailure::TurnedAway);
+        let admitted = server.slots().admit(client.ip(), true);
+        match &admitted {
+            Some((slot, _)) if !slot.is_spare() => server.metrics().connections.add_one(),
+            _ => server.metrics().record(client, ClientFailure::TurnedAway),
+        }
+        let Some((slot, eviction)) = admitted else {
+            // A TLS handshake would need a slot.
+            let last = match tls {
+                None => connection::last_response(node_is_full(), &shared.metrics),
+                Some(_) => String::new(),
+            };
+            server.slots().turn_away(Box::new(socket), last);
+            yield_now().await;
             continue;
         };
-        server.metrics().connections.add_one();
         set_options(&socket);
         let tls = tls.as_ref().map(|tls| TlsAcceptor::from(tls.get()));
         let (server, shared) = (server.clone(), Arc::clone(&shared));
@@ -48,7 +59,11 @@ pub(super) async fn accept_all(
                 if let Some(stream) = opened {
                     let admission = Admission::new(client, slot);
                     // In a box, so that the task of a silent stranger is small.
-                    Box::pin(connection::serve(stream, admission, deadline, shared)).await;
+                    let slots = server.slots();
+                    Box::pin(connection::serve(
+                        stream, admission, deadline, shared, slots,
+                    ))
+                    .await;
                 }
             });
             if eviction.run_until_evicted(served).await.is_none() {

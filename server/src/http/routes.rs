@@ -60,6 +60,11 @@ impl Route {
         }
     }
 
+    /// Returns true for the requests that a node serves even above its connection limits.
+    pub(super) fn is_for_holders(self) -> bool {
+        matches!(self, Self::Renew | Self::Release)
+    }
+
     /// Returns `route` if there is one and it takes `method`.
     pub(super) fn check(route: Option<Self>, method: &Method) -> Result<Self, Problem> {
         let unknown = || Code::NotFound.because("no such path; GET /openapi.json lists them");

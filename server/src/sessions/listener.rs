@@ -8,6 +8,9 @@
 //! and enough of them would keep all others out. So a connection in its handshake can be evicted
 //! when no slot is free, by the rules of [`support::admission`]; one that has authenticated never
 //! is.
+//!
+//! A connection above a limit gets a [spare slot](super::slots) only while this node has waiters or
+//! watches. Otherwise they are not what fills it, and the connection is refused at once.
 
 use std::io;
 use std::net::SocketAddr;
@@ -18,10 +21,10 @@ use std::time::Duration;
 
 use engine::coordinator::SessionId;
 use support::accept::Acceptor;
-use support::admission::{ConnectionSlot, ConnectionSlots, Eviction, SlotLimits};
+use support::admission::Eviction;
 use support::net::TcpListener;
 use support::reloadable::Reloadable;
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
@@ -34,6 +37,7 @@ use super::metrics::{ClientFailure, ServerMetrics};
 use super::probes::set_options;
 use super::read_buffer::ReadBuffer;
 use super::session::Session;
+use super::slots::{ClientSlot, ClientSlots};
 use super::stream::{ClientStream, CountingSocket, Socket, discard, shut_down};
 use crate::driver::Inbox;
 use crate::identities::Identities;
@@ -41,22 +45,13 @@ use crate::identities::Identities;
 /// From the accept to the end of the authentication, TLS included.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long a handshake keeps its slot although other clients ask for it: enough for one with TLS
-/// from the other side of the earth.
-pub(super) const HANDSHAKE_GRACE_PERIOD: Duration = Duration::from_secs(1);
-
-/// Connections without a slot that are closed in an orderly way at the same time. More are just
-/// dropped.
-const TURNED_AWAY_MAX: usize = 64;
-
 /// Settings, metrics and slots that all connections share.
 pub(super) struct ConnectionContext {
     identities: Reloadable<Identities>,
     tls: Option<Reloadable<rustls::ServerConfig>>,
     metrics: Arc<ServerMetrics>,
     stopping: watch::Receiver<bool>,
-    slots: ConnectionSlots,
-    turned_away: Arc<Semaphore>,
+    slots: ClientSlots,
     next_session: AtomicU64,
 }
 
@@ -73,18 +68,13 @@ impl ConnectionContext {
             tls,
             metrics,
             stopping,
-            slots: ConnectionSlots::new(SlotLimits {
-                connections_max,
-                established_max: connections_max,
-                grace_period: HANDSHAKE_GRACE_PERIOD,
-            }),
-            turned_away: Arc::new(Semaphore::new(TURNED_AWAY_MAX)),
+            slots: ClientSlots::new(connections_max),
             next_session: AtomicU64::new(0),
         }
     }
 
-    /// Returns the connection slots, for metrics.
-    pub(super) fn slots(&self) -> ConnectionSlots {
+    /// Returns the connection slots.
+    pub(super) fn slots(&self) -> ClientSlots {
         self.slots.clone()
     }
 
@@ -125,30 +115,18 @@ pub(super) fn admit<S: Socket>(
     context: &Arc<ConnectionContext>,
     inbox: &Inbox,
 ) {
-    match context.slots.admit(client.ip()) {
-        Some((slot, eviction)) => {
-            context.metrics.connections.add_one();
-            let (context, inbox) = (Arc::clone(context), inbox.clone());
-            tokio::spawn(serve(socket, client, slot, eviction, context, inbox));
-        }
-        None => {
-            context.metrics.record(client, ClientFailure::TurnedAway);
-            turn_away(socket, context);
-        }
+    let admitted = context
+        .slots
+        .admit(client.ip(), inbox.has_waiting_requests());
+    match &admitted {
+        Some((slot, _)) if !slot.is_spare() => context.metrics.connections.add_one(),
+        _ => context.metrics.record(client, ClientFailure::TurnedAway),
     }
-}
-
-/// Closes a connection without a slot, so that its client sees the end of the stream even if it has
-/// sent something already.
-fn turn_away<S: Socket>(socket: S, context: &ConnectionContext) {
-    if let Ok(permit) = Arc::clone(&context.turned_away).try_acquire_owned() {
-        tokio::spawn(async move {
-            let _permit = permit;
-            let mut stream = CountingSocket::new(socket);
-            shut_down(&mut stream, true).await;
-            discard(stream.raw()).await;
-        });
-    }
+    let Some((slot, eviction)) = admitted else {
+        return context.slots.turn_away(Box::new(socket), String::new());
+    };
+    let (context, inbox) = (Arc::clone(context), inbox.clone());
+    tokio::spawn(serve(socket, client, slot, eviction, context, inbox));
 }
 
 /// Serves a connection from the accept to the end of its handshake. The state of TLS is in a box,
@@ -157,7 +135,7 @@ fn turn_away<S: Socket>(socket: S, context: &ConnectionContext) {
 async fn serve<S: Socket>(
     socket: S,
     client: SocketAddr,
-    slot: ConnectionSlot,
+    slot: ClientSlot,
     eviction: Eviction,
     context: Arc<ConnectionContext>,
     inbox: Inbox,
@@ -244,10 +222,10 @@ async fn authenticate<T: ClientStream>(
     let authenticated = async {
         let (token, received) =
             handshake::authenticate(&mut stream, identities.tokens(), context.stopped()).await?;
-        match context.metrics.by_identity.admit(&identities, &token) {
+        let (metrics, may_use_spare) = (&context.metrics, inbox.has_waiting_requests());
+        match metrics.count_for_identity(client, &identities, &token, may_use_spare) {
             Ok(counted) => Ok((token, counted, received)),
-            Err(identity) => {
-                context.metrics.log_over_quota(client, &identity);
+            Err(_) => {
                 // This reason is definitive: the client knows that the requests which it sent
                 // behind its digest were not carried out.
                 Err(handshake::refuse(&mut stream, Reason::NotActive).await)
@@ -284,7 +262,7 @@ async fn authenticate<T: ClientStream>(
 fn start_session<T: ClientStream>(
     handshake: Option<Option<Authenticated<T>>>,
     client: SocketAddr,
-    mut slot: ConnectionSlot,
+    mut slot: ClientSlot,
     context: &ConnectionContext,
 ) {
     match handshake {
@@ -300,9 +278,25 @@ fn start_session<T: ClientStream>(
             let id = SessionId(context.next_session.fetch_add(1, Ordering::Relaxed));
             let metrics = Arc::clone(&context.metrics);
             // In a box, because each future that it passes through would have a copy.
-            let session = Box::new(Session::new(id, client, stream, received, inbox, metrics));
+            let mut session = Box::new(Session::new(id, client, stream, received, inbox, metrics));
+            let over_quota = counted.as_ref().and_then(CountedConnection::over_quota);
+            let is_spare = slot.is_spare() || over_quota.is_some();
+            if is_spare {
+                session.serve_holders_only();
+            }
+            let slots = context.slots();
             tokio::spawn(async move {
-                session.run(token).await;
+                let stream = session.run(token).await;
+                // In a box, because most of the time the task does not need it.
+                let closing = Box::pin(async move {
+                    if let Some(mut stream) = stream {
+                        discard(stream.raw()).await;
+                    }
+                });
+                match is_spare {
+                    true => slots.close_in_background(closing),
+                    false => closing.await,
+                }
                 drop((slot, counted));
             });
         }

@@ -6,19 +6,22 @@
 //! or half of one.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 use support::log_limiter::LogLimiter;
 use support::metrics::Counter;
+use wire::AuthToken;
 use wire::level3::Reason;
 
-use super::connection_quotas::ConnectionQuotas;
+use super::connection_quotas::{ConnectionQuotas, CountedConnection};
+use crate::identities::Identities;
 
 /// Counts of connections, by what became of them.
 #[derive(Debug, Default)]
 pub struct ServerMetrics {
     /// Connections that got a slot.
     pub connections: Counter,
-    /// Connections that were closed at once because every slot was taken.
+    /// Connections that found every regular slot taken.
     pub turned_away: Counter,
     /// Handshakes that ended because the client did not speak TLS, or no version that is accepted.
     pub failed_tls: Counter,
@@ -77,12 +80,27 @@ pub(crate) enum ClientFailure {
 }
 
 impl ServerMetrics {
-    /// Logs, within the usual limit, that `identity` has no room for the connection of `client`.
-    pub(crate) fn log_over_quota(&self, client: SocketAddr, identity: &str) {
-        if let Some(dropped) = self.quota_log.admit() {
+    /// Counts a connection of `client` for its identity, as [`ConnectionQuotas::admit`] does, and
+    /// may log that it has found the quota reached.
+    pub(crate) fn count_for_identity(
+        &self,
+        client: SocketAddr,
+        identities: &Identities,
+        token: &AuthToken,
+        may_use_spare: bool,
+    ) -> Result<Option<CountedConnection>, Arc<str>> {
+        let counted = self.by_identity.admit(identities, token, may_use_spare);
+        let over_quota = match &counted {
+            Ok(counted) => counted.as_ref().and_then(CountedConnection::over_quota),
+            Err(identity) => Some(&**identity),
+        };
+        if let Some(identity) = over_quota
+            && let Some(dropped) = self.quota_log.admit()
+        {
             let reason = "max_connections";
             tracing::warn!(identity, %client, reason, dropped, "a connection is denied");
         }
+        counted
     }
 
     /// Counts a failure of `client`, and may log it.

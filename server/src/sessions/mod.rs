@@ -5,6 +5,7 @@
 //! |---|---|
 //! | `listener` | accepts connections, bounds their number, runs their handshakes within one time limit |
 //! | `handshake` | the authentication: challenge, answer, verdict |
+//! | `slots` | the connection slots, and the spare ones that keep a way open for holders |
 //! | `connection_quotas` | the connections of each identity, and their limit |
 //! | `stream` | plain or TLS: what the socket took, what the client may have read, how to close |
 //! | `session` | one authenticated connection: reads, writes, end |
@@ -25,6 +26,7 @@ mod metrics;
 mod probes;
 mod read_buffer;
 mod session;
+mod slots;
 mod stream;
 mod timeouts;
 mod write_buffer;
@@ -39,7 +41,6 @@ use std::time::Duration;
 
 use engine::Consensus;
 use engine::coordinator::Limits;
-use support::admission::ConnectionSlots;
 use support::clock::Clock;
 use support::net::TcpListener;
 use support::reloadable::Reloadable;
@@ -56,6 +57,7 @@ pub use connection_quotas::{ConnectionQuotas, IdentityConnections};
 pub(crate) use metrics::ClientFailure;
 pub use metrics::ServerMetrics;
 pub(crate) use probes::{CHECK_PERIOD, Probes, set_options};
+pub(crate) use slots::{ClientSlot, ClientSlots};
 pub(crate) use stream::{Socket, discard};
 
 /// How long a stop waits for the sessions to write their last replies, once they were told to
@@ -189,7 +191,7 @@ impl Server {
 pub struct ServerView {
     driver: Queries,
     metrics: Arc<ServerMetrics>,
-    slots: ConnectionSlots,
+    slots: ClientSlots,
     connections_max: usize,
     identities: Reloadable<Identities>,
     stopping: watch::Receiver<bool>,
@@ -208,11 +210,11 @@ impl ServerView {
 
     /// Returns the number of open connections, those in their handshake included.
     pub fn connections(&self) -> usize {
-        self.slots.used()
+        self.slots.regular().used()
     }
 
     /// Returns the connection slots, which the HTTP API shares.
-    pub(crate) fn slots(&self) -> &ConnectionSlots {
+    pub(crate) fn slots(&self) -> &ClientSlots {
         &self.slots
     }
 

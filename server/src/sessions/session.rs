@@ -37,6 +37,11 @@
 //! once also loses its queued acquires when it sends nothing for `SILENCE_MAX`. Its connection and
 //! its grants stay.
 //!
+//! # On a spare slot
+//!
+//! A session [above a connection limit](super::slots) passes on no acquire and no watch, and soon
+//! ends with `E not_active`. That reply is definitive for the requests that were left out.
+//!
 //! # When its task panics
 //!
 //! That is a defect, and no other client may notice it. The runtime keeps the panic to the task,
@@ -59,6 +64,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use engine::coordinator::{SessionId, uses_release_lane};
 use support::timer::LazyTimer;
@@ -70,13 +76,19 @@ use wire::{AuthToken, Key, Token};
 use super::metrics::{ClientFailure, ServerMetrics};
 use super::probes::Probes;
 use super::read_buffer::ReadBuffer;
-use super::stream::{ClientStream, discard, shut_down};
+use super::stream::{ClientStream, shut_down};
 use super::timeouts::{SessionTimeout, Timeouts};
 use super::write_buffer::{REPLIES_PER_WRITE_MAX, WriteBuffer};
 use crate::driver::{DriverGone, Inbox, Outbox, OutboxContents, ProvenClient, SessionMessage};
 
 /// With more unsent replies than this, a session is not read from.
 const UNSENT_REPLIES_MAX: usize = 256;
+
+/// How long a session on a spare slot takes requests.
+const SPARE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// How long it still does after an acquire or a watch: a holder may send its renewal right behind.
+const SPARE_WAITER_TIMEOUT: Duration = Duration::from_millis(10);
 
 /// An authenticated connection; see the [module](self).
 pub(super) struct Session<T> {
@@ -94,6 +106,8 @@ pub(super) struct Session<T> {
     /// True once the client has sent a ping, and so has promised to show that it is alive.
     sends_pings: bool,
     probes: Probes,
+    /// True if it serves only renewals and releases.
+    is_spare: bool,
     /// True when no more input is taken.
     input_ended: bool,
     /// The error that is sent behind the last answer.
@@ -160,6 +174,7 @@ impl<T: ClientStream> Session<T> {
             level: Level::One,
             sends_pings: false,
             probes: Probes::default(),
+            is_spare: false,
             input_ended: false,
             last_error: None,
             timeouts: Timeouts::default(),
@@ -167,10 +182,18 @@ impl<T: ClientStream> Session<T> {
         }
     }
 
-    /// Serves the client, which has proven `token`, until the connection ends.
-    pub(super) async fn run(mut self: Box<Self>, token: AuthToken) {
+    /// Makes it a session on a spare slot.
+    pub(super) fn serve_holders_only(&mut self) {
+        self.is_spare = true;
+        self.timeouts.end_spare_within(SPARE_TIMEOUT);
+    }
+
+    /// Serves the client, which has proven `token`, until the connection ends. Returns the stream,
+    /// whose input is still to be discarded, unless it is closed already.
+    pub(super) async fn run(mut self: Box<Self>, token: AuthToken) -> Option<T> {
         let Ok(served) = catch_panic(self.serve(token)).await else {
-            return self.abandon().await;
+            self.abandon().await;
+            return None;
         };
         let flushed = served.unwrap_or(false);
         shut_down(&mut self.stream, flushed).await;
@@ -182,8 +205,7 @@ impl<T: ClientStream> Session<T> {
         };
         // Without a driver, the grants end by their leases.
         let _ = self.inbox.send(closed).await;
-        drop(self.inbox);
-        discard(self.stream.raw()).await;
+        Some(self.stream)
     }
 
     /// Ends the session after its task has panicked. The stream is not used any more.
@@ -246,6 +268,9 @@ impl<T: ClientStream> Session<T> {
                         self.inbox.send(silent).await?;
                     }
                 }
+                SessionEvent::TimedOut(SessionTimeout::Spare) => {
+                    self.end_input(Some(Reason::NotActive)).await?;
+                }
                 SessionEvent::Flushed => return Ok(true),
                 SessionEvent::Lost | SessionEvent::TimedOut(SessionTimeout::Flush) => {
                     return Ok(false);
@@ -303,6 +328,10 @@ impl<T: ClientStream> Session<T> {
                     if matches!(request, Request::Ping) && replace(&mut self.sends_pings, true) {
                         continue;
                     }
+                    if self.is_spare && !is_for_holders(&request) {
+                        self.timeouts.end_spare_within(SPARE_WAITER_TIMEOUT);
+                        continue;
+                    }
                     if uses_release_lane(&request) {
                         let release_lane = &self.inbox.release_lane;
                         match Arc::clone(release_lane).try_acquire_owned() {
@@ -331,9 +360,9 @@ impl<T: ClientStream> Session<T> {
         }
     }
 
-    /// Takes no more input. `error` says what was wrong with it.
+    /// Takes no more input. `error` is sent last, and says what was wrong with it, if anything.
     async fn end_input(&mut self, error: Option<Reason>) -> Result<(), DriverGone> {
-        if let Some(reason) = error {
+        if let Some(reason) = error.filter(|reason| *reason != Reason::NotActive) {
             let malformed = ClientFailure::Malformed(reason);
             self.metrics.record(self.client, malformed);
         }
@@ -444,6 +473,11 @@ impl<T: ClientStream> Session<T> {
             }
         })
     }
+}
+
+/// Returns true if a session on a spare slot passes `request` on.
+fn is_for_holders(request: &Request) -> bool {
+    uses_release_lane(request) || matches!(request, Request::Hello | Request::Ping)
 }
 
 /// Runs `future`. Returns an error if it panics.

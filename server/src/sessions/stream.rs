@@ -19,7 +19,7 @@ pub(super) const ACCEPTED_BYTES_MAX: usize = 16_384;
 
 /// How long the input of a closed connection is still discarded. Closing with unread input would
 /// reset the connection, and the last reply could be lost with it.
-const DISCARD_TIMEOUT: Duration = Duration::from_secs(1);
+pub(super) const DISCARD_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Bytes that are discarded at a time.
 const DISCARD_BYTES: usize = 4096;

@@ -37,6 +37,8 @@ pub(super) enum SessionTimeout {
     Flush,
     /// A client with queued acquires has sent nothing for another [`CHECK_PERIOD`].
     Quiet,
+    /// A session on a spare slot must make room.
+    Spare,
 }
 
 /// The time limits that a session is under.
@@ -51,6 +53,7 @@ pub(super) struct Timeouts {
     stalled: Option<(Instant, u64)>,
     answers_until: Option<Instant>,
     flush_until: Option<Instant>,
+    spare_until: Option<Instant>,
 }
 
 impl Timeouts {
@@ -63,9 +66,16 @@ impl Timeouts {
         };
     }
 
+    /// Limits the input of a session on a spare slot, unless its limit is nearer already.
+    pub(super) fn end_spare_within(&mut self, time: Duration) {
+        let until = Instant::now() + time;
+        self.spare_until = Some(self.spare_until.map_or(until, |before| before.min(until)));
+    }
+
     /// Limits the answers: the input has ended.
     pub(super) fn input_ended(&mut self) {
         self.frame.stop();
+        self.spare_until = None;
         self.answers_until = Some(Instant::now() + ANSWERS_TIMEOUT);
     }
 
@@ -91,6 +101,7 @@ impl Timeouts {
             stalled.map(|(since, _)| (since + STALL_TIMEOUT, SessionTimeout::Stall)),
             answers_until.map(|at| (at, SessionTimeout::Answers)),
             self.flush_until.map(|at| (at, SessionTimeout::Flush)),
+            self.spare_until.map(|at| (at, SessionTimeout::Spare)),
             self.silence
                 .next_check
                 .map(|at| (at, SessionTimeout::Quiet)),

@@ -17,7 +17,7 @@ use crate::harness::{SETTLE, eventually};
 const TOKEN: &str = "the-token-of-payments";
 
 /// Writes an identities file with one identity.
-fn write_identity(file: &Path, token: &str, rest: &str) {
+pub(super) fn write_identity(file: &Path, token: &str, rest: &str) {
     let text = format!(
         "[[identity]]\nname = \"payments\"\ntokens = [\"{token}\"]\n\
          rights = [\"acquire\", \"release\"]\n{rest}\n"
@@ -81,7 +81,11 @@ fn rights_quotas_and_revocation_apply() {
         429,
         "limit",
     );
-    let detail = problem(with.caller(0).with_token(TOKEN).renew(&grant), 429, "limit");
+    let second = with
+        .caller(0)
+        .with_token(TOKEN)
+        .post("acquire", waiting("pay/1"));
+    let detail = problem(second, 429, "limit");
     assert!(detail.contains("max_connections"), "{detail}");
 
     write_identity(&file, "the-next-token-of-payments", "prefixes = [\"pay/\"]");

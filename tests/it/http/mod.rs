@@ -1,6 +1,7 @@
 //! The HTTP API, spoken in bytes to real servers.
 
 mod access;
+mod crowds;
 mod dead_hosts;
 mod failover;
 mod input;

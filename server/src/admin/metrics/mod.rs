@@ -96,7 +96,7 @@ fn connections_by_identity(page: &mut Page, server: &ServerView) {
     );
     page.labelled_counter(
         "ticketing_identity_connections_denied_total",
-        "Connections that were refused because their identity had reached max_connections.",
+        "Connections that found their identity's max_connections reached.",
         "identity",
         counts.iter().map(|(name, count)| (&**name, count.refused)),
     );

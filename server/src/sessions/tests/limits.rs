@@ -4,7 +4,7 @@ use tokio::sync::mpsc;
 use tokio::time::sleep;
 
 use super::*;
-use crate::sessions::listener::HANDSHAKE_GRACE_PERIOD;
+use crate::sessions::slots::{HANDSHAKE_GRACE_PERIOD, SPARE_SLOTS};
 
 #[tokio::test]
 async fn one_connection_too_many_is_closed_before_a_byte_is_sent() {
@@ -52,7 +52,7 @@ async fn a_handshake_occupies_a_slot_and_gives_it_up_after_a_second_if_others_ne
     newcomer.settle().await;
     silent.expect_last("").await;
     assert_eq!(server.metrics().failed_evicted.get(), 1);
-    assert_eq!(server.context.slots().used(), 2);
+    assert_eq!(server.context.slots().regular().used(), 2);
 
     // Both have authenticated, so neither can be evicted.
     sleep(TEST_TIMEOUT).await;
@@ -181,4 +181,48 @@ async fn a_session_reads_ahead_of_a_busy_driver_by_a_few_reads_only() {
     // The clock moves only when nothing else can go on.
     sleep(Duration::from_secs(1)).await;
     assert!(messages.len() < 10, "{} reads", messages.len());
+}
+
+/// Returns a server with two slots, which a holder of `job` and a waiter have taken.
+async fn crowded() -> (TestServer, u64, [TestClient<DuplexStream>; 2]) {
+    let server = TestServer::single_with(config(2, None));
+    let (mut first, mut waiter) = (
+        server.client(LARGE_PIPE).await,
+        server.client(LARGE_PIPE).await,
+    );
+    let token = first.acquire("job").await;
+    waiter.queue("job", 8).await;
+    (server, token, [first, waiter])
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_spare_slot_serves_a_release_but_no_acquire() {
+    let (server, token, [_first, mut waiter]) = crowded().await;
+    let mut spare = server.client(LARGE_PIPE).await;
+    spare.send(acquire("free", 0, 30, 9)).await;
+    run_until_idle().await;
+    spare.send(release("job", token)).await;
+    spare.expect(numbered(b'R', token, "job")).await;
+    spare.expect_last("Enot_active\n").await;
+    waiter.expect(granted("job", token + 1, 8)).await;
+    assert_eq!(waiter.acquire("free").await, token + 2);
+    assert_eq!(server.metrics().malformed.get(), 0);
+    // Nothing waits any more, so the limit is as strict as ever.
+    server.connect(LARGE_PIPE).expect_last("").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn spare_slots_are_bounded_and_no_client_can_stay_on_one() {
+    let (server, _, _clients) = crowded().await;
+    let mut kept = Vec::new();
+    for _ in 0..2 {
+        for _ in 0..SPARE_SLOTS {
+            kept.push(server.client(LARGE_PIPE).await);
+        }
+        server.connect(LARGE_PIPE).expect_last("").await;
+        sleep(Duration::from_millis(1010)).await;
+    }
+    for mut client in kept {
+        client.expect_last("Enot_active\n").await;
+    }
 }
