@@ -98,6 +98,20 @@ impl TcpStream {
         }
     }
 
+    /// Makes writes wait while the kernel has `bytes` that it could not send yet
+    /// (`TCP_NOTSENT_LOWAT`). Does nothing outside Linux.
+    #[cfg_attr(not(target_os = "linux"), allow(unused_variables))]
+    pub fn limit_unsent(&self, bytes: u32) -> io::Result<()> {
+        match self {
+            #[cfg(target_os = "linux")]
+            Self::System(stream) => SockRef::from(stream).set_tcp_notsent_lowat(bytes),
+            #[cfg(not(target_os = "linux"))]
+            Self::System(_) => Ok(()),
+            #[cfg(feature = "simulation")]
+            Self::Simulated(_) => Ok(()),
+        }
+    }
+
     /// Reads what has arrived. Fails with [`io::ErrorKind::WouldBlock`] if nothing has.
     pub fn try_read(&self, buffer: &mut [u8]) -> io::Result<usize> {
         match self {

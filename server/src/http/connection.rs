@@ -32,6 +32,7 @@ use tokio::time::{Instant, timeout};
 
 use super::access::{Access, Admission};
 use super::gateway::Gateway;
+use super::holder_lists::HolderLists;
 use super::metrics::HttpMetrics;
 use super::problem::{self, Code, Problem};
 use super::request_head::{HEAD_BYTES_MAX, HEAD_FIELDS_MAX};
@@ -55,6 +56,7 @@ const BODY_BYTES_MAX: usize = 4096;
 pub(super) struct Shared {
     pub(super) access: Access,
     pub(super) gateway: Arc<Gateway>,
+    pub(super) lists: HolderLists,
     pub(super) metrics: Arc<HttpMetrics>,
     /// Closed when the server stops.
     pub(super) stop: watch::Receiver<()>,
@@ -222,9 +224,7 @@ impl Connection {
         let body = read(body).await?;
         let next_probe = (route == Route::Acquire).then(|| Instant::now() + CHECK_PERIOD);
         self.state().phase = Phase::Serving(next_probe);
-        route
-            .serve(&shared.gateway, &caller, &head.uri, &body)
-            .await
+        route.serve(shared, &caller, &head.uri, &body).await
     }
 
     /// Starts the time limit of a request, unless one is in progress.

@@ -194,11 +194,17 @@ impl Gateway {
                     TunnelError::OldFormat => Failure::NotUpgraded,
                     TunnelError::Unreachable => Failure::NoLeader,
                 })?;
-                let call = link.send(caller, &request).ok_or(Failure::NoLeader)?;
-                self.metrics.relayed.add_one();
+                let relayed = async {
+                    self.metrics.relayed.add_one();
+                    if let Request::Watch(watch) = &request {
+                        return Ok(link.watch(caller, watch).await);
+                    }
+                    let call = link.send(caller, &request).ok_or(Failure::NoLeader)?;
+                    Ok(call.reply().await)
+                };
                 tokio::select! {
                     biased;
-                    reply = call.reply() => reply,
+                    reply = relayed => reply?,
                     () = follower.outdated(&link), if is_repeatable(&request) => None,
                 }
             }

@@ -19,7 +19,7 @@ use tokio_rustls::TlsAcceptor;
 use super::access::{Admission, node_is_full};
 use super::connection::{self, REQUEST_TIMEOUT, Shared};
 use super::request_head;
-use crate::sessions::{ClientFailure, ServerView, Socket, set_options};
+use crate::sessions::{ClientFailure, ServerView, Socket, limit_unsent, set_options};
 
 /// Accepts connections until the future is dropped.
 pub(super) async fn accept_all(
@@ -47,6 +47,7 @@ pub(super) async fn accept_all(
             continue;
         };
         set_options(&socket);
+        limit_unsent(&socket);
         let tls = tls.as_ref().map(|tls| TlsAcceptor::from(tls.get()));
         let (server, shared) = (server.clone(), Arc::clone(&shared));
         tokio::spawn(async move {

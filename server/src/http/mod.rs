@@ -7,6 +7,7 @@
 //! | `access`, `hosts` | bearer tokens and connection quotas; keeps web pages out |
 //! | `routes` | turns an HTTP request into a request of protocol level 2, and the reply into JSON |
 //! | `fields`, `handle`, `problem` | the input, the handle of a grant, and the errors |
+//! | `holder_lists` | renders a list of holders once for all who get it |
 //! | `gateway` | finds the leader, retries what is safe to retry |
 //! | `relay` | carries requests from a follower to the leader |
 //!
@@ -18,6 +19,7 @@ mod connection;
 mod fields;
 mod gateway;
 mod handle;
+mod holder_lists;
 pub(crate) mod hosts;
 mod listener;
 mod metrics;
@@ -38,6 +40,7 @@ use crate::sessions::Server;
 use access::Access;
 use connection::Shared;
 use gateway::Gateway;
+use holder_lists::HolderLists;
 
 pub use metrics::HttpMetrics;
 
@@ -76,6 +79,7 @@ impl Http {
             let shared = Arc::new(Shared {
                 access: Access::new(view.clone(), port.hosts),
                 gateway: Arc::new(gateway),
+                lists: HolderLists::new(),
                 metrics: Arc::clone(&metrics),
                 stop,
             });

@@ -16,6 +16,7 @@ use wire::level3::{
 };
 use wire::{Key, LEASE_SECONDS_MAX, Lease, Owner, Wait};
 
+use super::connection::Shared;
 use super::fields::{Fields, parse_claim};
 use super::gateway::{Failure, Gateway};
 use super::handle::Handle;
@@ -83,16 +84,17 @@ impl Route {
     /// Returns the JSON body of the response.
     pub(super) async fn serve(
         self,
-        gateway: &Arc<Gateway>,
+        shared: &Shared,
         caller: &Arc<Caller>,
         uri: &Uri,
         body: &[u8],
     ) -> Result<Bytes, Problem> {
+        let gateway = &shared.gateway;
         let answer = match self {
             Self::Acquire => acquire(gateway, caller, body).await,
             Self::Renew => renew(gateway, caller, body).await,
             Self::Release => release(gateway, caller, body).await,
-            Self::Holders => holders(gateway, caller, uri).await,
+            Self::Holders => return holders(shared, caller, uri).await,
             Self::Description => return Ok(DESCRIPTION.into()),
         };
         let mut line = serde_json::to_vec(&answer?).expect("a JSON value always encodes");
@@ -185,7 +187,7 @@ async fn release(gateway: &Gateway, caller: &Caller, body: &[u8]) -> Result<Valu
     }
 }
 
-async fn holders(gateway: &Gateway, caller: &Caller, uri: &Uri) -> Result<Value, Problem> {
+async fn holders(shared: &Shared, caller: &Caller, uri: &Uri) -> Result<Bytes, Problem> {
     let fields = Fields::of_query(uri, &["key", "after", "wait"])?;
     let after = fields.number("after", 0..=u64::MAX)?;
     let request = Request::Watch(Watch {
@@ -194,14 +196,8 @@ async fn holders(gateway: &Gateway, caller: &Caller, uri: &Uri) -> Result<Value,
         after: after.map_or(Version::NONE, Version),
         key: fields.required("key", str::parse)?,
     });
-    match gateway.call(caller, request).await {
-        Ok(Reply::Holders { holders, .. }) => {
-            let listed = holders
-                .iter()
-                .map(|(token, label)| json!({ "token": token.get().to_string(), "label": label }));
-            let version = holders.version().0.to_string();
-            Ok(json!({ "holders": Value::from_iter(listed), "version": version }))
-        }
+    match shared.gateway.call(caller, request).await {
+        Ok(Reply::Holders { holders, key, .. }) => shared.lists.body(key, &holders),
         other => Err(problem(other)),
     }
 }

@@ -58,7 +58,7 @@ pub(crate) use metrics::ClientFailure;
 pub use metrics::ServerMetrics;
 pub(crate) use probes::{CHECK_PERIOD, Probes, set_options};
 pub(crate) use slots::{ClientSlot, ClientSlots};
-pub(crate) use stream::{Socket, discard};
+pub(crate) use stream::{Socket, discard, limit_unsent};
 
 /// How long a stop waits for the sessions to write their last replies, once they were told to
 /// close. Their own time limits are shorter.

@@ -76,7 +76,7 @@ use wire::{AuthToken, Key, Token};
 use super::metrics::{ClientFailure, ServerMetrics};
 use super::probes::Probes;
 use super::read_buffer::ReadBuffer;
-use super::stream::{ClientStream, shut_down};
+use super::stream::{ClientStream, limit_unsent, shut_down};
 use super::timeouts::{SessionTimeout, Timeouts};
 use super::write_buffer::{REPLIES_PER_WRITE_MAX, WriteBuffer};
 use crate::driver::{DriverGone, Inbox, Outbox, OutboxContents, ProvenClient, SessionMessage};
@@ -105,6 +105,8 @@ pub(super) struct Session<T> {
     level: Level,
     /// True once the client has sent a ping, and so has promised to show that it is alive.
     sends_pings: bool,
+    /// True once it has sent a watch.
+    watches: bool,
     probes: Probes,
     /// True if it serves only renewals and releases.
     is_spare: bool,
@@ -173,6 +175,7 @@ impl<T: ClientStream> Session<T> {
             waiting_release: None,
             level: Level::One,
             sends_pings: false,
+            watches: false,
             probes: Probes::default(),
             is_spare: false,
             input_ended: false,
@@ -331,6 +334,9 @@ impl<T: ClientStream> Session<T> {
                     if self.is_spare && !is_for_holders(&request) {
                         self.timeouts.end_spare_within(SPARE_WAITER_TIMEOUT);
                         continue;
+                    }
+                    if matches!(request, Request::Watch(_)) && !replace(&mut self.watches, true) {
+                        limit_unsent(&self.stream);
                     }
                     if uses_release_lane(&request) {
                         let release_lane = &self.inbox.release_lane;

@@ -21,6 +21,9 @@ pub(super) const ACCEPTED_BYTES_MAX: usize = 16_384;
 /// reset the connection, and the last reply could be lost with it.
 pub(super) const DISCARD_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// See [`limit_unsent`].
+const UNSENT_BYTES_MAX: u32 = 32 * 1024;
+
 /// Bytes that are discarded at a time.
 const DISCARD_BYTES: usize = 4096;
 
@@ -137,6 +140,14 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for CountingSocket<S> {
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         Pin::new(&mut self.socket).poll_shutdown(cx)
+    }
+}
+
+/// Bounds what the kernel buffers for a connection that may receive long lists of holders. For a
+/// client that does not read, that would be megabytes, which count against a memory cap.
+pub(crate) fn limit_unsent(socket: &dyn Socket) {
+    if let Some(Err(error)) = socket.tcp().map(|tcp| tcp.limit_unsent(UNSENT_BYTES_MAX)) {
+        tracing::debug!("cannot limit a connection's unsent bytes: {error}");
     }
 }
 

@@ -6,6 +6,7 @@ mod dead_hosts;
 mod failover;
 mod input;
 mod locks;
+mod long_polls;
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;

@@ -11,9 +11,10 @@ use raft::transport::Tunnel;
 use raft::{Node, Status};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep};
-use wire::level3::{Reply, Request};
+use wire::level3::{Reply, Request, Watch};
 
 use super::messages::{self, Answer, Caller, ToLeader};
+use super::polls::SharedPolls;
 
 /// Most messages that wait for the tunnel: two for each of the most connections and withdrawals.
 const QUEUE_MAX: usize = 32_768;
@@ -109,6 +110,7 @@ pub(in crate::http) struct Link {
     leader: u64,
     queue: mpsc::Sender<ToLeader>,
     next_id: AtomicU64,
+    polls: SharedPolls,
     /// `None` once the tunnel has ended.
     pending: Mutex<Option<BTreeMap<u64, oneshot::Sender<Reply>>>>,
 }
@@ -120,6 +122,7 @@ impl Link {
             leader,
             queue,
             next_id: AtomicU64::new(0),
+            polls: SharedPolls::default(),
             pending: Mutex::new(Some(BTreeMap::new())),
         });
         let own = Arc::clone(&link);
@@ -166,6 +169,11 @@ impl Link {
             Some(call) => give_back(&call.send(reply).err()?),
             None => give_back(&reply),
         }
+    }
+
+    /// Returns the reply to a watch, which equal watches share; `None` if the tunnel has failed.
+    pub(in crate::http) async fn watch(&self, caller: &Caller, watch: &Watch) -> Option<Reply> {
+        self.polls.watch(self, caller, watch).await
     }
 
     /// Sends a request. Returns `None` if it was surely not sent.

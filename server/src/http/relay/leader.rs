@@ -7,9 +7,9 @@ use std::time::Duration;
 use raft::transport::Tunnel;
 use support::reloadable::Reloadable;
 use tokio::sync::{mpsc, oneshot, watch};
-use tokio::task::JoinSet;
+use tokio::task::{JoinError, JoinSet};
 use tokio::time::timeout;
-use wire::level3::{Reason, Reply};
+use wire::level3::{Reason, Reply, Request};
 
 use super::messages::{self, Answer, ToLeader};
 use crate::driver::LocalSessions;
@@ -34,8 +34,26 @@ pub(in crate::http) struct Leader {
 #[derive(Default)]
 struct Calls {
     tasks: JoinSet<(u64, Option<Reply>)>,
+    /// Kept apart, so that a renewal's answer does not queue behind long lists of holders.
+    watches: JoinSet<(u64, Option<Reply>)>,
     /// Removing an entry cancels its request.
     wanted: BTreeMap<u64, oneshot::Sender<Infallible>>,
+}
+
+impl Calls {
+    fn len(&self) -> usize {
+        self.tasks.len() + self.watches.len()
+    }
+
+    /// Waits for a request to end, and prefers any other to a watch. `None` if there are none.
+    async fn next(&mut self) -> Option<Result<(u64, Option<Reply>), JoinError>> {
+        tokio::select! {
+            biased;
+            Some(ended) = self.tasks.join_next() => Some(ended),
+            Some(ended) = self.watches.join_next() => Some(ended),
+            else => None,
+        }
+    }
 }
 
 impl Leader {
@@ -59,7 +77,7 @@ impl Leader {
                 let mut calls = Calls::default();
                 leader.carry(tunnel, &mut calls).await;
                 calls.wanted.clear();
-                while let Some(ended) = calls.tasks.join_next().await {
+                while let Some(ended) = calls.next().await {
                     if let Ok((_, Some(reply))) = ended {
                         leader.local.give_back(&reply);
                     }
@@ -71,10 +89,10 @@ impl Leader {
     /// Moves messages until the tunnel fails, or the server stops and all requests are answered.
     async fn carry(&self, mut tunnel: Tunnel, calls: &mut Calls) -> Option<()> {
         let (mut stop, mut is_stopping) = (self.stop.clone(), false);
-        while !(is_stopping && calls.tasks.is_empty()) {
+        while !(is_stopping && calls.len() == 0) {
             tokio::select! {
                 biased;
-                Some(ended) = calls.tasks.join_next(), if tunnel.has_room() => {
+                Some(ended) = calls.next(), if tunnel.has_room() => {
                     let (id, reply) = ended.ok()?;
                     if calls.wanted.remove(&id).is_some() {
                         let reply = reply.as_ref().map(messages::encode_reply);
@@ -97,7 +115,7 @@ impl Leader {
     /// Returns `None` for a message that no follower sends.
     fn handle(&self, message: ToLeader, calls: &mut Calls) -> Option<()> {
         match message {
-            ToLeader::Call { .. } if calls.tasks.len() >= CALLS_MAX => return None,
+            ToLeader::Call { .. } if calls.len() >= CALLS_MAX => return None,
             ToLeader::Call {
                 id,
                 caller,
@@ -109,7 +127,11 @@ impl Leader {
                 let (wanted, cancelled) = oneshot::channel();
                 calls.wanted.insert(id, wanted);
                 let local = self.local.clone();
-                calls.tasks.spawn(async move {
+                let tasks = match request {
+                    Request::Watch(_) => &mut calls.watches,
+                    _ => &mut calls.tasks,
+                };
+                tasks.spawn(async move {
                     if !is_known {
                         return (id, Some(Reply::Error(Reason::AuthFailed)));
                     }

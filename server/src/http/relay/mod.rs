@@ -15,6 +15,7 @@
 mod follower;
 mod leader;
 mod messages;
+mod polls;
 
 pub(super) use follower::Follower;
 pub(super) use leader::Leader;
