@@ -37,6 +37,7 @@ use super::metrics::HttpMetrics;
 use super::problem::{self, Code, Problem};
 use super::request_head::{HEAD_BYTES_MAX, HEAD_FIELDS_MAX};
 use super::routes::Route;
+use crate::driver::Queries;
 use crate::sessions::{CHECK_PERIOD, ClientSlots, Probes, Socket, discard};
 
 /// The time for a request to arrive: from its first byte, or for the first one from the accept.
@@ -56,6 +57,7 @@ const BODY_BYTES_MAX: usize = 4096;
 pub(super) struct Shared {
     pub(super) access: Access,
     pub(super) gateway: Arc<Gateway>,
+    pub(super) queries: Queries,
     pub(super) lists: HolderLists,
     pub(super) metrics: Arc<HttpMetrics>,
     /// Closed when the server stops.

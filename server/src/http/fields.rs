@@ -64,6 +64,11 @@ impl Fields {
         )))
     }
 
+    /// Returns true if the request has this field.
+    pub(super) fn has(&self, name: &str) -> bool {
+        self.values.contains_key(name)
+    }
+
     /// Returns a string field as `parse` reads it; `None` if it is absent.
     pub(super) fn text<T, E: Display>(
         &self,

@@ -8,6 +8,7 @@
 //! | `routes` | turns an HTTP request into a request of protocol level 2, and the reply into JSON |
 //! | `fields`, `handle`, `problem` | the input, the handle of a grant, and the errors |
 //! | `holder_lists` | renders a list of holders once for all who get it |
+//! | `own_lease` | the lease of a grant, for a renewal that names none |
 //! | `gateway` | finds the leader, retries what is safe to retry |
 //! | `relay` | carries requests from a follower to the leader |
 //!
@@ -23,6 +24,7 @@ mod holder_lists;
 pub(crate) mod hosts;
 mod listener;
 mod metrics;
+mod own_lease;
 mod problem;
 mod relay;
 pub(crate) mod request_head;
@@ -79,6 +81,7 @@ impl Http {
             let shared = Arc::new(Shared {
                 access: Access::new(view.clone(), port.hosts),
                 gateway: Arc::new(gateway),
+                queries: view.driver().clone(),
                 lists: HolderLists::new(),
                 metrics: Arc::clone(&metrics),
                 stop,

@@ -20,6 +20,7 @@ use super::connection::Shared;
 use super::fields::{Fields, parse_claim};
 use super::gateway::{Failure, Gateway};
 use super::handle::Handle;
+use super::own_lease::own_lease;
 use super::problem::{Code, Problem};
 use super::relay::Caller;
 
@@ -92,7 +93,7 @@ impl Route {
         let gateway = &shared.gateway;
         let answer = match self {
             Self::Acquire => acquire(gateway, caller, body).await,
-            Self::Renew => renew(gateway, caller, body).await,
+            Self::Renew => renew(shared, caller, body).await,
             Self::Release => release(gateway, caller, body).await,
             Self::Holders => return holders(shared, caller, uri).await,
             Self::Description => return Ok(DESCRIPTION.into()),
@@ -156,17 +157,24 @@ async fn acquire(
     }
 }
 
-async fn renew(gateway: &Gateway, caller: &Caller, body: &[u8]) -> Result<Value, Problem> {
+async fn renew(shared: &Shared, caller: &Caller, body: &[u8]) -> Result<Value, Problem> {
     let fields = Fields::of_body(body, &["handle", "lease"])?;
-    let Handle { token, claim, key } = handle(&fields)?;
+    let (handle, mut lease) = (handle(&fields)?, lease(&fields)?);
+    if !fields.has("lease")
+        && let Some(own) = own_lease(&shared.queries, &handle).await
+        && own.seconds() > lease.seconds()
+    {
+        lease = own;
+    }
+    let Handle { token, claim, key } = handle;
     let request = Request::Renew(Renew {
-        lease: lease(&fields)?,
+        lease,
         owner: OWNER,
         token,
         claim,
         key,
     });
-    match gateway.call(caller, request).await {
+    match shared.gateway.call(caller, request).await {
         Ok(Reply::Renewed { lease_ms, .. }) => Ok(json!({ "lease_ms": lease_ms })),
         other => Err(problem(other)),
     }

@@ -1,6 +1,7 @@
 //! Requests while nodes stop, die or change roles.
 
-use std::time::Instant;
+use std::net::TcpStream;
+use std::time::{Duration, Instant};
 
 use serde_json::json;
 
@@ -154,4 +155,43 @@ fn beside_the_released_version_it_reports_that_the_cluster_is_not_upgraded() {
             .log()
             .contains("peer connection refused")
     );
+}
+
+#[test]
+fn a_renewal_without_a_lease_keeps_a_longer_one_on_every_node() {
+    let (with, leader, _) = cluster();
+    let acquire = |key, lease| {
+        let body = json!({"key": key, "lease": lease, "limit": 2});
+        ok(with.caller(leader).post("acquire", body))
+    };
+    let grants = [("k", 20, 30_000), ("k", 240, 240_000), ("k2", 100, 100_000)];
+    let grants = grants.map(|(key, lease, expected)| (acquire(key, lease), expected));
+    for node in 0..3 {
+        for (grant, expected) in &grants {
+            // A follower may apply the grant late. Without the lookup the lease only shrinks.
+            eventually("the whole lease is renewed", SETTLE, || {
+                std::thread::sleep(Duration::from_millis(5));
+                let renewed = with
+                    .caller(node)
+                    .post("renew", json!({"handle": grant["handle"]}));
+                (ok(renewed)["lease_ms"] == *expected).then_some(())
+            });
+        }
+    }
+}
+
+#[test]
+fn a_handle_from_before_a_restart_does_not_release_the_next_grant_with_its_token() {
+    let mut with = single(&[]);
+    let lost = with.caller(0).hold("k");
+    with.servers.kill();
+    with.servers.start();
+    eventually("the API listens", SETTLE, || {
+        TcpStream::connect(&with.apis[0]).ok()
+    });
+    let mut caller = with.caller(0);
+    let next = caller.hold("k");
+    assert_eq!(token(&next), token(&lost));
+    problem(caller.release(&lost), 410, "ended");
+    ok(caller.renew(&next));
 }

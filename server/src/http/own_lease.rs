@@ -1,0 +1,41 @@
+//! Finds the lease of a grant, for a renewal that names none.
+//!
+//! It is read from this node's own lock table, which a follower has too. So neither the handle nor
+//! the request to the leader changes, and both still work with nodes of an earlier release.
+//!
+//! A follower may not have applied a grant that was made a moment ago. That is harmless: a renewal
+//! never shortens a lease, and one that does not extend it leaves the stored lease as it is.
+
+use std::time::Duration;
+
+use tokio::time::timeout;
+use wire::Lease;
+use wire::level3::HOLDERS_MAX;
+
+use super::handle::Handle;
+use crate::driver::Queries;
+
+/// The time for the lookup. A renewal is more urgent than its length.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Returns the lease of the acquire or renewal that last extended the grant, if this node knows it.
+pub(super) async fn own_lease(queries: &Queries, handle: &Handle) -> Option<Lease> {
+    let lookup = async {
+        // Most keys have one holder, and a longer listing would continue with other keys.
+        for count_max in [1, HOLDERS_MAX.into()] {
+            let listing = queries
+                .locks(handle.key.as_str().to_owned(), count_max)
+                .await?;
+            let grants = listing.locks.iter();
+            let mut grants = grants
+                .filter(|listed| listed.lock.key == handle.key)
+                .peekable();
+            grants.peek()?;
+            if let Some(own) = grants.find(|listed| listed.lock.grant.token == handle.token) {
+                return Some(own.lease);
+            }
+        }
+        None
+    };
+    timeout(LOOKUP_TIMEOUT, lookup).await.ok()?
+}
