@@ -19,7 +19,10 @@ fn add_readers(leader: &Server) {
 }
 
 fn poll(api: &str, listed: &Value, wait: u8) -> Caller {
-    let (mut caller, version) = (Caller::connect(api), listed["version"].as_str().unwrap());
+    let (mut caller, version) = (
+        Caller::connect(api),
+        listed["version"].as_str().expect("a version"),
+    );
     caller.send_get(&format!("/v1/holders?key=k&wait={wait}&after={version}"));
     caller
 }
@@ -30,7 +33,10 @@ fn change(node: &Server, api: &str, mut polls: Vec<Caller>) {
     let mut caller = Caller::connect(api);
     ok(caller.post("acquire", json!({"key": "k", "limit": 1024, "lease": 250})));
     let expected = caller.get("/v1/holders?key=k");
-    assert_eq!(expected.json()["holders"].as_array().unwrap().len(), 1024);
+    assert_eq!(
+        expected.json()["holders"].as_array().map(Vec::len),
+        Some(1024)
+    );
     for poll in &mut polls {
         assert!(poll.answer().body == expected.body);
     }

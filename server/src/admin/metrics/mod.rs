@@ -120,7 +120,7 @@ fn connections(page: &mut Page, report: &NodeReport, server: &ServerMetrics) {
     );
     page.counter(
         "ticketing_connections_turned_away_total",
-        "Client connections that were closed at once because every slot was taken.",
+        "Client connections that found MAX_CONNECTIONS reached.",
         server.turned_away.get(),
     );
     let raft = report.raft.as_ref();
