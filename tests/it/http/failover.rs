@@ -58,7 +58,17 @@ fn a_dead_leader_gives_unknown_and_a_retry_resolves_it() {
 
 #[test]
 fn renewals_and_releases_move_from_a_silent_leader_to_the_next() {
-    let (with, leader, [linked, unlinked]) = cluster();
+    let mut with = prepare_cluster();
+    for node in &mut with.servers.nodes {
+        node.set_variable("RUST_LOG", "info,raft::node::leadership::silence=debug");
+    }
+    with.servers.start_all();
+    let leader = with.servers.settle();
+    let [linked, unlinked] = [(leader + 1) % 3, (leader + 2) % 3];
+    // Until then only the election timeout would replace it.
+    for follower in [linked, unlinked] {
+        with.servers.nodes[follower].logs(&["the leader replied to a probe"]);
+    }
     let [renewed, released] = ["renewed", "released"].map(|key| with.caller(linked).hold(key));
     with.servers.nodes[leader].pause();
     // One follower sends into its open tunnel, and the other dials a node that never answers.
