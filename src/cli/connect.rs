@@ -1,13 +1,13 @@
 //! The arguments with which client subcommands reach the servers.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use client::{Client, Tls};
 
 use super::environment::{NamedFile, about, file, secret, variable};
 use super::error::CliError;
 use crate::input::pem::PemFile;
-use crate::input::value;
+use crate::input::{secrets, value};
 
 /// Where `ticketing dev` listens unless told otherwise.
 const DEV_ADDRESSES: &str = "127.0.0.1:5225,127.0.0.1:5226,127.0.0.1:5227";
@@ -31,8 +31,8 @@ pub struct ConnectArgs {
     /// default 127.0.0.1:5225,127.0.0.1:5226,127.0.0.1:5227]
     #[arg(long, value_name = "HOST:PORT,...")]
     addrs: Option<String>,
-    /// Follow redirects to the leader, so that --addrs needs only one node or a service name [env
-    /// TICKETING_FOLLOW=true]
+    /// Follow redirects to the leader, so that --addrs needs only one node or a service name. This
+    /// is the default with --ca [env TICKETING_FOLLOW=true or false]
     #[arg(long)]
     follow: bool,
     /// File with the auth token [env TICKETING_AUTH_TOKEN_FILE, or the token itself
@@ -50,8 +50,16 @@ impl ConnectArgs {
         let (addresses, auth_token) = (self.addresses()?, self.auth_token()?);
         let mut builder = Client::builder().addresses(addresses).token(auth_token);
         builder = builder.follow_leader(self.follows()?);
+        if let Some((_, path)) = self.auth_token_file()? {
+            builder = builder.token_source(move || reread_token(&path));
+        }
         if let Some(file) = self.authorities()? {
-            builder = builder.tls(trust(&file)?);
+            let invalid = |error: String| CliError::usage(about(&file, &error));
+            let (tls, warnings) = trust(&file.1).map_err(invalid)?;
+            for warning in &warnings {
+                complain!("warning: {}", about(&file, warning));
+            }
+            builder = builder.tls(tls).tls_source(move || reread_trust(&file.1));
         }
         builder.build().map_err(CliError::usage)
     }
@@ -67,10 +75,11 @@ impl ConnectArgs {
         }
     }
 
-    /// Returns true if the leader's address is dialled even when it is not listed.
+    /// Returns true if the leader's address is dialled even when it is not listed. That is the
+    /// default with TLS, which keeps an attacker from forging a redirect or posing as the leader.
     pub(super) fn follows(&self) -> Result<bool, CliError> {
         let Some(value) = variable(FOLLOW_VARIABLE).filter(|_| !self.follow) else {
-            return Ok(self.follow);
+            return Ok(self.follow || self.authorities()?.is_some());
         };
         value::switch(&value.to_string_lossy()).map_err(|allowed| {
             CliError::usage(format!("{FOLLOW_VARIABLE} is {value:?}: {allowed}"))
@@ -83,10 +92,13 @@ impl ConnectArgs {
         self.addresses().is_ok_and(|all| all.iter().all(is_dev))
     }
 
-    fn auth_token(&self) -> Result<Vec<u8>, CliError> {
+    fn auth_token_file(&self) -> Result<Option<NamedFile>, CliError> {
         let path = self.auth_token_file.as_ref();
-        let token_file = file("--auth-token-file", path, AUTH_TOKEN_FILE_VARIABLE)?;
-        let token = secret(AUTH_TOKEN_VARIABLE, token_file)?;
+        file("--auth-token-file", path, AUTH_TOKEN_FILE_VARIABLE)
+    }
+
+    fn auth_token(&self) -> Result<Vec<u8>, CliError> {
+        let token = secret(AUTH_TOKEN_VARIABLE, self.auth_token_file()?)?;
         Ok(token.unwrap_or_default().0)
     }
 
@@ -123,16 +135,25 @@ impl ConnectArgs {
     }
 }
 
-/// Returns settings of TLS that trust the authorities in this file.
-fn trust(file: &NamedFile) -> Result<Tls, CliError> {
-    let invalid = |error: String| CliError::usage(about(file, &error));
-    let read = PemFile::read(&file.1).and_then(|pem| pem.certificates());
-    let (certificates, warnings) = read.map_err(invalid)?;
-    for warning in &warnings {
-        complain!("warning: {}", about(file, warning));
-    }
+/// Returns settings of TLS that trust the authorities in this file, and warnings about it.
+fn trust(path: &Path) -> Result<(Tls, Vec<String>), String> {
+    let (certificates, warnings) = PemFile::read(path)?.certificates()?;
     let pem: String = certificates.into_iter().map(|one| one.pem).collect();
-    Tls::from_pem(pem).map_err(|error| invalid(error.to_string()))
+    let tls = Tls::from_pem(pem).map_err(|error| error.to_string())?;
+    Ok((tls, warnings))
+}
+
+/// Reads the CA file again after a certificate was refused. `None` keeps the old value: the file
+/// may be half written, and a pipe would block.
+fn reread_trust(path: &Path) -> Option<Tls> {
+    let (tls, _) = path.is_file().then(|| trust(path))?.ok()?;
+    Some(tls)
+}
+
+/// Reads the token file again after the token was refused, as [`reread_trust`] does.
+fn reread_token(path: &Path) -> Option<Vec<u8>> {
+    let read = path.is_file().then(|| secrets::read(None, Some(path)))?;
+    Some(read.ok()?.found.into_iter().next()?.clean.0)
 }
 
 /// Returns a line about the leader if the nodes point to one whose address was not given.

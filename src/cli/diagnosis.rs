@@ -12,7 +12,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::{Client, Error};
+use client::{Client, Error, Obstacle};
 use rustls::{CertificateError, ClientConfig, RootCertStore};
 use rustls_pki_types::ServerName;
 use support::tls::crypto_provider;
@@ -87,6 +87,15 @@ enum Finding {
 /// Converts the error of a call to that of a subcommand, with its exit code and its diagnosis.
 pub(super) async fn diagnose(args: &ConnectArgs, client: &Client, error: &Error) -> CliError {
     CliError::new(error_code(error), explain(args, client, error).await)
+}
+
+/// Returns what keeps the client from the leader now, if that is more than an outage.
+pub(super) fn obstacle(args: &ConnectArgs, client: &Client) -> Option<String> {
+    match client.obstacle()? {
+        Obstacle::UnlistedLeader(_) if args.follows() == Ok(true) => None,
+        Obstacle::UnlistedLeader(_) => unlisted_leader(client),
+        obstacle => Some(obstacle.to_string()),
+    }
 }
 
 /// Returns a line about an error of a call. If that says that no server serves, the line has what

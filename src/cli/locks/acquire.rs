@@ -11,7 +11,7 @@ use std::time::{Duration, SystemTime};
 use client::Token;
 
 use super::claim_file::ClaimFile;
-use super::lock_request::{LockRequest, LockRequestArgs, parse_keys};
+use super::lock_request::{LockRequest, LockRequestArgs, Renewal, parse_keys};
 use crate::cli::connect::ConnectArgs;
 use crate::cli::environment::path_parser;
 use crate::cli::error::CliError;
@@ -42,7 +42,7 @@ pub struct AcquireArgs {
     #[arg(long, value_enum, ignore_case = true, value_name = "FORMAT",
           default_value_t = GrantFormat::Text)]
     output: GrantFormat,
-    /// Write the secret that `ticketing renew` needs to this file, which only you can read
+    /// Write the secret for `renew` and `release` to this file, which only you can read
     #[arg(long, value_name = "FILE", value_parser = path_parser())]
     claim_file: Option<PathBuf>,
     /// The lock's name
@@ -72,18 +72,21 @@ async fn acquire(args: &AcquireArgs) -> Result<(), CliError> {
         label: args.request.label(parent_id()),
         // The caller judges how much time the work takes: the remaining one is printed.
         budget: Duration::ZERO,
-        // So that a server which could not renew the grant does not make it.
-        renews: claim_file.is_some(),
+        renewal: match claim_file {
+            // So that a server which could not renew the grant does not make it.
+            Some(_) => Renewal::UntilExpired,
+            None => Renewal::Never,
+        },
         max_hold: None,
         held_by_parent: None,
     };
     let tickets = request.acquire(&mut signals).await?;
     let ticket = tickets.iter().next().expect("there is one key");
     let saved = claim_file.zip(ticket.claim());
+    let lease = args.request.lease();
     let printed = saved
-        .map_or(Ok(()), |(file, claim)| file.write(claim))
+        .map_or(Ok(()), |(file, claim)| file.write(claim, lease))
         .and_then(|()| {
-            let lease = args.request.lease();
             print_grant(
                 &args.key,
                 ticket.token(),

@@ -1,4 +1,7 @@
-//! The file in which `acquire` leaves the secret that `renew` needs: 32 hexadecimal digits.
+//! The file in which `acquire` leaves the secret that `renew` and `release` need.
+//!
+//! Its first line is the claim in 32 hexadecimal digits, and its second the grant's lease. Earlier
+//! releases write the claim alone.
 //!
 //! It is a file because every user of the machine sees command lines, and output ends up in logs.
 
@@ -6,14 +9,27 @@ use std::fs::{File, Permissions};
 use std::io::{self, Read as _, Write as _};
 use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::path::Path;
+use std::time::Duration;
 
 use client::Claim;
 
+use super::lock_request::parse_lease;
 use crate::cli::error::CliError;
 use crate::input::text;
 
-/// More than a claim with any blanks around it has.
-const FILE_BYTES_MAX: u64 = 256;
+/// The length of the first line. Earlier releases read this much and accept only blanks after the
+/// claim, so the line is padded to keep the file readable for them.
+const CLAIM_LINE_BYTES: usize = 256;
+
+/// More than both lines have.
+const FILE_BYTES_MAX: u64 = 512;
+
+/// The content of a claim file.
+pub(super) struct SavedClaim {
+    pub(super) claim: Claim,
+    /// `None` in the file of an earlier release.
+    pub(super) lease_seconds: Option<u8>,
+}
 
 /// A file that is ready to take a claim.
 pub(super) struct ClaimFile(File);
@@ -38,28 +54,41 @@ impl ClaimFile {
         open().map_err(|error: io::Error| about(path, &error))
     }
 
-    pub(super) fn write(mut self, claim: Claim) -> io::Result<()> {
+    pub(super) fn write(mut self, claim: Claim, lease: Duration) -> io::Result<()> {
         if self.0.metadata()?.is_file() {
             self.0.set_len(0)?;
         }
-        let line = format!("{:032x}\n", u128::from_be_bytes(claim.to_bytes()));
-        self.0.write_all(line.as_bytes())
+        let digits = format!("{:032x}", u128::from_be_bytes(claim.to_bytes()));
+        let (width, seconds) = (CLAIM_LINE_BYTES - 1, lease.as_secs());
+        let lines = format!("{digits:width$}\nlease-seconds {seconds}\n");
+        self.0.write_all(lines.as_bytes())
     }
 }
 
-pub(super) fn read(path: &Path) -> Result<Claim, CliError> {
+pub(super) fn read(path: &Path) -> Result<SavedClaim, CliError> {
     let mut bytes = Vec::new();
     let read = File::open(path).and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut bytes));
     read.map_err(|error| about(path, &error))?;
-    let content = String::from_utf8_lossy(&bytes);
-    let digits = Some(text::trim(&content)).filter(|digits| digits.len() == 32);
-    let number = digits.and_then(|digits| u128::from_str_radix(digits, 16).ok());
-    let claim = number.and_then(|number| Claim::new(number.to_be_bytes()));
-    claim.ok_or_else(|| {
+    parse(&String::from_utf8_lossy(&bytes)).ok_or_else(|| {
         about(
             path,
             &"it was not written by `ticketing acquire --claim-file`",
         )
+    })
+}
+
+fn parse(content: &str) -> Option<SavedClaim> {
+    let words: Vec<_> = text::trim(content).split_whitespace().collect();
+    let (digits, lease_seconds) = match words[..] {
+        [digits] => (digits, None),
+        [digits, "lease-seconds", seconds] => (digits, Some(parse_lease(seconds).ok()?)),
+        _ => return None,
+    };
+    let number = u128::from_str_radix(digits, 16).ok();
+    let number = number.filter(|_| digits.len() == 32)?;
+    Some(SavedClaim {
+        claim: Claim::new(number.to_be_bytes())?,
+        lease_seconds,
     })
 }
 

@@ -8,7 +8,8 @@
 
 use std::time::Duration;
 
-use client::{Client, Error, KEYS_MAX, Key, Label, Tickets};
+use client::{AcquireError, BusyCause, Client, Error, KEYS_MAX, Key, Label, TicketSet};
+use tokio::sync::watch;
 use tokio::time::sleep;
 use wire::LEASE_SECONDS_MAX;
 use wire::level2::{HOLDERS_MAX, Limit};
@@ -26,6 +27,9 @@ const NOTICE_AFTER: Duration = Duration::from_secs(2);
 /// The answer to a duration that is no number.
 const NO_SECONDS: &str = "expected a whole number of seconds without a unit, such as 30";
 
+/// The lease of a request that names none.
+pub(super) const LEASE_SECONDS_DEFAULT: u8 = 30;
+
 /// How long a single try may take to reach a server.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -37,7 +41,8 @@ pub(super) struct LockRequestArgs {
     #[arg(long, value_name = "SECONDS", default_value = "10", value_parser = parse_wait)]
     wait: Duration,
     /// How long the lock is held unless it is renewed, in seconds, 1 to 250
-    #[arg(long, value_name = "SECONDS", default_value_t = 30, value_parser = parse_lease)]
+    #[arg(long, value_name = "SECONDS", default_value_t = LEASE_SECONDS_DEFAULT,
+          value_parser = parse_lease)]
     lease: u8,
     /// Describes the holder to others, in up to 128 bytes [default: USER@HOST pid N]
     #[arg(long, value_name = "TEXT")]
@@ -84,6 +89,17 @@ impl LockRequestArgs {
     }
 }
 
+/// How long a grant is renewed automatically.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Renewal {
+    Never,
+    /// Until the lease has expired by this machine's clock.
+    UntilExpired,
+    /// Also after that, because the work continues. Cluster time stands still while no node runs,
+    /// so the grant may have outlasted an outage, and a renewal never revives one that has ended.
+    UntilRefused,
+}
+
 /// One request for one or several locks.
 pub(super) struct LockRequest<'a> {
     pub(super) flags: &'a LockRequestArgs,
@@ -93,7 +109,7 @@ pub(super) struct LockRequest<'a> {
     pub(super) label: Label,
     /// How much of the lease must be left when the grant arrives.
     pub(super) budget: Duration,
-    pub(super) renews: bool,
+    pub(super) renewal: Renewal,
     pub(super) max_hold: Option<Duration>,
     /// A key that an enclosing `lock` holds. Waiting for it is useless, so there is one try.
     pub(super) held_by_parent: Option<&'a Key>,
@@ -101,7 +117,7 @@ pub(super) struct LockRequest<'a> {
 
 impl LockRequest<'_> {
     /// Waits for the locks. Without them, leaves nothing queued. A signal ends the wait.
-    pub(super) async fn acquire(&self, signals: &mut Signals) -> Result<Tickets, CliError> {
+    pub(super) async fn acquire(&self, signals: &mut Signals) -> Result<TicketSet, CliError> {
         if self.flags.once && self.flags.wait > Duration::from_secs(u8::MAX.into()) {
             return Err(CliError::usage(
                 "--wait must be 0 to 255 seconds with --once: a longer wait needs retries",
@@ -134,9 +150,10 @@ impl LockRequest<'_> {
     }
 
     /// Asks for the locks, and reports when that takes a while.
-    async fn ask(&self) -> Result<Tickets, Error> {
+    async fn ask(&self) -> Result<TicketSet, AcquireError> {
         let (wait, client) = (self.flags.wait, self.client);
-        let tickets = self.send();
+        let (busy_sender, busy_cause) = watch::channel(None);
+        let tickets = self.send(busy_sender);
         tokio::pin!(tickets);
         tokio::select! {
             biased;
@@ -152,7 +169,7 @@ impl LockRequest<'_> {
             Duration::MAX => complain!("{waiting}, without a time limit"),
             _ => complain!("{waiting}, for up to {} s", wait.as_secs()),
         }
-        if let Some(cause) = client.busy_cause() {
+        if let Some(cause) = *busy_cause.borrow() {
             complain!("the server is busy: {cause}");
         }
         tokio::select! {
@@ -165,7 +182,11 @@ impl LockRequest<'_> {
         tickets.await
     }
 
-    async fn send(&self) -> Result<Tickets, Error> {
+    /// Sends the request. `busy_cause` gets the cause of each busy reply that is retried.
+    async fn send(
+        &self,
+        busy_cause: watch::Sender<Option<BusyCause>>,
+    ) -> Result<TicketSet, AcquireError> {
         let flags = self.flags;
         // The wait for the lock begins when there is a server to ask.
         let connect_timeout = match flags.wait {
@@ -181,18 +202,25 @@ impl LockRequest<'_> {
             .label(self.label.as_str())
             .permits(flags.limit().get().into())
             .await_answer();
-        if self.renews {
-            request = request.renew();
-        }
+        request = match self.renewal {
+            Renewal::Never => request,
+            // The supervisor stops the command in time, so no early lost signal is needed.
+            Renewal::UntilExpired => request.renew().notice(Duration::ZERO),
+            Renewal::UntilRefused => request.renew_until_refused(),
+        };
         if let Some(max_hold) = self.max_hold {
             request = request.max_hold(max_hold);
         }
         if !flags.once {
-            let notice: fn() =
-                || complain!("the connection was lost before the reply arrived: retrying");
-            request = request.ask_again(if flags.quiet { || {} } else { notice });
+            let is_quiet = flags.quiet;
+            request = request.on_retry(move |failed| {
+                busy_cause.send_replace(failed.busy_cause);
+                if !is_quiet && !failed.error.is_definitive() {
+                    complain!("the connection was lost before the reply arrived: retrying");
+                }
+            });
         }
-        request.await
+        request.detailed().await
     }
 
     /// Returns `the lock "a"` or `the locks "a", "b"`.
@@ -202,7 +230,8 @@ impl LockRequest<'_> {
         format!("the lock{plural} {}", keys.join(", "))
     }
 
-    async fn refused(&self, error: &Error) -> CliError {
+    async fn refused(&self, failed: &AcquireError) -> CliError {
+        let error = &failed.error;
         let code = error_code(error);
         let is_conflict = matches!(error, Error::Timeout);
         let exit_code = self
@@ -221,10 +250,15 @@ impl LockRequest<'_> {
             return CliError::silent(exit_code);
         }
         let reason = diagnose(self.connect, self.client, error).await;
-        let cause = match (error, self.client.busy_cause()) {
+        let cause = match (error, failed.busy_cause) {
             (Error::Timeout, _) => ", and others held it".to_owned(),
             (Error::Busy, Some(cause)) => format!(": {cause}"),
             (Error::Busy, None) => ", or this identity may not have it".to_owned(),
+            (Error::InsufficientLease { .. }, _)
+                if self.max_hold.is_some() && self.keys.len() > 1 =>
+            {
+                ": --max-hold includes the wait for the later keys".to_owned()
+            }
             _ => String::new(),
         };
         if code == EXIT_NOT_ACQUIRED || matches!(error, Error::Forbidden | Error::Unsupported) {

@@ -1,11 +1,15 @@
 //! `ticketing release`: ends a grant with its token, on any host. An operator can do it without the
 //! token: see `forced_release.rs`.
 
+use std::path::PathBuf;
+
 use client::{ReleaseOutcome, Token};
 
+use super::claim_file;
 use super::forced_release::{self, ForcedReleaseArgs};
 use crate::cli::connect::ConnectArgs;
 use crate::cli::diagnosis::diagnose;
+use crate::cli::environment::path_parser;
 use crate::cli::error::CliError;
 use crate::cli::exit::EXIT_NOT_CURRENT;
 use crate::cli::runtime::block_on;
@@ -16,6 +20,10 @@ use crate::cli::runtime::block_on;
 pub struct ReleaseArgs {
     #[command(flatten)]
     connect: ConnectArgs,
+    /// The file that `ticketing acquire --claim-file` wrote. With it, another holder's grant is
+    /// safe even if it has the same token, as after the restart of a single server
+    #[arg(long, value_name = "FILE", value_parser = path_parser(), conflicts_with = "force")]
+    claim_file: Option<PathBuf>,
     /// The lock's name
     key: String,
     /// The grant's fencing token. With --force it picks one holder of a shared key
@@ -34,11 +42,31 @@ pub fn run(args: &ReleaseArgs) -> Result<(), CliError> {
 }
 
 async fn release(args: &ReleaseArgs, token: u64) -> Result<(), CliError> {
+    let saved = args
+        .claim_file
+        .as_deref()
+        .map(claim_file::read)
+        .transpose()?;
     let client = args.connect.client()?;
     // A signal just ends this process: nothing is left behind by that.
     let key = &args.key;
-    match client.release(key, Token::new(token)).await {
+    let released = match &saved {
+        Some(saved) => {
+            client
+                .release_claimed(key, Token::new(token), saved.claim)
+                .await
+        }
+        None => client.release(key, Token::new(token)).await,
+    };
+    match released {
         Ok(ReleaseOutcome::Released) => Ok(()),
+        Ok(ReleaseOutcome::NotCurrent) if saved.is_some() => Err(CliError::new(
+            EXIT_NOT_CURRENT,
+            format!(
+                "the grant {token} of {key:?} has ended, --claim-file is for a different grant, or \
+                 this identity may not release it"
+            ),
+        )),
         Ok(ReleaseOutcome::NotCurrent) => Err(CliError::new(
             EXIT_NOT_CURRENT,
             format!(

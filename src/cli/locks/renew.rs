@@ -7,7 +7,7 @@ use client::{Error, Token};
 
 use super::acquire::{GrantFormat, print_grant};
 use super::claim_file;
-use super::lock_request::parse_lease;
+use super::lock_request::{LEASE_SECONDS_DEFAULT, parse_lease};
 use crate::cli::connect::ConnectArgs;
 use crate::cli::diagnosis::diagnose;
 use crate::cli::environment::path_parser;
@@ -24,9 +24,10 @@ pub struct RenewArgs {
     /// The file that `ticketing acquire --claim-file` wrote
     #[arg(long, value_name = "FILE", value_parser = path_parser())]
     claim_file: PathBuf,
-    /// New lease, counted from now, in seconds, 1 to 250
-    #[arg(long, value_name = "SECONDS", default_value_t = 30, value_parser = parse_lease)]
-    lease: u8,
+    /// New lease, counted from now, in seconds, 1 to 250 [default: the lease given to `acquire`, or
+    /// 30 if that is more]
+    #[arg(long, value_name = "SECONDS", value_parser = parse_lease)]
+    lease: Option<u8>,
     /// Output format
     #[arg(long, value_enum, ignore_case = true, value_name = "FORMAT",
           default_value_t = GrantFormat::Text)]
@@ -43,11 +44,12 @@ pub fn run(args: &RenewArgs) -> Result<(), CliError> {
 }
 
 async fn renew(args: &RenewArgs) -> Result<(), CliError> {
-    let claim = claim_file::read(&args.claim_file)?;
+    let saved = claim_file::read(&args.claim_file)?;
     let client = args.connect.client()?;
     let (key, token) = (&args.key, Token::new(args.token));
-    let lease = Duration::from_secs(args.lease.into());
-    match client.renew(key, token, claim, lease).await {
+    let own = saved.lease_seconds.unwrap_or(0).max(LEASE_SECONDS_DEFAULT);
+    let lease = Duration::from_secs(args.lease.unwrap_or(own).into());
+    match client.renew(key, token, saved.claim, lease).await {
         Ok(remaining) => Ok(print_grant(key, token, lease, remaining, args.output)?),
         Err(Error::LockLost) => Err(CliError::new(
             EXIT_NOT_CURRENT,

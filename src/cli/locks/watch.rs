@@ -45,7 +45,15 @@ pub fn run(args: &WatchArgs) -> Result<(), CliError> {
 async fn follow(args: &WatchArgs, client: &Client) -> Result<Option<io::Error>, Error> {
     // A watch outlasts outages, so it would hide a wrong address.
     let mut holders = client.holders(&args.key).await?;
-    let mut watch = client.watch(&args.key);
+    let key = args.key.clone();
+    let mut watch = client
+        .watch(&args.key)
+        .on_contact(move |has_contact| match has_contact {
+            false => {
+                complain!("lost contact with the leader: the holders of {key:?} may have changed")
+            }
+            true => complain!("regained contact with the leader"),
+        });
     loop {
         let line = escape::lines(&line(args, &holders));
         let failed = writeln!(io::stdout().lock(), "{line}").err();

@@ -55,7 +55,7 @@ fn check(arguments: &[&str], client: &Path, within: Duration) -> (Option<i32>, S
 #[test]
 fn the_official_client_passes_every_case() {
     // Longer than one step of a case can take, so that the case says what was awaited.
-    let (code, said) = check(&[], &adapter(), 3 * SETTLE);
+    let (code, said) = check(&["--level", "3"], &adapter(), 4 * SETTLE);
     assert_eq!(code, Some(0), "{said}");
     assert!(said.ends_with(" cases, 0 failed\n"), "{said}");
     assert!(!said.contains("not run"), "{said}");
@@ -130,6 +130,19 @@ fn cases_can_be_left_out_by_their_instructions() {
     assert!(listed.contains("2/late-grant"), "{listed}");
     assert!(!listed.contains("withdrawn-call"), "{listed}");
     assert_eq!(list("cancle").status.code(), Some(code::USAGE));
+}
+
+#[test]
+fn the_cases_of_level_3_run_only_on_request() {
+    for side in ["client", "server"] {
+        let has_level_3 = |flags: &[&str]| {
+            let mut command = binary();
+            command.args(["conformance", side, "--list"]).args(flags);
+            let listed = String::from_utf8(output(command, PATIENCE).stdout).unwrap();
+            listed.lines().any(|line| line.starts_with("3/"))
+        };
+        assert!(!has_level_3(&[]) && has_level_3(&["--level", "3"]));
+    }
 }
 
 #[test]

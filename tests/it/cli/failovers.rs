@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use serde_json::Value;
 use tempfile::TempDir;
 
+use super::outages::{await_renewal, finish, holding};
 use super::{Running, addresses_of, client, lock, stubborn};
 use crate::harness::http::get;
 use crate::harness::{Cluster, SETTLE, Server, eventually};
@@ -70,6 +71,30 @@ fn a_renewed_lock_keeps_its_token_through_leader_kills_and_a_rolling_restart() {
     // 0 means that the release found the token still current.
     assert_eq!((holder.code(), next.code()), (0, 0));
     assert_eq!(next.said("next "), "2");
+}
+
+#[test]
+fn a_renewed_lock_survives_silent_leaders() {
+    let (lease, rounds) = if is_full() { ("3", 20) } else { ("15", 1) };
+    let mut cluster = Cluster::start(3);
+    let mut holder = holding(lock(
+        &addresses_of(&cluster),
+        &["--renew", "--lease", lease],
+    ));
+    for _ in 0..rounds {
+        let leader = cluster.settle();
+        cluster.nodes[leader].pause();
+        let next = eventually("another leader", SETTLE, || {
+            let mut others = cluster
+                .others(leader)
+                .into_iter()
+                .map(|n| &cluster.nodes[n]);
+            others.find(|node| node.names_leader().as_ref() == Some(&node.address))
+        });
+        await_renewal(next);
+        cluster.nodes[leader].resume();
+    }
+    assert_eq!(finish(&mut holder), 0);
 }
 
 #[test]

@@ -12,6 +12,7 @@ mod lease_end;
 mod lock;
 mod messages;
 mod operate;
+mod outages;
 mod outliving;
 mod reference;
 mod renewal;

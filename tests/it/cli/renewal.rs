@@ -174,7 +174,7 @@ fn what_acquire_took_is_renewed_only_with_its_claim_file() {
     let acquired = run("acquire", &own, &["job"]);
     assert!(run("acquire", &other, &["another"]).status.success());
     let claim = std::fs::read_to_string(&own).expect("it was written");
-    assert!(!format!("{acquired:?}").contains(claim.trim()));
+    assert!(!format!("{acquired:?}").contains(&claim[..32]));
     let mode = std::fs::metadata(&own)
         .expect("it exists")
         .permissions()
@@ -198,6 +198,59 @@ fn what_acquire_took_is_renewed_only_with_its_claim_file() {
         0
     );
     assert_eq!(code(&own), Some(code::NOT_CURRENT));
+}
+
+#[test]
+fn a_renewal_without_a_lease_keeps_that_of_the_grant() {
+    let (server, dir) = (Server::single(&[]), TempDir::new().expect("a directory"));
+    let file = dir.path().join("claim").display().to_string();
+    let lease_after = |subcommand, rest: &[&str]| {
+        let rest = [&["--claim-file", &file, "--output", "json"], rest].concat();
+        let said = output(client(subcommand, &server.address, &rest), PATIENCE);
+        let grant = serde_json::from_slice::<serde_json::Value>(&said.stdout);
+        grant.unwrap_or_else(|_| panic!("{said:?}"))["lease_seconds"].clone()
+    };
+    assert_eq!(lease_after("acquire", &["--lease", "240", "long"]), 240);
+    assert_eq!(lease_after("renew", &["long", "1"]), 240);
+    assert_eq!(lease_after("renew", &["--lease", "9", "long", "1"]), 9);
+    // Earlier releases read 256 bytes, and write what is left of those without the blanks.
+    let content = std::fs::read_to_string(&file).expect("it was written");
+    let claim = content[..256].trim();
+    assert_eq!(claim.len(), 32);
+    std::fs::write(&file, format!("{claim}\n")).expect("it can be written");
+    assert_eq!(lease_after("renew", &["long", "1"]), 30);
+
+    assert_eq!(lease_after("acquire", &["--lease", "20", "short"]), 20);
+    assert_eq!(lease_after("renew", &["short", "2"]), 30);
+}
+
+#[test]
+fn the_maximum_hold_includes_the_wait_for_a_later_key() {
+    let server = Server::single(&[]);
+    let run = |key: &str, flags: &[&str]| {
+        let rest = ["--lease", "250", "--output", "token", key];
+        let blocker = output(client("acquire", &server.address, &rest), PATIENCE);
+        let token = String::from_utf8(blocker.stdout).expect("it is text");
+        let rest = [
+            "--wait", "forever", "--also", key, "a", "--", "echo", "started",
+        ];
+        let mut running = Running::start(lock(&server.address, &[flags, &rest].concat()));
+        // Until the first key, with its lease of 30 s, has been held for 2 s.
+        eventually("the wait for the later key", SETTLE, || {
+            let locks = get(&server.admin, "/v1/locks?prefix=a").json();
+            let left = locks["locks"][0]["remaining_ms"].as_u64();
+            let has_ended = running.process.ended().is_some();
+            (has_ended || left.is_some_and(|ms| ms < 28_000)).then_some(())
+        });
+        let release = client("release", &server.address, &[key, token.trim()]);
+        assert_eq!(code_of(release), 0);
+        assert_eq!(running.code(), code::NOT_ACQUIRED);
+        assert_eq!(running.count("started"), 0);
+        assert!(running.process.log().contains("--max-hold"));
+        assert_eq!(code_of(lock(&server.address, &["a", "--", "true"])), 0);
+    };
+    run("b", &["--max-hold", "1.5"]);
+    run("c", &["--max-hold", "60", "--work-budget", "54"]);
 }
 
 #[test]

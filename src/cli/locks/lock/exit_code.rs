@@ -3,9 +3,9 @@
 //! Fault answered: a command that ran to its end while its lock was already gone. The token was
 //! released from outside, or the command was allowed to outlive its lease. Scripts act on the exit
 //! code alone, so a success of the command must not stand for a success under the lock. The release
-//! is the proof: the servers answer `R` only if the token was current until then. So this answer
-//! means that the command was protected to its end, even if its lease was over by the client's
-//! clock, which ends a lease before the servers do. Any other answer is a loss, unless the lease
+//! is the proof: it names the token and the claim, so it succeeds only if this very grant was
+//! current until then. A loss that is already known overrides it: the client reports a lost ticket
+//! as not current, whatever the servers reply. Any other answer is a loss too, unless the lease
 //! still ran and the proof is missing: no answer came at all, or one was lost and the next try
 //! found that the grant is over, which the first one may have caused.
 
@@ -60,9 +60,7 @@ pub(super) fn exit_code(
         .then(|| format!("the lease of {key:?} ended before the command did: {cause}"));
     match released {
         // No proof is missing here: the servers have already reported the loss.
-        Ok(ReleaseOutcome::Over) | Err(_)
-            if stopped.is_none() && end.cause == StopCause::Refused =>
-        {
+        _ if stopped.is_none() && end.cause == StopCause::Refused => {
             (EXIT_LOCK_LOST, Some(lost(key, end)))
         }
         Ok(ReleaseOutcome::Released) => (end.code, stopped),
@@ -92,7 +90,8 @@ fn lost(key: &str, end: CommandEnd) -> String {
             tenths(over)
         ),
         None => format!(
-            "someone else released its token, at the latest {} s after the grant",
+            "someone else released its token, or a single server restarted, at the latest {} s \
+             after the grant",
             tenths(end.held)
         ),
     };
@@ -128,7 +127,7 @@ mod tests {
         let released = Ok(ReleaseOutcome::Released);
         for code in [0, 7, 143] {
             assert_eq!(exit_code(KEY, end(code, None), &released), (code, None));
-            // The servers count the lease for longer than this side does.
+            // Under `--on-lease-end warn --renew` the grant may outlast the lease on this side.
             assert_eq!(exit_code(KEY, end(code, Some(20)), &released), (code, None));
         }
     }
@@ -178,15 +177,14 @@ mod tests {
     }
 
     #[test]
-    fn a_refused_renewal_is_a_loss_even_if_the_release_has_no_answer() {
+    fn a_refused_renewal_is_a_loss_whatever_the_release_returns() {
         let end = CommandEnd {
             cause: StopCause::Refused,
             ..end(0, None)
         };
-        assert_eq!(
-            exit_code(KEY, end, &Err(Error::Indeterminate)).0,
-            EXIT_LOCK_LOST
-        );
+        for released in [Err(Error::Indeterminate), Ok(ReleaseOutcome::Released)] {
+            assert_eq!(exit_code(KEY, end, &released).0, EXIT_LOCK_LOST);
+        }
     }
 
     #[test]

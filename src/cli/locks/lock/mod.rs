@@ -31,7 +31,7 @@ pub(in crate::cli) mod supervisor;
 
 use std::time::Duration;
 
-use client::{Key, Loss, Tickets};
+use client::{Key, Loss, TicketSet};
 use tokio::time::sleep;
 
 use self::clock::SharedInstant;
@@ -40,11 +40,12 @@ use self::exit_code::{CommandEnd, StopCause, exit_code};
 use self::launch::CommandArgs;
 use self::nesting::{HELD_VARIABLE, WantedLocks};
 use self::supervised::SupervisedCommand;
-use super::lock_request::{LockRequest, LockRequestArgs, parse_keys};
+use super::lock_request::{LockRequest, LockRequestArgs, Renewal, parse_keys};
 use crate::cli::admin_client::ADMIN_TOKEN_VARIABLE;
 use crate::cli::connect::{AUTH_TOKEN_VARIABLE, ConnectArgs};
+use crate::cli::diagnosis::obstacle;
 use crate::cli::error::{CliError, exit_with};
-use crate::cli::exit::{EXIT_CANNOT_EXECUTE, EXIT_LEASE_OVER, EXIT_NOT_FOUND};
+use crate::cli::exit::{EXIT_CANNOT_EXECUTE, EXIT_LEASE_OVER, EXIT_NOT_ACQUIRED, EXIT_NOT_FOUND};
 use crate::cli::runtime::block_on;
 use crate::cli::signals::Signals;
 
@@ -63,7 +64,7 @@ pub struct LockArgs {
     #[arg(long)]
     renew: bool,
     /// Renew, but stop the command in time to hold the lock for at most this long: seconds, or a
-    /// duration such as 10m or 2h
+    /// duration such as 10m or 2h. It counts from the grant of the first key
     #[arg(long, value_name = "DURATION", value_parser = parse_max_hold)]
     max_hold: Option<Duration>,
     /// Another lock to hold as well, up to 16 in all; the order does not matter
@@ -102,6 +103,14 @@ impl LockArgs {
         self.renew || self.max_hold.is_some()
     }
 
+    fn renewal(&self) -> Renewal {
+        match (self.renews(), self.on_lease_end) {
+            (false, _) => Renewal::Never,
+            (true, OnLeaseEnd::Term) => Renewal::UntilExpired,
+            (true, OnLeaseEnd::Warn) => Renewal::UntilRefused,
+        }
+    }
+
     fn policy(&self) -> EndPolicy {
         let lease = self.request.lease();
         let shortest = self.max_hold.map_or(lease, |max_hold| max_hold.min(lease));
@@ -123,13 +132,35 @@ impl LockArgs {
         policy.budget(lease, Some(Duration::ZERO))
     }
 
-    /// Returns why the command was stopped, if it was, after the lock was `held` for so long.
-    fn stop_cause(&self, loss: Option<Loss>, held: Duration) -> StopCause {
-        // The client counts from a little earlier.
-        let reached = held + self.policy().end_duration() + KEEP_TICK;
-        match loss {
+    /// Checks that the wait for `--also` keys has left enough of `--max-hold`. A single key has all
+    /// of it, which [`Self::budget`] has checked.
+    fn check_hold_left(&self, tickets: &TicketSet) -> Result<(), CliError> {
+        let work = self.work_budget.unwrap_or_default().max(self.hold());
+        let needed = self.policy().end_duration() + work;
+        match tickets.hold_remaining().filter(|_| !self.also.is_empty()) {
+            Some(left) if left <= needed => Err(CliError::new(
+                EXIT_NOT_ACQUIRED,
+                format!(
+                    "the command was not started: it needs {needed:.1?}, and the wait for the \
+                     later keys left {left:.1?} of --max-hold"
+                ),
+            )),
+            _ => Ok(()),
+        }
+    }
+
+    /// Returns why the command was stopped, if it was.
+    fn stop_cause(&self, tickets: &TicketSet) -> StopCause {
+        // The supervisor counts from a little earlier.
+        let stopping = self.policy().end_duration() + KEEP_TICK;
+        match tickets.loss() {
             Some(Loss::Refused) => StopCause::Refused,
-            _ if self.max_hold.is_some_and(|max_hold| max_hold <= reached) => StopCause::MaxHold,
+            _ if tickets
+                .hold_remaining()
+                .is_some_and(|left| left <= stopping) =>
+            {
+                StopCause::MaxHold
+            }
             _ if self.renews() => StopCause::NotRenewed,
             _ => StopCause::NoRenewal,
         }
@@ -162,11 +193,16 @@ async fn run_locked(
         keys: wanted.keys,
         label: args.request.label(std::process::id()),
         budget,
-        renews: args.renews(),
+        renewal: args.renewal(),
         max_hold: args.max_hold,
         held_by_parent: wanted.held_by_parent(),
     };
     let tickets = request.acquire(&mut signals).await?;
+    if let Err(error) = args.check_hold_left(&tickets) {
+        // The reason for not starting is reported, not a failure to release.
+        let _ = tickets.release().await;
+        return Err(error);
+    }
     let granted = SharedInstant::now();
     let mut command =
         SupervisedCommand::new(&tickets, args.policy(), args.renews(), &args.command)?;
@@ -177,10 +213,18 @@ async fn run_locked(
         code: ran.code,
         held,
         lease_over: lease_end.remaining().is_zero().then(|| lease_end.elapsed()),
-        cause: args.stop_cause(tickets.loss(), held),
+        cause: args.stop_cause(&tickets),
     };
+    let has_run_out = end.code == EXIT_LEASE_OVER || end.lease_over.is_some();
+    if has_run_out
+        && end.cause == StopCause::NotRenewed
+        && let Some(obstacle) = obstacle(&args.connect, &client)
+    {
+        complain!("the lease of {:?} was not renewed: {obstacle}", args.key);
+    }
     let until = granted + args.hold();
-    let is_kept = was_started(end.code) && end.cause != StopCause::Refused;
+    // A lock that may be lost is released at once, because only the reply decides the exit code.
+    let is_kept = was_started(end.code) && !has_run_out && end.cause != StopCause::Refused;
     if is_kept && !keep(until, &tickets, ran.is_stopping, &mut signals).await {
         let _ = tickets.detach();
         return exit_with(end.code);
@@ -197,7 +241,7 @@ fn set_environment(
     process: &mut std::process::Command,
     args: &LockArgs,
     wanted: &WantedLocks<'_>,
-    tickets: &Tickets,
+    tickets: &TicketSet,
 ) {
     let keys: Vec<_> = wanted.keys.iter().map(Key::as_str).collect();
     let tokens = keys.iter().filter_map(|key| tickets.token(key));
@@ -227,7 +271,7 @@ fn was_started(code: u8) -> bool {
 /// `is_stopping` says that such a signal came while the command ran.
 async fn keep(
     until: SharedInstant,
-    tickets: &Tickets,
+    tickets: &TicketSet,
     is_stopping: bool,
     signals: &mut Signals,
 ) -> bool {

@@ -6,7 +6,7 @@ use std::io;
 use std::process::{Command, ExitStatus};
 use std::time::Duration;
 
-use client::{Loss, Tickets};
+use client::{Loss, TicketSet};
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::process::Child;
 use tokio::time::sleep;
@@ -20,9 +20,13 @@ use super::supervisor::SupervisorArgs;
 use crate::cli::exit::{EXIT_FAILURE, EXIT_LEASE_OVER, signal_code};
 use crate::cli::signals::{Received, Signals, stop_ignoring_children};
 
+/// The longest time between two checks of a lease whose end only causes a warning. Timers stand
+/// still while the machine sleeps.
+const WARNING_TICK: Duration = Duration::from_secs(1);
+
 /// A command that is about to run under its locks.
 pub(super) struct SupervisedCommand<'a> {
-    tickets: &'a Tickets,
+    tickets: &'a TicketSet,
     policy: EndPolicy,
     /// The supervisor, not yet started.
     pub(super) process: Command,
@@ -43,7 +47,7 @@ pub(super) struct SupervisedEnd {
 
 impl<'a> SupervisedCommand<'a> {
     pub(super) fn new(
-        tickets: &'a Tickets,
+        tickets: &'a TicketSet,
         policy: EndPolicy,
         renews: bool,
         command: &CommandArgs,
@@ -77,6 +81,8 @@ impl<'a> SupervisedCommand<'a> {
         let (mut renewed, mut lost) = (Box::pin(tickets.renewed()), Box::pin(tickets.lost()));
         let mut last_resort = Box::pin(sleep(Duration::MAX));
         let (mut is_lost, mut is_stopping) = (false, false);
+        // True if the end of the lease calls for a warning that has not been printed yet.
+        let mut may_warn = policy.on_lease_end == OnLeaseEnd::Warn;
         loop {
             tokio::select! {
                 biased;
@@ -100,19 +106,37 @@ impl<'a> SupervisedCommand<'a> {
                             last_resort.set(sleep(grace));
                         }
                         (OnLeaseEnd::Term, _) => last_resort.set(sleep(Duration::ZERO)),
-                        (OnLeaseEnd::Warn, _) => complain!(
-                            "the lease of {key:?} has expired and the command is still running: \
-                             others may hold the lock"
-                        ),
+                        (OnLeaseEnd::Warn, Loss::Refused) => {
+                            may_warn = false;
+                            complain!(
+                                "a renewal of {key:?} was refused and the command is still \
+                                 running: others may hold the lock"
+                            );
+                        }
+                        // Nothing is left of the lease, so the warning below is due.
+                        (OnLeaseEnd::Warn, _) => {}
                     }
                 }
                 () = &mut renewed, if !is_lost => {
                     renewed.set(tickets.renewed());
                     let extended = self::lease_end(tickets);
-                    // A loss in between is left to the branch above.
-                    if tickets.loss().is_none() {
+                    // Nothing remains after a loss, or while another key still awaits its renewal.
+                    if !tickets.remaining().is_zero() {
                         lease_end = extended;
                         announce(lease_end);
+                        if policy.on_lease_end == OnLeaseEnd::Warn && !may_warn {
+                            may_warn = true;
+                            complain!("the lease of {key:?} was renewed: the lock was never lost");
+                        }
+                    }
+                }
+                () = sleep(tickets.remaining().min(WARNING_TICK)), if may_warn => {
+                    if tickets.remaining().is_zero() {
+                        may_warn = false;
+                        complain!(
+                            "the lease of {key:?} has expired and the command is still running: \
+                             others may hold the lock"
+                        );
                     }
                 }
                 () = &mut last_resort => {
@@ -125,7 +149,7 @@ impl<'a> SupervisedCommand<'a> {
     }
 }
 
-fn lease_end(tickets: &Tickets) -> SharedInstant {
+fn lease_end(tickets: &TicketSet) -> SharedInstant {
     // In this order, so that the time in between makes the lease look shorter.
     let now = SharedInstant::now();
     now + tickets.remaining()
