@@ -1,8 +1,9 @@
 //! The file operations that the store needs, as two traits.
 //!
-//! A power cut loses unsynced sectors one by one and undoes renames, and a sync can fail. Tests
-//! must try this thousands of times a minute, so they replace [`OsDirectory`], which only calls the
-//! operating system, by a simulated disk.
+//! A power cut loses unsynced sectors one by one, leaves garbage in the blocks that were being
+//! written, and undoes renames, and a sync can fail. Tests must try this thousands of times a
+//! minute, so they replace [`OsDirectory`], which only calls the operating system, by a simulated
+//! disk.
 
 #[cfg(any(test, feature = "simulation"))]
 pub(crate) mod simulated;
@@ -18,13 +19,18 @@ use std::sync::Arc;
 /// Bytes that are read or written at a time where a file is long.
 pub(crate) const PART_BYTES: usize = 1 << 20;
 
-/// The unit of direct writes. It is a multiple of the sector size of nearly every disk.
+/// The unit of direct writes, and of what an interrupted write may destroy. It is a multiple of the
+/// sector size of nearly every disk.
 pub(crate) const BLOCK_BYTES: usize = 4096;
 
 /// A directory of files.
 pub(crate) trait Directory: Debug + Send + Sync {
     /// Returns the path of a file, for messages; that of the directory for an empty name.
     fn path(&self, name: &str) -> PathBuf;
+    /// Returns the size of the disk's blocks, a divisor of [`BLOCK_BYTES`].
+    fn block_bytes(&self) -> usize {
+        BLOCK_BYTES
+    }
     /// Returns the names of all files.
     fn list(&self) -> io::Result<Vec<String>>;
     /// Makes a new file, replacing one of that name.

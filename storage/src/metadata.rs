@@ -324,15 +324,13 @@ impl MetadataStore {
     /// Writes a durable generation to the watermark, and syncs that.
     fn note(&self, generation: u64) -> io::Result<()> {
         // The first metadata is written before the WAL is opened.
-        let Some(watermark) = self.watermark.get() else {
+        let Some(shared) = self.watermark.get() else {
             return Ok(());
         };
-        let mut watermark = watermark.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut watermark = shared.lock().unwrap_or_else(PoisonError::into_inner);
         watermark.update(|watermark| watermark.generation = generation)?;
-        let file = watermark.file();
-        // Appends write to the watermark too and must not wait for this sync.
         drop(watermark);
-        file.sync()
+        WatermarkFile::sync_shared(shared)
     }
 }
 

@@ -381,3 +381,20 @@ fn a_repair_loses_nothing_wherever_the_power_is_cut() {
         );
     }
 }
+
+#[test]
+fn lengthening_the_snapshot_files_endangers_no_snapshot() {
+    for seed in 0..ROUNDS {
+        let disk = SimulatedDisk::new(seed);
+        let store = open(&disk).unwrap();
+        store.snapshots.save(b"", &[1; SNAPSHOT]).unwrap();
+        let known = found(&store);
+        drop(store);
+        let disk = disk.copy();
+        let store = open(&disk).unwrap();
+        disk.cut_after(seed % 10);
+        store.snapshots.preallocate(10_000).unwrap();
+        drop(store);
+        check(&disk.cut().disk, &[known], &format!("seed {seed}"));
+    }
+}

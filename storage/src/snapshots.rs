@@ -27,7 +27,7 @@ use siphasher::sip::SipHasher24;
 use support::format_version::WrittenVersion;
 use tokio::sync::Notify;
 
-use crate::disk::{DiskFile, PART_BYTES, open_preallocated};
+use crate::disk::{BLOCK_BYTES, DiskFile, PART_BYTES, open_preallocated, write_zeros};
 use crate::error::Error;
 use crate::metadata::{CurrentSnapshot, Metadata, MetadataStore, SNAPSHOT_META_BYTES_MAX};
 
@@ -131,6 +131,7 @@ impl SnapshotStore {
         let Backend::Disk(metadata, ..) = &*self.0 else {
             return Ok(());
         };
+        let bytes = bytes.next_multiple_of(BLOCK_BYTES as u64);
         for name in FILES {
             match open_preallocated(metadata.directory(), name, bytes) {
                 Err(error) if error.kind() == io::ErrorKind::StorageFull => {
@@ -211,6 +212,9 @@ fn save(
 fn write(metadata: &MetadataStore, name: &str, data: &[u8]) -> io::Result<Arc<dyn DiskFile>> {
     let file = open_preallocated(metadata.directory(), name, 0)?;
     file.write_at(0, data)?;
+    // A later start may lengthen the file, and must not write to the snapshot's last block then.
+    let padded = data.len().next_multiple_of(BLOCK_BYTES) as u64;
+    write_zeros(&*file, file.length()?..padded, |_| Ok(true))?;
     file.sync()?;
     Ok(file)
 }

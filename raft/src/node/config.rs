@@ -31,8 +31,8 @@ pub const HEARTBEAT_MS: u64 = 200;
 /// milliseconds anyway, and a silent one after about half of this timeout.
 pub const ELECTION_TIMEOUT_MS: u64 = 1000;
 
-/// Default of [`Config::snapshot_entries`]: about 32 MB of log with small batches. The log is
-/// bounded in bytes too, for larger ones.
+/// Default of [`Config::snapshot_entries`]: about 32 MB of log with small batches that share
+/// their syncs. The log is bounded in bytes too, and each sync takes at least a block of it.
 pub const SNAPSHOT_ENTRIES: u64 = 16_384;
 
 /// Of the entries between two snapshots, the part that is kept behind the newest snapshot.

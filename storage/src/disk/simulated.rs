@@ -1,10 +1,13 @@
 //! A disk in memory that knows which bytes are durable, for tests.
 //!
 //! A power cut can come at any operation of any thread. Of the unsynced writes it keeps each sector
-//! (512 bytes) or loses it, at random. Of the unsynced creations, renames and removals it keeps all
+//! (512 bytes) or loses it, at random. Some cuts also leave garbage in whole blocks that those writes
+//! touch, whatever was durable there. Of the unsynced creations, renames and removals it keeps all
 //! up to some point.
+//!
+//! A block is one sector unless a test asks for more, to suit the small segments of simulations.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -55,6 +58,7 @@ pub(crate) struct DiskState {
     /// Number of writes, syncs and changes of names so far.
     pub(crate) operations: u64,
     random: Rng,
+    pub(crate) block_bytes: usize,
     /// The operation at which the power is cut.
     cut_at: u64,
     /// Kills the process instead of cutting the power.
@@ -104,10 +108,20 @@ pub struct SimulatedDisk {
 impl SimulatedDisk {
     /// Makes an empty disk. The seed decides what a power cut loses.
     pub fn new(seed: u64) -> SimulatedDisk {
-        SimulatedDisk::with(BTreeMap::new(), Names::new(), Rng::with_seed(seed))
+        SimulatedDisk::with(
+            BTreeMap::new(),
+            Names::new(),
+            Rng::with_seed(seed),
+            SECTOR_BYTES,
+        )
     }
 
-    fn with(inodes: BTreeMap<u64, Inode>, names: Names, random: Rng) -> SimulatedDisk {
+    fn with(
+        inodes: BTreeMap<u64, Inode>,
+        names: Names,
+        random: Rng,
+        block_bytes: usize,
+    ) -> SimulatedDisk {
         let state = DiskState {
             inodes,
             durable_names: names.clone(),
@@ -115,6 +129,7 @@ impl SimulatedDisk {
             unsynced: Vec::new(),
             operations: 0,
             random,
+            block_bytes,
             cut_at: u64::MAX,
             kill: false,
             cut: None,
@@ -139,7 +154,12 @@ impl SimulatedDisk {
             inode.unsynced.clear();
             inode.durable = inode.seen.clone();
         }
-        SimulatedDisk::with(inodes, state.names.clone(), state.random.clone())
+        SimulatedDisk::with(
+            inodes,
+            state.names.clone(),
+            state.random.clone(),
+            state.block_bytes,
+        )
     }
 
     /// Returns a directory of this disk.
@@ -174,6 +194,12 @@ impl SimulatedDisk {
             Some(cut) => cut,
             None => state.cut_power(),
         }
+    }
+
+    /// Returns the number of files that were ever created.
+    #[cfg(test)]
+    pub(crate) fn files_made(&self) -> usize {
+        self.state().inodes.len()
     }
 
     /// Has the process crash at the operation after `operations` more. It lives on, and must be
@@ -288,7 +314,12 @@ impl DiskState {
     fn kill(&mut self) -> Cut {
         let completed = self.completed.load(Ordering::SeqCst);
         let names = self.names.clone();
-        let disk = SimulatedDisk::with(self.inodes.clone(), names, self.random.clone());
+        let disk = SimulatedDisk::with(
+            self.inodes.clone(),
+            names,
+            self.random.clone(),
+            self.block_bytes,
+        );
         let mut state = disk.state();
         state.durable_names = self.durable_names.clone();
         state.unsynced = self.unsynced.clone();
@@ -307,19 +338,27 @@ impl DiskState {
             .for_each(|change| apply(&mut names, change));
         // Some cuts lose everything, some nothing.
         let odds = random.u8(..3);
+        let leaves_garbage = random.u8(..3) == 0;
         let mut inodes = self.inodes.clone();
         for inode in inodes.values_mut() {
+            let mut touched = BTreeSet::new();
             for (offset, bytes) in std::mem::take(&mut inode.unsynced) {
                 for (offset, sector) in sectors(offset, &bytes) {
+                    touched.insert(offset / self.block_bytes);
                     if random.u8(..2) + odds >= 2 {
                         write(&mut inode.durable, offset, sector);
                     }
                 }
             }
+            for (number, block) in inode.durable.chunks_mut(self.block_bytes).enumerate() {
+                if leaves_garbage && touched.contains(&number) && random.bool() {
+                    random.fill(block);
+                }
+            }
             inode.seen = inode.durable.clone();
         }
         Cut {
-            disk: SimulatedDisk::with(inodes, names, random),
+            disk: SimulatedDisk::with(inodes, names, random, self.block_bytes),
             completed,
         }
     }
@@ -374,6 +413,10 @@ fn apply(names: &mut Names, change: &NameChange) {
 impl Directory for SimulatedDisk {
     fn path(&self, name: &str) -> PathBuf {
         PathBuf::from("/sim").join(self.full_name(name))
+    }
+
+    fn block_bytes(&self) -> usize {
+        self.state().block_bytes
     }
 
     fn list(&self) -> io::Result<Vec<String>> {

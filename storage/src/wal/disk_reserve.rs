@@ -9,6 +9,9 @@
 //! the reserve again. When a part of the reserve cannot be replaced, the component that decides
 //! about purges purges early.
 //!
+//! Purged segments are kept beyond that, up to [`SPARE_PLACES`] files. Each write takes a block, so
+//! filling a new file with zeros for each segment would double what the disk has to write.
+//!
 //! The reserve is *low* when half of it is used. A leader then refuses acquires, and leaves the
 //! rest for releases, snapshots and a start.
 //!
@@ -25,24 +28,29 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use super::segment::HEAD_BYTES_MAX;
+use super::padding;
+use super::segment::padded_head_bytes_max;
 use crate::disk::DiskFile;
 use crate::error::Error;
 
 /// Number of files in a full reserve.
 pub const SPARE_SEGMENTS: usize = 8;
 
-/// The files of the reserve, by the numbers in their names.
-pub(crate) type SpareFiles = [Option<Arc<dyn DiskFile>>; SPARE_SEGMENTS];
+/// Maximum number of spare files: the reserve, and the segments that one purge usually frees.
+pub(crate) const SPARE_PLACES: usize = SPARE_SEGMENTS + 12;
+
+/// The spare files, by the numbers in their names.
+pub(crate) type SpareFiles = [Option<Arc<dyn DiskFile>>; SPARE_PLACES];
 
 /// The state of the disk reserve. The log updates it, and any thread may read it.
 #[derive(Debug)]
 pub struct DiskReserve {
     segment_bytes: u64,
+    block_bytes: usize,
     spares: AtomicU64,
     /// The next segment is prepared.
     prepared: AtomicBool,
-    /// Bytes of the records that are submitted and not written yet.
+    /// Bytes of the records that are submitted and not written yet, with their padding.
     unwritten: AtomicU64,
     /// The last attempt to make a spare file failed.
     stuck: AtomicBool,
@@ -50,9 +58,15 @@ pub struct DiskReserve {
 }
 
 impl DiskReserve {
-    pub(crate) fn new(segment_bytes: u32, spares: usize, disk_free_bytes: u64) -> DiskReserve {
+    pub(crate) fn new(
+        segment_bytes: u32,
+        block_bytes: usize,
+        spares: usize,
+        disk_free_bytes: u64,
+    ) -> DiskReserve {
         DiskReserve {
             segment_bytes: segment_bytes.into(),
+            block_bytes,
             spares: AtomicU64::new(spares as u64),
             prepared: AtomicBool::new(false),
             unwritten: AtomicU64::new(0),
@@ -71,14 +85,21 @@ impl DiskReserve {
         self.prepared.store(prepared, Ordering::SeqCst);
     }
 
-    /// Counts records that were submitted.
-    pub(crate) fn add_unwritten(&self, bytes: usize) {
-        self.unwritten.fetch_add(bytes as u64, Ordering::SeqCst);
+    /// Returns the most that a write of records with so many bytes takes.
+    fn padded(&self, bytes: usize) -> u64 {
+        (bytes + padding::RECORD_BYTES).next_multiple_of(self.block_bytes) as u64
     }
 
-    /// Counts records that were written.
+    /// Counts the records of a request that was submitted.
+    pub(crate) fn add_unwritten(&self, bytes: usize) {
+        self.unwritten
+            .fetch_add(self.padded(bytes), Ordering::SeqCst);
+    }
+
+    /// Counts the records of a request that was written.
     pub(crate) fn remove_unwritten(&self, bytes: usize) {
-        self.unwritten.fetch_sub(bytes as u64, Ordering::SeqCst);
+        self.unwritten
+            .fetch_sub(self.padded(bytes), Ordering::SeqCst);
     }
 
     /// Returns true while submitted records are not durable yet.
@@ -90,11 +111,11 @@ impl DiskReserve {
     /// file. The caller includes the entries that it has let pass and Raft may not have submitted.
     pub fn has_room(&self, entry_bytes: usize) -> bool {
         // Read in this order, a race with the log can only show less room than there is.
-        let bytes = entry_bytes as u64 + self.unwritten.load(Ordering::SeqCst);
+        let bytes = self.padded(entry_bytes) + self.unwritten.load(Ordering::SeqCst);
         let prepared = u64::from(self.prepared.load(Ordering::SeqCst));
         let files = prepared + self.spares.load(Ordering::SeqCst);
         // Twice, because an entry that does not fit leaves up to its own length unused.
-        2 * bytes <= files * (self.segment_bytes - HEAD_BYTES_MAX as u64)
+        2 * bytes <= files * (self.segment_bytes - padded_head_bytes_max(self.block_bytes) as u64)
     }
 
     /// Returns the size of a segment in bytes.
@@ -121,7 +142,7 @@ impl DiskReserve {
 
     /// Returns the bytes of the reserve.
     pub fn bytes(&self) -> u64 {
-        self.spares.load(Ordering::Relaxed) * self.segment_bytes
+        (self.spares.load(Ordering::Relaxed) * self.segment_bytes).min(self.bytes_wanted())
     }
 
     /// Returns the bytes of a full reserve.

@@ -3,13 +3,14 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use super::padding::{self, End};
 use super::record::{self, ALIGNMENT, HEADER_BYTES, Op, Record};
-use super::segment::{self, HEAD_BYTES_MAX, Head, HeadRecord, SEGMENT_BYTES_MAX, Segment};
+use super::segment::{self, Head, HeadRecord, SEGMENT_BYTES_MAX, Segment};
 use super::watermark::Watermark;
-use crate::disk::Directory;
+use crate::disk::{BLOCK_BYTES, Directory};
 use crate::error::Error;
 
-/// The first bytes of a segment, where its head is.
+/// The first bytes of a segment, where its head and its first operation begin.
 pub(crate) struct Beginning {
     pub(crate) bytes: Vec<u8>,
     /// `None` if the head is not whole.
@@ -21,7 +22,7 @@ impl Beginning {
         let name = segment::name(number);
         let read = || {
             let file = directory.open(&name)?;
-            let mut bytes = vec![0; file.length()?.min(HEAD_BYTES_MAX as u64) as usize];
+            let mut bytes = vec![0; file.length()?.min(2 * BLOCK_BYTES as u64) as usize];
             file.read_at(0, &mut bytes)?;
             Ok(bytes)
         };
@@ -141,6 +142,14 @@ impl LoadedSegment {
         last.map_or(after_head, |(offset, record)| {
             (offset + record.bytes(), record.sequence.saturating_add(1))
         })
+    }
+
+    /// Returns true if nothing but the first part of a padding record is between `end` and the end of
+    /// its block.
+    pub(crate) fn is_padded(&self, end: End, block_bytes: usize) -> bool {
+        let mut expected = Vec::new();
+        let padded = padding::fill(&mut expected, &self.segment, end, block_bytes);
+        padded.offset == end.offset && self.bytes[end.offset as usize..].starts_with(&expected)
     }
 
     /// Refuses a segment whose records end before offset `durable`, or before record `next`.

@@ -13,6 +13,7 @@
 //! | [`record`] | operations as bytes |
 //! | [`index`] | the state of the log after some records |
 //! | [`segment`] | files of records, their names and heads |
+//! | [`padding`] | keeps each write out of the blocks of earlier ones |
 //! | [`watermark`] | how far everything was acknowledged |
 //! | [`disk_reserve`] | spare segments for a full disk |
 //! | [`segment_pool`] | prepares and recycles segments in the background |
@@ -26,6 +27,7 @@ mod disk_reserve;
 mod index;
 mod layout_1;
 mod loaded_segment;
+mod padding;
 mod queue;
 mod recent_syncs;
 mod record;
@@ -116,10 +118,7 @@ impl Wal {
         let log = recovery::open(&*directory, store_id, segment_bytes)?;
         let newest = log.segments.last_key_value().expect("recovery found one").1;
         let segment = Arc::clone(newest);
-        let blocks = BlockWriter::open(&*directory, &segment, log.offset).map_err(|error| {
-            let path = directory.path(&segment::name(segment.number));
-            Error::io("read", &path, error)
-        })?;
+        let blocks = BlockWriter::open(&*directory, &segment);
         let recovered = log.index.state().clone();
         let threads_failed = |error| Error::io("start threads for", &directory.path(""), error);
         let pool = SegmentPool::start(
@@ -138,7 +137,7 @@ impl Wal {
         }));
         let watermark = Arc::new(Mutex::new(log.watermark));
         let metrics = Arc::new(LogMetrics::default());
-        let writer = SharedWriter::new(Writer {
+        let mut writer = Writer {
             directory: Arc::clone(&directory),
             store_id,
             version,
@@ -153,7 +152,11 @@ impl Wal {
             buffer: Vec::new(),
             released: Vec::new(),
             metrics: Arc::clone(&metrics),
-        });
+        };
+        if log.is_unpadded {
+            writer.leave_unpadded_block()?;
+        }
+        let writer = SharedWriter::new(writer);
         let thread = if machine::is_simulated() {
             None
         } else {
@@ -213,7 +216,7 @@ impl Wal {
 
     /// Returns the greatest length of an encoded entry.
     pub(crate) fn entry_bytes_max(&self) -> usize {
-        segment::entry_bytes_max(self.segment_bytes)
+        segment::entry_bytes_max(self.segment_bytes, self.directory.block_bytes())
     }
 
     /// Returns the watermark, in which the metadata notes its generation.
@@ -267,7 +270,7 @@ impl Wal {
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
         let failed = |error| Error::io("read", &self.directory.path(watermark::NAME), error);
-        watermark.file().drop_cache().map_err(failed)?;
+        watermark.drop_cache().map_err(failed)?;
         WatermarkFile::open(&*self.directory).map(drop)
     }
 

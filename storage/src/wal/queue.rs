@@ -221,7 +221,9 @@ impl WriteQueue {
     /// Completes a durable batch, in order.
     pub(crate) fn complete(&self, batch: Vec<WriteRequest>) {
         let ops: usize = batch.iter().map(|request| request.ops.len()).sum();
-        self.reserve.remove_unwritten(batch.iter().map(bytes).sum());
+        for request in &batch {
+            self.reserve.remove_unwritten(bytes(request));
+        }
         self.durable.fetch_add(ops as u64, Ordering::AcqRel);
         for request in batch {
             request.done.call(Ok(()));
@@ -252,7 +254,7 @@ mod tests {
 
     #[test]
     fn a_committed_id_is_written_after_all_that_was_submitted_before_it() {
-        let queue = WriteQueue::new(Failure::new(), Arc::new(DiskReserve::new(0, 0, 0)));
+        let queue = WriteQueue::new(Failure::new(), Arc::new(DiskReserve::new(0, 1, 0, 0)));
         for index in 0..2 {
             let bytes = vec![0; BATCH_BYTES_MAX];
             let ops = vec![Op::Entry { index, bytes }];

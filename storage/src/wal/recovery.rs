@@ -23,7 +23,8 @@
 //!
 //! **Stray records.** A power cut may keep the second half of the last write and lose the first.
 //! When new records happen to end where a record of the second half begins, it would come back. So
-//! stray records are overwritten with zeros, and that is synced, before anything is appended.
+//! stray records are overwritten with zeros, and that is synced, before anything is appended. The
+//! block in which the log ends is left as it is: see [`padding`].
 //!
 //! **One sync first.** After a kill between a write and its sync, the records that recovery read
 //! may be in the page cache only. Raft will build on them, so they are synced before Raft gets
@@ -38,7 +39,8 @@ use support::format_version::VERSION_MIN;
 use super::disk_reserve::SpareFiles;
 use super::index::{Index, WalState};
 use super::loaded_segment::{Beginning, LoadedSegment};
-use super::segment::{self, Head, Segment};
+use super::padding::{self, End};
+use super::segment::{self, Head, HeadRecord, Segment};
 use super::unused_files::UnusedFiles;
 use super::watermark::{self, WatermarkFile};
 use crate::disk::Directory;
@@ -54,7 +56,9 @@ pub(crate) struct RecoveredLog {
     pub(crate) offset: u32,
     /// The next record's number.
     pub(crate) sequence: u64,
-    /// The watermark, already moved to `offset`.
+    /// The block with `offset` has records, and no padding up to its end.
+    pub(crate) is_unpadded: bool,
+    /// The watermark, already moved to `offset` if the log is padded.
     pub(crate) watermark: WatermarkFile,
     pub(crate) spares: SpareFiles,
     /// The segment after the newest, if it was prepared already.
@@ -71,18 +75,26 @@ pub(crate) fn create(
     for name in directory.list().map_err(failed)? {
         directory.remove(&name).map_err(failed)?;
     }
-    let first = segment::create_file(directory, &segment::name(1), segment_bytes, |_| Ok(true))?;
+    // It gets its name with its head: the garbage of an interrupted write would look like use.
+    let temporary = "first.tmp";
+    let first = segment::create_file(directory, temporary, segment_bytes, |_| Ok(true))?;
     let first = first.expect("the callback never stops it");
     let first = Segment::unused(1, segment_bytes, first).map_err(failed)?;
     let state = WalState {
         oldest: 1,
         ..WalState::default()
     };
-    let head = Head::new(store_id, &first, state).record(VERSION_MIN, 1);
+    let mut head = Head::new(store_id, &first, state).record(VERSION_MIN, 1);
+    let end = End {
+        offset: head.len() as u32,
+        sequence: 2,
+    };
+    padding::fill(&mut head, &first, end, directory.block_bytes());
     first
         .file
         .write_at(0, &head)
         .and_then(|()| first.file.sync())
+        .and_then(|()| directory.rename(temporary, &segment::name(1)))
         .map_err(failed)?;
     WatermarkFile::create(directory)
         .and_then(|_| directory.sync())
@@ -99,9 +111,36 @@ pub(crate) fn is_used(directory: &dyn Directory) -> Result<bool, Error> {
     }
     for number in list_segments(directory)? {
         let beginning = Beginning::read(directory, number)?;
-        let head_bytes = beginning.head.map_or(0, |head| head.length);
-        let is_later = number > 1 && head_bytes > 0;
-        if is_later || beginning.bytes[head_bytes..].iter().any(|byte| *byte != 0) {
+        let mut created = Vec::new();
+        if let Some(HeadRecord { head, length, .. }) = &beginning.head {
+            if number > 1 {
+                return Ok(true);
+            }
+            let name = segment::name(number);
+            let file = directory
+                .open(&name)
+                .map_err(|e| Error::io("open", &directory.path(&name), e))?;
+            let (bytes, salt) = (head.bytes.max(*length as u32), head.salt);
+            let end = End {
+                offset: *length as u32,
+                sequence: 2,
+            };
+            created.extend(&beginning.bytes[..*length]);
+            padding::fill(
+                &mut created,
+                &Segment {
+                    number,
+                    bytes,
+                    file,
+                    salt,
+                },
+                end,
+                directory.block_bytes(),
+            );
+        }
+        // Earlier releases left zeros after the head.
+        let is_new = |(at, byte): (usize, &u8)| *byte != 0 && created.get(at) != Some(byte);
+        if beginning.bytes.iter().enumerate().any(is_new) {
             return Ok(true);
         }
     }
@@ -135,7 +174,12 @@ pub(crate) fn open(
     }
     segments.insert(last, Arc::clone(&newest.segment));
     let replay = Replay::join(replay, &newest)?.read(&newest)?;
-    let watermark = finish(directory, &replay, &newest, strays, watermark)?;
+    let end = End {
+        offset: replay.end,
+        sequence: replay.sequence,
+    };
+    let is_unpadded = !newest.is_padded(end, directory.block_bytes());
+    let watermark = finish(directory, &replay, &newest, strays, is_unpadded, watermark)?;
 
     let purged = numbers.range(..oldest).map(|number| segment::name(*number));
     let files = UnusedFiles {
@@ -143,6 +187,7 @@ pub(crate) fn open(
         segment_bytes,
     };
     Ok(RecoveredLog {
+        is_unpadded,
         index: replay.index,
         segments,
         offset: replay.end,
@@ -265,6 +310,7 @@ fn finish(
     replay: &Replay,
     newest: &LoadedSegment,
     strays: usize,
+    is_unpadded: bool,
     mut watermark: WatermarkFile,
 ) -> Result<WatermarkFile, Error> {
     let missing = replay.index.missing();
@@ -277,12 +323,19 @@ fn finish(
     if strays > 0 {
         tracing::info!(path = %path.display(), end, strays, "a torn write is cut off");
     }
-    file.write_at(end, &vec![0; strays])
+    let start = padding::next_block(&newest.segment, replay.end, directory.block_bytes());
+    let zeros = vec![0; (replay.end as usize + strays).saturating_sub(start)];
+    file.write_at(start as u64, &zeros)
         .and_then(|()| file.sync())
         .and_then(|()| directory.sync())
+        // After a kill its newer slot may be unsynced, and the other one may be garbage.
+        .and_then(|()| watermark.sync())
         .and_then(|()| {
             watermark.update(|watermark| {
-                (watermark.segment, watermark.offset) = (replay.segment, end);
+                // The writer may have to pad the last block in place, and moves the watermark then.
+                if !is_unpadded {
+                    (watermark.segment, watermark.offset) = (replay.segment, end);
+                }
             })
         })
         .and_then(|()| watermark.sync())

@@ -142,8 +142,14 @@ pub(crate) fn number(name: &str) -> Option<u64> {
 }
 
 /// Returns the length of the largest entry that fits into a new segment.
-pub(crate) fn entry_bytes_max(segment_bytes: u32) -> usize {
-    segment_bytes as usize - HEAD_BYTES_MAX - HEADER_BYTES - 16
+pub(crate) fn entry_bytes_max(segment_bytes: u32, block_bytes: usize) -> usize {
+    segment_bytes as usize - padded_head_bytes_max(block_bytes) - HEADER_BYTES - 16
+}
+
+/// Returns the most bytes before the first operation of a segment: the blocks of its head, and the
+/// rest of a cut padding record, which is at most a header.
+pub(crate) fn padded_head_bytes_max(block_bytes: usize) -> usize {
+    HEAD_BYTES_MAX.next_multiple_of(block_bytes) + HEADER_BYTES
 }
 
 /// Makes a file of zeros and gives it its name when it is whole. Blocks. Calls `go_on` after each

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use support::machine;
 
-use super::disk_reserve::{DiskReserve, SpareFiles};
+use super::disk_reserve::{DiskReserve, SPARE_SEGMENTS, SpareFiles};
 use super::segment::{self, Segment};
 use crate::disk::{Directory, DiskFile};
 use crate::error::Error;
@@ -71,7 +71,12 @@ impl SegmentPool {
             ..Requests::default()
         };
         let count = spares.iter().flatten().count();
-        let reserve = DiskReserve::new(segment_bytes, count, directory.free_bytes()?);
+        let reserve = DiskReserve::new(
+            segment_bytes,
+            directory.block_bytes(),
+            count,
+            directory.free_bytes()?,
+        );
         reserve.set_prepared(requests.ready.is_some());
         let shared = Arc::new(Shared {
             directory,
@@ -291,7 +296,8 @@ impl Shared {
         // If the file system cannot tell how much room it has, the next write shows it.
         let free = self.directory.free_bytes().unwrap_or(u64::MAX);
         self.reserve.set_disk_free_bytes(free);
-        let Some(place) = spares.iter().position(Option::is_none) else {
+        let is_short = spares.iter().flatten().count() < SPARE_SEGMENTS;
+        let Some(place) = spares.iter().position(Option::is_none).filter(|_| is_short) else {
             return false;
         };
         let name = segment::spare_name(place);
@@ -341,7 +347,7 @@ impl Shared {
         segment.transpose().map_err(failed)
     }
 
-    /// Puts the file of a segment into the reserve, or removes it if the reserve is full. An error
+    /// Puts the file of a segment into the reserve, or removes it if no place is free. An error
     /// does no harm: the next start of the store finds the file and tries again.
     fn recycle(&self, segment: Segment, spares: &mut SpareFiles) {
         let name = segment::name(segment.number);

@@ -6,6 +6,7 @@
 
 mod forged_records;
 mod full_disk;
+mod garbage;
 mod model;
 mod single_writes;
 
@@ -17,11 +18,12 @@ use std::sync::mpsc::{self, Receiver};
 use fastrand::Rng;
 use support::format_version::WrittenVersion;
 
+use super::disk_reserve::SPARE_PLACES;
 use super::{
     Completion, SEGMENT_BYTES_MIN, SPARE_SEGMENTS, Wal, WriteRequest, create, is_used, segment,
 };
-use crate::disk::Directory;
 use crate::disk::simulated::{Cut, DiskState, SimulatedDisk};
+use crate::disk::{BLOCK_BYTES, Directory};
 use crate::error::Error;
 use crate::failure::Failure;
 use model::Model;
@@ -29,8 +31,12 @@ use model::Model;
 const STORE_ID: u128 = 7;
 const ROUNDS: u64 = 150;
 
+/// Makes an empty log. With an even seed its disk has blocks of the real size.
 fn new_disk(seed: u64) -> SimulatedDisk {
     let disk = SimulatedDisk::new(seed);
+    if seed.is_multiple_of(2) {
+        disk.state().block_bytes = BLOCK_BYTES;
+    }
     create(&disk, STORE_ID, SEGMENT_BYTES_MIN).unwrap();
     disk
 }
@@ -258,12 +264,18 @@ fn the_log_takes_a_bounded_number_of_files() {
             operations > 200
         });
         model = life.models.into_iter().next_back().unwrap();
-        let live_bytes: usize = model.entries.values().map(|entry| entry.len() + 50).sum();
+        let padded = |entry: &bytes::Bytes| (entry.len() + 90).next_multiple_of(disk.block_bytes());
+        let live_bytes: usize = model.entries.values().map(padded).sum();
         // Live entries, one segment half used at each end, one prepared, one more that is not
-        // released yet, the watermark, the reserve.
-        let files_max = live_bytes / SEGMENT_BYTES_MIN as usize + 6 + SPARE_SEGMENTS;
+        // released yet, the watermark.
+        let files_max = live_bytes / SEGMENT_BYTES_MIN as usize + 6;
         drop(open(&disk).unwrap());
         let files = disk.list().unwrap();
-        assert!(files.len() <= files_max, "{files_max} would do: {files:?}");
+        let spares = files.iter().filter(|name| name.ends_with(".spare")).count();
+        assert!(spares <= SPARE_PLACES, "{files:?}");
+        assert!(
+            files.len() - spares <= files_max,
+            "{files_max} would do: {files:?}"
+        );
     }
 }

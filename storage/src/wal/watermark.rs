@@ -13,12 +13,13 @@
 //! newest segment that is missing looks as if it had never been made) and when the
 //! [metadata](crate::metadata) changes.
 //!
-//! The file has two slots in different disk blocks, written in turn and checksummed. Damage to one
-//! leaves the other, which is one sync older. A slot has no version: each start writes it anew, so
-//! its version is that of the directory.
+//! The file has two checksummed slots in different disk blocks. A power cut may leave garbage in
+//! each block that is not synced, so the writes stay in one slot until a sync has covered the last of
+//! them, and only then move to the other. One slot is therefore always whole. A slot has no version:
+//! each start writes it anew, so its version is that of the directory.
 
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use crate::disk::{Directory, DiskFile};
 use crate::error::Error;
@@ -45,8 +46,10 @@ pub(crate) struct Watermark {
 #[derive(Debug)]
 pub(crate) struct WatermarkFile {
     file: Arc<dyn DiskFile>,
-    /// Counts the writes, which take the slots in turn. The slot with the greater count is newer.
+    /// Grows with each write; its remainder by two is the slot. The greater count is newer.
     count: u64,
+    /// The last write is known to be durable.
+    is_synced: bool,
     watermark: Watermark,
 }
 
@@ -58,6 +61,7 @@ impl WatermarkFile {
         let mut created = WatermarkFile {
             file,
             count: 0,
+            is_synced: false,
             watermark: Watermark::default(),
         };
         created.update(|_| ())?;
@@ -90,6 +94,7 @@ impl WatermarkFile {
         Ok(WatermarkFile {
             file,
             count,
+            is_synced: false,
             watermark,
         })
     }
@@ -103,7 +108,7 @@ impl WatermarkFile {
     pub(crate) fn update(&mut self, change: impl FnOnce(&mut Watermark)) -> io::Result<()> {
         let mut watermark = self.watermark;
         change(&mut watermark);
-        let count = self.count + 1;
+        let count = self.count + if self.is_synced { 1 } else { 2 };
         let mut slot = [0; SLOT_BYTES];
         slot[..8].copy_from_slice(&count.to_le_bytes());
         slot[8..16].copy_from_slice(&watermark.segment.to_le_bytes());
@@ -112,18 +117,32 @@ impl WatermarkFile {
         let checksum = crc32fast::hash(&slot[..32]);
         slot[32..].copy_from_slice(&checksum.to_le_bytes());
         self.file.write_at((count % 2) * SLOT_DISTANCE, &slot)?;
-        (self.count, self.watermark) = (count, watermark);
+        (self.count, self.is_synced, self.watermark) = (count, false, watermark);
         Ok(())
     }
 
-    /// Returns the file, so that a caller can sync it without blocking other writes to it.
-    pub(crate) fn file(&self) -> Arc<dyn DiskFile> {
-        Arc::clone(&self.file)
+    /// Has the next reads of the file come from the disk.
+    pub(crate) fn drop_cache(&self) -> io::Result<()> {
+        self.file.drop_cache()
     }
 
     /// Makes the file itself durable.
-    pub(crate) fn sync(&self) -> io::Result<()> {
-        self.file.sync()
+    pub(crate) fn sync(&mut self) -> io::Result<()> {
+        self.file.sync()?;
+        self.is_synced = true;
+        Ok(())
+    }
+
+    /// The same without holding the lock, because appends write to the file and must not wait.
+    pub(crate) fn sync_shared(shared: &Mutex<WatermarkFile>) -> io::Result<()> {
+        let lock = || shared.lock().unwrap_or_else(PoisonError::into_inner);
+        let before = lock();
+        let (file, count) = (Arc::clone(&before.file), before.count);
+        drop(before);
+        file.sync()?;
+        let mut after = lock();
+        after.is_synced |= after.count == count;
+        Ok(())
     }
 }
 

@@ -2,7 +2,7 @@
 //!
 //! Votes and entries go through the same queue, so none overtakes another. While one sync runs, the
 //! next batch gathers. A request is completed only when its bytes are durable *and* the watermark
-//! covers them.
+//! covers them. Each write is [padded](super::padding), so none touches a block of an earlier one.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -15,6 +15,7 @@ use support::metrics::{Counter, DurationHistogram};
 
 use super::blocks::BlockWriter;
 use super::index::Index;
+use super::padding::{self, End};
 use super::queue::{WriteQueue, WriteRequest};
 use super::recent_syncs::RecentSyncs;
 use super::record::{self, Op, RecordHeader};
@@ -37,7 +38,7 @@ pub struct LogMetrics {
     pub syncs: DurationHistogram,
     /// The times of the newest syncs.
     pub recent_syncs: RecentSyncs,
-    /// Written bytes, headers of records included.
+    /// Written bytes, with the headers of records and without padding.
     pub bytes: Counter,
 }
 
@@ -63,7 +64,6 @@ pub(crate) struct Writer {
     pub(crate) pool: SegmentPool,
     /// The segment that is written to.
     pub(crate) segment: Arc<Segment>,
-    /// The end of that segment.
     pub(crate) blocks: BlockWriter,
     /// Everything before this offset of it is durable.
     pub(crate) synced: u32,
@@ -110,9 +110,17 @@ impl Writer {
         let live = self.live.lock().unwrap_or_else(PoisonError::into_inner);
         let is_abandoned = self.segment.number <= live.abandoned;
         drop(live);
-        if is_abandoned || self.offset() + op.record_bytes() > self.segment.bytes as usize {
+        let cut_bytes = usize::from(self.ends_in_cut_record()) * padding::RECORD_BYTES;
+        if is_abandoned
+            || self.offset() + cut_bytes + op.record_bytes() > self.segment.bytes as usize
+        {
             self.flush()?;
-            self.begin_next_segment()?;
+            let segment = self.pool.take(self.segment.number + 1)?;
+            self.begin(segment)?;
+        }
+        if self.ends_in_cut_record() {
+            padding::write_record(&mut self.buffer, &self.segment, self.sequence);
+            self.sequence += 1;
         }
         let mut live = self.live.lock().unwrap_or_else(PoisonError::into_inner);
         let op = match op {
@@ -143,6 +151,7 @@ impl Writer {
             version: self.version.get(),
         };
         record::write_op(&mut self.buffer, header, &op);
+        self.metrics.bytes.add(op.record_bytes() as u64);
         self.sequence += 1;
         let oldest = live.index.state().oldest;
         let released = live.segments.extract_if(..oldest, |_, _| true);
@@ -155,55 +164,109 @@ impl Writer {
         self.synced as usize + self.buffer.len()
     }
 
+    /// Returns true if the next write must first complete a padding record.
+    fn ends_in_cut_record(&self) -> bool {
+        self.buffer.is_empty() && self.next_block() > self.synced as usize
+    }
+
+    /// Returns the offset at which the next write begins.
+    fn next_block(&self) -> usize {
+        padding::next_block(&self.segment, self.synced, self.directory.block_bytes())
+    }
+
+    /// Pads the buffer, and returns the end that the log has once the buffer is written.
+    fn pad(&mut self) -> End {
+        let end = End {
+            offset: self.offset() as u32,
+            sequence: self.sequence,
+        };
+        padding::fill(
+            &mut self.buffer,
+            &self.segment,
+            end,
+            self.directory.block_bytes(),
+        )
+    }
+
+    /// Notes that the buffer is durable.
+    fn advance(&mut self, end: End) {
+        (self.synced, self.sequence) = (end.offset, end.sequence);
+        self.buffer.clear();
+    }
+
     /// Makes the buffer durable.
     fn flush(&mut self) -> Result<(), Error> {
         if self.buffer.is_empty() {
             return Ok(());
         }
-        let end = self.offset() as u32;
+        let (start, end) = (self.next_block(), self.pad());
+        // The previous write had the first part of a cut record.
+        let blocks = &self.buffer[start - self.synced as usize..];
         // A direct write waits for the disk too, so it counts as a part of the sync.
         let begun = Instant::now();
-        let written = self.blocks.append(&self.buffer);
+        let written = self.blocks.write(start, blocks);
         written.map_err(|error| self.failed("write to", error))?;
         let synced = self.blocks.sync();
         synced.map_err(|error| self.failed("sync", error))?;
         let took = begun.elapsed();
         self.metrics.syncs.observe(took);
         self.metrics.recent_syncs.observe(took);
-        self.metrics.bytes.add(self.buffer.len() as u64);
-        self.synced = end;
-        self.buffer.clear();
+        self.advance(end);
         self.update_watermark()?;
         // Only now is it durable that these are not needed.
         self.pool.release(self.released.drain(..));
         Ok(())
     }
 
+    /// Moves on to a new segment from a recovered log that ends without padding.
+    ///
+    /// A full disk whose reserve is used up has no file for one, and only a purge, which is a record
+    /// too, brings one back. The block is then padded in place. After a torn write that is safe,
+    /// because no caller has seen the block's records yet and the watermark does not cover them.
+    /// For the log of an earlier release it is one more write of the kind that the release made.
+    pub(crate) fn leave_unpadded_block(&mut self) -> Result<(), Error> {
+        let error = match self.pool.take(self.segment.number + 1) {
+            Ok(segment) => return self.begin(segment),
+            Err(error) => error,
+        };
+        tracing::warn!(%error, "no file for a new log segment; padding the last block in place");
+        let end = self.pad();
+        // Zeros first: padding that is torn must not lead up to a stray record in this block.
+        for bytes in [&vec![0; self.buffer.len()], &self.buffer] {
+            let file = &self.segment.file;
+            let done = file
+                .write_at(self.synced.into(), bytes)
+                .and_then(|()| file.sync());
+            done.map_err(|error| self.failed("write to", error))?;
+        }
+        self.advance(end);
+        self.update_watermark()
+    }
+
     /// Begins the next segment. Everything before it is durable already.
-    fn begin_next_segment(&mut self) -> Result<(), Error> {
-        let number = self.segment.number + 1;
-        let segment = Arc::new(self.pool.take(number)?);
+    fn begin(&mut self, segment: Segment) -> Result<(), Error> {
+        let (number, segment) = (segment.number, Arc::new(segment));
         let mut live = self.live.lock().unwrap_or_else(PoisonError::into_inner);
         let state = live.index.state().clone();
         live.segments.insert(number, Arc::clone(&segment));
         drop(live);
 
         self.segment = segment;
+        self.blocks = BlockWriter::open(&*self.directory, &self.segment);
         let head = Head::new(self.store_id, &self.segment, state);
-        let head = head.record(self.version.get(), self.sequence);
-        let begun = BlockWriter::open(&*self.directory, &self.segment, 0).and_then(|mut blocks| {
-            blocks.append(&head)?;
-            blocks.sync()?;
-            Ok(blocks)
-        });
-        self.blocks = begun.map_err(|error| self.failed("begin", error))?;
-        self.sequence += 1;
-        self.synced = head.len() as u32;
+        self.buffer
+            .extend(head.record(self.version.get(), self.sequence));
+        (self.synced, self.sequence) = (0, self.sequence + 1);
+        let end = self.pad();
+        let begun = self
+            .blocks
+            .write(0, &self.buffer)
+            .and_then(|()| self.blocks.sync());
+        begun.map_err(|error| self.failed("begin", error))?;
+        self.advance(end);
         // Synced too: from here on a directory without this segment is a damaged one.
         self.update_watermark()?;
-        let watermark = self.watermark().file();
-        watermark
-            .sync()
+        WatermarkFile::sync_shared(&self.watermark)
             .map_err(|error| self.failed("sync the watermark for", error))?;
         self.pool.prepare(number + 1);
         Ok(())

@@ -414,7 +414,9 @@ async fn a_loss_that_a_later_record_proves_is_refused_without_the_watermark() {
     let (segment, end) = fixture.end();
     let (earlier_segment, earlier_end) = self::end(fixture.earlier.path());
     assert_eq!(segment, earlier_segment, "both ends must be in one segment");
-    let vote_record_bytes = 288;
+    // Each write begins in a new block, with the rest of a padding record.
+    let vote = earlier_end.next_multiple_of(4_096) + 32;
+    let entry = vote + 4_096;
     // As after a power cut, the watermark is older than the last vote. The last write has three
     // entries. It proves the entry before it, and nothing proves it.
     let old_watermark = |dir: &Path| {
@@ -424,19 +426,19 @@ async fn a_loss_that_a_later_record_proves_is_refused_without_the_watermark() {
         )
         .unwrap();
     };
-    for offset in [earlier_end, earlier_end + vote_record_bytes] {
+    for offset in [vote, entry] {
         fixture
             .check(
                 &format!("a proven record at byte {offset}"),
                 Expected::Refuses,
                 |dir| {
                     old_watermark(dir);
-                    write(&dir.join(&segment), offset + 9, &[0x55]);
+                    write(&dir.join(&segment), offset + 9, b"decayed");
                 },
             )
             .await;
     }
-    assert!(earlier_end + vote_record_bytes < end);
+    assert!(entry + 4_096 < end);
 }
 
 #[tokio::test]
@@ -533,7 +535,7 @@ async fn a_corrupt_entry_that_replication_reads_fails_the_store_only_if_it_is_no
 
     // After a start no entry is cached.
     let (mut log, storage) = open();
-    for offset in [1_000, 3_000] {
+    for offset in [4_096 + 1_000, 4_096 + 3_000] {
         write(&dir.path().join("wal/0000000000000001.log"), offset, b"xx");
     }
     assert!(log.limited_get_log_entries(0, 2).await.unwrap().is_empty());

@@ -6,8 +6,11 @@ use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 
 use crate::child;
-use crate::machine::{self, SEGMENT_BYTES};
+use crate::machine;
 use crate::model::{self, Model};
+
+/// The size of the segments in the fixtures.
+const SEGMENT_BYTES: u32 = 16 << 10;
 
 /// Writes some of everything, in little space.
 async fn fill(model: &mut Model) {

@@ -46,7 +46,7 @@ pub(crate) type Vote = VoteOf<Config>;
 pub(crate) type Log = LogStore<Config>;
 
 /// Small, so that tests use many segments.
-pub(crate) const SEGMENT_BYTES: u32 = 16 << 10;
+pub(crate) const SEGMENT_BYTES: u32 = 32 << 10;
 
 pub(crate) fn options() -> Options {
     Options {

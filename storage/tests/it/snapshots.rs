@@ -60,7 +60,8 @@ fn snapshot_after_snapshot_takes_bounded_space() {
     for round in 0..60 {
         let data = vec![9; 300_000 - round * 1_000];
         storage.snapshots().save(b"", &data).unwrap();
-        assert!(bytes(dir.path()) <= 600_000, "after {round} snapshots");
+        let two_files = 2 * 300_000_u64.next_multiple_of(4096);
+        assert!(bytes(dir.path()) <= two_files, "after {round} snapshots");
     }
 }
 

@@ -171,7 +171,8 @@ async fn an_entry_larger_than_a_segment_is_refused_and_the_largest_is_not() {
             }
         }
     }
-    assert!((12_000..16_384).contains(&largest), "{largest} bytes fit");
+    // All but the block of the head.
+    assert!((28_000..28_672).contains(&largest), "{largest} bytes fit");
     let last = log
         .get_log_state()
         .await
@@ -348,11 +349,11 @@ async fn reading_goes_on_while_segments_are_purged_and_recycled() {
     }
     assert!(reading.await.unwrap() > 10);
     drop((log, storage));
-    // 30 to 80 entries of 1 KB are live: at most 6 segments. One more is kept ready, then there are
-    // the reserve and the watermark.
+    // 30 to 80 entries are live, each in one of the 7 blocks of a segment: at most 13 segments. Two
+    // more may wait to be recycled and one is kept ready, then there are the reserve and the watermark.
     let names = std::fs::read_dir(dir.path().join("wal")).unwrap();
     let names: Vec<_> = names.map(|file| file.unwrap().file_name()).collect();
-    assert!(names.len() <= 8 + storage::SPARE_SEGMENTS, "{names:?}");
+    assert!(names.len() <= 17 + storage::SPARE_SEGMENTS, "{names:?}");
 }
 
 #[test]

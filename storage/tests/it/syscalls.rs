@@ -36,6 +36,8 @@ fn an_acknowledgement_comes_after_the_sync_of_its_bytes() {
         // A segment that is being prepared in the background has a temporary name.
         let file = if what.contains("cluster") {
             "/meta/record"
+        } else if what.contains("opening") {
+            "/wal/first.tmp>"
         } else {
             ".log>"
         };
@@ -214,6 +216,27 @@ fn nothing_is_acknowledged_after_a_failed_sync() {
 #[ignore = "needs strace"]
 fn nothing_is_acknowledged_after_a_failed_write() {
     nothing_is_acknowledged_after("pwrite64:error=ENOSPC");
+}
+
+#[test]
+#[ignore = "needs strace"]
+fn a_direct_write_that_is_refused_is_repeated_through_the_cache() {
+    let dir = TempDir::new().unwrap();
+    let segment = dir.path().canonicalize().unwrap().join(FIRST_SEGMENT);
+    let inject = "inject=pwrite64:error=EINVAL:when=2";
+    let strace = child::traced(["-P", segment.to_str().unwrap(), "-e", inject]);
+    child::run(
+        strace,
+        "syscalls::child_that_does_one_thing_at_a_time",
+        dir.path(),
+    );
+
+    let storage = machine::open(dir.path()).unwrap();
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .build()
+        .unwrap();
+    let found = runtime.block_on(model::found(&storage)).unwrap();
+    assert_eq!(found.entries.len() as u64, ENTRIES);
 }
 
 /// Not a test: the child whose calls strace makes fail.

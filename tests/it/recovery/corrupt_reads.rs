@@ -11,7 +11,7 @@ const SNAPSHOTS: &[&str] = &["meta/snapshot.0", "meta/snapshot.1"];
 
 /// Returns the offset of `key` in a file of the node.
 fn find(node: &Server, file: &str, key: &str) -> Option<u64> {
-    let mut start = vec![0; 64 << 10];
+    let mut start = vec![0; 512 << 10];
     let file = File::open(node.data_dir().join(file)).ok()?;
     file.read_exact_at(&mut start, 0).ok()?;
     let mut windows = start.windows(key.len());
@@ -58,7 +58,6 @@ fn corrupt_the_others(cluster: &mut Cluster, key: &str) {
     kill_all(cluster);
     cluster.nodes[1..].iter_mut().for_each(Server::spawn);
     cluster.nodes[1..].iter().for_each(await_ready);
-    leave_last_block(cluster);
     // Afterwards both have applied the entry: a node that has not would have to stop.
     let (_, token) = grant(cluster, "applied");
     for node in &cluster.nodes[1..] {

@@ -45,7 +45,9 @@ fn a_leader_whose_disk_fails_ends_with_one_line_and_comes_back_while_the_others_
         "3000",
     ]);
     let clients = start_clients(&cluster);
-    let log = &[FIRST_SEGMENT][..];
+    // The clients fill segments meanwhile.
+    let segments: Vec<_> = (1..=256).map(|n| format!("wal/{n:016x}.log")).collect();
+    let log = &segments.iter().map(String::as_str).collect::<Vec<_>>()[..];
     let snapshots = &["meta/snapshot.0", "meta/snapshot.1"][..];
     for (call, error, files, reason) in [
         ("pwrite64", "ENOSPC", log, "No space left on device"),
@@ -129,7 +131,6 @@ fn damage(path: &Path, offset: u64) {
 fn damage_on_all_nodes_is_repaired_before_they_restart() {
     let mut cluster = start(&["--cluster-scrub-seconds", "1"]);
     let (key, token) = grant(&mut cluster, "held");
-    leave_last_block(&mut cluster);
     let found =
         |node: &Server| Page::of(&node.admin).get("ticketing_notices_total{topic=\"damage\"}");
     // The first repair makes the snapshot.

@@ -159,14 +159,6 @@ pub(crate) fn grant(cluster: &mut Cluster, name: &str) -> (String, u64) {
     })
 }
 
-/// Moves the end of the log on by more than a block. A node writes its last block again with each
-/// append, which would repair a corruption there.
-fn leave_last_block(cluster: &mut Cluster) {
-    for number in 0..32 {
-        grant(cluster, &format!("{number:0120}"));
-    }
-}
-
 pub(crate) fn assert_held(cluster: &mut Cluster, key: &str) {
     assert_eq!(
         cluster.ask(&acquire(key, 0, 1, 2)),

@@ -1,10 +1,10 @@
 //! Logs that are made by hand, so that exactly one rule of recovery decides about each.
 
 use super::*;
-use crate::disk::OsDirectory;
 use crate::disk::simulated::SimulatedDisk;
+use crate::disk::{BLOCK_BYTES, OsDirectory};
 use crate::wal::index::EntryRange;
-use crate::wal::record::Op;
+use crate::wal::record::{ALIGNMENT, Op};
 use crate::wal::segment::{SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN};
 
 const STORE: u128 = 7;
@@ -23,6 +23,12 @@ fn prepare_second(disk: &SimulatedDisk) -> Segment {
 /// Returns an empty log whose second segment begins with such a head.
 fn with_second(sequence: u64, oldest: u64, entries: Option<EntryRange>) -> SimulatedDisk {
     let disk = created();
+    // Without its padding, the first segment has one record.
+    let head = Beginning::read(&disk, 1).unwrap().head.unwrap();
+    let first = disk.open(&segment::name(1)).unwrap();
+    first
+        .write_at(head.length as u64, &[0; BLOCK_BYTES])
+        .unwrap();
     let second = prepare_second(&disk);
     let state = WalState {
         oldest,
@@ -107,6 +113,10 @@ fn a_preparation_that_is_stopped_leaves_no_file() {
 
 #[test]
 fn the_largest_entry_fits_behind_the_largest_head() {
-    let record = Op::entry_record_bytes(segment::entry_bytes_max(SEGMENT_BYTES_MIN));
-    assert!(segment::HEAD_BYTES_MAX + record <= SEGMENT_BYTES_MIN as usize);
+    let record = Op::entry_record_bytes(segment::entry_bytes_max(SEGMENT_BYTES_MIN, BLOCK_BYTES));
+    let cut = padding::RECORD_BYTES - ALIGNMENT;
+    assert!(
+        segment::HEAD_BYTES_MAX <= BLOCK_BYTES
+            && BLOCK_BYTES + cut + record <= SEGMENT_BYTES_MIN as usize
+    );
 }

@@ -5,7 +5,7 @@
 //! sequence number begins, and does so at many places. The log must then have exactly what was
 //! written to it.
 //!
-//! A write fills its last block with zeros, so the test puts the forged record back. It would stay
+//! A write fills its last block with padding, so the test puts the forged record back. It would stay
 //! behind a write that ends with a block, and in the log of an earlier release.
 
 use support::format_version::VERSION_MIN;
@@ -68,8 +68,8 @@ fn records_that_a_client_forged_are_never_believed() {
         .map(|entries| recycle(&harmless, entries).end())
         .collect();
     let entry = |end: &End| Op::Entry {
-        // The sequence of the first entry after this end.
-        index: FILLED + 2 + end.sequence - ends[0].sequence,
+        // The index of the first entry after this end.
+        index: FILLED + 2 + ends.iter().position(|other| other == end).unwrap() as u64,
         bytes: b"forged".to_vec(),
     };
     let truncate = |_: &End| Op::Truncate { next: FILLED };

@@ -10,7 +10,7 @@ use crate::wal::{DiskReserve, Op, WriteQueue};
 /// Time that the background thread may take. It is long, because the machine may be busy.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-fn wait_until(what: &str, condition: impl Fn() -> bool) {
+pub(super) fn wait_until(what: &str, condition: impl Fn() -> bool) {
     let deadline = Instant::now() + TIMEOUT;
     while !condition() {
         assert!(Instant::now() < deadline, "not in time: {what}");
@@ -18,7 +18,7 @@ fn wait_until(what: &str, condition: impl Fn() -> bool) {
     }
 }
 
-fn is_whole(reserve: &DiskReserve) -> bool {
+pub(super) fn is_whole(reserve: &DiskReserve) -> bool {
     reserve.bytes() == reserve.bytes_wanted()
 }
 
@@ -119,7 +119,7 @@ fn entries_for_which_there_is_room_are_written_and_leave_room_for_a_purge() {
 
 #[test]
 fn submitted_records_take_room_before_they_are_written() {
-    let reserve = Arc::new(DiskReserve::new(SEGMENT_BYTES_MIN, 1, 0));
+    let reserve = Arc::new(DiskReserve::new(SEGMENT_BYTES_MIN, 512, 1, 0));
     let queue = WriteQueue::new(Failure::new(), Arc::clone(&reserve));
     let bytes = SEGMENT_BYTES_MIN as usize / 4;
     let ops = vec![Op::Committed(vec![0; bytes])];

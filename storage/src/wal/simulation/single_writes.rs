@@ -6,7 +6,7 @@ use std::ops::Range;
 use super::model::purge;
 use super::*;
 use crate::wal::salt::Salt;
-use crate::wal::{Op, record, watermark};
+use crate::wal::{Op, padding, record, watermark};
 
 /// A log that writes one operation at a time.
 pub(super) struct SingleWrites {
@@ -58,13 +58,17 @@ impl SingleWrites {
     pub(super) fn end(&self) -> End {
         let live = self.wal.live();
         let position = live.index.position(self.model.next - 1).unwrap();
-        let salt = live.segments[&position.segment].salt;
-        let offset = position.offset as usize;
-        let file = self.segment(position.segment);
+        let segment = &live.segments[&position.segment];
+        let record = &self.segment(position.segment)[position.offset as usize..];
+        let entry_end = padding::End {
+            offset: position.offset + Op::entry_record_bytes(position.bytes as usize) as u32,
+            sequence: record::sequence(record, &segment.salt).unwrap() + 1,
+        };
+        let end = padding::fill(&mut Vec::new(), segment, entry_end, self.disk.block_bytes());
         End {
             segment: position.segment,
-            offset: offset + Op::entry_record_bytes(position.bytes as usize),
-            sequence: record::sequence(&file[offset..], &salt).unwrap() + 1,
+            offset: end.offset as usize,
+            sequence: end.sequence,
         }
     }
 
@@ -135,11 +139,12 @@ fn an_unknown_version_of_a_head_or_a_record_is_refused_in_one_line() {
     log.append(vec![1; 100]);
     let position = log.wal.live().index.position(0).unwrap();
     let salt = log.wal.live().segments[&1].salt;
+    let sequence = record::sequence(&log.segment(1)[position.offset as usize..], &salt).unwrap();
     let SingleWrites { disk, wal, .. } = log;
     drop(wal);
     for (offset, salt, part) in [
         (0, Salt::HEAD, "the segment's head"),
-        (position.offset, salt, "record 2"),
+        (position.offset, salt, &format!("record {sequence}")),
     ] {
         let disk = disk.copy();
         let file = disk.open(&segment::name(1)).unwrap();

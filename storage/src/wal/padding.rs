@@ -1,0 +1,73 @@
+//! Pads each write to the end of its block, so that the next write begins in a new one.
+//!
+//! **Handles: an interrupted write that leaves garbage** in all of each block that it touches. If
+//! such a block held acknowledged records, they would be lost, and perhaps on all nodes at once.
+//!
+//! **The format stays.** Earlier releases read records without gaps, so padding is made of records
+//! that change nothing in any release: truncations far beyond the last entry. They have a fixed
+//! length, so the last one rarely ends with the block. It is then *cut*: the next write begins with
+//! the rest of it. Until then the log ends before the cut record, and neither the watermark nor
+//! a `synced` field covers it. Losing the next block loses nothing that was acknowledged.
+//!
+//! A padding record depends only on the salt and its number. So recovery can tell a cut one from
+//! other bytes, and a later process can complete it. The same dependence keeps the stale bytes of a
+//! recycled file from completing it.
+//!
+//! **A log that ends without padding** was written by an earlier release, or its last write was
+//! torn. Its last block must not be written again either, so the [writer](super::writer) continues
+//! in a new segment.
+
+use support::format_version::VERSION_MIN;
+
+use super::record::{self, HEADER_BYTES, Op, RecordHeader};
+use super::segment::Segment;
+
+/// The length of a padding record.
+pub(crate) const RECORD_BYTES: usize = HEADER_BYTES + 8;
+
+/// The end of the whole records in a segment.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct End {
+    pub(crate) offset: u32,
+    /// The number of the record that begins there.
+    pub(crate) sequence: u64,
+}
+
+/// Appends the padding record with this number to `out`.
+pub(crate) fn write_record(out: &mut Vec<u8>, segment: &Segment, sequence: u64) {
+    write_records(out, segment, sequence, 1);
+}
+
+/// Appends to `out` the bytes between `end` and the end of its block. Returns the new end.
+pub(crate) fn fill(out: &mut Vec<u8>, segment: &Segment, end: End, block_bytes: usize) -> End {
+    let gap = next_block(segment, end.offset, block_bytes) - end.offset as usize;
+    let length = out.len() + gap;
+    write_records(out, segment, end.sequence, gap.div_ceil(RECORD_BYTES));
+    out.truncate(length);
+    let whole = gap / RECORD_BYTES;
+    End {
+        offset: end.offset + (whole * RECORD_BYTES) as u32,
+        sequence: end.sequence.saturating_add(whole as u64),
+    }
+}
+
+/// Returns where the first block at or after `offset` begins, or the end of the segment.
+pub(crate) fn next_block(segment: &Segment, offset: u32, block_bytes: usize) -> usize {
+    (offset as usize)
+        .next_multiple_of(block_bytes)
+        .min(segment.bytes as usize)
+}
+
+fn write_records(out: &mut Vec<u8>, segment: &Segment, first: u64, count: usize) {
+    let secret = segment.salt.hash(b"padding");
+    for sequence in (0..count as u64).map(|number| first.saturating_add(number)) {
+        let header = RecordHeader {
+            salt: segment.salt,
+            sequence,
+            synced: 0,
+            version: VERSION_MIN,
+        };
+        let next = (1 << 63) | (secret ^ sequence);
+        record::write_op(out, header, &Op::Truncate { next });
+    }
+}
