@@ -44,8 +44,8 @@ type connections struct {
 	// uses counts the pending calls and the tickets that are held. usedAt is the start of the newest.
 	uses   int
 	usedAt time.Time
-	// mayRecover is true if refused credentials may work later: they come from a file, or were accepted before.
-	mayRecover bool
+	// wasAccepted is true once credentials have worked. Until then a refusal is a mistake in the settings.
+	wasAccepted bool
 	// unfollowed is the leader's address that was last logged as outside the list.
 	unfollowed string
 }
@@ -66,7 +66,6 @@ func connect(config Config) *connections {
 		routes:     newRoutes(config.Addresses),
 		connectors: make([]*connector, len(config.Addresses)+followedMax),
 		changed:    make(chan struct{}),
-		mayRecover: config.TokenFile != "" || config.CAFile != "",
 	}
 	c.running, c.stop = context.WithCancel(context.Background())
 	c.mu.Lock()
@@ -212,7 +211,7 @@ func (c *connections) route(ctx context.Context, deadline time.Time, n need) (*s
 // outlasts reports whether a request keeps waiting although every address has failed.
 func (c *connections) outlasts(n need, failure error) bool {
 	// The malformed frame that ended a call must not end its withdrawal too. The next connection may work.
-	return n.isEnding && n.level > 1 || n.isLasting && c.mayRecover && isCredentialFault(failure)
+	return n.isEnding && n.level > 1 || n.isLasting && c.wasAccepted && isCredentialFault(failure)
 }
 
 func isCredentialFault(err error) bool {
@@ -221,7 +220,7 @@ func isCredentialFault(err error) bool {
 
 // accepted notes that a node has accepted the credentials.
 func (c *connections) accepted(index int) {
-	c.mayRecover, c.connectors[index].refusal = true, nil
+	c.wasAccepted, c.connectors[index].refusal = true, nil
 }
 
 func (c *connections) obstacle() error {

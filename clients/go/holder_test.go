@@ -139,7 +139,10 @@ func TestARenewalMovesWhenAnyNodeNamesALeader(t *testing.T) {
 	requests := make(chan received, 16)
 	nodes := []*script{newScript(t, 2, requests), newScript(t, 2, requests)}
 	addresses := []string{nodes[0].address, nodes[1].address}
-	ticket := nodes[0].hold(newClient(t, Config{Addresses: addresses}), renewing)
+	// A reader has no watch, whose timeout would move the renewal too.
+	reader := renewing
+	reader.Shared = true
+	ticket := nodes[0].hold(newClient(t, Config{Addresses: addresses}), reader)
 	age(ticket, longLease/2)
 	// This node serves without an announcement, and never answers again.
 	silent := nodes[0].next('r')
@@ -224,17 +227,20 @@ func TestAClientWithTLSRereadsItsAuthoritiesAndFollowsUnlessItMustNot(t *testing
 	other, _ := os.ReadFile("testdata/other.pem")
 	file, log := writeFile(t, filepath.Join(t.TempDir(), "ca"), string(other)), &warnings{}
 	variables := map[string]string{"ADDRS": withTLS(t, follow(leader)), "CA": file}
-	result := startAcquire(context.Background(), fromEnv(t, log, variables), retrying)
-	eventually(t, "the certificate is refused", func() bool { return log.count("certificate") > 0 })
+	client := fromEnv(t, log, variables)
+	if _, err := client.Acquire(context.Background(), "k", retrying); !errors.Is(err, ErrTLS) {
+		t.Fatalf("got %v", err)
+	}
 	trusted, _ := os.ReadFile("testdata/cert.pem")
 	writeFile(t, file, string(trusted))
-	node.next('a').grant(1)
-	if err := await(t, result).err; err != nil {
-		t.Fatal(err)
-	}
+	go func() { (<-node.requests).grant(1) }()
+	eventually(t, "the leader grants the lock", func() bool {
+		_, err := client.Acquire(context.Background(), "k", options)
+		return err == nil
+	})
 
 	variables["FOLLOW"] = "false"
-	client := fromEnv(t, log, variables)
+	client = fromEnv(t, log, variables)
 	eventually(t, "the error and the log name the leader and the setting", func() bool {
 		_, err := client.Acquire(context.Background(), "k", Options{Wait: time.Second, Lease: time.Second})
 		text := fmt.Sprint(err)
@@ -265,6 +271,19 @@ func TestTheLostSignalLeavesTimeToStop(t *testing.T) {
 		if age(ticket, (longLease-c.margin)/3); !errors.Is(ticket.Err(), ErrLockLost) || !isClosed(ticket.Done()) {
 			t.Errorf("%v: got %v", c, ticket.Err())
 		}
+	}
+}
+
+func TestABudgetAsLongAsTheMaximumHoldLeavesHalfOfItForWork(t *testing.T) {
+	node, client := scripted(t)
+	limited := renewing
+	limited.WorkBudget, limited.MaxHold = longLease/2, longLease/2
+	ticket := node.hold(client, limited)
+	if age(ticket, longLease/8); ticket.Err() != nil {
+		t.Error("it is lost too early")
+	}
+	if age(ticket, longLease/8); ticket.Err() != ErrMaxHold {
+		t.Errorf("got %v", ticket.Err())
 	}
 }
 

@@ -56,11 +56,14 @@ type holding struct {
 	// isCapped is true once the server reported the identity's maximum hold.
 	isCapped bool
 	// maxHold is 0 without one. It counts from heldSince.
-	maxHold      time.Duration
-	heldSince    reading
-	check        *time.Timer
-	letGo        func()
+	maxHold   time.Duration
+	heldSince reading
+	check     *time.Timer
+	letGo     func()
+	// renewals is nil without automatic renewal, and ends with it. isRenewing is true while one is in flight.
+	renewals     context.Context
 	stopRenewals context.CancelFunc
+	isRenewing   bool
 	firstRelease *pendingRelease
 }
 
@@ -82,16 +85,16 @@ func hold(c *Client, g grant) *holding {
 	return t
 }
 
-// scheduleCheck needs mu.
+// scheduleCheck sets the ticket's one timer, for its next renewal or its loss. The caller has mu.
 func (t *holding) scheduleCheck() {
 	if t.remaining() > 0 {
-		t.check.Reset(shorter(t.lostIn(), leaseCheckInterval))
+		t.check.Reset(shorter(shorter(t.lostIn(), t.renewIfDue()), leaseCheckInterval))
 	}
 }
 
 // lostIn returns the time until the lost signal. The caller has mu.
 func (t *holding) lostIn() time.Duration {
-	return shorter(t.renewed.endsIn()-t.grant.margin, t.holdLeft())
+	return shorter(t.renewed.endsIn(), t.holdLeft()) - t.grant.margin
 }
 
 // remaining also records a loss, so a renewal that is confirmed later cannot revive the lock. The caller has mu.
@@ -99,10 +102,8 @@ func (t *holding) remaining() time.Duration {
 	if isClosed(t.ended) {
 		return 0
 	}
-	if left := t.renewed.endsIn(); left > t.grant.margin {
-		if left = shorter(left, t.holdLeft()); left > 0 {
-			return left
-		}
+	if left := t.lostIn(); left > 0 {
+		return left + t.grant.margin
 	}
 	if t.isAtMaxHold() {
 		t.end(ErrMaxHold)

@@ -38,8 +38,8 @@ func (g grant) renewalInterval() time.Duration {
 // lease is as it was. Near a maximum hold Renew succeeds without adding the full lease: see Remaining.
 func (t *holding) Renew(ctx context.Context) error {
 	t.mu.Lock()
-	// The server need not keep the lock beyond the maximum hold and the time to stop.
-	lease := wholeSeconds(shorter(t.grant.lease-t.grant.margin, t.holdLeft()) + t.grant.margin)
+	// The server need not keep the lock beyond the maximum hold.
+	lease := wholeSeconds(shorter(t.grant.lease, t.holdLeft()))
 	left := t.remaining()
 	t.mu.Unlock()
 	var renewed renewal
@@ -75,7 +75,7 @@ func (t *holding) holdLeft() time.Duration {
 
 // isAtMaxHold reports whether the lease reaches a maximum hold, so that renewals add nothing. The caller has mu.
 func (t *holding) isAtMaxHold() bool {
-	return t.isCapped || t.renewed.endsIn()-t.grant.margin >= t.holdLeft()
+	return t.isCapped || t.renewed.endsIn() >= t.holdLeft()
 }
 
 // startRenewing starts automatic renewal, or gives it another maximum hold, which counts from now.
@@ -83,16 +83,14 @@ func (t *holding) startRenewing(maxHold time.Duration) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.maxHold, t.heldSince = maxHold, readClocks()
-	t.scheduleCheck()
+	defer t.scheduleCheck()
 	if t.stopRenewals != nil || isClosed(t.ended) {
 		return
 	}
-	var ctx context.Context
-	ctx, t.stopRenewals = context.WithCancel(context.Background())
-	go t.keepRenewed(ctx)
+	t.renewals, t.stopRenewals = context.WithCancel(context.Background())
 	// If each of many holders watched, each change would send all of them to all of them.
 	if t.grant.limit == 1 {
-		go t.watchKey(ctx)
+		go t.watchKey(t.renewals)
 	}
 }
 
@@ -104,23 +102,27 @@ func (t *holding) stopRenewing() {
 	}
 }
 
-// keepRenewed renews at each renewalInterval, until ctx ends.
-func (t *holding) keepRenewed(ctx context.Context) {
-	for ctx.Err() == nil {
-		t.mu.Lock()
-		dueIn := t.remaining()
-		if !t.isAtMaxHold() {
-			dueIn = shorter(dueIn, t.renewed.remaining()-t.grant.lease+t.grant.renewalInterval())
-		}
-		t.mu.Unlock()
-		if dueIn > 0 {
-			sleep(shorter(dueIn, leaseCheckInterval), ctx.Done(), nil)
-		} else if err := t.Renew(ctx); err == ErrClosed {
-			return
-		} else if err != nil {
-			sleep(renewalPause, ctx.Done(), nil)
-		}
+// renewIfDue starts an automatic renewal, or returns the time until one is due. The caller has mu.
+func (t *holding) renewIfDue() time.Duration {
+	if t.renewals == nil || t.renewals.Err() != nil || t.isRenewing || t.isAtMaxHold() {
+		return Forever
 	}
+	if dueIn := t.renewed.endsIn() - t.grant.lease + t.grant.renewalInterval(); dueIn > 0 {
+		return dueIn
+	}
+	t.isRenewing = true
+	go func() {
+		if err := t.Renew(t.renewals); err == ErrClosed {
+			t.stopRenewing()
+		} else if err != nil {
+			sleep(renewalPause, t.ended, nil)
+		}
+		t.mu.Lock()
+		defer t.mu.Unlock()
+		t.isRenewing = false
+		t.scheduleCheck()
+	}()
+	return Forever
 }
 
 // watchKey learns of a forced release before the next renewal would. A watch may be outdated, so a missing token only
@@ -136,7 +138,7 @@ func (t *holding) watchKey(ctx context.Context) {
 					return
 				}
 			}
-			// The ticket records a refusal, and keepRenewed retries after any other error.
+			// The ticket records a refusal, and automatic renewal retries after any other error.
 			_ = t.Renew(ctx)
 		})
 		if err != errNoRoomToWatch {

@@ -38,8 +38,8 @@ func (c *MemoryClient) Expire(key string) bool {
 	return len(holders) > 0
 }
 
-// FailNext makes the next acquire fail with this error, such as ErrBusy or ErrIndeterminate, even if it has Retry. It
-// then holds nothing. Further calls add failures for the acquires after that.
+// FailNext makes the next attempt to acquire fail with this error, such as ErrBusy or ErrIndeterminate. It then holds
+// nothing. Failures queue up, and a call with Retry consumes those that it would retry with a server.
 func (c *MemoryClient) FailNext(err error) {
 	c.table.mu.Lock()
 	defer c.table.mu.Unlock()
@@ -141,15 +141,18 @@ func (t *memoryTable) acquire(ctx context.Context, r request) (grant, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	key := t.key(r.key)
-	switch {
-	case t.isClosed:
+	if t.isClosed {
 		return grant{}, ErrClosed
-	case len(t.failures) > 0:
+	}
+	for len(t.failures) > 0 {
 		err := t.failures[0]
 		t.failures = t.failures[1:]
-		return grant{}, err
-	case len(key.queue) >= waitersMax && !r.isTry:
-		return grant{}, refusal(causeLimit)
+		if !r.retries || err != ErrIndeterminate && (r.isTry || err != ErrBusy && !isPassing(err)) {
+			return grant{}, err
+		}
+	}
+	if len(key.queue) >= waitersMax && !r.isTry && !r.retries {
+		return grant{}, ErrBusy
 	}
 	key.queue = append(key.queue, &r)
 	defer func() {

@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"reflect"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -30,21 +31,35 @@ func ofRealServer(t *testing.T) *Client {
 	if binary == "" {
 		t.Skip("SERVER_BINARY is not set")
 	}
-	free, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	free.Close()
-	host, port, _ := net.SplitHostPort(free.Addr().String())
-	server := exec.Command(binary, "serve", "--bind", host, "--port", port)
+	port := reservePort(t)
+	server := exec.Command(binary, "serve", "--port", port)
+	output := &warnings{}
+	server.Stdout, server.Stderr = output, output
 	server.Env, server.Dir = []string{}, t.TempDir()
 	if err := server.Start(); err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { _, _ = server.Process.Kill(), server.Wait() })
-	client := newClient(t, Config{Addresses: []string{free.Addr().String()}})
+	t.Cleanup(func() {
+		_, _ = server.Process.Kill(), server.Wait()
+		t.Log(output.text.String())
+	})
+	client := newClient(t, Config{Addresses: []string{"127.0.0.1:" + port}})
 	eventually(t, "the server is ready", func() bool { return client.WaitReady(context.Background()) == nil })
 	return client
+}
+
+// reservePort returns a port below those that the kernel gives to connections. Like clients/test, it reserves that with a
+// UDP socket.
+func reservePort(t *testing.T) string {
+	for number := 10_000 + os.Getpid()*31%18_000; ; number++ {
+		address := "127.0.0.1:" + strconv.Itoa(number)
+		if reservation, err := net.ListenPacket("udp", address); err == nil {
+			t.Cleanup(func() { reservation.Close() })
+			if listener, err := net.Listen("tcp", address); err == nil && listener.Close() == nil {
+				return strconv.Itoa(number)
+			}
+		}
+	}
 }
 
 // queueWriter starts a writer behind a reader of "k", and returns once it is in the queue.
@@ -102,13 +117,17 @@ func TestATestCanInjectFailures(t *testing.T) {
 	client.FailNext(&BusyError{BusyDiskFull})
 	client.FailNext(ErrIndeterminate)
 	var busy *BusyError
-	if _, err := client.Acquire(context.Background(), "k", retrying); !errors.As(err, &busy) || busy.Cause != BusyDiskFull {
+	try := Options{Lease: time.Minute, Retry: true}
+	if _, err := client.Acquire(context.Background(), "k", try); !errors.As(err, &busy) || busy.Cause != BusyDiskFull {
 		t.Errorf("got %v", err)
 	}
-	for _, expected := range []error{ErrIndeterminate, nil} {
-		if _, err := client.Acquire(context.Background(), "k", options); err != expected {
-			t.Errorf("got %v", err)
-		}
+	if _, err := client.Acquire(context.Background(), "k", options); err != ErrIndeterminate {
+		t.Errorf("got %v", err)
+	}
+	client.FailNext(ErrBusy)
+	client.FailNext(ErrIndeterminate)
+	if _, err := client.Acquire(context.Background(), "k", retrying); err != nil {
+		t.Errorf("got %v", err)
 	}
 }
 

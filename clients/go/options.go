@@ -31,7 +31,7 @@ type Options struct {
 	Label string
 	// Renew renews the lease until the ticket is released or the client is closed.
 	Renew bool
-	// MaxHold, which needs Renew, is the time after the grant at which the lock counts as lost. 0 is no maximum.
+	// MaxHold, which needs Renew, is the time after the grant at which the lease ends. 0 is no maximum.
 	MaxHold time.Duration
 	// Shared makes this a reader, which holds the key together with other readers.
 	Shared bool
@@ -94,6 +94,9 @@ func (o Options) request(key string) request {
 	}
 	if o.Renew && o.WorkBudget > 0 {
 		r.margin = shorter(o.WorkBudget, r.lease/2)
+		if o.MaxHold > 0 {
+			r.margin = shorter(r.margin, o.MaxHold/2)
+		}
 	}
 	if r.isTry {
 		r.deadline = time.Now().Add(tryTimeout)

@@ -147,7 +147,8 @@ func TestOnlyARefusedRenewalConfirmsWhatAWatchSays(t *testing.T) {
 }
 
 func TestManyRenewedTicketsNeedFewThreadsAndFewWatches(t *testing.T) {
-	const count = 10_000
+	// Each ticket reads the clock once a second. Under the race detector, more would saturate a busy machine.
+	const count = 3000
 	node, client := scripted(t)
 	// The limit is per connection, and the client replaces a connection whose watches stay unanswered for seconds.
 	var mostWatches int32

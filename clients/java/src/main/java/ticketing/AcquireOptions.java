@@ -24,7 +24,7 @@ import java.time.Duration;
  * @param limit the number of holders that the call accepts, itself included: 1 to 1,024
  * @param renew whether to renew the lease until the ticket is released or the client is
  *     closed
- * @param maxHold the time after the grant at which the lock counts as lost. It needs {@code renew}
+ * @param maxHold the time after the grant at which the lease ends. It needs {@code renew}
  */
 public record AcquireOptions(
         Duration maxWait,
@@ -133,7 +133,7 @@ public record AcquireOptions(
         return withRenew(FOREVER);
     }
 
-    /** Returns the same with automatic renewal, under which the lock counts as lost {@code maxHold} after the grant. */
+    /** Returns the same with automatic renewal, under which the lease ends {@code maxHold} after the grant. */
     public AcquireOptions withRenew(Duration maxHold) {
         return new AcquireOptions(maxWait, lease, workBudget, askAgain, label, limit, true, maxHold);
     }

@@ -44,7 +44,8 @@ abstract sealed class Call {
         }
 
         Grant grant(long token, ClockReading since, Claim claim) {
-            long margin = options.renew() ? Math.min(options.workBudget().toNanos(), leaseSeconds() * 500_000_000L) : 0;
+            long half = Math.min(leaseSeconds() * 1_000_000_000L, options.maxHold().toNanos()) / 2;
+            long margin = options.renew() ? Math.min(options.workBudget().toNanos(), half) : 0;
             return new Grant(key, token, leaseSeconds(), margin, since, claim, new CompletableFuture<>());
         }
 

@@ -32,7 +32,6 @@ final class Connections {
         this.credentials = credentials;
         configured = addresses.size();
         dispatcher = new Dispatcher(addresses, followedMax, SystemTime::new, this::dialNow);
-        dispatcher.mayRecover = credentials.tokenFile() != null || credentials.caFile() != null;
         exitHook = new Thread(() -> dispatcher.releasesEnded().join(), "ticketing-exit");
     }
 

@@ -55,8 +55,8 @@ final class Dispatcher implements Backend, Session.Events {
     private int tickets;
     private long submittedAt;
 
-    /** True if refused credentials may work later: they come from a file, or were accepted before. */
-    boolean mayRecover;
+    /** True once credentials have worked. Until then a refusal is a mistake in the settings. */
+    private boolean wasAccepted;
 
     /** True once closing has ended the calls, and so started the releases that they cause. */
     private boolean isDraining;
@@ -278,7 +278,7 @@ final class Dispatcher implements Backend, Session.Events {
 
     @Override
     public void accepted(Session session) {
-        mayRecover = true;
+        wasAccepted = true;
         routes.accepted(session.index);
     }
 
@@ -374,7 +374,7 @@ final class Dispatcher implements Backend, Session.Events {
             failed.addAll(queue);
             // The malformed frame that ended a call must not end its withdrawal too. The next connection may work.
             failed.removeIf(call -> call instanceof Call.Query query && query.kind == Call.Query.Kind.WITHDRAWAL);
-            if (mayRecover && route.failure().isCredentialFault()) failed.removeIf(Call::isLasting);
+            if (wasAccepted && route.failure().isCredentialFault()) failed.removeIf(Call::isLasting);
             for (Call call : failed) queueOf(call).remove(call);
             for (Call call : failed) fail(call, route.failure().unsentException());
         } else {

@@ -113,8 +113,8 @@ final class Lease {
             long left = left();
             if (left == 0) return CompletableFuture.failedFuture(endException());
             CompletableFuture<Duration> result = new CompletableFuture<>();
-            // The server need not keep the lock beyond the maximum hold and the time to stop.
-            long lease = Math.max(1, Math.min(grant.lease(), holdLeft(backend.time().read()) + grant.margin()));
+            // The server need not keep the lock beyond the maximum hold.
+            long lease = Math.max(1, Math.min(grant.lease(), holdLeft(backend.time().read())));
             int seconds = (int) AcquireOptions.wholeSeconds(Duration.ofNanos(lease));
             CompletableFuture<Backend.Renewal> renewal = backend.renew(grant, seconds, left);
             renewals.add(renewal);
@@ -146,9 +146,9 @@ final class Lease {
     long left() {
         if (isEnded) return 0;
         ClockReading now = backend.time().read();
-        long lostIn = Math.min(grant.remaining(now) - grant.margin(), holdLeft(now));
+        long lostIn = Math.min(grant.remaining(now), holdLeft(now)) - grant.margin();
         lostAt = now.awake() + lostIn;
-        if (lostIn > 0) return Math.min(grant.remaining(now), holdLeft(now));
+        if (lostIn > 0) return lostIn + grant.margin();
         expire();
         return 0;
     }
@@ -181,7 +181,7 @@ final class Lease {
 
     /** Returns whether the lease reaches a maximum hold. */
     private boolean isAtMaxHold(ClockReading now) {
-        return isCapped || grant.endsIn(now) - grant.margin() >= holdLeft(now);
+        return isCapped || grant.endsIn(now) >= holdLeft(now);
     }
 
     /** Stops all that keeps or observes the lock, without releasing it. */

@@ -23,8 +23,8 @@ public final class MemoryClient extends Client {
     }
 
     /**
-     * Makes the next acquire fail for this reason, such as {@code BUSY} or {@code INDETERMINATE}, even if it retries.
-     * It then holds nothing. Further calls add failures for the acquires after that.
+     * Makes the next attempt to acquire fail for this reason, such as {@code BUSY} or {@code INDETERMINATE}. It then
+     * holds nothing. Failures queue up, and a call that retries consumes those that it would retry with a server.
      */
     public void failNext(TicketingException.Reason reason) {
         table.failNext(reason);

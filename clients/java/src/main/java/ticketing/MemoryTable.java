@@ -57,7 +57,11 @@ final class MemoryTable implements Backend {
     @Override
     public synchronized Call.Acquire acquire(Call.AcquireRequest request) {
         Call.Acquire call = new Call.Acquire(0, request);
-        boolean isFull = key(call.key).waiters.size() >= WAITERS_MAX && !request.isImmediate();
+        while (request.options().retry() && failures.peek() == TicketingException.Reason.INDETERMINATE
+                || call.isLasting() && failures.peek() == TicketingException.Reason.BUSY) {
+            failures.remove();
+        }
+        boolean isFull = key(call.key).waiters.size() >= WAITERS_MAX && !request.isImmediate() && !call.isLasting();
         if (!failures.isEmpty() || isFull) {
             TicketingException.Reason reason = failures.isEmpty() ? TicketingException.Reason.BUSY : failures.remove();
             boolean isBusy = reason == TicketingException.Reason.BUSY;

@@ -4,6 +4,7 @@ import java.time.Duration;
 import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.Collection;
+import java.util.Collections;
 import java.util.Comparator;
 import java.util.List;
 
@@ -43,9 +44,10 @@ final class SetAcquisition extends Pending<TicketSet> {
 
     private void acquireNext() {
         String key = keys.get(held.size());
-        // A key that is renewed only while the others are awaited gets no early lost signal.
-        AcquireOptions renewed = (options.renew() ? options : options.withWorkBudget(Duration.ZERO)).withRenew();
-        AcquireOptions step = held.size() < keys.size() - 1 ? renewed : options;
+        // The maximum hold of an earlier key starts with the last one, but it limits the margin of the lost signal now.
+        Duration half = options.renew() ? options.maxHold().dividedBy(2) : Duration.ZERO;
+        AcquireOptions earlier = options.withWorkBudget(Collections.min(List.of(options.workBudget(), half)));
+        AcquireOptions step = held.size() < keys.size() - 1 ? earlier.withRenew() : options;
         long now = backend.time().now();
         // If the wait is used up, the other keys may still be free.
         Call.AcquireRequest request =

@@ -8,7 +8,6 @@ import java.nio.file.Path;
 import java.time.Duration;
 import java.util.List;
 import java.util.Map;
-import java.util.concurrent.CompletableFuture;
 import java.util.function.BiPredicate;
 import java.util.function.Consumer;
 import javax.net.ServerSocketFactory;
@@ -35,11 +34,13 @@ public class ClientTest {
         try (Log log = new Log();
                 Service leader = new Service(BrokerTest.tlsSockets(), (request, socket) -> false, "");
                 Service follower = new Service(BrokerTest.tlsSockets(), referringTo(leader), "");
-                Client client = Client.fromEnv(Map.of("TICKETING_ADDRS", follower.address(), "TICKETING_CA", "" + file))) {
-            CompletableFuture<Ticket> waiting = client.acquireAsync("k", LONG.withRetry());
-            log.await("no connection to " + follower.address());
+                Client client =
+                        Client.fromEnv(Map.of("TICKETING_ADDRS", follower.address(), "TICKETING_CA", "" + file))) {
+            Check.fails(TicketingException.Reason.PROTOCOL, () -> client.acquire("k", LONG));
             Files.write(file, Files.readAllBytes(BrokerTest.CERTIFICATE));
-            waiting.get().close();
+            Check.eventually(
+                    "the leader grants the lock",
+                    () -> client.acquireAsync("k", LONG).thenAccept(Ticket::close).handle((x, e) -> e == null).get());
             try (Client staying = Client.builder(follower.address()).caFile(file).followLeader(false).build()) {
                 staying.acquireAsync("k", LONG);
                 log.await(leader.address() + ", which is not among the addresses: add it, or set followLeader");

@@ -1,6 +1,8 @@
 package ticketing;
 
+import java.io.IOException;
 import java.lang.management.ManagementFactory;
+import java.net.DatagramSocket;
 import java.net.InetAddress;
 import java.net.ServerSocket;
 import java.time.Duration;
@@ -25,18 +27,31 @@ public class MemoryTest {
         }
         String binary = System.getenv("SERVER_BINARY");
         if (binary == null) return;
-        int port;
-        try (ServerSocket free = new ServerSocket(0, 1, InetAddress.getByName("127.0.0.1"))) {
-            port = free.getLocalPort();
-        }
+        DatagramSocket reservation = reservePort();
+        int port = reservation.getLocalPort();
         ProcessBuilder command = new ProcessBuilder(binary, "serve", "--port", "" + port).redirectErrorStream(true);
         command.environment().clear();
         Process server = command.redirectOutput(ProcessBuilder.Redirect.DISCARD).start();
-        try (Client client = Client.connect("127.0.0.1:" + port)) {
+        try (reservation; Client client = Client.connect("127.0.0.1:" + port)) {
             Check.eventually("the server is ready", () -> isReady(client));
             check.run(client);
         } finally {
             server.destroyForcibly().waitFor();
+        }
+    }
+
+    /** Reserves a port below those that the kernel gives to connections, with a UDP socket like clients/test. */
+    private static DatagramSocket reservePort() throws IOException {
+        InetAddress loopback = InetAddress.getByName("127.0.0.1");
+        for (int port = 10_000 + (int) (ProcessHandle.current().pid() * 31 % 18_000); ; port++) {
+            DatagramSocket reservation = null;
+            try {
+                reservation = new DatagramSocket(port, loopback);
+                new ServerSocket(port, 1, loopback).close();
+                return reservation;
+            } catch (IOException taken) {
+                if (reservation != null) reservation.close();
+            }
         }
     }
 
@@ -214,8 +229,9 @@ public class MemoryTest {
         try (MemoryClient client = new MemoryClient()) {
             var reasons = List.of(TicketingException.Reason.BUSY, TicketingException.Reason.INDETERMINATE);
             reasons.forEach(client::failNext);
-            reasons.forEach(reason -> Check.fails(reason, () -> client.acquire("k", LONG.withRetry())));
-            client.acquire("k").close();
+            reasons.forEach(reason -> Check.fails(reason, () -> client.acquire("k", LONG)));
+            reasons.forEach(client::failNext);
+            client.acquire("k", LONG.withRetry()).close();
         }
     }
 

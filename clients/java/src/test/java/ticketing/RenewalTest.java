@@ -69,6 +69,14 @@ public class RenewalTest {
         checkLostAfter(20_000, candidacy.answer.join().ticket);
     }
 
+    public void testABudgetAsLongAsTheMaximumHoldLeavesHalfOfItForWork() {
+        Ticket ticket = hold(READER.withRenew(Duration.ofSeconds(10)).withWorkBudget(Duration.ofSeconds(10)));
+        cluster.time.passMs(4999);
+        Check.that(!ticket.isLost(), "it is lost too early");
+        cluster.time.passMs(1);
+        Check.equal(ticket.lost().getNow(null), Loss.MAX_HOLD);
+    }
+
     private void checkLostAfter(long ms, Ticket ticket) {
         cluster.time.passMs(ms - 1);
         Check.that(!ticket.lease.loss.isDone(), "it is lost too early");
