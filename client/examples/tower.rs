@@ -51,7 +51,10 @@ async fn main() -> Result<(), Error> {
     let service = ServiceBuilder::new()
         .layer_fn(|inner| Locked {
             inner,
-            acquire: client.semaphore("exports", 2, Duration::from_secs(5)),
+            acquire: client
+                .lock("exports", Duration::from_secs(5))
+                .permits(2)
+                .retry(),
         })
         .service_fn(export);
     let calls: JoinSet<_> = (1..=6)

@@ -25,6 +25,7 @@
 //! - [`Client::lock_all`] takes several keys without deadlocks.
 //! - [`Client::elect`] elects one of several processes, and [`Client::leaders`] follows it.
 //! - [`Client::watch`] follows the holders of a key and their [labels](Acquire::label).
+//! - [`Acquire::detailed`] returns an error together with its causes.
 //! - [`fencing`] says what a database or an object store must check.
 //!
 //! Every future of this crate can be dropped at any await point.
@@ -68,7 +69,7 @@
 //! - `blocking`: calls for programs without a runtime.
 //! - `system-roots`: trusts the certificate authorities of the system.
 //! - `testing`: a server in memory, for the tests of programs that use locks.
-//! - `tracing`: log events about connections, through the crate of that name.
+//! - `tracing`: log events about connections and lost locks, through the crate of that name.
 
 #![cfg_attr(
     not(feature = "tracing"),
@@ -124,9 +125,8 @@ pub use connection::tls::Tls;
 #[allow(deprecated)]
 pub use deprecated::broker::{Broker, BrokerAcquire, Builder};
 #[allow(deprecated)]
-pub use deprecated::names::Tickets;
+pub use deprecated::names::{PERMITS_MAX, Tickets};
 pub use error::{AcquireError, BusyCause, Error, Obstacle};
 pub use lease::held::Loss;
-pub use legacy::semaphore::PERMITS_MAX;
 pub use wire::level3::{Claim, Holder, Label};
 pub use wire::{Key, KeyError, Token};

@@ -13,6 +13,7 @@ mod deploy;
 mod faults;
 mod harness;
 mod http;
+mod in_memory;
 mod next_version;
 mod protocol;
 mod recovery;

@@ -363,7 +363,7 @@ impl<Held> Acquire<Held> {
 
     /// Asks for one of `permits` places on the key: 1 to 1,024. Each holder has its own token and
     /// lease, and waiters are served in order. If holders name different numbers, the smallest one
-    /// counts. Unlike [`Client::semaphore`](crate::Client::semaphore), this uses the key itself.
+    /// counts.
     ///
     /// # Examples
     ///
@@ -600,10 +600,7 @@ impl LockRequest {
     }
 
     fn keep_renewed(&self, ticket: &mut Ticket, checked: &CheckedAcquire) {
-        let notice = match self.loss_policy(checked) {
-            LossPolicy::Notice(notice) => notice,
-            LossPolicy::UntilRefused => Duration::ZERO,
-        };
+        let notice = self.loss_policy(checked).notice();
         let lease = Duration::from_nanos(checked.lease.nanos());
         // A budget above the notice counts, too: its holder may rely on that much being left.
         let interval = interval(lease, self.budget.max(notice));

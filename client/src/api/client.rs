@@ -13,7 +13,6 @@ use wire::{Key, Token, is_address};
 #[cfg(feature = "tls")]
 use crate::Tls;
 use crate::api::acquire::{check_key, check_lease};
-use crate::api::election::CAMPAIGN_WAIT;
 use crate::api::ticket_set::order_keys;
 use crate::call::carrier::Carrier as _;
 use crate::call::limits::{ACQUIRES_DEFAULT, ACQUIRES_MAX};
@@ -28,8 +27,7 @@ use crate::connection::reconnect::{keep_connected, keep_followed, random};
 use crate::lease::renewal::RenewableGrant;
 use crate::legacy::LegacySettings;
 use crate::{
-    Acquire, BusyCause, Error, Leaders, Leadership, Obstacle, ReleaseOutcome, Ticket, TicketSet,
-    Watch,
+    Acquire, Error, Leaders, Leadership, Obstacle, ReleaseOutcome, Ticket, TicketSet, Watch,
 };
 
 /// The most addresses that a client can have.
@@ -41,7 +39,7 @@ const FOLLOWED_MAX: usize = 8;
 /// A client of one server or cluster. It is cheap to clone. When the last clone and the last ticket
 /// are dropped, it finishes the releases under way and closes its connections.
 #[derive(Clone)]
-pub struct Client(DispatcherHandle);
+pub struct Client(pub(crate) DispatcherHandle);
 
 /// The settings of a [`Client`] that is to be built.
 #[derive(Clone, Debug)]
@@ -435,76 +433,6 @@ impl Client {
         self.lock(key, budget).run(work).await
     }
 
-    /// Returns a request for one of the locks `name#1` to `name#permits`, so that at most `permits`
-    /// holders work at a time: 1 to [`PERMITS_MAX`](crate::PERMITS_MAX). All users of a name must
-    /// give the same number. [`Ticket::key`] tells which lock it is; a token fences only that one.
-    ///
-    /// While all are held, the request waits in the queue of each, and counts that often against
-    /// the limits of client and server. It ends as with [`Acquire::await_answer`].
-    /// New programs should prefer [`Acquire::permits`], which has one key and a fair queue.
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use std::time::Duration;
-    /// # use ticketing_client::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// let permit = client.semaphore("exports", 4, Duration::from_secs(10)).await?;
-    /// println!("exporting as {}", permit.key());
-    /// # Ok(()) }
-    /// ```
-    pub fn semaphore(
-        &self,
-        name: impl TryInto<Key, Error: Display>,
-        permits: usize,
-        budget: Duration,
-    ) -> Acquire {
-        let keys = check_key(name).map(|key| vec![key]);
-        Acquire::new(self.0.clone(), keys, Some(permits), budget)
-    }
-
-    /// Does the same as [`elect`](Self::elect) without renewal, so it also works with an old
-    /// server. Leadership lasts for one `lease`. The leader then stops and campaigns again, behind
-    /// the candidates that wait.
-    ///
-    /// The wait has no time limit and outlasts failures of the servers. Drop the future to end it.
-    ///
-    /// # Errors
-    ///
-    /// - [`Error::InvalidInput`], [`Error::UnsupportedDuration`]: an argument is invalid.
-    /// - [`Error::InsufficientLease`]: the notice is not shorter than the lease.
-    /// - [`Error::Forbidden`], [`Error::Auth`], [`Error::Protocol`], [`Error::UnknownReason`],
-    ///   [`Error::Closed`].
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use std::time::Duration;
-    /// # use ticketing_client::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// # async fn schedule_one_job(_: Token) {}
-    /// let (lease, notice) = (Duration::from_secs(60), Duration::from_secs(5));
-    /// loop {
-    ///     let leadership = client.campaign("scheduler", lease, notice).await?;
-    ///     while !leadership.is_lost() {
-    ///         schedule_one_job(leadership.token()).await; // Takes less than the notice.
-    ///     }
-    /// }
-    /// # Ok(()) }
-    /// ```
-    pub async fn campaign(
-        &self,
-        key: impl TryInto<Key, Error: Display>,
-        lease: Duration,
-        notice: Duration,
-    ) -> Result<Leadership, Error> {
-        if notice >= lease {
-            return Err(Error::InsufficientLease { granted: false });
-        }
-        let request = self.lock(key, notice).lease(lease).wait(CAMPAIGN_WAIT);
-        Leadership::win(self.dispatcher(), request, notice).await
-    }
-
     /// Waits until this process leads among all candidates for `key`. The [`Leadership`] renews
     /// itself, and others see `label` through [`leader`](Self::leader). A leader that crashes has a
     /// successor after `lease`. `notice` is the time that the leader needs to stop: if renewals
@@ -515,7 +443,10 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// Those of [`campaign`](Self::campaign), and [`Error::Unsupported`].
+    /// - [`Error::InvalidInput`], [`Error::UnsupportedDuration`]: an argument is invalid.
+    /// - [`Error::InsufficientLease`]: the notice is not shorter than the lease.
+    /// - [`Error::Forbidden`], [`Error::Auth`], [`Error::Protocol`], [`Error::UnknownReason`],
+    ///   [`Error::Unsupported`], [`Error::Closed`].
     ///
     /// # Examples
     ///
@@ -659,7 +590,7 @@ impl Client {
             claim,
             lease,
         };
-        let renewed = grant.request(self.dispatcher(), lease, RELEASE_TIMEOUT);
+        let renewed = grant.request(self.dispatcher(), lease, Duration::ZERO, RELEASE_TIMEOUT);
         Ok(renewed.await?.remaining())
     }
 
@@ -802,23 +733,6 @@ impl Client {
     /// ```
     pub fn obstacle(&self) -> Option<Obstacle> {
         self.dispatcher().obstacle()
-    }
-
-    /// Returns why a server last refused one of this client's calls as [busy](Error::Busy). An
-    /// old server gives no cause.
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use ticketing_client::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// if let Some(cause) = client.busy_cause() {
-    ///     eprintln!("the server is busy: {cause}");
-    /// }
-    /// # Ok(()) }
-    /// ```
-    pub fn busy_cause(&self) -> Option<BusyCause> {
-        *self.dispatcher().busy_cause()
     }
 
     /// Closes this client and its clones. This takes at most 5 s.

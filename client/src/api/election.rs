@@ -10,17 +10,13 @@ use crate::clock::timeout_at;
 use crate::connection::dispatcher::Dispatcher;
 use crate::{Acquire, Error, Loss, ReleaseOutcome, Ticket, Watch};
 
-/// The wait of a candidate's request: the longest one, so that it keeps its place in the queue.
-pub(crate) const CAMPAIGN_WAIT: Duration = Duration::from_secs(255);
-
 /// The shortest time between two requests of a candidate.
 const CAMPAIGN_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The right to lead. Dropping it resigns in the background.
 ///
 /// Won by [`Client::elect`](crate::Client::elect), it renews itself and lasts until the leader
-/// resigns, crashes, is cut off from the cluster or is released by force. Won by
-/// [`Client::campaign`](crate::Client::campaign), it lasts for one lease.
+/// resigns, crashes, is cut off from the cluster or is released by force.
 ///
 /// A leader that crashes has a successor when its lease expires, so a short lease makes that gap
 /// short. Let each write carry [`Leadership::token`]: a leader that was paused or released by force

@@ -12,8 +12,8 @@ use crate::{AcquireError, Error};
 #[derive(Debug)]
 #[must_use = "nothing is sent before `acquire` or `run` is called"]
 pub struct Acquire<Held = crate::Ticket> {
-    pub(super) request: crate::Acquire<Held>,
-    pub(super) runtime: Arc<SharedRuntime>,
+    pub(crate) request: crate::Acquire<Held>,
+    pub(crate) runtime: Arc<SharedRuntime>,
 }
 
 // Not derived, which would require `Held: Clone`.

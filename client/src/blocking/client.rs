@@ -10,15 +10,15 @@ use wire::{Key, Token};
 
 use super::runtime::SharedRuntime;
 use super::{Acquire, Leaders, Leadership, Ticket, Watch};
-use crate::{BusyCause, ClientBuilder, Error, Obstacle, ReleaseOutcome};
+use crate::{ClientBuilder, Error, Obstacle, ReleaseOutcome};
 
 /// A client of one server or cluster, see [`crate::Client`]. When the last clone and the last
 /// ticket are dropped, its thread ends at once. If releases may be under way in the background,
 /// call [`Client::close`] before.
 #[derive(Clone, Debug)]
 pub struct Client {
-    client: crate::Client,
-    runtime: Arc<SharedRuntime>,
+    pub(crate) client: crate::Client,
+    pub(crate) runtime: Arc<SharedRuntime>,
 }
 
 impl ClientBuilder {
@@ -137,64 +137,6 @@ impl Client {
         work: impl FnOnce(&Ticket) -> T,
     ) -> Result<T, Error> {
         self.lock(key, budget).run(work)
-    }
-
-    /// See [`crate::Client::semaphore`].
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use std::time::Duration;
-    /// # use ticketing_client::{Error, ReleaseOutcome, Token, blocking::*};
-    /// # fn example(client: Client) -> Result<(), Error> {
-    /// let permit = client.semaphore("exports", 4, Duration::from_secs(10)).acquire()?;
-    /// println!("exporting as {}", permit.key());
-    /// # Ok(()) }
-    /// ```
-    pub fn semaphore(
-        &self,
-        name: impl TryInto<Key, Error: Display>,
-        permits: usize,
-        budget: Duration,
-    ) -> Acquire {
-        Acquire {
-            request: self.client.semaphore(name, permits, budget),
-            runtime: Arc::clone(&self.runtime),
-        }
-    }
-
-    /// See [`crate::Client::campaign`]. [`Client::close`] in another thread ends the wait.
-    ///
-    /// # Errors
-    ///
-    /// Those of the asynchronous function.
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use std::time::Duration;
-    /// # use ticketing_client::{Error, ReleaseOutcome, Token, blocking::*};
-    /// # fn example(client: Client) -> Result<(), Error> {
-    /// # fn schedule_one_job(_: Token) {}
-    /// let (lease, notice) = (Duration::from_secs(60), Duration::from_secs(5));
-    /// loop {
-    ///     let leadership = client.campaign("scheduler", lease, notice)?;
-    ///     while !leadership.is_lost() {
-    ///         schedule_one_job(leadership.token()); // Takes less than the notice.
-    ///     }
-    /// }
-    /// # Ok(()) }
-    /// ```
-    pub fn campaign(
-        &self,
-        key: impl TryInto<Key, Error: Display>,
-        lease: Duration,
-        notice: Duration,
-    ) -> Result<Leadership, Error> {
-        Ok(Leadership {
-            leadership: self.runtime.run(self.client.campaign(key, lease, notice))?,
-            runtime: Arc::clone(&self.runtime),
-        })
     }
 
     /// See [`crate::Client::lock_all`].
@@ -344,20 +286,6 @@ impl Client {
     ) -> Result<Duration, Error> {
         self.runtime
             .run(self.client.renew(key, token, claim, lease))
-    }
-
-    /// See [`crate::Client::busy_cause`].
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use ticketing_client::{Error, blocking::*};
-    /// # fn example(client: Client) -> Result<(), Error> {
-    /// let cause = client.busy_cause();
-    /// # Ok(()) }
-    /// ```
-    pub fn busy_cause(&self) -> Option<BusyCause> {
-        self.client.busy_cause()
     }
 
     /// See [`crate::Client::release`].

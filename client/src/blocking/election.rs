@@ -12,8 +12,8 @@ use crate::{Error, ReleaseOutcome};
 #[derive(Debug)]
 #[must_use = "dropping it resigns"]
 pub struct Leadership {
-    pub(super) leadership: crate::Leadership,
-    pub(super) runtime: Arc<SharedRuntime>,
+    pub(crate) leadership: crate::Leadership,
+    pub(crate) runtime: Arc<SharedRuntime>,
 }
 
 impl Leadership {

@@ -38,8 +38,8 @@ pub use self::election::{Leaders, Leadership};
 pub use self::ticket::Ticket;
 pub use self::ticket_set::TicketSet;
 pub use self::watch::Watch;
+#[allow(deprecated)]
+pub use crate::deprecated::blocking_names::Tickets;
 #[doc(hidden)]
 #[allow(deprecated)]
 pub use crate::deprecated::broker::blocking::Broker;
-#[allow(deprecated)]
-pub use crate::deprecated::names::blocking::Tickets;

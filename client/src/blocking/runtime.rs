@@ -10,10 +10,10 @@ use crate::Error;
 
 /// The runtime that the client's clones and its tickets share.
 #[derive(Debug)]
-pub(super) struct SharedRuntime(pub(super) Option<Runtime>);
+pub(crate) struct SharedRuntime(pub(super) Option<Runtime>);
 
 impl SharedRuntime {
-    pub(super) fn run<T>(
+    pub(crate) fn run<T>(
         &self,
         future: impl Future<Output = Result<T, Error>>,
     ) -> Result<T, Error> {

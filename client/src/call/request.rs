@@ -198,6 +198,8 @@ pub(crate) enum Repeatable {
         token: Token,
         claim: Claim,
         lease: Lease,
+        /// The time without any answered renewal after which its connection is replaced.
+        patience: Duration,
         reply: oneshot::Sender<Result<LeaseValidity, Error>>,
     },
     Withdraw {

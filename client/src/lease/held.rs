@@ -62,6 +62,15 @@ pub(crate) enum LossPolicy {
     UntilRefused,
 }
 
+impl LossPolicy {
+    pub(crate) fn notice(self) -> Duration {
+        match self {
+            Self::Notice(notice) => notice,
+            Self::UntilRefused => Duration::ZERO,
+        }
+    }
+}
+
 /// The state that a ticket shares with its renewals and with the futures that wait for its end.
 pub(crate) struct HeldLease {
     state: Mutex<LeaseState>,
@@ -145,6 +154,10 @@ impl HeldLease {
 
     pub(crate) fn hold_remaining(&self) -> Option<Duration> {
         self.state().hold.map(|hold| hold.remaining())
+    }
+
+    pub(crate) fn notice(&self) -> Duration {
+        self.state().policy.notice()
     }
 
     pub(crate) fn set_policy(&self, policy: LossPolicy) {

@@ -41,20 +41,24 @@ pub(crate) struct RenewableGrant {
 }
 
 impl RenewableGrant {
-    /// Sends one renewal, to whichever node leads, and returns what the server promises.
+    /// Sends one renewal, to whichever node leads, and returns what the server promises. `notice`
+    /// is the part of the lease that comes after the lost signal.
     pub(crate) async fn request(
         &self,
         dispatcher: &Dispatcher,
         lease: Lease,
+        notice: Duration,
         timeout: Duration,
     ) -> Result<LeaseValidity, Error> {
         let deadline = Instant::now() + timeout;
         let permit = dispatcher.limits.admit_renewal()?;
+        let length = Duration::from_nanos(lease.nanos());
         let (reply, answer) = oneshot::channel();
         let request = Repeatable::Renew {
             token: self.token,
             claim: self.claim,
             lease,
+            patience: (length - notice.min(length / 2)) / 3,
             reply,
         };
         dispatcher.submit_repeatable(self.key.clone(), request, deadline, Arc::new(permit));
@@ -72,7 +76,10 @@ impl RenewableGrant {
             return Err(Error::LockLost);
         }
         let lease = held.next_lease(self.lease);
-        match self.request(dispatcher, lease, timeout).await {
+        match self
+            .request(dispatcher, lease, held.notice(), timeout)
+            .await
+        {
             Ok(renewed) => held.extend(renewed, lease),
             Err(error) => {
                 if matches!(error, Error::LockLost | Error::Forbidden) {

@@ -14,7 +14,7 @@ use wire::Key;
 use crate::Error;
 
 /// The most permits of a semaphore. A request that waits has one acquire under way for each.
-pub const PERMITS_MAX: usize = 64;
+pub(crate) const PERMITS_MAX: usize = 64;
 
 /// Returns the keys of the semaphore `name`. `random` chooses the first one.
 pub(crate) fn permit_keys(name: &Key, permits: usize, random: u32) -> Result<Vec<Key>, Error> {

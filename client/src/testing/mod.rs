@@ -1,8 +1,9 @@
 //! A server in memory, for the tests of programs that use locks.
 //!
 //! Its clients are ordinary [`Client`]s, so the code under test needs no trait and no mock. Queues,
-//! renewal, shared locks and watches work as on a real server. It has no identities, limits or
-//! failures. It counts time with tokio's clock, so a test with paused time needs no real waiting.
+//! renewal, shared locks and watches work as on a real server. It has no identities, and of
+//! the limits only the default for the waiters of one key; [`Server::fail_next`] makes an acquire
+//! fail. It counts time with tokio's clock, so a test with paused time needs no real waiting.
 //!
 //! ```
 //! use std::time::Duration;
@@ -19,6 +20,7 @@
 
 mod table;
 
+use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::{fmt, io};
 
@@ -26,7 +28,9 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
 use tokio::sync::mpsc::unbounded_channel;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
-use wire::level3::{Decode, Holder, Level, decode_request, encode_reply};
+use wire::level3::{
+    Acquire, Cause, Decode, Holder, Level, Reply, Request, decode_request, encode_reply,
+};
 use wire::{DIGEST_BYTES, NONCE_RANDOM_BYTES, Nonce};
 
 use self::table::LockTable;
@@ -36,10 +40,22 @@ use crate::{Client, Error};
 /// The number of bytes that a connection holds in each direction.
 const CONNECTION_BYTES: usize = 64 * 1024;
 
+/// A way in which [`Server::fail_next`] makes an acquire fail.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Fault {
+    /// The server is at a limit: [`Error::Busy`].
+    Busy,
+    /// The request takes effect, but the connection is lost before the reply:
+    /// [`Error::Indeterminate`]. So it is for the other acquires that this client has in flight.
+    Indeterminate,
+}
+
 /// A lock server in this process. Its clones are the same server.
 #[derive(Clone, Default)]
 pub struct Server {
     table: Arc<Mutex<LockTable>>,
+    faults: Arc<Mutex<VecDeque<Fault>>>,
     /// Wakes the connections, which keep the table's time.
     changed: watch::Sender<()>,
 }
@@ -81,6 +97,22 @@ impl Server {
         self.change(|table| table.release_by_force(key));
     }
 
+    /// Makes the next acquire that reaches the server fail. Each call adds one failure. A request
+    /// that [retries](crate::Acquire::retry) uses one up for each attempt, and then succeeds.
+    pub fn fail_next(&self, fault: Fault) {
+        self.faults
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .push_back(fault);
+    }
+
+    fn next_fault(&self) -> Option<Fault> {
+        self.faults
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .pop_front()
+    }
+
     fn change<T>(&self, change: impl FnOnce(&mut LockTable) -> T) -> T {
         let mut table = self.table.lock().unwrap_or_else(PoisonError::into_inner);
         table.advance(Instant::now());
@@ -103,11 +135,7 @@ impl Server {
             };
             tokio::select! {
                 biased;
-                Some(reply) = replies.recv() => {
-                    let mut frame = Vec::new();
-                    encode_reply(&reply, &mut frame);
-                    stream.write_all(&frame).await?;
-                }
+                Some(reply) = replies.recv() => write(&mut stream, &reply).await?,
                 read = stream.read_buf(&mut input) => if read? == 0 {
                     return Ok(());
                 },
@@ -118,10 +146,33 @@ impl Server {
             }
             while let Decode::Complete(request, length) = decode_request(&input, Level::Three) {
                 input.drain(..length);
-                self.change(|table| table.request(request, &session, Instant::now()));
+                let fault = matches!(request, Request::Claim(_)).then(|| self.next_fault());
+                match (fault.flatten(), request) {
+                    (Some(Fault::Busy), Request::Claim(Acquire { owner, key, .. })) => {
+                        let cause = Cause::Limit;
+                        write(&mut stream, &Reply::Refused { owner, cause, key }).await?;
+                    }
+                    (Some(_), request) => {
+                        // Earlier requests still get their replies.
+                        while let Ok(reply) = replies.try_recv() {
+                            write(&mut stream, &reply).await?;
+                        }
+                        self.change(|table| table.request(request, &session, Instant::now()));
+                        return Ok(());
+                    }
+                    (None, request) => {
+                        self.change(|table| table.request(request, &session, Instant::now()));
+                    }
+                }
             }
         }
     }
+}
+
+async fn write(stream: &mut DuplexStream, reply: &Reply) -> io::Result<()> {
+    let mut frame = Vec::new();
+    encode_reply(reply, &mut frame);
+    stream.write_all(&frame).await
 }
 
 impl fmt::Debug for Server {

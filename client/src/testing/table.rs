@@ -13,6 +13,9 @@ use wire::{Key, Lease, Release, Token, Wait};
 /// How long before the end of its wait a request times out, as on a real server.
 const TIMEOUT_EARLY: Duration = Duration::from_millis(100);
 
+/// The maximum number of waiters for one key: the default of a real server.
+const WAITERS_MAX: usize = 2048;
+
 /// The replies of one connection. An error means that it is closed, which needs no handling.
 type Session = UnboundedSender<Reply>;
 
@@ -54,9 +57,8 @@ impl<R> Waiting<R> {
 }
 
 impl Waiting<Acquire> {
-    fn supersede(self) {
+    fn refuse(self, cause: Cause) {
         let Acquire { owner, key, .. } = self.request;
-        let cause = Cause::Superseded;
         let _ = self.session.send(Reply::Refused { owner, cause, key });
     }
 }
@@ -97,7 +99,7 @@ impl LockTable {
                 let place = lock.queue.iter().position(|one| one.request.claim == claim);
                 let place = place.filter(|_| request.token.is_none());
                 if let Some(waiting) = place.and_then(|place| lock.queue.remove(place)) {
-                    waiting.supersede();
+                    waiting.refuse(Cause::Superseded);
                 }
                 Reply::Withdrawn {
                     released: lock.end(|grant| {
@@ -179,8 +181,10 @@ impl Lock {
         if self.end(|grant| grant.request.claim == claim) {
             return self.queue.push_front(waiting);
         }
+        let is_full = self.queue.len() >= WAITERS_MAX && waiting.request.wait != Wait(0);
         match self.queue.iter_mut().find(|one| one.request.claim == claim) {
-            Some(earlier) => std::mem::replace(earlier, waiting).supersede(),
+            Some(earlier) => std::mem::replace(earlier, waiting).refuse(Cause::Superseded),
+            None if is_full => waiting.refuse(Cause::Limit),
             None => self.queue.push_back(waiting),
         }
     }

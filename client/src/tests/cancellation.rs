@@ -216,6 +216,7 @@ enum Call {
 }
 
 /// Makes one run. Returns whether the call ended before it was dropped.
+#[allow(deprecated, reason = "the deprecated names must keep working")]
 async fn run(call: Call, script: Script, drop: Drop) -> bool {
     let case = format!("{call:?}, {script:?}, {drop:?}");
     let server = Server::alone();

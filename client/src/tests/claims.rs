@@ -8,7 +8,7 @@ use crate::BusyCause;
 
 fn retrying(client: &Client, wait_ms: u64) -> JoinHandle<Result<Ticket, Error>> {
     ask_with(client, "k", 1000, move |request| {
-        request.wait(ms(wait_ms)).ask_again(|| ())
+        request.wait(ms(wait_ms)).retry()
     })
 }
 
@@ -127,6 +127,7 @@ async fn closing_waits_for_the_withdrawals() {
 }
 
 #[tokio::test(start_paused = true)]
+#[allow(deprecated, reason = "`busy_cause` must keep working")]
 async fn refusals_are_told_apart_and_need_no_withdrawal() {
     let (_server, client, mut peer) = connected2().await;
     for (cause, busy) in [
@@ -231,6 +232,7 @@ async fn a_wait_without_end_outlasts_an_outage_and_works_at_level_1() {
 }
 
 #[tokio::test(start_paused = true)]
+#[allow(deprecated, reason = "`semaphore` must keep working")]
 async fn invalid_options_are_refused_before_anything_is_sent() {
     let (_server, client, mut peer) = connected2().await;
     let lock = || client.lock("k", ms(0));

@@ -154,7 +154,7 @@ async fn a_reason_that_is_not_known_ends_the_session_and_leaves_the_outcome_open
     assert_error!(error, Error::UnknownReason { sent: true, .. });
 
     let mut peer = server.accept().await;
-    let asked_again = ask_with(&client, "k", 1000, |acquire| acquire.ask_again(|| ()));
+    let asked_again = ask_with(&client, "k", 1000, |acquire| acquire.retry());
     peer.acquire().await;
     peer.raw(b"Enot today\n").await;
     let mut peer = server.accept().await;

@@ -3,8 +3,8 @@
 use tokio::time::sleep;
 
 use super::*;
-use crate::testing::Server;
-use crate::{Loss, ReleaseOutcome};
+use crate::testing::{Fault, Server};
+use crate::{BusyCause, Loss, ReleaseOutcome};
 
 #[tokio::test(start_paused = true)]
 async fn leases_expire_unless_renewed_and_a_long_wait_keeps_its_place() {
@@ -48,6 +48,26 @@ async fn readers_share_a_key_but_do_not_pass_a_writer() {
     assert_error!(reader().await.unwrap_err(), Error::Timeout);
     drop(readers);
     assert_eq!(outcome(writer).await.unwrap().token(), Token::new(3));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_injected_failure_ends_one_call_and_is_outlasted_by_one_that_retries() {
+    let server = Server::new();
+    let request = server.client().unwrap().lock("k", ms(0));
+    server.fail_next(Fault::Busy);
+    let busy = request.clone().detailed().await.unwrap_err();
+    assert_eq!(busy.busy_cause, Some(BusyCause::Limit));
+    server.fail_next(Fault::Indeterminate);
+    assert_error!(request.clone().await.unwrap_err(), Error::Indeterminate);
+    assert_eq!(server.holders("k").len(), 1, "it was granted");
+    sleep(ms(1000)).await;
+    assert_eq!(server.holders("k"), [], "and is withdrawn");
+
+    server.fail_next(Fault::Indeterminate);
+    server.fail_next(Fault::Busy);
+    let ticket = request.retry().await.unwrap();
+    assert_eq!(ticket.token(), Token::new(3));
+    assert_eq!(server.holders("k").len(), 1);
 }
 
 #[cfg(feature = "blocking")]

@@ -1,5 +1,7 @@
 //! Leader election.
 
+#![allow(deprecated, reason = "the deprecated names must keep working")]
+
 use super::*;
 
 #[tokio::test(start_paused = true)]

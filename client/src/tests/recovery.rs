@@ -32,6 +32,21 @@ async fn a_stale_announcement_of_a_silent_node_does_not_cost_the_lock() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_dead_connection_is_replaced_before_the_early_lost_signal() {
+    let (mut server, client, mut dead) = connected2().await;
+    let (ticket, _) = hold(&client, &mut dead, |request| {
+        request.renew().notice(ms(15_000))
+    })
+    .await;
+    dead.renewal().await;
+    let mut peer = accept(&mut server).await;
+    let renew = peer.renewal().await;
+    peer.renewed(&renew).await;
+    sleep(ms(1)).await;
+    assert_eq!(ticket.loss(), None);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_holder_and_a_waiter_find_a_restarted_server_within_200_ms() {
     for holds in [true, false] {
         let network = Network::default();

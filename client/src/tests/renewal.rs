@@ -192,7 +192,7 @@ async fn many_tickets_are_all_renewed_with_few_watches_while_acquires_are_at_the
 
 #[tokio::test(start_paused = true)]
 async fn an_elected_leader_stays_until_only_its_notice_is_left_and_never_returns() {
-    let (_server, client, mut peer) = connected2().await;
+    let (mut server, client, mut peer) = connected2().await;
     let elected = client.elect("k", "host:80", ms(30_000), ms(15_000));
     let (leadership, ()) = tokio::join!(elected, async {
         let attempt = peer.attempt().await;
@@ -205,6 +205,8 @@ async fn an_elected_leader_stays_until_only_its_notice_is_left_and_never_returns
         peer.renewed(&renew).await;
     }
     let started = Instant::now();
+    peer.renewal().await;
+    let mut peer = accept(&mut server).await;
     let renew = peer.renewal().await;
     leadership.lost().await;
     assert_eq!(started.elapsed(), ms(15_000));

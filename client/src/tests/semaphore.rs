@@ -1,5 +1,7 @@
 //! One of several keys.
 
+#![allow(deprecated, reason = "the deprecated names must keep working")]
+
 use super::*;
 
 fn ask_for_permit(client: &Client, wait_ms: u64) -> JoinHandle<Result<Ticket, Error>> {

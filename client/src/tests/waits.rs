@@ -140,7 +140,7 @@ async fn a_wait_in_a_leaders_queue_was_one_for_others_though_the_leader_stopped(
 /// Asks as [`ask`] does, and again if the connection is lost.
 fn ask_again(client: &Client, wait_ms: u64) -> JoinHandle<Result<Ticket, Error>> {
     ask_with(client, "k", 1000, move |acquire| {
-        acquire.wait(ms(wait_ms)).ask_again(|| ())
+        acquire.wait(ms(wait_ms)).retry()
     })
 }
 

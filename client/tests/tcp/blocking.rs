@@ -45,6 +45,7 @@ fn calls_block_and_releases_go_on_in_the_background() {
 }
 
 #[test]
+#[allow(deprecated, reason = "the deprecated names must keep working")]
 fn work_permits_and_leadership_block_too() {
     let runtime = Runtime::new().unwrap();
     let (listener, address) = runtime.block_on(listener());

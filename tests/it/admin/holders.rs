@@ -100,7 +100,7 @@ fn a_follower_shows_and_releases_a_full_key_with_the_longest_labels() {
     let client = client.expect("the addresses are valid");
     let ask = |key: &str| {
         let asked = client.lock(key, Duration::ZERO).label(&label).shared();
-        let asked = asked.lease(LONG_LEASE).ask_again(|| ()).wait_forever();
+        let asked = asked.lease(LONG_LEASE).wait_forever();
         runtime.spawn(asked.into_future())
     };
     let granted = |task: JoinHandle<Result<client::Ticket, client::Error>>| {

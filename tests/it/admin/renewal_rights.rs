@@ -131,8 +131,10 @@ fn a_new_leader_enforces_the_maximum_hold_and_counts_a_renewed_grant() {
     assert!((219_999..=220_000).contains(&hold), "{row}");
     assert_eq!(row["identity"], "batch");
 
-    assert!(matches!(take(&batch, "job/2", 30), Err(Error::Busy)));
-    assert_eq!(batch.busy_cause(), Some(BusyCause::Limit));
+    let busy = batch.lock("job/2", Duration::ZERO).detailed();
+    let busy = busy.expect_err("the quota is used up");
+    assert!(matches!(busy.error, Error::Busy));
+    assert_eq!(busy.busy_cause, Some(BusyCause::Limit));
     let page = Page::of(&leader.admin);
     assert_eq!(
         page.get(r#"ticketing_identity_keys{identity="batch"}"#),

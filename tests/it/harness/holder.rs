@@ -29,7 +29,7 @@ impl Holder {
     pub(crate) fn try_hold(&self, key: &str) -> Result<Ticket, Error> {
         let acquire = self.client.lock(key, Duration::ZERO).lease(LEASE).renew();
         self.runtime
-            .block_on(acquire.wait(SETTLE).ask_again(|| ()).into_future())
+            .block_on(acquire.wait(SETTLE).retry().into_future())
     }
 
     /// Renews until a leader answers. Returns false if it says that the grant has ended.

@@ -341,6 +341,7 @@ impl Trial {
                 token: RELEASED,
                 claim: Claim::new([1; 16]).unwrap(),
                 lease: Lease::from_seconds(9).unwrap(),
+                patience: Duration::from_secs(3),
                 reply,
             },
             deadline: now + Duration::from_secs(2),

@@ -2,7 +2,7 @@
 //! them does no harm, so they go to the next leader whether they were sent or not.
 //!
 //! Fault answered: a lock that is lost because its renewal went to a node that has gone silent.
-//! If no renewal is answered for a third of the lease, the session is closed.
+//! If no renewal is answered for a third of the time until the lost signal, the session is closed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -30,7 +30,7 @@ struct SentRequest {
     frame: SentFrame,
     /// The time at which the session is closed without an answer.
     overdue: Instant,
-    /// For a renewal: a third of its lease.
+    /// For a renewal: its patience.
     patience: Option<Duration>,
 }
 
@@ -118,9 +118,10 @@ impl PendingRepeatables {
                 token,
                 claim,
                 lease,
+                patience: third,
                 ..
             } => {
-                patience = Some(Duration::from_nanos(lease.nanos()) / 3);
+                patience = Some(third);
                 Request::Renew(Renew {
                     lease,
                     owner,

@@ -70,7 +70,11 @@ async fn acquire(
         request = request.renew();
     }
     if worker.random.bool() {
-        request = request.ask_again(|| ACQUIRE.with(|(recorder, op)| recorder.lose_attempt(*op)));
+        request = request.on_retry(|failure| {
+            if !failure.error.is_definitive() {
+                ACQUIRE.with(|(recorder, op)| recorder.lose_attempt(*op));
+            }
+        });
     }
     let patience = match terms.claim != 0 && worker.chance(20) {
         true => Duration::from_millis(worker.random.u64(..40)),

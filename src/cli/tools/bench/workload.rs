@@ -107,10 +107,7 @@ impl Workload {
     /// Returns a request for the key with this number. It retries, so a failover strands no grant.
     pub(super) fn request(&self, client: &Client, key: usize, budget: Duration) -> Acquire {
         let request = client.lock(&self.keys[key].name, budget).wait(WAIT);
-        request
-            .lease(self.lease)
-            .label(&self.label)
-            .ask_again(|| ())
+        request.lease(self.lease).label(&self.label).retry()
     }
 
     /// Takes and releases a lock, so that the client has found the leader before it is measured.
