@@ -56,8 +56,8 @@ impl Watch {
     ///
     /// # Errors
     ///
-    /// [`Error::InvalidInput`], [`Error::Unsupported`], [`Error::Forbidden`], [`Error::Auth`],
-    /// [`Error::Protocol`], [`Error::Closed`].
+    /// [`Error::InvalidInput`], [`Error::Unsupported`], [`Error::Forbidden`], [`Error::Protocol`],
+    /// [`Error::Closed`], and [`Error::Auth`] if no node has ever accepted the client.
     ///
     /// # Examples
     ///

@@ -81,10 +81,6 @@ impl<T: Clone> Credential<T> {
         self.value().clone()
     }
 
-    pub(crate) fn has_source(&self) -> bool {
-        self.source.is_some()
-    }
-
     /// Asks the source again. Returns whether the value has changed.
     pub(crate) fn reload(&self, is_same: impl FnOnce(&T, &T) -> bool) -> bool {
         let Some(new) = self.source.as_ref().and_then(|source| source()) else {

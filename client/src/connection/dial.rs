@@ -117,15 +117,6 @@ impl Dialer {
         }
     }
 
-    /// Returns whether [`Self::reload`] can change anything.
-    pub(crate) fn has_source(&self) -> bool {
-        #[cfg(feature = "tls")]
-        if matches!(&self.transport, Transport::Tls(tls) if tls.has_source()) {
-            return true;
-        }
-        self.auth_token.has_source()
-    }
-
     /// Returns the reason to report for a connection that was dialled in `generation`. A refusal
     /// of credentials that have been replaced since then must not fail any call.
     pub(crate) fn review(&self, reason: &DisconnectReason, generation: u64) -> DisconnectReason {

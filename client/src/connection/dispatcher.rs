@@ -258,10 +258,10 @@ impl Dispatcher {
         state.routes.accepted();
     }
 
-    /// Returns whether refused credentials have worked before, and can be reloaded.
+    /// Returns whether refused credentials have worked before, so that a rotation is likely.
     pub(crate) fn expects_new_credentials(&self) -> bool {
         let state = self.state();
-        state.was_accepted && state.routes.refusal().is_some() && self.settings.dialer.has_source()
+        state.was_accepted && state.routes.refusal().is_some()
     }
 
     /// Returns once [`Routes::has_leader`] is `expected`.
