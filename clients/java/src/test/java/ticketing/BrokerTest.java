@@ -19,6 +19,7 @@ import java.util.List;
 import java.util.concurrent.CancellationException;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.atomic.AtomicInteger;
+import java.util.concurrent.locks.LockSupport;
 import java.util.function.BiPredicate;
 import java.util.stream.IntStream;
 import javax.net.ServerSocketFactory;
@@ -146,6 +147,22 @@ public class BrokerTest {
                                         throw new IOException("the work failed");
                                     }));
             service.awaitReleased(2);
+        }
+    }
+
+    public void testWorkThatSetsItsInterruptFlagStillAwaitsASlowRelease() throws Exception {
+        BiPredicate<Request, Socket> slow =
+                (request, socket) -> {
+                    LockSupport.parkNanos(300_000_000L);
+                    return false;
+                };
+        try (Service service = service(slow); Broker broker = broker(service)) {
+            Broker.Work<String, RuntimeException> work =
+                    ticket -> {
+                        Thread.currentThread().interrupt();
+                        return "done";
+                    };
+            Check.equal(List.of(broker.withLock("k", LONG, work), Thread.interrupted()), List.of("done", true));
         }
     }
 

@@ -165,17 +165,6 @@ public class MemoryTest {
         });
     }
 
-    public void testWorkMayReturnWithItsInterruptFlagSet() throws Exception {
-        onBoth(client -> {
-            Locker.Work<String, RuntimeException> work =
-                    ticket -> {
-                        Thread.currentThread().interrupt();
-                        return "done";
-                    };
-            Check.equal(List.of(client.withLock("k", LONG, work), Thread.interrupted()), List.of("done", true));
-        });
-    }
-
     public void testANestedAcquireBlamesItself() throws Exception {
         onBoth(client -> {
             try (Log log = new Log(); Ticket outer = client.acquire("k", LONG)) {
