@@ -82,6 +82,8 @@ fn a_renewed_lock_survives_silent_leaders() {
         &["--renew", "--lease", lease],
     ));
     for _ in 0..rounds {
+        // Followers detect silence early only after they have measured their leader.
+        sleep(CALM);
         let leader = cluster.settle();
         cluster.nodes[leader].pause();
         let next = eventually("another leader", SETTLE, || {
@@ -92,6 +94,8 @@ fn a_renewed_lock_survives_silent_leaders() {
             others.find(|node| node.names_leader().as_ref() == Some(&node.address))
         });
         await_renewal(next);
+        // A leader that woke up at once would be a false alarm, which slows the next failover.
+        sleep(CALM);
         cluster.nodes[leader].resume();
     }
     assert_eq!(finish(&mut holder), 0);
