@@ -65,8 +65,8 @@ class Leases(unittest.TestCase):
                     self.assertIsNone(ticket.loss)
                     now.return_value = lost_at
                     with self.assertLogs("ticketing", "WARNING") as log:
-                        self.assertIs(await ticket.lost(), ticketing.Loss.EXPIRED)
                         self.assertEqual(ticket.remaining(), 0)
+                        self.assertIs(await ticket.lost(), ticketing.Loss.EXPIRED)
                         self.assertIs(await ticket.release(), ticketing.ReleaseOutcome.NOT_CURRENT)
                     self.assertEqual(len(log.output), 1)
 
@@ -95,6 +95,7 @@ class Renewal(unittest.IsolatedAsyncioTestCase):
             async with client, client.lock("a", wait=60, lease=5, renew=True) as ticket:
                 while len(server.claimed["r"]) < 3 and ticket.loss is None:
                     threading.Event().wait(0.01)
+            return ticket.loss
 
         async with Server(level=2) as server:
             self.assertIsNone(await in_thread(lambda: asyncio.run(work())))

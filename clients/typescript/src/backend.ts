@@ -35,12 +35,12 @@ export interface AcquireRequest {
   readonly isImmediate: boolean;
   /** The end of the call in ms, by the clock that ends calls. It may be infinite. */
   readonly deadline: number;
-  /** True if another request is made when a connection is lost before the answer came. */
-  readonly asksAgain: boolean;
+  /** True if another attempt follows an unknown outcome or a busy server. */
+  readonly retries: boolean;
   readonly label: string;
   /** The number of holders that it accepts, itself included. */
   readonly limit: number;
-  /** True if the grant is to be renewed, which needs level 2. */
+  /** True if the grant is to be renewed. */
   readonly renews: boolean;
 }
 
@@ -53,23 +53,34 @@ export type Cancel = () => void;
 /** The time for which the server holds one poll of a watch. */
 export const WATCH_WAIT_SECONDS = 30;
 
-/** The key in probes. Any would do: token 0 never holds a key. */
-export const PROBE_KEY = "probe";
+/** The key in a release of token 0, which changes nothing and which only a leader answers. Any key would do. */
+export const LEADER_CHECK_KEY = "leader";
+
+/** The limits of a poll. */
+export interface PollLimits {
+  /** The time for which the server may hold it. */
+  readonly waitSeconds: number;
+  /** The time limit of the call. A watch has none. */
+  readonly timeoutMs?: number;
+  /** It fails with `no_leader` if no leader has had it for this time, or the answer is that late. */
+  readonly contactMs?: number;
+}
 
 /** A source of locks. All arguments are already checked. */
 export interface Backend {
   /** The number of tickets that may still start to watch their key. */
   spareWatches: number;
   readonly logger?: Logger | undefined;
+  /** The grants of the tickets that are neither released nor collected. */
+  readonly held: Set<Grant>;
   /** A grant that arrives after the call was cancelled is released. */
   acquire(request: AcquireRequest, answer: Answer<Grant>): Cancel;
-  /** Ends, in the background, a grant that no caller has received. */
-  giveBack(grant: Grant): void;
   /** Extends or ends the grant, according to the server's answer. Without one `answer` gets an error. */
   renew(grant: Grant, timeoutMs: number, answer: Answer<undefined>): Cancel;
   /** Answers with the holders once their version differs from `version`, or after `waitSeconds`. */
-  poll(key: string, version: bigint, waitSeconds: number, timeoutMs: number, answer: Answer<Holders>): Cancel;
-  release(key: string, token: bigint, answer: Answer<ReleaseOutcome>, timeoutMs?: number): void;
+  poll(key: string, version: bigint, limits: PollLimits, answer: Answer<Holders>): Cancel;
+  /** With `grant` it ends that grant only, even if another one has the same token. */
+  release(key: string, token: bigint, answer: Answer<ReleaseOutcome>, grant?: Grant, timeoutMs?: number): void;
   close(): Promise<void>;
 }
 

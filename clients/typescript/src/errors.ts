@@ -15,7 +15,7 @@ const MEANINGS = {
   indeterminate: { definitive: false, message: "the outcome is unknown" },
   /** Less than the work budget was left of the lease when the grant came. It is given back. */
   insufficient_lease: { definitive: false, message: "too little was left of the lease" },
-  /** The lease ended before the work under it was done. */
+  /** The reason of a ticket's signal. Test for {@link LockLostError}, which covers every loss. */
   lease_over: { definitive: false, message: "the lease ended before the work did" },
   /** The work was done, but another client may have held the lock before its end. */
   lock_lost: { definitive: false, message: "the lock was lost before the work was done" },
@@ -30,7 +30,7 @@ const MEANINGS = {
   auth: { definitive: true, message: "the auth token was refused" },
   /** The other end does not speak the protocol, or its certificate is not accepted. */
   protocol: { definitive: true, message: "the server does not speak the protocol" },
-  /** The call needs protocol level 2, which the leader does not offer. Nothing was sent. */
+  /** The leader is too old for this call. Nothing was sent. */
   unsupported: {
     definitive: true,
     message: "the leader does not offer protocol level 2: finish upgrading the servers",
@@ -55,6 +55,9 @@ export class TicketingError extends Error {
    */
   readonly definitive: boolean;
 
+  /** Why the server was `busy`, if it gave a cause. */
+  busyCause?: "limit" | "quarantine" | "disk_full" | "forbidden";
+
   /** `detail` is what a server or the system said about it, for people. `message` replaces the code's. */
   constructor(code: ErrorCode, detail?: string, message: string = MEANINGS[code].message) {
     const { definitive } = MEANINGS[code];
@@ -64,14 +67,15 @@ export class TicketingError extends Error {
   }
 }
 
-/**
- * The client's identity may not do this, and a retry does not help. Its code is `busy`, which is all that
- * a server without protocol level 2 reports.
- */
+/** The lock was lost. Its code is `lock_lost`, or `lease_over` as the reason of a ticket's signal. */
+export class LockLostError extends TicketingError {}
+
+/** The client's identity may not do this, and a retry does not help. Its code is `busy`. */
 export class ForbiddenError extends TicketingError {
   constructor() {
     const detail = "the identity lacks the right or the prefix, or the lease exceeds its maximum hold";
     super("busy", detail, "forbidden");
+    this.busyCause = "forbidden";
   }
 }
 
@@ -84,19 +88,26 @@ export const CAUSES = [
   "repeated",
   "superseded",
   "ended",
+  "silent",
 ] as const;
 
 export type Cause = typeof CAUSES[number];
 
+const BUSY = {
+  limit: "a limit or the identity's quota is reached",
+  quarantine: "the cluster is in quarantine until earlier leases have expired",
+  disk_full: "the leader's disk is full",
+};
+
 /** Returns the error for a refusal. */
-export function refusalError(cause: Cause): TicketingError {
+export function refusalError(cause: Cause | undefined): TicketingError {
   switch (cause) {
+    case undefined:
+      return new TicketingError("busy");
     case "limit":
-      return new TicketingError("busy", "a limit or the identity's quota is reached");
     case "quarantine":
-      return new TicketingError("busy", "the cluster is in quarantine until earlier leases have expired");
     case "disk_full":
-      return new TicketingError("busy", "the leader's disk is full");
+      return Object.assign(new TicketingError("busy", BUSY[cause]), { busyCause: cause });
     case "forbidden":
       return new ForbiddenError();
     case "superseded":
@@ -130,6 +141,11 @@ export interface DisconnectReason {
 /** Returns whether the node was reached, and refused to serve. */
 export function isRefusal(reason: DisconnectReason | undefined): boolean {
   return reason?.kind === "refused" || reason?.kind === "not_leading";
+}
+
+/** Returns whether a token or a certificate was refused, which a rotation may fix. */
+export function isDistrust(reason: DisconnectReason | undefined): boolean {
+  return reason?.kind === "auth" || reason?.kind === "tls";
 }
 
 /** Returns the error of a call of which nothing was sent, for this reason. */

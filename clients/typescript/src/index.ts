@@ -12,13 +12,14 @@
 
 export type { Holder, ReleaseOutcome } from "./backend.js";
 export { Client, type ElectOptions, type Locker, type WatchOptions } from "./api/client.js";
-export { type ErrorCode, ForbiddenError, TicketingError } from "./errors.js";
+export { type ErrorCode, ForbiddenError, LockLostError, TicketingError } from "./errors.js";
 export type { Loss } from "./lease/grant.js";
 export { MemoryClient } from "./api/memory.js";
 export type { AcquireOptions } from "./api/options.js";
 export { type ClientOptions, type Logger, type TlsOptions, optionsFromEnv } from "./api/settings.js";
-export type { Leadership, MultiTicket, Ticket } from "./api/ticket.js";
+export type { Leadership, Ticket, TicketSet } from "./api/ticket.js";
 
-// The former names.
+// Deprecated names.
 export { Client as Broker } from "./api/client.js";
 export type { ClientOptions as BrokerOptions } from "./api/settings.js";
+export type { TicketSet as MultiTicket } from "./api/ticket.js";

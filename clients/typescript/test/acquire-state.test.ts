@@ -13,7 +13,6 @@ const EVENTS: readonly AcquireEvent[] = [
   "timed_out",
   "busy",
   "session_refused",
-  "auth_refused",
   "session_lost",
 ];
 
@@ -34,11 +33,9 @@ test("a definitive failure of a sent request rests on an answer", () => {
   assert.deepEqual(rows(isDefinitive), [
     "sent timed_out",
     "sent busy",
-    "sent auth_refused",
     "late timed_out",
     "late busy",
     "late session_refused",
-    "late auth_refused",
   ]);
 });
 

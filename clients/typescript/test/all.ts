@@ -5,6 +5,7 @@ import "./client.test.js";
 import "./dispatcher.test.js";
 import "./level2.test.js";
 import "./memory.test.js";
+import "./outages.test.js";
 import "./protocol.test.js";
 import "./random.test.js";
 import "./runtime.test.js";

@@ -6,6 +6,7 @@
 import assert from "node:assert/strict";
 
 import type { AcquireRequest, Cancel, ReleaseOutcome } from "../src/backend.js";
+import type { Logger } from "../src/api/settings.js";
 import { BaseClient } from "../src/api/client.js";
 import { Dispatcher } from "../src/call/dispatcher.js";
 import { TicketingError } from "../src/errors.js";
@@ -73,6 +74,7 @@ const LAYOUTS = {
   r: { lease: 1, owner: 8, token: 8, claim: 16 },
   w: { owner: 8, token: 8, claim: 16 },
   o: { wait: 1, owner: 8, version: 8 },
+  p: {},
 };
 
 /** Returns the number of bytes before the body of the request at `start`. */
@@ -178,8 +180,8 @@ export class Peer implements Link {
     this.say("k", [owner, fourBytes(leaseMs)], key);
   }
 
-  withdraw({ owner, key }: Request): void {
-    this.say("d", [owner, "00"], key);
+  withdraw({ owner, key }: Request, isReleased = false): void {
+    this.say("d", [owner, isReleased ? "01" : "00"], key);
   }
 
   /** Refuses an acquire with `T` or `B`. */
@@ -206,13 +208,13 @@ export interface Asked<T> {
 
 /** Returns the request for an exclusive lock of 30 s. */
 export function requestOf(key: string, deadline: number): AcquireRequest {
-  const fixed = { leaseSeconds: 30, isImmediate: false, asksAgain: false, label: "", limit: 1, renews: false };
+  const fixed = { leaseSeconds: 30, isImmediate: false, retries: false, label: "", limit: 1, renews: false };
   return { key, deadline, ...fixed };
 }
 
 class ScriptedClient extends BaseClient {
-  constructor(dispatcher: Dispatcher, time: Time) {
-    super(new Remote(dispatcher, undefined, () => {}), time);
+  constructor(dispatcher: Dispatcher, time: Time, logger: Logger) {
+    super(new Remote(dispatcher, logger, () => {}), time);
   }
 }
 
@@ -220,6 +222,7 @@ class ScriptedClient extends BaseClient {
 export class Cluster {
   readonly time = new ManualTime();
   readonly dialled: number[] = [];
+  readonly warnings: string[] = [];
   readonly dispatcher: Dispatcher;
   readonly client: BaseClient;
 
@@ -229,8 +232,9 @@ export class Cluster {
     private readonly level = 0,
   ) {
     const addresses = ["a:1", "b:1", "c:1"].slice(0, nodes);
-    this.dispatcher = new Dispatcher(addresses, this.time, (index) => this.dialled.push(index));
-    this.client = new ScriptedClient(this.dispatcher, this.time);
+    const logger = { debug() {}, warn: (line: string) => this.warnings.push(line) };
+    this.dispatcher = new Dispatcher(addresses, this.time, (index) => this.dialled.push(index), { logger });
+    this.client = new ScriptedClient(this.dispatcher, this.time, logger);
   }
 
   connect(index: number): Peer {
@@ -240,10 +244,10 @@ export class Cluster {
   }
 
   /** Asks for `key`, for 30 s. */
-  ask(key: string, waitSeconds: number, asksAgain = false): Asked<Grant> {
+  ask(key: string, waitSeconds: number, retries = false): Asked<Grant> {
     const asked: Asked<Grant> = {};
     const deadline = this.time.now() + (waitSeconds || 5) * 1000;
-    const request = { ...requestOf(key, deadline), isImmediate: waitSeconds === 0, asksAgain };
+    const request = { ...requestOf(key, deadline), isImmediate: waitSeconds === 0, retries };
     asked.abandon = this.dispatcher.acquire(request, (answer) => {
       asked.answer ??= answer instanceof TicketingError ? answer.code : answer;
     });

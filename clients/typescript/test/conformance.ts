@@ -6,7 +6,7 @@ import {
   type AcquireOptions,
   Client,
   ForbiddenError,
-  type MultiTicket,
+  type TicketSet,
   type ReleaseOutcome,
   type Ticket,
   TicketingError,
@@ -31,7 +31,7 @@ interface Instruction {
   readonly max_hold_s?: number;
 }
 
-const tickets = new Map<string, Ticket | MultiTicket>();
+const tickets = new Map<string, Ticket | TicketSet>();
 const cancelling = new Map<string, AbortController>();
 const broker = Client.fromEnv();
 
@@ -58,7 +58,7 @@ function optionsOf(instruction: Instruction, signal: AbortSignal): AcquireOption
   return {
     waitMs: (wait_s ?? Infinity) * 1000,
     leaseMs: lease_s * 1000,
-    askAgain: retry,
+    retry,
     label,
     renew,
     signal,
@@ -71,7 +71,7 @@ function remaining(call: string): object {
   return { remaining_ms: Math.floor(tickets.get(call)!.remainingMs()) };
 }
 
-function granted(call: string, ticket: Ticket | MultiTicket, tokens: object): void {
+function granted(call: string, ticket: Ticket | TicketSet, tokens: object): void {
   tickets.set(call, ticket);
   report(call, "granted", { ...tokens, ...remaining(call) });
   ticket.signal.addEventListener("abort", () => report(call, "lost"));

@@ -8,7 +8,7 @@ import { Client, type Ticket, TicketingError } from "../src/index.js";
 
 const KEYS = 8;
 const TASKS = 24;
-const OPTIONS = { waitMs: 5000, leaseMs: 3000, askAgain: true };
+const OPTIONS = { waitMs: 5000, leaseMs: 3000, retry: true };
 
 /** What one lock protects. It does nothing for a holder that was too slow and lost the lock. */
 class Counter {
@@ -55,7 +55,7 @@ async function work(task: number): Promise<void> {
   }
 }
 
-const renewing = { waitMs: 60_000, leaseMs: 10_000, label: "counters", renew: true, askAgain: true };
+const renewing = { waitMs: 60_000, leaseMs: 10_000, label: "counters", renew: true, retry: true };
 const renewed = await broker.acquire("renewed", renewing);
 const token = String(renewed.token);
 process.stdout.write(`${JSON.stringify({ holding: token })}\n`);

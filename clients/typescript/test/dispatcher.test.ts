@@ -229,7 +229,7 @@ test("a lease counts from the newest probe that was answered before the grant", 
 test("a lease goes on while the machine sleeps", () => {
   const start = { awake: 1000, always: 50_000 };
   assert.equal(elapsed(start, { awake: 3000, always: 52_010 }), 2000, "that is the precision");
-  assert.equal(elapsed(start, { awake: 3000, always: 60_000 }), 10_010);
+  assert.equal(elapsed(start, { awake: 3000, always: 60_000 }), 10_011);
   assert.equal(elapsed(start, { awake: 3000, always: 0 }), 2000, "the wall clock was set back");
 });
 

@@ -94,7 +94,7 @@ test("a wait without end at an older leader asks anew after each frame's wait", 
 
 test("a retry waits through a busy server, but not through a missing right", async () => {
   const [cluster, peer] = start();
-  const busy = cluster.client.acquire("k", { waitMs: 3000, askAgain: true });
+  const busy = cluster.client.acquire("k", { waitMs: 3000, retry: true });
   let attempts = 0;
   for (let ms = 0; ms <= 3000; ms += 10) {
     for (const request of peer.take()) {
@@ -105,7 +105,7 @@ test("a retry waits through a busy server, but not through a missing right", asy
   }
   await assert.rejects(busy, { code: "busy", message: /disk is full/ });
   assert(attempts >= 7 && attempts <= 11, `${attempts} attempts`);
-  const forbidden = cluster.client.acquire("k", { askAgain: true });
+  const forbidden = cluster.client.acquire("k", { retry: true });
   peer.refuseFor(4, peer.next("a"));
   await assert.rejects(forbidden, ForbiddenError);
   assert.deepEqual(peer.take(), []);

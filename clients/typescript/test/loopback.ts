@@ -3,6 +3,7 @@
 import { createHash } from "node:crypto";
 import { readFileSync } from "node:fs";
 import * as net from "node:net";
+import { setTimeout } from "node:timers";
 import * as tls from "node:tls";
 
 import { type Request, frame, headBytes, requestsIn } from "./cluster.js";
@@ -11,6 +12,8 @@ const NONCE = "aB3dEf_g";
 
 /** The certificate that the service has with TLS. It is its own authority. */
 export const CERT = readFileSync(new URL("../../test/cert.pem", import.meta.url), "utf8");
+/** An authority that has not signed it. */
+export const OTHER_CERT = tls.rootCertificates[0] ?? "";
 const KEY = readFileSync(new URL("../../test/key.pem", import.meta.url), "utf8");
 
 /** The time that a caller of these tests waits at the most. */
@@ -91,6 +94,14 @@ export class Service {
       this.held.set(key, this.token);
       socket.write(frame("A", [this.token, owner], key));
     }
+  }
+}
+
+/** Waits until the condition is true, for at most 6,000 polls. */
+export async function until(condition: () => boolean): Promise<void> {
+  for (let polls = 0; !condition(); polls += 1) {
+    if (polls === 6000) throw new Error("the condition did not become true");
+    await new Promise<void>((resolve) => setTimeout(resolve, 10));
   }
 }
 

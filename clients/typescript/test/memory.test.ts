@@ -1,24 +1,107 @@
 /** The client in memory, and through it what all clients offer on top of acquire and release. */
 
 import assert from "node:assert/strict";
+import { spawn } from "node:child_process";
 import test from "node:test";
+import { setTimeout } from "node:timers";
+import { setFlagsFromString } from "node:v8";
+import { runInNewContext } from "node:vm";
 
-import { type Locker, MemoryClient } from "../src/index.js";
+import { Client, type Locker, LockLostError, MemoryClient } from "../src/index.js";
+import { Service, until } from "./loopback.js";
 
-test("a held lock is no error for a try", async () => {
-  const client: Locker = new MemoryClient();
+/** A source of locks, and the ways to make it misbehave. */
+interface Subject {
+  readonly client: Locker;
+  readonly warnings: string[];
+  forceRelease(key: string): Promise<unknown>;
+  /** Makes the next two acquires of the key busy. Returns a function that ends this. */
+  makeBusy(key: string): Promise<() => Promise<unknown>>;
+  acquireWithoutAnswer(key: string): Promise<unknown>;
+}
+
+/** Runs a case against the table in memory and against a real server, which must behave alike. */
+function both(name: string, run: (subject: Subject) => Promise<void>, settings: object = {}): void {
+  const logging = (warnings: string[]) => ({ logger: { debug() {}, warn: (line: string) => warnings.push(line) } });
+  test(`in memory: ${name}`, async () => {
+    const warnings: string[] = [];
+    const client = new MemoryClient(logging(warnings));
+    // Like a connection, the timer keeps the process running.
+    const timer = setTimeout(() => {}, 600_000);
+    await run({
+      client,
+      warnings,
+      forceRelease: async (key) => client.forceRelease(key),
+      async makeBusy() {
+        client.failNext("busy");
+        client.failNext("busy");
+        return async () => {};
+      },
+      acquireWithoutAnswer(key) {
+        client.failNext("indeterminate");
+        return client.acquire(key);
+      },
+    }).finally(() => timer.unref());
+  });
+
+  const binary = process.env.SERVER_BINARY ?? "";
+  test(`at a server: ${name}`, { skip: !binary }, async () => {
+    const unused = new Service(false);
+    const address = await unused.listen();
+    unused.close();
+    const words = ["serve", "--port", address.replace(/.*:/, ""), "--admin-bind", "off"];
+    const server = spawn(binary, words, { env: { AUTH_TOKEN: "secret", ...settings }, stdio: "ignore" });
+    const warnings: string[] = [];
+    const client = new Client({ addresses: [address], authToken: "secret", ...logging(warnings) });
+    /** Returns the holder of the key, and a call that waits for it. */
+    const queue = async (key: string) => {
+      const [holder, waiter] = [await client.acquire(key), client.acquire(key, { waitMs: 60_000 })];
+      await client.holders(key);
+      return { holder, waiter };
+    };
+    try {
+      await client.waitReady(60_000);
+      warnings.length = 0;
+      await run({
+        client,
+        warnings,
+        async forceRelease(key) {
+          for (const { token } of await client.holders(key)) await client.release(key, token);
+        },
+        async makeBusy(key) {
+          const { holder, waiter } = await queue(key);
+          return () => Promise.all([holder.release(), waiter.then((ticket) => ticket.release())]);
+        },
+        async acquireWithoutAnswer(key) {
+          const { waiter } = await queue(key);
+          server.kill("SIGKILL");
+          return waiter;
+        },
+      });
+    } finally {
+      await client.close();
+      server.kill("SIGKILL");
+    }
+  });
+}
+
+function aborted(signal: AbortSignal): Promise<unknown> {
+  return until(() => signal.aborted);
+}
+
+both("a held lock is no error for a try", async ({ client }) => {
   assert.equal((await client.tryAcquire("k"))?.token, 1n);
   assert.equal(await client.tryAcquire("k"), undefined);
 });
 
-test("waiters are served in order, and an aborted one is skipped", async () => {
-  const client = new MemoryClient();
+both("waiters are served in order, and an aborted one is skipped", async ({ client }) => {
   const holder = await client.acquire("k");
   const aborting = new AbortController();
   const first = client.acquire("k", { signal: aborting.signal });
   const [second, third] = [client.acquire("k"), client.acquire("k")];
   aborting.abort(new Error("changed my mind"));
   await assert.rejects(first, /changed my mind/);
+  await client.holders("k");
   await holder.release();
   await (await second).release();
   assert.deepEqual([(await second).token, (await third).token], [2n, 3n]);
@@ -44,11 +127,10 @@ test("disposing releases a ticket, reports a lost lock, and closes a client", as
   await assert.rejects(client.acquire("k"), { code: "closed" });
 });
 
-test("readers share, permits are counted, and a waiting writer is not overtaken", async () => {
-  const client = new MemoryClient();
+both("readers share, permits are counted, and a waiting writer is not overtaken", async ({ client }) => {
   const readers = await Promise.all(["one", "two"].map((label) => client.acquire("k", { shared: true, label })));
   assert.deepEqual(await client.holders("k"), [{ token: 1n, label: "one" }, { token: 2n, label: "two" }]);
-  const writer = client.acquire("k", { waitMs: Infinity, askAgain: true });
+  const writer = client.acquire("k", { waitMs: Infinity, retry: true });
   assert.equal(await client.tryAcquire("k", { shared: true }), undefined);
   await Promise.all(readers.map((reader) => reader.release()));
   assert.equal((await writer).token, 3n);
@@ -56,8 +138,7 @@ test("readers share, permits are counted, and a waiting writer is not overtaken"
   assert.deepEqual(permits.map(Boolean), [true, true, false]);
 });
 
-test("the next candidate leads when the leader resigns or is deposed", async () => {
-  const client = new MemoryClient();
+both("the next candidate leads when the leader resigns or is deposed", async ({ client, forceRelease }) => {
   const leaders = client.watchLeader("e");
   assert.equal((await leaders.next()).value, undefined);
   const first = await client.elect("e", "first");
@@ -65,9 +146,10 @@ test("the next candidate leads when the leader resigns or is deposed", async () 
   assert.deepEqual((await leaders.next()).value, { token: 1n, label: "first" });
   const change = leaders.next();
   await first.resign();
-  assert.deepEqual((await change).value, { token: 2n, label: "second" });
+  assert.deepEqual((await change).value ?? (await leaders.next()).value, { token: 2n, label: "second" });
   const { signal } = await second;
-  client.forceRelease("e");
+  await forceRelease("e");
+  await aborted(signal);
   assert.deepEqual([signal.aborted, (await second).loss, await client.leader("e")], [true, "refused", undefined]);
   assert.deepEqual([first.signal.aborted, first.loss], [false, undefined]);
 });
@@ -109,11 +191,11 @@ test("a call for several keys that fails holds none", async () => {
   assert.deepEqual(await client.holders("b"), []);
 });
 
-test("bad options are named", async () => {
-  const client = new MemoryClient();
+both("bad options are named", async ({ client }) => {
   for (const [options, message] of [
-    [{ waitMs: Infinity }, /without askAgain/],
-    [{ waitMs: 2 ** 32, askAgain: true }, /waitMs/],
+    [{ waitMs: Infinity }, /without retry/],
+    [{ waitMs: 2 ** 32, retry: true }, /waitMs/],
+    [{ renewal: true } as object, /unknown option "renewal"/],
     [{ maxHoldMs: 5 }, /needs renew/],
     [{ renew: true, maxHoldMs: 0 }, /maxHoldMs must/],
     [{ label: "a\nb" }, /a label/],
@@ -127,4 +209,79 @@ test("bad options are named", async () => {
   for (const keys of [[], "ab", Array.from({ length: 17 }, (_, number) => `k${number}`)]) {
     await assert.rejects(client.lockAll(keys), { name: "RangeError", message: /keys/ });
   }
+  await assert.rejects(client.elect("k", "me", { lease: 5 } as object), /unknown option "lease"/);
+  await assert.rejects(client.watch("k", { abort: true } as object).next(), /unknown option "abort"/);
+  assert.throws(() => new Client({ addresses: ["127.0.0.1:1"], ...{ token: "" } }).close(), /unknown option "token"/);
+});
+
+both("a ticket that does not watch learns of a forced release only when it asks", async (subject) => {
+  for (const options of [{}, { renew: true, shared: true }]) {
+    const ticket = await subject.client.acquire("k", { leaseMs: 250_000, ...options });
+    await subject.forceRelease("k");
+    assert.equal(ticket.loss, undefined);
+    await assert.rejects(ticket.finish(), LockLostError);
+    assert.equal(subject.warnings.splice(0).length, 1);
+  }
+});
+
+both("a lock that is lost early is held until its release, which reports the loss", async ({ client, warnings }) => {
+  const ticket = await client.acquire("k", { leaseMs: 250_000, renew: true, maxHoldMs: 10 });
+  await aborted(ticket.signal);
+  assert.equal((await client.holders("k")).length, 1);
+  assert.deepEqual([await ticket.release(), await client.holders("k"), warnings.length], ["not_current", [], 1]);
+});
+
+both("work that its signal aborts ends with the loss, not with an AbortError", async ({ client, forceRelease }) => {
+  const work = client.withLock("k", { renew: true }, async ({ signal }) => {
+    await forceRelease("k");
+    await aborted(signal);
+    assert(signal.reason instanceof LockLostError);
+    throw new DOMException("The operation was aborted", "AbortError");
+  });
+  await assert.rejects(work, { code: "lock_lost", message: /refused to renew/ });
+});
+
+both("the signal is current in a busy loop", async ({ client }) => {
+  const { signal } = await client.acquire("k", { renew: true, maxHoldMs: 50 });
+  const end = performance.now() + 10_000;
+  while (!signal.aborted && performance.now() < end);
+  assert.throws(() => signal.throwIfAborted(), LockLostError);
+});
+
+both("a nested acquire is named, and another task is not blamed", async ({ client, warnings }) => {
+  let holds = false;
+  const other = until(() => holds).then(() => client.acquire("k", { waitMs: 0 }));
+  await client.withLock("k", { leaseMs: 250_000 }, async () => {
+    holds = true;
+    await assert.rejects(other, { message: "the wait is over" });
+    await assert.rejects(client.acquire("k", { waitMs: 0 }), { code: "timeout", message: /holds "k" itself/ });
+    await assert.rejects(client.acquire("k", { waitMs: 1000 }));
+  });
+  assert(/nested.*holds "k" itself/.test(warnings.join()), warnings.join());
+});
+
+both("a ticket that is collected without a release is logged", async ({ client, warnings }) => {
+  setFlagsFromString("--expose-gc");
+  const collect = runInNewContext("gc") as () => void;
+  await client.withLock("released", {}, () => {});
+  await client.acquire("dropped", { leaseMs: 250_000 }).then(() => {});
+  await until(() => {
+    collect();
+    return warnings.length > 0;
+  });
+  assert(/^ticketing: lost "dropped"[^"]*garbage collected[^"]*$/.test(warnings.join()), warnings.join());
+});
+
+both(
+  "busy has a cause, and a retry outlasts it",
+  async ({ client, makeBusy }) => {
+    const end = await makeBusy("k");
+    await assert.rejects(client.acquire("k"), { code: "busy", busyCause: "limit", definitive: true });
+    await Promise.all([client.acquire("k", { waitMs: 60_000, retry: true }), end()]);
+  },
+  { MAX_WAITERS: "1" },
+);
+
+both("an unknown outcome is not definitive", async ({ acquireWithoutAnswer }) => {
+  await assert.rejects(acquireWithoutAnswer("k"), { code: "indeterminate", definitive: false });
 });

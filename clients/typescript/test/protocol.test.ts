@@ -5,9 +5,8 @@ import test from "node:test";
 
 import {
   MalformedFrame,
-  type Reply,
   ReplyDecoder,
-  acquireFrame,
+  type WireReply,
   claimedFrame,
   keyFault,
   releaseFrame,
@@ -16,9 +15,10 @@ import {
   withdrawFrame,
 } from "../src/connection/frames.js";
 import { proof, readChallenge } from "../src/connection/handshake.js";
+import { acquireFrame } from "../src/legacy.js";
 import { frame, requestOf } from "./cluster.js";
 
-function decode(...pieces: Buffer[]): Reply[] {
+function decode(...pieces: Buffer[]): WireReply[] {
   const decoder = new ReplyDecoder();
   return pieces.flatMap((piece) => [...decoder.decode(piece)]);
 }
@@ -36,7 +36,7 @@ test("level 2 has the bytes that the protocol says", () => {
     [
       claimedFrame(5, 10n, hex(claim), 2, { ...requestOf("job", 0), limit: 1024, label: "a b" }),
       renewFrame(30, 10n, 7n, hex(claim), "job"),
-      withdrawFrame(10n, hex(claim), "job"),
+      withdrawFrame(10n, 0n, hex(claim), "job"),
       watchFrame(30, 10n, 0n, "job"),
     ],
     [
@@ -63,7 +63,7 @@ test("a header may hold newlines, frames come in pieces, and keep-alives are ski
     frame("N", [10n], "k"),
     frame("L", [], "host:5225"),
   ]);
-  const expected: Reply[] = [
+  const expected: WireReply[] = [
     { op: "A", token: 0x0a0a0a0a0a0a0a0an, owner: 10n, key: "k" },
     { op: "N", token: 10n, key: "k" },
     { op: "L", address: "host:5225" },
@@ -85,7 +85,7 @@ test("malformed frames are refused", () => {
     Buffer.from(`L${"h".repeat(192)}`),
     frame("E", [], ""),
     frame("H", ["00"], ""),
-    frame("b", [1n, "08"], "k"),
+    frame("b", [1n, "09"], "k"),
     frame("e", [1n], ""),
     frame("h", [1n, 1n, "0401"], "k"),
     Buffer.concat([frame("h", [1n, 1n, "0001"], "k"), frame("L", [], "h:1")]),

@@ -5,14 +5,15 @@ import { writeFileSync } from "node:fs";
 import test from "node:test";
 import { fileURLToPath } from "node:url";
 
+import { Credentials } from "../src/api/settings.js";
 import { optionsFromEnv } from "../src/index.js";
-import { CERT } from "./loopback.js";
+import { CERT, OTHER_CERT } from "./loopback.js";
 
 const path = (name: string) => fileURLToPath(new URL(name, import.meta.url));
 
 test("without variables it is ticketing dev", () => {
   const addresses = ["127.0.0.1:5225", "127.0.0.1:5226", "127.0.0.1:5227"];
-  assert.deepEqual(optionsFromEnv({ TICKETING_CA: "" }), { addresses, authToken: "", followLeader: false });
+  assert.deepEqual(optionsFromEnv({ TICKETING_CA: "" }), { addresses, authToken: "" });
 });
 
 test("every variable is read", () => {
@@ -24,7 +25,21 @@ test("every variable is read", () => {
     TICKETING_FOLLOW: "true",
   });
   const authToken = Buffer.from("new");
-  assert.deepEqual(options, { addresses: ["a:1", "b:2"], authToken, followLeader: true, tls: { ca: CERT } });
+  const files = { tokenFile: path("token"), caFile: path("../../test/cert.pem") };
+  assert.deepEqual(options, { addresses: ["a:1", "b:2"], authToken, followLeader: true, tls: { ca: CERT }, ...files });
+});
+
+test("an empty file keeps the old value, and a value that overrides a file is kept", () => {
+  const [tokenFile, caFile] = [path("token"), path("ca")];
+  const write = (token: string, ca: string) => [writeFileSync(tokenFile, token), writeFileSync(caFile, ca)];
+  write("old", CERT);
+  const following = new Credentials({ addresses: [], tokenFile, caFile });
+  const overridden = new Credentials({ addresses: [], tokenFile, caFile, authToken: "own", tls: { ca: OTHER_CERT } });
+  write("", "");
+  assert.equal(following.reread(), false);
+  write("new", CERT + CERT);
+  assert.deepEqual([following.reread(), overridden.reread()], [true, false]);
+  assert.deepEqual([following.authToken, following.tls], [Buffer.from("new"), { ca: CERT + CERT }]);
 });
 
 test("a bad value names its variable", () => {

@@ -32,11 +32,31 @@ declare const process: {
   readonly env: Readonly<Record<string, string | undefined>>;
   readonly stdin: unknown;
   readonly stdout: { write(text: string): boolean };
+  emitWarning(message: string): void;
   exit(code?: number): never;
 };
 
 declare module "node:os" {
   export function uptime(): number;
+}
+
+declare module "node:path" {
+  export function resolve(path: string): string;
+}
+
+declare module "node:async_hooks" {
+  export class AsyncLocalStorage<T> {
+    getStore(): T | undefined;
+    run<A, R>(store: T, callback: (argument: A) => R, argument: A): R;
+  }
+}
+
+declare module "node:v8" {
+  export function setFlagsFromString(flags: string): void;
+}
+
+declare module "node:vm" {
+  export function runInNewContext(code: string): unknown;
 }
 
 declare module "node:util" {
@@ -60,7 +80,7 @@ declare module "node:crypto" {
   export class X509Certificate {
     constructor(pem: string);
   }
-  export function randomBytes(size: number): Buffer;
+  export function randomFillSync(bytes: Uint8Array): Uint8Array;
   export function createHash(algorithm: "sha256"): Hash;
 }
 
@@ -105,6 +125,7 @@ declare module "node:tls" {
     readonly key?: string;
     readonly servername?: string;
   }): Socket;
+  export const rootCertificates: readonly string[];
   export function createSecureContext(options: object): unknown;
   export function createServer(
     options: { readonly cert: string; readonly key: string },
@@ -114,10 +135,16 @@ declare module "node:tls" {
 
 declare module "node:fs" {
   export function readFileSync(path: string | URL, encoding: "utf8" | "latin1"): string;
+  export function statSync(path: string): { isFile(): boolean };
   export function writeFileSync(path: string, text: string): void;
 }
 
 declare module "node:child_process" {
+  export function spawn(
+    file: string,
+    words: readonly string[],
+    options: { readonly env: object; readonly stdio: "ignore" },
+  ): { kill(signal: string): void };
   export function execFile(
     file: string,
     words: readonly string[],
@@ -149,4 +176,5 @@ declare module "node:assert/strict" {
 
 declare module "node:test" {
   export default function test(name: string, run: () => void | Promise<void>): Promise<void>;
+  export default function test(name: string, options: { skip: boolean }, run: () => Promise<void>): Promise<void>;
 }

@@ -1,20 +1,21 @@
 /** The client of one server or cluster: its settings are checked here, and its calls begin here. */
 
-import { acquire } from "../call/acquiring.js";
+import { acquire, enclosing } from "../call/acquiring.js";
 import {
   type Backend,
   type Holder,
   type Holders,
-  PROBE_KEY,
+  LEADER_CHECK_KEY,
+  type PollLimits,
   type ReleaseOutcome,
   WATCH_WAIT_SECONDS,
   promised,
 } from "../backend.js";
 import { connect } from "../connection/connections.js";
-import { ForbiddenError, TicketingError } from "../errors.js";
-import { type AcquireOptions, checkKey, checkKeys, checkTimeout, plan } from "./options.js";
+import { ForbiddenError, LockLostError, TicketingError } from "../errors.js";
+import { type AcquireOptions, checkKey, checkKeys, checkNames, checkTimeout, plan } from "./options.js";
 import { type ClientOptions, type Environment, optionsFromEnv } from "./settings.js";
-import { type Hold, Leadership, MultiTicket, Ticket } from "./ticket.js";
+import { type Hold, Leadership, Ticket, TicketSet, grantsOf } from "./ticket.js";
 import { type Time, systemTime } from "../lease/time.js";
 
 /** The time limit of a call that changes nothing. */
@@ -25,11 +26,19 @@ const ELECTION_LEASE_MS_DEFAULT = 10_000;
 /** The time before a watch is retried at a server that has too many. */
 const WATCH_RETRY_PAUSE_MS = 1000;
 
-export type ElectOptions = Pick<AcquireOptions, "leaseMs" | "signal">;
+/** The time without a leader, or by which its answer is late, after which a watch has lost contact. */
+const CONTACT_TIMEOUT_MS = 2000;
+
+/** The number of enclosing grants that are remembered. Work that schedules itself would add one each time. */
+const NESTING_MAX = 64;
+
+export type ElectOptions = Pick<AcquireOptions, "leaseMs" | "workBudgetMs" | "signal">;
 
 export interface WatchOptions {
   /** Ends the stream with the signal's reason. */
   readonly signal?: AbortSignal;
+  /** Gets false when no leader has served the watch for 2 s, and true when one does again. */
+  readonly onContact?: (hasContact: boolean) => void;
 }
 
 /** Takes, releases and observes locks. `Client` and `MemoryClient` are lockers. */
@@ -71,8 +80,8 @@ export class BaseClient {
   /**
    * Does `work` under the lock `key`, and releases it.
    *
-   * If the lock is lost first, `ticket.signal` is aborted, and the work should stop. If another client may
-   * have held the lock before its end, the call is rejected with `lock_lost` though the work was done.
+   * If the lock is lost first, `ticket.signal` is aborted, and the work should stop. The call is then
+   * rejected with a {@link LockLostError}, also if the work was done or ended with an `AbortError`.
    * A release that fails after work within the lease is no error: the lease ends the grant. The work
    * may release the ticket early.
    */
@@ -88,15 +97,15 @@ export class BaseClient {
    * Acquires up to 16 locks within one wait, or none. Callers cannot deadlock, in whatever order they name
    * the keys. The options apply to each key.
    */
-  async lockAll(keys: Iterable<string>, options: AcquireOptions = {}): Promise<MultiTicket> {
-    return acquire(MultiTicket, checkKeys(keys), plan(options, this.time.now()), this.backend, this.time);
+  async lockAll(keys: Iterable<string>, options: AcquireOptions = {}): Promise<TicketSet> {
+    return acquire(TicketSet, checkKeys(keys), plan(options, this.time.now()), this.backend, this.time);
   }
 
   /** Like {@link withLock}, for the locks of {@link lockAll}. */
   async withLocks<T>(
     keys: Iterable<string>,
     options: AcquireOptions,
-    work: (tickets: MultiTicket) => T | Promise<T>,
+    work: (tickets: TicketSet) => T | Promise<T>,
   ): Promise<T> {
     return holding(await this.lockAll(keys, options), work);
   }
@@ -104,11 +113,13 @@ export class BaseClient {
   /**
    * Waits, without a limit and across failovers, until this caller leads. `label` tells the others who that
    * is, for example by an address. If the leader dies, the next candidate takes over within the lease,
-   * which is 10 s unless set.
+   * which is 10 s unless set. Leadership counts as lost `workBudgetMs` before the lease ends: a third of
+   * the lease unless set, and at most half.
    */
   async elect(key: string, label: string, options: ElectOptions = {}): Promise<Leadership> {
     const { leaseMs = ELECTION_LEASE_MS_DEFAULT } = options;
-    const all = { ...options, leaseMs, label, waitMs: Infinity, askAgain: true, renew: true };
+    const workBudgetMs = Math.min(options.workBudgetMs ?? leaseMs / 3, leaseMs / 2);
+    const all = { ...options, leaseMs, workBudgetMs, label, waitMs: Infinity, retry: true, renew: true };
     for (;;) {
       try {
         return await acquire(Leadership, [checkKey(key)], plan(all, this.time.now()), this.backend, this.time);
@@ -121,7 +132,7 @@ export class BaseClient {
 
   /** Returns the holders of a lock, the oldest first. They may be outdated: only a ticket proves a lock. */
   async holders(key: string, timeoutMs = TIMEOUT_MS_DEFAULT): Promise<Holder[]> {
-    return (await this.poll(checkKey(key), 0n, 0, checkTimeout(timeoutMs))).holders;
+    return (await this.poll(checkKey(key), 0n, { waitSeconds: 0, timeoutMs: checkTimeout(timeoutMs) })).holders;
   }
 
   /** Returns the winner of the election `key`, or `undefined` while there is none. */
@@ -133,18 +144,33 @@ export class BaseClient {
    * Yields the holders of a lock now and after each change, also across failovers. Quick changes may be
    * merged, but the newest state always arrives.
    */
-  async *watch(key: string, { signal }: WatchOptions = {}): AsyncGenerator<Holder[], void> {
+  async *watch(key: string, options: WatchOptions = {}): AsyncGenerator<Holder[], void> {
     checkKey(key);
-    for (let known = 0n; ; ) {
+    checkNames(options, ["signal", "onContact"]);
+    const { signal, onContact } = options;
+    const limits = { waitSeconds: WATCH_WAIT_SECONDS, contactMs: CONTACT_TIMEOUT_MS };
+    const subject = `ticketing: the watch of ${JSON.stringify(key)}`;
+    for (let known = 0n, hasContact = true; ; ) {
       let state: Holders;
       try {
-        state = await this.poll(key, known, WATCH_WAIT_SECONDS, Infinity, signal);
+        // No state has version 0, so a leader replies to that at once.
+        state = await this.poll(key, hasContact ? known : 0n, limits, signal);
       } catch (error) {
-        const isBusy = error instanceof TicketingError && error.code === "busy";
-        if (!isBusy || error instanceof ForbiddenError) throw error;
-        await this.pause(WATCH_RETRY_PAUSE_MS, signal);
+        const isFinal = !(error instanceof TicketingError) || (error.code !== "busy" && error.code !== "no_leader");
+        if (isFinal || error instanceof ForbiddenError || signal?.aborted) throw error;
+        if (hasContact) {
+          this.backend.logger?.warn(`${subject} has lost contact: ${error.message}`);
+          onContact?.(false);
+        }
+        hasContact = false;
+        if (error.code === "busy") await this.pause(WATCH_RETRY_PAUSE_MS, signal);
         continue;
       }
+      if (!hasContact) {
+        this.backend.logger?.debug(`${subject} has contact again`);
+        onContact?.(true);
+      }
+      hasContact = true;
       if (state.version === known) continue;
       known = state.version;
       yield state.holders;
@@ -171,7 +197,7 @@ export class BaseClient {
    */
   async waitReady(timeoutMs = TIMEOUT_MS_DEFAULT): Promise<void> {
     checkTimeout(timeoutMs);
-    await promised((answer) => this.backend.release(PROBE_KEY, 0n, answer, timeoutMs));
+    await promised((answer) => this.backend.release(LEADER_CHECK_KEY, 0n, answer, undefined, timeoutMs));
   }
 
   /**
@@ -188,8 +214,8 @@ export class BaseClient {
     return this.close();
   }
 
-  private poll(key: string, version: bigint, waitSeconds: number, timeoutMs: number, signal?: AbortSignal) {
-    return promised<Holders>((answer) => this.backend.poll(key, version, waitSeconds, timeoutMs, answer), signal);
+  private poll(key: string, version: bigint, limits: PollLimits, signal?: AbortSignal) {
+    return promised<Holders>((answer) => this.backend.poll(key, version, limits, answer), signal);
   }
 
   private pause(ms: number, signal: AbortSignal | undefined): Promise<void> {
@@ -226,11 +252,13 @@ export class Client extends BaseClient {
 async function holding<H extends Hold, T>(hold: H, work: (hold: H) => T | Promise<T>): Promise<T> {
   let done: T;
   try {
-    done = await work(hold);
+    const outer = enclosing.getStore() ?? [];
+    done = await enclosing.run([...outer, ...hold[grantsOf]].slice(-NESTING_MAX), work, hold);
   } catch (error) {
     // The error may end the process, and with it a release in the background.
     await hold.release().catch(() => {});
-    throw error;
+    if (!hold.loss || (error as Error | undefined)?.name !== "AbortError") throw error;
+    throw Object.assign(new LockLostError("lock_lost", undefined, hold.signal.reason.message), { cause: error });
   }
   await hold.finish();
   return done;

@@ -1,21 +1,25 @@
 /** A client whose locks live in memory, for testing programs that use locks. */
 
-import type { AcquireRequest, Answer, Backend, Cancel, Holders, ReleaseOutcome } from "../backend.js";
+import type { AcquireRequest, Answer, Backend, Cancel, Holders, PollLimits, ReleaseOutcome } from "../backend.js";
 import { BaseClient } from "./client.js";
-import { TicketingError } from "../errors.js";
+import { Claim } from "../call/claim.js";
+import { TicketingError, refusalError } from "../errors.js";
 import { Grant, type Loss } from "../lease/grant.js";
-import { TIMER_MS_MAX } from "./options.js";
+import { TIMER_MS_MAX, checkNames } from "./options.js";
+import { type ClientOptions, DEFAULT_LOGGER, type Logger } from "./settings.js";
 import { type Timer, systemTime } from "../lease/time.js";
 
 /**
  * A client with a lock table of its own. It is a real client in everything but the network. Leases
- * expire in real time, or when the test calls {@link expire} or {@link forceRelease}.
+ * expire in real time, or when the test calls {@link expire} or {@link forceRelease}. Like a server, the
+ * table keeps its own leases, and does not tell a ticket what it could not know.
  */
 export class MemoryClient extends BaseClient {
   private readonly table: MemoryTable;
 
-  constructor() {
-    const table = new MemoryTable();
+  constructor(options: Pick<ClientOptions, "logger"> = {}) {
+    checkNames(options, ["logger"]);
+    const table = new MemoryTable(options.logger ?? DEFAULT_LOGGER);
     super(table);
     this.table = table;
   }
@@ -25,14 +29,25 @@ export class MemoryClient extends BaseClient {
     return this.table.end(key, "expired");
   }
 
-  /** Takes `key` from its holders, as an operator can. Returns whether the lock was held. */
+  /**
+   * Takes `key` from its holders, as an operator can. Returns whether the lock was held. Only a renewed
+   * exclusive ticket notices at once; any other does at its next renewal or its release.
+   */
   forceRelease(key: string): boolean {
     return this.table.end(key, "refused");
+  }
+
+  /** Makes the next attempt to acquire fail with this code. Failures queue up, and a call that retries consumes them. */
+  failNext(code: "busy" | "indeterminate"): void {
+    if (code !== "busy" && code !== "indeterminate") throw new RangeError(`not "busy" or "indeterminate": ${code}`);
+    this.table.failures.push(code === "busy" ? refusalError("limit") : new TicketingError(code));
   }
 }
 
 interface Entry {
+  /** The lease as the holder counts it, and as the table does. */
   readonly grant: Grant;
+  readonly lease: Grant;
   readonly request: AcquireRequest;
   timer?: Timer;
 }
@@ -69,14 +84,23 @@ class Lock {
 }
 
 class MemoryTable implements Backend {
-  /** The table tells a ticket directly that its lock has ended. */
+  /** The table stands in for the watches of tickets. */
   spareWatches = 0;
+  readonly held = new Set<Grant>();
+  readonly failures: TicketingError[] = [];
   private readonly locks = new Map<string, Lock>();
   private token = 0n;
   private isClosed = false;
 
+  constructor(readonly logger: Logger) {}
+
   acquire(request: AcquireRequest, answer: Answer<Grant>): Cancel {
     if (this.isClosed) return refuseAsClosed(answer);
+    for (let failure = this.failures.shift(); failure; failure = this.failures.shift()) {
+      if (request.retries && !(request.isImmediate && failure.definitive)) continue;
+      answer(failure);
+      return () => {};
+    }
     const lock = this.lock(request.key);
     const waitMs = Math.min(request.deadline - systemTime.now(), TIMER_MS_MAX);
     const leave = (error?: TicketingError) => {
@@ -93,19 +117,16 @@ class MemoryTable implements Backend {
     return () => leave();
   }
 
-  giveBack({ key, token }: Grant): void {
-    this.release(key, token, () => {});
-  }
-
   renew(grant: Grant, _timeoutMs: number, answer: Answer<undefined>): Cancel {
     if (this.isClosed) return refuseAsClosed(answer);
-    if (this.entry(grant.key, grant.token)) grant.extend(systemTime.read(), grant.leaseMs, grant.leaseMs);
+    const [entry, now, ms] = [this.entry(grant.key, grant.token), systemTime.read(), grant.nextLeaseSeconds() * 1000];
+    if (entry) for (const each of [entry.lease, grant]) each.extend(now, ms, ms);
     else grant.end("refused");
     answer(undefined);
     return () => {};
   }
 
-  poll(key: string, version: bigint, _waitSeconds: number, _timeoutMs: number, answer: Answer<Holders>): Cancel {
+  poll(key: string, version: bigint, _limits: PollLimits, answer: Answer<Holders>): Cancel {
     if (this.isClosed) return refuseAsClosed(answer);
     const lock = this.lock(key);
     if (lock.version !== version) {
@@ -125,10 +146,10 @@ class MemoryTable implements Backend {
     };
   }
 
-  release(key: string, token: bigint, answer: Answer<ReleaseOutcome>): void {
+  release(key: string, token: bigint, answer: Answer<ReleaseOutcome>, grant?: Grant): void {
     if (this.isClosed) return void refuseAsClosed(answer);
     const entry = this.entry(key, token);
-    if (entry) this.free(this.lock(key), [entry]);
+    if (entry) this.free(this.lock(key), [entry], grant ? undefined : "refused");
     answer(entry ? "released" : "not_current");
   }
 
@@ -156,7 +177,7 @@ class MemoryTable implements Backend {
   }
 
   private entry(key: string, token: bigint): Entry | undefined {
-    return [...this.lock(key).holders].find(({ grant }) => grant.token === token);
+    return [...this.lock(key).holders].find(({ lease }) => lease.token === token && !lease.loss);
   }
 
   private free(lock: Lock, entries: readonly Entry[], loss?: Loss): void {
@@ -164,7 +185,10 @@ class MemoryTable implements Backend {
       entry.timer?.cancel();
       lock.holders.delete(entry);
     }
-    if (loss) for (const { grant } of entries) grant.end(loss);
+    for (const { grant, request } of entries) {
+      const watches = request.renews && request.limit === 1;
+      if (loss === "expired" || (loss && watches)) grant.end(loss);
+    }
     if (!this.serve(lock)) lock.changed();
   }
 
@@ -177,8 +201,11 @@ class MemoryTable implements Backend {
       waiter.timer.cancel();
       lock.waiters.delete(waiter);
       const ms = request.leaseSeconds * 1000;
-      const grant = new Grant(request.key, ++this.token, ms, { since: systemTime.read(), ms }, systemTime);
-      const entry = { grant, request };
+      const [token, term] = [++this.token, { since: systemTime.read(), ms }];
+      const claim: Claim = new Claim(request.key, () => this.release(request.key, token, () => {}, grant));
+      claim.openAttempts = 1;
+      const grant = new Grant(claim, token, ms, term, systemTime);
+      const entry = { grant, lease: new Grant(claim, token, ms, term, systemTime), request };
       lock.holders.add(entry);
       this.expireInTime(lock, entry);
       lock.changed();
@@ -188,7 +215,7 @@ class MemoryTable implements Backend {
   }
 
   private expireInTime(lock: Lock, entry: Entry): void {
-    const ms = entry.grant.remainingMs();
+    const ms = entry.lease.remainingMs();
     if (ms === 0) return this.free(lock, [entry], "expired");
     entry.timer = systemTime.after(ms, () => this.expireInTime(lock, entry), "background");
   }

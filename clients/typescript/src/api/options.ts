@@ -21,24 +21,25 @@ export interface AcquireOptions {
   /**
    * The time limit of the whole call: 0 to 255 s, fractions of a second rounded up; 10 s unless set. 0
    * is one immediate try, whose answer may take 5 s. The server counts whole seconds, so after a slow
-   * connect the call can end up to a second later. With `askAgain` it may be up to 24 days, or `Infinity`.
+   * connect the call can end up to a second later. With `retry` it may be up to 24 days, or `Infinity`.
    */
   readonly waitMs?: number;
   /** The longest duration of the grant: 1 to 250 s, rounded up likewise; 30 s unless set. */
   readonly leaseMs?: number;
   /**
    * The time that the work needs: its longest pauses and its commit or rollback included. A grant with
-   * less left of its lease is given back. It is 0 unless set. With `renew` it is the longest step between
-   * two checks of the ticket.
+   * less left of its lease is given back. It is 0 unless set. With `renew` it is the time that the work
+   * needs to stop: the lock counts as lost that long, but at most half a lease, before its lease ends.
    */
   readonly workBudgetMs?: number;
   /** Withdraws the request. If it was sent already, a grant that comes is given back. */
   readonly signal?: AbortSignal;
   /**
    * Retries within the same wait after a failover, and while the server is busy. That never makes two
-   * holders. A leader without protocol level 2 cannot replace a grant whose answer was lost: the lock
-   * then stays taken until that lease ends, and a call that gets no grant ends as `indeterminate`.
+   * holders.
    */
+  readonly retry?: boolean;
+  /** @deprecated Use `retry`. */
   readonly askAgain?: boolean;
   /** Shown to everyone who lists or watches the holders: up to 128 bytes without a newline. */
   readonly label?: string;
@@ -52,6 +53,14 @@ export interface AcquireOptions {
   readonly permits?: number;
 }
 
+const OPTIONS = "waitMs leaseMs workBudgetMs signal retry askAgain label renew maxHoldMs shared permits".split(" ");
+
+/** Throws a `RangeError` for an option that is not known. A misspelled `renew` would cost the lock. */
+export function checkNames(options: object, known: readonly string[]): void {
+  const unknown = Object.keys(options).find((name) => !known.includes(name));
+  if (unknown !== undefined) throw new RangeError(`unknown option "${unknown}": the options are ${known.join(", ")}`);
+}
+
 /** Checked options: the request for each key, and what is done with the grants. */
 export interface Plan {
   readonly request: Omit<AcquireRequest, "key">;
@@ -62,9 +71,10 @@ export interface Plan {
 
 /** Throws a `RangeError` for an invalid option. The wait starts at `now`. */
 export function plan(options: AcquireOptions, now: number): Plan {
+  checkNames(options, OPTIONS);
   const { waitMs = WAIT_MS_DEFAULT, leaseMs = LEASE_MS_DEFAULT, workBudgetMs: budgetMs = 0 } = options;
-  const { askAgain = false, label = "", renew = false, maxHoldMs, signal } = options;
-  const waitSeconds = checkWait(waitMs, askAgain);
+  const { askAgain = false, retry = askAgain, label = "", renew = false, maxHoldMs, signal } = options;
+  const waitSeconds = checkWait(waitMs, retry);
   const leaseSeconds = wholeSeconds("leaseMs", leaseMs, 1, LEASE_SECONDS_MAX);
   if (!(budgetMs >= 0 && budgetMs <= leaseSeconds * 1000)) {
     throw new RangeError(`workBudgetMs must be 0 to the lease, not ${budgetMs}`);
@@ -78,7 +88,7 @@ export function plan(options: AcquireOptions, now: number): Plan {
     leaseSeconds,
     isImmediate: waitSeconds === 0,
     deadline: now + (waitSeconds * 1000 || IMMEDIATE_TIMEOUT_MS),
-    asksAgain: askAgain,
+    retries: retry,
     label,
     limit: checkLimit(options),
     renews: renew,
@@ -107,13 +117,13 @@ export function checkTimeout(timeoutMs: number): number {
   throw new RangeError(`timeoutMs must be 1 to ${TIMER_MS_MAX}, not ${timeoutMs}`);
 }
 
-function checkWait(waitMs: number, askAgain: boolean): number {
-  if (askAgain) {
+function checkWait(waitMs: number, retry: boolean): number {
+  if (retry) {
     const secondsMax = Math.floor(TIMER_MS_MAX / 1000);
     return waitMs === Infinity ? waitMs : wholeSeconds("waitMs", waitMs, 0, secondsMax);
   }
   if (waitMs > WAIT_SECONDS_MAX * 1000) {
-    throw new RangeError(`waitMs must be 0 to ${WAIT_SECONDS_MAX * 1000} without askAgain, not ${waitMs}`);
+    throw new RangeError(`waitMs must be 0 to ${WAIT_SECONDS_MAX * 1000} without retry, not ${waitMs}`);
   }
   return wholeSeconds("waitMs", waitMs, 0, WAIT_SECONDS_MAX);
 }

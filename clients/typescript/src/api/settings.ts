@@ -1,8 +1,11 @@
 /** The settings of a client: their checks, and the environment variables of the command line. */
 
 import { X509Certificate } from "node:crypto";
-import { readFileSync } from "node:fs";
+import { readFileSync, statSync } from "node:fs";
+import { resolve } from "node:path";
 import { createSecureContext } from "node:tls";
+
+import { checkNames } from "./options.js";
 
 /** The maximum number of configured addresses. */
 const ADDRESSES_MAX = 16;
@@ -18,7 +21,7 @@ export interface TlsOptions {
   readonly key?: string;
 }
 
-/** Receives connections, their failures, and failed releases. `console`, pino and winston fit. */
+/** Receives connections, their failures, lost locks and failed releases. `console`, pino and winston fit. */
 export interface Logger {
   debug(message: string): void;
   warn(message: string): void;
@@ -32,25 +35,70 @@ export interface ClientOptions {
   readonly addresses: readonly string[];
   /** The secret that clients and servers share. It is empty unless set. */
   readonly authToken?: string | Uint8Array;
+  /** A file with the token, which is read again after a refusal. An `authToken` that differs from it wins. */
+  readonly tokenFile?: string;
+  /** Turns TLS on with the authorities in this PEM file, which is read again after a failed check. */
+  readonly caFile?: string;
   /** Turns TLS on. `{}` trusts the authorities that Node.js comes with. */
   readonly tls?: TlsOptions;
   /**
-   * Lets the client dial a leader that a node names, so one address is enough. The nodes then decide
-   * where the client connects; without TLS, so can an attacker on the path.
+   * Lets the client dial a leader that a node names, so one address is enough. That is the default if it
+   * verifies the nodes by TLS; without TLS, an attacker on the path could decide where it connects.
    */
   readonly followLeader?: boolean;
-  /** Without one, `NODE_DEBUG=ticketing` prints the log. */
+  /** Without one, losses are process warnings, and `NODE_DEBUG=ticketing` prints the connections. */
   readonly logger?: Logger;
 }
 
 /** The variables of a process, like `process.env`. */
 export type Environment = Readonly<Record<string, string | undefined>>;
 
+const OPTIONS = ["addresses", "authToken", "tokenFile", "tls", "caFile", "followLeader", "logger"];
+
+/** Reports what a program should know even if it has no logger. */
+export const DEFAULT_LOGGER: Logger = { debug() {}, warn: (message) => process.emitWarning(message) };
+
+/** The token and the authorities with which the next dial is made. */
+export class Credentials {
+  authToken: string | Uint8Array;
+  tls: TlsOptions | undefined;
+  private readonly tokenFile: string | undefined;
+  private readonly caFile: string | undefined;
+
+  constructor({ authToken, tls, tokenFile, caFile }: ClientOptions) {
+    const token = tokenFile ? naming("tokenFile", () => readToken(tokenFile)) : undefined;
+    const ca = caFile ? naming("caFile", () => readAuthorities(caFile)) : undefined;
+    this.authToken = authToken || (token ?? "");
+    this.tls = ca ? { ca, ...tls } : tls;
+    // A program may override a value of `optionsFromEnv`, and may change its directory.
+    if (tokenFile && token && isEqual(token, this.authToken)) this.tokenFile = resolve(tokenFile);
+    if (caFile && ca === this.tls?.ca) this.caFile = resolve(caFile);
+  }
+
+  /** True if each node must prove its name. */
+  get areNodesVerified(): boolean {
+    const { rejectUnauthorized, checkServerIdentity } = (this.tls ?? {}) as Record<string, unknown>;
+    const isOff = rejectUnauthorized === false || process.env.NODE_TLS_REJECT_UNAUTHORIZED === "0";
+    return Boolean(this.tls) && !isOff && !checkServerIdentity;
+  }
+
+  /** Reads the files again, and returns whether a value has changed. An unreadable or empty file keeps its value. */
+  reread(): boolean {
+    const { authToken, tls } = this;
+    this.authToken = readIfFile(this.tokenFile, readToken) ?? authToken;
+    const ca = readIfFile(this.caFile, readAuthorities);
+    if (ca && ca !== tls?.ca) this.tls = { ...tls, ca };
+    return this.tls !== tls || !isEqual(this.authToken, authToken);
+  }
+}
+
 /**
  * Throws a `RangeError` for an invalid setting. Later it would throw in an event handler, where no
  * caller can catch it and the process ends.
  */
-export function checkOptions({ addresses, authToken = "", tls }: ClientOptions): void {
+export function checkOptions(options: ClientOptions): void {
+  checkNames(options, OPTIONS);
+  const { addresses, authToken = "", tls } = options;
   const count = typeof addresses === "string" ? 0 : new Set(addresses).size;
   if (count < 1 || count > ADDRESSES_MAX) {
     throw new RangeError(`a list of 1 to ${ADDRESSES_MAX} addresses is needed`);
@@ -82,12 +130,16 @@ export function optionsFromEnv(env: Environment = process.env): ClientOptions {
     if (token) throw new RangeError("TICKETING_AUTH_TOKEN is set too: give one of them");
     return readToken(path);
   });
-  const tls = read("TICKETING_CA", (path) => checkTls({ ca: readFileSync(path, "utf8") }));
+  const tls = read("TICKETING_CA", (path) => ({ ca: readAuthorities(path) }));
+  const [tokenFile, caFile] = [env.TICKETING_AUTH_TOKEN_FILE, env.TICKETING_CA].map((path) => readIfFile(path, String));
+  const followLeader = read("TICKETING_FOLLOW", parseBoolean);
   return {
     addresses: read("TICKETING_ADDRS", parseAddresses) ?? parseAddresses(DEV_ADDRESSES),
     authToken: tokenInFile ?? token,
-    followLeader: read("TICKETING_FOLLOW", parseBoolean) ?? false,
+    ...(followLeader !== undefined && { followLeader }),
     ...(tls && { tls }),
+    ...(tokenFile && { tokenFile }),
+    ...(caFile && { caFile }),
   };
 }
 
@@ -111,6 +163,26 @@ function parseBoolean(value: string): boolean {
   if (["true", "1", "yes"].includes(value)) return true;
   if (["false", "0", "no"].includes(value)) return false;
   throw new RangeError("it must be true or false");
+}
+
+/** Returns what `read` makes of a regular file, or nothing if that fails. A pipe can be read only once. */
+function readIfFile<T>(path: string | undefined, read: (path: string) => T): T | undefined {
+  try {
+    return path && statSync(path).isFile() ? read(path) : undefined;
+  } catch {
+    return undefined;
+  }
+}
+
+function isEqual(one: string | Uint8Array, other: string | Uint8Array): boolean {
+  return Buffer.compare(Buffer.from(one), Buffer.from(other)) === 0;
+}
+
+function readAuthorities(path: string): string {
+  const ca = readFileSync(path, "utf8");
+  if (ca === "") throw new RangeError("the file has no certificate");
+  checkTls({ ca });
+  return ca;
 }
 
 /** Returns the first line that is not empty. Latin-1 keeps every byte as it is. */

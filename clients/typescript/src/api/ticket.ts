@@ -1,7 +1,7 @@
 /** Locks that are held. */
 
 import { type Backend, type ReleaseOutcome, promised } from "../backend.js";
-import { TicketingError } from "../errors.js";
+import { LockLostError } from "../errors.js";
 import type { Grant, Loss } from "../lease/grant.js";
 import type { Plan } from "./options.js";
 import { Renewal } from "../lease/renewal.js";
@@ -20,23 +20,29 @@ const LEASE_CHECK_MS = 1000;
 /** The time for which a call of `renew` is tried. */
 const RENEW_TIMEOUT_MS = 5000;
 
-const LOSSES: Record<Loss, string> = {
-  expired: "the lease expired",
-  refused: "the server refused to renew the lease",
-  max_hold: "the maximum hold was reached",
-};
+/** Logs the tickets that a program has dropped. A renewed ticket is never collected: its renewal refers to it. */
+const forgotten = new FinalizationRegistry<readonly [Backend, readonly Grant[]]>(([backend, grants]) => {
+  for (const grant of grants) {
+    backend.held.delete(grant);
+    grant.report("its ticket was garbage collected without a release, so it ends with its lease");
+  }
+});
 
 /** The names of methods that only this package calls. */
+export const deliver = Symbol("deliver");
+export const grantsOf = Symbol("grantsOf");
 export const startRenewing = Symbol("startRenewing");
 export const stopRenewing = Symbol("stopRenewing");
 
 /** One or more locks that this client holds until {@link remainingMs} is zero. */
 export class Hold {
   private over: AbortController | undefined;
+  private isSignalled = false;
   private timer: Timer | undefined;
   private renewals: Renewal[] = [];
   private released: Promise<ReleaseOutcome> | undefined;
-  private lossBeforeRelease: Loss | undefined;
+  /** The grant that was lost first, before any release. */
+  private lost: Grant | undefined;
   private readonly check = () => this.checkLease();
 
   /** Tickets come from `Client.acquire`. */
@@ -48,8 +54,8 @@ export class Hold {
 
   /**
    * Returns the time in ms for which the lock is surely still held. It is counted from before the
-   * server granted the lock, on a clock that goes on while the machine sleeps. It is 0 once a release has
-   * started.
+   * server granted the lock, on a clock that goes on while the machine sleeps. It is 0 once the lock is
+   * lost or a release has started.
    */
   remainingMs(): number {
     return this.released ? 0 : Math.min(...this.grants.map((grant) => grant.remainingMs()));
@@ -57,17 +63,27 @@ export class Hold {
 
   /** The reason why the lock was lost; none while it is held, and after a release in time. It is final. */
   get loss(): Loss | undefined {
-    return this.released ? this.lossBeforeRelease : this.grants.find((grant) => grant.loss)?.loss;
+    if (!this.released) this.lost ??= this.grants.find(isLost);
+    return this.lost?.loss;
   }
 
   /**
    * Is aborted when the lock is lost, so that work can be cancelled in time: pass it to `fetch`, for
    * example. After a sleep of the machine that is noticed within a second. After a release it is not
-   * aborted any more.
+   * aborted any more. Its `aborted` and `throwIfAborted` read the clock, so they work in a busy loop.
    */
   get signal(): AbortSignal {
     if (!this.over) {
       this.over = new AbortController();
+      const { signal } = this.over;
+      const isAborted = () => {
+        if (this.loss) this.checkLease();
+        return Reflect.get(AbortSignal.prototype, "aborted", signal) as boolean;
+      };
+      const throwIfAborted = () => {
+        if (isAborted()) throw signal.reason;
+      };
+      Object.defineProperties(signal, { aborted: { get: isAborted }, throwIfAborted: { value: throwIfAborted } });
       for (const grant of this.grants) grant.listeners.add(this.check);
       this.checkLease();
     }
@@ -83,23 +99,34 @@ export class Hold {
     const renew = (grant: Grant) => promised<undefined>((answer) => this.backend.renew(grant, timeoutMs, answer));
     const results = await Promise.allSettled(timeoutMs > 0 ? this.grants.map(renew) : []);
     if (this.remainingMs() === 0) {
-      throw new TicketingError("lock_lost", this.lossText() ?? "it was released", "the lock is no longer held");
+      throw new LockLostError("lock_lost", this.lossText() ?? "it was released", "the lock is no longer held");
     }
     for (const result of results) if (result.status === "rejected") throw result.reason;
   }
 
   /**
    * Releases the lock. This is tried for 5 s, over new connections if necessary. If it fails, the lease
-   * ends the grant. Further calls return the same promise.
+   * ends the grant. A lock that was already lost is `not_current`, whatever the server replies. Further
+   * calls return the same promise.
    */
   release(): Promise<ReleaseOutcome> {
     if (!this.released) {
-      this.lossBeforeRelease = this.loss;
-      const release = ({ key, token }: Grant) =>
-        promised<ReleaseOutcome>((answer) => this.backend.release(key, token, answer));
-      this.released = Promise.allSettled(this.grants.map(release)).then(combine);
+      const { backend, grants, loss } = this;
+      const release = (grant: Grant) => {
+        backend.held.delete(grant);
+        grant.logger = undefined;
+        return promised<ReleaseOutcome>((answer) => backend.release(grant.key, grant.token, answer, grant));
+      };
+      this.released = Promise.allSettled(grants.map(release)).then((results) => {
+        const outcome = loss ? "not_current" : combine(results);
+        if (outcome === "not_current" && !loss) {
+          backend.logger?.warn(`ticketing: lost ${this.locks()}: the server no longer had the grant at its release`);
+        }
+        return outcome;
+      });
+      forgotten.unregister(this);
       this[stopRenewing]();
-      if (this.lossBeforeRelease) this.checkLease();
+      if (loss) this.checkLease();
     }
     return this.released;
   }
@@ -109,10 +136,8 @@ export class Hold {
    * have held it before the release. A release that fails within the lease is no error.
    */
   async finish(): Promise<void> {
-    // The server's answer decides. Without one the client's own clock does.
-    const outcome = await this.release().catch(() => "over" as const);
-    const wasHeld = outcome === "over" ? !this.lossBeforeRelease : outcome === "released";
-    if (!wasHeld) throw new TicketingError("lock_lost", this.lossText());
+    const outcome = await this.release().catch(() => "over");
+    if (outcome === "not_current") throw new LockLostError("lock_lost", this.lossText());
   }
 
   /** Calls {@link finish} at the end of an `await using` block. */
@@ -122,8 +147,20 @@ export class Hold {
 
   /** What `console.log` shows instead of the internals. */
   [Symbol.for("nodejs.util.inspect.custom")](): string {
-    const locks = this.grants.map(({ key, token }) => `${JSON.stringify(key)}: ${token}n`).join(", ");
-    return `${this.constructor.name} { ${locks}, remainingMs: ${Math.floor(this.remainingMs())} }`;
+    return `${this.constructor.name} { ${this.locks()}, remainingMs: ${Math.floor(this.remainingMs())} }`;
+  }
+
+  get [grantsOf](): readonly Grant[] {
+    return this.grants;
+  }
+
+  /** From now on a loss is logged. */
+  [deliver](): void {
+    for (const grant of this.grants) {
+      grant.logger = this.backend.logger;
+      this.backend.held.add(grant);
+    }
+    forgotten.register(this, [this.backend, this.grants], this);
   }
 
   [startRenewing](plan: Plan): void {
@@ -140,13 +177,20 @@ export class Hold {
 
   private checkLease(): void {
     this.timer?.cancel();
-    const ms = this.remainingMs();
-    if (ms > 0) this.timer = this.time.after(Math.min(ms, LEASE_CHECK_MS), this.check, "background");
-    else if (this.loss) this.over?.abort(new TicketingError("lease_over", this.lossText()));
+    const ms = this.released ? 0 : Math.min(LEASE_CHECK_MS, ...this.grants.map((grant) => grant.untilLostMs()));
+    if (ms > 0) this.timer = this.time.after(ms, this.check, "background");
+    if (!this.over || this.isSignalled || !this.loss) return;
+    // First, because aborting reads `aborted`.
+    this.isSignalled = true;
+    this.over.abort(new LockLostError("lease_over", this.lossText()));
   }
 
   private lossText(): string | undefined {
-    return this.loss && LOSSES[this.loss];
+    return this.loss && this.lost?.explanation;
+  }
+
+  private locks(): string {
+    return this.grants.map(({ key, token }) => `${JSON.stringify(key)}: ${token}n`).join(", ");
   }
 }
 
@@ -154,7 +198,7 @@ export class Hold {
 export class Ticket extends Hold {
   /** The lock's name. */
   get key(): string {
-    return this.grants[0]!.key;
+    return (this.grants[0] as Grant).key;
   }
 
   /**
@@ -162,12 +206,12 @@ export class Ticket extends Hold {
    * token that is less than one it has seen.
    */
   get token(): bigint {
-    return this.grants[0]!.token;
+    return (this.grants[0] as Grant).token;
   }
 }
 
 /** Several locks. They are lost when one of them is, and released together. */
-export class MultiTicket extends Hold {
+export class TicketSet extends Hold {
   /** The fencing token of each key. */
   get tokens(): ReadonlyMap<string, bigint> {
     return new Map(this.grants.map(({ key, token }) => [key, token]));
@@ -180,6 +224,10 @@ export class Leadership extends Ticket {
   resign(): Promise<ReleaseOutcome> {
     return this.release();
   }
+}
+
+function isLost(grant: Grant): boolean {
+  return grant.loss !== undefined;
 }
 
 /** Returns the outcome of several releases: the worst among them. */

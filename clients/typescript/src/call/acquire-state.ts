@@ -36,10 +36,8 @@ export type AcquireEvent =
   | "timed_out"
   /** The server refused it for another cause. */
   | "busy"
-  /** The server refused the connection with all that is unanswered on it. */
+  /** The server refused the connection with all that is unanswered on it, or dropped its waiters as silent. */
   | "session_refused"
-  /** The server refused the auth token, and so all that was sent behind it. */
-  | "auth_refused"
   /** The connection ended in any other way. */
   | "session_lost";
 
@@ -66,7 +64,6 @@ export type AcquireAction =
 const ANSWERED = {
   timed_out: { fail: "timeout" },
   busy: { fail: "busy" },
-  auth_refused: { fail: "auth" },
   session_lost: { fail: "indeterminate" },
 } as const;
 
@@ -93,7 +90,6 @@ const TABLE: Record<AcquireState, Partial<Record<AcquireEvent, AcquireAction>>> 
     timed_out: "forget",
     busy: "forget",
     session_refused: "forget",
-    auth_refused: "forget",
     session_lost: "forget",
   },
 };

@@ -1,13 +1,18 @@
 /** Acquires one or more keys in their order under one deadline, or gives all of them back. */
 
+import { AsyncLocalStorage } from "node:async_hooks";
+
 import type { AcquireRequest, Backend, Cancel } from "../backend.js";
-import { TicketingError } from "../errors.js";
+import { LockLostError, TicketingError } from "../errors.js";
 import type { Grant } from "../lease/grant.js";
 import { IMMEDIATE_TIMEOUT_MS, type Plan } from "../api/options.js";
-import { Hold, startRenewing, stopRenewing } from "../api/ticket.js";
+import { Hold, deliver as markDelivered, startRenewing, stopRenewing } from "../api/ticket.js";
 import type { Time } from "../lease/time.js";
 
 const EARLIER_LOST = "an earlier key was lost while waiting for the next one";
+
+/** The grants of the `withLock` calls in whose work the caller runs. */
+export const enclosing = new AsyncLocalStorage<readonly Grant[]>();
 
 type HoldClass<H> = new (grants: readonly Grant[], backend: Backend, time: Time) => H;
 
@@ -21,6 +26,13 @@ export function acquire<H extends Hold>(
 ): Promise<H> {
   const { request, budgetMs, signal } = plan;
   signal?.throwIfAborted();
+  const outer = enclosing.getStore() ?? [];
+  /** Returns a description if the caller would wait for itself. That is not refused: the work may release the key. */
+  const nesting = (key: string) => {
+    const blocks = (own: Grant) => own.key === key && Math.min(own.limit, request.limit) === 1;
+    const isNested = outer.some((own) => blocks(own) && backend.held.has(own) && !own.loss);
+    return isNested ? `an enclosing withLock holds ${JSON.stringify(key)} itself` : undefined;
+  };
   // Callbacks, not `await`: a client that is closing waits only for what is given back at once.
   return new Promise((resolve, reject) => {
     const grants: Grant[] = [];
@@ -37,18 +49,19 @@ export function acquire<H extends Hold>(
     const fail = (error: unknown) => {
       if (isEnded) return;
       end();
-      for (const grant of grants) backend.giveBack(grant);
+      for (const grant of grants) grant.giveBack();
       cancel?.();
       reject(error);
     };
     const abort = () => fail(signal?.reason);
-    const earlierLost = () => fail(new TicketingError("lock_lost", undefined, EARLIER_LOST));
+    const earlierLost = () => fail(new LockLostError("lock_lost", undefined, EARLIER_LOST));
 
     const deliver = (hold: H) => {
       if (isEnded) return;
       const remainingMs = hold.remainingMs();
       if (remainingMs === 0 || remainingMs < budgetMs) return fail(new TicketingError("insufficient_lease"));
       end();
+      hold[markDelivered]();
       if (request.renews) hold[startRenewing](plan);
       resolve(hold);
     };
@@ -66,15 +79,19 @@ export function acquire<H extends Hold>(
         const hold = new Hold([...grants], backend, time);
         earlier = hold;
         if (hold.loss) return earlierLost();
-        hold[startRenewing]({ ...plan, maxHoldMs: Infinity });
+        hold[startRenewing]({ ...plan, budgetMs: 0, maxHoldMs: Infinity });
         hold.signal.addEventListener("abort", earlierLost);
         // The last grant may have come in the second by which its wait was rounded up.
         const now = time.now();
         if (now >= each.deadline) each = { ...each, isImmediate: true, deadline: now + IMMEDIATE_TIMEOUT_MS };
       }
+      if (!each.isImmediate && nesting(key)) backend.logger?.warn(`ticketing: a nested acquire waits: ${nesting(key)}`);
       const index = grants.length;
       const cancelThis = backend.acquire(each, (answer) => {
-        if (answer instanceof TicketingError) return fail(answer);
+        if (answer instanceof TicketingError) {
+          return fail(answer.code === "timeout" && nesting(key) ? new TicketingError("timeout", nesting(key)) : answer);
+        }
+        answer.limit = request.limit;
         grants.push(answer);
         next();
       });

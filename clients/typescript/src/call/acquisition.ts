@@ -1,15 +1,16 @@
 /**
  * One caller's acquire, across its attempts.
  *
- * An attempt whose outcome is unknown is followed by another only if the caller asked for that. At level 2
- * all attempts share a claim, so the leader replaces a grant that nobody received, and the claim is
+ * An attempt whose outcome is unknown is followed by another only if the caller asked for that. All
+ * attempts share a claim, so the leader replaces a grant that nobody received, and the claim is
  * withdrawn if the call ends without a grant.
  */
 
 import type { AcquireRequest, Answer } from "../backend.js";
 import { AcquireCall } from "./calls.js";
 import { ForbiddenError, TicketingError } from "../errors.js";
-import { Claim, Grant } from "../lease/grant.js";
+import { Claim } from "./claim.js";
+import { Grant } from "../lease/grant.js";
 import type { Time, Timer } from "../lease/time.js";
 
 /** The first and the longest pause before an acquire is retried at a busy server. */
@@ -32,8 +33,6 @@ export class Acquisition {
   private pauseMs = BUSY_PAUSE_MS_FIRST;
   /** True if a server that led had an attempt in its queue. */
   private wasQueued = false;
-  /** True if an attempt at level 1 has an unknown outcome. Nothing can withdraw it. */
-  private hasLostRequest = false;
   private isEnded = false;
 
   constructor(
@@ -68,12 +67,11 @@ export class Acquisition {
     this.current = undefined;
     if (answer instanceof Grant) return this.end(answer);
     this.wasQueued ||= call.wasQueued;
-    this.hasLostRequest ||= !answer.definitive && !call.isClaimed;
     const leftMs = this.request.deadline - this.time.now();
-    if (this.request.asksAgain && leftMs > 0) {
+    if (this.request.retries && leftMs > 0) {
       if (!answer.definitive || (answer.code === "timeout" && call.outlastsFrame)) return this.attempt();
-      // At level 1 a refusal has no cause, so it may be one that waiting does not fix.
-      const mayPass = answer.code === "busy" && call.isClaimed && !(answer instanceof ForbiddenError);
+      // A refusal without a cause may be one that waiting does not fix.
+      const mayPass = answer.busyCause !== undefined && answer.busyCause !== "forbidden";
       if (mayPass && !this.request.isImmediate) return this.retryAfterPause(answer, leftMs);
     }
     this.end(this.explain(answer));
@@ -93,7 +91,7 @@ export class Acquisition {
     if (!error.definitive) return error;
     // A leader answers `T` only if the claim does not hold the key.
     const isSettled = error.code === "timeout" || error instanceof ForbiddenError;
-    if (this.hasLostRequest || (this.claim.openAttempts > 0 && !isSettled)) {
+    if (this.claim.strayAttempts > 0 || (this.claim.openAttempts > 0 && !isSettled)) {
       const detail = `an earlier attempt had no answer, and then: ${error.message}`;
       return new TicketingError("indeterminate", detail);
     }

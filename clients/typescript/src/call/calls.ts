@@ -8,7 +8,8 @@ import type { AcquireState } from "./acquire-state.js";
 import type { AcquireRequest, ReleaseOutcome } from "../backend.js";
 import type { DisconnectReason, TicketingError } from "../errors.js";
 import { type QueryReply, WAIT_SECONDS_MAX } from "../connection/frames.js";
-import type { Claim, Grant } from "../lease/grant.js";
+import type { Claim } from "./claim.js";
+import type { Grant } from "../lease/grant.js";
 import type { ClockReading, Timer } from "../lease/time.js";
 
 /** What a call needs of the connection on which it was sent. */
@@ -26,8 +27,8 @@ export class AcquireCall {
   waitEnd = 0;
   /** True if a server that led had the request in its queue before it refused the connection. */
   wasQueued = false;
-  /** True if it was last sent at level 2, under its claim. */
-  isClaimed = false;
+  /** The claim under which it was last sent. */
+  sentUnder: Claim;
   /** True if the call's wait is longer than that of the frame. */
   outlastsFrame = false;
   /** The number of the request, by which its answer is found. */
@@ -39,7 +40,9 @@ export class AcquireCall {
     readonly claim: Claim,
     /** Answers the caller. Further answers are ignored. */
     readonly answer: (answer: Grant | TicketingError) => void,
-  ) {}
+  ) {
+    this.sentUnder = claim;
+  }
 
   /** Returns the wait for a frame that is sent at `now`: what is left, rounded up to seconds. */
   waitSeconds(now: number): number {
@@ -61,10 +64,12 @@ export class ReleaseCall {
     readonly token: bigint,
     /** Answers the caller. Further answers are ignored. */
     readonly answer: (answer: ReleaseOutcome | TicketingError) => void,
+    /** A ticket's grant, which is released by its token and claim. */
+    readonly grant?: Grant,
   ) {}
 }
 
-/** A renewal, a withdrawal or a poll: a request of level 2 that is safe to repeat at the next leader. */
+/** A renewal, a withdrawal or a poll: a request that is safe to repeat at the next leader. */
 export interface Query {
   readonly key: string;
   /** The op of its answer, unless that is a refusal. */
@@ -73,6 +78,10 @@ export interface Query {
   readonly waitMs?: number;
   /** The time without an answer after which the connection is suspect. */
   readonly patienceMs?: number;
+  /** True if it outlasts a refused token or certificate. */
+  readonly isLasting: boolean;
+  /** It fails if no leader has had it for `ms`, or if the answer, due after `dueMs`, is that late. */
+  readonly contact?: { readonly ms: number; readonly dueMs: number };
   frame(owner: bigint): Buffer;
   /** Gets each answer, also a late one, with the time before its request was sent. */
   replied?(reply: QueryReply, sentAt: ClockReading): void;
@@ -85,6 +94,8 @@ export class QueryCall {
   /** The connection that has it. */
   session: Carrier | undefined;
   timer: Timer | undefined;
+  /** The time since which no leader is known to have had it. */
+  searchStart = 0;
 
   constructor(readonly query: Query) {}
 }

@@ -11,11 +11,13 @@ import { type AcquireEvent, react } from "./acquire-state.js";
 import { Acquisition, type Attempts } from "./acquisition.js";
 import type { AcquireRequest, Answer, Cancel, ReleaseOutcome } from "../backend.js";
 import { AcquireCall, type Call, type Query, QueryCall, ReleaseCall } from "./calls.js";
-import { type DisconnectReason, TicketingError, unsentError } from "../errors.js";
+import { type DisconnectReason, TicketingError, isDistrust, unsentError } from "../errors.js";
 import type { QueryReply } from "../connection/frames.js";
-import { type Claim, Grant } from "../lease/grant.js";
+import type { Claim } from "./claim.js";
+import { mustNotRelease } from "../legacy.js";
+import { Grant } from "../lease/grant.js";
 import { withdrawal } from "./queries.js";
-import { Routes } from "../connection/routes.js";
+import { Routes, UNLISTED } from "../connection/routes.js";
 import { type Link, Session, type SessionEvents } from "../connection/session.js";
 import { type Logger, isAddress } from "../api/settings.js";
 import type { Time, Timer } from "../lease/time.js";
@@ -41,6 +43,18 @@ const REPEAT_AHEAD_MS = 5000;
 /** The longest time that closing takes. */
 const CLOSE_TIMEOUT_MS = 5000;
 
+/** The time that a leader has to reply after another node has named it. Then the former leader is checked. */
+const HEARSAY_TIMEOUT_MS = 1000;
+
+export interface DispatcherOptions {
+  readonly followedMax?: number;
+  readonly logger?: Logger;
+  /** Is called for each new call. */
+  readonly demanded?: () => void;
+  /** Reads the files of the credentials again, and returns whether they have changed. */
+  readonly reread?: () => boolean;
+}
+
 export class Dispatcher implements SessionEvents, Attempts {
   private readonly routes: Routes<Session>;
   /** The calls that no connection has, in the order of their arrival. */
@@ -52,6 +66,11 @@ export class Dispatcher implements SessionEvents, Attempts {
   private readonly releases = new Set<ReleaseCall>();
   private nextOwner = 1n;
   private routeTimer: Timer | undefined;
+  /** True once a node has accepted the credentials. From then on a refusal may be part of a rotation. */
+  private wasAccepted = false;
+  /** The newest refusal of the auth token, until a leader serves. */
+  private authRefusal: DisconnectReason | undefined;
+  private loggedLeader: string | undefined;
   private isClosing = false;
   /** True once no call and no connection is left. */
   isClosed = false;
@@ -63,7 +82,7 @@ export class Dispatcher implements SessionEvents, Attempts {
     addresses: readonly string[],
     private readonly time: Time,
     private readonly dialNow: (index: number) => void,
-    private readonly options: { readonly followedMax?: number; readonly logger?: Logger } = {},
+    private readonly options: DispatcherOptions = {},
   ) {
     this.routes = new Routes(addresses, (former) => this.superseded(former), options.followedMax);
     this.closed = new Promise((resolve) => (this.resolveClosed = resolve));
@@ -114,32 +133,46 @@ export class Dispatcher implements SessionEvents, Attempts {
       call.timer = this.time.after(timeoutMs, () => {
         // A poll changes nothing, so its outcome is never unknown.
         const isUnknown = call.session !== undefined && query.op !== "h";
-        this.queryAnswered(call, isUnknown ? new TicketingError("indeterminate") : this.routes.unserved());
+        this.queryAnswered(call, isUnknown ? new TicketingError("indeterminate") : this.unserved());
       });
     }
-    this.queryQueue.add(call);
-    this.sendQueued();
+    call.searchStart = this.time.now();
+    this.awaitContact(call, call.searchStart);
+    this.submit(call);
     return () => void this.endQuery(call);
   }
 
   /** Releases a grant. */
-  release(key: string, token: bigint, answer: Answer<ReleaseOutcome>, timeoutMs = RELEASE_TIMEOUT_MS) {
+  release(key: string, token: bigint, answer: Answer<ReleaseOutcome>, grant?: Grant, timeoutMs = RELEASE_TIMEOUT_MS) {
+    if (mustNotRelease(grant)) return answer("not_current");
     if (this.isClosed || this.releases.size >= RELEASES_MAX) {
       return answer(new TicketingError(this.isClosed ? "closed" : "too_many_calls"));
     }
-    const call = new ReleaseCall(key, token, answer);
+    const call = new ReleaseCall(key, token, answer, grant);
     this.releases.add(call);
     call.timer = this.time.after(timeoutMs, () => {
       if (call.session) call.wasTried = true;
-      this.failRelease(call, this.routes.unserved());
+      this.failRelease(call, this.unserved());
     });
     this.submit(call);
   }
 
-  /** Releases a grant that no caller has. If that fails, its lease ends it. */
-  giveBack({ key, token, claim }: Grant): void {
-    if (claim) claim.abandon();
-    else this.release(key, token, () => {});
+  /** Returns why requests get no answer. */
+  unserved(): TicketingError {
+    // A node that is dialled again counts as connected until it has refused the token again.
+    const isUnanswered = this.routes.sessions().every(({ replies }) => replies === 0);
+    return this.authRefusal && isUnanswered ? unsentError(this.authRefusal) : this.routes.unserved();
+  }
+
+  /** Returns whether the credentials have changed, and then dials the nodes that refused the former ones. */
+  reread(): boolean {
+    if (!this.options.reread?.()) return false;
+    for (const index of this.routes.forgetDistrust()) this.dialNow(index);
+    return true;
+  }
+
+  isIdle(): boolean {
+    return [this.acquisitions, this.acquires, this.releases, this.queries].every(({ size }) => size === 0);
   }
 
   /**
@@ -188,14 +221,14 @@ export class Dispatcher implements SessionEvents, Attempts {
   acquireSent(call: AcquireCall): void {
     if (!call.outlastsFrame) return;
     const ms = call.waitEnd - this.time.now();
-    if (!call.isClaimed) return this.setDeadline(call, ms);
+    if (!call.sentUnder.isStored) return this.setDeadline(call, ms);
     call.timer?.cancel();
     call.timer = this.time.after(ms - REPEAT_AHEAD_MS, () => this.abandonAttempt(call));
   }
 
   acquireAnswered(call: AcquireCall, answer: Grant | TicketingError): void {
     if (!(answer instanceof Grant)) {
-      if (call.isClaimed && answer.definitive) call.claim.openAttempts -= 1;
+      if (answer.definitive) call.sentUnder.refused();
       return this.happen(call, answer.code === "timeout" ? "timed_out" : "busy", answer);
     }
     if (react(call.state, "granted") === "deliver") {
@@ -203,17 +236,29 @@ export class Dispatcher implements SessionEvents, Attempts {
       return call.answer(answer);
     }
     // First, so that a client that is being closed waits for it.
-    if (answer.claim) answer.claim.grantUnused();
-    else this.giveBack(answer);
+    answer.claim.grantUnused(answer.token);
     this.failAcquire(call, new TicketingError("indeterminate"));
+  }
+
+  acquireDropped(call: AcquireCall): void {
+    call.wasQueued = true;
+    call.sentUnder.refused();
+    if (react(call.state, "session_refused") !== "reroute") return this.happen(call, "session_refused");
+    call.owner = this.newOwner();
+    this.submit(this.unsend(call));
+  }
+
+  querySent(call: QueryCall): void {
+    this.awaitContact(call, this.time.now() + (call.query.contact?.dueMs ?? 0));
   }
 
   queryAnswered(call: QueryCall, answer: QueryReply | TicketingError): void {
     if (this.endQuery(call)) call.query.answer(answer);
   }
 
-  unsupported(call: AcquireCall | QueryCall): void {
-    this.fail(call, new TicketingError("unsupported"));
+  unsupported(call: Call): void {
+    if (call instanceof ReleaseCall) this.releaseAnswered(call, call.wasTried ? "over" : "not_current");
+    else this.fail(call, new TicketingError("unsupported"));
   }
 
   suspect(session: Session): void {
@@ -234,20 +279,28 @@ export class Dispatcher implements SessionEvents, Attempts {
   }
 
   served(session: Session): void {
+    [this.wasAccepted, this.authRefusal] = [true, undefined];
     this.routes.answered(session.index);
     this.sendQueued();
   }
 
   leaderAnnounced(session: Session, address: string): boolean {
     this.follow(address);
+    const former = this.routes.leaderSession();
     const leader = this.routes.leaderAnnounced(session.index, address, this.time.now());
     if (leader !== undefined) this.dialNow(leader);
+    const named = this.routes.leaderSession();
+    if (former && named && named !== former && named !== session) this.doubt(named, former);
     this.sendQueued();
     return !this.routes.isOtherNode(session.index, address);
   }
 
   refused(session: Session, address: string | undefined): void {
     if (address === undefined) return this.routes.noLeaderKnown();
+    if (this.routes.isUnlisted(address) && address !== this.loggedLeader) {
+      this.loggedLeader = address;
+      this.options.logger?.warn(`ticketing: the leader is at ${address}, which ${UNLISTED}`);
+    }
     this.follow(address);
     const leader = this.routes.moved(session.index, address, this.time.now());
     if (leader !== undefined) this.dialNow(leader);
@@ -259,19 +312,16 @@ export class Dispatcher implements SessionEvents, Attempts {
 
   ended(session: Session, reason: DisconnectReason): void {
     this.routes.disconnected(session.index, reason, this.time.now());
+    this.wasAccepted ||= session.level > 0;
+    if (reason.kind === "auth") this.authRefusal = reason;
     const event = endEvent(reason);
     const rerouted = new Set<Call>();
     const failed: AcquireCall[] = [];
     for (const call of session.acquires.values()) {
       if (call.sent && session.hasAnsweredSince(call.sent.at)) call.wasQueued = true;
-      if (call.isClaimed && event !== "session_lost") call.claim.openAttempts -= 1;
-      if (react(call.state, event) !== "reroute") {
-        failed.push(call);
-        continue;
-      }
-      call.state = "unsent";
-      this.setDeadline(call, call.request.deadline - this.time.now());
-      rerouted.add(call);
+      if (event !== "session_lost") call.sentUnder.refused();
+      if (react(call.state, event) === "reroute") rerouted.add(this.unsend(call));
+      else failed.push(call);
     }
     // A server that refuses the auth token has read nothing behind it, and one that does not lead has
     // done nothing.
@@ -280,9 +330,34 @@ export class Dispatcher implements SessionEvents, Attempts {
     // They are older than those in the queue.
     this.queue = new Set([...rerouted, ...this.queue]);
     this.requeueQueries(session);
-    const error = new TicketingError(event === "auth_refused" ? "auth" : "indeterminate", reason.detail);
+    const error = new TicketingError("indeterminate", reason.detail);
     for (const call of failed) if (this.acquires.has(call)) this.happen(call, event, error);
     this.sendQueued();
+  }
+
+  private unsend(call: AcquireCall): AcquireCall {
+    call.state = "unsent";
+    this.setDeadline(call, call.request.deadline - this.time.now());
+    return call;
+  }
+
+  /** An outdated announcement may name a leader that has gone silent. The true one does not announce itself again. */
+  private doubt(named: Session, former: Session): void {
+    const { replies } = named;
+    const check = () => {
+      const isSilent = this.routes.leaderSession() === named && named.replies === replies;
+      if (isSilent && this.routes.announcesItself(former.index)) former.askIfLeading();
+    };
+    this.time.after(HEARSAY_TIMEOUT_MS, check, "background");
+  }
+
+  /** Fails the poll of a watch unless it is sent or answered soon after the time `from`. */
+  private awaitContact(call: QueryCall, from: number): void {
+    if (!call.query.contact) return;
+    call.timer?.cancel();
+    call.timer = this.time.after(Math.max(0, from + call.query.contact.ms - this.time.now()), () => {
+      this.queryAnswered(call, new TicketingError("no_leader", undefined, this.unserved().message));
+    });
   }
 
   private follow(address: string): void {
@@ -298,7 +373,7 @@ export class Dispatcher implements SessionEvents, Attempts {
     this.queue = new Set([...this.takeReleases(former, true), ...this.queue]);
     this.requeueQueries(former);
     for (const call of [...former.acquires.values()]) {
-      if (call.isClaimed && call.request.asksAgain && call.state === "sent") this.abandonAttempt(call);
+      if (call.sentUnder.isStored && call.request.retries && call.state === "sent") this.abandonAttempt(call);
     }
   }
 
@@ -307,6 +382,8 @@ export class Dispatcher implements SessionEvents, Attempts {
       if (call.session !== session || !this.queries.has(call)) continue;
       call.session = undefined;
       this.queryQueue.add(call);
+      if (session.hasServed) call.searchStart = this.time.now();
+      this.awaitContact(call, call.searchStart);
     }
   }
 
@@ -323,22 +400,35 @@ export class Dispatcher implements SessionEvents, Attempts {
   }
 
   private submit(call: Call): void {
-    this.queue.add(call);
-    this.sendQueued();
+    if (call instanceof QueryCall) this.queryQueue.add(call);
+    else this.queue.add(call);
+    this.options.demanded?.();
+    this.sendQueued(call);
   }
 
-  /** Gives the queued calls to the node that leads, if there is one and it takes them. */
-  private sendQueued(): void {
+  /**
+   * Returns whether a call keeps waiting although no address serves. No caller could retry a release or a
+   * withdrawal, and the failure may be what made it necessary. Renewals, watches and acquires that retry
+   * outlast a rotation. A client that was never accepted is misconfigured, and fails at once.
+   */
+  private outlasts(call: Call, failure: DisconnectReason): boolean {
+    if (!this.wasAccepted) return false;
+    if (call instanceof ReleaseCall) return call.token !== 0n;
+    if (call instanceof AcquireCall) return call.request.retries && isDistrust(failure);
+    return call.query.op === "d" || (call.query.isLasting && isDistrust(failure));
+  }
+
+  /** Gives the queued calls to the node that leads, if there is one and it takes them. `added` is a new one. */
+  private sendQueued(added?: Call): void {
     if (this.queue.size === 0 && this.queryQueue.size === 0) return;
     const route = this.routes.choose(this.time.now());
     if ("session" in route) return route.session.write(this.queryQueue, this.queue);
     if ("failure" in route) {
-      // No caller could retry a withdrawal, and the failure may be what made it necessary. So it waits.
-      const queries = [...this.queryQueue].filter(({ query }) => query.op !== "d");
-      const calls = [...queries, ...this.queue];
+      const queued = added ? [added] : [...this.queryQueue, ...this.queue];
+      const calls = queued.filter((call) => !this.outlasts(call, route.failure));
+      if (calls.length === 0 || this.reread()) return;
       // An answer may start another call, which must not find these here again.
-      for (const call of queries) this.queryQueue.delete(call);
-      this.queue.clear();
+      for (const call of calls) (call instanceof QueryCall ? (this.queryQueue as Set<Call>) : this.queue).delete(call);
       for (const call of calls) this.fail(call, unsentError(route.failure));
       return;
     }
@@ -353,7 +443,7 @@ export class Dispatcher implements SessionEvents, Attempts {
     const action = react(call.state, event);
     switch (action) {
       case "fail_unserved":
-        return this.failAcquire(call, this.routes.unserved());
+        return this.failAcquire(call, this.unserved());
       case "forget":
         return this.endAcquire(call);
       case "await_refusal": {
@@ -435,9 +525,7 @@ export class Dispatcher implements SessionEvents, Attempts {
   }
 
   private endIfIdle(): void {
-    if (!this.isClosing) return;
-    const calls = [this.acquisitions, this.acquires, this.releases, this.queries];
-    if (calls.every(({ size }) => size === 0)) this.endAll();
+    if (this.isClosing && this.isIdle()) this.endAll();
   }
 
   /** Ends all calls and connections. */
@@ -463,6 +551,5 @@ export class Dispatcher implements SessionEvents, Attempts {
 
 /** Returns what the end of a connection means for the acquires on it. */
 function endEvent({ kind }: DisconnectReason): AcquireEvent {
-  if (kind === "refused" || kind === "not_leading") return "session_refused";
-  return kind === "auth" ? "auth_refused" : "session_lost";
+  return kind === "refused" || kind === "not_leading" || kind === "auth" ? "session_refused" : "session_lost";
 }

@@ -1,19 +1,21 @@
 /** Renewals, withdrawals and polls: their frames, and what their answers mean. */
 
-import type { Answer, Holders } from "../backend.js";
+import type { Answer, Holders, PollLimits } from "../backend.js";
 import type { Query } from "./calls.js";
 import { TicketingError, refusalError } from "../errors.js";
 import { type QueryReply, renewFrame, watchFrame, withdrawFrame } from "../connection/frames.js";
-import type { Claim, Grant } from "../lease/grant.js";
+import type { Claim } from "./claim.js";
+import type { Grant } from "../lease/grant.js";
 import type { Logger } from "../api/settings.js";
 
-export function renewal(grant: Grant, claim: Claim, answer: Answer<undefined>): Query {
-  const { key, token, leaseMs } = grant;
+export function renewal(grant: Grant, answer: Answer<undefined>): Query {
+  const { claim, key, token, leaseMs, marginMs } = grant;
   const lease = grant.nextLeaseSeconds();
   return {
     key,
     op: "k",
-    patienceMs: leaseMs / 3,
+    isLasting: true,
+    patienceMs: (leaseMs - marginMs) / 3,
     frame: (owner) => renewFrame(lease, owner, token, claim.secret, key),
     replied(reply, since) {
       if (reply.op === "k") grant.extend(since, lease * 1000, reply.leaseMs);
@@ -28,7 +30,8 @@ export function withdrawal(claim: Claim, logger: Logger | undefined): Query {
   return {
     key,
     op: "d",
-    frame: (owner) => withdrawFrame(owner, claim.secret, key),
+    isLasting: true,
+    frame: (owner) => withdrawFrame(owner, 0n, claim.secret, key),
     answer(reply) {
       claim.isWithdrawing = false;
       const error = errorOf(reply);
@@ -39,11 +42,14 @@ export function withdrawal(claim: Claim, logger: Logger | undefined): Query {
   };
 }
 
-export function poll(key: string, version: bigint, waitSeconds: number, answer: Answer<Holders>): Query {
+export function poll(key: string, version: bigint, limits: PollLimits, answer: Answer<Holders>): Query {
+  const { waitSeconds, timeoutMs, contactMs } = limits;
   return {
     key,
     op: "h",
     waitMs: waitSeconds * 1000,
+    isLasting: timeoutMs === undefined,
+    ...(contactMs && { contact: { ms: contactMs, dueMs: version === 0n ? 0 : waitSeconds * 1000 } }),
     frame: (owner) => watchFrame(waitSeconds, owner, version, key),
     answer: (reply) => answer(errorOf(reply) ?? (reply as Holders)),
   };

@@ -1,6 +1,6 @@
 /** The backend for real servers. It passes each call to the dispatcher. */
 
-import type { AcquireRequest, Answer, Backend, Cancel, Holders, ReleaseOutcome } from "../backend.js";
+import type { AcquireRequest, Answer, Backend, Cancel, Holders, PollLimits, ReleaseOutcome } from "../backend.js";
 import type { Dispatcher } from "./dispatcher.js";
 import { TicketingError } from "../errors.js";
 import type { Grant } from "../lease/grant.js";
@@ -12,6 +12,7 @@ export const TICKET_WATCHES_MAX = 256;
 
 export class Remote implements Backend {
   spareWatches = TICKET_WATCHES_MAX;
+  readonly held = new Set<Grant>();
 
   constructor(
     private readonly dispatcher: Dispatcher,
@@ -23,22 +24,25 @@ export class Remote implements Backend {
     return this.dispatcher.acquire(request, answer);
   }
 
-  giveBack(grant: Grant): void {
-    this.dispatcher.giveBack(grant);
-  }
-
   renew(grant: Grant, timeoutMs: number, answer: Answer<undefined>): Cancel {
-    if (grant.claim) return this.dispatcher.ask(renewal(grant, grant.claim, answer), timeoutMs);
+    grant.obstacle = () => this.dispatcher.unserved().message;
+    if (grant.claim.isStored) return this.dispatcher.ask(renewal(grant, answer), timeoutMs);
     answer(new TicketingError("unsupported"));
     return () => {};
   }
 
-  poll(key: string, version: bigint, waitSeconds: number, timeoutMs: number, answer: Answer<Holders>): Cancel {
-    return this.dispatcher.ask(poll(key, version, waitSeconds, answer), timeoutMs);
+  poll(key: string, version: bigint, limits: PollLimits, answer: Answer<Holders>): Cancel {
+    return this.dispatcher.ask(poll(key, version, limits, answer), limits.timeoutMs ?? Infinity);
   }
 
-  release(key: string, token: bigint, answer: Answer<ReleaseOutcome>, timeoutMs?: number): void {
-    this.dispatcher.release(key, token, answer, timeoutMs);
+  release(key: string, token: bigint, answer: Answer<ReleaseOutcome>, grant?: Grant, timeoutMs?: number): void {
+    this.dispatcher.release(key, token, answer, grant, timeoutMs);
+  }
+
+  /** Returns whether the client holds a lock or has a call pending. */
+  isInDemand(): boolean {
+    for (const grant of this.held) if (!grant.loss) return true;
+    return !this.dispatcher.isIdle();
   }
 
   async close(): Promise<void> {

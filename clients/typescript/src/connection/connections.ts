@@ -6,7 +6,7 @@ import type { Backend } from "../backend.js";
 import { Connector } from "./connector.js";
 import { Dispatcher } from "../call/dispatcher.js";
 import { Remote } from "../call/remote.js";
-import { type ClientOptions, type Logger, checkOptions } from "../api/settings.js";
+import { type ClientOptions, Credentials, DEFAULT_LOGGER, type Logger, checkOptions } from "../api/settings.js";
 import { systemTime } from "../lease/time.js";
 
 /** The maximum number of leaders' addresses that a client keeps beside the configured ones. */
@@ -14,7 +14,8 @@ const FOLLOWED_MAX = 8;
 
 const debug = debuglog("ticketing");
 
-const DEFAULT_LOGGER: Logger = {
+/** Connections come and go in normal operation, so they are no warnings of the process. */
+const DIAL_LOGGER: Logger = {
   debug: (message) => debug("%s", message),
   warn: (message) => debug("%s", message),
 };
@@ -22,7 +23,8 @@ const DEFAULT_LOGGER: Logger = {
 /** Checks the options, and starts to connect. */
 export function connect(options: ClientOptions): Backend {
   checkOptions(options);
-  const { authToken = "", tls, followLeader, logger = DEFAULT_LOGGER } = options;
+  const credentials = new Credentials(options);
+  const { followLeader = credentials.areNodesVerified, logger = DEFAULT_LOGGER } = options;
   const addresses = [...new Set(options.addresses)];
   const connectors = new Map<number, Connector>();
 
@@ -30,15 +32,23 @@ export function connect(options: ClientOptions): Backend {
   function dialNow(index: number): void {
     const running = connectors.get(index);
     if (running && !running.isStopped) return running.dialNow();
-    const connector = new Connector(dispatcher, index, { authToken, tls }, systemTime, logger);
+    const log = options.logger ?? DIAL_LOGGER;
+    const connector = new Connector(dispatcher, index, credentials, systemTime, log, () => remote.isInDemand());
     connectors.set(index, connector);
     void connector.run();
   }
 
-  const followedMax = followLeader ? FOLLOWED_MAX : 0;
-  const dispatcher = new Dispatcher(addresses, systemTime, dialNow, { followedMax, logger });
-  for (const index of addresses.keys()) dialNow(index);
-  return new Remote(dispatcher, logger, () => {
+  const dispatcher = new Dispatcher(addresses, systemTime, dialNow, {
+    followedMax: followLeader ? FOLLOWED_MAX : 0,
+    logger,
+    reread: () => credentials.reread(),
+    demanded() {
+      for (const connector of connectors.values()) connector.demanded();
+    },
+  });
+  const remote = new Remote(dispatcher, logger, () => {
     for (const connector of connectors.values()) connector.stop();
   });
+  for (const index of addresses.keys()) dialNow(index);
+  return remote;
 }

@@ -3,12 +3,13 @@
  *
  * Fault answered: many clients that reconnect at the same time to a node which has just restarted and
  * keep it busy. So there is a random pause before each new dial, which grows with each dial that
- * fails. News that the node there leads ends a pause, as the node can serve now.
+ * fails. News that the node there leads ends a pause, as the node can serve now. The pause stays
+ * short while the client holds a lock or has a call pending, so that no lease expires during it.
  */
 
 import { type Connection, Dial, type DialOptions } from "./dial.js";
 import type { Dispatcher } from "../call/dispatcher.js";
-import { type DisconnectReason, isRefusal } from "../errors.js";
+import { type DisconnectReason, isDistrust, isRefusal } from "../errors.js";
 import type { Session } from "./session.js";
 import type { Logger } from "../api/settings.js";
 import type { Time, Timer } from "../lease/time.js";
@@ -18,12 +19,15 @@ const PAUSE_FIRST_MS = 100;
 
 const PAUSE_MS_MAX = 3200;
 
+/** The longest pause while the client holds a lock or has a call pending. */
+const PAUSE_IN_DEMAND_MS_MAX = 200;
+
 /** The time after which a connection counts as one that worked, even if nothing was asked on it. */
 const WORKING_AFTER_MS = 5000;
 
 export class Connector {
   private dialling: Dial | undefined;
-  private pause: { readonly timer: Timer; readonly end: () => void } | undefined;
+  private pause: { readonly timer: Timer; readonly end: () => void; readonly isIdle: boolean } | undefined;
   private readonly address: string;
   isStopped = false;
 
@@ -33,6 +37,7 @@ export class Connector {
     private readonly options: DialOptions,
     private readonly time: Time,
     private readonly logger: Logger,
+    private readonly isInDemand: () => boolean,
   ) {
     this.address = dispatcher.address(index);
   }
@@ -43,7 +48,10 @@ export class Connector {
     let logged: string | undefined;
     while (!this.isStopped) {
       const started = this.time.now();
+      const { tls } = this.options;
       const dialled = await this.dial();
+      // A failure with authorities that were replaced meanwhile says nothing about the new ones.
+      if (!("socket" in dialled) && tls !== this.options.tls) continue;
       let reason: DisconnectReason;
       if ("socket" in dialled) {
         this.logger.debug(`ticketing: connected to ${this.address}`);
@@ -64,6 +72,7 @@ export class Connector {
       this.logger[message === logged || isRefusal(reason) ? "debug" : "warn"](message);
       logged = message;
       await this.rest(pauseMs(failures, Math.random()));
+      if (isDistrust(reason)) this.dispatcher.reread();
       failures += 1;
     }
   }
@@ -83,6 +92,11 @@ export class Connector {
   /** The node there is said to lead, so dialling it is worthwhile. */
   dialNow(): void {
     this.pause?.end();
+  }
+
+  /** A call has started. It ends only the late part of a pause, so that many calls do not cause as many dials. */
+  demanded(): void {
+    if (this.pause?.isIdle) this.pause.end();
   }
 
   stop(): void {
@@ -124,7 +138,12 @@ export class Connector {
         this.pause = undefined;
         resolve();
       };
-      this.pause = { timer: this.time.after(ms, end), end };
+      const firstMs = Math.min(ms, PAUSE_IN_DEMAND_MS_MAX * (0.5 + 0.5 * Math.random()));
+      const continueIfIdle = () => {
+        if (ms === firstMs || this.isInDemand()) end();
+        else this.pause = { timer: this.time.after(ms - firstMs, end), end, isIdle: true };
+      };
+      this.pause = { timer: this.time.after(firstMs, continueIfIdle), end, isIdle: false };
     });
   }
 }

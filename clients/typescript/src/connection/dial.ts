@@ -6,7 +6,7 @@ import * as tls from "node:tls";
 import type { DisconnectReason } from "../errors.js";
 import { proof, readChallenge } from "./handshake.js";
 import type { TlsOptions } from "../api/settings.js";
-import { type Time, type Timer } from "../lease/time.js";
+import type { Time, Timer } from "../lease/time.js";
 
 /**
  * The time limit for resolving a name. It is not part of the next one: if a host's first nameserver is

@@ -18,9 +18,12 @@ export const HOLDERS_MAX = 1024;
 /** A release of token 0 with this key asks for the server's level. */
 export const HELLO_KEY = "\0level2";
 
+/** Shows the server that a client with a queued acquire is alive. */
+export const PING = Buffer.from("p\n");
+
 /** The longest frame in bytes, without its newline. */
 const FRAME_BYTES_MAX = 192;
-const LEVEL_2_FRAME_BYTES_MAX = 512;
+const LONG_FRAME_BYTES_MAX = 512;
 
 const NEWLINE = 0x0a;
 
@@ -44,9 +47,14 @@ const HEADER_BYTES = new Map([
 ]);
 
 /** A server's frame. */
+export type WireReply =
+  | (Addressed & { readonly op: "A"; readonly token: bigint })
+  | (Addressed & { readonly op: "B" })
+  | Reply;
+
+/** A frame that a session handles. */
 export type Reply =
-  | { readonly op: "A"; readonly token: bigint; readonly owner: bigint; readonly key: string }
-  | { readonly op: "T" | "B"; readonly owner: bigint; readonly key: string }
+  | (Addressed & { readonly op: "T" })
   | { readonly op: "R" | "N"; readonly token: bigint; readonly key: string }
   | { readonly op: "M" | "L"; readonly address: string }
   | { readonly op: "E"; readonly reason: string }
@@ -56,9 +64,9 @@ export type Reply =
 
 /** The answer to a renewal, a withdrawal or a poll. An acquire can get a `b`, too. */
 export type QueryReply =
-  | (Addressed & { readonly op: "b"; readonly cause: Cause })
+  | (Addressed & { readonly op: "b"; readonly cause: Cause | undefined })
   | (Addressed & { readonly op: "k"; readonly leaseMs: number })
-  | (Addressed & { readonly op: "d" })
+  | (Addressed & { readonly op: "d"; readonly isReleased: boolean })
   | HoldersReply;
 
 type HoldersReply = Addressed & { readonly op: "h"; readonly version: bigint; readonly holders: Holder[] };
@@ -93,25 +101,10 @@ export function labelFault(label: string): string | undefined {
   return bytes <= LABEL_BYTES_MAX ? undefined : `a label has at most ${LABEL_BYTES_MAX} bytes, not ${bytes}`;
 }
 
-/** Returns the frame that asks for a lock. `wait` and `lease` are in seconds. */
-export function acquireFrame(wait: number, lease: number, owner: bigint, key: string): Buffer {
-  const frame = Buffer.allocUnsafe(12 + Buffer.byteLength(key));
-  frame.write("A", 0);
-  frame[1] = wait;
-  frame[2] = lease;
-  frame.writeBigUInt64BE(owner, 3);
-  frame.write(key, 11);
-  frame[frame.length - 1] = NEWLINE;
-  return frame;
-}
-
-/** Returns the frame that releases a grant. */
+/** Returns the frame that releases a grant by its token. */
 export function releaseFrame(token: bigint, key: string): Buffer {
-  const frame = Buffer.allocUnsafe(10 + Buffer.byteLength(key));
-  frame.write("R", 0);
+  const frame = emptyFrame("R", 8, key);
   frame.writeBigUInt64BE(token, 1);
-  frame.write(key, 9);
-  frame[frame.length - 1] = NEWLINE;
   return frame;
 }
 
@@ -142,11 +135,11 @@ export function renewFrame(lease: number, owner: bigint, token: bigint, claim: U
   return frame;
 }
 
-/** Returns the frame that withdraws a claim, whatever its token. */
-export function withdrawFrame(owner: bigint, claim: Uint8Array, key: string): Buffer {
+/** Returns the frame that ends a claim's grant with this token, or with 0 whatever it holds or waits for. */
+export function withdrawFrame(owner: bigint, token: bigint, claim: Uint8Array, key: string): Buffer {
   const frame = emptyFrame("w", 32, key);
   frame.writeBigUInt64BE(owner, 1);
-  frame.writeBigUInt64BE(0n, 9);
+  frame.writeBigUInt64BE(token, 9);
   frame.set(claim, 17);
   return frame;
 }
@@ -160,7 +153,7 @@ export function watchFrame(wait: number, owner: bigint, version: bigint, key: st
 }
 
 /** Returns a frame whose header is still to be filled. */
-function emptyFrame(op: string, headerBytes: number, body: string): Buffer {
+export function emptyFrame(op: string, headerBytes: number, body: string): Buffer {
   const frame = Buffer.allocUnsafe(2 + headerBytes + Buffer.byteLength(body));
   frame.write(op, 0);
   frame.write(body, 1 + headerBytes);
@@ -175,7 +168,7 @@ export class ReplyDecoder {
   private list: { readonly reply: HoldersReply; readonly count: number } | undefined;
 
   /** Yields each frame that is complete. Throws {@link MalformedFrame} at the first malformed one. */
-  *decode(piece: Buffer): Generator<Reply> {
+  *decode(piece: Buffer): Generator<WireReply> {
     const bytes = this.rest.length > 0 ? Buffer.concat([this.rest, piece]) : piece;
     let start = 0;
     for (;;) {
@@ -190,7 +183,7 @@ export class ReplyDecoder {
   }
 
   /** Returns the reply that this frame completes. */
-  private take(bytes: Buffer, start: number, end: number): Reply | undefined {
+  private take(bytes: Buffer, start: number, end: number): WireReply | undefined {
     if ((bytes[start] === "e".charCodeAt(0)) !== (this.list !== undefined)) {
       throw new MalformedFrame("a list of holders has another length than it says");
     }
@@ -217,15 +210,15 @@ function frameEnd(bytes: Buffer, start: number): number | undefined {
   const header = HEADER_BYTES.get(op);
   if (header === undefined) throw new MalformedFrame(`unknown op ${JSON.stringify(op)}`);
   const end = bytes.indexOf(NEWLINE, start + 1 + header);
-  const bytesMax = op >= "a" ? LEVEL_2_FRAME_BYTES_MAX : FRAME_BYTES_MAX;
+  const bytesMax = op >= "a" ? LONG_FRAME_BYTES_MAX : FRAME_BYTES_MAX;
   if ((end < 0 ? bytes.length : end) - start > bytesMax) {
     throw new MalformedFrame("a frame is too long");
   }
   return end < 0 ? undefined : end;
 }
 
-function parse(bytes: Buffer, start: number, end: number): Reply {
-  const op = String.fromCharCode(bytes[start] ?? 0) as Reply["op"];
+function parse(bytes: Buffer, start: number, end: number): WireReply {
+  const op = String.fromCharCode(bytes[start] ?? 0) as WireReply["op"];
   const body = (header: number) => text(bytes.subarray(start + 1 + header, end));
   const addressed = (header: number) => ({
     owner: bytes.readBigUInt64BE(start + 1),
@@ -250,7 +243,7 @@ function parse(bytes: Buffer, start: number, end: number): Reply {
     case "k":
       return { op, ...addressed(12), leaseMs: bytes.readUInt32BE(start + 9) };
     case "d":
-      return { op, ...addressed(9) };
+      return { op, ...addressed(9), isReleased: bytes[start + 9] === 1 };
     case "h":
       return { op, ...addressed(18), version: bytes.readBigUInt64BE(start + 9), holders: [] };
     case "A": {

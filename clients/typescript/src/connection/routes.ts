@@ -20,13 +20,15 @@
  * other by other addresses), any connection is tried after a short pause.
  */
 
-import { type DisconnectReason, TicketingError, isRefusal } from "../errors.js";
+import { type DisconnectReason, TicketingError, isDistrust, isRefusal, unsentError } from "../errors.js";
 
 /** The time that a new connection has for an announcement before its node is tried without one. */
 const ANNOUNCEMENT_TIMEOUT_MS = 50;
 
 /** The same in a cluster, whose nodes announce a leader as soon as they know one: an election. */
 const LEADER_TIMEOUT_MS = 3000;
+
+export const UNLISTED = "is not among the addresses: add it, or set followLeader or TICKETING_FOLLOW";
 
 /** The last announcement that a node made on its connection. */
 type Announcement =
@@ -122,6 +124,29 @@ export class Routes<S> {
     return other >= 0 && other !== index && (other < this.configured || index >= this.configured);
   }
 
+  /** Returns the connection to the node that counts as the leader. */
+  leaderSession(): S | undefined {
+    const index = this.leader ?? this.served;
+    return index === undefined ? undefined : this.node(index).connected?.session;
+  }
+
+  announcesItself(index: number): boolean {
+    const announced = this.node(index).connected?.announced;
+    return typeof announced === "object" && announced.leader === index;
+  }
+
+  /** Returns whether the client will not dial `address`. */
+  isUnlisted(address: string): boolean {
+    return this.followedMax === 0 && this.indexOf(address) < 0;
+  }
+
+  /** The credentials have changed. Returns the nodes that refused the former ones, which count as untried. */
+  forgetDistrust(): number[] {
+    const indexes = [...this.nodes.keys()].filter((index) => isDistrust(this.node(index).down));
+    for (const index of indexes) this.node(index).down = undefined;
+    return indexes;
+  }
+
   /** Returns the open connections. */
   sessions(): S[] {
     return this.nodes.flatMap((node) => (node.connected ? [node.connected.session] : []));
@@ -129,12 +154,16 @@ export class Routes<S> {
 
   /** Returns the error of a call whose time is over before a connection could take it. */
   unserved(): TicketingError {
+    const lasting = this.lastingFailure();
+    if (lasting) return unsentError(lasting);
     // A refusal ends the connection, but that node was reached.
     if (this.nodes.some((node) => node.connected || isRefusal(node.down))) {
       const leader = this.referredTo;
       const isListed = this.nodes.slice(0, this.configured).some((node) => node.address === leader);
-      if (leader === undefined || isListed) return new TicketingError("no_leader");
-      const problem = this.followedMax > 0 ? "could not be reached" : "is not among the addresses";
+      const distrust = this.nodes.find((node) => isDistrust(node.down))?.down;
+      const cause = distrust && unsentError(distrust).message;
+      if (leader === undefined || isListed) return new TicketingError("no_leader", cause);
+      const problem = this.followedMax > 0 ? "could not be reached" : UNLISTED;
       return new TicketingError("no_leader", `the leader is at ${leader}, which ${problem}`);
     }
     const detail = this.nodes.find((node) => node.down?.detail)?.down?.detail;

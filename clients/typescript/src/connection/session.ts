@@ -1,34 +1,34 @@
 /**
  * One connection: what was sent on it and has no answer yet.
  *
- * A lease counts from the latest moment that is surely before the grant. The server decides in the
- * order in which it answers. So if a release is answered before the grant, it was also sent before the
- * grant. While an acquire waits and no release is under way anyway, a probe is sent each second: a
- * release of token 0, which changes nothing. At level 2 the grant says how long its request waited.
+ * A lease counts from before its request was sent, plus the time that the grant reports as waited. While
+ * an acquire is unanswered, the session pings, so that the server can drop the waiters of a frozen client.
  *
  * The level is negotiated when the connection gets its first call. An older node that does not lead
  * refuses a hello, so one on every new connection would end each of them.
  */
 
-import { PROBE_KEY, type ReleaseOutcome } from "../backend.js";
-import { AcquireCall, type Call, QueryCall, ReleaseCall } from "../call/calls.js";
+import { LEADER_CHECK_KEY, type ReleaseOutcome } from "../backend.js";
+import { AcquireCall, type Call, QueryCall, type ReleaseCall } from "../call/calls.js";
 import { type DisconnectReason, TicketingError, refusalError } from "../errors.js";
 import {
   HELLO_KEY,
   MalformedFrame,
+  PING,
   type QueryReply,
   type Reply,
   ReplyDecoder,
   WAIT_SECONDS_MAX,
-  acquireFrame,
   claimedFrame,
   releaseFrame,
+  withdrawFrame,
 } from "./frames.js";
+import { Adapter } from "../legacy.js";
 import { Grant } from "../lease/grant.js";
 import { type ClockReading, type Time, type Timer, elapsed, later } from "../lease/time.js";
 
-/** The interval at which a connection with waiting acquires sends a release. */
-const PROBE_INTERVAL_MS = 1000;
+/** The interval between two pings. The server drops a session's waiters after 3 s without a byte. */
+const PING_INTERVAL_MS = 500;
 
 /** The time that a server has to answer a request that does not wait, before the connection is lost. */
 const RELEASE_ANSWER_MS_MAX = 6500;
@@ -54,8 +54,11 @@ export interface SessionEvents {
   /** The lock table's answer to an acquire. */
   acquireAnswered(call: AcquireCall, answer: Grant | TicketingError): void;
   queryAnswered(call: QueryCall, reply: QueryReply): void;
-  /** The call needs level 2, and was not sent. */
-  unsupported(call: AcquireCall | QueryCall): void;
+  /** The server dropped a queued acquire, because the connection was silent. */
+  acquireDropped(call: AcquireCall): void;
+  querySent(call: QueryCall): void;
+  /** The node is too old for the call, which was not sent. */
+  unsupported(call: Call): void;
   /** A renewal has no answer, so another node may lead. */
   suspect(session: Session): void;
   /** The node has shown that it leads, though another one counts as the leader. */
@@ -74,7 +77,7 @@ export interface SessionEvents {
   ended(session: Session, reason: DisconnectReason): void;
 }
 
-/** A release that was sent; without a call it is a probe. */
+/** A release that was sent; without a call it is a hello or a check of the leader. */
 export interface SentRelease {
   readonly key: string;
   readonly token: bigint;
@@ -82,6 +85,8 @@ export interface SentRelease {
   readonly due: number;
   readonly call: ReleaseCall | undefined;
   readonly wasTriedBefore: boolean;
+  /** The number of the request, if it was sent with a claim. */
+  readonly owner: bigint | undefined;
 }
 
 interface SentQuery {
@@ -92,15 +97,18 @@ interface SentQuery {
 
 export class Session {
   /** The protocol level; 0 while it is unknown. */
-  private level = 0;
+  level = 0;
   private hasSentHello = false;
-  private wasOfferedLevel1 = false;
-  /** True if a probe is to be sent, whose answer shows whether the node leads. */
-  private wantsProbe = false;
+  /** True if a release of token 0 is to be sent, whose answer shows whether the node leads. */
+  private wantsCheck = false;
   private isAskedIfLeading = false;
-  private replies = 0;
-  /** The number of acquires of level 1 without an answer. */
-  private unclaimed = 0;
+  private wantsPing = false;
+  private pingTimer: Timer | undefined;
+  /** The number of replies so far. */
+  replies = 0;
+  private readonly legacy: Adapter;
+  /** The releases that were sent with a claim, by owner. They are in `releases` too. */
+  private readonly claimedReleases = new Map<bigint, SentRelease>();
   /** The renewals, withdrawals and polls without an answer, by owner. */
   readonly queries = new Map<bigint, SentQuery>();
   /** The acquires without an answer, by owner. */
@@ -110,15 +118,13 @@ export class Session {
   /** True once the lock table has answered. */
   hasServed = false;
   /** The time at which the newest answered release was sent. */
-  private answered: ClockReading | undefined;
+  answered: ClockReading | undefined;
   /** True if the node may have announced itself as the leader, which it does before it serves. */
   private mayHaveLed = false;
   private isWriting = false;
   /** The reason why the connection ended, once it has. */
   endReason: DisconnectReason | undefined;
-  /** The time of the newest release, or that of the first acquire after a time without any. */
-  private quietSince = 0;
-  private tickTimer: { readonly at: number; readonly timer: Timer } | undefined;
+  private releaseTimer: Timer | undefined;
   private readonly decoder = new ReplyDecoder();
 
   /** `roundTripMs` is that of the handshake at first, then that of the newest release. */
@@ -128,21 +134,21 @@ export class Session {
     private readonly link: Link,
     private readonly time: Time,
     private readonly events: SessionEvents,
-  ) {}
+  ) {
+    this.legacy = new Adapter(this, time, (key, token) => events.strayGrant(key, token));
+  }
 
-  /** Sends calls from the front of the queues, and a probe if one is due, unless bytes are on their way. */
+  /** Sends calls from the front of the queues, and a ping or a check if one is due, unless bytes are on their way. */
   write(...queues: Set<Call>[]): void {
-    const now = this.time.now();
-    const isProbeDue = this.probeDue() <= now;
     const hasCalls = queues.some((queue) => queue.size > 0);
-    if (this.isWriting || this.endReason || (!hasCalls && !isProbeDue)) return;
-    const at = this.time.read();
-    const frames: Buffer[] = [];
-    if (isProbeDue) frames.push(this.releaseFrame(PROBE_KEY, 0n, undefined, now, at));
+    if (this.isWriting || this.endReason || !(hasCalls || this.wantsCheck || this.wantsPing)) return;
+    const [now, at] = [this.time.now(), this.time.read()];
+    const frames: Buffer[] = this.wantsPing ? [PING] : [];
+    if (this.wantsCheck) frames.push(this.releaseFrame(LEADER_CHECK_KEY, 0n, undefined, now, at));
     if (hasCalls && !this.hasSentHello) frames.push(this.releaseFrame(HELLO_KEY, 0n, undefined, now, at));
-    this.wantsProbe = false;
+    this.wantsCheck = this.wantsPing = false;
     this.hasSentHello ||= hasCalls;
-    const unsupported: (AcquireCall | QueryCall)[] = [];
+    const unsupported: Call[] = [];
     let bytes = 0;
     for (const queue of this.level === 0 ? [] : queues) {
       for (const call of queue) {
@@ -150,9 +156,13 @@ export class Session {
         // Its timer ends it in this moment.
         if (call instanceof AcquireCall && call.request.deadline <= now) continue;
         queue.delete(call);
-        if (!(call instanceof ReleaseCall) && this.level < levelOf(call)) {
+        if (this.legacy.refuses(call)) {
           unsupported.push(call);
           continue;
+        }
+        if (call instanceof AcquireCall && this.level >= 3 && !this.pingTimer) {
+          frames.push(PING);
+          this.pingTimer = this.time.after(PING_INTERVAL_MS, () => this.ping());
         }
         const frame = this.frameOf(call, now, at);
         bytes += frame.length;
@@ -162,15 +172,25 @@ export class Session {
     if (frames.length > 0) {
       this.isWriting = true;
       this.link.send(Buffer.concat(frames));
-      this.setTick();
+      this.awaitReleases();
     }
     for (const call of unsupported) this.events.unsupported(call);
   }
 
-  /** Sends a probe. A leader answers it, and a follower names the leader. */
+  /** Moves the client here if this node leads. A follower names the leader. */
   askIfLeading(): void {
-    if (this.releases.size > 0) return;
-    this.isAskedIfLeading = this.wantsProbe = true;
+    this.isAskedIfLeading ||= this.releases.size === 0;
+    this.checkLeader();
+  }
+
+  checkLeader(): void {
+    this.wantsCheck ||= this.releases.size === 0;
+    this.write();
+  }
+
+  private ping(): void {
+    this.wantsPing = this.acquires.size > 0;
+    this.pingTimer = this.wantsPing ? this.time.after(PING_INTERVAL_MS, () => this.ping()) : undefined;
     this.write();
   }
 
@@ -179,7 +199,6 @@ export class Session {
     this.isWriting = false;
     this.events.writable(this);
     this.write();
-    this.setTick();
   }
 
   /** Bytes have arrived. */
@@ -187,7 +206,7 @@ export class Session {
     try {
       for (const reply of this.decoder.decode(bytes)) {
         if (this.endReason) return;
-        this.take(reply);
+        this.take(this.legacy.translate(reply));
       }
     } catch (error) {
       if (!(error instanceof MalformedFrame)) throw error;
@@ -199,8 +218,10 @@ export class Session {
   end(reason: DisconnectReason): void {
     if (this.endReason) return;
     this.endReason = reason;
-    this.tickTimer?.timer.cancel();
-    for (const { timers } of this.queries.values()) timers.forEach((timer) => timer.cancel());
+    this.releaseTimer?.cancel();
+    this.pingTimer?.cancel();
+    this.legacy.end();
+    for (const { timers } of this.queries.values()) for (const timer of timers) timer.cancel();
     this.link.close();
     this.events.ended(this, reason);
   }
@@ -222,18 +243,19 @@ export class Session {
     call.state = "sent";
     call.sent = { session: this, at };
     call.waitEnd = now + wait * 1000;
-    call.isClaimed = this.level >= 2;
     call.outlastsFrame = request.deadline - now > WAIT_SECONDS_MAX * 1000;
     this.acquires.set(owner, call);
-    this.events.acquireSent(call);
-    if (call.isClaimed) {
+    let frame: Buffer;
+    if (this.legacy.isNeeded) {
+      frame = this.legacy.acquire(call, wait, at);
+    } else {
+      call.sentUnder = claim;
       claim.attempt += 1;
       claim.openAttempts += 1;
-      return claimedFrame(wait, owner, claim.secret, claim.attempt, request);
+      frame = claimedFrame(wait, owner, claim.secret, claim.attempt, request);
     }
-    if (this.unclaimed === 0) this.quietSince = now;
-    this.unclaimed += 1;
-    return acquireFrame(wait, request.leaseSeconds, owner, request.key);
+    this.events.acquireSent(call);
+    return frame;
   }
 
   private queryFrame(call: QueryCall, at: ClockReading): Buffer {
@@ -253,6 +275,7 @@ export class Session {
     }
     this.queries.set(owner, { call, at, timers });
     call.session = this;
+    this.events.querySent(call);
     return call.query.frame(owner);
   }
 
@@ -276,26 +299,26 @@ export class Session {
     at: ClockReading,
   ): Buffer {
     const due = now + RELEASE_ANSWER_MS_MAX;
-    this.releases.add({ key, token, at, due, call, wasTriedBefore: call?.wasTried ?? false });
+    const claim = call?.grant?.claim.isStored && !this.legacy.isNeeded ? call.grant.claim : undefined;
+    const owner = claim && this.events.newOwner();
+    const sent = { key, token, at, due, call, owner, wasTriedBefore: call?.wasTried ?? false };
+    this.releases.add(sent);
     if (call) call.session = this;
-    this.quietSince = now;
-    return releaseFrame(token, key);
+    if (!claim || owner === undefined) return releaseFrame(token, key);
+    this.claimedReleases.set(owner, sent);
+    return withdrawFrame(owner, token, claim.secret, key);
   }
 
   private take(reply: Reply): void {
     this.replies += 1;
-    if (reply.op >= "a" && this.level < 2) throw new MalformedFrame("a level that was not offered");
     switch (reply.op) {
-      case "A":
       case "g":
         return this.takeGrant(reply);
       case "T":
         return this.takeRefusal(reply, new TicketingError("timeout"));
-      case "B":
-        return this.takeRefusal(reply, new TicketingError("busy"));
       case "b":
-        if (this.acquires.has(reply.owner)) return this.takeRefusal(reply, refusalError(reply.cause));
-        return this.takeQueryReply(reply);
+        if (!this.acquires.has(reply.owner)) return this.takeQueryReply(reply);
+        return this.takeRefusal(reply, reply.cause === "silent" ? undefined : refusalError(reply.cause));
       case "k":
       case "d":
       case "h":
@@ -304,7 +327,7 @@ export class Session {
         return this.takeLevel(reply.level);
       case "R":
       case "N":
-        return this.takeReleased(reply);
+        return this.takeReleased(this.findRelease(reply.token, reply.key), reply.op === "R");
       case "L":
         if (this.events.leaderAnnounced(this, reply.address)) this.mayHaveLed = true;
         return;
@@ -318,43 +341,44 @@ export class Session {
 
   private takeLevel(level: number): void {
     if (!this.hasSentHello) throw new MalformedFrame("an answer without a request");
-    const hello = this.takeRelease(0n, HELLO_KEY);
+    const hello = this.findRelease(0n, HELLO_KEY);
+    if (hello) this.forgetRelease(hello);
     if (hello?.call) this.events.releaseAnswered(hello.call, "not_current");
-    if (level >= 2 || this.hasServed) return this.setLevel(Math.min(level, 2));
-    // A follower may lag behind the leader, whose level alone counts. Only a leader answers a probe.
-    this.wasOfferedLevel1 = this.wantsProbe = true;
-    this.write();
+    if (level >= 2) this.setLevel(level);
+    else this.legacy.offered();
   }
 
-  private setLevel(level: number): void {
+  setLevel(level: number): void {
     if (level <= this.level) return;
     this.level = level;
     this.events.writable(this);
   }
 
-  private takeGrant(reply: Reply & { readonly op: "A" | "g" }): void {
+  private takeGrant(reply: Reply & { readonly op: "g" }): void {
     const { key, token } = reply;
     const call = this.takeAcquire(reply.owner, key);
     if (!call?.sent) return this.events.strayGrant(key, token);
     const leaseMs = call.request.leaseSeconds * 1000;
     const { at } = call.sent;
-    const term =
-      reply.op === "g"
-        ? { since: at, ms: leaseMs + Math.min(reply.waitedMs, elapsed(at, this.time.read())) }
-        : { since: later(at, this.answered), ms: leaseMs };
-    const claim = call.isClaimed ? call.claim : undefined;
-    this.events.acquireAnswered(call, new Grant(key, token, leaseMs, term, this.time, claim));
+    const term = { since: at, ms: leaseMs + Math.min(reply.waitedMs, elapsed(at, this.time.read())) };
+    this.events.acquireAnswered(call, new Grant(call.sentUnder, token, leaseMs, term, this.time));
     this.served();
   }
 
-  private takeRefusal(reply: { readonly owner: bigint; readonly key: string }, error: TicketingError): void {
+  /** Without an error the acquire was dropped as silent. */
+  private takeRefusal(reply: { readonly owner: bigint; readonly key: string }, error?: TicketingError): void {
     const call = this.takeAcquire(reply.owner, reply.key);
     if (!call) throw new MalformedFrame("an answer without a request");
-    this.events.acquireAnswered(call, error);
+    if (error) this.events.acquireAnswered(call, error);
+    else this.events.acquireDropped(call);
     this.served();
   }
 
   private takeQueryReply(reply: QueryReply): void {
+    const release = this.claimedReleases.get(reply.owner);
+    if (release?.key === reply.key && (reply.op === "d" || reply.op === "b")) {
+      return this.takeReleased(release, reply.op === "d" && reply.isReleased);
+    }
     const sent = this.queries.get(reply.owner);
     if (sent?.call.query.key !== reply.key || (reply.op !== "b" && reply.op !== sent.call.query.op)) {
       throw new MalformedFrame("an answer without a request");
@@ -394,34 +418,35 @@ export class Session {
     const call = this.acquires.get(owner);
     if (call?.request.key !== key) return undefined;
     this.acquires.delete(owner);
-    if (!call.isClaimed) this.unclaimed -= 1;
     return call;
   }
 
-  private takeReleased(reply: Reply & { readonly op: "R" | "N" }): void {
-    const sent = this.takeRelease(reply.token, reply.key);
+  private takeReleased(sent: SentRelease | undefined, isReleased: boolean): void {
     if (!sent) throw new MalformedFrame("an answer without a request");
+    this.forgetRelease(sent);
     this.answered = later(sent.at, this.answered);
     if (sent.call) {
       const ended = sent.wasTriedBefore ? "over" : "not_current";
-      this.events.releaseAnswered(sent.call, reply.op === "R" ? "released" : ended);
+      this.events.releaseAnswered(sent.call, isReleased ? "released" : ended);
     }
-    this.setTick();
     this.served();
-    if (this.wasOfferedLevel1 || sent.key === HELLO_KEY) this.setLevel(1);
+    this.legacy.releaseAnswered(sent.key);
     if (this.isAskedIfLeading && !this.endReason) this.events.foundLeading(this);
     this.isAskedIfLeading = false;
   }
 
-  private takeRelease(token: bigint, key: string): SentRelease | undefined {
+  private findRelease(token: bigint, key: string): SentRelease | undefined {
     // Answers come in the order of sending, so it is nearly always the first.
     for (const sent of this.releases) {
-      if (sent.token !== token || sent.key !== key) continue;
-      this.releases.delete(sent);
-      this.roundTripMs = this.time.now() - sent.at.awake;
-      return sent;
+      if (sent.token === token && sent.key === key && sent.owner === undefined) return sent;
     }
     return undefined;
+  }
+
+  private forgetRelease(sent: SentRelease): void {
+    this.releases.delete(sent);
+    if (sent.owner !== undefined) this.claimedReleases.delete(sent.owner);
+    this.roundTripMs = this.time.now() - sent.at.awake;
   }
 
   private served(): void {
@@ -430,35 +455,16 @@ export class Session {
     this.events.served(this);
   }
 
-  /** Returns the time at which the next probe is due, if one is needed. */
-  private probeDue(): number {
-    if (this.wantsProbe) return -Infinity;
-    const isNeeded = this.unclaimed > 0 && this.releases.size === 0;
-    return isNeeded ? this.quietSince + PROBE_INTERVAL_MS : Infinity;
-  }
-
-  /** Sets the timer for the next probe, or for the end of a server's time to answer a release. */
-  private setTick(): void {
+  /** Ends the connection when the oldest release is overdue. One timer serves all of them. */
+  private awaitReleases(): void {
+    if (this.endReason || this.releaseTimer) return;
     const [oldest] = this.releases;
-    // A probe whose time has come waits for the connection to take bytes.
-    const at = Math.min(oldest?.due ?? Infinity, this.isWriting ? Infinity : this.probeDue());
-    // A timer that is set to an earlier time is left alone.
-    if (this.endReason || at === Infinity || (this.tickTimer && this.tickTimer.at <= at)) return;
-    this.tickTimer?.timer.cancel();
-    const timer = this.time.after(Math.max(0, at - this.time.now()), () => this.tick());
-    this.tickTimer = { at, timer };
+    if (!oldest) return;
+    const ms = oldest.due - this.time.now();
+    this.releaseTimer = this.time.after(Math.max(0, ms), () => {
+      this.releaseTimer = undefined;
+      if (this.releases.has(oldest)) this.endAsSilent();
+      else this.awaitReleases();
+    });
   }
-
-  private tick(): void {
-    this.tickTimer = undefined;
-    const [oldest] = this.releases;
-    if (oldest && oldest.due <= this.time.now()) return this.endAsSilent();
-    this.write();
-    this.setTick();
-  }
-}
-
-/** Returns the level without which a call is not sent. */
-function levelOf(call: AcquireCall | QueryCall): number {
-  return call instanceof QueryCall || call.request.renews || call.request.limit > 1 ? 2 : 1;
 }

@@ -1,15 +1,12 @@
 /**
- * A grant's lease as the client counts it, and the claim under which it was acquired.
+ * A grant's lease as the client counts it.
  *
  * A lease ends for the client no later than for the server: each term is counted from before its request
  * was sent, and only an answer extends it. A loss is final, because the holder may have acted on it.
  */
 
-import { randomBytes } from "node:crypto";
-
+import type { Claim } from "../call/claim.js";
 import { type ClockReading, type Time, elapsed } from "./time.js";
-
-const CLAIM_BYTES = 16;
 
 /**
  * The reason why a lock was lost.
@@ -20,40 +17,11 @@ const CLAIM_BYTES = 16;
  */
 export type Loss = "expired" | "refused" | "max_hold";
 
-/** Identifies one acquire across its attempts, so that a leader can replace or withdraw its grant. */
-export class Claim {
-  attempt = 0;
-  /** The number of attempts that were sent and not refused. */
-  openAttempts = 0;
-  /** True from the start of a withdrawal until its answer, which covers every grant until then. */
-  isWithdrawing = false;
-  private isAbandoned = false;
-  /** A private field, so that logging a ticket does not show it. */
-  #secret: Uint8Array | undefined;
-
-  constructor(
-    readonly key: string,
-    private readonly withdraw: (claim: Claim) => void,
-  ) {}
-
-  get secret(): Uint8Array {
-    this.#secret ??= randomBytes(CLAIM_BYTES);
-    return this.#secret;
-  }
-
-  /** The call has ended without a ticket: withdraws whatever may have been granted. */
-  abandon(): void {
-    this.isAbandoned = true;
-    if (this.openAttempts === 0 || this.isWithdrawing) return;
-    this.isWithdrawing = true;
-    this.withdraw(this);
-  }
-
-  /** No caller took a grant. While the call lasts, its next attempt or its end takes care of that. */
-  grantUnused(): void {
-    if (this.isAbandoned) this.abandon();
-  }
-}
+const LOSSES: Record<Loss, string> = {
+  expired: "the lease expired",
+  refused: "the server refused to renew the lease",
+  max_hold: "the maximum hold was reached",
+};
 
 /** A time for which a grant lasts at least. */
 export interface Term {
@@ -70,20 +38,38 @@ export class Grant {
   /** They are called when the lease ends early. */
   readonly listeners = new Set<() => void>();
   private lostBy: Loss | undefined;
+  readonly key: string;
+  /** The number of holders that it accepts. */
+  limit = 1;
+  /** The time before the deadline at which the lock counts as lost, so that the work has time to stop. */
+  marginMs = 0;
+  /** Returns what keeps renewals from a leader. */
+  obstacle: (() => string) | undefined;
+  /** Describes the loss, once there is one. */
+  explanation: string | undefined;
+  /** It is set while a ticket holds the grant and no loss is logged. */
+  logger: { warn(message: string): void } | undefined;
 
   constructor(
-    readonly key: string,
+    readonly claim: Claim,
     readonly token: bigint,
     readonly leaseMs: number,
     private term: Term,
     private readonly time: Time,
-    readonly claim?: Claim,
-  ) {}
+  ) {
+    this.key = claim.key;
+  }
 
+  /** Returns the time that is surely left of the lease; 0 once the lock is lost. */
   remainingMs(): number {
     const ms = Math.min(this.msLeftOf(this.term), this.msLeftOf(this.hold));
-    if (ms <= 0) this.lostBy ??= this.isExtendable() ? "expired" : "max_hold";
+    if (ms <= this.marginMs) this.lose(this.isExtendable() ? "expired" : "max_hold");
     return this.lostBy ? 0 : ms;
+  }
+
+  /** Returns the time until the lock is lost unless it is renewed. */
+  untilLostMs(): number {
+    return Math.max(0, this.remainingMs() - this.marginMs);
   }
 
   /** Ends the lease after this time from now at the latest, however it is renewed. */
@@ -115,8 +101,28 @@ export class Grant {
 
   /** Ends the lease now. */
   end(loss: Loss): void {
-    this.lostBy = this.loss ?? loss;
+    this.lose(this.loss ?? loss);
     for (const listener of [...this.listeners]) listener();
+  }
+
+  /** Ends, in the background, a grant that no caller has received. */
+  giveBack(): void {
+    this.claim.abandon();
+    this.claim.grantUnused(this.token);
+  }
+
+  /** Logs that the holder has lost the lock, at most once. */
+  report(text: string): void {
+    const { logger } = this;
+    this.logger = undefined;
+    logger?.warn(`ticketing: lost ${JSON.stringify(this.key)} with token ${this.token}: ${text}`);
+  }
+
+  private lose(loss: Loss): void {
+    if (this.lostBy) return;
+    this.lostBy = loss;
+    this.explanation = loss === "expired" && this.obstacle ? `${LOSSES[loss]}: ${this.obstacle()}` : LOSSES[loss];
+    this.report(this.explanation);
   }
 
   private msLeftOf(term: Term | undefined): number {

@@ -1,7 +1,8 @@
 /**
  * Renews a lease in the background.
  *
- * - If the leader fails, a renewal that starts after a third of the lease has two thirds to find the next.
+ * - If the leader fails, a renewal that starts after a third of the time until the lock is lost has two
+ *   thirds to find the next.
  * - If an operator releases the lock by force, a watch shows that the token is gone, and a renewal confirms
  *   it at once. The watch alone proves nothing, as a deposed leader may have answered it. Only exclusive
  *   locks are watched: n holders of a shared one would each receive n entries at every change.
@@ -21,7 +22,7 @@ const WATCH_AFTER_MS = 1000;
 /** The time between two polls of a watch. */
 const WATCH_PAUSE_MS = 100;
 
-/** The time before a renewal that failed is retried. */
+/** The longest pause before a renewal that failed is retried. */
 const RETRY_PAUSE_MS = 200;
 
 /** Renews one grant until it is lost, `isWanted` returns false, or {@link stop} is called. */
@@ -39,9 +40,11 @@ export class Renewal {
     private readonly grant: Grant,
     private readonly time: Time,
     private readonly isWanted: () => boolean,
-    { maxHoldMs, request }: Plan,
+    { budgetMs, maxHoldMs, request }: Plan,
   ) {
     grant.limitHold(maxHoldMs);
+    // The other half is left for renewing.
+    grant.marginMs = Math.min(budgetMs, grant.leaseMs / 2, maxHoldMs / 2);
     this.schedule(0);
     if (request.limit === 1) this.watchTimer = time.after(WATCH_AFTER_MS, () => this.startWatch(), "background");
   }
@@ -56,24 +59,20 @@ export class Renewal {
   private schedule(pauseMs: number): void {
     const { grant } = this;
     // At the maximum hold no renewal is due. The timer then only reports the loss, so it must not be early.
-    const aheadMs = grant.isExtendable() ? (grant.leaseMs * 2) / 3 : -RETRY_PAUSE_MS;
-    const ms = grant.loss ? 0 : Math.max(pauseMs, grant.remainingMs() - aheadMs);
+    const aheadMs = grant.isExtendable() ? ((grant.leaseMs - grant.marginMs) * 2) / 3 : -RETRY_PAUSE_MS;
+    const ms = grant.loss ? 0 : Math.max(pauseMs, grant.untilLostMs() - aheadMs);
     this.timer = this.time.after(ms, () => this.renew(), "background");
   }
 
   private renew(): void {
     const { grant } = this;
     this.timer?.cancel();
-    if (grant.loss) {
-      const lock = `${JSON.stringify(grant.key)} with token ${grant.token}`;
-      this.backend.logger?.warn(`ticketing: lost ${lock}: ${grant.loss}`);
-    }
     if (grant.loss || !this.isWanted()) return this.stop();
     this.isRenewing = true;
-    this.cancelRenewal = this.backend.renew(grant, grant.remainingMs(), (error) => {
+    this.cancelRenewal = this.backend.renew(grant, grant.untilLostMs(), (error) => {
       this.isRenewing = false;
       if (this.isStopped || error?.code === "closed") this.stop();
-      else this.schedule(error ? RETRY_PAUSE_MS : 0);
+      else this.schedule(error ? RETRY_PAUSE_MS * (0.5 + 0.5 * Math.random()) : 0);
     });
   }
 
@@ -86,7 +85,7 @@ export class Renewal {
 
   private poll(known: bigint): void {
     const { key, token } = this.grant;
-    this.cancelPoll = this.backend.poll(key, known, WATCH_WAIT_SECONDS, Infinity, (state) => {
+    this.cancelPoll = this.backend.poll(key, known, { waitSeconds: WATCH_WAIT_SECONDS }, (state) => {
       // Without the right to watch, the next renewal reports a forced release.
       if (state instanceof TicketingError) return this.stopWatch();
       const isMissing = !state.holders.some((holder) => holder.token === token);

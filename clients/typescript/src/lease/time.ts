@@ -10,8 +10,8 @@
 import { uptime } from "node:os";
 import { clearTimeout, setTimeout } from "node:timers";
 
-/** The precision of the second clock. A shorter sleep is none. */
-const PRECISION_MS = 10;
+/** The precision of the second clock, the age of its reading included. A shorter sleep is none. */
+const PRECISION_MS = 11;
 
 /** A reading of both clocks, in ms. */
 export interface ClockReading {
@@ -36,12 +36,20 @@ export interface Time {
   after(ms: number, callback: () => void, background?: "background"): Timer;
 }
 
+/** The newest reading of the second clock. Reading the uptime opens a file, so it is done once in a ms. */
+const newest = { awake: -Infinity, wall: 0, always: 0 };
+
 export const systemTime: Time = {
   now: () => performance.now(),
-  read: () => ({
-    awake: performance.now(),
-    always: process.platform === "linux" ? uptime() * 1000 : Date.now(),
-  }),
+  read() {
+    const awake = performance.now();
+    const wall = Date.now();
+    // The wall clock is only a hint that the machine has slept.
+    if (wall !== newest.wall || awake - newest.awake >= 1) {
+      Object.assign(newest, { awake, wall, always: process.platform === "linux" ? uptime() * 1000 : wall });
+    }
+    return { awake, always: newest.always };
+  },
   after(ms, callback, background) {
     const timer = setTimeout(callback, Math.ceil(ms));
     if (background) timer.unref();

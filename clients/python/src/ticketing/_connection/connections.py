@@ -57,6 +57,7 @@ class _Connector:
         self.task = task
         self.dial_now = asyncio.Event()
         self.socket: socket.socket | None = None
+        self.credentials: _settings.Credentials | None = None
         #: The reason why the address is not connected; None while it is, or was not tried yet.
         self.failure: Error | None = None
 
@@ -250,7 +251,7 @@ class Connections:
             elif self._routes.stop_following(index):
                 del self._connectors[index]
                 return
-            cause = str(connector.failure)
+            cause = str(_failure_of(session, address))
             # A node that stays down is reported once. A refusal is part of every change of leader.
             is_news = cause != logged and not isinstance(connector.failure, NoLeader) and not self._is_closed
             _dial_log.log(logging.WARNING if is_news else logging.DEBUG, "no connection: %s", cause)
@@ -272,7 +273,7 @@ class Connections:
     async def _dial(self, index: int) -> Session:
         """Connects and authenticates. If that fails, the session has ended."""
         host, port = _settings.split(self._routes.address(index))
-        auth_token, tls = self._credentials
+        auth_token, tls = self._connectors[index].credentials = self._credentials
         session = Session(self, index, auth_token)
 
         async def connect() -> None:
@@ -314,7 +315,10 @@ class Connections:
         self._sessions.discard(session)
         self._settings.was_accepted |= session.level > 0 or session.has_served
         failure = _failure_of(session, self._routes.address(session.index))
-        self._connectors[session.index].failure = failure
+        connector = self._connectors[session.index]
+        # A refusal of credentials that were replaced meanwhile says nothing about the new ones.
+        is_outdated = isinstance(failure, (AuthRefused, TlsError)) and connector.credentials != self._credentials
+        connector.failure = None if is_outdated else failure
         if isinstance(failure, AuthRefused):
             self._auth_refusal = failure
         self._routes.disconnected(session.index, isinstance(failure, NoLeader), self._loop.time())

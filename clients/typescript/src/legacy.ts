@@ -1,0 +1,137 @@
+/**
+ * The adapter for servers that offer only protocol level 1. The rest of the client is written for claims.
+ *
+ * It sends an acquire as `A`, and translates the replies `A` and `B` to `g` and `b`. Such a server stores no
+ * claim, so a grant is given back and released by its token alone, and nothing can be renewed, shared or
+ * watched.
+ *
+ * An `A` does not report how long its request waited. But servers answer in the order in which they decide,
+ * so a release that is answered before the grant was also sent before the grant. While an acquire waits, a
+ * probe is sent each second: a release of token 0, which changes nothing. The lease counts from the newest
+ * one that was answered.
+ */
+
+import { type AcquireCall, type Call, QueryCall, ReleaseCall } from "./call/calls.js";
+import { Claim } from "./call/claim.js";
+import { HELLO_KEY, MalformedFrame, type Reply, type WireReply, emptyFrame } from "./connection/frames.js";
+import type { Grant } from "./lease/grant.js";
+import type { ClockReading, Time, Timer } from "./lease/time.js";
+
+/** The interval at which a connection with waiting acquires sends a probe. */
+const PROBE_INTERVAL_MS = 1000;
+
+type Release = (key: string, token: bigint) => void;
+
+/** A session, as the adapter sees it. */
+export interface Connection {
+  readonly level: number;
+  readonly hasServed: boolean;
+  /** The time at which the newest answered release was sent. */
+  readonly answered: ClockReading | undefined;
+  setLevel(level: number): void;
+  /** Sends a release of token 0, unless a release is in flight. */
+  checkLeader(): void;
+}
+
+/** Stands in for the claim of a call during one attempt. */
+class Unclaimed extends Claim {
+  override readonly isStored = false;
+
+  constructor(
+    private readonly call: Claim,
+    private readonly release: Release,
+  ) {
+    super(call.key, () => {});
+    call.strayAttempts += 1;
+  }
+
+  override refused(): void {
+    this.call.strayAttempts -= 1;
+  }
+
+  override grantUnused(token: bigint): void {
+    this.release(this.key, token);
+  }
+}
+
+/** The part of one session that deals with level 1. `release` gets the grants that no caller takes. */
+export class Adapter {
+  private wasOffered = false;
+  /** The time at which each unanswered `A` was sent, by its owner. */
+  private readonly sentAt = new Map<bigint, ClockReading>();
+  private timer: Timer | undefined;
+
+  constructor(
+    private readonly connection: Connection,
+    private readonly time: Time,
+    private readonly release: Release,
+  ) {}
+
+  get isNeeded(): boolean {
+    return this.connection.level === 1;
+  }
+
+  /** Handles `H 1`. A follower may lag behind the leader, whose level alone counts and which alone answers a probe. */
+  offered(): void {
+    this.wasOffered = true;
+    if (this.connection.hasServed) this.connection.setLevel(1);
+    else this.connection.checkLeader();
+  }
+
+  /** A leader that predates the hello answers it like any release. */
+  releaseAnswered(key: string): void {
+    if (this.wasOffered || key === HELLO_KEY) this.connection.setLevel(1);
+  }
+
+  /** Returns whether the call must end without being sent here. */
+  refuses(call: Call): boolean {
+    if (call instanceof ReleaseCall) return mustNotRelease(call.grant, this.isNeeded);
+    return this.isNeeded && (call instanceof QueryCall || call.request.renews || call.request.limit > 1);
+  }
+
+  /** Returns the frame for an attempt. Its label is dropped. */
+  acquire(call: AcquireCall, wait: number, at: ClockReading): Buffer {
+    call.sentUnder = new Unclaimed(call.claim, this.release);
+    this.sentAt.set(call.owner, at);
+    this.timer ??= this.time.after(PROBE_INTERVAL_MS, () => this.probe());
+    return acquireFrame(wait, call.request.leaseSeconds, call.owner, call.request.key);
+  }
+
+  /** Returns the reply as a current server would have sent it. */
+  translate(reply: WireReply): Reply {
+    if (reply.op >= "a" && this.connection.level < 2) throw new MalformedFrame("a level that was not offered");
+    if (reply.op !== "A" && reply.op !== "B" && reply.op !== "T") return reply;
+    const [at, { answered }] = [this.sentAt.get(reply.owner), this.connection];
+    this.sentAt.delete(reply.owner);
+    if (reply.op !== "A") return reply.op === "T" ? reply : { ...reply, op: "b", cause: undefined };
+    return { ...reply, op: "g", waitedMs: at && answered ? Math.max(0, answered.awake - at.awake) : 0 };
+  }
+
+  end(): void {
+    this.timer?.cancel();
+  }
+
+  private probe(): void {
+    this.timer = undefined;
+    if (this.sentAt.size === 0) return;
+    this.timer = this.time.after(PROBE_INTERVAL_MS, () => this.probe());
+    this.connection.checkLeader();
+  }
+}
+
+/** Returns the frame that asks for a lock. `wait` and `lease` are in seconds. */
+export function acquireFrame(wait: number, lease: number, owner: bigint, key: string): Buffer {
+  const frame = emptyFrame("A", 10, key);
+  frame[1] = wait;
+  frame[2] = lease;
+  frame.writeBigUInt64BE(owner, 3);
+  return frame;
+}
+
+/**
+ * Returns whether a lost grant could be released only by its token. That could end a successor's grant,
+ * because a single server that restarts reuses tokens.
+ */
+export function mustNotRelease(grant: Grant | undefined, isOldServer = false): boolean {
+  return grant !== undefined && (isOldServer || !grant.claim.isStored) && grant.loss !== undefined;
+}
