@@ -242,13 +242,14 @@ impl BusyCause {
     /// Returns `None` for a refusal that does not mean busy.
     pub(crate) fn of(cause: Cause) -> Option<Self> {
         match cause {
-            Cause::Limit => Some(Self::Limit),
+            Cause::Limit | Cause::StickyLimit => Some(Self::Limit),
             Cause::Quarantine => Some(Self::Quarantine),
             Cause::DiskFull => Some(Self::DiskFull),
             Cause::Forbidden
             | Cause::Repeated
             | Cause::Superseded
             | Cause::Ended
+            | Cause::HeldByName
             | Cause::Silent => None,
         }
     }

@@ -41,10 +41,10 @@ pub enum Feed {
 impl Feed {
     /// Returns the message that a node writes this format version.
     pub fn of_format_version(version: u8) -> Self {
-        Self::Level(if version < 2 {
-            Level::One
-        } else {
-            Level::Three
+        Self::Level(match version {
+            ..2 => Level::One,
+            2 => Level::Two,
+            3.. => Level::Three,
         })
     }
 }

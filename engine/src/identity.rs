@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use serde::Deserialize;
 use wire::Lease;
+use wire::level3::StickyLease;
 
 /// The name of all clients of a server that has no named identities.
 pub const DEFAULT_NAME: &str = "default";
@@ -29,6 +30,8 @@ pub enum Right {
     ForceRelease,
     /// To change the membership and to transfer the lead.
     Members,
+    /// To hold sticky locks, and to keep the records of runs, for more than 250 s.
+    Sticky,
 }
 
 /// The limits of one identity, over all its sessions.
@@ -65,11 +68,11 @@ pub struct Identity {
 impl Identity {
     /// Returns an identity with all rights for all keys, and without a quota.
     pub fn unrestricted(name: &str) -> Self {
-        use Right::{Acquire, ForceRelease, Members, Read, Release};
+        use Right::{Acquire, ForceRelease, Members, Read, Release, Sticky};
         Self {
             name: name.into(),
             prefixes: vec![String::new()],
-            rights: vec![Acquire, Release, Read, ForceRelease, Members],
+            rights: vec![Acquire, Release, Read, ForceRelease, Members, Sticky],
             quota: None,
             hold_seconds_max: None,
         }
@@ -98,6 +101,16 @@ impl Identity {
     pub fn check_acquire(&self, key: &str, lease: Lease) -> Result<(), Denial> {
         self.check(Right::Acquire, key)?;
         let is_within = |max| u32::from(lease.seconds()) <= max;
+        let is_allowed = self.hold_seconds_max.is_none_or(is_within);
+        is_allowed.then_some(()).ok_or(Denial::Hold)
+    }
+
+    /// Checks the lease of a sticky grant or a record. As in an acquire, it is never shortened.
+    pub(crate) fn check_sticky(&self, lease: StickyLease) -> Result<(), Denial> {
+        if lease.is_long() {
+            self.check_right(Right::Sticky)?;
+        }
+        let is_within = |max| lease.seconds().is_some_and(|seconds| seconds <= max);
         let is_allowed = self.hold_seconds_max.is_none_or(is_within);
         is_allowed.then_some(()).ok_or(Denial::Hold)
     }

@@ -65,6 +65,12 @@
 //! 1 is an exclusive lock, and more makes a semaphore or a reader. A key has room for a waiter if
 //! the number of holders afterwards is within all their limits.
 //!
+//! # Sticky grants and runs
+//!
+//! A *sticky* grant belongs to a holder name instead of a claim, and may last for days or have no
+//! end. The queue never hands one out: the caller gets a short grant and converts it. The *record*
+//! of a run is a sticky grant on a key of its own, which only the holder of the job's key can write.
+//!
 //! # Limits
 //!
 //! Everything that a client can make grow has a limit, and the answer at the limit is `B`. An
@@ -87,8 +93,8 @@
 //! comes after stamping, so a new leader's time can lag behind, and never runs ahead: a failover
 //! makes leases longer, not shorter. (The argument is spelled out where the base is taken, in
 //! [`applier`]; [Gray and Cheriton][leases] have the idea of a lease and its
-//! dependence on clock *rates*.) While a key is held, there is a stamp at least every second, so a
-//! node that has just restarted is no further behind than that.
+//! dependence on clock *rates*.) While a key is held, there is a stamp at least every second, or
+//! every minute if all grants are sticky, so a node that has just restarted is no further behind.
 //!
 //! The client counts its lease from before it sent the request. Its count therefore ends before the
 //! table's does.

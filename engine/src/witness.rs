@@ -225,6 +225,7 @@ mod tests {
                 grant: grant(token),
                 since: Stamp(0),
                 applicant: Applicant::unrecorded(),
+                tenure: None,
             };
             let batch = Batch {
                 origin: 1,

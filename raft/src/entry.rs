@@ -54,7 +54,7 @@ impl EntryContent {
     pub fn decode(payload: &Payload) -> Result<Self, codec::Error> {
         let (version, body) = FORMAT.split(&payload.0)?;
         let entry: Self = match version {
-            1 | 2 => FORMAT.decode_body(body)?,
+            1..=3 => FORMAT.decode_body(body)?,
             _ => return Err(FORMAT.unknown(version)),
         };
         let is_valid = entry.is_in(version);
@@ -192,7 +192,7 @@ mod tests {
         let error = EntryContent::decode(&Payload(bytes.into())).unwrap_err();
         assert_eq!(
             error.to_string(),
-            "a log entry has format version 9, and this build reads up to 2: \
+            "a log entry has format version 9, and this build reads up to 3: \
              start the newer build again"
         );
     }

@@ -79,7 +79,11 @@ impl LockTable {
         let reply = match request {
             Request::Hello => Reply::Level(Level::Three),
             Request::Ping => return,
-            Request::Acquire(_) => unreachable!("the client sends claims"),
+            Request::Acquire(_)
+            | Request::Named(_)
+            | Request::Stick(_)
+            | Request::Unstick(_)
+            | Request::Run(_) => unreachable!("the client sends claims"),
             Request::Claim(request) => {
                 let lock = self.lock(&request.key);
                 return lock.enqueue(Waiting::new(request.wait, request, session, now));

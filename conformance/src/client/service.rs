@@ -91,6 +91,9 @@ impl Service {
                 None => return Ok(()),
             },
             Request::Ping => return Ok(()),
+            Request::Named(_) | Request::Stick(_) | Request::Unstick(_) | Request::Run(_) => {
+                return Err("it sent a sticky request that no call asked for".into());
+            }
             // It can't be granted, and may be asked for elsewhere already.
             _ if self.nodes.is_refused(session) => {
                 self.nodes.refuse(session, out);
@@ -181,7 +184,13 @@ impl Service {
             Request::Renew(request) => request.owner,
             Request::Withdraw(request) => request.owner,
             Request::Watch(request) => request.owner,
-            Request::Release(_) | Request::Hello | Request::Ping => return Ok(()),
+            Request::Release(_)
+            | Request::Hello
+            | Request::Ping
+            | Request::Named(_)
+            | Request::Stick(_)
+            | Request::Unstick(_)
+            | Request::Run(_) => return Ok(()),
         };
         match self.unanswered().any(|other| other == (session, owner)) {
             true => Err("two requests on one connection have the same owner".into()),

@@ -17,7 +17,7 @@
 
 use std::sync::Arc;
 
-use wire::level3::{Cause, Reply};
+use wire::level3::{Cause, HolderName, Reply};
 use wire::{Key, Lease, Owner, Wait};
 
 use super::admission::CountedAs;
@@ -48,6 +48,7 @@ pub(super) struct Arrival {
     pub(super) key: Key,
     /// An acquire of level 1 is an exclusive one without a claim.
     pub(super) applicant: Arc<Applicant>,
+    pub(super) holder: Option<HolderName>,
 }
 
 /// The reason why an acquire is not queued.
@@ -69,6 +70,7 @@ impl Serving {
             key: arrival.key,
             lease: arrival.lease,
             applicant: arrival.applicant,
+            holder: arrival.holder,
             deadline: arrival.arrived.saturating_add(wait),
             counted_as: CountedAs::InFlight,
             place: self.waiters.last_place(),
@@ -113,7 +115,10 @@ impl Serving {
         if !is_claimed {
             return Reply::Busy { owner, key };
         }
-        let is_busy = !matches!(cause, Cause::Repeated | Cause::Superseded | Cause::Silent);
+        let is_busy = !matches!(
+            cause,
+            Cause::Repeated | Cause::Superseded | Cause::Silent | Cause::HeldByName
+        );
         self.metrics.claims_busy += u64::from(is_busy);
         Reply::Refused { owner, cause, key }
     }
@@ -128,6 +133,7 @@ impl Serving {
         let identity = &waiter.requester.identity;
         let allowed = identity.check_acquire(waiter.key.as_str(), waiter.lease);
         allowed.map_err(Refusal::Denied)?;
+        self.check_name(waiter).map_err(Refusal::Other)?;
         // Releases and renewals go on: the log can still take them.
         if disk_low {
             return Err(Refusal::Other(Cause::DiskFull));

@@ -28,7 +28,8 @@ impl Serving {
     ) -> Option<(LeaderEpoch, Batch)> {
         let mut commands = Vec::new();
         let mut requests = Vec::new();
-        while commands.len() < commands_max
+        let mut room = commands_max;
+        while room > 0
             && let Some(mut request) = self.pop_pending()
         {
             let command = self.command(&mut request, now, level, sessions);
@@ -36,6 +37,8 @@ impl Serving {
                 self.pending.push_front(TableRequest::turn(&request.key));
             }
             if let Some(command) = command {
+                // A command with a holder name may be larger than any acquire, but not twice.
+                room = room.saturating_sub(if command.version() < 3 { 1 } else { 2 });
                 commands.push(command);
                 requests.push(request);
             }
@@ -74,18 +77,24 @@ impl Serving {
                 self.keys.get_mut(&key)?.acquire_pending = false;
                 let id = self.next_waiter(&key)?;
                 if let Some(token) = self.irreplaceable(self.waiters.get(id), self.clock.at(now)) {
-                    request.kind = RequestKind::Release {
-                        token,
-                        echo: token,
-                        session: None,
-                    };
+                    request.kind = RequestKind::own_release(token, self.waiters.get(id).claim());
                     return self.command(request, now, level, sessions);
                 }
                 *chosen = Some(id);
                 Some(acquire_command(self.propose(id, sessions), level))
             }
             // The grant that was to be given back has ended by itself.
-            RequestKind::Release { session: None, .. } if !is_marked => None,
+            RequestKind::Release { session: None, .. } | RequestKind::GiveBack { .. }
+                if !is_marked =>
+            {
+                None
+            }
+            RequestKind::GiveBack { token, claim } => Some(Command::Withdraw {
+                key,
+                token: Some(*token),
+                claim: *claim,
+            }),
+            RequestKind::Sticky(sticky) => Some(sticky.command.clone()),
             RequestKind::Release { token, .. } => Some(Command::Release {
                 key,
                 token: *token,

@@ -9,12 +9,18 @@
 //! end of a lease, and at least once a second in any case (a node that has just restarted and
 //! counts from its replay is then hardly behind). Ends that lie close together share a stamp, so
 //! that a thousand leases that end in the same blink don't become a thousand batches.
+//!
+//! Sticky grants last for days, so while there are no others, a stamp a minute is enough. Without
+//! it, each restart would forget all the idle time before it.
 
 use crate::lock_table::Stamp;
 
 /// While a lock is held, stamps are at most this far apart, in nanoseconds: a second, less what a
 /// timer may be late.
-const STAMP_NANOS_MAX: u64 = 900_000_000;
+pub(super) const STAMP_NANOS_MAX: u64 = 900_000_000;
+
+/// The same while all grants are sticky: a minute, less what a timer and a commit may be late.
+pub(super) const IDLE_STAMP_NANOS_MAX: u64 = 59_000_000_000;
 
 /// A batch that only carries time comes at least this long after the stamp before it, in
 /// nanoseconds.
@@ -60,8 +66,8 @@ impl ClusterClock {
 
     /// When the next stamp is due, in monotonic time, while a lock is held. `end`: the first lease
     /// that ends after [`last`](Self::last); one that ends earlier has its stamp already.
-    pub(super) fn due_at(&self, end: Option<Stamp>) -> u64 {
-        let latest = self.last.0.saturating_add(STAMP_NANOS_MAX);
+    pub(super) fn due_at(&self, end: Option<Stamp>, nanos_max: u64) -> u64 {
+        let latest = self.last.0.saturating_add(nanos_max);
         let wanted = end.map_or(latest, |end| end.0.min(latest));
         let due = wanted.max(self.last.0.saturating_add(STAMP_NANOS_MIN));
         self.base_at.saturating_add(due - self.base.0)
@@ -84,17 +90,17 @@ mod tests {
     fn the_next_stamp_comes_with_the_next_end_but_not_too_soon_or_too_late() {
         let mut clock = ClusterClock::new(Stamp(0), 0);
         clock.stamp(1_000_000_000);
-        let due_at = |end| clock.due_at(Some(Stamp(end)));
+        let due_at = |end| clock.due_at(Some(Stamp(end)), STAMP_NANOS_MAX);
         assert_eq!(due_at(1_200_000_000), 1_200_000_000);
         assert_eq!(due_at(1_000_000_001), 1_005_000_000);
         assert_eq!(due_at(9_000_000_000), 1_900_000_000);
-        assert_eq!(clock.due_at(None), 1_900_000_000);
+        assert_eq!(clock.due_at(None, STAMP_NANOS_MAX), 1_900_000_000);
     }
 
     #[test]
     fn the_end_of_time_does_not_wrap() {
         let mut clock = ClusterClock::new(Stamp(u64::MAX - 1), 7);
         assert_eq!(clock.stamp(u64::MAX), Stamp(u64::MAX));
-        assert!(clock.due_at(Some(Stamp(u64::MAX))) >= 7);
+        assert!(clock.due_at(Some(Stamp(u64::MAX)), STAMP_NANOS_MAX) >= 7);
     }
 }

@@ -83,9 +83,15 @@ pub enum Event {
 /// named here, so this has no catch-all arm.
 pub fn uses_release_lane(request: &Request) -> bool {
     match request {
-        Request::Release(_) | Request::Renew(_) | Request::Withdraw(_) => true,
+        Request::Release(_)
+        | Request::Renew(_)
+        | Request::Withdraw(_)
+        | Request::Stick(_)
+        | Request::Unstick(_)
+        | Request::Run(_) => true,
         Request::Acquire(_)
         | Request::Claim(_)
+        | Request::Named(_)
         | Request::Watch(_)
         | Request::Hello
         | Request::Ping => false,

@@ -13,14 +13,14 @@ use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-use wire::level3::{Claim, Limit};
+use wire::level3::{Claim, HolderName, Limit};
 use wire::{Key, Token};
 
 use super::admission::Gate;
 use super::waiters::{Place, Waiter, WaiterId, Waiters};
 use crate::few::Few;
 use crate::identity::{DEFAULT_NAME, Requester};
-use crate::lock_table::{Applicant, Grant, Stamp, fits};
+use crate::lock_table::{Applicant, Grant, Lock, Stamp, Sticky, Tenure, fits};
 
 /// A map with fewer places than this is never shrunk, in keys.
 const KEYS_KEPT: usize = 1024;
@@ -39,9 +39,37 @@ pub(super) struct MirroredGrant {
     pub(super) release: ReleaseProgress,
     /// True if it was renewed in this epoch.
     pub(super) renewed: bool,
+    /// `None` for an ordinary grant.
+    pub(super) tenure: Option<Arc<Tenure>>,
+    /// The number of unanswered requests that may take its claim away; see [`sticky`](super::sticky).
+    pub(super) unsettled: u32,
 }
 
 impl MirroredGrant {
+    /// Mirrors a grant that no acquire of this epoch has made.
+    pub(super) fn of(lock: Lock) -> Self {
+        Self {
+            grant: lock.grant,
+            since: lock.since,
+            applicant: lock.applicant,
+            granted: None,
+            release: ReleaseProgress::NotAsked,
+            renewed: false,
+            tenure: lock.tenure,
+            unsettled: 0,
+        }
+    }
+
+    pub(super) fn sticky(&self) -> Option<&Sticky> {
+        self.tenure.as_ref()?.sticky()
+    }
+
+    /// Returns true if it is the sticky grant of `holder` within `identity`.
+    pub(super) fn belongs_to(&self, holder: &HolderName, identity: &str) -> bool {
+        self.sticky().is_some_and(|sticky| sticky.holder == *holder)
+            && self.applicant.identity() == identity
+    }
+
     pub(super) fn limit(&self) -> Limit {
         self.applicant.limit
     }
@@ -89,6 +117,8 @@ pub(super) struct KeyState {
     pub(super) queued: usize,
     /// The number of grants and unanswered acquires with a limit above 1.
     shared: u32,
+    /// The number of sticky grants without an end.
+    pub(super) endless: u16,
     /// One of the next batches will ask for whichever waiters are first then.
     pub(super) acquire_pending: bool,
 }
@@ -120,7 +150,8 @@ impl KeyState {
 
     /// Returns true if a batch in flight decides whether `waiter` has a grant to replace.
     fn awaits_outcome(&self, waiter: &Waiter, waiters: &Waiters) -> bool {
-        let is_ending = |held: &MirroredGrant| held.release == ReleaseProgress::Proposed;
+        let is_ending =
+            |held: &MirroredGrant| held.release == ReleaseProgress::Proposed || held.unsettled > 0;
         waiter.place == Place::Holder
             && (self.grant_of(waiter).is_some_and(is_ending)
                 || waiters.proposed_attempt(waiter).is_some())
@@ -256,14 +287,15 @@ impl Keys {
         self.enter(key, held.limit()).grants.push(held);
     }
 
+    /// Returns the grant of `key` with this token. Change its deadline only by [`renew`](Self::renew).
+    pub(super) fn grant_mut(&mut self, key: &Key, token: Token) -> Option<&mut MirroredGrant> {
+        let mut grants = self.states.get_mut(key)?.grants.iter_mut();
+        grants.find(|held| held.grant.token == token)
+    }
+
     /// Notes the deadline of a grant that was renewed.
     pub(super) fn renew(&mut self, key: &Key, token: Token, deadline: Stamp) {
-        let mut grants = self
-            .states
-            .get_mut(key)
-            .into_iter()
-            .flat_map(|state| state.grants.iter_mut());
-        if let Some(held) = grants.find(|held| held.grant.token == token) {
+        if let Some(held) = self.grant_mut(key, token) {
             held.renewed = true;
             let before = std::mem::replace(&mut held.grant.deadline, deadline);
             self.ends.remove(&(before, token));

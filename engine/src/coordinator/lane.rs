@@ -1,4 +1,5 @@
-//! The requests of the release lane: releases, renewals and withdrawals.
+//! The requests of the release lane: releases, renewals and withdrawals. Those of
+//! [`sticky`](super::sticky) use it too.
 //!
 //! No gate, quota or full disk refuses them, because that would cost a holder its lock or keep a
 //! key from being freed. The lane bounds them: a session takes a place before it hands one over,
@@ -13,7 +14,7 @@
 
 use std::sync::Arc;
 
-use wire::level3::{Cause, Renew, Reply, Withdraw};
+use wire::level3::{Cause, Claim, Renew, Reply, Withdraw};
 use wire::{Key, Release, Token};
 
 use super::event::{Effect, SessionId};
@@ -24,7 +25,7 @@ use super::step::Step;
 use crate::identity::Right;
 
 /// The token that is never issued. Clients release it to learn the time, which needs no right.
-const NO_TOKEN: Token = Token::new(0);
+pub(super) const NO_TOKEN: Token = Token::new(0);
 
 impl Serving {
     /// Takes in a release of a session that may ask. It always goes to the table, whatever its
@@ -44,7 +45,7 @@ impl Serving {
     pub(super) fn renew(&mut self, session: SessionId, renew: Renew, step: &mut Step) {
         if !is_allowed(session, Right::Acquire, &renew.key, step) {
             self.metrics.renewals_refused += 1;
-            return forbid(session, renew.owner, renew.key, step);
+            return refuse(session, renew.owner, Cause::Forbidden, renew.key, step);
         }
         let asking = step.sessions.get(session).expect("the session may ask");
         let key = renew.key.clone();
@@ -69,7 +70,7 @@ impl Serving {
         }
         if !is_allowed(session, Right::Release, &key, step) {
             self.metrics.claims_not_current += u64::from(withdraw.token.is_some());
-            return forbid(session, withdraw.owner, key, step);
+            return refuse(session, withdraw.owner, Cause::Forbidden, key, step);
         }
         let kind = RequestKind::Withdraw { session, withdraw };
         self.enter_lane(session, TableRequest { key, kind }, step);
@@ -77,32 +78,34 @@ impl Serving {
 
     /// Releases a grant that no client was told of.
     pub(super) fn give_back(&mut self, key: &Key, token: Token) {
-        self.metrics.given_back += u64::from(self.release_without_session(key, token));
+        let held = self.keys.get(key).and_then(|state| state.grant(token));
+        // The client of a sticky grant has learned of it after all.
+        let Some(held) = held.filter(|held| held.sticky().is_none()) else {
+            return;
+        };
+        let claim = held.applicant.claim;
+        self.metrics.given_back += u64::from(self.release_without_session(key, token, claim));
     }
 
     /// Releases a grant for an operator.
     pub(super) fn force_release(&mut self, key: &Key, token: Token) {
-        self.metrics.forced += u64::from(self.release_without_session(key, token));
+        self.metrics.forced += u64::from(self.release_without_session(key, token, None));
     }
 
     /// Releases a grant and returns true, unless it has ended or is being released anyway. So there
     /// is at most one such release per grant, and it needs no admission.
-    fn release_without_session(&mut self, key: &Key, token: Token) -> bool {
+    fn release_without_session(&mut self, key: &Key, token: Token, claim: Option<Claim>) -> bool {
         let held = self.keys.get(key).and_then(|state| state.grant(token));
         if held.is_none_or(|held| held.release != ReleaseProgress::NotAsked) {
             return false;
         }
-        let kind = RequestKind::Release {
-            token,
-            echo: token,
-            session: None,
-        };
+        let kind = RequestKind::own_release(token, claim);
         let key = key.clone();
         self.push(TableRequest { key, kind });
         true
     }
 
-    fn enter_lane(&mut self, id: SessionId, request: TableRequest, step: &mut Step) {
+    pub(super) fn enter_lane(&mut self, id: SessionId, request: TableRequest, step: &mut Step) {
         let session = step.sessions.get_mut(id).expect("the session may ask");
         session.releases += 1;
         self.releases += 1;
@@ -131,7 +134,9 @@ impl Serving {
         request: &TableRequest,
         progress: ReleaseProgress,
     ) -> bool {
-        if let RequestKind::Acquire(_) | RequestKind::Renew { .. } = request.kind {
+        if let RequestKind::Acquire(_) | RequestKind::Renew { .. } | RequestKind::Sticky(_) =
+            request.kind
+        {
             return false;
         }
         let is_named = |held: &&mut MirroredGrant| request.ends(held);
@@ -139,13 +144,16 @@ impl Serving {
         let Some(held) = state.and_then(|state| state.grants.iter_mut().find(is_named)) else {
             return false;
         };
-        held.release = held.release.max(progress);
+        // A conversion may come first, and then only a release by token ends the grant.
+        if held.unsettled == 0 || matches!(request.kind, RequestKind::Release { .. }) {
+            held.release = held.release.max(progress);
+        }
         true
     }
 }
 
 /// Returns true if the session has `right` for `key`. Otherwise the denial is counted and logged.
-fn is_allowed(id: SessionId, right: Right, key: &Key, step: &mut Step) -> bool {
+pub(super) fn is_allowed(id: SessionId, right: Right, key: &Key, step: &mut Step) -> bool {
     let requester = &step
         .sessions
         .get(id)
@@ -159,8 +167,7 @@ fn is_allowed(id: SessionId, right: Right, key: &Key, step: &mut Step) -> bool {
 }
 
 /// Refuses a request that has not entered the lane.
-fn forbid(id: SessionId, owner: wire::Owner, key: Key, step: &mut Step) {
-    let cause = Cause::Forbidden;
+pub(super) fn refuse(id: SessionId, owner: wire::Owner, cause: Cause, key: Key, step: &mut Step) {
     step.reply(id, Reply::Refused { owner, cause, key });
     step.effects.push(Effect::ReleaseSettled);
 }

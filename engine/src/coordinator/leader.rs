@@ -27,6 +27,11 @@ impl LeaderAddress {
         }
     }
 
+    /// Returns false in single mode.
+    pub(super) fn is_cluster(&self) -> bool {
+        self.own.is_some()
+    }
+
     /// Tells a new session who leads, if that is known.
     pub(super) fn tell(&self, serves: bool, id: SessionId, effects: &mut Vec<Effect>) {
         if let Some(address) = self.known(serves) {

@@ -133,6 +133,8 @@ pub struct CoordinatorGauges {
     pub releases_in_flight: usize,
     /// Grants, as of the newest applied batch.
     pub active_keys: usize,
+    /// Keys that have a grant without an end, and waiters.
+    pub endless_with_waiters: usize,
     /// Commands that wait for the next batch.
     pub pending: usize,
     /// Batches that were taken and not applied.

@@ -31,8 +31,8 @@
 //!   commit later. Of any other session nothing was proposed, and nothing ever will be: all that
 //!   belonged to the epoch is dropped as a whole, and the session is marked. Every later
 //!   request of a marked session is refused, too, even when this node serves again.
-//! - **No command reaches the log before every node can read it.** Requests of level 2 are refused,
-//!   and those of level 1 make the old commands, until [`Event::Level`] reports the format switch.
+//! - **No command reaches the log before every node can read it.** Requests of a level are refused
+//!   until [`Event::Level`] reports its format switch. Before the first, acquires make old commands.
 //! - **Everything is bounded.** Acquires by their gates, releases and renewals by the lane whose
 //!   places [`Effect::ReleaseSettled`] gives back, own releases by the number of grants, watches by
 //!   their limits, sessions by the listener.
@@ -51,6 +51,7 @@
 //! | `serving` | all of these for one epoch, and the requests that wait for a batch or an outcome |
 //! | `acquires` or `lane`, then `batches`, `outcomes` | the three steps of a request through `serving` |
 //! | `replacements` | when a repeated claim may pass the queue |
+//! | `sticky` | requests about sticky grants and runs, and their outcomes |
 //! | `watches`, `watch_table`, `holder_lists` | requests that wait for a change of holders |
 //! | `leader` | the address that sessions are told |
 //!
@@ -75,6 +76,7 @@ mod replacements;
 mod serving;
 mod sessions;
 mod step;
+mod sticky;
 #[cfg(test)]
 mod tests;
 mod waiters;
@@ -340,7 +342,8 @@ impl Coordinator {
         // An epoch follows another one only when that one is over.
         self.end_epoch(effects);
         let metrics = std::mem::take(&mut self.metrics);
-        self.serving = Some(Serving::new(activation, self.limits, metrics));
+        let durable = self.leader.is_cluster();
+        self.serving = Some(Serving::new(activation, self.limits, durable, metrics));
         self.announce(effects);
     }
 
@@ -461,6 +464,7 @@ impl Coordinator {
         };
         let requester = &step.sessions.get(id).expect("it may ask").requester;
         let name = &requester.identity.name;
+        let mut holder = None;
         let (applicant, wait, lease, owner, key) = match request {
             Request::Acquire(asked) => {
                 let applicant = Applicant::exclusive(name);
@@ -470,6 +474,15 @@ impl Coordinator {
                 let applicant = Applicant::claiming(name, &asked);
                 (applicant, asked.wait, asked.lease, asked.owner, asked.key)
             }
+            Request::Named(named) => {
+                let asked = named.acquire;
+                holder = Some(named.holder);
+                let applicant = Applicant::claiming(name, &asked);
+                (applicant, asked.wait, asked.lease, asked.owner, asked.key)
+            }
+            Request::Stick(stick) => return serving.stick(id, *stick, step),
+            Request::Unstick(unstick) => return serving.unstick(id, *unstick, step),
+            Request::Run(run) => return serving.run(id, *run, step),
             Request::Release(release) => return serving.release(id, release, step),
             Request::Renew(renew) => return serving.renew(id, renew, step),
             Request::Withdraw(withdraw) => return serving.withdraw(id, withdraw, step),
@@ -485,6 +498,7 @@ impl Coordinator {
             owner,
             key,
             applicant: Arc::new(applicant),
+            holder,
         };
         serving.acquire(arrival, self.disk_low, step);
     }

@@ -15,9 +15,9 @@ use super::serving::{BatchInFlight, RequestKind, Serving, TableRequest};
 use super::sessions::Input;
 use super::step::Step;
 use super::waiters::{Waiter, WaiterId};
-use crate::lock_table::{Applicant, Applied, Attempt, Outcome, Stamp};
+use crate::lock_table::{Applicant, Applied, Attempt, Outcome, Stamp, Sticky};
 
-const NANOS_PER_MILLISECOND: u64 = 1_000_000;
+pub(super) const NANOS_PER_MILLISECOND: u64 = 1_000_000;
 
 /// A client adds the time that it waited to its lease, by its own clock. That clock may run slower
 /// than the leader's, so one part in this many is left out: twice the most that NTP slews a clock.
@@ -38,8 +38,9 @@ impl Answer {
     fn of(attempt: Attempt, taken_at: u64) -> Self {
         match attempt {
             Attempt::Granted(grant) => Self::Granted(grant.token, taken_at),
-            // Not seen: the coordinator asks only for keys that have room by then.
-            Attempt::Held(_) => Self::TimedOut,
+            // The coordinator asks only for keys that have room by then, but a record passes no
+            // queue. The wait has not expired, so this is no timeout.
+            Attempt::Held(_) => Self::Refused(Cause::Limit),
             Attempt::Repeated => Self::Refused(Cause::Repeated),
             Attempt::HeldTooLong => Self::Refused(Cause::Forbidden),
             Attempt::KeysFull => Self::Refused(Cause::Limit),
@@ -57,6 +58,10 @@ impl Serving {
         while let Some((key, token)) = self.keys.first_expired(applied.now) {
             let ended = self.end_grant(&key, Some(token), step);
             let ended = ended.expect("it was just found");
+            // A record is meant to expire.
+            if ended.sticky().is_some_and(Sticky::is_record) {
+                continue;
+            }
             let holder = ended.requester();
             self.metrics.expired += 1;
             self.metrics.expired_renewed += u64::from(ended.renewed);
@@ -158,6 +163,14 @@ impl Serving {
                     },
                 )
             }
+            (RequestKind::GiveBack { .. }, Outcome::Withdrawn(token)) => {
+                self.end_grant(&key, token, step);
+                return;
+            }
+            (RequestKind::Sticky(request), outcome) => (
+                request.session,
+                self.sticky_decided(key, &request, outcome, stamp, step),
+            ),
             (kind, outcome) => unreachable!("{outcome:?} is no outcome of {kind:?}"),
         };
         self.leave_lane(session, reply, step);
@@ -167,12 +180,16 @@ impl Serving {
     pub(super) fn hold(&mut self, key: &Key, held: MirroredGrant) {
         self.quotas
             .add(held.charged_to(), key, Charge::grant(held.limit()));
+        let tenured = held.tenure.is_some().then(|| held.clone());
         self.keys.hold(key, held);
+        if let Some(held) = tenured {
+            self.add_tenure(key, &held);
+        }
         self.holders_changed(key);
     }
 
     /// Removes the grant with this token, if there is one, and serves the key's queue.
-    fn end_grant(
+    pub(super) fn end_grant(
         &mut self,
         key: &Key,
         token: Option<Token>,
@@ -196,6 +213,7 @@ impl Serving {
         now: u64,
     ) -> Option<MirroredGrant> {
         let held = self.keys.free(key, is_named)?;
+        self.remove_tenure(key, &held);
         self.metrics
             .held(held.granted.as_ref().map(|(_, since)| *since), now);
         self.quotas
@@ -232,6 +250,8 @@ impl Serving {
                 granted: Some((Arc::clone(&waiter.requester), step.now)),
                 release: ReleaseProgress::NotAsked,
                 renewed: false,
+                tenure: None,
+                unsettled: 0,
             };
             self.hold(&waiter.key, held);
         } else {

@@ -6,22 +6,22 @@
 
 use std::collections::VecDeque;
 
-use wire::level3::{Renew, Withdraw};
+use wire::level3::{Claim, Renew, Withdraw};
 use wire::{Key, Token};
 
 use super::admission::{Admission, CountedAs, Limits};
-use super::cluster_clock::ClusterClock;
+use super::cluster_clock::{ClusterClock, IDLE_STAMP_NANOS_MAX, STAMP_NANOS_MAX};
 use super::event::SessionId;
 use super::holder_lists::HolderLists;
-use super::keys::{Keys, MirroredGrant, ReleaseProgress};
+use super::keys::{Keys, MirroredGrant};
 use super::metrics::{ClosedGates, CoordinatorGauges, CoordinatorMetrics};
 use super::queue_lengths::QueueLengths;
 use super::quotas::{Charge, Quotas};
 use super::sessions::Sessions;
+use super::sticky::{StickyCounts, StickyRequest};
 use super::waiters::{Waiter, WaiterId, Waiters};
 use super::watch_table::Watches;
 use crate::feed::{Activation, LeaderEpoch};
-use crate::lock_table::Lock;
 
 /// A queue of pending requests with fewer places than this is never shrunk.
 const PENDING_KEPT: usize = 1024;
@@ -43,7 +43,10 @@ impl TableRequest {
                 withdraw.token.is_none_or(|token| token == held.grant.token)
                     && held.has_claim(Some(withdraw.claim))
             }
-            RequestKind::Acquire(_) | RequestKind::Renew { .. } => false,
+            RequestKind::GiveBack { token, claim } => {
+                *token == held.grant.token && held.has_claim(Some(*claim))
+            }
+            RequestKind::Acquire(_) | RequestKind::Renew { .. } | RequestKind::Sticky(_) => false,
         }
     }
 
@@ -67,7 +70,7 @@ pub(super) enum RequestKind {
         token: Token,
         /// The token in the request and its reply; it differs if the requester may not release it.
         echo: Token,
-        /// The requester. `None` for a compensating or a forced release.
+        /// The requester. `None` for a forced release, or a compensating one without a claim.
         session: Option<SessionId>,
     },
     Renew {
@@ -79,6 +82,26 @@ pub(super) enum RequestKind {
         session: SessionId,
         withdraw: Withdraw,
     },
+    /// A compensating release. It names the claim, so it cannot end a grant that has become sticky.
+    GiveBack {
+        token: Token,
+        claim: Claim,
+    },
+    Sticky(Box<StickyRequest>),
+}
+
+impl RequestKind {
+    /// Returns a release that no session has asked for, by claim if there is one.
+    pub(super) fn own_release(token: Token, claim: Option<Claim>) -> Self {
+        match claim {
+            Some(claim) => Self::GiveBack { token, claim },
+            None => Self::Release {
+                token,
+                echo: token,
+                session: None,
+            },
+        }
+    }
 }
 
 /// A batch that was taken and is not applied.
@@ -108,6 +131,9 @@ pub(super) struct Serving {
     pub(super) queue_lengths: QueueLengths,
     pub(super) admission: Admission,
     pub(super) quotas: Quotas,
+    pub(super) sticky: StickyCounts,
+    /// False in single mode.
+    pub(super) durable: bool,
     pub(super) clock: ClusterClock,
     /// In order of arrival. Bounded by the keys that have a record (one turn each), the grants (one
     /// own release each) and the release lane.
@@ -123,7 +149,12 @@ pub(super) struct Serving {
 }
 
 impl Serving {
-    pub(super) fn new(activation: Activation, limits: Limits, metrics: CoordinatorMetrics) -> Self {
+    pub(super) fn new(
+        activation: Activation,
+        limits: Limits,
+        durable: bool,
+        metrics: CoordinatorMetrics,
+    ) -> Self {
         let mut serving = Self {
             epoch: activation.epoch,
             origin: activation.origin,
@@ -135,6 +166,8 @@ impl Serving {
             holder_lists: HolderLists::default(),
             watch_bytes: 0,
             queue_lengths: QueueLengths::default(),
+            sticky: StickyCounts::default(),
+            durable,
             clock: ClusterClock::new(activation.now, activation.moved_at),
             pending: VecDeque::new(),
             in_flight: VecDeque::new(),
@@ -142,22 +175,8 @@ impl Serving {
             stamp_due: false,
             metrics,
         };
-        for Lock {
-            key,
-            grant,
-            since,
-            applicant,
-        } in activation.held
-        {
-            let held = MirroredGrant {
-                grant,
-                since,
-                applicant,
-                granted: None,
-                release: ReleaseProgress::NotAsked,
-                renewed: false,
-            };
-            serving.hold(&key, held);
+        for lock in activation.held {
+            serving.hold(&lock.key.clone(), MirroredGrant::of(lock));
         }
         serving
     }
@@ -178,6 +197,7 @@ impl Serving {
         if waiter.counted_as == CountedAs::Waiter {
             self.queue_lengths
                 .change(&key, state.queued, state.queued + 1);
+            self.sticky.endless_with_waiters += usize::from(state.endless > 0 && state.queued == 0);
             state.queued += 1;
         }
         self.promote(&key);
@@ -205,6 +225,7 @@ impl Serving {
             self.queue_lengths
                 .change(&waiter.key, state.queued, state.queued - 1);
             state.queued -= 1;
+            self.sticky.endless_with_waiters -= usize::from(state.endless > 0 && state.queued == 0);
         }
         waiter
     }
@@ -238,13 +259,19 @@ impl Serving {
         is_due
     }
 
-    /// Returns when the next stamp is due, unless it is due already or nothing is held.
+    /// Returns when the next stamp is due, unless it is due already or no grant has an end.
     pub(super) fn stamp_due_at(&self) -> Option<u64> {
-        if self.stamp_due || self.keys.held_count() == 0 {
+        if self.stamp_due || self.keys.held_count() == self.sticky.endless {
             return None;
         }
         let end = self.keys.first_end_after(self.clock.last());
-        Some(self.clock.due_at(end))
+        let is_idle = self.keys.held_count() == self.sticky.grants;
+        let nanos_max = if is_idle {
+            IDLE_STAMP_NANOS_MAX
+        } else {
+            STAMP_NANOS_MAX
+        };
+        Some(self.clock.due_at(end, nanos_max))
     }
 
     /// Takes out the next pending request; gives memory back after a crowd.
@@ -266,6 +293,7 @@ impl Serving {
             acquires_in_flight: self.admission.acquires.used(),
             releases_in_flight: self.releases,
             active_keys: self.keys.held_count(),
+            endless_with_waiters: self.sticky.endless_with_waiters,
             pending: self.pending.len(),
             batches_in_flight: self.in_flight.len(),
             closed: ClosedGates {

@@ -19,7 +19,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use wire::level3::{Claim, Limit};
+use wire::level3::{Claim, HolderName, Limit};
 use wire::{Key, Lease, Owner};
 
 use super::admission::CountedAs;
@@ -54,6 +54,8 @@ pub(super) struct Waiter {
     pub(super) key: Key,
     pub(super) lease: Lease,
     pub(super) applicant: Arc<Applicant>,
+    /// The name for which its grant is to become sticky. The log does not learn it.
+    pub(super) holder: Option<HolderName>,
     /// Monotonic time at which its wait ends in `T`.
     pub(super) deadline: u64,
     pub(super) counted_as: CountedAs,

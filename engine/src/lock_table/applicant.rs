@@ -73,6 +73,17 @@ impl Applicant {
         }
     }
 
+    /// Describes the holder of a sticky grant, which has no claim.
+    pub(super) fn sticky(identity: &str, limit: Limit, label: &str) -> Arc<Self> {
+        Arc::new(Self {
+            limit,
+            claim: None,
+            attempt: 0,
+            label_bytes: u8::try_from(label.len()).expect("a label has at most 128 bytes"),
+            text: [label, identity].concat().into(),
+        })
+    }
+
     /// Returns its description of itself, which may be empty.
     pub fn label(&self) -> &str {
         &self.text[..self.label_bytes.into()]

@@ -3,16 +3,22 @@
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use wire::level3::{Claim, Limit};
+use wire::level3::{Claim, HolderName, Limit};
 use wire::{Key, Lease, Token};
 
 use super::applicant::Applicant;
+use super::sticky::{Change, Refusal, RunCommand, StickCommand, Tenure};
 
 /// Cluster time: nanoseconds from 0, carried by log entries. Never a wall clock.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
 )]
 pub struct Stamp(pub u64);
+
+impl Stamp {
+    /// The deadline of a grant without an end. Cluster time never reaches it.
+    pub const NEVER: Self = Self(u64::MAX);
+}
 
 /// The unit of replication: commands that one process hands to the log together.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -31,11 +37,11 @@ pub struct Batch {
 impl Batch {
     /// Returns the oldest format version that has all its commands.
     pub fn version_needed(&self) -> u8 {
-        let version = |command: &Command| match command {
-            Command::Acquire { .. } | Command::Release { .. } => 1,
-            Command::AcquireAs { .. } | Command::Renew { .. } | Command::Withdraw { .. } => 2,
-        };
-        self.commands.iter().map(version).max().unwrap_or(1)
+        self.commands
+            .iter()
+            .map(Command::version)
+            .max()
+            .unwrap_or(1)
     }
 }
 
@@ -94,9 +100,31 @@ pub enum Command {
         /// The claim.
         claim: Claim,
     },
+    /// Extend a sticky grant, or make one of a short grant.
+    Stick(Box<StickCommand>),
+    /// End the sticky grant of a name.
+    Unstick {
+        /// The lock's name.
+        key: Key,
+        /// The token that it must have, if any.
+        token: Option<Token>,
+        /// The holder name, and the identity within which it counts.
+        holder: Box<(HolderName, String)>,
+    },
+    /// Begin or finish a run.
+    Run(Box<RunCommand>),
 }
 
 impl Command {
+    /// Returns the oldest format version that has this command.
+    pub(crate) fn version(&self) -> u8 {
+        match self {
+            Self::Acquire { .. } | Self::Release { .. } => 1,
+            Self::AcquireAs { .. } | Self::Renew { .. } | Self::Withdraw { .. } => 2,
+            Self::Stick(_) | Self::Unstick { .. } | Self::Run(_) => 3,
+        }
+    }
+
     /// Returns the key that it is about.
     pub fn key(&self) -> &Key {
         match self {
@@ -104,7 +132,10 @@ impl Command {
             | Self::Release { key, .. }
             | Self::AcquireAs { key, .. }
             | Self::Renew { key, .. }
-            | Self::Withdraw { key, .. } => key,
+            | Self::Withdraw { key, .. }
+            | Self::Unstick { key, .. } => key,
+            Self::Stick(stick) => &stick.key,
+            Self::Run(run) => &run.job,
         }
     }
 }
@@ -138,6 +169,8 @@ pub(super) struct Held {
     pub(super) since: Stamp,
     /// Its holder.
     pub(super) applicant: Arc<Applicant>,
+    /// `None` for an ordinary grant.
+    pub(super) tenure: Option<Arc<Tenure>>,
 }
 
 impl Held {
@@ -155,6 +188,7 @@ impl Held {
             grant: self.grant,
             since: self.since,
             applicant: Arc::clone(&self.applicant),
+            tenure: self.tenure.clone(),
         }
     }
 }
@@ -198,8 +232,10 @@ pub enum Outcome {
     AcquiredAs(Attempt, Arc<Applicant>),
     /// To a renewal: the grant's deadline afterwards, if the grant is current.
     Renewed(Option<Stamp>),
-    /// To a withdrawal: the grant that it ended, if any.
+    /// To a withdrawal or a release by name: the grant that it ended, if any.
     Withdrawn(Option<Token>),
+    /// To a [`Command::Stick`] or a [`Command::Run`]. A refusal changes nothing.
+    Changed(Result<Box<Change>, Refusal>),
 }
 
 impl Outcome {
@@ -208,7 +244,7 @@ impl Outcome {
         match self {
             Self::Acquired(attempt) | Self::AcquiredAs(attempt, _) => Some(*attempt),
             Self::Released { next } | Self::NotCurrent { next } => *next,
-            Self::Renewed(_) | Self::Withdrawn(_) => None,
+            Self::Renewed(_) | Self::Withdrawn(_) | Self::Changed(_) => None,
         }
     }
 
@@ -230,6 +266,15 @@ pub struct Lock {
     /// Its holder; [`Applicant::unrecorded`] if the grant was made before the switch to format
     /// version 2.
     pub applicant: Arc<Applicant>,
+    /// `None` for an ordinary grant.
+    pub tenure: Option<Arc<Tenure>>,
+}
+
+impl Lock {
+    /// Returns its name and lease, if it is a sticky grant or a record.
+    pub fn sticky(&self) -> Option<&super::Sticky> {
+        self.tenure.as_ref()?.sticky()
+    }
 }
 
 /// A held lock as people look at it.
@@ -237,7 +282,8 @@ pub struct Lock {
 pub struct Listed {
     /// Key, token and deadline.
     pub lock: Lock,
-    /// The lease of the acquire or renewal that set the deadline.
+    /// The lease of the acquire or renewal that set the deadline. A [sticky](Lock::sticky) grant
+    /// has its own.
     pub lease: Lease,
 }
 
@@ -259,6 +305,8 @@ pub struct Summary {
     pub now: Stamp,
     /// The number of grants: a shared key counts once for each holder.
     pub active_keys: usize,
+    /// The number of sticky grants, records and reservations.
+    pub sticky_grants: usize,
     /// How many grants were ever made, which is also the newest token.
     pub tokens_granted: u64,
     /// Equal for equal tables.

@@ -9,6 +9,7 @@
 use wire::Key;
 
 use super::command::{Held, Stamp};
+use super::sticky::Tenure;
 
 /// The sum over all held locks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -47,7 +48,10 @@ fn lock_hash(key: &Key, held: &Held) -> u64 {
         held.grant.deadline.0,
         u64::from(held.lease.seconds()),
     ];
-    let hash = rest.into_iter().fold(text_hash(key.as_str()), chain);
+    let mut hash = rest.into_iter().fold(text_hash(key.as_str()), chain);
+    if let Some(tenure) = &held.tenure {
+        hash = tenure_fields(tenure).into_iter().fold(hash, chain);
+    }
     // A grant of format version 1 hashes as it does in the released builds.
     let applicant = &held.applicant;
     if !applicant.is_recorded() {
@@ -63,6 +67,17 @@ fn lock_hash(key: &Key, held: &Held) -> u64 {
         long_text_hash(applicant.identity()),
     ];
     rest.into_iter().fold(hash, chain)
+}
+
+fn tenure_fields(tenure: &Tenure) -> [u64; 3] {
+    match tenure {
+        Tenure::Reserving(record) => [text_hash(record.as_str()), 0, 0],
+        Tenure::Sticky(sticky) => [
+            text_hash(sticky.holder.as_str()),
+            u32::from(sticky.lease).into(),
+            sticky.writer.map_or(0, |(_, step)| step as u64),
+        ],
+    }
 }
 
 /// Hashes a key or a label.

@@ -18,12 +18,19 @@ pub(super) struct Grants {
     /// the same on every node. The largest limit bounds each list, and so each search in it.
     keys: BTreeMap<Key, Few<Held>>,
     count: usize,
+    /// The number of those that have a tenure.
+    tenures: usize,
     fingerprint: Fingerprint,
 }
 
 impl Grants {
     pub(super) fn len(&self) -> usize {
         self.count
+    }
+
+    /// Returns the number of sticky grants, records and reservations.
+    pub(super) fn tenures(&self) -> usize {
+        self.tenures
     }
 
     pub(super) fn fingerprint(&self) -> Fingerprint {
@@ -54,6 +61,7 @@ impl Grants {
     /// Adds a grant whose token is greater than all others of its key.
     pub(super) fn insert(&mut self, key: &Key, held: Held) {
         self.count += 1;
+        self.tenures += usize::from(held.tenure.is_some());
         self.fingerprint.add(key, &held);
         self.keys.entry(key.clone()).or_default().push(held);
     }
@@ -66,6 +74,7 @@ impl Grants {
             self.keys.remove(key);
         }
         self.count -= 1;
+        self.tenures -= usize::from(held.tenure.is_some());
         self.fingerprint.remove(key, &held);
         Some(held)
     }
@@ -83,7 +92,9 @@ impl Grants {
             .iter_mut()
             .find(|held| is_named(held))?;
         self.fingerprint.remove(key, held);
+        self.tenures -= usize::from(held.tenure.is_some());
         let result = change(held);
+        self.tenures += usize::from(held.tenure.is_some());
         self.fingerprint.add(key, held);
         Some(result)
     }
@@ -95,6 +106,9 @@ impl Grants {
                 self.fingerprint.remove(key, held);
                 if held.claim().is_some() {
                     Arc::make_mut(&mut held.applicant).claim = None;
+                }
+                if let Some(tenure) = &mut held.tenure {
+                    Arc::make_mut(tenure).forget_claim();
                 }
                 self.fingerprint.add(key, held);
             }

@@ -32,6 +32,8 @@
 //! - **The cap on active keys is state,** set once by the log, never a constant that two versions
 //!   could disagree about.
 //!
+//! Sticky grants and the records of runs have their own rules, in `sticky`.
+//!
 //! What is deliberately missing: waiters, sessions and wall clocks. They belong to the leader
 //! alone.
 
@@ -41,6 +43,7 @@ mod deadlines;
 mod fingerprint;
 mod grants;
 mod snapshot;
+mod sticky;
 #[cfg(test)]
 mod tests;
 
@@ -57,6 +60,7 @@ pub use command::{
 };
 pub(crate) use fingerprint::{chain, text_hash};
 pub use snapshot::{Image, format_version};
+pub use sticky::{Change, Refusal, RunCommand, StickCommand, Sticky, Tenure};
 
 use command::Held;
 use deadlines::Deadlines;
@@ -173,7 +177,7 @@ impl LockTable {
         self.active_keys_max
     }
 
-    /// When the next lock ends by itself, if any is held.
+    /// When the next lock ends by itself, if any is held; [`Stamp::NEVER`] if none has an end.
     pub fn next_deadline(&self) -> Option<Stamp> {
         self.deadlines.next()
     }
@@ -216,6 +220,7 @@ impl LockTable {
         Summary {
             now: self.now,
             active_keys: self.active_keys(),
+            sticky_grants: self.grants.tenures(),
             tokens_granted: self.tokens_granted,
             state_hash: self.state_hash(),
         }
@@ -276,6 +281,12 @@ impl LockTable {
                 });
                 Outcome::Withdrawn(ended.map(|held| held.grant.token))
             }
+            Command::Unstick { key, token, holder } => {
+                Outcome::Withdrawn(self.unstick(key, *token, &holder.0, &holder.1))
+            }
+            Command::Stick(_) | Command::Run(_) if !dated => Outcome::Changed(Err(Refusal::Ended)),
+            Command::Stick(stick) => Outcome::Changed(self.stick(stick).map(Box::new)),
+            Command::Run(run) => Outcome::Changed(self.run(run).map(Box::new)),
         }
     }
 
@@ -326,6 +337,7 @@ impl LockTable {
             lease,
             since: replaced.flatten().map_or(self.now, |held| held.since),
             applicant: Arc::clone(applicant),
+            tenure: None,
         };
         self.deadlines.push(grant, key.clone());
         self.grants.insert(key, held);

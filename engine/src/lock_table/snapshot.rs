@@ -6,20 +6,23 @@
 //! checking everything that is true of each table (`check`), so that a decoded table is one that
 //! `apply` could have made. The heap of deadlines and the state hash are not written: they follow
 //! from the locks. Version 2 may list a key several times, and adds each grant's holder.
+//! Version 3 appends the tenures, so an ordinary grant takes no more room than before.
 //!
 //! Taking an [`Image`] costs one reference count per lock and is done between two entries; encoding
 //! it takes longer and needs the table no more.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
+use wire::level3::STICKY_GRANTS_MAX;
 use wire::{Key, Lease, Token};
 
 use super::applicant::Applicant;
 use super::command::{Grant, Held, Stamp};
 use super::deadlines::Deadlines;
 use super::grants::Grants;
+use super::sticky::{Tenure, end_of};
 use super::{LockTable, STAMP_MAX};
 use support::codec::{self, Format};
 
@@ -34,6 +37,8 @@ pub struct Image {
     state: State,
     /// In order of key and token.
     locks: Vec<(HeldKey, Option<Holder>)>,
+    /// By the token of their grant.
+    tenures: Vec<(Token, Arc<Tenure>)>,
 }
 
 /// The table without its grants.
@@ -67,6 +72,9 @@ impl Image {
         for holder in self.locks.iter_mut().flat_map(|(_, holder)| holder) {
             Arc::make_mut(&mut holder.applicant).claim = None;
         }
+        for (_, tenure) in &mut self.tenures {
+            Arc::make_mut(tenure).forget_claim();
+        }
     }
 
     /// The bytes in this format version: equal for equal tables.
@@ -76,6 +84,10 @@ impl Image {
     /// If the table has what that version cannot express. Only entries of a newer version put that
     /// into it, and they follow the switch.
     pub fn encode(&self, version: u8) -> Vec<u8> {
+        assert!(
+            version >= 3 || self.tenures.is_empty(),
+            "format version {version} has no room for sticky grants"
+        );
         let mut bytes = match version {
             1 => {
                 let is_plain = self.locks.iter().all(|(_, holder)| holder.is_none());
@@ -83,6 +95,7 @@ impl Image {
                 let locks: Vec<&HeldKey> = self.locks.iter().map(|(lock, _)| lock).collect();
                 FORMAT.encode(version, &(self.state, locks))
             }
+            2 => FORMAT.encode(version, &(self.state, &self.locks)),
             _ => FORMAT.encode(version, self),
         };
         bytes.extend_from_slice(&crc32fast::hash(&bytes).to_le_bytes());
@@ -94,7 +107,9 @@ impl LockTable {
     /// The table as it is now, to be encoded while the table goes on.
     pub fn image(&self) -> Image {
         let mut locks = support::large_buffer::with_capacity(self.grants.len());
+        let mut tenures = Vec::with_capacity(self.grants.tenures());
         locks.extend(self.grants.with_prefix("").map(|(key, held)| {
+            tenures.extend(held.tenure.clone().map(|tenure| (held.grant.token, tenure)));
             let lock = HeldKey {
                 key: key.clone(),
                 token: held.grant.token,
@@ -113,7 +128,12 @@ impl LockTable {
             quarantine_end: self.quarantine_end,
             active_keys_max: self.active_keys_max,
         };
-        Image { state, locks }
+        tenures.sort_unstable_by_key(|(token, _)| *token);
+        Image {
+            state,
+            locks,
+            tenures,
+        }
     }
 
     /// Reads what [`Image::encode`] wrote. Other bytes are an error, never a panic, and memory is
@@ -132,9 +152,21 @@ impl LockTable {
             1 => {
                 let (state, locks): (State, Vec<HeldKey>) = FORMAT.decode_body(body)?;
                 let locks = locks.into_iter().map(|lock| (lock, None)).collect();
-                Image { state, locks }
+                Image {
+                    state,
+                    locks,
+                    tenures: Vec::new(),
+                }
             }
-            2 => FORMAT.decode_body(body)?,
+            2 => {
+                let (state, locks) = FORMAT.decode_body(body)?;
+                Image {
+                    state,
+                    locks,
+                    tenures: Vec::new(),
+                }
+            }
+            3 => FORMAT.decode_body(body)?,
             _ => return Err(FORMAT.unknown(version)),
         };
         check(&image).map_err(|why| FORMAT.damaged(why))?;
@@ -148,7 +180,13 @@ pub fn format_version(snapshot: &[u8]) -> Result<u8, codec::Error> {
 }
 
 /// Checks what is true of every table that `apply` made.
-fn check(Image { state, locks }: &Image) -> Result<(), &'static str> {
+fn check(
+    Image {
+        state,
+        locks,
+        tenures,
+    }: &Image,
+) -> Result<(), &'static str> {
     if state.now > STAMP_MAX {
         return Err("its cluster time is past the end");
     }
@@ -170,10 +208,36 @@ fn check(Image { state, locks }: &Image) -> Result<(), &'static str> {
     {
         return Err("a token was never granted");
     }
+    let is_held = |(token, _): &(Token, _)| tokens.binary_search(token).is_ok();
+    if !tenures.is_sorted_by(|(a, _), (b, _)| a < b) || !tenures.iter().all(is_held) {
+        return Err("a tenure has no grant of its own");
+    }
+    if tenures.len() > STICKY_GRANTS_MAX {
+        return Err("it has too many sticky grants");
+    }
+    let sticky = |lock: &HeldKey| {
+        let at = tenures.binary_search_by_key(&lock.token, |(token, _)| *token);
+        tenures[at.ok()?].1.sticky()
+    };
+    let mut names = BTreeSet::new();
+    for (lock, holder) in locks {
+        let Some(sticky) = sticky(lock) else { continue };
+        let Some(holder) = holder
+            .as_ref()
+            .filter(|holder| holder.applicant.claim.is_none())
+        else {
+            return Err("a sticky grant has a claim, or no identity");
+        };
+        if !names.insert((&lock.key, &sticky.holder, holder.applicant.identity())) {
+            return Err("a name holds a key twice");
+        }
+    }
     // A renewal that moves the deadline stores its lease, so this holds for renewed grants, too.
     // `now` is at most STAMP_MAX, so adding a lease to it does not wrap.
     let runs = |(lock, _): &(HeldKey, _)| {
-        lock.deadline > state.now && lock.deadline.0 <= state.now.0 + lock.lease.nanos()
+        let short = Stamp(state.now.0 + lock.lease.nanos());
+        let long = sticky(lock).map_or(short, |sticky| end_of(sticky.lease, state.now));
+        lock.deadline > state.now && lock.deadline <= short.max(long)
     };
     if !locks.iter().all(runs) {
         return Err("a deadline is not within its lease");
@@ -205,7 +269,14 @@ fn check_shared(grants: &[(HeldKey, Option<Holder>)]) -> Result<(), &'static str
 }
 
 impl From<Image> for LockTable {
-    fn from(Image { state, locks }: Image) -> Self {
+    fn from(
+        Image {
+            state,
+            locks,
+            tenures,
+        }: Image,
+    ) -> Self {
+        let mut tenures = BTreeMap::from_iter(tenures);
         let mut grants = Grants::default();
         let deadlines = Deadlines::from_live(locks.into_iter().map(|(lock, holder)| {
             let grant = Grant {
@@ -219,6 +290,7 @@ impl From<Image> for LockTable {
                 lease: lock.lease,
                 since: holder.as_ref().map_or(granted, |holder| holder.since),
                 applicant: holder.map_or_else(Applicant::unrecorded, |holder| holder.applicant),
+                tenure: tenures.remove(&lock.token),
             };
             grants.insert(&lock.key, held);
             (grant, lock.key)
@@ -256,7 +328,11 @@ mod tests {
             active_keys_max: Some(2),
         };
         let locks = vec![held("a", 1, 6), held("b", 2, 1_000_000_005)];
-        Image { state, locks }
+        Image {
+            state,
+            locks,
+            tenures: Vec::new(),
+        }
     }
 
     /// Returns the same with both grants on one key, each with two permits.

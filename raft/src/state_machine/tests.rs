@@ -357,7 +357,7 @@ async fn an_entry_of_an_unknown_version_stops_applying() {
     let error = process.apply(1, Payload(bytes.into())).await.unwrap_err();
     assert_eq!(
         error.to_string(),
-        "cannot apply 1.2: a log entry has format version 200, and this build reads up to 2: \
+        "cannot apply 1.2: a log entry has format version 200, and this build reads up to 3: \
          start the newer build again"
     );
     assert_eq!(

@@ -68,6 +68,8 @@ impl ReplyMetrics {
             Reply::Refused { .. }
             | Reply::Renewed { .. }
             | Reply::Withdrawn { .. }
+            | Reply::Sticky { .. }
+            | Reply::Run { .. }
             | Reply::Holders { .. } => return,
         };
         *counter += 1;

@@ -280,6 +280,8 @@ fn refusal(cause: Cause) -> Problem {
             Code::Superseded,
             "a higher attempt under this claim has taken this request's place",
         ),
+        Cause::HeldByName => (Code::Repeated, "this holder name already holds the key"),
+        Cause::StickyLimit => (Code::Limit, "the limit of 16,384 sticky locks is reached"),
         Cause::Ended => (Code::Ended, ENDED),
     };
     code.because(detail)

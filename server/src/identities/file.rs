@@ -162,6 +162,9 @@ impl IdentityTable {
         if (has(Right::ForceRelease) || has(Right::Members)) && !has(Right::Read) {
             return Err("the rights force_release and members need the right read".to_owned());
         }
+        if has(Right::Sticky) && !has(Right::Acquire) {
+            return Err("the right sticky needs the right acquire".to_owned());
+        }
         Ok(())
     }
 

@@ -123,7 +123,7 @@ fn an_upgraded_cluster_offers_level_2_after_the_switch_to_clients_that_stay_conn
     // The leader keeps its connections, and announces the switch on them.
     restart_with(&mut cluster.nodes[2], None);
     let ticket = eventually("level 2", SETTLE, || holder.try_hold("job").ok());
-    assert_eq!(status(&cluster.nodes[1])["format_version_written"], 2);
+    assert_eq!(status(&cluster.nodes[1])["format_version_written"], 3);
     kill_all(&mut cluster);
     cluster.start_all();
     assert!(holder.renew(&ticket));

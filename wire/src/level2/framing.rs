@@ -33,6 +33,8 @@ pub enum Reason {
     BadClaim,
     /// The label is too long or not UTF-8.
     BadLabel,
+    /// The holder name is invalid.
+    BadHolder,
 }
 
 impl Reason {
@@ -49,6 +51,7 @@ impl Reason {
         Self::BadLimit,
         Self::BadClaim,
         Self::BadLabel,
+        Self::BadHolder,
     ];
 
     /// Returns the reason as an `E` spells it.
@@ -65,6 +68,7 @@ impl Reason {
             Self::BadLimit => "bad_limit",
             Self::BadClaim => "bad_claim",
             Self::BadLabel => "bad_label",
+            Self::BadHolder => "bad_holder",
         }
     }
 

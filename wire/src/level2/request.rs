@@ -134,21 +134,9 @@ pub fn decode_request(buf: &[u8], level: Level) -> Decode<Request> {
     }
 }
 
-fn acquire(mut frame: Frame<'_>) -> Result<Request, Reason> {
-    let (wait, lease, owner) = (Wait(frame.byte()), frame.lease()?, frame.owner());
-    let limit = Limit::new(u16::from_be_bytes(frame.bytes())).map_err(|_| Reason::BadLimit)?;
-    let (claim, attempt) = (frame.claim()?, u32::from_be_bytes(frame.bytes()));
-    let (key, label) = frame.key_and_label()?;
-    Ok(Request::Claim(Acquire {
-        wait,
-        lease,
-        owner,
-        limit,
-        claim,
-        attempt,
-        key,
-        label,
-    }))
+fn acquire(frame: Frame<'_>) -> Result<Request, Reason> {
+    let body = |frame: &Frame<'_>| frame.key_and_label().map(|(key, label)| (key, label, ()));
+    Acquire::decode_with(frame, body).map(|(acquire, ())| Request::Claim(acquire))
 }
 
 fn renew(mut frame: Frame<'_>) -> Result<Request, Reason> {
@@ -197,20 +185,49 @@ pub fn encode_request(request: &Request, out: &mut Vec<u8>) {
 }
 
 impl Acquire {
+    /// Reads the header of an acquire. `body` reads the key, the label and whatever else the op has.
+    pub(crate) fn decode_with<T>(
+        mut frame: Frame<'_>,
+        body: impl FnOnce(&Frame<'_>) -> Result<(Key, Label, T), Reason>,
+    ) -> Result<(Self, T), Reason> {
+        let (wait, lease, owner) = (Wait(frame.byte()), frame.lease()?, frame.owner());
+        let limit = Limit::new(u16::from_be_bytes(frame.bytes())).map_err(|_| Reason::BadLimit)?;
+        let (claim, attempt) = (frame.claim()?, u32::from_be_bytes(frame.bytes()));
+        let (key, label, rest) = body(&frame)?;
+        let acquire = Self {
+            wait,
+            lease,
+            owner,
+            limit,
+            claim,
+            attempt,
+            key,
+            label,
+        };
+        Ok((acquire, rest))
+    }
+
     /// Appends its frame to `out`.
     pub(crate) fn encode(&self, out: &mut Vec<u8>) {
+        self.encode_with(b'a', [b"", b""], out);
+    }
+
+    /// Appends a frame with `op` to `out`, in which `after_key` precedes the label.
+    pub(crate) fn encode_with(&self, op: u8, after_key: [&[u8]; 2], out: &mut Vec<u8>) {
         let label = self.label.as_str().as_bytes();
-        let parts: [&[u8]; 8] = [
+        let parts: [&[u8]; 10] = [
             &[self.wait.0, self.lease.seconds()],
             &self.owner.0.to_be_bytes(),
             &self.limit.get().to_be_bytes(),
             &self.claim.to_bytes(),
             &self.attempt.to_be_bytes(),
             self.key.as_bytes(),
+            after_key[0],
+            after_key[1],
             if label.is_empty() { b"" } else { b" " },
             label,
         ];
-        encode(b'a', &parts, out);
+        encode(op, &parts, out);
     }
 }
 

@@ -1,4 +1,5 @@
-//! Level 3 of the protocol: waiters that show that they are alive.
+//! Level 3 of the protocol: waiters that show that they are alive, sticky grants, and jobs that run
+//! once.
 //!
 //! The types here cover all levels, and those of [`level2`](crate::level2) convert into them. They
 //! are separate because programs match on the enums of level 2, which therefore cannot grow. What
@@ -11,8 +12,10 @@
 mod holders;
 mod reply;
 mod request;
+mod sticky;
 #[cfg(test)]
 mod tests;
+mod types;
 
 use std::time::Duration;
 
@@ -26,6 +29,11 @@ pub use crate::level2::{
 pub use holders::Holders;
 pub use reply::{Cause, Reply, decode_reply, encode_holders_head, encode_reply};
 pub use request::{Request, decode_request, encode_request};
+pub use sticky::{Named, Run, Stick, Unstick};
+pub use types::{
+    HOLDER_NAME_BYTES_MAX, HolderName, HolderNameError, RECORD_HOLDER, RunKey, RunKeyError,
+    RunStep, STICKY_GRANTS_MAX, STICKY_SECONDS_MAX, StickyLease, StickyLeaseError,
+};
 
 /// The time between two pings of a session that has an unanswered acquire.
 pub const PING_INTERVAL: Duration = Duration::from_millis(500);
@@ -41,7 +49,7 @@ pub enum Level {
     One = 1,
     /// Claims, renewal, labels, watches and shared locks.
     Two = 2,
-    /// Pings.
+    /// Pings, sticky grants and runs.
     Three = 3,
 }
 

@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use super::{Decode, Holders, Level, Reason};
+use super::sticky::space_before;
+use super::{Decode, Holders, Label, Level, Reason};
 use crate::level2::framing::{Frame, decode, encode, op};
 use crate::{Key, Owner, Token, level2};
 
@@ -84,7 +85,7 @@ pub enum Reply {
         /// The renewal's key.
         key: Key,
     },
-    /// `d`: the withdrawal is done.
+    /// `d`: the withdrawal, or the release by name, is done.
     Withdrawn {
         /// The withdrawal's owner.
         owner: Owner,
@@ -101,6 +102,33 @@ pub enum Reply {
         holders: Arc<Holders>,
         /// The watch's key.
         key: Key,
+    },
+    /// `S`: the name holds the key.
+    Sticky {
+        /// The request's owner.
+        owner: Owner,
+        /// The grant's fencing token.
+        token: Token,
+        /// The grant lasts at least this long, counted from when the request was sent. It is
+        /// [`Reply::NO_END`] if the grant lasts until it is released.
+        left_ms: u64,
+        /// False if a restart of the server forgets the grant.
+        durable: bool,
+        /// The request's key.
+        key: Key,
+    },
+    /// `U`: the step of a run is done.
+    Run {
+        /// The request's owner.
+        owner: Owner,
+        /// False if the caller is to do the work.
+        recorded: bool,
+        /// False if a restart of the server forgets the record.
+        durable: bool,
+        /// The job's key.
+        key: Key,
+        /// The record's label if `recorded`, else empty.
+        label: Label,
     },
 }
 
@@ -123,11 +151,16 @@ pub enum Cause {
     Ended = 7,
     /// The queued acquire was dropped, because its session was silent for too long.
     Silent = 8,
+    /// The name in an `n` holds the key already.
+    HeldByName = 9,
+    /// There are [`STICKY_GRANTS_MAX`](super::STICKY_GRANTS_MAX) sticky grants, records and
+    /// reservations.
+    StickyLimit = 10,
 }
 
 impl Cause {
     /// All causes, in the order of their numbers.
-    pub const ALL: [Self; 8] = [
+    pub const ALL: [Self; 10] = [
         Self::Limit,
         Self::Quarantine,
         Self::DiskFull,
@@ -136,6 +169,8 @@ impl Cause {
         Self::Superseded,
         Self::Ended,
         Self::Silent,
+        Self::HeldByName,
+        Self::StickyLimit,
     ];
 
     /// Returns the name of the cause in the protocol's specification.
@@ -149,6 +184,8 @@ impl Cause {
             Self::Superseded => "superseded",
             Self::Ended => "ended",
             Self::Silent => "silent",
+            Self::HeldByName => "held_by_name",
+            Self::StickyLimit => "sticky_limit",
         }
     }
 }
@@ -233,7 +270,11 @@ impl From<crate::Reply> for Reply {
 }
 
 impl Reply {
-    /// Returns the key and the token if this reply grants a lock.
+    /// The `left_ms` of a grant without an end.
+    pub const NO_END: u64 = u64::MAX;
+
+    /// Returns the key and the token if this reply grants a lock that must be given back when the
+    /// reply cannot be delivered. A sticky grant stays: its name can find it again.
     pub fn grant(&self) -> Option<(&Key, Token)> {
         match self {
             Self::Granted { key, token, .. } | Self::Claimed { key, token, .. } => {
@@ -257,6 +298,8 @@ pub fn decode_reply(buf: &[u8]) -> Decode<Reply> {
     match op(buf) {
         Some(b'H') => decode(buf, 1, level),
         Some(b'b') => decode(buf, 9, refused),
+        Some(b'S') => decode(buf, 25, sticky),
+        Some(b'U') => decode(buf, 10, run),
         Some(b'h') => Holders::decode(buf).map(|(owner, holders, key)| Reply::Holders {
             owner,
             holders: Arc::new(holders),
@@ -283,6 +326,36 @@ fn refused(mut frame: Frame<'_>) -> Result<Reply, Reason> {
         owner,
         cause: cause.ok_or(Reason::BadRequest)?,
         key: frame.key()?,
+    })
+}
+
+fn flag(frame: &mut Frame<'_>) -> Result<bool, Reason> {
+    match frame.byte() {
+        0 => Ok(false),
+        1 => Ok(true),
+        _ => Err(Reason::BadRequest),
+    }
+}
+
+fn sticky(mut frame: Frame<'_>) -> Result<Reply, Reason> {
+    Ok(Reply::Sticky {
+        owner: frame.owner(),
+        token: frame.token(),
+        left_ms: frame.number(),
+        durable: flag(&mut frame)?,
+        key: frame.key()?,
+    })
+}
+
+fn run(mut frame: Frame<'_>) -> Result<Reply, Reason> {
+    let (owner, recorded, durable) = (frame.owner(), flag(&mut frame)?, flag(&mut frame)?);
+    let (key, label) = frame.key_and_label()?;
+    Ok(Reply::Run {
+        owner,
+        recorded,
+        durable,
+        key,
+        label,
     })
 }
 
@@ -338,6 +411,36 @@ pub fn encode_reply(reply: &Reply, out: &mut Vec<u8>) {
         } => {
             encode_holders_head(*owner, holders, key, out);
             return out.extend_from_slice(holders.frames());
+        }
+        Reply::Sticky {
+            owner,
+            token,
+            left_ms,
+            durable,
+            key,
+        } => {
+            let (owner, token, left) = (of_owner(owner), of_token(token), left_ms.to_be_bytes());
+            let durable = [u8::from(*durable)];
+            return encode(
+                b'S',
+                &[&owner, &token, &left, &durable, key.as_bytes()],
+                out,
+            );
+        }
+        Reply::Run {
+            owner,
+            recorded,
+            durable,
+            key,
+            label,
+        } => {
+            let flags = [u8::from(*recorded), u8::from(*durable)];
+            let (space, label) = (space_before(label), label.as_str().as_bytes());
+            return encode(
+                b'U',
+                &[&of_owner(owner), &flags, key.as_bytes(), space, label],
+                out,
+            );
         }
     };
     encode(op, parts, out);

@@ -1,6 +1,8 @@
 //! The requests of all levels: bytes to values and back.
 
-use super::{Acquire, Decode, HELLO_KEY, Level, Reason, Renew, Watch, Withdraw};
+use super::{
+    Acquire, Decode, HELLO_KEY, Level, Named, Reason, Renew, Run, Stick, Unstick, Watch, Withdraw,
+};
 use crate::level2::framing::{decode, encode, op};
 use crate::{Release, level2};
 
@@ -23,6 +25,14 @@ pub enum Request {
     Watch(Watch),
     /// `p`: show that the client is alive. It has no reply.
     Ping,
+    /// `n`: acquire a short grant that is to become sticky.
+    Named(Box<Named>),
+    /// `s`: extend a sticky grant, or make one of a short grant.
+    Stick(Box<Stick>),
+    /// `x`: release a sticky grant by its name.
+    Unstick(Box<Unstick>),
+    /// `u`: begin or finish a run.
+    Run(Box<Run>),
 }
 
 impl Request {
@@ -31,7 +41,9 @@ impl Request {
         match self {
             Self::Acquire(_) | Self::Release(_) | Self::Hello => Level::One,
             Self::Claim(_) | Self::Renew(_) | Self::Withdraw(_) | Self::Watch(_) => Level::Two,
-            Self::Ping => Level::Three,
+            Self::Ping | Self::Named(_) | Self::Stick(_) | Self::Unstick(_) | Self::Run(_) => {
+                Level::Three
+            }
         }
     }
 }
@@ -66,15 +78,19 @@ impl From<crate::Request> for Request {
 /// assert_eq!(decode_request(b"p\n", Level::Two), Decode::Refused(Reason::BadOp));
 /// ```
 pub fn decode_request(buf: &[u8], level: Level) -> Decode<Request> {
-    match level {
-        Level::Three if op(buf) == Some(b'p') => decode(buf, 0, |frame| match frame.body {
+    match (level, op(buf)) {
+        (Level::Three, Some(b'n')) => decode(buf, 32, Named::decode),
+        (Level::Three, Some(b's')) => decode(buf, 36, Stick::decode),
+        (Level::Three, Some(b'x')) => decode(buf, 16, Unstick::decode),
+        (Level::Three, Some(b'u')) => decode(buf, 37, Run::decode),
+        (Level::Three, Some(b'p')) => decode(buf, 0, |frame| match frame.body {
             [] => Ok(Request::Ping),
             _ => Err(Reason::BadRequest),
         }),
-        Level::Three | Level::Two => {
+        (Level::Three | Level::Two, _) => {
             level2::decode_request(buf, level2::Level::Two).map(From::from)
         }
-        Level::One => level2::decode_request(buf, level2::Level::One).map(From::from),
+        (Level::One, _) => level2::decode_request(buf, level2::Level::One).map(From::from),
     }
 }
 
@@ -93,5 +109,9 @@ pub fn encode_request(request: &Request, out: &mut Vec<u8>) {
         Request::Withdraw(withdraw) => withdraw.encode(out),
         Request::Watch(watch) => watch.encode(out),
         Request::Ping => encode(b'p', &[], out),
+        Request::Named(named) => named.encode(out),
+        Request::Stick(stick) => stick.encode(out),
+        Request::Unstick(unstick) => unstick.encode(out),
+        Request::Run(run) => run.encode(out),
     }
 }

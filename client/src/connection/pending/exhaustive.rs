@@ -408,7 +408,14 @@ impl Trial {
                     self.acquire(index).note_frame(frame);
                 }
                 Request::Renew(_) => self.renewal.as_mut().unwrap().note_frame(frame),
-                Request::Hello | Request::Ping | Request::Withdraw(_) | Request::Watch(_) => {
+                Request::Hello
+                | Request::Ping
+                | Request::Withdraw(_)
+                | Request::Watch(_)
+                | Request::Named(_)
+                | Request::Stick(_)
+                | Request::Unstick(_)
+                | Request::Run(_) => {
                     unreachable!()
                 }
                 Request::Release(release) => {

@@ -341,7 +341,9 @@ impl PendingRequests {
                     Cause::Forbidden => AcquireEvent::Forbidden,
                     Cause::Repeated | Cause::Superseded => AcquireEvent::Overtaken,
                     Cause::Silent => AcquireEvent::TimedOut,
-                    Cause::Ended => return Err(DisconnectReason::Protocol),
+                    Cause::Ended | Cause::HeldByName | Cause::StickyLimit => {
+                        return Err(DisconnectReason::Protocol);
+                    }
                 };
                 self.not_acquired(owner, &key, event, Some(cause))?;
             }
@@ -365,6 +367,8 @@ impl PendingRequests {
             Reply::Refused { owner, ref key, .. }
             | Reply::Renewed { owner, ref key, .. }
             | Reply::Withdrawn { owner, ref key, .. }
+            | Reply::Sticky { owner, ref key, .. }
+            | Reply::Run { owner, ref key, .. }
             | Reply::Holders { owner, ref key, .. } => {
                 self.repeatables
                     .answer(owner, key, &reply, self.clock, now)?;

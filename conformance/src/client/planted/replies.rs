@@ -58,6 +58,8 @@ impl Model {
             | Reply::Refused { owner, .. }
             | Reply::Renewed { owner, .. }
             | Reply::Withdrawn { owner, .. }
+            | Reply::Sticky { owner, .. }
+            | Reply::Run { owner, .. }
             | Reply::Holders { owner, .. } => {
                 let mut is_known = self.withdrawn(*owner, reply) || self.watched(*owner, reply);
                 self.each_call(|model, call| is_known |= model.answered(call, *owner, reply));

@@ -90,6 +90,9 @@ impl Table {
     pub(super) fn request(&mut self, request: Request, session: &Session) {
         self.note_life(&request, session);
         let reply = match request {
+            Request::Named(_) | Request::Stick(_) | Request::Unstick(_) | Request::Run(_) => {
+                unreachable!("no case sends them")
+            }
             Request::Ping => self
                 .has(Bug::AnswersPing)
                 .then_some(Reply::Level(Level::Three)),

@@ -53,6 +53,7 @@ fn check_mirror(node: &Node, serving: &Serving, keys: &[Key]) {
             grant: held.grant,
             since: held.since,
             applicant: held.applicant.clone(),
+            tenure: held.tenure.clone(),
         });
         let held = held.iter().filter(|lock| lock.key == *key).cloned();
         assert!(mirrored.eq(held), "mirror of {key}");

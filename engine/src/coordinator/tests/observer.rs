@@ -376,6 +376,8 @@ impl Observer {
             | Reply::Refused { .. }
             | Reply::Renewed { .. }
             | Reply::Withdrawn { .. }
+            | Reply::Sticky { .. }
+            | Reply::Run { .. }
             | Reply::Holders { .. } => panic!("{reply:?} at level 1"),
             Reply::Error(other) => panic!("{other:?} is not for the coordinator to say"),
         }

@@ -18,8 +18,11 @@
 //!   `withdraw SESSION KEY claim=N [token=N]`;
 //!   `watch SESSION KEY [wait=S] [after=VERSION]`, by default after the session's last `holders`
 //! - level 3: `ping SESSION..`, `silent SESSION..`, `has_waiters SESSION`
-//! - `identity SESSION [only=acquire] [max_keys=N] [max_hold=S]`: limits what a session may do
-//! - `undelivered KEY token=N`
+//! - sticky grants: `acquire` with `holder=NAME`; `stick SESSION KEY holder=NAME [seconds=S|forever]
+//!   [token=N claim=N] [label=TEXT]`; `unstick SESSION KEY holder=NAME [token=N]`;
+//!   `begin|begin_once|finish SESSION KEY id=ID token=N claim=N [seconds=S] [label=TEXT]`; `sticky`
+//! - `identity SESSION [name=NAME] [only=acquire] [max_keys=N] [max_hold=S]`: limits what a session may do
+//! - `undelivered KEY token=N`, `force KEY token=N`
 //! - `take [max=N]`: a batch goes into the log; `apply`: the oldest is applied; `commit`: both,
 //!   until nothing is left; `lose N`: the newest ones never commit
 //! - `at T`: time moves on, without a word to the coordinator; `tick [T]`: with one
@@ -34,6 +37,7 @@ use crate::lock_table::{Batch, Command, STAMP_MAX, Stamp};
 use crate::{LeaderEpoch, Leadership};
 use goldenscript::{ArgumentConsumer, Context, Runner};
 use wire::level3::{self, Limit, Reason, Renew, Reply, Request, Version, Watch, Withdraw};
+use wire::level3::{Named, Run, RunKey, RunStep, Stick, StickyLease, Unstick};
 use wire::{Acquire, Key, Lease, Owner, Release, Token, Wait};
 
 use super::world::{IDENTITY, ROOMY, World, opened, requester};
@@ -75,7 +79,8 @@ impl Script {
     /// The event that a command stands for, if it is one.
     fn event(&self, name: &str, args: &mut ArgumentConsumer<'_>) -> Outcome<Option<Event>> {
         Ok(Some(match name {
-            "acquire" | "release" | "renew" | "withdraw" | "watch" => {
+            "acquire" | "release" | "renew" | "withdraw" | "watch" | "stick" | "unstick"
+            | "begin" | "begin_once" | "finish" => {
                 let session = session(args)?;
                 Event::Request {
                     session,
@@ -85,7 +90,8 @@ impl Script {
             }
             "identity" => {
                 let session = session(args)?;
-                let mut identity = Identity::unrestricted(IDENTITY);
+                let mut identity =
+                    Identity::unrestricted(args.take_key("name").unwrap_or(IDENTITY));
                 if args.take_key("only") == Some("acquire") {
                     identity.rights = vec![Right::Acquire];
                 }
@@ -103,6 +109,10 @@ impl Script {
                 last: args.take_key("last").map(reason).transpose()?,
             },
             "undelivered" => Event::Undelivered {
+                key: key(args)?,
+                token: token(args)?,
+            },
+            "force" => Event::ForcedRelease {
                 key: key(args)?,
                 token: token(args)?,
             },
@@ -129,23 +139,64 @@ impl Script {
             .map(str::parse)
             .transpose()?
             .map(claim);
+        let holder = args.take_key("holder").map(str::parse).transpose()?;
+        let label = args.take_key("label").map(str::parse).transpose()?;
+        let seconds = match args.take_key("seconds") {
+            Some("forever") => Some(StickyLease::FOREVER),
+            Some(seconds) => Some(StickyLease::from_seconds(seconds.parse()?)?),
+            None => None,
+        };
+        let unnamed = "a holder is missing";
         Ok(match (name, claim) {
+            ("stick", claim) => Request::Stick(Box::new(Stick {
+                lease: seconds,
+                owner,
+                short: claim.map(|claim| (token, claim)),
+                key,
+                holder: holder.ok_or(unnamed)?,
+                label,
+            })),
+            ("unstick", None) => Request::Unstick(Box::new(Unstick {
+                owner,
+                token: Some(token).filter(|token| token.get() != 0),
+                key,
+                holder: holder.ok_or(unnamed)?,
+            })),
+            ("begin" | "begin_once" | "finish", Some(claim)) => Request::Run(Box::new(Run {
+                step: match name {
+                    "begin" => RunStep::Begin,
+                    "begin_once" => RunStep::BeginAtMostOnce,
+                    _ => RunStep::Finish,
+                },
+                remember: seconds.unwrap_or(StickyLease::from_seconds(100)?),
+                owner,
+                token,
+                claim,
+                key: RunKey::new(key, args.take_key("id").unwrap_or_default())?,
+                label: label.unwrap_or_default(),
+            })),
             ("acquire", None) => Request::Acquire(Acquire {
                 wait,
                 lease,
                 owner,
                 key,
             }),
-            ("acquire", Some(claim)) => Request::Claim(level3::Acquire {
-                wait,
-                lease,
-                owner,
-                limit: Limit::new(number(args, "limit", 1)?)?,
-                claim,
-                attempt: number(args, "attempt", 1)?,
-                key,
-                label: args.take_key("label").unwrap_or_default().parse()?,
-            }),
+            ("acquire", Some(claim)) => {
+                let acquire = level3::Acquire {
+                    wait,
+                    lease,
+                    owner,
+                    limit: Limit::new(number(args, "limit", 1)?)?,
+                    claim,
+                    attempt: number(args, "attempt", 1)?,
+                    key,
+                    label: label.unwrap_or_default(),
+                };
+                match holder {
+                    Some(holder) => Request::Named(Box::new(Named { acquire, holder })),
+                    None => Request::Claim(acquire),
+                }
+            }
             ("release", None) => Request::Release(Release { token, key }),
             ("renew", Some(claim)) => Request::Renew(Renew {
                 lease,
@@ -352,6 +403,14 @@ impl Runner for Script {
             }
             "disk" => describe(&self.0.fill_disk(positional(&mut args)? == "low")),
             "gauges" => self.gauges(),
+            "sticky" => {
+                let node = self.0.node();
+                let (places, blocked) = (
+                    node.table().summary().sticky_grants,
+                    node.coordinator.gauges().endless_with_waiters,
+                );
+                format!("places={places} endless_with_waiters={blocked}")
+            }
             "metrics" => self.metrics(),
             "wakeup" => {
                 let wakeup = self.0.node().coordinator.wakeup();
@@ -393,6 +452,11 @@ fn describe_batch(batch: &Batch) -> String {
                 assert_eq!(*next, None, "a hand-over is a command of its own");
                 write!(output, "{comma} release {key} token={token}")
             }
+            Command::Stick(stick) => write!(output, "{comma} stick {} {}", stick.key, stick.holder),
+            Command::Unstick { key, holder, .. } => {
+                write!(output, "{comma} unstick {key} {}", holder.0)
+            }
+            Command::Run(run) => write!(output, "{comma} {:?} {}", run.step, run.record),
             Command::Renew { key, token, .. } => {
                 write!(output, "{comma} renew {key} token={token}")
             }
@@ -487,6 +551,29 @@ fn describe_reply(reply: &Reply) -> String {
                 holders.collect::<Vec<_>>()
             )
         }
+        Reply::Sticky {
+            owner,
+            token,
+            left_ms,
+            durable,
+            key,
+        } => {
+            let left = match *left_ms {
+                Reply::NO_END => "forever".to_owned(),
+                left_ms => format!("left_ms={left_ms}"),
+            };
+            format!(
+                "{} token={token} {left} durable={durable}",
+                owned("sticky", owner, key)
+            )
+        }
+        Reply::Run {
+            owner,
+            recorded,
+            key,
+            label,
+            ..
+        } => format!("{} recorded={recorded} {label:?}", owned("run", owner, key)),
         Reply::Moved(address) => format!("moved {address}"),
         Reply::Leader(address) => format!("leader {address}"),
         Reply::Error(reason) => format!("error {}", name_of(*reason)),

@@ -247,7 +247,7 @@ impl World {
         effects
     }
 
-    /// This node applies the switch to format version 2.
+    /// This node applies the switch to format version 3.
     pub(super) fn switch(&mut self) -> Vec<Effect> {
         self.handle(Event::Level(Level::Three))
     }
@@ -566,6 +566,9 @@ fn describe(now: u64, event: &Event) -> String {
 /// A request that was read `late` seconds ago as a command of a golden script.
 fn describe_request(session: u64, late: String, request: &Request) -> String {
     match request {
+        Request::Named(_) | Request::Stick(_) | Request::Unstick(_) | Request::Run(_) => {
+            unreachable!("no plan has holder names")
+        }
         Request::Ping => format!("ping s{session}"),
         Request::Hello => format!("hello s{session}"),
         Request::Acquire(Acquire {

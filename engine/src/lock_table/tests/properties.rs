@@ -318,6 +318,9 @@ impl Model {
                     lock.grant.deadline
                 }))
             }
+            Command::Stick(_) | Command::Unstick { .. } | Command::Run(_) => {
+                unreachable!("no intent makes them")
+            }
             Command::Withdraw { key, token, claim } => {
                 let found = self.find(&key, token, Some(claim));
                 Outcome::Withdrawn(found.map(|at| self.locks.remove(at).0.grant.token))
@@ -358,6 +361,7 @@ impl Model {
                 grant,
                 since: Stamp(since),
                 applicant: applicant.unwrap_or_else(Applicant::unrecorded),
+                tenure: None,
             },
             since,
         ));

@@ -212,8 +212,11 @@ fn describe(batch: &Batch, applied: &Applied) -> String {
         let key = command.key();
         match outcome {
             Outcome::Acquired(result) => line(format!("{key}: {}", attempt(result))),
-            Outcome::AcquiredAs(..) | Outcome::Renewed(_) | Outcome::Withdrawn(_) => {
-                unreachable!("level 2 is in the coordinator's scripts")
+            Outcome::AcquiredAs(..)
+            | Outcome::Renewed(_)
+            | Outcome::Withdrawn(_)
+            | Outcome::Changed(_) => {
+                unreachable!("levels 2 and 3 are in the coordinator's scripts")
             }
             Outcome::Released { next } => line(format!("{key}: released{}", then(next))),
             Outcome::NotCurrent { next } => line(format!("{key}: not current{}", then(next))),

@@ -24,7 +24,7 @@ use engine::lock_table::ACTIVE_KEYS_MAX;
 use openraft::async_runtime::watch::WatchReceiver;
 use storage::Storage;
 use wire::KEY_BYTES_MAX;
-use wire::level3::LABEL_BYTES_MAX;
+use wire::level3::{LABEL_BYTES_MAX, STICKY_GRANTS_MAX};
 
 use crate::state_machine::RaftHandle;
 use crate::transport::PeerNetwork;
@@ -42,9 +42,11 @@ const KEPT_LOG_BYTES: u64 = 8 << 20;
 const LOG_BYTES_MAX: u64 = 96 << 20;
 
 /// Largest snapshot: a full table with the longest keys, labels and names of identities. Each grant
-/// takes some numbers besides.
-pub const SNAPSHOT_BYTES_MAX: u64 =
-    ACTIVE_KEYS_MAX as u64 * (KEY_BYTES_MAX + LABEL_BYTES_MAX + NAME_BYTES_MAX + 66) as u64 + 64;
+/// takes some numbers besides. The largest tenure is a reservation, which names a second key.
+pub const SNAPSHOT_BYTES_MAX: u64 = ACTIVE_KEYS_MAX as u64
+    * (KEY_BYTES_MAX + LABEL_BYTES_MAX + NAME_BYTES_MAX + 66) as u64
+    + (STICKY_GRANTS_MAX * (KEY_BYTES_MAX + 20)) as u64
+    + 64;
 
 /// Most that a data directory takes: the log at its greatest length and what is written to it
 /// while one more snapshot is made; a segment that is half empty at each end, the prepared one and

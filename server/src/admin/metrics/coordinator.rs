@@ -158,6 +158,16 @@ fn gauges(page: &mut Page, driver: &DriverReport) {
         gauges.waiters,
     );
     page.gauge(
+        "ticketing_sticky_grants",
+        "Sticky grants, records of runs and reservations for them; at most 16,384.",
+        driver.table.sticky_grants,
+    );
+    page.gauge(
+        "ticketing_endless_locks_with_waiters",
+        "Keys that are held without an end and have acquires that queue on this node.",
+        gauges.endless_with_waiters,
+    );
+    page.gauge(
         "ticketing_watches",
         "Watches that wait on this node for a change of holders.",
         gauges.watches,

@@ -68,7 +68,7 @@ pub(super) fn encode_request(request: &Request) -> Vec<u8> {
 }
 
 pub(super) fn decode_request(frame: &[u8]) -> Option<Request> {
-    match level3::decode_request(frame, Level::Two) {
+    match level3::decode_request(frame, Level::Three) {
         Decode::Complete(request, _) => Some(request),
         _ => None,
     }

@@ -1,0 +1,412 @@
+//! Requests about sticky grants and runs, and their outcomes.
+//!
+//! They pass the release lane, and the lock table decides them: a deposed leader's mirror would say
+//! that a run has no record when it has one. The coordinator checks rights and quotas, and keeps its
+//! queues true. Handles:
+//!
+//! - *A name that waits for its own grant.* Its acquire is refused with `held_by_name`, on arrival
+//!   or when the name gets the key. The client then asks the table, so a stale refusal does no harm.
+//! - *A withdrawal that a conversion overtakes.* It ends nothing, so the next waiter must not be
+//!   proposed behind it. A grant is *unsettled* while a conversion or a step of a run names it:
+//!   withdrawals leave no mark on it, and a repeated claim waits for the outcome.
+//! - *A guessed token.* A grant that the mirror does not have yet cannot be marked unsettled. No
+//!   client has been told of it either, so the command names no grant.
+//! - *Records that pass a quota.* The record's key is charged from the arrival of a step, then by the
+//!   reservation, then by the record.
+
+use std::sync::Arc;
+
+use wire::level3::{
+    Cause, Claim, HolderName, Label, Limit, Reply, Run, STICKY_GRANTS_MAX, Stick, StickyLease,
+    Unstick,
+};
+use wire::{Key, Owner, Token};
+
+use super::event::SessionId;
+use super::keys::MirroredGrant;
+use super::lane::{NO_TOKEN, is_allowed, refuse};
+use super::outcomes::{Answer, NANOS_PER_MILLISECOND};
+use super::quotas::Charge;
+use super::serving::{RequestKind, Serving, TableRequest};
+use super::step::Step;
+use super::waiters::Waiter;
+use crate::identity::{Denial, Identity, Requester, Right};
+use crate::lock_table::{
+    Change, Command, Lock, Outcome, Refusal, RunCommand, Stamp, StickCommand, Sticky, Tenure,
+};
+
+/// A request that is on its way through the lock table.
+#[derive(Clone, Debug)]
+pub(super) struct StickyRequest {
+    pub(super) session: SessionId,
+    /// The identity of the session, as it was when the request arrived.
+    pub(super) identity: Arc<Identity>,
+    owner: Owner,
+    pub(super) command: Command,
+}
+
+impl StickyRequest {
+    /// Returns the grant that this request keeps unsettled.
+    pub(super) fn unsettles(&self) -> Option<Token> {
+        match &self.command {
+            Command::Stick(stick) => stick.short.map(|(token, _)| token),
+            Command::Run(run) => Some(run.token),
+            _ => None,
+        }
+    }
+}
+
+/// The numbers of the mirror's grants that have a tenure.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct StickyCounts {
+    /// Sticky grants, records and reservations.
+    pub(super) places: usize,
+    /// Sticky grants and records.
+    pub(super) grants: usize,
+    /// Sticky grants without an end.
+    pub(super) endless: usize,
+    /// Keys that have one of those, and waiters.
+    pub(super) endless_with_waiters: usize,
+}
+
+impl Serving {
+    /// Checks that the grant of an acquire with a holder name could become sticky.
+    pub(super) fn check_name(&self, waiter: &Waiter) -> Result<(), Cause> {
+        let Some(holder) = &waiter.holder else {
+            return Ok(());
+        };
+        if self
+            .terms_of(&waiter.key, holder, waiter.applicant.identity())
+            .is_some()
+        {
+            Err(Cause::HeldByName)
+        } else if self.sticky.places >= STICKY_GRANTS_MAX {
+            Err(Cause::StickyLimit)
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Takes in an extension or a conversion of a session that may ask.
+    pub(super) fn stick(&mut self, id: SessionId, stick: Stick, step: &mut Step) {
+        let Stick {
+            lease,
+            owner,
+            short,
+            key,
+            holder,
+            label,
+        } = stick;
+        let identity = Arc::clone(&requester(id, step).identity);
+        // A right that was withdrawn also stops the renewals of a long lease.
+        let own = self.terms_of(&key, &holder, &identity.name);
+        let is_long = lease.is_none() && own.is_some_and(|own| own.lease.is_long());
+        if !may_hold(id, &key, lease, step) || is_long && !is_allowed(id, Right::Sticky, &key, step)
+        {
+            return refuse(id, owner, Cause::Forbidden, key, step);
+        }
+        let command = Command::Stick(Box::new(StickCommand {
+            short: short.filter(|(token, claim)| self.unsettle(&key, *token, *claim)),
+            key,
+            holder,
+            identity: identity.name.to_string(),
+            lease,
+            label,
+            hold_seconds_max: identity.hold_seconds_max,
+        }));
+        self.submit(id, owner, command, step);
+    }
+
+    /// Takes in a release by name of a session that may ask.
+    pub(super) fn unstick(&mut self, id: SessionId, unstick: Unstick, step: &mut Step) {
+        let Unstick {
+            owner,
+            token,
+            key,
+            holder,
+        } = unstick;
+        if !is_allowed(id, Right::Release, &key, step) {
+            self.metrics.claims_not_current += 1;
+            return refuse(id, owner, Cause::Forbidden, key, step);
+        }
+        let holder = Box::new((holder, requester(id, step).identity.name.to_string()));
+        self.submit(id, owner, Command::Unstick { key, token, holder }, step);
+    }
+
+    /// Takes in a step of a run of a session that may ask.
+    pub(super) fn run(&mut self, id: SessionId, run: Run, step: &mut Step) {
+        let (job, record) = (run.key.job().clone(), run.key.record().clone());
+        // The record's key begins with the job's, so it is within the same prefix.
+        if !may_hold(id, &job, Some(run.remember), step) {
+            return refuse(id, run.owner, Cause::Forbidden, job, step);
+        }
+        let requester = requester(id, step);
+        let (identity, charge) = (&requester.identity, Charge::grant(Limit::EXCLUSIVE));
+        let is_recorded = self
+            .grants(&record)
+            .filter_map(MirroredGrant::sticky)
+            .any(Sticky::is_record);
+        if let Err(denial) = self.quotas.check(identity, &record, charge, is_recorded) {
+            step.deny(requester, Right::Acquire, &record, denial);
+            return refuse(id, run.owner, Cause::Limit, job, step);
+        }
+        self.quotas.add(identity.charged_name(), &record, charge);
+        let is_known = self.unsettle(&job, run.token, run.claim);
+        let command = Command::Run(Box::new(RunCommand {
+            step: run.step,
+            job,
+            token: if is_known { run.token } else { NO_TOKEN },
+            claim: run.claim,
+            identity: identity.name.to_string(),
+            record,
+            remember: run.remember,
+            label: run.label,
+            hold_seconds_max: identity.hold_seconds_max,
+        }));
+        self.submit(id, run.owner, command, step);
+    }
+
+    fn grants(&self, key: &Key) -> impl Iterator<Item = &MirroredGrant> {
+        self.keys
+            .get(key)
+            .into_iter()
+            .flat_map(|state| state.grants.iter())
+    }
+
+    /// Returns the terms under which `holder` holds `key`, if it does.
+    fn terms_of(&self, key: &Key, holder: &HolderName, identity: &str) -> Option<&Sticky> {
+        self.grants(key)
+            .find(|held| held.belongs_to(holder, identity))?
+            .sticky()
+    }
+
+    /// Marks a grant as unsettled. Returns false if the mirror does not have it.
+    fn unsettle(&mut self, key: &Key, token: Token, claim: Claim) -> bool {
+        let held = self.keys.grant_mut(key, token);
+        let held = held.filter(|held| held.has_claim(Some(claim)));
+        held.map(|held| held.unsettled += 1).is_some()
+    }
+
+    fn submit(&mut self, session: SessionId, owner: Owner, command: Command, step: &mut Step) {
+        let key = command.key().clone();
+        let identity = Arc::clone(&requester(session, step).identity);
+        let kind = RequestKind::Sticky(Box::new(StickyRequest {
+            session,
+            identity,
+            owner,
+            command,
+        }));
+        self.enter_lane(session, TableRequest { key, kind }, step);
+    }
+
+    /// Updates the mirror from an outcome, and returns the reply. `now` is cluster time.
+    pub(super) fn sticky_decided(
+        &mut self,
+        key: Key,
+        request: &StickyRequest,
+        outcome: Outcome,
+        now: Stamp,
+        step: &mut Step,
+    ) -> Reply {
+        let owner = request.owner;
+        if let Some(held) = request
+            .unsettles()
+            .and_then(|token| self.keys.grant_mut(&key, token))
+        {
+            held.unsettled -= 1;
+        }
+        if let Command::Run(run) = &request.command {
+            let charge = Charge::grant(Limit::EXCLUSIVE);
+            self.quotas
+                .remove(request.identity.charged_name(), &run.record, charge);
+        }
+        let (reply, released) = match outcome {
+            Outcome::Withdrawn(token) => {
+                let released = token.is_some();
+                self.metrics.claims_not_current += u64::from(!released);
+                (
+                    Reply::Withdrawn {
+                        owner,
+                        released,
+                        key: key.clone(),
+                    },
+                    token,
+                )
+            }
+            Outcome::Changed(Ok(change)) => {
+                let reply = self.reply_to(request, &change, now);
+                for lock in [change.sticky, change.reserving].into_iter().flatten() {
+                    self.mirror(lock, step);
+                }
+                (reply, change.released)
+            }
+            Outcome::Changed(Err(refusal)) => {
+                let cause = match refusal {
+                    Refusal::Ended => Cause::Ended,
+                    Refusal::StickyLimit => Cause::StickyLimit,
+                    Refusal::Blocked => Cause::Limit,
+                };
+                (
+                    Reply::Refused {
+                        owner,
+                        cause,
+                        key: key.clone(),
+                    },
+                    None,
+                )
+            }
+            outcome => unreachable!("{outcome:?} is no outcome of {request:?}"),
+        };
+        self.metrics.claims_released += u64::from(released.is_some());
+        // Also without a release: a repeated claim may have waited for this outcome.
+        self.end_grant(&key, released, step);
+        reply
+    }
+
+    fn reply_to(&self, request: &StickyRequest, change: &Change, now: Stamp) -> Reply {
+        let (owner, durable, key) = (request.owner, self.durable, request.command.key().clone());
+        if let Command::Stick(_) = request.command {
+            let grant = change
+                .sticky
+                .as_ref()
+                .expect("the name holds the key")
+                .grant;
+            let left_ms = match grant.deadline {
+                Stamp::NEVER => Reply::NO_END,
+                deadline => (deadline.0 - now.0) / NANOS_PER_MILLISECOND,
+            };
+            return Reply::Sticky {
+                owner,
+                token: grant.token,
+                left_ms,
+                durable,
+                key,
+            };
+        }
+        let record = change
+            .sticky
+            .as_ref()
+            .filter(|_| change.reserving.is_none());
+        let label = Label::try_from(record.map_or("", |record| record.applicant.label()));
+        let label = label.expect("the labels of grants are checked");
+        Reply::Run {
+            owner,
+            recorded: record.is_some(),
+            durable,
+            key,
+            label,
+        }
+    }
+
+    /// Takes over a grant that a command has made or changed.
+    fn mirror(&mut self, lock: Lock, step: &mut Step) {
+        let (key, token) = (lock.key.clone(), lock.grant.token);
+        let before = self.keys.grant_mut(&key, token).cloned();
+        if let Some(before) = &before {
+            self.remove_tenure(&key, before);
+            self.keys.renew(&key, token, lock.grant.deadline);
+            let held = self.keys.grant_mut(&key, token).expect("it was just found");
+            (held.applicant, held.tenure) = (lock.applicant, lock.tenure);
+            // A sticky grant that expires is no sign of a holder that has died.
+            held.renewed = before.renewed && held.sticky().is_none();
+            let held = held.clone();
+            self.add_tenure(&key, &held);
+            if held.applicant.label() != before.applicant.label() {
+                self.holders_changed(&key);
+            }
+        } else {
+            self.hold(&key, MirroredGrant::of(lock));
+        }
+        if before
+            .as_ref()
+            .is_none_or(|before| before.sticky().is_none())
+        {
+            self.refuse_namesakes(
+                &key,
+                token,
+                before.and_then(|held| held.applicant.claim),
+                step,
+            );
+        }
+    }
+
+    /// If the grant `token` has become sticky, refuses the queued acquires of its name. An attempt
+    /// under the `claim` that it had loses its place at the front.
+    fn refuse_namesakes(&mut self, key: &Key, token: Token, claim: Option<Claim>, step: &mut Step) {
+        let state = self.keys.get(key).expect("it is held");
+        let Some(held) = state.grant(token).filter(|held| held.sticky().is_some()) else {
+            return;
+        };
+        let is_namesake = |waiter: &Waiter| {
+            let holder = waiter.holder.as_ref();
+            holder.is_some_and(|holder| held.belongs_to(holder, waiter.applicant.identity()))
+        };
+        let namesakes = state
+            .unproposed()
+            .filter(|id| is_namesake(self.waiters.get(*id)));
+        for id in Vec::from_iter(namesakes) {
+            self.conclude(id, Answer::Refused(Cause::HeldByName), step);
+        }
+        self.requeue(key, claim, step);
+        self.promote(key);
+    }
+
+    /// Counts the tenure of a grant of `key`, if it has one. The key must have a record.
+    pub(super) fn add_tenure(&mut self, key: &Key, held: &MirroredGrant) {
+        let Some(tenure) = &held.tenure else { return };
+        self.sticky.places += 1;
+        if let Tenure::Reserving(record) = &**tenure {
+            return self
+                .quotas
+                .add(held.charged_to(), record, Charge::grant(Limit::EXCLUSIVE));
+        }
+        self.sticky.grants += 1;
+        if held.grant.deadline == Stamp::NEVER {
+            let state = self.keys.get_mut(key).expect("it is held");
+            self.sticky.endless += 1;
+            self.sticky.endless_with_waiters += usize::from(state.endless == 0 && state.queued > 0);
+            state.endless += 1;
+        }
+    }
+
+    /// Reverses [`add_tenure`](Self::add_tenure).
+    pub(super) fn remove_tenure(&mut self, key: &Key, held: &MirroredGrant) {
+        let Some(tenure) = &held.tenure else { return };
+        self.sticky.places -= 1;
+        if let Tenure::Reserving(record) = &**tenure {
+            return self
+                .quotas
+                .remove(held.charged_to(), record, Charge::grant(Limit::EXCLUSIVE));
+        }
+        self.sticky.grants -= 1;
+        if held.grant.deadline == Stamp::NEVER {
+            let state = self.keys.get_mut(key).expect("it was held");
+            state.endless -= 1;
+            self.sticky.endless -= 1;
+            self.sticky.endless_with_waiters -= usize::from(state.endless == 0 && state.queued > 0);
+        }
+    }
+}
+
+fn requester(id: SessionId, step: &Step) -> Arc<Requester> {
+    let session = step.sessions.get(id).expect("the session may ask");
+    Arc::clone(&session.requester)
+}
+
+/// Returns true if the session may hold `key` for `lease`. Otherwise the denial is counted and logged.
+fn may_hold(id: SessionId, key: &Key, lease: Option<StickyLease>, step: &mut Step) -> bool {
+    if !is_allowed(id, Right::Acquire, key, step) {
+        return false;
+    }
+    let requester = requester(id, step);
+    let Some(Err(denial)) = lease.map(|lease| requester.identity.check_sticky(lease)) else {
+        return true;
+    };
+    let right = if denial == Denial::Right {
+        Right::Sticky
+    } else {
+        Right::Acquire
+    };
+    step.deny(requester, right, key, denial);
+    false
+}

@@ -1,0 +1,336 @@
+//! Sticky grants, which belong to a name and may last for days, and the records of runs.
+//!
+//! # Why the answers are safe
+//!
+//! - **The token can stay the same.** A sticky grant is made of a short one, and loses its claim in
+//!   that step. Withdrawals and compensating releases name the claim, so those that are still in
+//!   flight end nothing.
+//! - **A name has at most one grant of a key.** Only a conversion gives a name a grant. If the name
+//!   has one by then, the short grant is released instead.
+//! - **A dead caller holds nothing for long.** The queue hands out short grants only, and a
+//!   conversion needs the token that the caller has received.
+//! - **Only a record skips a run.** A reservation is a mark on the job's grant, not a grant on the
+//!   record's key, and ends with the job's grant.
+//! - **Only the holder of the job's key writes a record.** Every step is fenced by token and claim.
+//!   The record and the release are one step, so the next runner cannot come between them.
+//! - **A run that has begun has room for its record.** The finish replaces the job's grant with the
+//!   record: one grant for one, and one of the [`STICKY_GRANTS_MAX`] places for one.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+use wire::level3::{
+    Claim, HolderName, Label, Limit, RECORD_HOLDER, RunStep, STICKY_GRANTS_MAX, StickyLease,
+};
+use wire::{Key, Lease, Token};
+
+use super::command::{Grant, Held, Lock, Stamp};
+use super::{Applicant, LockTable, hold_end};
+
+/// The part of a grant that takes one of the [`STICKY_GRANTS_MAX`] places. The position of a
+/// variant is its number in a snapshot.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Tenure {
+    /// The grant belongs to a name.
+    Sticky(Sticky),
+    /// The grant is an ordinary one, and keeps room for the record with this key.
+    Reserving(Key),
+}
+
+/// The terms of a sticky grant.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Sticky {
+    /// The name to which it belongs, within the identity of its applicant.
+    pub holder: HolderName,
+    /// The lease that last set its deadline.
+    pub lease: StickyLease,
+    /// For a record: the claim and the step that wrote it last, by which a repeat is recognized.
+    pub(super) writer: Option<(Claim, RunStep)>,
+}
+
+impl Sticky {
+    /// Returns true if it is the record of a run.
+    pub fn is_record(&self) -> bool {
+        self.holder.as_str() == RECORD_HOLDER
+    }
+}
+
+impl Tenure {
+    /// Returns the terms, unless it is a reservation.
+    pub fn sticky(&self) -> Option<&Sticky> {
+        match self {
+            Self::Sticky(sticky) => Some(sticky),
+            Self::Reserving(_) => None,
+        }
+    }
+
+    pub(super) fn forget_claim(&mut self) {
+        if let Self::Sticky(sticky) = self {
+            sticky.writer = None;
+        }
+    }
+}
+
+/// Extends the grant of a name, or makes one of a short grant.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StickCommand {
+    /// The lock's name.
+    pub key: Key,
+    /// The name to which the grant belongs.
+    pub holder: HolderName,
+    /// The requester's identity.
+    pub identity: String,
+    /// How long the grant is to last from now on; `None` for its own lease.
+    pub lease: Option<StickyLease>,
+    /// The short grant to convert, or to release if the name holds the key.
+    pub short: Option<(Token, Claim)>,
+    /// The new label, if any.
+    pub label: Option<Label>,
+    /// The maximum hold of the identity.
+    pub hold_seconds_max: Option<u32>,
+}
+
+/// One step of a run.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RunCommand {
+    /// The step.
+    pub step: RunStep,
+    /// The job's key.
+    pub job: Key,
+    /// The runner's grant of it.
+    pub token: Token,
+    /// The claim that the grant must have.
+    pub claim: Claim,
+    /// The requester's identity.
+    pub identity: String,
+    /// The record's key.
+    pub record: Key,
+    /// The record's lease.
+    pub remember: StickyLease,
+    /// The record's label.
+    pub label: Label,
+    /// The maximum hold of the identity.
+    pub hold_seconds_max: Option<u32>,
+}
+
+/// The effect of a [`StickCommand`] or a [`RunCommand`].
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Change {
+    /// The sticky grant or the record as it is now, if there is one.
+    pub sticky: Option<Lock>,
+    /// The job's grant with its reservation, if the requester is to do the work.
+    pub reserving: Option<Lock>,
+    /// The short grant or the job's grant, if it was released.
+    pub released: Option<Token>,
+}
+
+/// The reason why a [`StickCommand`] or a [`RunCommand`] changed nothing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Refusal {
+    /// The name does not hold the key, and the grant in the command is not current.
+    Ended,
+    /// All [`STICKY_GRANTS_MAX`] places are taken.
+    StickyLimit,
+    /// The record cannot be granted: its key is held as a lock, or there is no key or token left.
+    Blocked,
+}
+
+impl Held {
+    pub(super) fn sticky(&self) -> Option<&Sticky> {
+        self.tenure.as_ref()?.sticky()
+    }
+
+    fn belongs_to(&self, holder: &HolderName, identity: &str) -> bool {
+        self.sticky().is_some_and(|sticky| sticky.holder == *holder)
+            && self.applicant.identity() == identity
+    }
+
+    fn is_record(&self) -> bool {
+        self.sticky().is_some_and(Sticky::is_record)
+    }
+
+    /// The identity must match too, or a grant could move into another identity's quota.
+    fn is_claimed(&self, (token, claim): (Token, Claim), identity: &str) -> bool {
+        self.grant.token == token
+            && self.claim() == Some(claim)
+            && self.applicant.identity() == identity
+    }
+
+    /// Gives the grant these terms and no claim, and moves its deadline forward if they allow it. A
+    /// sticky grant keeps its lease if they do not.
+    fn stick(&mut self, mut terms: Sticky, label: Option<&Label>, now: Stamp, hold: Option<u32>) {
+        let deadline = end_of(terms.lease, now).min(hold_end(self.since, hold));
+        if deadline > self.grant.deadline {
+            self.grant.deadline = deadline;
+        } else if let Some(before) = self.sticky() {
+            terms.lease = before.lease;
+        }
+        let label = label.map_or(self.applicant.label(), Label::as_str);
+        self.applicant = Applicant::sticky(self.applicant.identity(), self.limit(), label);
+        self.tenure = Some(Arc::new(Tenure::Sticky(terms)));
+    }
+}
+
+/// Returns the end of a lease that begins at `now`.
+pub(super) fn end_of(lease: StickyLease, now: Stamp) -> Stamp {
+    hold_end(now, lease.seconds())
+}
+
+impl LockTable {
+    pub(super) fn stick(&mut self, command: &StickCommand) -> Result<Change, Refusal> {
+        let StickCommand {
+            key,
+            holder,
+            identity,
+            ..
+        } = command;
+        let is_short = |held: &Held| {
+            command
+                .short
+                .is_some_and(|short| held.is_claimed(short, identity))
+        };
+        let holders = self.grants.of(key);
+        let named = holders
+            .iter()
+            .find(|held| held.belongs_to(holder, identity));
+        let held = named.or_else(|| holders.iter().find(|held| is_short(held)));
+        let held = held.ok_or(Refusal::Ended)?;
+        self.check_places(usize::from(held.tenure.is_none()))?;
+        let lease = command.lease.or(held.sticky().map(|sticky| sticky.lease));
+        let terms = Sticky {
+            holder: holder.clone(),
+            lease: lease.ok_or(Refusal::Ended)?,
+            writer: held.sticky().and_then(|sticky| sticky.writer),
+        };
+        let (token, now) = (held.grant.token, self.now);
+        let sticky = self.grants.change(
+            key,
+            |held| held.grant.token == token,
+            |held| {
+                held.stick(terms, command.label.as_ref(), now, command.hold_seconds_max);
+                held.lock(key)
+            },
+        );
+        // A grant that was just converted has no claim, so this finds only a second one.
+        let released = self.grants.remove(key, is_short);
+        Ok(Change {
+            sticky,
+            reserving: None,
+            released: released.map(|held| held.grant.token),
+        })
+    }
+
+    pub(super) fn unstick(
+        &mut self,
+        key: &Key,
+        token: Option<Token>,
+        holder: &HolderName,
+        identity: &str,
+    ) -> Option<Token> {
+        let ended = self.grants.remove(key, |held| {
+            held.belongs_to(holder, identity) && token.is_none_or(|token| held.grant.token == token)
+        });
+        ended.map(|held| held.grant.token)
+    }
+
+    pub(super) fn run(&mut self, run: &RunCommand) -> Result<Change, Refusal> {
+        let is_runner = |held: &Held| held.is_claimed((run.token, run.claim), &run.identity);
+        let runner = self.grants.of(&run.job).iter().find(|held| is_runner(held));
+        let record = self
+            .grants
+            .of(&run.record)
+            .iter()
+            .find(|held| held.is_record());
+        let writer = record.and_then(|record| record.sticky()?.writer);
+        let is_repeat = writer == Some((run.claim, run.step));
+        let is_finish = run.step == RunStep::Finish;
+        let mut change = Change {
+            sticky: record.map(|record| record.lock(&run.record)),
+            ..Change::default()
+        };
+        let Some(runner) = runner else {
+            // A finish has released the grant itself.
+            return (is_finish && is_repeat)
+                .then_some(change)
+                .ok_or(Refusal::Ended);
+        };
+        if record.is_some() && !is_finish && !is_repeat {
+            return Ok(change);
+        }
+        self.check_room(run, runner, record.is_some())?;
+        if is_finish {
+            change.released = self
+                .grants
+                .remove(&run.job, is_runner)
+                .map(|held| held.grant.token);
+        } else {
+            // Also at most once: the record may expire, or be released, before the finish.
+            change.reserving = self.grants.change(&run.job, is_runner, |held| {
+                held.tenure = Some(Arc::new(Tenure::Reserving(run.record.clone())));
+                held.lock(&run.job)
+            });
+        }
+        if run.step != RunStep::Begin {
+            change.sticky = Some(self.write_record(run));
+        }
+        Ok(change)
+    }
+
+    /// Checks that the step has room for what it adds, and a begin also for its finish.
+    fn check_room(&self, run: &RunCommand, runner: &Held, has_record: bool) -> Result<(), Refusal> {
+        let places = match run.step {
+            RunStep::Begin => 1,
+            RunStep::BeginAtMostOnce => 1 + usize::from(!has_record),
+            RunStep::Finish => usize::from(!has_record),
+        };
+        self.check_places(places.saturating_sub(usize::from(runner.tenure.is_some())))?;
+        let is_full = run.step == RunStep::BeginAtMostOnce
+            && self
+                .active_keys_max
+                .is_none_or(|max| self.grants.len() >= max as usize);
+        let is_blocked =
+            is_full || !self.grants.of(&run.record).is_empty() || self.tokens_granted == u64::MAX;
+        (has_record || !is_blocked)
+            .then_some(())
+            .ok_or(Refusal::Blocked)
+    }
+
+    fn check_places(&self, more: usize) -> Result<(), Refusal> {
+        let has_room = self.grants.tenures() + more <= STICKY_GRANTS_MAX;
+        has_room.then_some(()).ok_or(Refusal::StickyLimit)
+    }
+
+    /// Updates the record of a run, or makes it. There must be room.
+    fn write_record(&mut self, run: &RunCommand) -> Lock {
+        let (key, now) = (&run.record, self.now);
+        let write = |held: &mut Held| {
+            let terms = Sticky {
+                holder: RECORD_HOLDER.parse().expect("it is a valid name"),
+                lease: run.remember,
+                writer: Some((run.claim, run.step)),
+            };
+            held.stick(terms, Some(&run.label), now, run.hold_seconds_max);
+            held.lock(key)
+        };
+        if let Some(record) = self.grants.change(key, Held::is_record, write) {
+            return record;
+        }
+        self.tokens_granted += 1;
+        // Like every sticky grant, it begins as a short one.
+        let lease = Lease::from_seconds(1).expect("it is a valid lease");
+        let mut held = Held {
+            grant: Grant {
+                token: Token::new(self.tokens_granted),
+                deadline: self.end_of(lease),
+            },
+            lease,
+            since: now,
+            applicant: Applicant::sticky(&run.identity, Limit::EXCLUSIVE, ""),
+            tenure: None,
+        };
+        let record = write(&mut held);
+        self.deadlines.push(held.grant, key.clone());
+        self.grants.insert(key, held);
+        record
+    }
+}
