@@ -96,19 +96,19 @@ async fn acquire(client: Client, call: String, instruction: Value, mut orders: O
     let (mut renewals, mut is_lost) = (JoinSet::new(), false);
     loop {
         tokio::select! {
-                   biased;
-                   _ = ticket.lost(), if !is_lost => {
-                       is_lost = true;
-                       report(&call, "lost", json!({}));
-                   }
-                   order = orders.recv() => match order.as_ref().and_then(Value::as_str) {
-                       Some("remaining") => report(&call, "remaining", remaining(ticket.remaining())),
-                       Some("renew") => drop(renewals.spawn(renew(call.clone(), ticket.clone()))),
-                       Some("release") => break,
-        Some(_) if !is_lost => break,
-                       _ => return,
-                   }
-               }
+            biased;
+            _ = ticket.lost(), if !is_lost => {
+                is_lost = true;
+                report(&call, "lost", json!({}));
+            }
+            order = orders.recv() => match order.as_ref().and_then(Value::as_str) {
+                Some("remaining") => report(&call, "remaining", remaining(ticket.remaining())),
+                Some("renew") => drop(renewals.spawn(renew(call.clone(), ticket.clone()))),
+                Some("release") => break,
+                Some(_) if !is_lost => break,
+                _ => return,
+            }
+        }
     }
     renewals.shutdown().await;
     let ticket = Arc::into_inner(ticket).expect("the renewals have ended");

@@ -1,4 +1,4 @@
-//! What users call. The crate root re-exports it.
+//! The public API, which the crate root re-exports.
 
 pub(crate) mod acquire;
 pub(crate) mod client;

@@ -305,8 +305,8 @@ impl Ticket {
     }
 
     /// Releases the lock. The release is tried for 5 s, over new connections if necessary. If the
-    /// future is dropped, it is tried in the background. It names the claim as well as the token, so
-    /// it cannot end another holder's grant. A ticket that is already lost reports
+    /// future is dropped, it is tried in the background. It names the claim as well as the token,
+    /// so it cannot end another holder's grant. A ticket that is already lost reports
     /// [`ReleaseOutcome::NotCurrent`], whatever the server replies.
     ///
     /// # Errors

@@ -1,8 +1,8 @@
 //! The way to the leader.
 //!
 //! The [`dispatcher`] gives each call to the connection that [`routes`] chooses, or holds it in its
-//! [`queue`]. For each address, [`reconnect`] alternates between a [`dial`] and a [`session`], whose
-//! unanswered requests are [`pending`].
+//! [`queue`]. For each address, [`reconnect`] alternates between a [`dial`] and a [`session`],
+//! whose unanswered requests are [`pending`].
 
 pub(crate) mod contact;
 pub(crate) mod credentials;

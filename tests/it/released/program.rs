@@ -15,10 +15,14 @@ pub(super) fn run(address: &str) {
     let client: Client = runtime.block_on(async { builder(address).build().expect("it is valid") });
     let task = runtime.spawn(use_client(client));
     runtime.block_on(task).expect("no panic").expect("no error");
+    runtime
+        .block_on(use_retries_and_reports(address))
+        .expect("no error");
     use_blocking_client(address).expect("no error");
     let task = runtime.spawn(use_level_2(builder(address)));
     runtime.block_on(task).expect("no panic").expect("no error");
-    use_blocking_level_2(&builder(address).build_blocking().expect("it is valid")).expect("no error");
+    use_blocking_level_2(&builder(address).build_blocking().expect("it is valid"))
+        .expect("no error");
     use_testing().expect("no error");
     use_tls();
     use_wire();
@@ -99,6 +103,33 @@ async fn use_client(client: Client) -> Result<(), Error> {
     Ok(())
 }
 
+async fn use_retries_and_reports(address: &str) -> Result<(), Error> {
+    let missing = builder(address)
+        .token_file("missing")
+        .ca_file("missing.pem")
+        .build();
+    assert!(matches!(missing, Err(Error::InvalidInput(_))));
+    let _ = builder(address).tls_source(|| None);
+    let client = builder(address).token_source(|| None).build()?;
+    let request = client.lock_all(["reports"], SECOND).lease(MINUTE).retry();
+    let tickets: client::TicketSet = request.notice(SECOND).max_hold(MINUTE).detailed().await?;
+    assert!(!tickets.is_lost() && tickets.hold_remaining().is_some());
+    let nested = client.try_lock("reports", SECOND).on_retry(|_| ());
+    let failure: client::AcquireError = nested.detailed().await.expect_err("it is held");
+    assert!(failure.is_nested && failure.busy_cause.is_none() && !failure.error.is_lock_lost());
+    let obstacle: Option<client::Obstacle> = failure.obstacle;
+    assert_eq!(obstacle, client.obstacle());
+    client.watch("reports").on_contact(|_| ()).next().await?;
+    client.leaders("reports").on_contact(|_| ()).next().await?;
+    let ticket = client.lock("lasting", SECOND).renew_until_refused().await?;
+    assert!(!ticket.is_lost());
+    let (claim, token) = (ticket.claim().expect("a claim"), ticket.detach());
+    let released = client.release_claimed("lasting", token, claim).await?;
+    assert_eq!(released, ReleaseOutcome::Released);
+    client::testing::Server::new().fail_next(client::testing::Fault::Busy);
+    Ok(())
+}
+
 fn use_blocking_client(address: &str) -> Result<(), Error> {
     let client: blocking::Client = builder(address).build_blocking()?;
     client.wait_ready(MINUTE)?;
@@ -133,9 +164,14 @@ async fn use_level_2(builder: ClientBuilder) -> Result<(), Error> {
     assert!(!ticket.renew().await?.is_zero() && ticket.loss().is_none());
     tokio::spawn(ticket.renewed()).abort();
     let claim: client::Claim = ticket.claim().expect("level 2 has claims");
-    client.renew("renewed", ticket.token(), claim, MINUTE).await?;
+    client
+        .renew("renewed", ticket.token(), claim, MINUTE)
+        .await?;
     let label: client::Label = "me".parse().expect("a valid label");
-    let holders = [Holder { token: ticket.token(), label }];
+    let holders = [Holder {
+        token: ticket.token(),
+        label,
+    }];
     assert_eq!(client.holders("renewed").await?, holders);
     let mut watch: Watch = client.watch("renewed");
     assert_eq!(watch.next().await?, holders);
@@ -165,15 +201,28 @@ async fn use_level_2(builder: ClientBuilder) -> Result<(), Error> {
     assert_eq!(leadership.resign().await?, ReleaseOutcome::Released);
     assert_eq!(client.busy_cause(), None);
     let _ = [BusyCause::Limit, BusyCause::Quarantine, BusyCause::DiskFull].map(|c| c.to_string());
-    let _ = (Error::Forbidden, Error::Unsupported, Loss::Expired, Loss::MaxHold);
+    let _ = (
+        Error::Forbidden,
+        Error::Unsupported,
+        Loss::Expired,
+        Loss::MaxHold,
+    );
     let _: fn() -> Result<ClientBuilder, Error> = ClientBuilder::from_env;
     client.close().await;
     Ok(())
 }
 
 fn use_blocking_level_2(client: &blocking::Client) -> Result<(), Error> {
-    let request = client.lock("blocking-read", SECOND).wait_forever().label("me");
-    let ticket = request.clone().shared().renew().max_hold(10 * MINUTE).acquire()?;
+    let request = client
+        .lock("blocking-read", SECOND)
+        .wait_forever()
+        .label("me");
+    let ticket = request
+        .clone()
+        .shared()
+        .renew()
+        .max_hold(10 * MINUTE)
+        .acquire()?;
     let claim = ticket.claim().expect("level 2 has claims");
     client.renew(ticket.key(), ticket.token(), claim, ticket.renew()?)?;
     let mut watch: blocking::Watch = client.watch("blocking-read");
@@ -330,29 +379,84 @@ fn use_wire_level_2() {
     let (token, owner, wait) = (Token::new(7), wire::Owner(8), wire::Wait(9));
     for request in [
         Request::Hello,
-        Request::Claim(level2::Acquire { wait, lease, owner, limit, claim, attempt: 1, key: key.clone(), label: label.clone() }),
-        Request::Renew(level2::Renew { lease, owner, token, claim, key: key.clone() }),
-        Request::Withdraw(level2::Withdraw { owner, token: Some(token), claim, key: key.clone() }),
-        Request::Watch(level2::Watch { wait, owner, after: Version(1), key: key.clone() }),
+        Request::Claim(level2::Acquire {
+            wait,
+            lease,
+            owner,
+            limit,
+            claim,
+            attempt: 1,
+            key: key.clone(),
+            label: label.clone(),
+        }),
+        Request::Renew(level2::Renew {
+            lease,
+            owner,
+            token,
+            claim,
+            key: key.clone(),
+        }),
+        Request::Withdraw(level2::Withdraw {
+            owner,
+            token: Some(token),
+            claim,
+            key: key.clone(),
+        }),
+        Request::Watch(level2::Watch {
+            wait,
+            owner,
+            after: Version(1),
+            key: key.clone(),
+        }),
     ] {
         let mut bytes = Vec::new();
         level2::encode_request(&request, &mut bytes);
         assert!(request.level() <= Level::Two && bytes.len() <= level2::FRAME_BYTES_MAX);
-        assert_eq!(level2::decode_request(&bytes, Level::Two), Decode::Complete(request, bytes.len()));
+        assert_eq!(
+            level2::decode_request(&bytes, Level::Two),
+            Decode::Complete(request, bytes.len())
+        );
     }
-    let holders = level2::Holders { version: Version(1), holders: vec![Holder { token, label }] };
+    let holders = level2::Holders {
+        version: Version(1),
+        holders: vec![Holder { token, label }],
+    };
     for reply in [
         Reply::Level(Level::Two),
-        Reply::Claimed { token, owner, waited_ms: 1, key: key.clone() },
-        Reply::Refused { owner, cause: Cause::Ended, key: key.clone() },
-        Reply::Renewed { owner, lease_ms: 1, key: key.clone() },
-        Reply::Withdrawn { owner, released: true, key: key.clone() },
-        Reply::Holders { owner, holders: holders.into(), key },
+        Reply::Claimed {
+            token,
+            owner,
+            waited_ms: 1,
+            key: key.clone(),
+        },
+        Reply::Refused {
+            owner,
+            cause: Cause::Ended,
+            key: key.clone(),
+        },
+        Reply::Renewed {
+            owner,
+            lease_ms: 1,
+            key: key.clone(),
+        },
+        Reply::Withdrawn {
+            owner,
+            released: true,
+            key: key.clone(),
+        },
+        Reply::Holders {
+            owner,
+            holders: holders.into(),
+            key,
+        },
         Reply::Error(level2::Reason::BadLimit),
     ] {
         let mut bytes = Vec::new();
         level2::encode_reply(&reply, &mut bytes);
         assert!(bytes.len() <= level2::REPLY_BYTES_MAX);
-        assert_eq!(level2::decode_reply(&bytes), Decode::Complete(reply, bytes.len()));
+        assert_eq!(
+            level2::decode_reply(&bytes),
+            Decode::Complete(reply, bytes.len())
+        );
     }
 }

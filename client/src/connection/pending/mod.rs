@@ -1,5 +1,6 @@
 //! The requests of one connection that wait to be written or for their answer. Plain data: time,
-//! calls and replies go in, frames and answers come out. [`session`](crate::connection::session) does the I/O.
+//! calls and replies go in, frames and answers come out. [`session`](super::session) does the
+//! I/O.
 //!
 //! Four rules hold here:
 //!
@@ -8,8 +9,8 @@
 //!   written. When the connection ends, a frame of which the socket took no byte counts as unsent
 //!   after all. The rest is decided by the table in [`acquire_state`](crate::call::state).
 //! - A caller whose deadline passes waits for one round trip more, at most 500 ms. If the answer
-//!   comes within [`LATE_ANSWER_TIMEOUT`](crate::call::request::LATE_ANSWER_TIMEOUT) after that, the others
-//!   keep their connection. So they do when a caller gives up before its wait is over.
+//!   comes within [`LATE_ANSWER_TIMEOUT`](crate::call::request::LATE_ANSWER_TIMEOUT) after that,
+//!   the others keep their connection. So they do when a caller gives up before its wait is over.
 //! - A lease counts from the sending of its acquire, plus the wait that the grant reports.
 
 #[cfg(test)]
