@@ -21,7 +21,7 @@ const SILENT: usize = 2_000;
 const HANDSHAKE: Duration = Duration::from_secs(10);
 
 /// This process holds the other ends of all the sockets.
-fn raise_file_limit() {
+pub(super) fn raise_file_limit() {
     let limit = getrlimit(Resource::Nofile);
     let raised = Rlimit {
         current: limit.maximum,

@@ -7,6 +7,7 @@ mod copies;
 mod crash;
 mod diverged;
 mod flood;
+mod memory;
 mod pause;
 mod queues;
 mod restart;
