@@ -14,13 +14,14 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::sync::Arc;
 
-use client::Ticket;
+use client::{Client, Ticket};
 use serde::{Deserialize, Serialize};
 use support::clock::{Clock, MonotonicClock};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
 use tokio::process::{ChildStdin, ChildStdout};
 
 use crate::cluster::Process;
+use crate::credentials::AUTH_TOKEN;
 use crate::dial;
 use crate::launch;
 use crate::network::Host;
@@ -65,8 +66,9 @@ pub(crate) fn run(args: &ClientArgs) -> Result<(), Error> {
     let pem = pem.map_err(|error| Error::of("reading the certificate", error))?;
     // Its other threads serve the connections while this one reads.
     let runtime = launch::runtime()?;
+    let builder = Client::builder().token(AUTH_TOKEN);
     let official_client =
-        runtime.block_on(async { dial::official_client(&args.nodes, pem.as_deref()) })?;
+        runtime.block_on(async { dial::official_client(builder, &args.nodes, pem.as_deref()) })?;
     let mut ticket: Option<Ticket> = None;
     for line in io::stdin().lines() {
         let failed = |error: io::Error| Error::of("reading a request", error);

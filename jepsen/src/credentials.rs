@@ -10,7 +10,7 @@ use support::tls::crypto_provider;
 
 use checker::Error;
 
-/// The secret of clients.
+/// The secret of clients that never changes.
 pub(crate) const AUTH_TOKEN: &str = "jepsen-clients-know-this";
 
 /// The secret of the nodes among themselves.
@@ -18,6 +18,37 @@ pub(crate) const CLUSTER_SECRET: &str = "jepsen-peers-know-this";
 
 /// The secret of the admin endpoint.
 pub(crate) const ADMIN_TOKEN: &str = "jepsen-the-monitor-knows-this";
+
+/// The files with the token of the workloads' official clients, which is rotated.
+#[derive(Clone, Debug)]
+pub(crate) struct TokenFiles {
+    /// It has [`AUTH_TOKEN`] too.
+    pub(crate) of_nodes: PathBuf,
+    pub(crate) of_clients: PathBuf,
+}
+
+impl TokenFiles {
+    /// Writes the first token into `dir`.
+    pub(crate) fn create(dir: &Path) -> Result<Self, Error> {
+        let files = Self {
+            of_nodes: dir.join("nodes.token"),
+            of_clients: dir.join("clients.token"),
+        };
+        files.rotate(0).map(|()| files)
+    }
+
+    /// Replaces the token in both files. No node may run, as it would read its file late.
+    pub(crate) fn rotate(&self, number: u64) -> Result<(), Error> {
+        let replace = |path: &Path, text: String| {
+            let new = path.with_extension("new");
+            support::secret::write(&new, text).and_then(|()| fs::rename(new, path))
+        };
+        let token = format!("jepsen-official-clients-know-{number}\n");
+        replace(&self.of_nodes, format!("{AUTH_TOKEN}\n{token}"))
+            .and_then(|()| replace(&self.of_clients, token))
+            .map_err(|error| Error::of("writing a token", error))
+    }
+}
 
 /// The certificate of all nodes of a run.
 #[derive(Clone, Debug)]

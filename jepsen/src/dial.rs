@@ -1,30 +1,39 @@
 //! An authenticated connection to a node, with TLS or without.
 
 use std::io;
+use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 use callers::{Connecting, Connection, Dialer, answer_challenge};
 use checker::Error;
-use client::{Client, Tls};
+use client::{Client, ClientBuilder, Tls};
 use rustls::ClientConfig;
 use rustls_pki_types::ServerName;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use wire::AuthToken;
 
-use crate::credentials::AUTH_TOKEN;
+use crate::credentials::{AUTH_TOKEN, TokenFiles};
+use crate::network::connect_from;
 
 /// Dials the nodes of a run over TCP.
+#[derive(Clone)]
 pub(crate) struct TcpDialer {
+    /// The address that raw clients and HTTP callers connect from.
+    pub(crate) from: Ipv4Addr,
     /// The TLS settings of raw clients.
     pub(crate) tls: Option<Arc<ClientConfig>>,
     /// The certificate that the official client trusts.
     pub(crate) pem: Option<String>,
+    pub(crate) tokens: TokenFiles,
 }
 
 impl Dialer for TcpDialer {
     fn connect<'a>(&'a self, node: &'a str) -> Connecting<'a> {
-        Box::pin(connect(self.tls.as_ref(), node))
+        Box::pin(async move {
+            let socket = connect_from(self.from, node).await?;
+            authenticate(self.tls.as_ref(), node, socket).await
+        })
     }
 
     fn connect_http<'a>(&'a self, address: &'a str) -> Connecting<'a> {
@@ -32,7 +41,7 @@ impl Dialer for TcpDialer {
             secure(
                 self.tls.as_ref(),
                 address,
-                TcpStream::connect(address).await?,
+                connect_from(self.from, address).await?,
             )
             .await
         })
@@ -43,14 +52,19 @@ impl Dialer for TcpDialer {
     }
 
     fn official_client(&self, nodes: &[String]) -> Result<Client, Error> {
-        official_client(nodes, self.pem.as_deref())
+        let builder = Client::builder().token_file(&self.tokens.of_clients);
+        official_client(builder, nodes, self.pem.as_deref())
     }
 }
 
 /// Makes a client that trusts the certificate `pem`; without one, it uses no TLS.
-pub(crate) fn official_client(nodes: &[String], pem: Option<&str>) -> Result<Client, Error> {
+pub(crate) fn official_client(
+    builder: ClientBuilder,
+    nodes: &[String],
+    pem: Option<&str>,
+) -> Result<Client, Error> {
     let failed = |error| Error::of("making a client", error);
-    let mut builder = Client::builder().addresses(nodes).token(AUTH_TOKEN);
+    let mut builder = builder.addresses(nodes);
     if let Some(pem) = pem {
         builder = builder.tls(Tls::from_pem(pem.as_bytes()).map_err(failed)?);
     }

@@ -19,6 +19,7 @@ mod queues;
 mod raw_client;
 mod reconnects;
 mod register;
+mod witness;
 mod worker;
 
 use clap::ValueEnum;
@@ -28,6 +29,7 @@ use checker::Error;
 pub use dial::{ByteStream, Connecting, Connection, Dialer, HTTP_PORT, answer_challenge};
 pub use idle_session::IdleSession;
 pub use last_client::acquire_every_key;
+pub use level2::{Visit, Waiters};
 pub use raw_client::{Connector, SentCall, Session};
 pub use worker::{ClientSetup, Clients, Worker};
 
@@ -62,6 +64,8 @@ pub enum Workload {
     Shared,
     /// Callers of the HTTP API on any node, beside other clients
     Http,
+    /// Holders that keep their locks for long, and a witness of when they could renew
+    Holders,
 }
 
 impl Workload {
@@ -88,6 +92,7 @@ impl Workload {
             Self::Claims => level2::claims(clients),
             Self::Shared => level2::shared(clients),
             Self::Http => level2::http(clients),
+            Self::Holders => level2::holders(clients),
         }
     }
 }

@@ -122,7 +122,12 @@ pub(crate) fn valid_until(ticket: &Ticket, now: u64) -> Option<u64> {
 
 /// Releases a ticket.
 pub async fn give_back(ticket: Ticket) -> Outcome {
+    let deadline = Instant::now() + ticket.remaining();
     match ticket.release().await {
+        // The client reports a loss that it knows of, whatever the server has done.
+        Ok(ReleaseOutcome::NotCurrent) if Instant::now() >= deadline => {
+            Outcome::Info(UnknownReason::Expired)
+        }
         Ok(ReleaseOutcome::Released) => Outcome::Ok(Answer::Released),
         Ok(ReleaseOutcome::NotCurrent) => Outcome::Ok(Answer::NotCurrent),
         // The grant is over, and perhaps it was this release that ended it.

@@ -41,6 +41,7 @@ pub struct Clients {
     /// The network and the history.
     pub setup: ClientSetup,
     random: fastrand::Rng,
+    first_id: u32,
     next_id: u32,
     tasks: JoinSet<()>,
 }
@@ -51,6 +52,7 @@ impl Clients {
         Self {
             setup,
             random: fastrand::Rng::with_seed(seed),
+            first_id: after + 1,
             next_id: after + 1,
             tasks: JoinSet::new(),
         }
@@ -59,6 +61,11 @@ impl Clients {
     /// Returns the seed of the next workload.
     pub fn next_seed(&mut self) -> u64 {
         self.random.u64(..)
+    }
+
+    /// Returns the numbers of the clients that were started.
+    pub(crate) fn numbers(&self) -> Range<u32> {
+        self.first_id..self.next_id
     }
 
     /// Starts one client, which does `work`.
@@ -100,6 +107,15 @@ pub struct Worker {
 }
 
 impl Worker {
+    /// Returns the same client, for another task.
+    pub(crate) fn fork(&mut self) -> Self {
+        Self {
+            id: self.id,
+            random: self.random.fork(),
+            setup: self.setup.clone(),
+        }
+    }
+
     /// Returns false once it is to stop.
     pub fn goes_on(&self) -> bool {
         !*self.setup.stop.borrow()

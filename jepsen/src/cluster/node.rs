@@ -8,7 +8,7 @@ use super::clock::WallClock;
 use super::disk::Disk;
 use super::process::Process;
 use super::settings::{CLIENT_PORT, PEER_PORT, Settings, admin_address_of, client_address_of};
-use crate::credentials::{ADMIN_TOKEN, AUTH_TOKEN, CLUSTER_SECRET};
+use crate::credentials::{ADMIN_TOKEN, CLUSTER_SECRET};
 use crate::network::Host;
 use checker::Error;
 
@@ -87,7 +87,7 @@ impl Node {
             .args(["--cluster-peers", &members.join(",")])
             .arg("--data-dir")
             .arg(self.disk.data_dir())
-            .env("AUTH_TOKEN", AUTH_TOKEN)
+            .env("AUTH_TOKEN_FILE", &settings.tokens.of_nodes)
             .env("CLUSTER_SECRET", CLUSTER_SECRET)
             .env("CLUSTER_REPLACE_AFTER", "0")
             // A node that rebuilt itself would hide that a crash had damaged its data.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use super::disk::FileSystem;
-use crate::credentials::Certificate;
+use crate::credentials::{Certificate, TokenFiles};
 use crate::network::Host;
 
 /// The setting of the election timeout, in milliseconds, and its default.
@@ -68,6 +68,7 @@ pub(crate) struct Settings {
     pub(crate) variables: BTreeMap<String, String>,
     /// The certificate, when clients use TLS.
     pub(crate) certificate: Option<Certificate>,
+    pub(crate) tokens: TokenFiles,
     /// True if nodes run under wall clocks that can be shifted.
     pub(crate) has_shifted_clocks: bool,
     pub(crate) file_system: FileSystem,

@@ -19,6 +19,7 @@ use super::partition::{around, bridge, one_way, only_one_way, ring, to_clients};
 use super::strangers::Strangers;
 use super::system_call::{fail_call, kill_at_call};
 use super::update::restart_with;
+use super::visitors::ClientSide;
 use super::{clock, disk, failpoint, process};
 use crate::client_process::ClientProcess;
 use crate::cluster::{Cluster, Version, client_address, peer_address};
@@ -62,7 +63,7 @@ impl ActiveFault {
         cluster: &mut Cluster,
         leader: Option<usize>,
         random: &mut fastrand::Rng,
-        client: &Arc<ClientProcess>,
+        clients: &ClientSide,
     ) -> Result<Self, Error> {
         use Ongoing::{Nothing, StallingDisks};
         let count = cluster.nodes.len();
@@ -96,9 +97,27 @@ impl ActiveFault {
             Fault::HalfOpen => impair(Impairment::HalfOpen, connected).await?,
             Fault::DeadBehindProxy => (0, Ongoing::Decoys(replace(cluster, to).await?)),
             Fault::ClientPaused => {
-                let still = client.pause().await;
-                (still.into(), Ongoing::PausedClient(Arc::clone(client)))
+                let still = clients.process.pause().await;
+                (
+                    still.into(),
+                    Ongoing::PausedClient(Arc::clone(&clients.process)),
+                )
             }
+            Fault::ClientsRefused => {
+                let refusing = impair(Impairment::Refuse, to_clients(to)).await?;
+                // A reset from a firewall would leave the nodes with dead connections.
+                process::kill(cluster, to).await;
+                cluster.start_all()?;
+                refusing
+            }
+            Fault::TokenRotation => {
+                let gone = process::kill(cluster, to).await;
+                clients.dialer.tokens.rotate(number)?;
+                cluster.start_all()?;
+                (gone, Nothing)
+            }
+            Fault::HostVanishes => (clients.vanish(number, random).await?, Nothing),
+            Fault::Crowd => (clients.crowd(number, random).await, Nothing),
             Fault::Strangers => (0, Ongoing::Strangers(Strangers::begin(to, random))),
             Fault::Delay => impair(Impairment::Delay, isolated).await?,
             Fault::Loss => impair(Impairment::Lose, isolated).await?,

@@ -38,6 +38,10 @@ impl Aim {
             | Fault::Wipe
             | Fault::PartitionRing
             | Fault::ClientPaused
+            | Fault::ClientsRefused
+            | Fault::HostVanishes
+            | Fault::Crowd
+            | Fault::TokenRotation
             | Fault::Strangers => Self::All,
             // A majority that is full or alone only stands still; fewer nodes are of more interest.
             Fault::FullDisk

@@ -36,6 +36,14 @@ pub(crate) enum Fault {
     DeadBehindProxy,
     /// A client stands still for seconds, as a program does that collects garbage
     ClientPaused,
+    /// All nodes are restarted, and clients get no connection for some seconds more
+    ClientsRefused,
+    /// All nodes are restarted with another token for official clients
+    TokenRotation,
+    /// A host vanishes whose clients hold a key and wait for it
+    HostVanishes,
+    /// More HTTP waiters and watchers than a node has connections
+    Crowd,
     /// Silent connections and garbage from strangers, at both ports of living nodes
     Strangers,
     /// Packets take 50 ms ± 10
@@ -147,6 +155,9 @@ impl Fault {
                 | Self::Members
                 | Self::RollingRestart
                 | Self::DeadBehindProxy
+                | Self::Crowd
+                | Self::TokenRotation
+                | Self::ClientsRefused
                 | Self::Panic
                 | Self::DeposedLeader
         )
@@ -184,17 +195,20 @@ impl Fault {
             | Self::ClientsCutOff
             | Self::ClientsOneWay
             | Self::HalfOpen
+            | Self::HostVanishes
             | Self::Loss => "packets dropped",
             Self::ConnectionsReset
             | Self::ConnectionsRefused
             | Self::RejectingFirewall
+            | Self::ClientsRefused
             | Self::DeposedLeader => "packets answered with a reset",
             Self::DeadBehindProxy => "connections closed at once",
+            Self::Crowd => "requests sent",
             Self::Strangers => "connections made",
             Self::Delay | Self::Reorder => "packets held back",
             Self::Duplicate => "packets doubled",
             Self::SlowLink => "times a packet had to wait",
-            Self::Kill => "processes gone",
+            Self::Kill | Self::TokenRotation => "processes gone",
             Self::PauseShort | Self::PauseLong | Self::ClientPaused => "processes stopped",
             Self::Terminate | Self::RollingRestart => "processes ended",
             Self::SlowDisk | Self::StuckDisk => "times a disk stood still",

@@ -24,6 +24,7 @@ mod refusal;
 mod strangers;
 mod system_call;
 mod update;
+mod visitors;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,7 +32,6 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::client_process::ClientProcess;
 use crate::cluster::Cluster;
 use crate::monitor::do_all_vote;
 use active_fault::ActiveFault;
@@ -40,6 +40,7 @@ use checker::Error;
 use checker::history::{EventKind, FaultBegan, FaultEnded, Recorder};
 
 pub(crate) use fault::Fault;
+pub(crate) use visitors::{CROWDED_CONNECTIONS, ClientSide};
 
 /// How long a fault is on, and how long it is quiet after it.
 const FAULT_MS: std::ops::Range<u64> = 2_000..5_000;
@@ -63,8 +64,7 @@ pub(crate) struct Nemesis {
     recorder: Arc<Recorder>,
     /// The address of the node that leads.
     leader: watch::Receiver<Option<String>>,
-    /// The client that can be stopped.
-    client: Arc<ClientProcess>,
+    clients: ClientSide,
     random: fastrand::Rng,
     next_number: u64,
 }
@@ -82,14 +82,14 @@ impl Nemesis {
         cluster: Cluster,
         recorder: Arc<Recorder>,
         leader: watch::Receiver<Option<String>>,
-        client: Arc<ClientProcess>,
+        clients: ClientSide,
         seed: u64,
     ) -> Self {
         Self {
             cluster,
             recorder,
             leader,
-            client,
+            clients,
             random: fastrand::Rng::with_seed(seed),
             next_number: 1,
         }
@@ -195,9 +195,16 @@ impl Nemesis {
         let aim = format!("{aim:?}").to_lowercase();
         let number = self.record_begin(kind, aim, names.collect(), leader);
         let (cluster, random) = (&mut self.cluster, &mut self.random);
-        let client = &self.client;
-        let active =
-            ActiveFault::begin(kind, number, targets, cluster, leader_index, random, client);
+        let clients = &self.clients;
+        let active = ActiveFault::begin(
+            kind,
+            number,
+            targets,
+            cluster,
+            leader_index,
+            random,
+            clients,
+        );
         let active = active.await?;
         Ok(RecordedFault {
             number,

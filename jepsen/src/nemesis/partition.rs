@@ -85,7 +85,7 @@ mod tests {
         let name = |end| match end {
             Host::Node(node) => node.to_string(),
             Host::Twin => "t".into(),
-            Host::Clients => "c".into(),
+            Host::Clients | Host::Visitors => "c".into(),
         };
         links
             .iter()

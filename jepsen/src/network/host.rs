@@ -30,6 +30,10 @@ pub(crate) const MONITOR_IP: Ipv4Addr = Ipv4Addr::new(10, 77, 0, 253);
 /// The address of programs that have no business with the nodes.
 pub(crate) const STRANGER_IP: Ipv4Addr = Ipv4Addr::new(10, 77, 0, 252);
 
+/// The address of the clients, and that of those whose host vanishes.
+pub(crate) const CLIENTS_IP: Ipv4Addr = Ipv4Addr::new(10, 77, 0, 254);
+pub(crate) const VISITORS_IP: Ipv4Addr = Ipv4Addr::new(10, 77, 0, 251);
+
 /// Where a node or the clients are.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Host {
@@ -39,11 +43,12 @@ pub(crate) enum Host {
     Twin,
     /// The host of all clients.
     Clients,
+    /// The host of clients that vanish: another address beside that of the others.
+    Visitors,
 }
 
 /// Makes the bridge and the hosts of `nodes` nodes.
 pub(crate) async fn create_hosts(nodes: usize) -> Result<(), Error> {
-    let clients_ip = Host::Clients.ip();
     for line in [
         // What `ip netns` mounts stays in the mount namespace of this run.
         "mkdir -p /run/netns",
@@ -51,9 +56,10 @@ pub(crate) async fn create_hosts(nodes: usize) -> Result<(), Error> {
         "ip link set lo up",
         &format!("ip link add {BRIDGE} address {BRIDGE_MAC} type bridge"),
         // The first address is the one that connections come from unless they say otherwise.
-        &format!("ip addr add {clients_ip}/24 dev {BRIDGE}"),
+        &format!("ip addr add {CLIENTS_IP}/24 dev {BRIDGE}"),
         &format!("ip addr add {MONITOR_IP}/24 dev {BRIDGE}"),
         &format!("ip addr add {STRANGER_IP}/24 dev {BRIDGE}"),
+        &format!("ip addr add {VISITORS_IP}/24 dev {BRIDGE}"),
         &format!("ip link set {BRIDGE} up"),
     ] {
         run(&mut words(line)).await?;
@@ -94,7 +100,8 @@ impl Host {
         match self {
             Self::Node(node) => format!("10.77.0.{}", node + 1),
             Self::Twin => Self::Node(0).ip(),
-            Self::Clients => "10.77.0.254".to_owned(),
+            Self::Clients => CLIENTS_IP.to_string(),
+            Self::Visitors => VISITORS_IP.to_string(),
         }
     }
 
@@ -103,7 +110,7 @@ impl Host {
         match self {
             Self::Node(node) => format!("node{}", node + 1),
             Self::Twin => "twin".to_owned(),
-            Self::Clients => String::new(),
+            Self::Clients | Self::Visitors => String::new(),
         }
     }
 
@@ -111,7 +118,7 @@ impl Host {
     pub(super) fn device(self) -> &'static str {
         match self {
             Self::Node(_) | Self::Twin => NODE_DEVICE,
-            Self::Clients => BRIDGE,
+            Self::Clients | Self::Visitors => BRIDGE,
         }
     }
 
@@ -125,7 +132,7 @@ impl Host {
                 command.arg(network).arg(program);
                 command
             }
-            Self::Clients => Command::new(program),
+            Self::Clients | Self::Visitors => Command::new(program),
         }
     }
 

@@ -7,6 +7,8 @@ mod impairment;
 mod shared_address;
 
 pub(crate) use decoy::Decoy;
-pub(crate) use host::{Host, MONITOR_IP, STRANGER_IP, connect_from, create_hosts};
+pub(crate) use host::{
+    CLIENTS_IP, Host, MONITOR_IP, STRANGER_IP, VISITORS_IP, connect_from, create_hosts,
+};
 pub(crate) use impairment::{ActiveImpairment, Impairment, Link};
 pub(crate) use shared_address::SharedAddress;

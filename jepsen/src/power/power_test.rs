@@ -16,6 +16,7 @@ use super::results::CutResult;
 use crate::admin;
 use crate::cluster::{Cluster, PowerSwitch, SNAPSHOT_ENTRIES, Settings};
 use crate::command::{run, words};
+use crate::credentials::TokenFiles;
 use crate::launch;
 use checker::Error;
 use checker::history::RunInfo;
@@ -61,6 +62,7 @@ impl PowerTest {
             server: server.to_owned(),
             variables: [(SNAPSHOT_ENTRIES.to_owned(), entries)].into(),
             certificate: None,
+            tokens: TokenFiles::create(&dir)?,
             has_shifted_clocks: false,
             file_system: setup.file_system,
             spares: 0,

@@ -17,19 +17,21 @@ use crate::cluster::{
     DOWNGRADE_MINUTES, DOWNGRADE_MINUTES_MAX, ELECTION_TIMEOUT, SNAPSHOT_ENTRIES,
     SNAPSHOT_ENTRIES_OFTEN,
 };
-use crate::nemesis::Fault;
+use crate::nemesis::{CROWDED_CONNECTIONS, Fault};
 use checker::Error;
 
 /// How many faults a run has at most, unless they are named. In five minutes, each happens about
 /// three times.
 const FAULTS_PER_RUN_MAX: u64 = 12;
 
+const MAX_CONNECTIONS: &str = "MAX_CONNECTIONS";
+
 /// The settings that are drawn, with their values. One that stands there twice is drawn more often.
 const SETTINGS: &[(&str, &[&str])] = &[
     (ELECTION_TIMEOUT, &["500", "1000", "2000"]),
     (SNAPSHOT_ENTRIES, &["1000", "16384"]),
     ("MAX_WAITERS", &["2", "2048", "2048"]),
-    ("MAX_CONNECTIONS", &["128", "1024"]),
+    (MAX_CONNECTIONS, &["128", "1024"]),
 ];
 
 /// Returns the arguments with everything decided. What was given stays as it is, and does not
@@ -66,6 +68,12 @@ pub(super) fn complete(
     if faults.0.contains(&Fault::Snapshots) {
         let often = SNAPSHOT_ENTRIES_OFTEN.to_string();
         settings.0.insert(SNAPSHOT_ENTRIES.to_owned(), often);
+    }
+    if faults.0.contains(&Fault::Crowd) {
+        let fewer_than_a_crowd = CROWDED_CONNECTIONS.to_string();
+        settings
+            .0
+            .insert(MAX_CONNECTIONS.to_owned(), fewer_than_a_crowd);
     }
     if faults.0.contains(&Fault::Update) {
         let longer_than_a_run = DOWNGRADE_MINUTES_MAX.to_string();

@@ -16,12 +16,12 @@ use tokio::time::{Instant, sleep};
 use super::plan::Plan;
 use crate::client_process::ClientProcess;
 use crate::cluster::{Cluster, FileSystem, SNAPSHOT_ENTRIES, Settings};
-use crate::credentials::Certificate;
+use crate::credentials::{Certificate, TokenFiles};
 use crate::dial::TcpDialer;
 use crate::launch;
 use crate::monitor::{Monitor, status};
-use crate::nemesis::{Fault, Nemesis};
-use crate::network::{Host, create_hosts};
+use crate::nemesis::{ClientSide, Fault, Nemesis};
+use crate::network::{CLIENTS_IP, Host, create_hosts};
 use callers::{ClientSetup, Clients, Connector, acquire_every_key};
 use checker::Error;
 use checker::history::{EventKind, LAST_CLIENT, Recorder};
@@ -61,7 +61,8 @@ pub(super) async fn run(
     let tls = tls.transpose()?;
     let pem = certificate.as_ref().map(|made| made.pem.clone());
     let certificate_file = certificate.as_ref().map(|made| made.file.clone());
-    let mut cluster = prepare(plan, dir, certificate, &recorder).await?;
+    let tokens = TokenFiles::create(dir)?;
+    let mut cluster = prepare(plan, dir, certificate, tokens.clone(), &recorder).await?;
     let nodes_and_spares = nodes + spares(plan);
     let monitor = Monitor::start(nodes_and_spares, dir, tls.clone(), Arc::clone(&recorder));
     let begins_under_faults = plan.faults.contains(&Fault::Bootstrap);
@@ -71,8 +72,14 @@ pub(super) async fn run(
     }
 
     let (stop_clients, stop) = watch::channel(false);
+    let dialer = TcpDialer {
+        from: CLIENTS_IP,
+        tls,
+        pem,
+        tokens,
+    };
     let setup = ClientSetup {
-        connector: Connector::new(Arc::clone(&recorder), Arc::new(TcpDialer { tls, pem })),
+        connector: Connector::new(Arc::clone(&recorder), Arc::new(dialer.clone())),
         nodes: cluster.addresses(),
         leader: monitor.leader(),
         stop,
@@ -81,9 +88,13 @@ pub(super) async fn run(
     for workload in &plan.workloads {
         workload.start(&mut clients)?;
     }
-    let client = ClientProcess::start(&mut clients, certificate_file.as_deref())?;
+    let client_side = ClientSide {
+        process: ClientProcess::start(&mut clients, certificate_file.as_deref())?,
+        setup: setup.clone(),
+        dialer,
+    };
     let (seed, leader) = (plan.info.seed ^ 1, monitor.leader());
-    let mut nemesis = Nemesis::new(cluster, Arc::clone(&recorder), leader, client, seed);
+    let mut nemesis = Nemesis::new(cluster, Arc::clone(&recorder), leader, client_side, seed);
     if begins_under_faults {
         // Clients are there already: if there are two clusters for a while, both grant.
         nemesis.bootstrap().await?;
@@ -152,6 +163,7 @@ async fn prepare(
     plan: &Plan,
     dir: &Path,
     certificate: Option<Certificate>,
+    tokens: TokenFiles,
     recorder: &Arc<Recorder>,
 ) -> Result<Cluster, Error> {
     let has = |fault| plan.faults.contains(&fault);
@@ -159,6 +171,7 @@ async fn prepare(
         server: plan.server.clone(),
         variables: plan.info.settings.clone(),
         certificate,
+        tokens,
         has_shifted_clocks: has(Fault::ClockJump) || has(Fault::ClockStrobe),
         file_system: FileSystem::default(),
         spares: spares(plan),

@@ -46,7 +46,7 @@ pub trait SimulatedStream: AsyncRead + AsyncWrite + Debug + Unpin + Send + Sync 
 
     /// Stands in for the kernel's probes. While `timeout` is set, this end fails once the peer's
     /// host has been unreachable for that long. A frozen process's host is still reachable.
-    fn set_dead_peer_timeout(&self, _timeout: Option<Duration>) {}
+    fn set_dead_peer_timeout(&self, timeout: Option<Duration>);
 
     /// Reads what has arrived. Fails with [`io::ErrorKind::WouldBlock`] if nothing has.
     fn try_read(&self, buffer: &mut [u8]) -> io::Result<usize>;

@@ -11,13 +11,14 @@ use support::machine::SimulatedMachine;
 use wire::AuthToken;
 
 use crate::network::Network;
+use crate::tokens::{PERMANENT, TokenFile};
 
 impl Dialer for Network {
     fn connect<'a>(&'a self, node: &'a str) -> Connecting<'a> {
         Box::pin(async move {
             let address = node.parse().map_err(io::Error::other)?;
             let stream = SimulatedMachine::connect(self, address).await?;
-            answer_challenge(Box::pin(stream), &AuthToken::default()).await
+            answer_challenge(Box::pin(stream), &AuthToken::new(PERMANENT)).await
         })
     }
 
@@ -29,11 +30,13 @@ impl Dialer for Network {
     }
 
     fn bearer_token(&self) -> Option<&str> {
-        None
+        Some(PERMANENT)
     }
 
     fn official_client(&self, nodes: &[String]) -> Result<Client, Error> {
-        let builder = Client::builder().addresses(nodes);
+        let builder = Client::builder()
+            .addresses(nodes)
+            .token_file(TokenFile::path());
         let built = builder.build_simulated(Arc::new(self.clone()));
         built.map_err(|error| Error::of("making a client", error))
     }

@@ -50,6 +50,8 @@ pub(crate) struct Cluster {
     pub(crate) lost_states: Vec<LostState>,
     /// True while clients are kept away or have been told to stop: no grant is expected then.
     pub(crate) is_idle: bool,
+    /// True while a fault uses the host of clients that vanishes.
+    pub(crate) has_doomed_host: bool,
     /// The first expectation of a fault that was not met.
     pub(crate) failure: Option<String>,
     /// The state that each node showed last.
@@ -77,6 +79,7 @@ impl Cluster {
             abandoned: BTreeSet::new(),
             lost_states: Vec::new(),
             is_idle: false,
+            has_doomed_host: false,
             failure: None,
         }
     }

@@ -12,6 +12,7 @@
 //! | `process` | a runtime that can be paused and killed |
 //! | `server`, `clients` | the real server and the real client in such a process |
 //! | `durable` | what a power cut leaves of a node, compared with its votes and acknowledgements |
+//! | `tokens` | the auth tokens, and the file from which official clients read theirs |
 //! | `node` | a host that starts and stops a server |
 //! | `settings` | what the seed decides |
 //! | `cluster`, `faults` | all nodes, and what happens to them |
@@ -38,6 +39,7 @@ mod process;
 mod run;
 mod server;
 mod settings;
+mod tokens;
 mod trace;
 
 use std::env;

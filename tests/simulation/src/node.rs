@@ -19,12 +19,13 @@ use crate::durable::PromiseCheck;
 use crate::network::{Network, address_of};
 use crate::server::{Machine, ServerProcess};
 use crate::settings::Settings;
+use crate::tokens;
 
 pub(crate) const CLIENT_PORT: u16 = 5225;
 pub(crate) const PEER_PORT: u16 = 6225;
 
 /// Enough for all clients, and few enough for a stranger to take all.
-const CONNECTIONS_MAX: usize = 256;
+pub(crate) const CONNECTIONS_MAX: usize = 256;
 
 /// The time in which a node reads its whole data directory, in milliseconds.
 pub(crate) const SCRUB_PERIOD_MS: u64 = 3_000;
@@ -206,6 +207,7 @@ impl NodeHost {
             Some((Source::Environment, value))
         };
         let mut config = Config::resolve(&variable).expect("the settings are valid");
+        config.identities = tokens::accepted();
         // No variable allows an even number of peers, or a period of less than a minute.
         let cluster = config.cluster.as_mut().expect("it has peers");
         let address = |Peer { client, raft }| PeerAddress { client, raft };

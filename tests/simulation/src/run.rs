@@ -22,6 +22,7 @@ use crate::inspect::{FormatSwitch, Inspector, LOOK_MS};
 use crate::network::Network;
 use crate::node::peer;
 use crate::settings::Settings;
+use crate::tokens::TokenFile;
 use crate::trace::TracedCalls;
 
 /// How long each phase after the last new fault may take, in milliseconds. It is more than the
@@ -70,8 +71,8 @@ impl Life {
         };
         Self {
             canaries: Canaries::new(setup.connector.clone()),
-            clients: ClientHosts::start(settings, setup),
-            faults: Faults::new(settings.clone(), Rc::clone(&cluster), random.fork()),
+            clients: ClientHosts::start(settings, setup.clone()),
+            faults: Faults::new(settings.clone(), Rc::clone(&cluster), setup, random.fork()),
             inspector: Inspector::default(),
             switch: FormatSwitch::default(),
             network,
@@ -186,6 +187,7 @@ pub(crate) fn run(settings: &Settings, repeat: String) -> Report {
         ..RunInfo::default()
     };
     let recorder = Arc::new(Recorder::new(moment, TracedCalls(records.clone()), info));
+    let _token_file = TokenFile::create();
     let mut life = Life::new(settings, &recorder);
     let lived = life.live(settings);
     let flushed = recorder.flush();

@@ -18,7 +18,7 @@ const BRIEF_MS: u64 = 8_000;
 
 /// The workloads that seeds draw from. A register would not outlive its process, and a crowd would
 /// only take time.
-pub(crate) const WORKLOADS: [Workload; 12] = [
+pub(crate) const WORKLOADS: [Workload; 13] = [
     Workload::Mutex,
     Workload::Uncontended,
     Workload::Expiry,
@@ -31,6 +31,7 @@ pub(crate) const WORKLOADS: [Workload; 12] = [
     Workload::Claims,
     Workload::Shared,
     Workload::Http,
+    Workload::Holders,
 ];
 
 /// The settings of one run.
@@ -72,9 +73,10 @@ impl Settings {
         self.nodes + SPARE_HOSTS
     }
 
-    /// Returns the number of all hosts: those of nodes, those of clients, and that of a stranger.
+    /// Returns the number of all hosts: those of nodes, those of clients, one that vanishes, and
+    /// that of a stranger.
     pub(crate) fn hosts(&self) -> usize {
-        self.node_hosts() + CLIENT_HOSTS + 1
+        self.node_hosts() + CLIENT_HOSTS + 2
     }
 
     /// Makes the run short, for tests that are run all the time.

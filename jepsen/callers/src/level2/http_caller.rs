@@ -18,9 +18,12 @@ const ATTEMPTS_MAX: u8 = 3;
 
 const UNEXPECTED: Outcome = Outcome::Info(UnknownReason::Unexpected);
 
-struct Held {
+#[derive(Clone)]
+pub(super) struct Held {
     token: u64,
     handle: Value,
+    /// Until when the last response promised the lock.
+    pub(super) valid_until: u64,
 }
 
 pub(super) async fn run(mut worker: Worker, habits: Habits) {
@@ -47,7 +50,9 @@ async fn hold(worker: &mut Worker, habits: &Habits, draw: Draw, held: Held) {
     }
     for _ in 0..worker.random.u8(..3) {
         worker.pause_for(habits.hold_ms.clone()).await;
-        renew(worker, &key, draw, &held).await;
+        if let Some(node) = worker.random.choice(&worker.setup.nodes) {
+            renew(worker, node, &key, draw, &held).await;
+        }
     }
     if !worker.chance(habits.expiry_percent) {
         release(worker, &key, draw, &held).await;
@@ -93,7 +98,11 @@ async fn post(
 }
 
 /// Returns `None` if no node was reached.
-async fn acquire(worker: &mut Worker, key: &Name, draw: Draw) -> Option<Result<Held, Outcome>> {
+pub(super) async fn acquire(
+    worker: &mut Worker,
+    key: &Name,
+    draw: Draw,
+) -> Option<Result<Held, Outcome>> {
     let Draw {
         wait_s,
         lease_s,
@@ -118,39 +127,57 @@ async fn acquire(worker: &mut Worker, key: &Name, draw: Draw) -> Option<Result<H
         "claim": format!("{:032x}", u128::from_be_bytes(claim_bytes(terms.claim))),
         "attempt": terms.attempt,
     });
+    let mut promised = 0;
     let granted = |body: &Value, valid_until: Option<u64>| {
-        let (token, valid_until) = (token(body)?, Some(valid_until?));
+        promised = valid_until?;
+        let token = token(body)?;
         Some(Answer::Granted { token, valid_until })
     };
     let response = post(worker, connection, call, body, granted).await;
     Some(response.and_then(|body| {
         let (token, handle) = (token(&body).ok_or(UNEXPECTED)?, body["handle"].clone());
-        Ok(Held { token, handle })
+        Ok(Held {
+            token,
+            handle,
+            valid_until: promised,
+        })
     }))
 }
 
-async fn renew(worker: &mut Worker, key: &Name, draw: Draw, held: &Held) {
-    let Some((connection, node)) = connect(worker).await else {
-        return;
+/// Renews at `node`. Returns `None` if that was not reached.
+pub(super) async fn renew(
+    worker: &Worker,
+    node: &str,
+    key: &Name,
+    draw: Draw,
+    held: &Held,
+) -> Option<Outcome> {
+    let connection = HttpConnection::open(&*worker.setup.connector.dialer, node).await;
+    let call = renew_call(key, draw, held, node.into(), false);
+    let body = json!({ "handle": held.handle, "lease": draw.lease_s });
+    let mut answer = None;
+    let renewed = |_: &Value, until: Option<u64>| {
+        answer = until.map(|valid_until| Answer::Renewed { valid_until });
+        answer
     };
-    let call = Call::Renew {
+    let response = post(worker, connection.ok()?, call, body, renewed).await;
+    response.err().or(answer.map(Outcome::Ok))
+}
+
+pub(super) fn renew_call(key: &Name, draw: Draw, held: &Held, node: Name, automatic: bool) -> Call {
+    Call::Renew {
         key: key.clone(),
         token: held.token,
         lease_s: draw.lease_s,
         claim: draw.terms.claim,
         by: ClientKind::Http,
-        automatic: false,
+        automatic,
         node,
-    };
-    let body = json!({ "handle": held.handle, "lease": draw.lease_s });
-    let renewed =
-        |_: &Value, until: Option<u64>| until.map(|valid_until| Answer::Renewed { valid_until });
-    // The outcome is in the history.
-    let _ = post(worker, connection, call, body, renewed).await;
+    }
 }
 
 /// A release names the claim and the token, like a withdrawal of one grant.
-async fn release(worker: &mut Worker, key: &Name, draw: Draw, held: &Held) {
+pub(super) async fn release(worker: &mut Worker, key: &Name, draw: Draw, held: &Held) {
     let Some((connection, node)) = connect(worker).await else {
         return;
     };
@@ -176,7 +203,7 @@ pub(super) async fn watch(mut worker: Worker, key: String) {
         if let Some((connection, node)) = connect(&mut worker).await {
             let recorder = &worker.setup.connector.recorder;
             let since = recorder.now();
-            let request = format!("GET /v1/holders?key={key}&after={version}&wait={WAIT_S}");
+            let request = poll_request(&key, &version);
             let response = connection.send(&request, "", WAIT_S).await;
             let record = |holders| {
                 let (key, node) = (key.as_str().into(), node.clone());
@@ -202,6 +229,21 @@ pub(super) async fn watch(mut worker: Worker, key: String) {
         }
         worker.pause_for(1..300).await;
     }
+}
+
+/// Waits for the holders of a key to differ from `version`, updates that, and records nothing.
+/// Returns `None` if no node was reached.
+pub(super) async fn poll(worker: &mut Worker, key: &Name, version: &mut String) -> Option<()> {
+    let (connection, _) = connect(worker).await?;
+    let request = poll_request(key, version);
+    if let Ok(body) = connection.send(&request, "", WAIT_S).await {
+        body["version"].as_str()?.clone_into(version);
+    }
+    Some(())
+}
+
+fn poll_request(key: &str, version: &str) -> String {
+    format!("GET /v1/holders?key={key}&after={version}&wait={WAIT_S}")
 }
 
 fn holders(body: &Value) -> Option<Vec<(u64, u32)>> {

@@ -76,8 +76,11 @@ fn parse(response: &[u8]) -> Option<Result<Value, Outcome>> {
     if head.starts_with("HTTP/1.1 200 ") {
         return Some(Ok(body));
     }
+    let detail = body["detail"].as_str().unwrap_or_default();
     Some(Err(match body["code"].as_str().unwrap_or_default() {
         "held" => Outcome::Fail(Refusal::TimedOut),
+        // A full node has not looked at the request.
+        "limit" if detail.contains("too many connections") => Outcome::Fail(Refusal::Unsent),
         "limit" | "quarantine" | "disk_full" => Outcome::Fail(Refusal::Busy),
         "repeated" => Outcome::Fail(Refusal::Repeated),
         "superseded" => Outcome::Fail(Refusal::Superseded),

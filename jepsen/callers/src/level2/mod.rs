@@ -4,20 +4,30 @@
 //! - `ticket_holder`: the official client, which renews, retries and withdraws by itself.
 //! - `claimant`: a raw client, which also sends what a delayed or mistaken client would.
 //! - `http_caller`, `http_request`: a caller of the HTTP API.
+//! - `http_holder`: one that keeps its lock.
+//! - `visit`: the clients that a fault brings along.
 //! - `watchers`: clients of both kinds that follow the holders of a key.
 
 mod claimant;
 mod habits;
 mod http_caller;
+mod http_holder;
 mod http_request;
 mod ticket_holder;
+mod visit;
 mod watchers;
 
 use checker::Error;
 use checker::history::Terms;
 
+use crate::witness;
 use crate::worker::{Clients, Worker};
 use habits::Habits;
+
+pub use visit::{Visit, Waiters};
+
+/// The official clients of [`holders`].
+const TICKET_HOLDERS: u32 = 6;
 
 /// Holds that last several leases, while others wait for the key. Some holders stop renewing, so
 /// that the next grant shows whether the last renewal promised too much.
@@ -136,6 +146,28 @@ pub(crate) fn http(clients: &mut Clients) -> Result<(), Error> {
         };
         clients.spawn(|worker| run_at_level1(worker, rare));
     }
+    Ok(())
+}
+
+/// Holders that have a key and a client each, so that no other call makes them dial. Their leases
+/// end around the end of an outage.
+pub(crate) fn holders(clients: &mut Clients) -> Result<(), Error> {
+    let group = clients.next_seed() % 1000;
+    let habits = |number| Habits {
+        key: format!("kept-{group}-{number}"),
+        limits: &[1],
+        wait_s: 2..10,
+        lease_s: 4..9,
+        hold_ms: 5_000..60_000,
+        rest_ms: 10..500,
+        expiry_percent: 0,
+    };
+    for number in 0..TICKET_HOLDERS {
+        let client = clients.setup.official_client()?;
+        clients.spawn(|worker| ticket_holder::run(worker, client, habits(number)));
+    }
+    clients.spawn(|worker| http_holder::run(worker, habits(TICKET_HOLDERS)));
+    witness::start(clients);
     Ok(())
 }
 

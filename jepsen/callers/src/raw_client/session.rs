@@ -89,6 +89,12 @@ impl Connector {
         }
     }
 
+    /// Returns the same connector for clients on another host.
+    #[must_use]
+    pub fn with_dialer(self, dialer: Arc<dyn Dialer>) -> Self {
+        Self { dialer, ..self }
+    }
+
     /// Returns the number of a new claim.
     pub(crate) fn new_claim(&self) -> u32 {
         self.next_claim.fetch_add(1, Ordering::Relaxed)

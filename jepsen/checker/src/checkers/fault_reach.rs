@@ -13,6 +13,9 @@ use crate::history::{History, MS, S};
 /// and clients come back to it.
 pub(super) const SETTLE_NS: u64 = 5 * S;
 
+/// The fault that brings more HTTP waiters and watchers than a node has connections.
+pub(super) const CROWD: &str = "crowd";
+
 /// How far the harm of a fault goes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Reach {
@@ -29,7 +32,7 @@ fn reach(kind: &str) -> Reach {
     match kind {
         // Strangers are no reason why a client or a peer waits, nor is a client that stands still.
         "clock-jump" | "clock-strobe" | "snapshots" | "strangers" | "client-paused"
-        | "slow-reader" => Reach::Nothing,
+        | "slow-reader" | "host-vanishes" | "host-freezes" => Reach::Nothing,
         "partition-halves"
         | "partition-alone"
         | "partition-one-way"
@@ -69,6 +72,39 @@ fn reach(kind: &str) -> Reach {
 /// packets.
 pub(super) fn only_slows(kind: &str) -> bool {
     matches!(kind, "delay" | "duplicate" | "reorder")
+}
+
+/// Returns true for faults under which every packet of a client arrives or is refused at once.
+fn loses_no_packets(kind: &str) -> bool {
+    reach(kind) == Reach::Nothing
+        || matches!(
+            kind,
+            CROWD
+                | "clients-refused"
+                | "token-rotation"
+                | "kill"
+                | "terminate"
+                | "planned-stop"
+                | "rolling-restart"
+                | "pause-short"
+                | "pause-long"
+                | "suspend"
+                | "transfer"
+                | "slow-disk"
+                | "stuck-disk"
+        )
+}
+
+/// Returns true if a client may still wait at `at` for a packet that was lost on its way to or from
+/// `node`. TCP doubles its pauses, so it may resend that as long after a fault as the fault lasted.
+pub(super) fn may_have_lost_packets(history: &History, node: &str, at: u64) -> bool {
+    history.faults.iter().any(|fault| {
+        let (kind, targets) = (&fault.begin.kind, &fault.begin.targets);
+        let resent = fault.ended.saturating_add(fault.ended - fault.began);
+        (fault.began..resent.saturating_add(SETTLE_NS)).contains(&at)
+            && !loses_no_packets(kind)
+            && (reach(kind) == Reach::Cluster || targets.iter().any(|target| target == node))
+    })
 }
 
 /// Returns true for faults that may leave a leader in office that clients don't reach.

@@ -10,6 +10,7 @@ mod answers;
 mod busy;
 mod claims;
 mod crashes;
+mod dead_hosts;
 mod definitive;
 mod exclusion;
 mod fault_reach;
@@ -21,6 +22,7 @@ mod levels;
 mod linearizable;
 mod lost_wakeup;
 mod missing_tokens;
+mod needless_loss;
 mod quiet;
 mod recovery;
 mod release;
@@ -38,6 +40,7 @@ mod token_order;
 mod validity;
 mod violation;
 mod watches;
+mod witnesses;
 
 use crate::history::History;
 
@@ -68,6 +71,8 @@ const CHECKERS: &[Checker] = &[
     ("busy", busy::check),
     ("definitive", definitive::check),
     ("lost_wakeup", lost_wakeup::check),
+    ("needless_loss", needless_loss::check),
+    ("dead_hosts", dead_hosts::check),
     ("service", service::check),
     ("fifo", fifo::check),
     ("recovery", recovery::check),

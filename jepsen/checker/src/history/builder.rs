@@ -1,8 +1,10 @@
 //! Histories written by hand, for the checkers' tests. Times are in milliseconds.
 
+use std::ops::Range;
+
 use super::event::{
     Answer, Call, ClientKind, Damage, Event, EventKind, FaultBegan, FaultEnded, MS, NodeStatus,
-    Refusal, RegisterAccess, Sighting, Terms, UnknownReason,
+    Probe, Refusal, RegisterAccess, Sighting, Terms, UnknownReason,
 };
 use super::name::Name;
 use super::operation::{Operation, Outcome};
@@ -148,6 +150,39 @@ impl HistoryBuilder {
         let valid_until = (called + 10_000) * MS;
         self.invoke(called, call)
             .answer(ended, Answer::Renewed { valid_until })
+    }
+
+    /// Adds an automatic renewal whose lease expired.
+    pub fn expired(self, key: &str, token: u64, lease_s: u8, (called, ended): (u64, u64)) -> Self {
+        let call = Call::Renew {
+            key: key.into(),
+            token,
+            lease_s,
+            claim: 0,
+            by: ClientKind::Official,
+            automatic: true,
+            node: Name::default(),
+        };
+        self.invoke(called, call)
+            .end(ended, Outcome::Info(UnknownReason::Expired))
+    }
+
+    /// Adds probes that node `a` answered in a row, for the first thousand clients.
+    pub fn probes(self, times: impl Iterator<Item = u64>, is_new_connection: bool) -> Self {
+        times.zip(0..).fold(self, |build, (ms, served_before)| {
+            let probe = Probe {
+                clients: 0..1000,
+                node: "a".into(),
+                is_new_connection,
+                served_before,
+            };
+            build.add(ms, EventKind::Probe(probe))
+        })
+    }
+
+    /// Adds the end of the host of these clients.
+    pub fn vanished(self, ms: u64, clients: Range<u32>) -> Self {
+        self.add(ms, EventKind::Vanished { clients })
     }
 
     /// Adds a withdrawal of a whole claim.

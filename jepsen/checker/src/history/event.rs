@@ -1,6 +1,7 @@
 //! The events that are written down, and what they consist of.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 
@@ -38,6 +39,10 @@ pub enum EventKind {
     Store(RegisterAccess),
     /// A watcher believed that a key has these holders.
     Saw(Sighting),
+    /// A leader answered a witness.
+    Probe(Probe),
+    /// These clients send nothing more, and their connections were not closed.
+    Vanished { clients: Range<u32> },
     /// A fault began.
     Began(FaultBegan),
     /// A fault was taken back.
@@ -309,7 +314,7 @@ pub enum UnknownReason {
     Unexpected,
     /// The session was refused. Any call but an acquire may have been done nevertheless.
     Refused,
-    /// A ticket's lease expired before its renewal was answered.
+    /// A lease expired before its renewal or its release was answered.
     Expired,
     /// The run ended.
     Open,
@@ -325,6 +330,18 @@ pub struct Sighting {
     pub since: u64,
     /// The token of each holder, and the number of the claim in its label; 0 for no label.
     pub holders: Vec<(u64, u32)>,
+}
+
+/// A request of a witness that was committed and answered.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Probe {
+    /// The clients that share the witness's process and network.
+    pub clients: Range<u32>,
+    pub node: String,
+    /// False if no new connection was served, and the witness used an older one.
+    pub is_new_connection: bool,
+    /// How many probes this node had answered since the last one that failed.
+    pub served_before: u32,
 }
 
 /// Use of a register behind a lock.

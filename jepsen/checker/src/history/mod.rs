@@ -24,7 +24,7 @@ pub mod builder;
 
 pub use event::{
     Answer, Call, ClientKind, Damage, EventKind, FaultBegan, FaultEnded, LAST_CLIENT, MS,
-    NodeStatus, OpId, Refusal, RegisterAccess, RunInfo, S, Sighting, Terms, UnknownReason,
+    NodeStatus, OpId, Probe, Refusal, RegisterAccess, RunInfo, S, Sighting, Terms, UnknownReason,
 };
 pub use name::Name;
 pub use operation::{Grant, Operation, Outcome};

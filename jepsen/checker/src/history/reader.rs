@@ -3,9 +3,12 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fs::File;
 use std::io::{BufRead, BufReader};
+use std::ops::Range;
 use std::path::Path;
 
-use super::event::{Call, Damage, Event, EventKind, NodeStatus, RegisterAccess, RunInfo, Sighting};
+use super::event::{
+    Call, Damage, Event, EventKind, NodeStatus, Probe, RegisterAccess, RunInfo, Sighting,
+};
 use super::name::Name;
 use super::operation::{FaultPeriod, Grant, NEVER, Operation};
 use super::sink::Record;
@@ -20,6 +23,9 @@ pub struct History {
     pub strays: Vec<Stray>,
     pub accesses: Vec<(u64, RegisterAccess)>,
     pub sightings: Vec<(u64, Sighting)>,
+    pub probes: Vec<(u64, Probe)>,
+    /// When which clients vanished with their host.
+    pub vanished: Vec<(u64, Range<u32>)>,
     pub faults: Vec<FaultPeriod>,
     pub leaders: Vec<(u64, Option<String>)>,
     pub statuses: Vec<(u64, NodeStatus)>,
@@ -183,6 +189,8 @@ impl Reader {
             }
             EventKind::Store(access) => history.accesses.push((at, access)),
             EventKind::Saw(sighting) => history.sightings.push((at, sighting)),
+            EventKind::Probe(probe) => history.probes.push((at, probe)),
+            EventKind::Vanished { clients } => history.vanished.push((at, clients)),
             EventKind::Began(begin) => {
                 self.faults.insert(begin.fault, history.faults.len());
                 history.faults.push(FaultPeriod {

@@ -5,6 +5,7 @@ use std::future::{pending, poll_fn};
 use std::rc::Rc;
 use std::task::Poll;
 
+use callers::{ClientSetup, Visit};
 use checker::history::{EventKind, FaultBegan, FaultEnded};
 use fastrand::Rng;
 use raft::node::ELECTION_TIMEOUT_MS;
@@ -26,6 +27,7 @@ pub(super) struct Fault {
     has_begun: Cell<bool>,
     cluster: Rc<RefCell<Cluster>>,
     pub(super) network: Network,
+    pub(super) clients: ClientSetup,
     /// The number of initial members.
     pub(super) size: usize,
     pub(super) duration_ms: u64,
@@ -38,6 +40,7 @@ impl Fault {
         kind: &'static str,
         duration_ms: u64,
         cluster: Rc<RefCell<Cluster>>,
+        clients: ClientSetup,
         random: Rng,
     ) -> Self {
         let (network, size) = (cluster.borrow().network.clone(), cluster.borrow().size);
@@ -47,6 +50,7 @@ impl Fault {
             has_begun: Cell::new(false),
             cluster,
             network,
+            clients,
             size,
             duration_ms,
             random,
@@ -59,6 +63,11 @@ impl Fault {
 
     pub(super) fn node(&self, node: usize) -> RefMut<'_, NodeHost> {
         RefMut::map(self.cluster(), |cluster| &mut cluster.nodes[node])
+    }
+
+    /// Returns the clients that this fault brings along.
+    pub(super) fn visit(&mut self) -> Visit {
+        Visit::new(self.number, self.random.u64(..))
     }
 
     /// Records that the fault begins at these nodes.

@@ -15,10 +15,12 @@ mod process;
 mod recovery;
 mod sessions;
 mod versions;
+mod visitors;
 
 use std::cell::RefCell;
 use std::rc::Rc;
 
+use callers::ClientSetup;
 use fastrand::Rng;
 use futures_util::FutureExt;
 use futures_util::future::LocalBoxFuture;
@@ -70,6 +72,11 @@ const KINDS: &[FaultKind] = &[
     ("partition-random", Overlap::Free, |f| Box::pin(network::cut_at_random(f))),
     ("stranded-leader", Overlap::Alone, |f| Box::pin(network::strand_leader(f))),
     ("clients-cut-off", Overlap::Free, |f| Box::pin(network::cut_clients_off(f))),
+    ("clients-refused", Overlap::Free, |f| Box::pin(network::refuse_clients(f))),
+    ("token-rotation", Overlap::Free, |f| Box::pin(network::rotate_token(f))),
+    ("host-vanishes", Overlap::Free, |f| Box::pin(visitors::vanish(f))),
+    ("host-freezes", Overlap::Free, |f| Box::pin(visitors::freeze(f))),
+    ("crowd", Overlap::Alone, |f| Box::pin(visitors::crowd(f))),
     ("delay", Overlap::Free, |f| Box::pin(network::delay(f))),
     ("strangers", Overlap::Free, |f| Box::pin(network::flood(f))),
     ("slow-reader", Overlap::Free, |f| Box::pin(sessions::never_read(f))),
@@ -130,6 +137,7 @@ pub(crate) fn names() -> Vec<&'static str> {
 pub(crate) struct Faults {
     settings: Settings,
     cluster: Rc<RefCell<Cluster>>,
+    clients: ClientSetup,
     random: Rng,
     /// The kinds of this run, each as often as its weight says.
     kinds: Vec<FaultKind>,
@@ -139,7 +147,12 @@ pub(crate) struct Faults {
 }
 
 impl Faults {
-    pub(crate) fn new(settings: Settings, cluster: Rc<RefCell<Cluster>>, mut random: Rng) -> Self {
+    pub(crate) fn new(
+        settings: Settings,
+        cluster: Rc<RefCell<Cluster>>,
+        clients: ClientSetup,
+        mut random: Rng,
+    ) -> Self {
         let is_named = |name| settings.faults.iter().any(|named| named == name);
         let has_two_initiators = settings.nodes >= 3
             && match settings.faults.is_empty() {
@@ -160,6 +173,7 @@ impl Faults {
         let mut faults = Self {
             settings,
             cluster,
+            clients,
             random,
             kinds,
             active: Vec::new(),
@@ -205,8 +219,9 @@ impl Faults {
     fn begin(&mut self, (kind, overlap, harm): FaultKind) {
         self.count += 1;
         let duration_ms = self.random.u64(self.settings.fault_ms.clone());
-        let cluster = Rc::clone(&self.cluster);
-        let fault = Fault::new(self.count, kind, duration_ms, cluster, self.random.fork());
+        let (cluster, clients) = (Rc::clone(&self.cluster), self.clients.clone());
+        let random = self.random.fork();
+        let fault = Fault::new(self.count, kind, duration_ms, cluster, clients, random);
         self.active.push((overlap, harm(fault)));
     }
 

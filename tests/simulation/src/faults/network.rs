@@ -11,6 +11,7 @@ use super::fault::{Fault, between};
 use crate::context::{HostId, enter};
 use crate::network::address_of;
 use crate::node::{CLIENT_PORT, PEER_PORT};
+use crate::tokens;
 
 /// How much longer packets take while all are late, in milliseconds.
 const DELAY_MS: u64 = 25;
@@ -31,6 +32,9 @@ const FLOOD_MS_MIN: u64 = 6_000;
 /// How long a deposed leader stays dead, in milliseconds: longer than a client may go unserved.
 const DEAD_MS: u64 = 20_000;
 
+/// How long no client gets a connection, in milliseconds: less than the longer leases.
+const OUTAGE_MS: Range<u64> = 2_000..5_000;
+
 pub(super) async fn reset(mut fault: Fault) {
     let node = fault.aim();
     let links = between(&[node], 0..fault.network.hosts());
@@ -41,6 +45,28 @@ pub(super) async fn reset(mut fault: Fault) {
 pub(super) async fn refuse(mut fault: Fault) {
     let node = fault.aim();
     refuse_links(&fault, &between(&[node], 0..fault.network.hosts())).await;
+}
+
+/// Resets all connections of clients and refuses new ones, while the cluster itself is well.
+pub(super) async fn refuse_clients(mut fault: Fault) {
+    let links = reset_clients(&fault);
+    fault.duration_ms = fault.random.u64(OUTAGE_MS);
+    refuse_links(&fault, &links).await;
+}
+
+/// Replaces the token of official clients, and makes them reconnect.
+pub(super) async fn rotate_token(mut fault: Fault) {
+    tokens::rotate(fault.random.u64(1..));
+    reset_clients(&fault);
+    fault.last().await;
+}
+
+/// Hits all initial members, resets their clients' connections, and returns those links.
+fn reset_clients(fault: &Fault) -> Vec<(HostId, HostId)> {
+    let clients = fault.cluster().nodes.len()..fault.network.hosts();
+    let links = between(&fault.hit_all(), clients);
+    fault.network.reset_connections(&links);
+    links
 }
 
 /// Makes a node look dead to its peers, while its clients reach it.

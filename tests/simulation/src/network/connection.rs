@@ -31,6 +31,8 @@ pub(super) struct End {
     pub(super) error: Option<io::ErrorKind>,
     /// Since when the other host does not answer.
     pub(super) silent_since: Option<u64>,
+    /// For how long that may last, in milliseconds, if the process has set a limit.
+    pub(super) silent_ms_max: Option<u64>,
     reader: Option<Waker>,
     writer: Option<Waker>,
 }
@@ -58,6 +60,7 @@ impl End {
             is_over: false,
             error: None,
             silent_since: None,
+            silent_ms_max: None,
             reader: None,
             writer: None,
         }

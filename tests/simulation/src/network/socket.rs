@@ -6,6 +6,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use support::machine::{SimulatedListener, SimulatedStream};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -53,6 +54,11 @@ impl SimulatedStream for Stream {
 
     fn peer_addr(&self) -> SocketAddr {
         self.peer
+    }
+
+    fn set_dead_peer_timeout(&self, timeout: Option<Duration>) {
+        let mut state = self.network.lock();
+        state.set_dead_peer_timeout(self.connection, self.end, timeout);
     }
 
     fn try_read(&self, buffer: &mut [u8]) -> io::Result<usize> {

@@ -7,6 +7,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
+use std::time::Duration;
 
 use fastrand::Rng;
 use storage::SimulatedDisk;
@@ -25,7 +26,7 @@ const DIAL_RETRY_MS: Range<u64> = 1000..4000;
 /// Time between two looks for connections whose other host is silent, in milliseconds.
 const PROBE_MS: u64 = 1000;
 
-/// For how long it may be silent, in milliseconds.
+/// For how long it may be silent unless the process sets a limit, in milliseconds.
 const SILENT_MS_MAX: u64 = 10_000;
 
 /// The first port that a host dials from.
@@ -395,6 +396,14 @@ impl NetworkState {
         Poll::Ready(Ok(bytes.len()))
     }
 
+    pub(super) fn set_dead_peer_timeout(&mut self, id: u64, end: usize, limit: Option<Duration>) {
+        if let Some(connection) = self.connections.get_mut(&id) {
+            // The first probe finds a silence up to one period after it began.
+            let ms = limit.map(|limit| (limit.as_millis() as u64).saturating_sub(PROBE_MS));
+            connection.ends[end].silent_ms_max = ms;
+        }
+    }
+
     pub(super) fn shut_down(&mut self, id: u64, end: usize) {
         let Some(connection) = self.connections.get_mut(&id) else {
             return;
@@ -624,7 +633,9 @@ impl NetworkState {
                 end.fail(io::ErrorKind::ConnectionReset);
             } else if answers {
                 end.silent_since = None;
-            } else if now_ms() - *end.silent_since.get_or_insert(now_ms()) >= SILENT_MS_MAX {
+            } else if now_ms() - *end.silent_since.get_or_insert(now_ms())
+                >= end.silent_ms_max.unwrap_or(SILENT_MS_MAX)
+            {
                 end.fail(io::ErrorKind::TimedOut);
             }
         }
