@@ -37,7 +37,7 @@ export class MemoryClient extends BaseClient {
     return this.table.end(key, "refused");
   }
 
-  /** Makes the next attempt to acquire fail with this code. Failures queue up, and a call that retries consumes them. */
+  /** Makes the next attempt to acquire fail with this code. Failures queue up, and retries consume them. */
   failNext(code: "busy" | "indeterminate"): void {
     if (code !== "busy" && code !== "indeterminate") throw new RangeError(`not "busy" or "indeterminate": ${code}`);
     this.table.failures.push(code === "busy" ? refusalError("limit") : new TicketingError(code));

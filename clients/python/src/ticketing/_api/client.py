@@ -96,8 +96,8 @@ class Client:
         ``work_budget`` is left of it when the grant comes, the lock is given back.
 
         :class:`Options` lists the further arguments. With ``retry`` the wait may be longer, or None for no limit. With
-        ``renew`` the work budget is the time that the work needs to stop: the lock counts as lost that long, but at most
-        half a lease, before its lease ends.
+        ``renew`` the work budget is the time that the work needs to stop: the lock counts as lost that long, but at
+        most half a lease, before its lease ends.
 
         Cancelling the call withdraws the request. A grant that comes all the same is given back.
         """

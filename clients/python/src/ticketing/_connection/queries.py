@@ -59,6 +59,9 @@ class Queries:
         self._loop = asyncio.get_running_loop()
         self._sent: dict[int, _Query] = {}
 
+    def __len__(self) -> int:
+        return len(self._sent)
+
     def renew(self, grant: Grant) -> Answer:
         sent_at, owner, lease_s = clock.now(), self._connection.new_owner(), grant.next_lease_s()
 

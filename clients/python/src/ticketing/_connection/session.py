@@ -478,7 +478,11 @@ class Session(asyncio.Protocol):
     # Writing, and the end.
 
     def write(self, frame: bytes) -> None:
-        """Writes the frame together with others of this turn of the event loop."""
+        """Writes the frame together with others of this turn of the event loop. The only request in flight is written
+        at once, which saves a lone caller one turn."""
+        if not self._output and len(self._acquires) + len(self._releases) + len(self.queries) <= 1:
+            self._output += frame
+            return self._flush()
         if not self._output:
             self._loop.call_soon(self._flush)
         self._output += frame
