@@ -3,7 +3,7 @@
 use std::time::Duration;
 use std::{fmt, io};
 
-use wire::level3::Cause;
+use wire::level3::{Cause, STICKY_GRANTS_MAX};
 
 /// The reason why a call did not do what was asked.
 #[derive(Debug, thiserror::Error)]
@@ -17,13 +17,21 @@ pub enum Error {
     /// [`AcquireError::busy_cause`] tells which. The lock was not acquired.
     #[error("the server is busy")]
     Busy,
-    /// The identity lacks the right or the prefix, or the lease exceeds its maximum hold. An old
-    /// server reports this as [`Error::Busy`].
-    #[error("this identity lacks the right or the prefix, or the lease exceeds its maximum hold")]
+    /// The cluster has as many sticky locks and records of runs as it can keep. This is a kind of
+    /// busy that is not retried.
+    #[error("the server is busy: it has its limit of {STICKY_GRANTS_MAX} sticky locks and records")]
+    StickyLimit,
+    /// The identity lacks the right or the prefix, or the lease exceeds its maximum hold. A sticky
+    /// lock or a record of more than 250 s needs the right `sticky`. An old server reports this as
+    /// [`Error::Busy`].
+    #[error(
+        "this identity lacks the right or the prefix, or the lease exceeds its maximum hold \
+         (more than 250 s needs the right `sticky`)"
+    )]
     Forbidden,
     /// The leader is an [old server](crate#older-servers), which lacks renewal, shared locks,
-    /// several keys and watches. Nothing was sent.
-    #[error("the leader lacks protocol level 2: finish upgrading the cluster")]
+    /// several keys and watches, or it lacks sticky locks and runs. Nothing was sent.
+    #[error("the leader lacks the protocol level for this call: finish upgrading the cluster")]
     Unsupported,
     /// The request may have reached a server, and its outcome is unknown. An acquire may have been
     /// granted: it is withdrawn in the background, or else its lease ends it. A release or a
@@ -41,7 +49,7 @@ pub enum Error {
     /// A duration is out of its range. Nothing was sent.
     #[error("{what} must be {} to {} seconds", min.as_secs(), max.as_secs())]
     UnsupportedDuration {
-        /// The name of the duration: `wait`, `lease` or `work budget`.
+        /// The name of the duration: `wait`, `lease`, `work budget`, `period` or `remember`.
         what: &'static str,
         /// The shortest one.
         min: Duration,
@@ -63,6 +71,10 @@ pub enum Error {
     /// For a renewal: the lock is lost.
     #[error("the lock was lost before the work was done")]
     LockLost,
+    /// The work of [`Client::once`](crate::Client::once) was done, but writing its record failed
+    /// with this error. It may run again.
+    #[error("the work was done but not recorded, and may run again: {0}")]
+    NotRecorded(Box<Error>),
     /// No server could be reached in time. Nothing was sent.
     #[error("no server could be reached")]
     NotConnected,
@@ -108,7 +120,7 @@ impl Error {
     /// ```
     pub fn is_definitive(&self) -> bool {
         match self {
-            Self::Indeterminate | Self::LeaseOver | Self::LockLost => false,
+            Self::Indeterminate | Self::LeaseOver | Self::LockLost | Self::NotRecorded(_) => false,
             Self::InsufficientLease { granted } => !granted,
             Self::UnknownReason { sent, .. } => !sent,
             _ => true,
@@ -124,7 +136,10 @@ impl Error {
     /// assert!(Error::LockLost.is_lock_lost() && Error::LeaseOver.is_lock_lost());
     /// ```
     pub fn is_lock_lost(&self) -> bool {
-        matches!(self, Self::LockLost | Self::LeaseOver)
+        match self {
+            Self::NotRecorded(cause) => cause.is_lock_lost(),
+            _ => matches!(self, Self::LockLost | Self::LeaseOver),
+        }
     }
 
     /// Returns whether the same call may succeed later without anyone's help.
@@ -163,16 +178,28 @@ pub struct AcquireError {
     pub obstacle: Option<Obstacle>,
     /// True if the call timed out on a key that the same task or thread holds.
     pub is_nested: bool,
+    /// The cause that the server gave, if it refused the request.
+    pub(crate) refusal: Option<Cause>,
+}
+
+impl AcquireError {
+    pub(crate) fn new(error: Error, refusal: Option<Cause>) -> Self {
+        Self {
+            error: match refusal {
+                Some(Cause::StickyLimit) => Error::StickyLimit,
+                _ => error,
+            },
+            busy_cause: refusal.and_then(BusyCause::of),
+            obstacle: None,
+            is_nested: false,
+            refusal,
+        }
+    }
 }
 
 impl From<Error> for AcquireError {
     fn from(error: Error) -> Self {
-        Self {
-            error,
-            busy_cause: None,
-            obstacle: None,
-            is_nested: false,
-        }
+        Self::new(error, None)
     }
 }
 
@@ -239,10 +266,10 @@ pub enum BusyCause {
 }
 
 impl BusyCause {
-    /// Returns `None` for a refusal that does not mean busy.
+    /// Returns `None` for a refusal that does not mean [`Error::Busy`].
     pub(crate) fn of(cause: Cause) -> Option<Self> {
         match cause {
-            Cause::Limit | Cause::StickyLimit => Some(Self::Limit),
+            Cause::Limit => Some(Self::Limit),
             Cause::Quarantine => Some(Self::Quarantine),
             Cause::DiskFull => Some(Self::DiskFull),
             Cause::Forbidden
@@ -250,6 +277,7 @@ impl BusyCause {
             | Cause::Superseded
             | Cause::Ended
             | Cause::HeldByName
+            | Cause::StickyLimit
             | Cause::Silent => None,
         }
     }

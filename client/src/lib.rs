@@ -23,6 +23,8 @@
 //!   when it is lost.
 //! - [`Acquire::shared`] and [`Acquire::permits`] let several holders work at a time.
 //! - [`Client::lock_all`] takes several keys without deadlocks.
+//! - [`Client::acquire_sticky`] takes a lock that belongs to a name and outlives the process.
+//! - [`Client::once`] runs a job on one of several hosts, once for each period or id.
 //! - [`Client::elect`] elects one of several processes, and [`Client::leaders`] follows it.
 //! - [`Client::watch`] follows the holders of a key and their [labels](Acquire::label).
 //! - [`Acquire::detailed`] returns an error together with its causes.
@@ -112,6 +114,8 @@ mod tests;
 pub use api::acquire::{Acquire, DEFAULT_LEASE, DEFAULT_WAIT};
 pub use api::client::{ADDRESSES_MAX, Client, ClientBuilder};
 pub use api::election::{Leaders, Leadership};
+pub use api::once::{Once, OnceOutcome};
+pub use api::sticky::{FOREVER, StickyGrant};
 pub use api::ticket::Ticket;
 pub use api::ticket_set::{KEYS_MAX, TicketSet};
 pub use api::watch::Watch;

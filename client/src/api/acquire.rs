@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
-use wire::level3::{HOLDERS_MAX, Label, Limit};
+use wire::level3::{HOLDERS_MAX, Label, Level, Limit};
 use wire::{Key, LEASE_SECONDS_MAX, Lease};
 
 use crate::call::attempts::{CheckedAcquire, FRAME_WAIT_MAX, OnRetry};
@@ -33,7 +33,8 @@ const IMMEDIATE_TIMEOUT: Duration = Duration::from_secs(5);
 /// A request for a lock, made by [`Client::lock`](crate::Client::lock). Awaiting it sends it and
 /// returns the [`Ticket`]. It borrows nothing, and a clone asks for the same once more.
 ///
-/// [`Client::lock_all`](crate::Client::lock_all) makes one that returns [`TicketSet`].
+/// [`Client::lock_all`](crate::Client::lock_all) makes one that returns [`TicketSet`], and
+/// [`Client::acquire_sticky`](crate::Client::acquire_sticky) one for a sticky lock.
 ///
 /// Dropping the future withdraws the request in the background, and a grant is released.
 ///
@@ -51,27 +52,31 @@ const IMMEDIATE_TIMEOUT: Duration = Duration::from_secs(5);
 ///   [`Error::UnknownReason`], which tells whether the outcome is unknown.
 #[must_use = "nothing is sent before the request is awaited"]
 pub struct Acquire<Held = Ticket> {
-    request: LockRequest,
+    pub(super) request: LockRequest,
     held: PhantomData<fn() -> Held>,
 }
 
 /// The arguments of a request as the caller gave them.
 #[derive(Clone, Debug)]
-struct LockRequest {
-    dispatcher: DispatcherHandle,
+pub(super) struct LockRequest {
+    pub(super) dispatcher: DispatcherHandle,
     /// The keys in the order of acquiring, or the reason why the caller's values are invalid.
     keys: Result<Vec<Key>, String>,
     /// The number of keys, if the one key names a semaphore.
     semaphore: Option<usize>,
     budget: Duration,
     wait: Duration,
-    lease: Duration,
+    pub(super) lease: Duration,
     await_answer: bool,
     retries: bool,
     on_retry: OnRetry,
-    label: String,
+    pub(super) label: Option<String>,
+    /// The name of a sticky lock's holder.
+    pub(super) holder: Option<String>,
+    /// The lowest level that the server must have, whatever the options are.
+    pub(super) level: Level,
     permits: usize,
-    renew: bool,
+    pub(super) renew: bool,
     max_hold: Option<Duration>,
     /// `None` unless the caller has chosen one.
     loss_policy: Option<LossPolicy>,
@@ -110,7 +115,9 @@ impl<Held> Acquire<Held> {
             await_answer: false,
             retries: false,
             on_retry: OnRetry::default(),
-            label: String::new(),
+            label: None,
+            holder: None,
+            level: Level::One,
             permits: 1,
             renew: false,
             max_hold: None,
@@ -254,7 +261,7 @@ impl<Held> Acquire<Held> {
     /// # Ok(()) }
     /// ```
     pub fn label(mut self, label: impl Into<String>) -> Self {
-        self.request.label = label.into();
+        self.request.label = Some(label.into());
         self
     }
 
@@ -640,7 +647,7 @@ impl LockRequest {
         any_permit(keys, !checked.immediate, checked.terms.retries, ask).await
     }
 
-    fn check(&self) -> Result<(&[Key], CheckedAcquire), Error> {
+    pub(super) fn check(&self) -> Result<(&[Key], CheckedAcquire), Error> {
         let started = Instant::now();
         let keys = self.keys.as_deref();
         let keys = keys.map_err(|fault| Error::InvalidInput(fault.clone()))?;
@@ -662,11 +669,20 @@ impl LockRequest {
             return Err(Error::InsufficientLease { granted: false });
         }
         let limit = self.limit()?;
-        let label = Label::try_from(self.label.as_str());
+        let label = Label::try_from(self.label.as_deref().unwrap_or_default());
+        let needs_claim = self.renew || limit != Limit::EXCLUSIVE || keys.len() > 1;
         let terms = ClaimTerms {
             limit,
-            label: label.map_err(|error| Error::InvalidInput(error.to_string()))?,
-            needs_claim: self.renew || limit != Limit::EXCLUSIVE || keys.len() > 1,
+            label: label.map_err(invalid)?,
+            level: self
+                .level
+                .max(if needs_claim { Level::Two } else { Level::One }),
+            holder: self
+                .holder
+                .as_deref()
+                .map(str::parse)
+                .transpose()
+                .map_err(invalid)?,
             retries: self.retries,
         };
         let immediate = wait.is_zero();
@@ -734,6 +750,10 @@ pub(crate) fn check_key(key: impl TryInto<Key, Error: Display>) -> Result<Key, S
         return Err("a key must not contain a carriage return".into());
     }
     Ok(key)
+}
+
+pub(super) fn invalid(fault: impl Display) -> Error {
+    Error::InvalidInput(fault.to_string())
 }
 
 /// Returns the duration in whole seconds, rounded up.

@@ -12,7 +12,7 @@ use wire::{Key, Token, is_address};
 
 #[cfg(feature = "tls")]
 use crate::Tls;
-use crate::api::acquire::{check_key, check_lease};
+use crate::api::acquire::{check_key, check_lease, invalid};
 use crate::api::ticket_set::order_keys;
 use crate::call::carrier::Carrier as _;
 use crate::call::limits::{ACQUIRES_DEFAULT, ACQUIRES_MAX};
@@ -777,8 +777,4 @@ fn check_address(address: &str) -> Result<(), Error> {
             "not an address of the form host:port: {address:?}"
         )))
     }
-}
-
-fn invalid(fault: impl Into<String>) -> Error {
-    Error::InvalidInput(fault.into())
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
-use wire::level3::{Claim, Limit};
+use wire::level3::{Claim, Label, Limit, RunKey, StickyLease};
 use wire::{Key, Lease, Token};
 
 use crate::Error;
@@ -20,11 +20,20 @@ use crate::lease::renewal::{RenewableGrant, Renewer};
 #[must_use = "dropping a ticket releases the lock"]
 pub struct Ticket {
     renewer: Option<Renewer>,
-    grant: Grant,
+    pub(super) grant: Grant,
     lease: Lease,
     held: Arc<HeldLease>,
     /// Keeps the connections open for the release.
-    dispatcher: DispatcherHandle,
+    pub(super) dispatcher: DispatcherHandle,
+    /// The run that has begun under this lock.
+    pub(super) run: Option<Box<CheckedRun>>,
+}
+
+/// The arguments of a run, checked.
+pub(super) struct CheckedRun {
+    pub(super) key: RunKey,
+    pub(super) remember: StickyLease,
+    pub(super) runner: Label,
 }
 
 impl Ticket {
@@ -44,6 +53,7 @@ impl Ticket {
             grant,
             lease,
             dispatcher,
+            run: None,
         }
     }
 
@@ -74,7 +84,7 @@ impl Ticket {
     }
 
     /// Stops using the lease. Returns whether it was lost before.
-    fn retire(&mut self) -> bool {
+    pub(super) fn retire(&mut self) -> bool {
         self.renewer = None;
         let was_lost = self.held.retire();
         if was_lost && !self.grant.is_safe_to_release() {

@@ -218,6 +218,21 @@ impl TicketSet {
     }
 }
 
+impl From<Ticket> for TicketSet {
+    fn from(ticket: Ticket) -> Self {
+        Self(vec![ticket])
+    }
+}
+
+impl IntoIterator for TicketSet {
+    type Item = Ticket;
+    type IntoIter = std::vec::IntoIter<Ticket>;
+
+    fn into_iter(self) -> Self::IntoIter {
+        self.0.into_iter()
+    }
+}
+
 /// Returns the keys in the order of acquiring, without duplicates.
 pub(crate) fn order_keys(
     keys: impl Iterator<Item = Result<Key, String>>,

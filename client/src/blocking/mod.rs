@@ -28,6 +28,7 @@ mod acquire;
 mod client;
 mod election;
 mod runtime;
+mod sticky;
 mod ticket;
 mod ticket_set;
 mod watch;

@@ -157,10 +157,11 @@ impl<C: Carrier> Attempts<'_, C> {
         // A refused token that the dispatcher waited out to the deadline may pass, too.
         let may_pass = error.is_temporary()
             || matches!(error, Error::Auth | Error::Protocol) && Instant::now() >= deadline;
+        let is_passing = refusal.and_then(BusyCause::of).is_some();
         let end = match error {
             _ if refusal == Some(Cause::Silent) => AttemptEnd::Dropped,
             // Without a cause, busy may also mean that the key is forbidden.
-            Error::Busy if refusal.is_some() && !self.request.immediate => AttemptEnd::Busy,
+            Error::Busy if is_passing && !self.request.immediate => AttemptEnd::Busy,
             Error::Busy => AttemptEnd::Failed,
             _ if error.is_unanswered() && is_claimed => AttemptEnd::Lost,
             _ if error.is_unanswered() => AttemptEnd::LostUnclaimed,
@@ -168,8 +169,7 @@ impl<C: Carrier> Attempts<'_, C> {
             _ => AttemptEnd::Failed,
         };
         let is_from_leader = matches!(error, Error::Timeout | Error::Busy | Error::Forbidden);
-        let mut failure = AcquireError::from(error);
-        failure.busy_cause = refusal.and_then(BusyCause::of);
+        let mut failure = AcquireError::new(error, refusal);
         if !is_from_leader {
             failure.obstacle = self.carrier.obstacle();
         }

@@ -10,7 +10,7 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use wire::Key;
-use wire::level3::{CLAIM_BYTES, Cause, Claim, Label, Limit};
+use wire::level3::{CLAIM_BYTES, Cause, Claim, HolderName, Label, Level, Limit};
 
 use crate::Error;
 
@@ -24,8 +24,10 @@ pub(crate) trait BackgroundWithdrawal: Send + Sync {
 pub(crate) struct ClaimTerms {
     pub(crate) limit: Limit,
     pub(crate) label: Label,
-    /// True if the call must not be sent without its claim, as it would be to an old server.
-    pub(crate) needs_claim: bool,
+    /// The lowest level of a server that may get the call. An old server gets no claim.
+    pub(crate) level: Level,
+    /// The name under which the grant is to become sticky.
+    pub(crate) holder: Option<HolderName>,
     /// True if the caller sends another attempt when one gets no answer.
     pub(crate) retries: bool,
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
-use wire::level3::{Acquire, encode_request};
+use wire::level3::{Acquire, Level, Named, Request, encode_request};
 use wire::{Key, Lease, Owner};
 
 use crate::Error;
@@ -118,10 +118,16 @@ impl PendingAcquires {
         self.unclaimed > 0
     }
 
-    /// Returns whether this acquire must keep its claim, if it is there and unsent.
-    pub(crate) fn needs_claim(&self, owner: Owner) -> Option<bool> {
+    /// Returns the level that this acquire needs, if it is there and unsent.
+    pub(crate) fn needed_level(&self, owner: Owner) -> Option<Level> {
         let entry = self.entries.get(&owner)?;
-        entry.sent.is_none().then(|| entry.claim.terms.needs_claim)
+        entry.sent.is_none().then(|| entry.claim.terms.level)
+    }
+
+    /// Returns whether this acquire is for a sticky grant.
+    pub(crate) fn is_named(&self, owner: Owner) -> bool {
+        let entry = self.entries.get(&owner);
+        entry.is_some_and(|entry| entry.claim.terms.holder.is_some())
     }
 
     /// Returns whether this acquire was sent with its claim.
@@ -197,7 +203,7 @@ impl PendingAcquires {
             return;
         }
         let (wait, lease, key) = (call.wait(now), entry.lease, entry.claim.key.clone());
-        let request = legacy.request(Acquire {
+        let acquire = Acquire {
             wait,
             lease,
             owner,
@@ -206,7 +212,11 @@ impl PendingAcquires {
             attempt: call.attempt,
             key,
             label: entry.claim.terms.label.clone(),
-        });
+        };
+        let request = match entry.claim.terms.holder.clone() {
+            Some(holder) => Request::Named(Box::new(Named { acquire, holder })),
+            None => legacy.request(acquire),
+        };
         let wait_over = now + Duration::from_secs(wait.0.into());
         let deadline = call.await_answer.then(|| wait_over.max(call.deadline));
         entry.sent = Some(sent);

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tokio::time::Instant;
-use wire::level3::{Claim, Holders, Version};
+use wire::level3::{Claim, Holders, Reply, Request, Version};
 use wire::{Key, Lease, Owner, Token, Wait};
 
 use crate::Error;
@@ -209,6 +209,20 @@ pub(crate) enum Repeatable {
         after: Version,
         reply: oneshot::Sender<Result<Arc<Holders>, Error>>,
     },
+    /// An `s`, `x` or `u`, whose owner is set when it is written.
+    Sticky {
+        request: Request,
+        reply: oneshot::Sender<Result<StickyAnswer, Error>>,
+    },
+}
+
+/// The server's reply to a [`Repeatable::Sticky`].
+pub(crate) struct StickyAnswer {
+    pub(crate) reply: Reply,
+    /// The time at which the answered request was written.
+    pub(crate) since: ClockReading,
+    /// True if an earlier try may have taken effect.
+    pub(crate) is_repeat: bool,
 }
 
 impl Repeatable {
@@ -217,12 +231,13 @@ impl Repeatable {
         match self {
             Self::Renew { reply, .. } => drop(reply.send(Err(error))),
             Self::Watch { reply, .. } => drop(reply.send(Err(error))),
+            Self::Sticky { reply, .. } => drop(reply.send(Err(error))),
             Self::Withdraw { .. } => {}
         }
     }
 }
 
-/// A renewal, a withdrawal or a watch without an answer.
+/// A [`Repeatable`] without an answer.
 pub(crate) struct RepeatableCall {
     /// Drawn anew whenever the call is submitted: a session that had it before may still be owed
     /// an answer under the old one.
@@ -242,13 +257,14 @@ impl RepeatableCall {
         match &self.request {
             Repeatable::Renew { reply, .. } => reply.is_closed(),
             Repeatable::Watch { reply, .. } => reply.is_closed(),
+            Repeatable::Sticky { reply, .. } => reply.is_closed(),
             Repeatable::Withdraw { .. } => false,
         }
     }
 
     /// Ends the call without an answer from a server.
     pub(crate) fn give_up(self, error: Error) {
-        let may_be_done = self.sent && matches!(self.request, Repeatable::Renew { .. });
+        let may_be_done = self.sent && !matches!(self.request, Repeatable::Watch { .. });
         self.request.fail(match may_be_done {
             true => Error::Indeterminate,
             false => error,

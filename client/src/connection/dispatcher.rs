@@ -64,6 +64,8 @@ pub(crate) struct Dispatcher {
     pub(crate) settings: ClientSettings,
     pub(crate) limits: CallLimits,
     pub(crate) holdings: Holdings,
+    /// The warning that the server forgets sticky grants and records.
+    pub(crate) volatile_warning: std::sync::Once,
     state: Mutex<RoutesAndQueue>,
     pub(crate) lifecycle: Lifecycle,
     /// Wakes the dispatcher's own task.
@@ -102,6 +104,7 @@ impl Dispatcher {
             settings,
             lifecycle: Lifecycle::new(),
             holdings: Holdings::default(),
+            volatile_warning: std::sync::Once::new(),
             demand: Notify::new(),
             wake: Notify::new(),
             changed: watch::Sender::new(()),
@@ -115,7 +118,7 @@ impl Dispatcher {
         self.next_owner.store(owner, Ordering::Relaxed);
     }
 
-    /// Submits a renewal, a withdrawal or a watch.
+    /// Submits a request that is safe to repeat.
     pub(crate) fn submit_repeatable(
         &self,
         key: Key,
@@ -610,7 +613,7 @@ impl RoutesAndQueue {
             Call::Acquire(call) => is_rotation && call.claim.terms.retries && !call.immediate,
             Call::Release(call) => is_rotation && call.caller.is_none(),
             Call::Repeatable(call) => match call.request {
-                Repeatable::Renew { .. } => is_rotation,
+                Repeatable::Renew { .. } | Repeatable::Sticky { .. } => is_rotation,
                 // It has no caller to report to, and one bad frame does not rule out a good server.
                 Repeatable::Withdraw { .. } => is_rotation || *reason == DisconnectReason::Protocol,
                 Repeatable::Watch { .. } => false,

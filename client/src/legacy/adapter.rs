@@ -11,7 +11,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 use wire::level3::{Acquire, HELLO_KEY, Level, Request};
 
-use super::negotiation::{Negotiation, Verdict};
+use super::negotiation::{Negotiation, NegotiationPhase, Verdict};
 use crate::clock::ClockReading;
 
 /// The interval at which a connection with waiting acquires sends a release.
@@ -59,7 +59,7 @@ impl Adapter {
     pub(crate) fn new(settings: LegacySettings, now: Instant) -> Self {
         Self {
             settings,
-            negotiation: Negotiation::Unasked,
+            negotiation: Negotiation::default(),
             answered: None,
             quiet_since: now,
         }
@@ -67,17 +67,18 @@ impl Adapter {
 
     #[cfg(test)]
     pub(crate) fn settle(&mut self, level: Level) {
-        self.negotiation = Negotiation::Settled(level);
+        self.offered(level);
+        self.declined();
     }
 
     /// Sends the hello.
     pub(crate) fn greet(&mut self, ask: impl FnOnce(&str) -> u64) {
-        self.negotiation = Negotiation::Asked(ask(HELLO_KEY));
+        self.negotiation.phase = NegotiationPhase::Asked(ask(HELLO_KEY));
     }
 
     /// Returns whether the hello has no answer.
     pub(crate) fn is_greeting(&self) -> bool {
-        matches!(self.negotiation, Negotiation::Asked(_))
+        matches!(self.negotiation.phase, NegotiationPhase::Asked(_))
     }
 
     /// Returns the number of the release whose answer the negotiation waits for.
@@ -87,29 +88,31 @@ impl Adapter {
 
     /// Takes an `H`.
     pub(crate) fn offered(&mut self, level: Level) {
-        self.negotiation = self.negotiation.offered(level);
+        self.negotiation.offered(level);
     }
 
     /// Takes an `N` for the [awaited](Self::awaited) release: the leader offers nothing more.
     pub(crate) fn declined(&mut self) {
-        self.negotiation = Negotiation::Settled(Level::One);
+        self.negotiation.phase = NegotiationPhase::Settled;
     }
 
     /// Decides about a request, and starts the negotiation that it has to wait for.
-    pub(crate) fn place(&mut self, needs_claim: bool, ask: impl FnOnce(&str) -> u64) -> Placement {
-        match self.negotiation.verdict(needs_claim) {
+    pub(crate) fn place(&mut self, needed: Level, ask: impl FnOnce(&str) -> u64) -> Placement {
+        match self.negotiation.verdict(needed) {
             Verdict::Send => return Placement::Send,
             Verdict::Unsupported => return Placement::Unsupported,
             Verdict::Hold => {}
             Verdict::HoldAndGreet => self.greet(ask),
-            Verdict::HoldAndProbe => self.negotiation = Negotiation::Confirming(ask(PROBE_KEY)),
+            Verdict::HoldAndProbe => {
+                self.negotiation.phase = NegotiationPhase::Confirming(ask(PROBE_KEY))
+            }
         }
         Placement::Hold
     }
 
     /// Returns whether the next acquire keeps its claim.
     pub(crate) fn sends_claims(&self) -> bool {
-        self.negotiation.level() >= Level::Two
+        self.negotiation.level >= Level::Two
     }
 
     /// Returns the frame of an acquire.

@@ -1,20 +1,29 @@
 //! The level of one connection's server, and its effect on a call.
 //!
 //! Fault answered: a call that fails as unsupported although the leader supports it. Any node
-//! answers a hello, and a follower that lags may still offer level 1. So after `H 1` such a call
-//! waits for the answer to a probe, which only a leader gives.
+//! answers a hello, and a follower that lags may still offer a lower level. So a call that needs
+//! more than the offer waits for the answer to a probe, which only a leader gives.
 
 use wire::level3::Level;
 
-/// The state of the negotiation. A number is that of the release whose answer is awaited.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Negotiation {
+/// The state of the negotiation.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Negotiation {
+    /// The highest offer so far. A level never falls.
+    pub(super) level: Level,
+    pub(super) phase: NegotiationPhase,
+}
+
+/// A number is that of the release whose answer is awaited.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum NegotiationPhase {
+    #[default]
     Unasked,
     Asked(u64),
-    /// The node offers level 1, and may not be the leader.
+    /// The node has offered its level, and may not be the leader.
     Offered,
     Confirming(u64),
-    Settled(Level),
+    Settled,
 }
 
 /// The next step for an acquire, a renewal, a withdrawal or a watch.
@@ -28,37 +37,30 @@ pub(super) enum Verdict {
 }
 
 impl Negotiation {
-    pub(super) fn verdict(self, needs_claim: bool) -> Verdict {
-        match (self, needs_claim) {
-            (Self::Unasked, _) => Verdict::HoldAndGreet,
-            (Self::Asked(_), _) | (Self::Confirming(_), true) => Verdict::Hold,
-            (Self::Offered, true) => Verdict::HoldAndProbe,
-            (Self::Settled(Level::One), true) => Verdict::Unsupported,
-            (Self::Settled(_), true) | (_, false) => Verdict::Send,
-        }
-    }
-
-    pub(super) fn level(self) -> Level {
-        match self {
-            Self::Settled(level) => level,
-            _ => Level::One,
+    pub(super) fn verdict(self, needed: Level) -> Verdict {
+        match self.phase {
+            NegotiationPhase::Unasked => Verdict::HoldAndGreet,
+            NegotiationPhase::Asked(_) => Verdict::Hold,
+            _ if self.level >= needed => Verdict::Send,
+            NegotiationPhase::Offered => Verdict::HoldAndProbe,
+            NegotiationPhase::Confirming(_) => Verdict::Hold,
+            NegotiationPhase::Settled => Verdict::Unsupported,
         }
     }
 
     /// Returns the number of the release whose answer is awaited.
     pub(super) fn awaited(self) -> Option<u64> {
-        match self {
-            Self::Asked(number) | Self::Confirming(number) => Some(number),
+        match self.phase {
+            NegotiationPhase::Asked(number) | NegotiationPhase::Confirming(number) => Some(number),
             _ => None,
         }
     }
 
-    /// Returns the state after an `H`. A level never falls.
-    pub(super) fn offered(self, level: Level) -> Self {
-        match (self, level) {
-            (_, Level::Two | Level::Three) => Self::Settled(level.max(self.level())),
-            (Self::Asked(_), Level::One) => Self::Offered,
-            (_, Level::One) => self,
+    /// Takes an `H`.
+    pub(super) fn offered(&mut self, level: Level) {
+        self.level = self.level.max(level);
+        if let NegotiationPhase::Unasked | NegotiationPhase::Asked(_) = self.phase {
+            self.phase = NegotiationPhase::Offered;
         }
     }
 }

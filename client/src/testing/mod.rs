@@ -1,9 +1,10 @@
 //! A server in memory, for the tests of programs that use locks.
 //!
 //! Its clients are ordinary [`Client`]s, so the code under test needs no trait and no mock. Queues,
-//! renewal, shared locks and watches work as on a real server. It has no identities, and of
-//! the limits only the default for the waiters of one key; [`Server::fail_next`] makes an acquire
-//! fail. It counts time with tokio's clock, so a test with paused time needs no real waiting.
+//! renewal, shared locks, watches, sticky locks and runs work as on a real server. It has no
+//! identities, and of the limits only the default for the waiters of one key; [`Server::fail_next`]
+//! makes an acquire fail. It counts time with tokio's clock, so a test with paused time needs no
+//! real waiting.
 //!
 //! ```
 //! use std::time::Duration;
@@ -28,9 +29,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
 use tokio::sync::mpsc::unbounded_channel;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
-use wire::level3::{
-    Acquire, Cause, Decode, Holder, Level, Reply, Request, decode_request, encode_reply,
-};
+use wire::level3::{Cause, Decode, Holder, Level, Reply, Request, decode_request, encode_reply};
 use wire::{DIGEST_BYTES, NONCE_RANDOM_BYTES, Nonce};
 
 use self::table::LockTable;
@@ -98,7 +97,9 @@ impl Server {
     }
 
     /// Makes the next acquire that reaches the server fail. Each call adds one failure. A request
-    /// that [retries](crate::Acquire::retry) uses one up for each attempt, and then succeeds.
+    /// that [retries](crate::Acquire::retry) uses one up for each attempt, and then succeeds. For
+    /// a sticky lock, the failure hits the request that makes the grant sticky. The client repeats
+    /// that one after a lost reply.
     pub fn fail_next(&self, fault: Fault) {
         self.faults
             .lock()
@@ -146,13 +147,17 @@ impl Server {
             }
             while let Decode::Complete(request, length) = decode_request(&input, Level::Three) {
                 input.drain(..length);
-                let fault = matches!(request, Request::Claim(_)).then(|| self.next_fault());
-                match (fault.flatten(), request) {
-                    (Some(Fault::Busy), Request::Claim(Acquire { owner, key, .. })) => {
-                        let cause = Cause::Limit;
+                let acquire = match &request {
+                    Request::Claim(acquire) => Some((acquire.owner, &acquire.key)),
+                    Request::Stick(stick) => stick.short.and(Some((stick.owner, &stick.key))),
+                    _ => None,
+                };
+                match acquire.and_then(|acquire| Some((self.next_fault()?, acquire))) {
+                    Some((Fault::Busy, (owner, key))) => {
+                        let (cause, key) = (Cause::Limit, key.clone());
                         write(&mut stream, &Reply::Refused { owner, cause, key }).await?;
                     }
-                    (Some(_), request) => {
+                    Some((Fault::Indeterminate, _)) => {
                         // Earlier requests still get their replies.
                         while let Ok(reply) = replies.try_recv() {
                             write(&mut stream, &reply).await?;
@@ -160,7 +165,7 @@ impl Server {
                         self.change(|table| table.request(request, &session, Instant::now()));
                         return Ok(());
                     }
-                    (None, request) => {
+                    None => {
                         self.change(|table| table.request(request, &session, Instant::now()));
                     }
                 }

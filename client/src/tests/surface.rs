@@ -3,20 +3,23 @@
 use super::*;
 use crate::{Key, Leaders, Leadership, TicketSet, Watch};
 
-const BLOCKING: [&str; 6] = [
+const BLOCKING: [&str; 7] = [
     include_str!("../blocking/acquire.rs"),
     include_str!("../blocking/client.rs"),
     include_str!("../blocking/election.rs"),
+    include_str!("../blocking/sticky.rs"),
     include_str!("../blocking/ticket.rs"),
     include_str!("../blocking/ticket_set.rs"),
     include_str!("../blocking/watch.rs"),
 ];
-const ASYNCHRONOUS: [&str; 9] = [
+const ASYNCHRONOUS: [&str; 11] = [
     include_str!("../api/acquire.rs"),
     include_str!("../api/client.rs"),
     include_str!("../api/environment.rs"),
     include_str!("../error.rs"),
     include_str!("../api/election.rs"),
+    include_str!("../api/run.rs"),
+    include_str!("../api/sticky.rs"),
     include_str!("../api/ticket.rs"),
     include_str!("../api/ticket_set.rs"),
     include_str!("../connection/tls.rs"),
@@ -119,6 +122,11 @@ async fn types_are_send_and_sync_and_futures_are_send() {
         );
         let _ = client.elect(&key, "me", ms(1), ms(0)).await?;
         let _ = (client.leader("k").await, client.leaders("k").next().await);
+        let _ = client.acquire_sticky("k", "me", ms(1)).await?;
+        let _ = client.renew_sticky("k", "me", None).await?;
+        let _ = client.release_sticky("k", "me", None).await?;
+        let work = async |_: &Ticket| Ok::<_, Error>(());
+        let _ = client.once("k", crate::Once::id("1"), work).await?;
         client.close().await;
         client.lock(key, ms(0)).await
     });

@@ -169,7 +169,8 @@ impl Trial {
             let terms = ClaimTerms {
                 limit: Limit::EXCLUSIVE,
                 label: Label::default(),
-                needs_claim: false,
+                level: Level::One,
+                holder: None,
                 retries,
             };
             CallClaim::draw(withdrawals.clone(), key(), terms).unwrap()

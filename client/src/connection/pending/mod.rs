@@ -24,7 +24,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
-use wire::level3::{Cause, HELLO_KEY, Reason, Reply};
+use wire::level3::{Cause, HELLO_KEY, Level, Reason, Reply};
 use wire::{Key, Owner, Token};
 
 use self::heartbeat::Heartbeat;
@@ -136,18 +136,21 @@ impl PendingRequests {
 
     /// Queues a request for the socket, holds it until the level is known, or fails it.
     fn place(&mut self, unwritten: UnwrittenRequest, now: Instant) {
-        let needs_claim = match unwritten {
-            UnwrittenRequest::Acquire(owner) => match self.acquires.needs_claim(owner) {
-                Some(needs_claim) => needs_claim,
+        let needed = match unwritten {
+            UnwrittenRequest::Acquire(owner) => match self.acquires.needed_level(owner) {
+                Some(needed) => needed,
                 None => return,
             },
             UnwrittenRequest::Release(number) if !self.releases.has_claim(number) => {
                 return self.queue.push_back(unwritten);
             }
-            UnwrittenRequest::Release(_) | UnwrittenRequest::Repeatable(_) => true,
+            UnwrittenRequest::Repeatable(owner) if self.repeatables.is_sticky(owner) => {
+                Level::Three
+            }
+            UnwrittenRequest::Release(_) | UnwrittenRequest::Repeatable(_) => Level::Two,
         };
         let ask = asker(&mut self.releases, &mut self.queue, now);
-        match self.legacy.place(needs_claim, ask) {
+        match self.legacy.place(needed, ask) {
             Placement::Send => self.queue.push_back(unwritten),
             Placement::Hold => self.held.push_back(unwritten),
             Placement::Unsupported => self.fail_unsupported(&unwritten),
@@ -342,6 +345,9 @@ impl PendingRequests {
                     Cause::Forbidden => AcquireEvent::Forbidden,
                     Cause::Repeated | Cause::Superseded => AcquireEvent::Overtaken,
                     Cause::Silent => AcquireEvent::TimedOut,
+                    Cause::HeldByName | Cause::StickyLimit if self.acquires.is_named(owner) => {
+                        AcquireEvent::Busy
+                    }
                     Cause::Ended | Cause::HeldByName | Cause::StickyLimit => {
                         return Err(DisconnectReason::Protocol);
                     }
@@ -547,7 +553,7 @@ fn asker(
 mod tests {
     use tokio::sync::{Semaphore, oneshot};
     use wire::Lease;
-    use wire::level3::{Claim, Label, Level, Limit};
+    use wire::level3::{Claim, Label, Limit};
 
     use super::*;
     use crate::call::claim::{BackgroundWithdrawal, CallClaim, ClaimTerms};
@@ -581,7 +587,8 @@ mod tests {
         let terms = ClaimTerms {
             limit: Limit::EXCLUSIVE,
             label: Label::default(),
-            needs_claim: false,
+            level: Level::One,
+            holder: None,
             retries: false,
         };
         for owner in (1..=10_000).map(Owner) {

@@ -1,5 +1,5 @@
-//! The renewals, withdrawals and watches of one connection that have no answer. Repeating one of
-//! them does no harm, so they go to the next leader whether they were sent or not.
+//! The renewals, withdrawals, watches and sticky requests of one connection that have no answer.
+//! Repeating one does no harm, so they go to the next leader whether they were sent or not.
 //!
 //! Fault answered: a lock that is lost because its renewal went to a node that has gone silent.
 //! If no renewal is answered for a third of the time until the lost signal, the session is closed.
@@ -13,7 +13,8 @@ use wire::{Key, Owner, Wait};
 
 use crate::Error;
 use crate::call::request::{
-    LATE_ANSWER_TIMEOUT, RELEASE_TIMEOUT, Repeatable, RepeatableCall, SentFrame, whole_seconds,
+    LATE_ANSWER_TIMEOUT, RELEASE_TIMEOUT, Repeatable, RepeatableCall, SentFrame, StickyAnswer,
+    whole_seconds,
 };
 use crate::clock::{Clock, LeaseValidity};
 use crate::error::DisconnectReason;
@@ -30,7 +31,7 @@ struct SentRequest {
     frame: SentFrame,
     /// The time at which the session is closed without an answer.
     overdue: Instant,
-    /// For a renewal: its patience.
+    /// For a renewal or a sticky request: its patience.
     patience: Option<Duration>,
 }
 
@@ -65,6 +66,14 @@ impl PendingRepeatables {
 
     pub(super) fn contains(&self, owner: Owner) -> bool {
         self.entries.contains_key(&owner)
+    }
+
+    pub(super) fn is_sticky(&self, owner: Owner) -> bool {
+        let call = self
+            .entries
+            .get(&owner)
+            .and_then(|entry| entry.call.as_ref());
+        call.is_some_and(|call| matches!(call.request, Repeatable::Sticky { .. }))
     }
 
     pub(super) fn next_deadline(&self) -> Option<Instant> {
@@ -136,6 +145,17 @@ impl PendingRepeatables {
                 claim,
                 key,
             }),
+            Repeatable::Sticky { ref request, .. } => {
+                patience = Some(RELEASE_TIMEOUT);
+                let mut request = request.clone();
+                match &mut request {
+                    Request::Stick(request) => request.owner = owner,
+                    Request::Unstick(request) => request.owner = owner,
+                    Request::Run(request) => request.owner = owner,
+                    _ => unreachable!("no other request is sticky"),
+                }
+                request
+            }
             Repeatable::Watch { after, .. } => {
                 // The end of the call's time is left for the answer.
                 let left = call
@@ -220,6 +240,13 @@ impl PendingRepeatables {
             (Repeatable::Watch { reply, .. }, Reply::Holders { holders, .. }) => {
                 let _ = reply.send(Ok(holders.clone()));
             }
+            (Repeatable::Sticky { reply: caller, .. }, reply) => {
+                let _ = caller.send(Ok(StickyAnswer {
+                    reply: reply.clone(),
+                    since,
+                    is_repeat: call.sent,
+                }));
+            }
             (request, Reply::Refused { cause, .. }) => {
                 let error = match (&request, cause) {
                     (_, Cause::Forbidden) => Error::Forbidden,
@@ -249,6 +276,27 @@ fn is_answered_by(request: &Repeatable, reply: &Reply) -> bool {
     matches!(
         (request, reply),
         (_, Reply::Refused { .. })
+            | (
+                Repeatable::Sticky {
+                    request: Request::Stick(_),
+                    ..
+                },
+                Reply::Sticky { .. }
+            )
+            | (
+                Repeatable::Sticky {
+                    request: Request::Unstick(_),
+                    ..
+                },
+                Reply::Withdrawn { .. }
+            )
+            | (
+                Repeatable::Sticky {
+                    request: Request::Run(_),
+                    ..
+                },
+                Reply::Run { .. }
+            )
             | (Repeatable::Renew { .. }, Reply::Renewed { .. })
             | (Repeatable::Withdraw { .. }, Reply::Withdrawn { .. })
             | (Repeatable::Watch { .. }, Reply::Holders { .. })

@@ -1,5 +1,7 @@
 //! The locks of the server in memory. It favours being short over being fast.
 
+mod sticky;
+
 use std::collections::{BTreeMap, VecDeque};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::Arc;
@@ -7,7 +9,10 @@ use std::time::Duration;
 
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::time::Instant;
-use wire::level3::{Acquire, Cause, Holder, Holders, Level, Reply, Request, Version, Watch};
+use wire::level3::{
+    Acquire, Cause, Claim, Holder, HolderName, Holders, Label, Level, Limit, Reply, Request,
+    Version, Watch,
+};
 use wire::{Key, Lease, Release, Token, Wait};
 
 /// How long before the end of its wait a request times out, as on a real server.
@@ -34,12 +39,19 @@ struct Lock {
 
 struct Grant {
     token: Token,
-    request: Acquire,
-    until: Instant,
+    limit: Limit,
+    label: Label,
+    /// `None` once the grant is sticky.
+    claim: Option<Claim>,
+    sticky: Option<sticky::Sticky>,
+    /// `None` if it has no end.
+    until: Option<Instant>,
 }
 
 struct Waiting<R> {
     request: R,
+    /// The name in an acquire for a sticky grant.
+    holder: Option<HolderName>,
     session: Session,
     since: Instant,
     until: Instant,
@@ -49,6 +61,7 @@ impl<R> Waiting<R> {
     fn new(wait: Wait, request: R, session: &Session, now: Instant) -> Self {
         Self {
             request,
+            holder: None,
             session: session.clone(),
             since: now,
             until: now + Duration::from_secs(wait.0.into()).saturating_sub(TIMEOUT_EARLY),
@@ -79,14 +92,37 @@ impl LockTable {
         let reply = match request {
             Request::Hello => Reply::Level(Level::Three),
             Request::Ping => return,
-            Request::Acquire(_)
-            | Request::Named(_)
-            | Request::Stick(_)
-            | Request::Unstick(_)
-            | Request::Run(_) => unreachable!("the client sends claims"),
+            Request::Acquire(_) => unreachable!("the client sends claims"),
             Request::Claim(request) => {
                 let lock = self.lock(&request.key);
                 return lock.enqueue(Waiting::new(request.wait, request, session, now));
+            }
+            Request::Named(named) => {
+                let mut waiting = Waiting::new(named.acquire.wait, named.acquire, session, now);
+                waiting.holder = Some(named.holder);
+                return self.lock(&waiting.request.key).enqueue(waiting);
+            }
+            Request::Stick(request) => self.lock(&request.key).stick(*request, now),
+            Request::Unstick(request) => Reply::Withdrawn {
+                released: self.lock(&request.key).end(|grant| {
+                    grant.is_held_by(&request.holder)
+                        && request.token.is_none_or(|token| token == grant.token)
+                }),
+                owner: request.owner,
+                key: request.key,
+            },
+            Request::Run(request) => {
+                let (owner, key) = (request.owner, request.key.job().clone());
+                match self.run(*request, now) {
+                    Ok(record) => Reply::Run {
+                        owner,
+                        recorded: record.is_some(),
+                        durable: true,
+                        key,
+                        label: record.unwrap_or_default(),
+                    },
+                    Err(cause) => Reply::Refused { owner, cause, key },
+                }
             }
             Request::Watch(request) => {
                 let watches = &mut self.lock(&request.key).watches;
@@ -107,7 +143,7 @@ impl LockTable {
                 }
                 Reply::Withdrawn {
                     released: lock.end(|grant| {
-                        grant.request.claim == claim
+                        grant.claim == Some(claim)
                             && request.token.is_none_or(|token| token == grant.token)
                     }),
                     owner: request.owner,
@@ -115,12 +151,15 @@ impl LockTable {
                 }
             }
             Request::Renew(request) => {
-                let (owner, key, wanted) =
-                    (request.owner, request.key, (request.token, request.claim));
+                let (owner, key, wanted) = (
+                    request.owner,
+                    request.key,
+                    (request.token, Some(request.claim)),
+                );
                 let mut grants = self.lock(&key).grants.iter_mut();
-                match grants.find(|grant| (grant.token, grant.request.claim) == wanted) {
+                match grants.find(|grant| (grant.token, grant.claim) == wanted) {
                     Some(grant) => {
-                        grant.until = grant.until.max(now + duration(request.lease));
+                        grant.until = grant.until.max(Some(now + duration(request.lease)));
                         let lease_ms = u32::from(request.lease.seconds()) * 1000;
                         Reply::Renewed {
                             owner,
@@ -142,7 +181,7 @@ impl LockTable {
     /// Expires leases and waits, grants what can be granted, and answers the watches.
     pub(super) fn advance(&mut self, now: Instant) {
         self.locks.retain(|_, lock| {
-            lock.end(|grant| grant.until <= now);
+            lock.end(|grant| grant.until.is_some_and(|until| until <= now));
             lock.serve_queue(&mut self.last_token, now);
             lock.serve_watches(now);
             !(lock.grants.is_empty() && lock.queue.is_empty() && lock.watches.is_empty())
@@ -151,7 +190,7 @@ impl LockTable {
 
     pub(super) fn next_deadline(&self) -> Option<Instant> {
         let deadlines = self.locks.values().flat_map(|lock| {
-            let grants = lock.grants.iter().map(|grant| grant.until);
+            let grants = lock.grants.iter().filter_map(|grant| grant.until);
             let waits = grants.chain(lock.queue.iter().map(|waiting| waiting.until));
             waits.chain(lock.watches.iter().map(|waiting| waiting.until))
         });
@@ -167,7 +206,7 @@ impl Lock {
     fn holders(&self) -> Vec<Holder> {
         let holder = |grant: &Grant| Holder {
             token: grant.token,
-            label: grant.request.label.clone(),
+            label: grant.label.clone(),
         };
         self.grants.iter().map(holder).collect()
     }
@@ -182,7 +221,7 @@ impl Lock {
     /// Queues a request. A later attempt takes the place of an earlier one, or of its grant.
     fn enqueue(&mut self, waiting: Waiting<Acquire>) {
         let claim = waiting.request.claim;
-        if self.end(|grant| grant.request.claim == claim) {
+        if self.end(|grant| grant.claim == Some(claim)) {
             return self.queue.push_front(waiting);
         }
         let is_full = self.queue.len() >= WAITERS_MAX && waiting.request.wait != Wait(0);
@@ -196,10 +235,13 @@ impl Lock {
     fn serve_queue(&mut self, last_token: &mut u64, now: Instant) {
         for waiting in std::mem::take(&mut self.queue) {
             let (owner, key) = (waiting.request.owner, waiting.request.key.clone());
-            let limits = self.grants.iter().map(|grant| grant.request.limit);
+            let limits = self.grants.iter().map(|grant| grant.limit);
             let limit = limits.fold(waiting.request.limit, Ord::min);
             let fits = self.grants.len() < limit.get().into();
-            if fits && self.queue.is_empty() && !waiting.session.is_closed() {
+            let name = waiting.holder.as_ref();
+            if name.is_some_and(|name| self.grants.iter().any(|grant| grant.is_held_by(name))) {
+                waiting.refuse(Cause::HeldByName);
+            } else if fits && self.queue.is_empty() && !waiting.session.is_closed() {
                 *last_token += 1;
                 let token = Token::new(*last_token);
                 let waited_ms = (now - waiting.since)
@@ -212,11 +254,13 @@ impl Lock {
                     waited_ms,
                     key,
                 });
-                let (until, request) = (now + duration(waiting.request.lease), waiting.request);
                 self.grants.push(Grant {
                     token,
-                    request,
-                    until,
+                    limit: waiting.request.limit,
+                    label: waiting.request.label,
+                    claim: Some(waiting.request.claim),
+                    sticky: None,
+                    until: Some(now + duration(waiting.request.lease)),
                 });
             } else if waiting.until <= now {
                 let _ = waiting.session.send(Reply::TimedOut { owner, key });
@@ -241,7 +285,7 @@ impl Lock {
             let holders = self
                 .grants
                 .iter()
-                .map(|grant| (grant.token, grant.request.label.as_str()));
+                .map(|grant| (grant.token, grant.label.as_str()));
             let holders = Arc::new(Holders::new(version, holders));
             let _ = waiting.session.send(Reply::Holders {
                 owner,

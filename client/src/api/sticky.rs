@@ -1,0 +1,291 @@
+//! Sticky locks, which belong to a name and outlive their process.
+//!
+//! Handles: a long lease that no caller knows of. The wait is for an ordinary short grant, which
+//! is withdrawn like any other, and only a caller that has received it converts it. Dropping the
+//! short grant releases it by its claim, which a converted grant no longer has. So that is safe
+//! whatever became of the convert.
+
+use std::fmt::Display;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+use wire::level3::{Cause, Level, Reply, Request, STICKY_SECONDS_MAX, Stick, StickyLease, Unstick};
+use wire::{Key, Owner, Token};
+
+use crate::api::acquire::{check_key, invalid};
+use crate::call::carrier::Carrier as _;
+use crate::call::request::{RELEASE_TIMEOUT, Repeatable, StickyAnswer, whole_seconds};
+use crate::connection::dispatcher::Dispatcher;
+use crate::{Acquire, AcquireError, Client, Error, ReleaseOutcome, logging};
+
+/// The lease of a sticky lock that lasts until it is released.
+pub const FOREVER: Duration = Duration::MAX;
+
+/// The lease of the grant that is converted. A caller that dies before that blocks the key so long.
+const SHORT_LEASE: Duration = Duration::from_secs(10);
+
+/// A lock that a name holds. It is a plain value: nothing renews it, and its drop releases nothing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct StickyGrant {
+    /// The fencing token. It stays the same for as long as the name holds the key.
+    pub token: Token,
+    /// The time for which the lock was surely still held when the call returned, or `None` if it
+    /// has no end.
+    pub remaining: Option<Duration>,
+}
+
+impl Client {
+    /// Returns a request for the lock `key` under the name `holder`: 1 to 64 bytes without a space
+    /// or newline. The lock lasts for `lease`, which is 1 s to 366 days or [`FOREVER`], whatever
+    /// becomes of this process. If the name holds the key already, the call returns the same token
+    /// and never shortens the lease. So two processes that use one name both hold the lock.
+    ///
+    /// The request always [retries](Acquire::retry), and takes a wait, a label and permits. It
+    /// cannot be [renewed](Acquire::renew) automatically. After [`Error::Indeterminate`], or if the
+    /// future is dropped just after the wait, the name may hold the key: repeat the call, or
+    /// [release by name](Self::release_sticky).
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use std::time::Duration;
+    /// # use ticketing_client::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// let request = client.acquire_sticky("reboot", "host-7", Duration::from_secs(7200));
+    /// println!("rebooting under {}", request.permits(2).wait_forever().await?.token);
+    /// # Ok(()) }
+    /// ```
+    pub fn acquire_sticky(
+        &self,
+        key: impl TryInto<Key, Error: Display>,
+        holder: &str,
+        lease: Duration,
+    ) -> Acquire<StickyGrant> {
+        let keys = check_key(key).map(|key| vec![key]);
+        let mut acquire = Acquire::new(self.0.clone(), keys, None, Duration::ZERO);
+        acquire.request.holder = Some(holder.to_owned());
+        acquire.request.level = Level::Three;
+        // The request by name takes a part of a second, which the server's wait does not count.
+        acquire.lease(lease).retry().await_answer()
+    }
+
+    /// Lets the sticky lock of `holder` last at least `lease` from now; `None` stands for the lease
+    /// that it has. It is tried for 5 s.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::LockLost`] if the name does not hold the key, and those of [`Acquire`].
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use ticketing_client::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// println!("{:?} left", client.renew_sticky("reboot", "host-7", None).await?.remaining);
+    /// # Ok(()) }
+    /// ```
+    pub async fn renew_sticky(
+        &self,
+        key: impl TryInto<Key, Error: Display>,
+        holder: &str,
+        lease: Option<Duration>,
+    ) -> Result<StickyGrant, Error> {
+        let request = Stick {
+            lease: lease.map(check_lease).transpose()?,
+            owner: Owner::default(),
+            short: None,
+            key: check_key(key).map_err(invalid)?,
+            holder: holder.parse().map_err(invalid)?,
+            label: None,
+        };
+        let renewed = stick(self.dispatcher(), request, Instant::now() + RELEASE_TIMEOUT);
+        renewed.await?.ok_or(Error::LockLost)
+    }
+
+    /// Releases the sticky lock of `holder`; with a `token`, only if it has that one. It is tried
+    /// for 5 s, and no longer once the future is dropped.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`Acquire`]. The lock may still be held after each of them, so repeat the call.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use ticketing_client::*;
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// println!("{:?}", client.release_sticky("reboot", "host-7", None).await?);
+    /// # Ok(()) }
+    /// ```
+    pub async fn release_sticky(
+        &self,
+        key: impl TryInto<Key, Error: Display>,
+        holder: &str,
+        token: Option<Token>,
+    ) -> Result<ReleaseOutcome, Error> {
+        if token == Some(Token::new(0)) {
+            // In the frame, 0 stands for any token.
+            return Err(invalid("no grant has the token 0"));
+        }
+        let key = check_key(key).map_err(invalid)?;
+        let request = Request::Unstick(Box::new(Unstick {
+            owner: Owner::default(),
+            token,
+            key: key.clone(),
+            holder: holder.parse().map_err(invalid)?,
+        }));
+        let answer = ask(
+            self.dispatcher(),
+            key,
+            request,
+            Instant::now() + RELEASE_TIMEOUT,
+        )
+        .await?;
+        Ok(match answer.reply {
+            Reply::Withdrawn { released: true, .. } => ReleaseOutcome::Released,
+            _ if answer.is_repeat => ReleaseOutcome::Over,
+            _ => ReleaseOutcome::NotCurrent,
+        })
+    }
+}
+
+impl Acquire<StickyGrant> {
+    /// Sends the request, as awaiting it does, but an error comes with its causes.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`Acquire`], and [`Error::StickyLimit`].
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn example(client: ticketing_client::Client) {
+    /// let request = client.acquire_sticky("deploy", "freeze", ticketing_client::FOREVER);
+    /// println!("{:?}", request.detailed().await);
+    /// # }
+    /// ```
+    pub async fn detailed(self) -> Result<StickyGrant, AcquireError> {
+        let mut request = self.request;
+        if request.renew {
+            return Err(invalid("a sticky lock is not renewed automatically").into());
+        }
+        let lease = check_lease(std::mem::replace(&mut request.lease, SHORT_LEASE))?;
+        let (keys, checked) = request.check()?;
+        let dispatcher = request.dispatcher.shared();
+        let by_name = Stick {
+            lease: Some(lease),
+            owner: Owner::default(),
+            short: None,
+            key: keys[0].clone(),
+            holder: checked.terms.holder.clone().expect("it was made with one"),
+            label: request.label.as_ref().map(|_| checked.terms.label.clone()),
+        };
+        let mut deadline = checked.deadline;
+        // Each round waits for a grant, so the deadline of that wait ends the loop.
+        loop {
+            if let Some(grant) = stick(dispatcher, by_name.clone(), deadline).await? {
+                return Ok(grant);
+            }
+            let waited = checked.grant(dispatcher, &by_name.key).await;
+            // A wait that ends at its last moment still leaves time for the next step.
+            deadline = deadline.max(Instant::now() + RELEASE_TIMEOUT);
+            let mut short = match waited {
+                Err(failure) if failure.refusal == Some(Cause::HeldByName) => continue,
+                waited => waited?,
+            };
+            let convert = Stick {
+                short: short.claim.map(|claim| (short.token, claim)),
+                ..by_name.clone()
+            };
+            if let Some(grant) = stick(dispatcher, convert, deadline).await? {
+                short.disarm();
+                return Ok(grant);
+            }
+        }
+    }
+}
+
+impl IntoFuture for Acquire<StickyGrant> {
+    type Output = Result<StickyGrant, Error>;
+    type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send>>;
+
+    fn into_future(self) -> Self::IntoFuture {
+        Box::pin(async { Ok(self.detailed().await?) })
+    }
+}
+
+/// Extends or converts a grant. Returns `None` if there is none.
+async fn stick(
+    dispatcher: &Dispatcher,
+    request: Stick,
+    deadline: Instant,
+) -> Result<Option<StickyGrant>, AcquireError> {
+    let (key, request) = (request.key.clone(), Request::Stick(Box::new(request)));
+    let answer = ask(dispatcher, key, request, deadline).await?;
+    let Reply::Sticky { token, left_ms, .. } = answer.reply else {
+        return Ok(None);
+    };
+    let elapsed = dispatcher.settings.clock.now().since(answer.since);
+    let left = Duration::from_millis(left_ms).saturating_sub(elapsed);
+    let remaining = (left_ms != Reply::NO_END).then_some(left);
+    Ok(Some(StickyGrant { token, remaining }))
+}
+
+/// Sends an `s`, `x` or `u` to whichever node leads. Every refusal but `ended` is an error.
+pub(super) async fn ask(
+    dispatcher: &Dispatcher,
+    key: Key,
+    request: Request,
+    deadline: Instant,
+) -> Result<StickyAnswer, AcquireError> {
+    let permit = Arc::new(dispatcher.limits.admit_renewal()?);
+    let (reply, answer) = oneshot::channel();
+    dispatcher.submit_repeatable(key, Repeatable::Sticky { request, reply }, deadline, permit);
+    let answer = dispatcher.receive(answer, deadline).await;
+    let answer = answer.map_err(|error| AcquireError {
+        obstacle: dispatcher.obstacle(),
+        ..error.into()
+    })?;
+    match answer.reply {
+        Reply::Refused { cause, .. } if cause != Cause::Ended => {
+            let error = match cause {
+                // The refusal of a repeat does not undo an earlier try.
+                _ if answer.is_repeat => Error::Indeterminate,
+                Cause::Forbidden => Error::Forbidden,
+                _ => Error::Busy,
+            };
+            return Err(AcquireError::new(error, Some(cause)));
+        }
+        Reply::Sticky { durable: false, .. } | Reply::Run { durable: false, .. } => {
+            dispatcher.volatile_warning.call_once(|| {
+                logging::warn!(
+                    "a restart of this server forgets sticky locks and the records of runs; \
+                     a cluster of one node keeps them"
+                );
+            });
+        }
+        _ => {}
+    }
+    Ok(answer)
+}
+
+fn check_lease(lease: Duration) -> Result<StickyLease, Error> {
+    match lease {
+        FOREVER => Ok(StickyLease::FOREVER),
+        _ => check_finite(lease, "lease"),
+    }
+}
+
+/// Returns the duration in whole seconds, rounded up: 1 s to 366 days.
+pub(super) fn check_finite(duration: Duration, what: &'static str) -> Result<StickyLease, Error> {
+    let lease = whole_seconds(duration).and_then(|whole| StickyLease::from_seconds(whole).ok());
+    lease.ok_or(Error::UnsupportedDuration {
+        what,
+        min: Duration::from_secs(1),
+        max: Duration::from_secs(STICKY_SECONDS_MAX.into()),
+    })
+}
