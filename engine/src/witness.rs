@@ -5,20 +5,25 @@
 //! It takes the batches of the log in order, each with the moment at which its stamp was read. A
 //! lease counts from that moment in *real* time, so it also sees a stamp that runs ahead.
 
+mod sticky;
+
 use std::collections::BTreeMap;
 
-use wire::level3::Claim;
+use wire::level3::{Claim, HolderName, RunStep};
 use wire::{Key, Lease, Token};
 
 use crate::lock_table::{Applicant, Applied, Attempt, Batch, Command, Outcome, STAMP_MAX};
 
 /// A key that a client believes to hold.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 struct HeldKey {
     token: Token,
     limit: usize,
     /// With its attempt.
     claim: Option<(Claim, u32)>,
+    /// The name of a sticky grant.
+    holder: Option<HolderName>,
+    identity: String,
     /// The earliest moment at which the lease may end. Wider than a moment, as leases may be added
     /// to the last one.
     end_min: u128,
@@ -34,6 +39,8 @@ pub(crate) struct Witness {
     batches: u64,
     /// The batch that freed a key last.
     freed: BTreeMap<Key, u64>,
+    /// The claim and the step that last wrote each record.
+    writers: BTreeMap<Token, (Claim, RunStep)>,
 }
 
 impl Witness {
@@ -45,6 +52,7 @@ impl Witness {
             held: BTreeMap::new(),
             batches: 0,
             freed: BTreeMap::new(),
+            writers: BTreeMap::new(),
         }
     }
 
@@ -123,6 +131,22 @@ impl Witness {
                     let believed = self.free(key, is_named).map(|held| held.token);
                     assert_eq!(*ended, believed, "{command:?}");
                 }
+                (Command::Unstick { key, token, holder }, Outcome::Withdrawn(ended)) => {
+                    let is_named = |held: &HeldKey| {
+                        held.is_named(&holder.0, &holder.1)
+                            && token.is_none_or(|token| token == held.token)
+                    };
+                    let believed = self.free(key, is_named).map(|held| held.token);
+                    assert_eq!(*ended, believed, "{command:?}");
+                }
+                (Command::Stick(_) | Command::Run(_), Outcome::Changed(Err(_)))
+                    if batch.stamp > STAMP_MAX => {}
+                (Command::Stick(stick), Outcome::Changed(outcome)) => {
+                    self.stuck((taken_at, applied.now), stick, outcome)
+                }
+                (Command::Run(run), Outcome::Changed(outcome)) => {
+                    self.ran((taken_at, applied.now), run, outcome)
+                }
                 (command, outcome) => panic!("{outcome:?} is no answer to {command:?}"),
             }
         }
@@ -178,6 +202,8 @@ impl Witness {
                     token: grant.token,
                     limit,
                     claim,
+                    holder: None,
+                    identity: applicant.map_or("", Applicant::identity).to_owned(),
                     end_min: u128::from(taken_at) + u128::from(lease.nanos()),
                 };
                 self.held.entry(key.clone()).or_default().push(held);

@@ -79,7 +79,7 @@ mod tests {
     use wire::{Key, Lease, Token};
 
     use super::*;
-    use engine::lock_table::{Applicant, Command, Stamp};
+    use engine::lock_table::{Applicant, Command, RunCommand, Stamp, StickCommand};
 
     fn activate() -> EntryContent {
         EntryContent::Activate {
@@ -183,6 +183,61 @@ mod tests {
     #[should_panic(expected = "before its format switch")]
     fn a_command_of_version_2_does_not_get_into_an_older_entry() {
         batch_of_version_2().encode(1);
+    }
+
+    #[test]
+    fn the_commands_of_version_3_keep_their_bytes_and_need_that_version() {
+        let (key, token): (Key, _) = ("j".parse().unwrap(), Token::new(9));
+        let (lease, claim) = (300.try_into().unwrap(), Claim::new([7; 16]).unwrap());
+        let stick = StickCommand {
+            key: key.clone(),
+            holder: "h".parse().unwrap(),
+            identity: "w".to_owned(),
+            lease: Some(lease),
+            short: Some((token, claim)),
+            label: None,
+            hold_seconds_max: None,
+        };
+        let run = RunCommand {
+            step: wire::level3::RunStep::Finish,
+            job: key.clone(),
+            token,
+            claim,
+            identity: "w".to_owned(),
+            record: "j@1".parse().unwrap(),
+            remember: lease,
+            label: "l".parse().unwrap(),
+            hold_seconds_max: None,
+        };
+        let (token, holder) = (None, Box::new((stick.holder.clone(), "w".to_owned())));
+        let commands = vec![
+            Command::Stick(stick.into()),
+            Command::Unstick { key, token, holder },
+            Command::Run(run.into()),
+        ];
+        let entry = EntryContent::Batch(Batch {
+            origin: 1,
+            sequence: 2,
+            stamp: Stamp(3),
+            commands,
+        });
+        let mut bytes = entry.encode(3).0.to_vec();
+        let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+        let expected = "03 00000000 0100000000000000 0200000000000000 0300000000000000 \
+            0300000000000000 \
+            05000000 0100000000000000 6a 0100000000000000 68 0100000000000000 77 01 2c010000 \
+            01 0900000000000000 07070707070707070707070707070707 00 00 \
+            06000000 0100000000000000 6a 00 0100000000000000 68 0100000000000000 77 \
+            07000000 02000000 0100000000000000 6a 0900000000000000 \
+            07070707070707070707070707070707 0100000000000000 77 0300000000000000 6a4031 \
+            2c010000 0100000000000000 6c 00";
+        assert_eq!(hex, expected.replace(' ', ""));
+        assert_eq!(
+            EntryContent::decode(&Payload(bytes.clone().into())),
+            Ok(entry)
+        );
+        bytes[0] = 2;
+        assert!(EntryContent::decode(&Payload(bytes.into())).is_err());
     }
 
     #[test]

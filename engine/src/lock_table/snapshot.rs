@@ -406,6 +406,62 @@ mod tests {
         assert_eq!((bytes.len(), checksum), (188, 3_517_932_052));
     }
 
+    /// Returns the shared table with a record and a reservation.
+    fn sticky_image() -> Image {
+        let mut image = shared_image();
+        Arc::make_mut(&mut image.locks[0].1.as_mut().unwrap().applicant).claim = None;
+        image.locks[0].0.deadline = Stamp(300_000_000_005);
+        let sticky = Tenure::Sticky(crate::lock_table::Sticky {
+            holder: "once".parse().unwrap(),
+            lease: 300.try_into().unwrap(),
+            writer: Some((crate::testscripts::claim(9), wire::level3::RunStep::Finish)),
+        });
+        let reserving = Tenure::Reserving("a@1".parse().unwrap());
+        image.tenures = vec![
+            (Token::new(1), sticky.into()),
+            (Token::new(2), reserving.into()),
+        ];
+        image
+    }
+
+    #[test]
+    fn tenures_that_no_log_can_make_are_refused() {
+        let refused = |why: &str, change: fn(&mut Image)| {
+            let mut image = sticky_image();
+            change(&mut image);
+            let error = LockTable::decode(&image.encode(3)).unwrap_err();
+            assert!(error.to_string().contains(why), "{error}");
+        };
+        refused("no grant", |image| image.tenures[1].0 = Token::new(3));
+        refused("no grant", |image| image.tenures[1].0 = Token::new(1));
+        refused("its lease", |image| image.locks[0].0.deadline.0 += 1);
+        refused("has a claim", |image| {
+            image.tenures[1].1 = image.tenures[0].1.clone()
+        });
+        refused("a name holds a key twice", |image| {
+            image.tenures[1].1 = image.tenures[0].1.clone();
+            image.forget_claims();
+        });
+    }
+
+    #[test]
+    #[should_panic(expected = "no room for sticky grants")]
+    fn tenures_are_never_dropped_by_an_older_format() {
+        sticky_image().encode(2);
+    }
+
+    #[test]
+    fn version_3_keeps_its_bytes_and_its_state_hash() {
+        let bytes = sticky_image().encode(3);
+        let table = LockTable::decode(&bytes).unwrap();
+        assert_eq!(table.image(), sticky_image());
+        let checksum = u32::from_le_bytes(*bytes.last_chunk().unwrap());
+        assert_eq!(
+            (bytes.len(), checksum, table.state_hash()),
+            (252, 1_046_595_127, 4_430_763_419_194_034_026)
+        );
+    }
+
     /// A node stops if its hash differs from that of the others, which may run another release.
     #[test]
     fn the_state_hash_of_a_table_never_changes() {

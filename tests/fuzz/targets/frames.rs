@@ -2,6 +2,7 @@
 #![no_main]
 
 mod level2;
+mod level3;
 mod naive;
 mod naive2;
 
@@ -13,6 +14,7 @@ fuzz_target!(|input: &[u8]| {
     compare(input, naive::REQUESTS, wire::decode_request, check_request);
     compare(input, naive::REPLIES, wire::decode_reply, check_reply);
     level2::compare(input);
+    level3::compare(input);
 });
 
 /// Has both read one frame after the other, until one of them can't.

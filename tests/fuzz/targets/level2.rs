@@ -76,7 +76,7 @@ fn agree<T>(
 }
 
 /// Checks that a value needs its last byte, and survives encoding. Returns its length.
-fn round_trip<T: Debug + PartialEq>(
+pub fn round_trip<T: Debug + PartialEq>(
     input: &[u8],
     decode: impl Fn(&[u8]) -> Decode<T>,
     encode: fn(&T, &mut Vec<u8>),

@@ -13,10 +13,8 @@ fuzz_target!(|input: &[u8]| {
     };
     let again = EntryContent::decode(&entry.encode(VERSION_MAX));
     assert_eq!(again.expect("a node reads its own entries"), entry);
-    if input[0] == 1 {
-        // Whatever was read in version 1 can be written in it.
-        assert_eq!(entry.encode(1).0, input);
-    }
+    // Whatever was read in a version can be written in it.
+    assert_eq!(entry.encode(input[0]).0, input);
     if let EntryContent::Batch(batch) = entry {
         // A table without a cap would grant nothing. A small one is reached, too.
         let mut table = LockTable::new(8);

@@ -19,8 +19,13 @@ pub const REPLIES: &[(u8, &[usize])] = &[
 ];
 const HOLDER: (u8, &[usize]) = (b'e', &[8]);
 
-/// The reasons that level 2 adds, as frames.
-pub const ERRORS: [&[u8]; 3] = [b"Ebad_limit\n", b"Ebad_claim\n", b"Ebad_label\n"];
+/// The reasons that levels 2 and 3 add, as frames.
+pub const ERRORS: [&[u8]; 4] = [
+    b"Ebad_limit\n",
+    b"Ebad_claim\n",
+    b"Ebad_label\n",
+    b"Ebad_holder\n",
+];
 
 /// A frame with valid fields: its op, the numbers in its header, its key and its label.
 pub type Fields = (u8, Vec<u128>, Vec<u8>, Vec<u8>);
@@ -59,7 +64,7 @@ pub fn read_message(input: &[u8], mut layout: (u8, &[usize])) -> Message {
     Message::Frames(frames, at)
 }
 
-fn read<'a>(input: &'a [u8], (op, fields): (u8, &[usize])) -> Read<'a> {
+pub fn read<'a>(input: &'a [u8], (op, fields): (u8, &[usize])) -> Read<'a> {
     if input.first().is_some_and(|first| *first != op) {
         return Read::Fault("bad_request");
     }

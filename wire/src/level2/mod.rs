@@ -14,6 +14,7 @@ pub(crate) mod tests;
 mod types;
 
 pub use framing::{Decode, FRAME_BYTES_MAX, Reason};
+pub(crate) use reply::issued;
 pub(crate) use reply::scan_holders;
 pub use reply::{Cause, Holder, Holders, REPLY_BYTES_MAX, Reply, decode_reply, encode_reply};
 pub use request::{

@@ -235,7 +235,7 @@ fn level(mut frame: Frame<'_>) -> Result<Reply, Reason> {
     }
 }
 
-fn issued(token: Token) -> Result<Token, Reason> {
+pub(crate) fn issued(token: Token) -> Result<Token, Reason> {
     (token.get() != 0)
         .then_some(token)
         .ok_or(Reason::BadRequest)

@@ -340,7 +340,7 @@ fn flag(frame: &mut Frame<'_>) -> Result<bool, Reason> {
 fn sticky(mut frame: Frame<'_>) -> Result<Reply, Reason> {
     Ok(Reply::Sticky {
         owner: frame.owner(),
-        token: frame.token(),
+        token: level2::issued(frame.token())?,
         left_ms: frame.number(),
         durable: flag(&mut frame)?,
         key: frame.key()?,

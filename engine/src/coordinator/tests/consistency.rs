@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::lock_table::{Lock, fits};
+use crate::lock_table::{Command, Lock, Stamp, Tenure, fits};
 use wire::level3::Limit;
 use wire::{Key, Owner, Token};
 
@@ -10,11 +10,15 @@ use super::world::{IDENTITY, Node, World};
 use crate::coordinator::admission::CountedAs;
 use crate::coordinator::keys::ReleaseProgress;
 use crate::coordinator::serving::{RequestKind, Serving, TableRequest};
+use crate::coordinator::sticky::{StickyCounts, StickyRequest};
 use crate::coordinator::waiters::{Place, Waiter, WaiterId};
 use crate::coordinator::{ClosedGates, CoordinatorGauges, SessionId};
 
 /// While a key is held there is a stamp at least so often, in nanoseconds.
 const STAMP_NANOS_MAX: u64 = 1_000_000_000;
+
+/// The same while all grants are sticky, and one of them has an end.
+const IDLE_STAMP_NANOS_MAX: u64 = 60_000_000_000;
 
 /// Checks the node `here` of `world`, which has heard of no keys but `keys`.
 pub(super) fn check(world: &World, keys: &[Key]) {
@@ -36,6 +40,7 @@ pub(super) fn check(world: &World, keys: &[Key]) {
     check_queues(serving, keys);
     check_queue_lengths(serving);
     check_places(serving, keys);
+    check_sticky(serving, keys);
     check_timers(world, serving, keys);
 }
 
@@ -92,7 +97,7 @@ fn check_queues(serving: &Serving, keys: &[Key]) {
         let moves = !proposed.is_empty() || state.acquire_pending;
         let is_ending = |first: &Waiter| {
             let own = state.grant_of(first);
-            own.is_some_and(|held| held.release == ReleaseProgress::Proposed)
+            own.is_some_and(|held| held.release == ReleaseProgress::Proposed || held.unsettled > 0)
         };
         let waits = first.is_none_or(|first| moves || state.blocks(first) || is_ending(first));
         assert!(waits, "{key}: {first:?} is stranded");
@@ -119,11 +124,72 @@ fn check_timers(world: &World, serving: &Serving, keys: &[Key]) {
             "no timer for {waiter:?}"
         );
     }
-    let is_stamped = serving.stamp_due || rings_by(world.clock() + STAMP_NANOS_MAX);
-    assert!(
-        serving.keys.held_count() == 0 || is_stamped,
-        "no timer for the next stamp"
-    );
+    let states = keys.iter().filter_map(|key| serving.keys.get(key));
+    for held in states.flat_map(|state| state.grants.iter()) {
+        let nanos_max = held
+            .sticky()
+            .map_or(STAMP_NANOS_MAX, |_| IDLE_STAMP_NANOS_MAX);
+        let is_stamped = serving.stamp_due || rings_by(world.clock() + nanos_max);
+        assert!(
+            held.grant.deadline == Stamp::NEVER || is_stamped,
+            "no timer for the next stamp"
+        );
+    }
+}
+
+/// The counts of sticky grants are true, and no name waits for a key that it holds.
+fn check_sticky(serving: &Serving, keys: &[Key]) {
+    let mut counts = StickyCounts::default();
+    for (key, state) in keys
+        .iter()
+        .filter_map(|key| Some((key, serving.keys.get(key)?)))
+    {
+        let before = counts.endless;
+        for held in state.grants.iter() {
+            counts.places += usize::from(held.tenure.is_some());
+            counts.grants += usize::from(held.sticky().is_some());
+            counts.endless +=
+                usize::from(held.sticky().is_some() && held.grant.deadline == Stamp::NEVER);
+            let unsettling = sticky_requests(serving)
+                .filter(|request| request.unsettles() == Some(held.grant.token));
+            assert_eq!(held.unsettled as usize, unsettling.count(), "{held:?}");
+            let mut names = state
+                .unproposed()
+                .filter_map(|id| serving.waiters.get(id).holder.as_ref());
+            assert!(
+                !names.any(|name| held.belongs_to(name, IDENTITY)),
+                "{key}: its holder waits"
+            );
+        }
+        counts.endless_with_waiters += usize::from(counts.endless > before && state.queued > 0);
+    }
+    assert_eq!(serving.sticky, counts);
+}
+
+fn sticky_requests(serving: &Serving) -> impl Iterator<Item = &StickyRequest> {
+    let requests = serving.pending.iter().chain(in_flight(serving));
+    requests.filter_map(|request| match &request.kind {
+        RequestKind::Sticky(request) => Some(&**request),
+        _ => None,
+    })
+}
+
+/// Returns the number of records that a quota counts although they do not exist.
+fn records_to_come(serving: &Serving, keys: &[Key]) -> usize {
+    let states = keys.iter().filter_map(|key| serving.keys.get(key));
+    let grants = states.flat_map(|state| state.grants.iter());
+    let reserved = grants.filter_map(|held| match held.tenure.as_deref()? {
+        Tenure::Reserving(record) => Some(record),
+        Tenure::Sticky(_) => None,
+    });
+    let asked = sticky_requests(serving).filter_map(|request| match &request.command {
+        Command::Run(run) => Some(&run.record),
+        _ => None,
+    });
+    let missing = reserved
+        .chain(asked)
+        .filter(|record| serving.keys.get(record).is_none());
+    BTreeSet::from_iter(missing).len()
 }
 
 /// Every acquire holds its place, every place has its acquire.
@@ -142,7 +208,7 @@ fn check_places(serving: &Serving, keys: &[Key]) {
     }
     assert_eq!(serving.admission.waiters.used(), queued);
     assert_eq!(serving.admission.acquires.used(), in_flight);
-    let (mut places, mut charged) = (0, 0);
+    let (mut places, mut charged) = (0, records_to_come(serving, keys));
     for state in keys.iter().filter_map(|key| serving.keys.get(key)) {
         let asked = state.queue.values().map(|limit| (*limit, true));
         let held = state.grants.iter().map(|held| {

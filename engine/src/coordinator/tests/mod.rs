@@ -10,5 +10,6 @@ mod identities;
 mod observer;
 mod scripts;
 mod simulation;
+mod sticky;
 mod watchers;
 mod world;

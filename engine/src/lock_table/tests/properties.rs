@@ -5,6 +5,8 @@
 //! from nothing but what `apply` answered, so that a mistake made in both table and model is found
 //! too.
 
+mod sticky;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -15,21 +17,23 @@ use wire::level3::Claim;
 use wire::{Key, Lease, Token};
 
 use crate::lock_table::{
-    Applicant, Applied, Attempt, Batch, Command, Grant, Lock, LockTable, Outcome, STAMP_MAX, Stamp,
-    TokenFloor,
+    Applicant, Applied, Attempt, Batch, Command, Grant, Lock, LockTable, Outcome, Refusal,
+    STAMP_MAX, Stamp, TokenFloor,
 };
 use crate::testscripts::{applicant, claim as claim_of};
 use crate::witness::Witness;
 
 const SECOND: u64 = 1_000_000_000;
 
-/// Few keys, a cap below their number, so that every refusal comes up.
-const KEYS: [&str; 6] = ["a", "b", "c", "d", "e", "f"];
+/// Few keys, a cap below their number, so that every refusal comes up. One is also the key of a
+/// record.
+const KEYS: [&str; 6] = ["a", "b", "a@1", "d", "e", "f"];
 const ACTIVE_KEYS_MAX: u32 = 4;
 
 /// A command whose token is chosen when its place in the log is known.
 #[derive(Clone, Debug)]
 enum Intent {
+    Sticky(sticky::StickyIntent),
     Acquire {
         key: usize,
         lease: u8,
@@ -98,7 +102,8 @@ fn commands() -> impl Strategy<Value = Intent> {
     let holds = prop_oneof![3 => Just(None), 1 => (1..8_u32).prop_map(Some)];
     let claims = 1..4_u64;
     prop_oneof![
-        2 => (key.clone(), leases(), claims.clone(), 1..4_u32, limits, holds.clone())
+        5 => sticky::intents().prop_map(Intent::Sticky),
+        3 => (key.clone(), leases(), claims.clone(), 1..4_u32, limits, holds.clone())
             .prop_map(|(key, lease, claim, attempt, limit, hold)| {
                 Intent::Claim { key, lease, claim, attempt, limit, hold }
             }),
@@ -140,6 +145,7 @@ fn written(intents: Vec<(StampIntent, Vec<Intent>)>) -> Vec<Batch> {
                     .locks
                     .iter()
                     .map(|(lock, _)| lock.grant.deadline.0)
+                    .filter(|deadline| *deadline != Stamp::NEVER.0)
                     .min();
                 next.unwrap_or(model.now + 1) - u64::from(before)
             }
@@ -154,6 +160,7 @@ fn written(intents: Vec<(StampIntent, Vec<Intent>)>) -> Vec<Batch> {
             TokenIntent::Wild(token) => Token::new(token),
         };
         let command = |intent| match intent {
+            Intent::Sticky(intent) => intent.command(&model),
             Intent::Acquire { key, lease } => Command::Acquire {
                 key: key_of(key),
                 lease: lease_of(lease),
@@ -318,8 +325,14 @@ impl Model {
                     lock.grant.deadline
                 }))
             }
-            Command::Stick(_) | Command::Unstick { .. } | Command::Run(_) => {
-                unreachable!("no intent makes them")
+            Command::Stick(_) | Command::Run(_) if !dated => Outcome::Changed(Err(Refusal::Ended)),
+            Command::Stick(stick) => Outcome::Changed(self.stick(&stick).map(Box::new)),
+            Command::Run(run) => Outcome::Changed(self.run(&run).map(Box::new)),
+            Command::Unstick { key, token, holder } => {
+                let found = self.named(&key, &holder.0, Some(&holder.1));
+                let found = found
+                    .filter(|at| token.is_none_or(|token| token == self.locks[*at].0.grant.token));
+                Outcome::Withdrawn(found.map(|at| self.locks.remove(at).0.grant.token))
             }
             Command::Withdraw { key, token, claim } => {
                 let found = self.find(&key, token, Some(claim));
@@ -419,6 +432,8 @@ proptest! {
             prop_assert_eq!(table.next_deadline(), next);
             prop_assert_eq!(table.active_keys(), model.locks.len());
             prop_assert_eq!(table.tokens_granted(), model.tokens);
+            let tenures = model.locks.iter().filter(|(lock, _)| lock.tenure.is_some());
+            prop_assert_eq!(table.summary().sticky_grants, tenures.count());
         }
     }
 

@@ -170,7 +170,9 @@ mod tests {
     use super::*;
     use std::sync::Arc;
 
-    use engine::lock_table::{Applicant, Batch, Command, LockTable, Stamp};
+    use engine::lock_table::{
+        Applicant, Batch, Command, LockTable, RunCommand, Stamp, StickCommand,
+    };
 
     #[test]
     fn the_largest_snapshot_and_batch_are_within_their_bounds() {
@@ -202,17 +204,53 @@ mod tests {
             commands: (0..ACTIVE_KEYS_MAX).map(acquire).collect(),
         });
         assert_eq!(table.active_keys(), applied.outcomes.len());
-        let bytes = table.image().encode(VERSION_MAX).len() as u64;
-        assert!(bytes <= SNAPSHOT_BYTES_MAX && bytes > SNAPSHOT_BYTES_MAX * 9 / 10);
-
-        // The driver's batches have at most this many commands.
-        let batch = crate::EntryContent::Batch(Batch {
+        let begin = |number: u32| {
+            Command::Run(Box::new(RunCommand {
+                step: wire::level3::RunStep::Begin,
+                job: name(number).parse().unwrap(),
+                token: wire::Token::new(u64::from(number) + 1),
+                claim: longest.claim,
+                identity: applicant.identity().to_owned(),
+                record: name(ACTIVE_KEYS_MAX).parse().unwrap(),
+                remember: 1.try_into().unwrap(),
+                label: longest.label.clone(),
+                hold_seconds_max: Some(1),
+            }))
+        };
+        let batch_of = |commands| Batch {
             origin: 1,
             sequence: 2,
             stamp: Stamp(1),
-            commands: (0..512).map(acquire).collect(),
-        });
-        assert!(batch.encode(VERSION_MAX).0.len() <= crate::node::BATCH_BYTES_MAX);
+            commands,
+        };
+        table.apply(&batch_of((0..ACTIVE_KEYS_MAX).map(begin).collect()));
+        assert_eq!(table.summary().sticky_grants, STICKY_GRANTS_MAX);
+        let bytes = table.image().encode(VERSION_MAX).len() as u64;
+        assert!(bytes <= SNAPSHOT_BYTES_MAX && bytes > SNAPSHOT_BYTES_MAX * 9 / 10);
+
+        let stick = Command::Stick(Box::new(StickCommand {
+            key: name(0).parse().unwrap(),
+            holder: "x"
+                .repeat(wire::level3::HOLDER_NAME_BYTES_MAX)
+                .parse()
+                .unwrap(),
+            identity: applicant.identity().to_owned(),
+            lease: Some(1.try_into().unwrap()),
+            short: Some((wire::Token::new(1), longest.claim)),
+            label: Some(longest.label.clone()),
+            hold_seconds_max: Some(1),
+        }));
+        // The driver's batches have at most 512 commands. Those of version 3 count twice, but one
+        // may take the last place.
+        for commands in [
+            (0..512).map(acquire).collect(),
+            (0..511).map(acquire).chain([begin(0)]).collect(),
+            vec![begin(0); 256],
+            vec![stick; 256],
+        ] {
+            let batch = crate::EntryContent::Batch(batch_of(commands));
+            assert!(batch.encode(VERSION_MAX).0.len() <= crate::node::BATCH_BYTES_MAX);
+        }
     }
 
     const KEPT_ENTRIES: u64 = 100;

@@ -1,14 +1,17 @@
 //! Random lives at level 2: claims that are repeated, delayed and withdrawn, renewals, shared locks
-//! and watches, beside acquires of level 1, while leaders change.
+//! and watches, beside acquires of level 1, while leaders change. Some lives add the sticky grants
+//! and runs of level 3.
 //!
 //! The log is checked by the crate's witness and each node by `consistency`. This module adds what
 //! clients are told: one answer to each request, no promise of more time than the log gives, no
 //! overtaking, no waiter or watch left behind.
 
+mod sticky;
+
 use std::collections::BTreeMap;
 
 use fastrand::Rng;
-use wire::level3::{self, Cause, Limit, Renew, Reply, Request, Version, Watch, Withdraw};
+use wire::level3::{self, Cause, Claim, Limit, Renew, Reply, Request, Version, Watch, Withdraw};
 use wire::{Acquire, Key, Lease, Owner, Release, Token, Wait};
 
 use crate::coordinator::tests::consistency;
@@ -33,7 +36,13 @@ struct Life {
     rng: Rng,
     world: World,
     witness: Witness,
+    /// The keys that sessions ask for.
     keys: Vec<Key>,
+    /// The same, and the keys of their records.
+    all_keys: Vec<Key>,
+    is_sticky: bool,
+    /// The claim under which each grant was made.
+    claims: BTreeMap<Token, Claim>,
     /// The sessions that are open, and their nodes.
     sessions: BTreeMap<SessionId, usize>,
     /// Numbers sessions and owners.
@@ -53,7 +62,7 @@ struct Life {
 }
 
 impl Life {
-    fn new(seed: u64) -> Self {
+    fn new(seed: u64, is_sticky: bool) -> Self {
         let mut rng = Rng::with_seed(seed);
         let cap = if rng.bool() { 65_536 } else { rng.u32(3..9) };
         let mut world = World::new(Some("me:1"), ROOMY, cap);
@@ -64,8 +73,13 @@ impl Life {
         world.here = 0;
         world.elect();
         let keys = ["a", "b"].map(|key| key.parse().expect("a key"));
+        let keys = keys[..rng.usize(1..=2)].to_vec();
+        let records = keys.iter().flat_map(sticky::record_keys);
         Self {
-            keys: keys[..rng.usize(1..=2)].to_vec(),
+            all_keys: keys.iter().cloned().chain(records).collect(),
+            keys,
+            is_sticky,
+            claims: BTreeMap::new(),
             rng,
             world,
             witness: Witness::new(cap),
@@ -164,7 +178,11 @@ impl Life {
         };
         self.count += 1;
         let (owner, sent) = (Owner(self.count), self.world.now);
-        let Some(request) = self.choose(owner) else {
+        let request = match self.is_sticky && self.rng.u8(..5) < 2 {
+            true => self.choose_sticky(owner),
+            false => self.choose(owner),
+        };
+        let Some(request) = request.filter(|_| self.sessions.contains_key(&session)) else {
             return;
         };
         if !matches!(request, Request::Release(_)) {
@@ -178,6 +196,8 @@ impl Life {
                 },
             );
         }
+        // Apart from one refusal, an acquire with a name has the promises of one without.
+        let request = self.name(request);
         self.request(session, request);
     }
 
@@ -189,7 +209,9 @@ impl Life {
         let grant = self.granted.values().nth_back(self.rng.usize(..3));
         let grant = grant.map(|(lock, _)| lock.clone());
         // Mostly the grant's own claim.
-        let own = grant.as_ref().and_then(|lock| lock.applicant.claim);
+        let own = grant
+            .as_ref()
+            .and_then(|lock| self.claims.get(&lock.grant.token).copied());
         let named = own.filter(|_| self.rng.u8(..8) > 0).unwrap_or(claim(1));
         Some(match self.rng.u8(..20) {
             0..5 => {
@@ -349,6 +371,8 @@ impl Life {
         for lock in self.world.node().table().held() {
             let end_min = self.witness.end_min(&lock.key, lock.grant.token);
             let end_min = end_min.expect("the witness has every grant");
+            self.claims
+                .extend(lock.applicant.claim.map(|claim| (lock.grant.token, claim)));
             self.granted.insert(lock.grant.token, (lock, end_min));
         }
     }
@@ -375,7 +399,7 @@ impl Life {
         for id in written {
             self.handle(Event::ListWritten(id));
         }
-        consistency::check(&self.world, &self.keys);
+        consistency::check(&self.world, &self.all_keys);
     }
 
     fn observe_reply(&mut self, id: SessionId, reply: &Reply) {
@@ -386,6 +410,8 @@ impl Life {
         | Reply::Refused { owner, .. }
         | Reply::Renewed { owner, .. }
         | Reply::Withdrawn { owner, .. }
+        | Reply::Sticky { owner, .. }
+        | Reply::Run { owner, .. }
         | Reply::Holders { owner, .. }) = reply
         else {
             return;
@@ -475,7 +501,7 @@ impl Life {
                     "changed"
                 }
             }
-            (request, reply) => panic!("{reply:?} is no answer to {request:?}"),
+            _ => self.sticky_reply(&asked, reply),
         };
         *self.seen.entry(kind).or_default() += 1;
     }
@@ -571,6 +597,8 @@ impl Life {
     fn end(&mut self) {
         self.run(20_000 * MILLISECOND);
         assert!(self.asked.is_empty());
+        self.release_endless();
+        self.run(MILLISECOND);
         while let Some((id, node)) = self.sessions.first_key_value() {
             self.world.here = *node;
             self.close(*id);
@@ -582,9 +610,19 @@ impl Life {
     }
 }
 
-/// `SIMULATION_SEED` is the first seed, and `SIMULATION_LIVES` the number of lives.
 #[test]
 fn calls_of_level_2_keep_their_promises() {
+    live(false, 14);
+}
+
+#[test]
+fn sticky_grants_and_runs_keep_their_promises() {
+    live(true, 22);
+}
+
+/// Plays lives, in which `kinds` kinds of reply must occur. `SIMULATION_SEED` is the first seed, and
+/// `SIMULATION_LIVES` the number of lives.
+fn live(is_sticky: bool, kinds: usize) {
     let number = |name: &str| {
         std::env::var(name)
             .ok()
@@ -594,7 +632,7 @@ fn calls_of_level_2_keep_their_promises() {
     let mut seen = BTreeMap::<_, u64>::new();
     for seed in first..first + number("SIMULATION_LIVES").unwrap_or(300) {
         let lived = std::panic::catch_unwind(|| {
-            let mut life = Life::new(seed);
+            let mut life = Life::new(seed, is_sticky);
             for _ in 0..STEPS {
                 life.step();
             }
@@ -606,5 +644,5 @@ fn calls_of_level_2_keep_their_promises() {
         }
     }
     println!("{seen:?}");
-    assert_eq!(seen.len(), 14, "some kind of reply never came: {seen:?}");
+    assert_eq!(seen.len(), kinds, "some kind of reply never came: {seen:?}");
 }

@@ -1,0 +1,126 @@
+//! The promises about sticky grants and runs: a name keeps its token and has one permit, only the
+//! holder of a job writes its record, and nothing but a record skips a run.
+
+use wire::level3::{Claim, HolderName, RECORD_HOLDER, RunStep};
+use wire::{Key, Token};
+
+use super::{HeldKey, Witness};
+use crate::lock_table::{Change, Lock, Refusal, RunCommand, Stamp, StickCommand};
+
+type Outcome = Result<Box<Change>, Refusal>;
+
+/// The real time at which a batch was stamped, and cluster time after it.
+type Moment = (u64, Stamp);
+
+impl HeldKey {
+    pub(super) fn is_named(&self, holder: &HolderName, identity: &str) -> bool {
+        self.holder.as_ref() == Some(holder) && self.identity == identity
+    }
+
+    fn is_record(&self) -> bool {
+        self.holder
+            .as_ref()
+            .is_some_and(|holder| holder.as_str() == RECORD_HOLDER)
+    }
+
+    fn is_short(&self, (token, claim): (Token, Claim), identity: &str) -> bool {
+        self.token == token && self.is_of(claim) && self.identity == identity
+    }
+}
+
+impl Witness {
+    fn find(&self, key: &Key, picks: impl Fn(&HeldKey) -> bool) -> Option<Token> {
+        self.held
+            .get(key)?
+            .iter()
+            .find(|held| picks(held))
+            .map(|held| held.token)
+    }
+
+    /// Notes that a grant is sticky now, and the time that its holder was promised.
+    fn promise(&mut self, lock: &Lock, holder: &HolderName, (taken_at, now): Moment) {
+        let mut grants = self.held.get_mut(&lock.key).into_iter().flatten();
+        let held = grants
+            .find(|held| held.token == lock.grant.token)
+            .expect("it is held");
+        (held.claim, held.holder) = (None, Some(holder.clone()));
+        let promised = match lock.grant.deadline {
+            Stamp::NEVER => u128::MAX,
+            deadline => u128::from(taken_at) + u128::from(deadline.0 - now.0),
+        };
+        held.end_min = held.end_min.max(promised);
+    }
+
+    pub(super) fn stuck(&mut self, at: Moment, stick: &StickCommand, outcome: &Outcome) {
+        let (key, identity) = (&stick.key, &stick.identity);
+        let named = self.find(key, |held| held.is_named(&stick.holder, identity));
+        let short = stick
+            .short
+            .and_then(|short| self.find(key, |held| held.is_short(short, identity)));
+        let Ok(change) = outcome else {
+            return assert_eq!(named.or(short), None, "{stick:?} is refused");
+        };
+        let lock = change.sticky.as_ref().expect("the name holds the key");
+        assert_eq!(
+            Some(lock.grant.token),
+            named.or(short),
+            "a name has one token"
+        );
+        assert_eq!(change.released, named.and(short), "a name has one permit");
+        self.free(key, |held| Some(held.token) == change.released);
+        self.promise(lock, &stick.holder, at);
+    }
+
+    pub(super) fn ran(&mut self, at: Moment, run: &RunCommand, outcome: &Outcome) {
+        let runner = self.find(&run.job, |held| {
+            held.is_short((run.token, run.claim), &run.identity)
+        });
+        let record = self.find(&run.record, HeldKey::is_record);
+        let is_repeat =
+            record.is_some_and(|record| self.writers.get(&record) == Some(&(run.claim, run.step)));
+        let is_finish = run.step == RunStep::Finish;
+        let Ok(change) = outcome else {
+            let is_right = match runner {
+                Some(_) => *outcome != Err(Refusal::Ended) && record.is_none(),
+                None => *outcome == Err(Refusal::Ended) && !(is_finish && is_repeat),
+            };
+            return assert!(is_right, "{run:?}: {outcome:?}");
+        };
+        assert!(
+            runner.is_some() || is_finish && is_repeat,
+            "{run:?} has lost its lock"
+        );
+        let is_to_run = !is_finish && (record.is_none() || is_repeat);
+        assert_eq!(
+            change.reserving.is_some(),
+            is_to_run,
+            "only a record skips {run:?}"
+        );
+        assert_eq!(change.released, runner.filter(|_| is_finish));
+        self.free(&run.job, |held| Some(held.token) == change.released);
+        let writes = runner.is_some() && (is_finish || is_to_run && run.step != RunStep::Begin);
+        assert_eq!(
+            change.sticky.is_some(),
+            writes || record.is_some(),
+            "{run:?}"
+        );
+        let Some(lock) = change.sticky.as_ref().filter(|_| writes) else {
+            return;
+        };
+        if record.is_none() {
+            self.newest = Token::new(self.newest.get() + 1);
+            let held = HeldKey {
+                token: self.newest,
+                limit: 1,
+                claim: None,
+                holder: None,
+                identity: run.identity.clone(),
+                end_min: 0,
+            };
+            let before = self.held.insert(run.record.clone(), vec![held]);
+            assert_eq!(before, None, "{} is held twice", run.record);
+        }
+        self.writers.insert(lock.grant.token, (run.claim, run.step));
+        self.promise(lock, &RECORD_HOLDER.parse().expect("a name"), at);
+    }
+}
