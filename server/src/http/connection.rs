@@ -38,7 +38,7 @@ use super::problem::{self, Code, Problem};
 use super::request_head::{HEAD_BYTES_MAX, HEAD_FIELDS_MAX};
 use super::routes::Route;
 use crate::driver::Queries;
-use crate::sessions::{CHECK_PERIOD, ClientSlots, Probes, Socket, discard};
+use crate::sessions::{CHECK_PERIOD, ClientSlots, FIRST_CHECK, Probes, Socket, discard};
 
 /// The time for a request to arrive: from its first byte, or for the first one from the accept.
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
@@ -224,7 +224,7 @@ impl Connection {
             checked => checked?,
         };
         let body = read(body).await?;
-        let next_probe = (route == Route::Acquire).then(|| Instant::now() + CHECK_PERIOD);
+        let next_probe = (route == Route::Acquire).then(|| Instant::now() + FIRST_CHECK);
         self.state().phase = Phase::Serving(next_probe);
         route.serve(shared, &caller, &head.uri, &body).await
     }

@@ -56,7 +56,7 @@ pub(crate) use connection_quotas::CountedConnection;
 pub use connection_quotas::{ConnectionQuotas, IdentityConnections};
 pub(crate) use metrics::ClientFailure;
 pub use metrics::ServerMetrics;
-pub(crate) use probes::{CHECK_PERIOD, Probes, set_options};
+pub(crate) use probes::{CHECK_PERIOD, FIRST_CHECK, Probes, set_options};
 pub(crate) use slots::{ClientSlot, ClientSlots};
 pub(crate) use stream::{Socket, discard, limit_unsent};
 

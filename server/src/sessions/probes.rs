@@ -5,13 +5,14 @@
 //! kernel therefore probes it often and fails it after [`DEAD_HOST_TIMEOUT`]. That needs nothing
 //! from the client, and is safe: a broken connection loses its waiters, never a grant.
 //!
-//! The kernel counts in whole seconds. On its own it would probe after 1 s and 2 s and give up
-//! after 3 s, so a pause of one second could swallow both probes. Setting the idle time again makes
-//! it send an overdue probe at once, and the connection does that every [`CHECK_PERIOD`]. The last
-//! probe then leaves at least 1.4 s after the first, and the verdict comes within 3.6 s.
+//! The kernel counts in whole seconds. On its own it would probe after 1 s and 2 s, so a pause of
+//! one second could swallow both probes. Setting the idle time again makes it send an overdue probe
+//! at once, and the connection does that every [`CHECK_PERIOD`]. The last probe then leaves at least
+//! 1.2 s after the first, and the verdict comes within 2.8 s.
 //!
-//! The kernel sends no probes while data is unacknowledged, and counts the timeout from that data
-//! instead. So a reply to a host that has just died starts the timeout once more.
+//! The kernel sends no probes while data is unacknowledged, and counts the timeout from that data's
+//! first retransmission instead. So a reply to a host that has just died starts the timeout once
+//! more, which concerns a connection that has further waiters and sends no pings.
 
 use std::io;
 use std::time::Duration;
@@ -21,12 +22,17 @@ use support::net::TcpStream;
 
 use super::stream::Socket;
 
-/// How often a connection that waits in silence is checked. It is longer than the interval of
+/// How long a connection waits in silence before its first check. It is longer than the interval of
 /// pings, so neither a client that sends them nor a short wait costs a system call.
-pub(crate) const CHECK_PERIOD: Duration = Duration::from_millis(600);
+pub(crate) const FIRST_CHECK: Duration = Duration::from_millis(600);
 
-/// How long the host of a waiter may acknowledge nothing.
-const DEAD_HOST_TIMEOUT: Duration = Duration::from_secs(3);
+/// The time between further checks.
+pub(crate) const CHECK_PERIOD: Duration = Duration::from_millis(300);
+
+/// How long the host of a waiter may acknowledge nothing. With the first retransmission that is
+/// under 3 s, so a lost grant ends its connection before a lease of 3 s passes the key to the next
+/// waiter on it.
+const DEAD_HOST_TIMEOUT: Duration = Duration::from_millis(2500);
 
 /// For a connection that waits. The count only matters on systems without the timeout.
 const FREQUENT: TcpKeepalive = TcpKeepalive::new()
@@ -52,7 +58,7 @@ pub(crate) struct Probes {
 }
 
 impl Probes {
-    /// Probes a connection that has waited in silence for another [`CHECK_PERIOD`].
+    /// Probes a connection that is still waiting in silence.
     pub(crate) fn check(&mut self, socket: &dyn Socket) {
         let Some(socket) = socket.tcp() else { return };
         if std::mem::replace(&mut self.are_frequent, true) {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 use wire::level3::SILENCE_MAX;
 
-use super::probes::CHECK_PERIOD;
+use super::probes::{CHECK_PERIOD, FIRST_CHECK};
 
 /// How long a frame may take from its op byte to its newline, not counting the time in which the
 /// server does not read.
@@ -35,7 +35,7 @@ pub(super) enum SessionTimeout {
     Answers,
     /// The last replies must be written.
     Flush,
-    /// A client with queued acquires has sent nothing for another [`CHECK_PERIOD`].
+    /// A client with queued acquires has sent nothing for another period.
     Quiet,
     /// A session on a spare slot must make room.
     Spare,
@@ -174,6 +174,8 @@ impl FrameTimer {
 pub(super) struct SilenceTimer {
     /// `None` without queued acquires.
     next_check: Option<Instant>,
+    /// The length of the period that ends then.
+    period: Duration,
     silent_for: Duration,
     reading: bool,
 }
@@ -183,8 +185,8 @@ impl SilenceTimer {
     pub(super) fn update(&mut self, has_waiters: bool, reading: bool) {
         self.reading = reading;
         if has_waiters != self.next_check.is_some() {
-            self.next_check = has_waiters.then(|| Instant::now() + CHECK_PERIOD);
-            self.silent_for = Duration::ZERO;
+            self.next_check = has_waiters.then(|| Instant::now() + FIRST_CHECK);
+            (self.period, self.silent_for) = (FIRST_CHECK, Duration::ZERO);
         }
     }
 
@@ -200,8 +202,9 @@ impl SilenceTimer {
         // After a pause, timers can fire before the runtime has noticed what the socket holds.
         let was_paused = due.is_some_and(|due| now > due + CHECK_PERIOD);
         if self.reading && !was_paused {
-            self.silent_for += CHECK_PERIOD;
+            self.silent_for += self.period;
         }
+        self.period = CHECK_PERIOD;
         let is_silent = self.silent_for >= SILENCE_MAX;
         if is_silent {
             self.silent_for = Duration::ZERO;
@@ -240,7 +243,9 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn silence_does_not_grow_while_the_server_is_paused_or_does_not_read() {
         let mut timer = SilenceTimer::default();
-        let periods = [(true, CHECK_PERIOD); 4].into_iter();
+        let periods = [(true, FIRST_CHECK)]
+            .into_iter()
+            .chain([(true, CHECK_PERIOD); 7]);
         for (reading, time) in periods.chain([(false, CHECK_PERIOD), (true, seconds(60))]) {
             timer.update(true, reading);
             advance(time).await;
