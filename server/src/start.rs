@@ -53,6 +53,10 @@ use crate::sessions::{Server, ServerConfig, ServerView};
 /// connections together.
 const ACQUIRES_IN_FLIGHT_MAX: usize = 4096;
 
+/// The maximum number of connections that wait to be accepted on one port. A crowd that connects at
+/// once overflows the default of 128, and a holder whose dial is dropped with them loses a second.
+const BACKLOG_MAX: i32 = 4096;
+
 /// How long a planned stop may take in all.
 const STOP_TIMEOUT: Duration = Duration::from_millis(9_500);
 
@@ -127,7 +131,9 @@ impl Host for System {
     }
 
     async fn bind(&self, address: SocketAddr) -> io::Result<BoundPort> {
-        Ok(TcpListener::bind(address).await?.into_std()?.into())
+        let listener = TcpListener::bind(address).await?.into_std()?;
+        rustix::net::listen(&listener, BACKLOG_MAX).map_err(io::Error::from)?;
+        Ok(listener.into())
     }
 
     fn clock(&self) -> Arc<dyn Clock> {
@@ -473,6 +479,19 @@ mod tests {
         fn clock(&self) -> Arc<dyn Clock> {
             System.clock()
         }
+    }
+
+    #[cfg(target_os = "linux")]
+    #[tokio::test]
+    async fn a_crowd_can_connect_while_the_server_is_busy() {
+        let port = System.bind(([127, 0, 0, 1], 0).into()).await.unwrap();
+        let listener = port.listen().unwrap();
+        let address = listener.local_addr().unwrap();
+        let connect = |_| std::net::TcpStream::connect_timeout(&address, STOP_TIMEOUT);
+        (0..300)
+            .map(connect)
+            .collect::<io::Result<Vec<_>>>()
+            .unwrap();
     }
 
     #[tokio::test(start_paused = true)]
