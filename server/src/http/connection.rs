@@ -27,17 +27,14 @@ use hyper::{Request, Response};
 use hyper_util::rt::TokioIo;
 use support::timer::LazyTimer;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf};
-use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
-use super::access::{Access, Admission};
-use super::gateway::Gateway;
-use super::holder_lists::HolderLists;
+use super::access::Admission;
 use super::metrics::HttpMetrics;
 use super::problem::{self, Code, Problem};
 use super::request_head::{HEAD_BYTES_MAX, HEAD_FIELDS_MAX};
 use super::routes::Route;
-use crate::driver::Queries;
+use super::shared::Shared;
 use crate::sessions::{CHECK_PERIOD, ClientSlots, FIRST_CHECK, Probes, Socket, discard};
 
 /// The time for a request to arrive: from its first byte, or for the first one from the accept.
@@ -52,17 +49,6 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Room for the longest key and label with every character escaped.
 const BODY_BYTES_MAX: usize = 4096;
-
-/// The parts that all connections share.
-pub(super) struct Shared {
-    pub(super) access: Access,
-    pub(super) gateway: Arc<Gateway>,
-    pub(super) queries: Queries,
-    pub(super) lists: HolderLists,
-    pub(super) metrics: Arc<HttpMetrics>,
-    /// Closed when the server stops.
-    pub(super) stop: watch::Receiver<()>,
-}
 
 /// The thing that a connection waits for, with its deadline.
 #[derive(Clone, Copy)]

@@ -5,8 +5,8 @@
 //! not: the caller decides. Renewals, withdrawals and watches can be repeated in either case.
 //!
 //! Handles: *a leader that goes silent.* Its tunnel stays open for seconds. So a request that can
-//! be repeated leaves it as soon as this node knows the next leader, and the time that it lost there
-//! does not count against its wait for a leader.
+//! be repeated leaves it as soon as this node knows the next leader, and the time that it lost
+//! there does not count against its wait for a leader.
 
 use std::mem::take;
 use std::sync::Arc;
@@ -175,6 +175,7 @@ impl Gateway {
         limit: Instant,
     ) -> Result<Reply, Failure> {
         let wait = Duration::from_nanos(wait_of(&mut request).map_or(0, |wait| wait.nanos()));
+        let limit = limit.min(Instant::now() + wait + ANSWER_TIMEOUT);
         let stopped = async {
             let _ = self.stop.clone().changed().await;
             sleep(STOP_TIMEOUT).await;
@@ -182,7 +183,7 @@ impl Gateway {
         tokio::select! {
             biased;
             outcome = self.try_once(caller, request) => outcome,
-            () = sleep_until(limit.min(Instant::now() + wait + ANSWER_TIMEOUT)) => Err(Failure::Unknown),
+            () = sleep_until(limit) => Err(Failure::Unknown),
             () = stopped => Err(Failure::Unknown),
         }
     }

@@ -17,8 +17,9 @@ use tokio::time::{Instant, timeout_at};
 use tokio_rustls::TlsAcceptor;
 
 use super::access::{Admission, node_is_full};
-use super::connection::{self, REQUEST_TIMEOUT, Shared};
+use super::connection::{self, REQUEST_TIMEOUT};
 use super::request_head;
+use super::shared::Shared;
 use crate::sessions::{ClientFailure, ServerView, Socket, limit_unsent, set_options};
 
 /// Accepts connections until the future is dropped.

@@ -29,6 +29,7 @@ mod problem;
 mod relay;
 pub(crate) mod request_head;
 mod routes;
+mod shared;
 
 use std::sync::Arc;
 
@@ -40,9 +41,9 @@ use tokio::task::JoinSet;
 
 use crate::sessions::Server;
 use access::Access;
-use connection::Shared;
 use gateway::Gateway;
 use holder_lists::HolderLists;
+use shared::Shared;
 
 pub use metrics::HttpMetrics;
 

@@ -16,13 +16,13 @@ use wire::level3::{
 };
 use wire::{Key, LEASE_SECONDS_MAX, Lease, Owner, Wait};
 
-use super::connection::Shared;
 use super::fields::{Fields, parse_claim};
 use super::gateway::{Failure, Gateway};
 use super::handle::Handle;
 use super::own_lease::own_lease;
 use super::problem::{Code, Problem};
 use super::relay::Caller;
+use super::shared::Shared;
 
 const DESCRIPTION: &str = include_str!("openapi.json");
 

@@ -7,8 +7,8 @@
 //!
 //! The kernel counts in whole seconds. On its own it would probe after 1 s and 2 s, so a pause of
 //! one second could swallow both probes. Setting the idle time again makes it send an overdue probe
-//! at once, and the connection does that every [`CHECK_PERIOD`]. The last probe then leaves at least
-//! 1.2 s after the first, and the verdict comes within 2.8 s.
+//! at once, and the connection does that every [`CHECK_PERIOD`]. The last probe then leaves at
+//! least 1.2 s after the first, and the verdict comes within 2.8 s.
 //!
 //! The kernel sends no probes while data is unacknowledged, and counts the timeout from that data's
 //! first retransmission instead. So a reply to a host that has just died starts the timeout once

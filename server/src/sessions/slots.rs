@@ -1,4 +1,4 @@
-//! The connection slots that the client port and the HTTP API share, and the spare ones for holders.
+//! The connection slots that the client port and the HTTP API share, and spare ones for holders.
 //!
 //! Handles: *waiters and watchers that take every connection.* A holder needs one to renew or
 //! release, and the node cannot recognise it before it has read a request. So a connection that

@@ -173,7 +173,8 @@ impl Link {
 
     /// Returns the reply to a watch, which equal watches share; `None` if the tunnel has failed.
     pub(in crate::http) async fn watch(&self, caller: &Caller, watch: &Watch) -> Option<Reply> {
-        self.polls.watch(self, caller, watch).await
+        let call = |request| async move { self.send(caller, &request)?.reply().await };
+        self.polls.watch(call, caller, watch).await
     }
 
     /// Sends a request. Returns `None` if it was surely not sent.

@@ -14,7 +14,6 @@ use tokio::time::timeout;
 use wire::level3::{Reply, Request, Version, Watch};
 use wire::{Key, Wait};
 
-use super::follower::Link;
 use super::messages::Caller;
 
 /// The token, the key and the version that a watch has seen.
@@ -42,12 +41,17 @@ struct Member<'a> {
 }
 
 impl SharedPolls {
-    /// Returns the reply to `watch`; `None` if the link has failed.
-    pub(super) async fn watch(&self, link: &Link, caller: &Caller, watch: &Watch) -> Option<Reply> {
+    /// Returns the reply to `watch`; `None` if the link has failed. `call` asks the leader.
+    pub(super) async fn watch<F: Future<Output = Option<Reply>>>(
+        &self,
+        call: impl Fn(Request) -> F,
+        caller: &Caller,
+        watch: &Watch,
+    ) -> Option<Reply> {
         // The shared request outlasts each member's wait, so members keep their own time.
         let changed = async {
             loop {
-                match self.ask(link, caller, watch, Wait(u8::MAX)).await {
+                match self.ask(&call, caller, watch, Wait(u8::MAX)).await {
                     Some(Reply::Holders { holders, .. }) if holders.version() == watch.after => {}
                     reply => return reply,
                 }
@@ -64,10 +68,16 @@ impl SharedPolls {
             after,
             ..watch.clone()
         };
-        self.ask(link, caller, &listing, Wait(0)).await
+        self.ask(&call, caller, &listing, Wait(0)).await
     }
 
-    async fn ask(&self, link: &Link, caller: &Caller, watch: &Watch, wait: Wait) -> Option<Reply> {
+    async fn ask<F: Future<Output = Option<Reply>>>(
+        &self,
+        call: impl Fn(Request) -> F,
+        caller: &Caller,
+        watch: &Watch,
+        wait: Wait,
+    ) -> Option<Reply> {
         let member = self.join((caller.token.clone(), watch.key.clone(), watch.after.0));
         let group = &member.group;
         // A long poll takes the next reply. A listing needs a request that is sent after it began,
@@ -84,7 +94,7 @@ impl SharedPolls {
                 wait,
                 ..watch.clone()
             });
-            *reply = link.send(caller, &request)?.reply().await;
+            *reply = call(request).await;
             group.last_answered.store(number, Ordering::Relaxed);
         }
         reply.clone()

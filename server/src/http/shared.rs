@@ -1,0 +1,22 @@
+//! The state that all connections of the API share.
+
+use std::sync::Arc;
+
+use tokio::sync::watch;
+
+use super::access::Access;
+use super::gateway::Gateway;
+use super::holder_lists::HolderLists;
+use super::metrics::HttpMetrics;
+use crate::driver::Queries;
+
+/// The parts that all connections share.
+pub(super) struct Shared {
+    pub(super) access: Access,
+    pub(super) gateway: Arc<Gateway>,
+    pub(super) queries: Queries,
+    pub(super) lists: HolderLists,
+    pub(super) metrics: Arc<HttpMetrics>,
+    /// Closed when the server stops.
+    pub(super) stop: watch::Receiver<()>,
+}
