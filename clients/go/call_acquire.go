@@ -56,7 +56,8 @@ func (c *connections) askLeader(ctx context.Context, r request, claim *claim) (g
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		// A 'T' shows that the claim does not hold the key, and a forbidden call fails with each of its attempts.
-		isUnknown := isLost || claim.open > 0 && err != ErrTimeout && err != ErrForbidden
+		// If the name holds the key, the call continues by name, and the claim is withdrawn.
+		isUnknown := isLost || claim.open > 0 && err != ErrTimeout && err != ErrForbidden && err != errHeldByName
 		if isUnknown && IsDefinitive(err) {
 			return grant{}, unknownOutcome(err)
 		}

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
+	"strings"
 	"time"
 )
 
@@ -16,7 +18,7 @@ var (
 	errNoContact     = errors.New("no leader has the watch")
 )
 
-// A question is a request that is safe to repeat on any node: a renewal, a release, a withdrawal or a watch.
+// A question is a request that is safe to repeat on any node: a renewal, a release, a withdrawal, a watch or a step.
 type question struct {
 	need
 	key string
@@ -199,7 +201,11 @@ func (s *session) takeRelease(r reply) *query {
 
 func (s *session) queryAnswered(r reply) {
 	query := s.queries[r.number]
-	if query == nil || query.key != r.body || r.op != query.answerOp && r.op != 'b' || r.op == 'h' && r.detail > holdersMax {
+	key := r.body
+	if r.op == 'U' {
+		key, _, _ = strings.Cut(key, " ")
+	}
+	if query == nil || query.key != key || r.op != query.answerOp && r.op != 'b' || r.op == 'h' && r.detail > holdersMax {
 		s.end(endProtocol, "")
 		return
 	}
@@ -257,6 +263,46 @@ func (c *connections) release(g grant, isLost bool) (ReleaseOutcome, error) {
 		return NotCurrent, nil
 	}
 	return outcome, err
+}
+
+func (c *connections) releaseName(key, holder string, token uint64) (ReleaseOutcome, error) {
+	return c.end(question{
+		need: need{level: 3, isEnding: true, isLasting: true}, key: key, answerOp: 'd', patience: releaseAnswerTimeout,
+		frame: func(out []byte, owner uint64) []byte { return appendReleaseName(out, owner, token, key, holder) },
+	})
+}
+
+func (c *connections) step(ctx context.Context, deadline time.Time, s step) (stepAnswer, error) {
+	defer c.delayClose()()
+	q := question{
+		need: need{level: 3, isEnding: s.kind == stepFinish, isLasting: true}, key: s.key, answerOp: 'U',
+		patience: releaseAnswerTimeout,
+		frame:    func(out []byte, owner uint64) []byte { return appendStep(out, owner, s) },
+	}
+	if s.kind == stepStick {
+		q.answerOp = 'S'
+	}
+	answer, err := c.ask(ctx, deadline, q)
+	if err == nil && answer.op == 'b' {
+		if refusalCause(answer.detail) == causeEnded {
+			return stepAnswer{}, errEnded
+		}
+		// A busy server has not looked at what an earlier try did.
+		err = refusal(refusalCause(answer.detail))
+		answer.wasSent = answer.wasSent && isPassing(err)
+	}
+	if err != nil && answer.wasSent {
+		return stepAnswer{}, unknownOutcome(err)
+	} else if err != nil {
+		return stepAnswer{}, err
+	}
+	done := stepAnswer{StickyGrant: StickyGrant{answer.second, Forever}, isVolatile: byte(answer.detail) == 0}
+	_, done.label, _ = strings.Cut(answer.body, " ")
+	done.isRecorded = answer.detail>>8 == 1
+	if answer.leftMs != math.MaxUint64 {
+		done.Remaining = grant{lease: time.Duration(answer.leftMs) * time.Millisecond, since: answer.sentAt}.remaining()
+	}
+	return done, nil
 }
 
 // end sends a release or a withdrawal, for up to releaseTimeout.

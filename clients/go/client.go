@@ -16,6 +16,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"sync"
 	"time"
 	"unicode/utf8"
 )
@@ -45,6 +46,10 @@ type backend interface {
 	// release and releaseToken take up to releaseTimeout. isLost is true if the lease may have ended.
 	release(g grant, isLost bool) (ReleaseOutcome, error)
 	releaseToken(key string, token uint64) (ReleaseOutcome, error)
+	// releaseName is the same for a sticky grant. Token 0 matches any.
+	releaseName(key, holder string, token uint64) (ReleaseOutcome, error)
+	// step tries until the deadline. It fails with errEnded if its grant is not current.
+	step(ctx context.Context, deadline time.Time, s step) (stepAnswer, error)
 	// obstacle returns a fault in the settings that may explain a loss, or nil.
 	obstacle() error
 	// renew tries until the deadline. A refusal matches ErrRenewalRefused.
@@ -61,7 +66,8 @@ type backend interface {
 type Client struct {
 	backend backend
 	// log receives the warnings about locks and watches.
-	log Logger
+	log             Logger
+	volatileWarning sync.Once
 }
 
 // New makes a client, which begins to connect.
@@ -91,8 +97,16 @@ func (c *Client) Acquire(ctx context.Context, key string, options Options) (*Tic
 }
 
 func (c *Client) acquire(ctx context.Context, r request) (*Ticket, error) {
-	if err := contextError(ctx); err != nil {
+	granted, err := c.acquireGrant(ctx, r)
+	if err != nil {
 		return nil, err
+	}
+	return newTicket(c, granted), nil
+}
+
+func (c *Client) acquireGrant(ctx context.Context, r request) (grant, error) {
+	if err := contextError(ctx); err != nil {
+		return grant{}, err
 	}
 	ctxDeadline, isShortened := ctx.Deadline()
 	if isShortened = isShortened && ctxDeadline.Before(r.deadline); isShortened {
@@ -103,14 +117,14 @@ func (c *Client) acquire(ctx context.Context, r request) (*Ticket, error) {
 	if isNested {
 		c.log.Warn("ticketing: "+errNested.Error(), "key", r.key, "token", outer.Token())
 	}
-	grant, err := c.backend.acquire(ctx, r)
+	granted, err := c.backend.acquire(ctx, r)
 	switch {
 	case err == nil:
-		if left := grant.remaining(); left > r.margin && left >= r.workBudget {
-			return newTicket(c, grant), nil
+		if left := granted.remaining(); left > r.margin && left >= r.workBudget {
+			return granted, nil
 		}
-		c.backend.discard(grant)
-		return nil, ErrInsufficientLease
+		c.backend.discard(granted)
+		return grant{}, ErrInsufficientLease
 	case isShortened && (!r.isTry && (err == ErrTimeout || r.retries && isPassing(err)) || isUnserved(err)):
 		err = &causedError{err, context.DeadlineExceeded}
 	case isPassing(err) && !r.retries:
@@ -120,7 +134,7 @@ func (c *Client) acquire(ctx context.Context, r request) (*Ticket, error) {
 	if isNested && outer.Remaining() > 0 && (errors.Is(err, ErrTimeout) || errors.Is(err, context.DeadlineExceeded)) {
 		err = &causedError{errNested, err}
 	}
-	return nil, err
+	return grant{}, err
 }
 
 // A heldKey is the key of a context value: the lock under which the context's work runs.
@@ -156,16 +170,7 @@ func (c *Client) WithLock(
 	}
 	// The work may panic.
 	defer ticket.finish()
-	workCtx, cancel := withCancelCause(ticket.mark(ctx))
-	defer cancel(nil)
-	go func() {
-		select {
-		case <-ticket.Done():
-			cancel(ticket.Err())
-		case <-workCtx.Done():
-		}
-	}()
-	err = work(workCtx, ticket)
+	err = ticket.run(ctx, work)
 	wasHeld := ticket.finish()
 	loss := ticket.Err()
 	_, hasCause := loss.(*causedError)

@@ -190,7 +190,7 @@ func (s *session) take(r reply) {
 		} else {
 			s.acquireRefused(r.number, r.body, refusalCause(r.detail))
 		}
-	case 'k', 'd', 'h':
+	case 'k', 'd', 'h', 'S', 'U':
 		s.queryAnswered(r)
 	case 'e':
 		s.holderListed(Holder{Token: r.number, Label: r.body})

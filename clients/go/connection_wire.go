@@ -6,6 +6,7 @@ import (
 	"encoding/base64"
 	"encoding/binary"
 	"fmt"
+	"math"
 	"strings"
 	"time"
 )
@@ -23,6 +24,8 @@ const (
 	level2FrameBytesMax = 512
 	labelBytesMax       = 128
 	holdersMax          = 1024
+	holderBytesMax      = 64
+	stickyLeaseMax      = 366 * 24 * time.Hour
 	// helloKey is the key of the release that asks a node for its level.
 	helloKey = "\x00level2"
 	// pingFrame shows a server at level 3 that the client is alive.
@@ -41,6 +44,8 @@ const (
 	causeSuperseded
 	causeEnded
 	causeSilent
+	causeHeldByName
+	causeStickyLimit
 )
 
 // A claimID identifies one call to every leader. It is a secret.
@@ -51,12 +56,14 @@ type reply struct {
 	op byte
 	// number is the first number of the header: a token, or an owner if there is no token.
 	number uint64
-	// second is the owner of an 'A' or a 'g', or the version of an 'h'.
+	// second is the owner of an 'A' or a 'g', the version of an 'h', or the token of an 'S'.
 	second uint64
 	// body is a key, an address, a reason or a label.
 	body string
-	// detail is the short field at the end of a level-2 header: a level, a cause, a count or milliseconds.
+	// detail is the short field at the end of a level-2 header: a level, a cause, a count, flags or milliseconds.
 	detail uint32
+	// leftMs is that of an 'S'.
+	leftMs uint64
 }
 
 func appendRelease(out []byte, token uint64, key string) []byte {
@@ -65,13 +72,45 @@ func appendRelease(out []byte, token uint64, key string) []byte {
 }
 
 func appendClaimedAcquire(out []byte, wait uint8, owner uint64, r request, claim claimID, attempt uint32) []byte {
-	out = binary.BigEndian.AppendUint64(append(out, 'a', wait, uint8(r.lease/time.Second)), owner)
+	op := byte('a')
+	if r.holder != "" {
+		op = 'n'
+	}
+	out = binary.BigEndian.AppendUint64(append(out, op, wait, uint8(r.lease/time.Second)), owner)
 	out = append(binary.BigEndian.AppendUint16(out, r.limit), claim[:]...)
-	out = append(binary.BigEndian.AppendUint32(out, attempt), r.key...)
-	if r.label != "" {
-		out = append(append(out, ' '), r.label...)
+	return appendBody(binary.BigEndian.AppendUint32(out, attempt), r.key, r.holder, r.label)
+}
+
+// appendBody ends a frame, and leaves out the words that are empty.
+func appendBody(out []byte, key string, words ...string) []byte {
+	out = append(out, key...)
+	for _, word := range words {
+		if word != "" {
+			out = append(append(out, ' '), word...)
+		}
 	}
 	return append(out, '\n')
+}
+
+func appendStep(out []byte, owner uint64, s step) []byte {
+	if s.kind == stepStick {
+		out = append(out, 's')
+	} else {
+		out = append(out, 'u', byte(s.kind))
+	}
+	var claim claimID
+	if s.claim != nil {
+		claim = s.claim.id
+	}
+	// Forever becomes the highest number, which means no end.
+	out = binary.BigEndian.AppendUint32(out, uint32(shorter(s.lasts/time.Second, math.MaxUint32)))
+	out = binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(out, owner), s.token)
+	return appendBody(append(out, claim[:]...), s.key, s.name, s.label)
+}
+
+func appendReleaseName(out []byte, owner, token uint64, key, holder string) []byte {
+	out = binary.BigEndian.AppendUint64(append(out, 'x'), owner)
+	return appendBody(binary.BigEndian.AppendUint64(out, token), key, holder)
 }
 
 func appendRenew(out []byte, lease uint8, owner, token uint64, claim claimID, key string) []byte {
@@ -93,7 +132,7 @@ func appendWatch(out []byte, wait uint8, owner, version uint64, key string) []by
 	return append(append(out, key...), '\n')
 }
 
-// layout returns the size of a reply's header, which has up to two numbers of 8 bytes and then a shorter one, and the
+// layout returns the size of a reply's header, which has up to three numbers of 8 bytes and then a shorter one, and the
 // maximum size of its frame. That is 0 for an unknown op.
 func layout(op byte) (header, frameMax int) {
 	switch op {
@@ -113,6 +152,10 @@ func layout(op byte) (header, frameMax int) {
 		return 12, level2FrameBytesMax
 	case 'h':
 		return 18, level2FrameBytesMax
+	case 'S':
+		return 25, level2FrameBytesMax
+	case 'U':
+		return 10, level2FrameBytesMax
 	case 'e':
 		return 8, level2FrameBytesMax
 	}
@@ -153,6 +196,9 @@ func decode(buffer []byte) (reply, int, error) {
 	if header >= 16 {
 		found.second = binary.BigEndian.Uint64(frame[9:])
 	}
+	if header >= 24 {
+		found.leftMs = binary.BigEndian.Uint64(frame[17:])
+	}
 	for _, digit := range frame[body-header%8 : body] {
 		found.detail = found.detail<<8 | uint32(digit)
 	}
@@ -174,7 +220,8 @@ func proof(authToken []byte, nonce string) []byte {
 // isFault tells whether a server gives this reason to a client that breaks the protocol.
 func isFault(reason string) bool {
 	switch reason {
-	case "bad_op", "bad_request", "bad_lease", "bad_key", "line_too_long", "bad_limit", "bad_claim", "bad_label":
+	case "bad_op", "bad_request", "bad_lease", "bad_key", "line_too_long", "bad_limit", "bad_claim", "bad_label",
+		"bad_holder":
 		return true
 	}
 	isPrintable := strings.IndexFunc(reason, func(c rune) bool { return c < ' ' || c > '~' }) < 0

@@ -14,9 +14,9 @@ var (
 	ErrBusy = errors.New("the server is busy")
 	// ErrForbidden: the identity may not make this request. It also matches ErrBusy.
 	ErrForbidden error = &subError{
-		ErrBusy, "forbidden: the identity lacks the right for this key, or the lease exceeds its maximum hold"}
-	// ErrUnsupported: the call needs protocol level 2, which the leader does not offer. Nothing was sent.
-	ErrUnsupported = errors.New("the leader does not offer protocol level 2, which this call needs")
+		ErrBusy, "forbidden: the identity lacks a right for this key (sticky, for a lease or record above 250 s), or the lease exceeds its maximum hold"}
+	// ErrUnsupported: the call needs a protocol level that the leader does not offer. Nothing was sent.
+	ErrUnsupported = errors.New("the leader does not offer the protocol level that this call needs: 3 for sticky locks and Once, otherwise 2")
 	// ErrIndeterminate: the request may have reached a server, and its outcome is unknown.
 	ErrIndeterminate = errors.New("the outcome is unknown")
 	// ErrInsufficientLease: too little was left of the lease when the grant came. The grant is given back.
@@ -45,12 +45,18 @@ var (
 	ErrMaxHold error = &subError{ErrLeaseOver, "the lock was lost: its maximum hold was reached"}
 	// ErrReleased: a ticket cannot be renewed after its release.
 	ErrReleased = errors.New("the ticket was released")
+	// ErrNotRecorded: Once did the work, but no server confirmed its record.
+	ErrNotRecorded = errors.New("the work was done but not recorded, and may run again")
 )
+
+func invalid(format string, args ...any) error {
+	return fmt.Errorf("%w: %s", ErrInvalidInput, fmt.Sprintf(format, args...))
+}
 
 // IsDefinitive reports whether a call that ended with err surely changed nothing that lasts, and never
 // will. After any other error the lock may stay held until its lease ends, by a grant that no caller got.
 func IsDefinitive(err error) bool {
-	for _, unknown := range []error{ErrIndeterminate, ErrInsufficientLease, ErrLockLost} {
+	for _, unknown := range []error{ErrIndeterminate, ErrInsufficientLease, ErrLockLost, ErrNotRecorded} {
 		if errors.Is(err, unknown) {
 			return false
 		}
@@ -79,6 +85,14 @@ func (e *causedError) Error() string        { return fmt.Sprintf("%v: %v", e.kin
 func (e *causedError) Is(target error) bool { return errors.Is(e.kind, target) }
 func (e *causedError) Unwrap() error        { return e.cause }
 
+// withCause returns kind itself if cause is nil.
+func withCause(kind, cause error) error {
+	if cause == nil {
+		return kind
+	}
+	return &causedError{kind, cause}
+}
+
 // A subError is a special case of another error, which it matches too.
 type subError struct {
 	general error
@@ -91,11 +105,12 @@ func (e *subError) Is(target error) bool { return errors.Is(e.general, target) }
 // A BusyCause is the reason why a server is busy.
 type BusyCause string
 
-// The causes pass, so a retry may succeed.
+// Retry waits for all of these to pass, except BusyStickyLimit.
 const (
-	BusyLimit      BusyCause = "a limit or the identity's quota is reached"
-	BusyQuarantine BusyCause = "the cluster is in quarantine after a recovery"
-	BusyDiskFull   BusyCause = "the leader's disk is full"
+	BusyLimit       BusyCause = "a limit or the identity's quota is reached"
+	BusyQuarantine  BusyCause = "the cluster is in quarantine after a recovery"
+	BusyDiskFull    BusyCause = "the leader's disk is full"
+	BusyStickyLimit BusyCause = "the limit of 16,384 sticky locks and records of runs is reached"
 )
 
 // A BusyError is ErrBusy with its cause.
@@ -105,8 +120,8 @@ func (e *BusyError) Error() string        { return fmt.Sprintf("%v: %s", ErrBusy
 func (e *BusyError) Is(target error) bool { return target == ErrBusy }
 
 func isPassing(err error) bool {
-	_, is := err.(*BusyError)
-	return is
+	busy, is := err.(*BusyError)
+	return is && busy.Cause != BusyStickyLimit
 }
 
 // refusal returns the error for a 'b'.
@@ -120,6 +135,10 @@ func refusal(cause refusalCause) error {
 		return &BusyError{BusyDiskFull}
 	case causeForbidden:
 		return ErrForbidden
+	case causeHeldByName:
+		return errHeldByName
+	case causeStickyLimit:
+		return &BusyError{BusyStickyLimit}
 	case causeSilent:
 		return errRefusedInQueue
 	}

@@ -7,10 +7,6 @@ import (
 	"time"
 )
 
-// leaseCheckInterval is the time between two looks at the clock that leases are counted on: timers stop while a
-// machine sleeps.
-const leaseCheckInterval = time.Second
-
 // A grant is a lock that was granted.
 type grant struct {
 	key   string
@@ -58,7 +54,7 @@ type holding struct {
 	// maxHold is 0 without one. It counts from heldSince.
 	maxHold   time.Duration
 	heldSince reading
-	check     *time.Timer
+	check     *alarm
 	letGo     func()
 	// renewals is nil without automatic renewal, and ends with it. isRenewing is true while one is in flight.
 	renewals     context.Context
@@ -77,7 +73,7 @@ func hold(c *Client, g grant) *holding {
 		defer t.mu.Unlock()
 		t.end(ErrLeaseOver)
 	})
-	t.check = time.AfterFunc(shorter(g.endsIn()-g.margin, leaseCheckInterval), func() {
+	t.check = newAlarm(g.endsIn()-g.margin, func() {
 		t.mu.Lock()
 		defer t.mu.Unlock()
 		t.scheduleCheck()
@@ -85,10 +81,10 @@ func hold(c *Client, g grant) *holding {
 	return t
 }
 
-// scheduleCheck sets the ticket's one timer, for its next renewal or its loss. The caller has mu.
+// scheduleCheck sets the ticket's one alarm, for its next renewal or its loss. The caller has mu.
 func (t *holding) scheduleCheck() {
 	if t.remaining() > 0 {
-		t.check.Reset(shorter(shorter(t.lostIn(), t.renewIfDue()), leaseCheckInterval))
+		t.check.set(shorter(t.lostIn(), t.renewIfDue()))
 	}
 }
 
@@ -121,7 +117,7 @@ func (t *holding) end(loss error) {
 		return
 	}
 	close(t.ended)
-	t.check.Stop()
+	t.check.stop()
 	t.letGo()
 	if t.stopRenewals != nil {
 		t.stopRenewals()

@@ -9,6 +9,9 @@ import (
 // waitersMax is a server's default limit on the waiters of a key.
 const waitersMax = 2048
 
+// recordName holds the records of runs.
+const recordName = "once"
+
 // A MemoryClient is a Client with a lock table of its own, for testing programs that use locks. It is a real client
 // in everything but the network. Leases expire in real time, or when the test calls Expire.
 type MemoryClient struct {
@@ -68,6 +71,9 @@ type memoryHolder struct {
 	grant
 	label  string
 	expire func()
+	// name is empty unless it is sticky. lasts is then the lease that last moved its deadline.
+	name  string
+	lasts time.Duration
 }
 
 // key returns the state of a key, without the holders whose leases have expired.
@@ -119,6 +125,15 @@ func (k *memoryKey) find(token uint64) *memoryHolder {
 	return nil
 }
 
+func (k *memoryKey) named(name string) *memoryHolder {
+	for _, holder := range k.holders {
+		if holder.name == name {
+			return holder
+		}
+	}
+	return nil
+}
+
 // await gives up mu until something has changed, a lease of the key has expired, or ctx or the pause has ended.
 func (t *memoryTable) await(ctx context.Context, key *memoryKey, pause time.Duration) {
 	for _, holder := range key.holders {
@@ -164,18 +179,95 @@ func (t *memoryTable) acquire(ctx context.Context, r request) (grant, error) {
 			// A server may have granted it in the same moment.
 			return grant{}, &causedError{ErrIndeterminate, err}
 		}
+		if r.holder != "" && t.key(r.key).named(r.holder) != nil {
+			return grant{}, errHeldByName
+		}
 		if t.key(r.key).admits(r.limit) && key.queue[0] == &r {
-			t.tokens++
-			granted := r.grant(t.tokens, readClocks())
-			key.holders = append(key.holders, &memoryHolder{granted, r.label, func() {}})
-			key.version++
-			return granted, nil
+			return t.add(key, r).grant, nil
 		}
 		if r.isTry || !time.Now().Before(r.deadline) {
 			return grant{}, ErrTimeout
 		}
 		t.await(ctx, key, time.Until(r.deadline))
 	}
+}
+
+func (t *memoryTable) add(key *memoryKey, r request) *memoryHolder {
+	t.tokens++
+	holder := &memoryHolder{grant: r.grant(t.tokens, readClocks()), label: r.label, expire: func() {}}
+	key.holders = append(key.holders, holder)
+	key.version++
+	return holder
+}
+
+func (t *memoryTable) step(ctx context.Context, _ time.Time, s step) (stepAnswer, error) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if err := t.interruption(ctx); err != nil {
+		return stepAnswer{}, err
+	}
+	key := t.key(s.key)
+	own, named := key.find(s.token), key.named(s.name)
+	switch {
+	case s.kind == stepStick && named != nil:
+		if own != nil {
+			t.remove(key, own)
+		}
+		return t.stick(named, s), nil
+	case own == nil:
+		return stepAnswer{}, errEnded
+	case s.kind == stepStick:
+		return t.stick(own, s), nil
+	}
+	run := request{key: s.key + "@" + s.name, limit: 1}
+	record := t.key(run.key).named(recordName)
+	switch {
+	case record != nil && s.kind != stepFinish:
+		return stepAnswer{isRecorded: true, label: record.label}, nil
+	case record == nil && len(t.key(run.key).holders) > 0:
+		return stepAnswer{}, refusal(causeLimit)
+	case s.kind == stepBegin:
+		return stepAnswer{}, nil
+	case record == nil:
+		record = t.add(t.keys[run.key], run)
+	}
+	s.name = recordName
+	if t.stick(record, s); s.kind == stepFinish {
+		t.remove(key, own)
+	}
+	return stepAnswer{}, nil
+}
+
+// stick gives a grant the step's name and label, and extends it.
+func (t *memoryTable) stick(holder *memoryHolder, s step) stepAnswer {
+	if s.lasts == 0 {
+		s.lasts = holder.lasts
+	}
+	extended := holder.after(renewal{readClocks(), shorter(s.lasts, longestWait)})
+	if holder.name == "" || extended.since != holder.since && holder.lasts != Forever {
+		holder.lasts = s.lasts
+	}
+	holder.grant, holder.name = extended, s.name
+	if s.label != "" && s.label != holder.label {
+		holder.label = s.label
+		t.keys[holder.key].version++
+	}
+	t.notify()
+	if holder.lasts == Forever {
+		return stepAnswer{StickyGrant: StickyGrant{holder.token, Forever}}
+	}
+	return stepAnswer{StickyGrant: StickyGrant{holder.token, holder.remaining()}}
+}
+
+func (t *memoryTable) releaseName(key, name string, token uint64) (ReleaseOutcome, error) {
+	t.mu.Lock()
+	// No grant has token 0.
+	held := uint64(0)
+	if holder := t.key(key).named(name); holder != nil && (token == 0 || token == holder.token) {
+		held = holder.token
+	}
+	t.mu.Unlock()
+	return t.releaseToken(key, held)
 }
 
 func (t *memoryTable) discard(g grant) {

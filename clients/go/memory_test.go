@@ -13,14 +13,18 @@ import (
 	"time"
 )
 
-// TestTheMemoryClientBehavesLikeAServer runs each case against both.
 func TestTheMemoryClientBehavesLikeAServer(t *testing.T) {
-	for name, check := range map[string]func(*testing.T, *Client){
+	onBoth(t, map[string]func(*testing.T, *Client){
 		"try": aHeldLockIsNoErrorForATry, "readers": readersShareAKeyAndDoNotOvertakeAWriter,
 		"election": anElectionIsObservedAndHandedOver, "several keys": severalKeysAreLostAndReleasedTogether,
 		"interruption": anInterruptedWaitHasAnUnknownOutcome, "forced release": aForcedReleaseIsALoss,
 		"nesting": aNestedAcquireBlamesItself,
-	} {
+	})
+}
+
+// onBoth runs each case in memory and against a server.
+func onBoth(t *testing.T, cases map[string]func(*testing.T, *Client)) {
+	for name, check := range cases {
 		t.Run(name+" in memory", func(t *testing.T) { check(t, NewMemoryClient().Client) })
 		t.Run(name+" on a server", func(t *testing.T) { check(t, ofRealServer(t)) })
 	}

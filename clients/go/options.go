@@ -1,14 +1,13 @@
 package ticketing
 
 import (
-	"fmt"
 	"math"
 	"strings"
 	"time"
 	"unicode/utf8"
 )
 
-// Forever is a Wait without end. It needs Retry.
+// Forever is a Wait without end, which needs Retry, or a sticky Lease without end.
 const Forever time.Duration = math.MaxInt64
 
 // longestWait stands in for longer waits, so that sums of times cannot overflow.
@@ -21,7 +20,7 @@ type Options struct {
 	// Wait is the time limit of the whole call, connecting included: up to 255 s, or any time with Retry. The server
 	// counts whole seconds, so the call can end up to a second later. 0 is one immediate try.
 	Wait time.Duration
-	// Lease is the duration of the grant, and of each renewal: 1 s to 250 s.
+	// Lease is the duration of the grant, and of each renewal: 1 s to 250 s. AcquireSticky takes longer ones.
 	Lease time.Duration
 	// WorkBudget is what must be left of the lease when the grant comes. Otherwise the lock is given back. With Renew,
 	// it is also the time to stop: the lock counts as lost this long before the lease ends, at most half a lease.
@@ -45,7 +44,9 @@ type Options struct {
 // A request is an acquire whose options were checked.
 type request struct {
 	key, label string
-	lease      time.Duration
+	// holder is the name for which the grant is to become sticky, or empty.
+	holder string
+	lease  time.Duration
 	// workBudget must be left at the grant. margin is that of the grant.
 	workBudget, margin time.Duration
 	// limit is the number of holders that it accepts, itself included.
@@ -62,14 +63,11 @@ func (r request) grant(token uint64, since reading) grant {
 }
 
 func (o Options) check(key string) error {
-	invalid := func(format string, args ...any) error {
-		return fmt.Errorf("%w: %s", ErrInvalidInput, fmt.Sprintf(format, args...))
-	}
 	switch {
 	case o.Wait < 0 || o.Wait > waitSecondsMax*time.Second && !o.Retry:
 		return invalid("the wait must be 0 to %d seconds, or longer with Retry", waitSecondsMax)
 	case o.Lease <= 0 || o.Lease > leaseSecondsMax*time.Second:
-		return invalid("the lease must be 1 to %d seconds", leaseSecondsMax)
+		return invalid("the lease must be 1 to %d seconds, or longer with AcquireSticky", leaseSecondsMax)
 	case o.WorkBudget > wholeSeconds(o.Lease):
 		return invalid("the lease does not cover the work budget")
 	case len(o.Label) > labelBytesMax || strings.Contains(o.Label, "\n") || !utf8.ValidString(o.Label):

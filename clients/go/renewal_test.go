@@ -147,8 +147,7 @@ func TestOnlyARefusedRenewalConfirmsWhatAWatchSays(t *testing.T) {
 }
 
 func TestManyRenewedTicketsNeedFewThreadsAndFewWatches(t *testing.T) {
-	// Each ticket reads the clock once a second. Under the race detector, more would saturate a busy machine.
-	const count = 3000
+	const count, batch = 10_000, 250
 	node, client := scripted(t)
 	// The limit is per connection, and the client replaces a connection whose watches stay unanswered for seconds.
 	var mostWatches int32
@@ -167,28 +166,36 @@ func TestManyRenewedTicketsNeedFewThreadsAndFewWatches(t *testing.T) {
 			}
 		}
 	}()
-	// Renewal starts after the last grant, because an acquire would not survive the replacement of its connection.
-	granted := make(chan *Ticket, count)
-	for number := 0; number < count; number++ {
-		go func(key string) {
-			ticket, err := client.Acquire(context.Background(), key, Options{Wait: renewing.Wait, Lease: longLease})
-			if err != nil {
-				panic(err)
-			}
-			granted <- ticket
-		}(fmt.Sprint("k", number))
-	}
+	// In batches, so that no step takes long on a busy machine. The retries survive the replacement of the connection.
+	options := Options{Wait: Forever, Lease: longLease, Renew: true, Retry: true}
+	granted := make(chan *Ticket, batch)
 	var tickets []*Ticket
-	for len(tickets) < count {
-		tickets = append(tickets, await(t, granted))
+	for first := 0; first < count; first += batch {
+		for number := first; number < first+batch; number++ {
+			go func(key string) {
+				ticket, err := client.Acquire(context.Background(), key, options)
+				if err != nil {
+					panic(err)
+				}
+				granted <- ticket
+			}(fmt.Sprint("k", number))
+		}
+		for len(tickets) < first+batch {
+			tickets = append(tickets, await(t, granted))
+		}
 	}
+	// All renewals are due at once. Each ticket is aged to that point, however long the grants took.
 	for _, ticket := range tickets {
-		age(ticket, longLease/3)
-		ticket.startRenewing(0)
+		age(ticket, ticket.Remaining()-longLease*2/3)
 	}
 	for _, ticket := range tickets {
 		awaitRenewed(t, ticket)
 	}
+	defer func() {
+		for _, ticket := range tickets {
+			ticket.stop()
+		}
+	}()
 	eventually(t, "tickets watch", func() bool { return atomic.LoadInt32(&mostWatches) >= ticketWatchesMax })
 	threads, watches := pprof.Lookup("threadcreate").Count(), atomic.LoadInt32(&mostWatches)
 	if threads > 100+2*runtime.GOMAXPROCS(0) || watches > ticketWatchesMax {

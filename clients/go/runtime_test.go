@@ -198,7 +198,11 @@ func TestManyCallsAtOnceNeedFewThreads(t *testing.T) {
 	for first := 0; first < calls; first += batch {
 		for number := first; number < first+batch; number++ {
 			go func(key string) {
-				_, err := client.Acquire(context.Background(), key, Options{Wait: 250 * time.Second, Lease: 250 * time.Second})
+				ticket, err := client.Acquire(context.Background(), key, Options{Wait: 250 * time.Second, Lease: 250 * time.Second})
+				if err == nil {
+					// Otherwise each logs a warning when it is collected.
+					ticket.stop()
+				}
 				results <- err
 			}(fmt.Sprint("k", number))
 		}

@@ -1,9 +1,11 @@
 package ticketing
 
 import (
+	"bytes"
 	"context"
 	"encoding/binary"
 	"net"
+	"strings"
 	"testing"
 	"time"
 )
@@ -72,27 +74,29 @@ func await[T any](t *testing.T, channel <-chan T) (value T) {
 }
 
 func (r received) owner() uint64 {
-	return binary.BigEndian.Uint64(r.header[map[byte]int{'A': 2, 'a': 2, 'r': 1, 'o': 1}[r.op]:])
+	return binary.BigEndian.Uint64(r.header[map[byte]int{'A': 2, 'a': 2, 'n': 2, 'r': 1, 'o': 1, 's': 4, 'u': 5}[r.op]:])
 }
 
 func (r received) claim() string {
-	start := map[byte]int{'a': 12, 'r': 17, 'w': 16}[r.op]
+	start := map[byte]int{'a': 12, 'n': 12, 'r': 17, 'w': 16, 's': 20, 'u': 21}[r.op]
 	return string(r.header[start : start+16])
 }
+
+func (r received) firstWord() string { return strings.Fields(r.key)[0] }
 
 func (r received) attempt() uint32 { return binary.BigEndian.Uint32(r.header[28:]) }
 
 // say sends a frame whose header has these numbers, each in the size of its type.
 func (r received) say(op byte, body string, header ...any) {
-	_, _ = r.conn.Write([]byte{op})
+	out := bytes.NewBuffer([]byte{op})
 	for _, number := range header {
-		_ = binary.Write(r.conn, binary.BigEndian, number)
+		_ = binary.Write(out, binary.BigEndian, number)
 	}
-	_, _ = r.conn.Write([]byte(body + "\n"))
+	_, _ = r.conn.Write(append(out.Bytes(), body+"\n"...))
 }
 
-func (r received) grant(token uint64)        { r.say('g', r.key, token, r.owner(), uint32(0)) }
-func (r received) refuse(cause refusalCause) { r.say('b', r.key, r.owner(), cause) }
+func (r received) grant(token uint64)        { r.say('g', r.firstWord(), token, r.owner(), uint32(0)) }
+func (r received) refuse(cause refusalCause) { r.say('b', r.firstWord(), r.owner(), cause) }
 func (r received) withdrawn()                { r.say('d', r.key, r.owner(), uint8(0)) }
 func (r received) released()                 { r.say('d', r.key, r.owner(), uint8(1)) }
 
@@ -138,6 +142,12 @@ func age(ticket *Ticket, duration time.Duration) {
 	ticket.mu.Lock()
 	defer ticket.mu.Unlock()
 	ticket.renewed.since, ticket.heldSince = ticket.renewed.since.add(-duration), ticket.heldSince.add(-duration)
+	// As in a sleep of the machine, its timer does not notice.
+	alarms.mu.Lock()
+	defer alarms.mu.Unlock()
+	if due, isSet := alarms.due[ticket.check]; isSet {
+		alarms.due[ticket.check] = due.add(-duration)
+	}
 }
 
 func eventually(t *testing.T, what string, condition func() bool) {

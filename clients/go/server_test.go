@@ -66,7 +66,7 @@ func readFrames(input *bufio.Reader, take func(frame)) {
 		if err != nil {
 			return
 		}
-		header := make([]byte, map[byte]int{'A': 10, 'R': 8, 'a': 32, 'r': 33, 'w': 32, 'o': 17}[op])
+		header := make([]byte, map[byte]int{'A': 10, 'R': 8, 'a': 32, 'r': 33, 'w': 32, 'o': 17, 'n': 32, 's': 36, 'x': 16, 'u': 37}[op])
 		_, _ = io.ReadFull(input, header)
 		key, _ := input.ReadString('\n')
 		take(frame{op, header, strings.TrimSuffix(key, "\n")})

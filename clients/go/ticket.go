@@ -90,6 +90,28 @@ func (t *Ticket) Release(ctx context.Context) (ReleaseOutcome, error) {
 	return startRelease(t.backend, false, again).wait(ctx)
 }
 
+// run does work under a context that ends when the lock is lost.
+func (t *Ticket) run(ctx context.Context, work func(context.Context, *Ticket) error) error {
+	ctx, cancel := withCancelCause(t.mark(ctx))
+	defer cancel(nil)
+	go func() {
+		select {
+		case <-t.Done():
+			cancel(t.Err())
+		case <-ctx.Done():
+		}
+	}()
+	return work(ctx, t)
+}
+
+// stop ends the ticket without a release, and returns what was left of its lease.
+func (t *holding) stop() time.Duration {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	defer t.end(nil)
+	return t.remaining()
+}
+
 // finish releases the lock unless the work did. It reports whether the lock was held until its release.
 func (t *Ticket) finish() bool {
 	defer runtime.KeepAlive(t)

@@ -40,13 +40,13 @@ func TestTheDocumentedFramesOfLevel2(t *testing.T) {
 		}
 	}
 	for text, expected := range map[string]reply{
-		"48020a": {'H', 0, 0, "", 2},
-		"670000000000000007000000000000000a000003e86a6f620a": {'g', 7, 10, "job", 1000},
-		"62000000000000000a046a6f620a":                       {'b', 10, 0, "job", 4},
-		"6b000000000000000a000075306a6f620a":                 {'k', 10, 0, "job", 30_000},
-		"64000000000000000a016a6f620a":                       {'d', 10, 0, "job", 1},
-		"68000000000000000a000000000000003300026a6f620a":     {'h', 10, 0x33, "job", 2},
-		"6500000000000000076120620a":                         {'e', 7, 0, "a b", 0},
+		"48020a": {'H', 0, 0, "", 2, 0},
+		"670000000000000007000000000000000a000003e86a6f620a": {'g', 7, 10, "job", 1000, 0},
+		"62000000000000000a046a6f620a":                       {'b', 10, 0, "job", 4, 0},
+		"6b000000000000000a000075306a6f620a":                 {'k', 10, 0, "job", 30_000, 0},
+		"64000000000000000a016a6f620a":                       {'d', 10, 0, "job", 1, 0},
+		"68000000000000000a000000000000003300026a6f620a":     {'h', 10, 0x33, "job", 2, 0},
+		"6500000000000000076120620a":                         {'e', 7, 0, "a b", 0, 0},
 	} {
 		frame, _ := hex.DecodeString(text)
 		if got, consumed, err := decode(frame); got != expected || consumed != len(frame) || err != nil {
@@ -64,7 +64,7 @@ func TestAFrameIsDecodedWhenAllOfItIsThere(t *testing.T) {
 		}
 	}
 	got, consumed, err := decode(append(frame, "Lhost:1\n"...))
-	if err != nil || consumed != len(frame) || got != (reply{'A', 0x0a0a0a0a0a0a0a0a, 7, "k", 0}) {
+	if err != nil || consumed != len(frame) || got != (reply{'A', 0x0a0a0a0a0a0a0a0a, 7, "k", 0, 0}) {
 		t.Errorf("got %v, %d, %v", got, consumed, err)
 	}
 }

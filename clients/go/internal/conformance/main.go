@@ -29,6 +29,13 @@ type instruction struct {
 	Retry   bool   `json:"retry"`
 	Renew   bool   `json:"renew"`
 	MaxHold int    `json:"max_hold_s"`
+
+	Holder      string `json:"holder"`
+	ID          string `json:"id"`
+	Remember    int    `json:"remember_s"`
+	AtMostOnce  bool   `json:"at_most_once"`
+	RetryFailed bool   `json:"retry_failed"`
+	Fail        bool   `json:"fail"`
 }
 
 func (told instruction) options() ticketing.Options {
@@ -51,13 +58,15 @@ func (told instruction) options() ticketing.Options {
 }
 
 type outcome struct {
-	Call        string            `json:"call"`
-	Outcome     string            `json:"outcome"`
-	Token       string            `json:"token,omitempty"`
-	Tokens      map[string]string `json:"tokens,omitempty"`
-	Holders     *[]holder         `json:"holders,omitempty"`
-	RemainingMs int64             `json:"remaining_ms"`
-	Reason      string            `json:"reason,omitempty"`
+	Call    string            `json:"call"`
+	Outcome string            `json:"outcome"`
+	Token   string            `json:"token,omitempty"`
+	Tokens  map[string]string `json:"tokens,omitempty"`
+	Holders *[]holder         `json:"holders,omitempty"`
+	// RemainingMs is a number, or nil if there is none or the lease has no end.
+	RemainingMs any    `json:"remaining_ms"`
+	Label       string `json:"label,omitempty"`
+	Reason      string `json:"reason,omitempty"`
 }
 
 type holder struct {
@@ -83,6 +92,8 @@ type call struct {
 
 var output sync.Mutex
 
+var errWork = errors.New("the work failed")
+
 func report(what outcome) {
 	output.Lock()
 	defer output.Unlock()
@@ -95,6 +106,10 @@ func reportError(name string, err error) {
 	switch {
 	case errors.Is(err, context.Canceled):
 		said.Outcome = "cancelled"
+	case errors.Is(err, ticketing.ErrNotRecorded):
+		said.Outcome = "not_recorded"
+	case errors.Is(err, errWork):
+		said.Outcome = "failed"
 	case errors.Is(err, ticketing.ErrTimeout):
 		said.Outcome = "timed_out"
 	case errors.Is(err, ticketing.ErrUnsupported):
@@ -176,6 +191,56 @@ func watch(ctx context.Context, client *ticketing.Client, told instruction) {
 	reportError(told.Call, ctx.Err())
 }
 
+func stick(ctx context.Context, client *ticketing.Client, told instruction) {
+	var held ticketing.StickyGrant
+	var err error
+	if options := told.options(); told.Do == "renew_sticky" {
+		held, err = client.RenewSticky(ctx, told.Key, told.Holder, options.Lease)
+	} else {
+		if told.Lease == 0 {
+			options.Lease = ticketing.Forever
+		}
+		held, err = client.AcquireSticky(ctx, told.Key, told.Holder, options)
+	}
+	said := outcome{Call: told.Call, Outcome: "granted", Token: strconv.FormatUint(held.Token, 10)}
+	if held.Remaining != ticketing.Forever {
+		said.RemainingMs = held.Remaining.Milliseconds()
+	}
+	reportUnlessFailed(said, err)
+}
+
+func once(client *ticketing.Client, told instruction) {
+	options := ticketing.OnceOptions{
+		ID: told.ID, Remember: time.Duration(told.Remember) * time.Second, Wait: told.options().Wait, Label: told.Label,
+		AtMostOnce: told.AtMostOnce, RetryFailed: told.RetryFailed,
+	}
+	if options.Wait == 0 {
+		options.Wait = -1
+	}
+	result, err := client.Once(context.Background(), told.Key, options, func(context.Context, *ticketing.Ticket) error {
+		if report(outcome{Call: told.Call, Outcome: "working"}); told.Fail {
+			return errWork
+		}
+		return nil
+	})
+	said := outcome{Call: told.Call, Outcome: "ran"}
+	if !result.Ran {
+		said.Outcome, said.Label = "skipped", result.Label
+	}
+	reportUnlessFailed(said, err)
+}
+
+func reportUnlessFailed(said outcome, err error) {
+	switch {
+	case err == nil:
+		report(said)
+	case errors.Is(err, ticketing.ErrLockLost) && !errors.Is(err, ticketing.ErrNotRecorded):
+		report(outcome{Call: said.Call, Outcome: "lost"})
+	default:
+		reportError(said.Call, err)
+	}
+}
+
 func reportRelease(name string, released ticketing.ReleaseOutcome, remaining time.Duration, err error) {
 	switch {
 	case err != nil:
@@ -225,6 +290,17 @@ func main() {
 				released, err := client.Release(context.Background(), told.Key, told.Token)
 				reportRelease(told.Call, released, 0, err)
 			}()
+		case "acquire_sticky", "renew_sticky":
+			ctx, cancel := context.WithCancel(context.Background())
+			calls[told.Call] = &call{cancel: cancel}
+			go stick(ctx, client, told)
+		case "release_sticky":
+			go func() {
+				released, err := client.ReleaseSticky(context.Background(), told.Key, told.Holder, told.Token)
+				reportRelease(told.Call, released, 0, err)
+			}()
+		case "once":
+			go once(client, told)
 		case "cancel":
 			calls[told.Call].cancel()
 		}

@@ -37,7 +37,7 @@ public record AcquireOptions(
         Duration maxHold) {
     private static final int LEASE_SECONDS_MAX = 250;
 
-    /** A wait or a hold without end. Longer ones count as this, so that sums of times cannot overflow. */
+    /** A wait, a hold or a sticky lease without end. Longer ones count as this, so sums cannot overflow. */
     public static final Duration FOREVER = Duration.ofDays(36_500);
 
     /** An exclusive lock with a wait of 10 s and a lease of 30 s, and nothing else. */
@@ -53,7 +53,8 @@ public record AcquireOptions(
                     "maxWait must be 0 to 255 seconds, or longer after withRetry(), not " + maxWait);
         }
         if (lease.isNegative() || lease.isZero() || lease.compareTo(Duration.ofSeconds(LEASE_SECONDS_MAX)) > 0) {
-            throw new IllegalArgumentException("lease must be 1 to " + LEASE_SECONDS_MAX + " seconds, not " + lease);
+            throw new IllegalArgumentException(
+                    "lease must be 1 to " + LEASE_SECONDS_MAX + " seconds, or longer with acquireSticky, not " + lease);
         }
         if (workBudget.isNegative() || workBudget.compareTo(Duration.ofSeconds(wholeSeconds(lease))) > 0) {
             throw new IllegalArgumentException("workBudget must be 0 to the lease, not " + workBudget);

@@ -174,7 +174,9 @@ final class Acquires implements Session.AcquireEvents {
     void fail(Call.Acquire call, TicketingException exception) {
         TicketingException.Reason reason = exception.reason();
         // A timeout shows that the claim does not hold the key, and a forbidden call fails with each of its attempts.
-        boolean isFinal = reason == TicketingException.Reason.TIMEOUT || exception instanceof ForbiddenException;
+        // If the name holds the key, the call continues by name, and the claim is withdrawn.
+        boolean isFinal = reason == TicketingException.Reason.TIMEOUT || exception instanceof ForbiddenException
+                || exception.refusal == Cause.HELD_BY_NAME;
         boolean isUnserved =
                 reason == TicketingException.Reason.NO_LEADER || reason == TicketingException.Reason.NOT_CONNECTED;
         TicketingException told = exception;

@@ -37,6 +37,15 @@ interface Backend {
         return release(grant.key(), grant.token());
     }
 
+    /** Releases the sticky grant of a name. Token 0 matches any. */
+    CompletableFuture<ReleaseOutcome> releaseName(String key, String holder, long token);
+
+    /**
+     * Does a step. This is tried for {@code timeout} ns, or until the future is cancelled under the lock. It is refused
+     * with {@link Cause#ENDED} if its grant is not current.
+     */
+    CompletableFuture<Step.Result> step(Step step, long timeout);
+
     /** Notes that a ticket was made (1) or has ended (-1). */
     default void countTickets(int change) {}
 

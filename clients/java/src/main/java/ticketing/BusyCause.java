@@ -1,6 +1,6 @@
 package ticketing;
 
-/** The reason why a server is busy. It passes, so a retry may succeed. */
+/** The reason why a server is busy. A call that retries waits for all to pass, except {@link #STICKY_LIMIT}. */
 public enum BusyCause {
     /** A limit or the identity's quota is reached. */
     LIMIT,
@@ -8,4 +8,6 @@ public enum BusyCause {
     QUARANTINE,
     /** The leader's disk is full. */
     DISK_FULL,
+    /** The limit of 16,384 sticky locks and records of runs is reached. */
+    STICKY_LIMIT,
 }

@@ -19,19 +19,28 @@ abstract sealed class Call {
         this.keyBytes = Frames.keyBytes(key);
     }
 
-    /** Returns whether it must not be sent to an old leader. */
-    abstract boolean needsLevel2();
+    /** Returns the protocol level that it needs. */
+    abstract int level();
 
     /** Returns whether it waits for new credentials after a refusal. */
     abstract boolean isLasting();
 
     /**
      * What a caller asks for. {@code deadline} is the end of the call in ns, by the clock that ends calls. {@code
-     * options} has the whole wait, of which the deadline may leave less.
+     * options} has the whole wait, of which the deadline may leave less. {@code holder} is the name for which the grant
+     * is to become sticky, or empty.
      */
-    record AcquireRequest(String key, AcquireOptions options, long deadline) {
+    record AcquireRequest(String key, AcquireOptions options, long deadline, int level, String holder) {
         /** The time limit in ns of an immediate try, which the server answers at once. */
         private static final long IMMEDIATE_TIMEOUT = 5_000_000_000L;
+
+        AcquireRequest(String key, AcquireOptions options, long deadline) {
+            this(key, options, deadline, options.renew() || options.limit() > 1 ? 2 : 1, "");
+        }
+
+        AcquireRequest atLevel3(String name) {
+            return new AcquireRequest(key, options, deadline, 3, name);
+        }
 
         /** Returns the request of a call that starts now. */
         static AcquireRequest starting(String key, AcquireOptions options, long now) {
@@ -105,8 +114,8 @@ abstract sealed class Call {
         }
 
         @Override
-        boolean needsLevel2() {
-            return request.options().renew() || request.options().limit() > 1;
+        int level() {
+            return request.level();
         }
 
         @Override
@@ -141,6 +150,10 @@ abstract sealed class Call {
             RENEWAL(Reply.Renewed.class),
             /** A release by token and claim, or of all that a claim has. */
             WITHDRAWAL(Reply.Withdrawn.class),
+            NAME_RELEASE(Reply.Withdrawn.class),
+            STICK(Reply.Stuck.class),
+            BEGIN(Reply.Recorded.class),
+            FINISH(Reply.Recorded.class),
             /** A release by token alone. */
             RELEASE(Reply.Released.class),
             /** A release of token 0 that belongs to one session, such as its hello. */
@@ -205,22 +218,26 @@ abstract sealed class Call {
 
         /** Returns whether it is still sent while the client closes. */
         boolean isEnding() {
-            return kind == Kind.WITHDRAWAL || kind == Kind.RELEASE;
+            return mayEndGrant() || kind == Kind.RELEASE;
         }
 
         /** Returns whether it may end a grant. A ready check, which releases token 0, does not. */
         boolean mayEndGrant() {
-            return kind == Kind.WITHDRAWAL || token != 0;
+            return kind.answerType == Reply.Withdrawn.class || kind == Kind.FINISH || token != 0;
         }
 
         @Override
-        boolean needsLevel2() {
-            return kind.answerType != Reply.Released.class;
+        int level() {
+            return switch (kind) {
+                case RELEASE, CHECK -> 1;
+                case RENEWAL, WITHDRAWAL, LOOKUP, WATCH, TICKET_WATCH -> 2;
+                case NAME_RELEASE, STICK, BEGIN, FINISH -> 3;
+            };
         }
 
         @Override
         boolean isLasting() {
-            return mayEndGrant() || needsLevel2() && kind != Kind.LOOKUP;
+            return mayEndGrant() || level() > 1 && kind != Kind.LOOKUP;
         }
     }
 }

@@ -6,11 +6,14 @@ enum Cause {
     LIMIT("a limit or the identity's quota is reached"),
     QUARANTINE("the cluster is in quarantine after a recovery"),
     DISK_FULL("the leader's disk is full"),
-    FORBIDDEN("the identity lacks the right for this key, or the lease exceeds its maximum hold"),
+    FORBIDDEN("the identity lacks a right for this key (sticky, for a lease or record above 250 s),"
+            + " or the lease exceeds its maximum hold"),
     REPEATED("the request was repeated"),
     SUPERSEDED("the request was replaced or withdrawn"),
     ENDED("the grant has ended"),
-    SILENT("the client showed no sign of life");
+    SILENT("the client showed no sign of life"),
+    HELD_BY_NAME("the name holds the key"),
+    STICKY_LIMIT("the limit of 16,384 sticky locks and records of runs is reached");
 
     final String description;
 
@@ -30,7 +33,7 @@ enum Cause {
     TicketingException exception() {
         if (this == FORBIDDEN) return new ForbiddenException();
         TicketingException busy = new TicketingException(TicketingException.Reason.BUSY, description);
-        busy.busyCause = isPassing() ? BusyCause.valueOf(name()) : null;
+        busy.refusal = this;
         return busy;
     }
 }

@@ -5,6 +5,8 @@ import java.security.SecureRandom;
 
 /** Identifies one call to every leader. It is a secret, so it has no text form. */
 final class Claim {
+    static final Claim NONE = new Claim(new byte[16]);
+
     private static final SecureRandom RANDOM = new SecureRandom();
 
     private final byte[] bytes;

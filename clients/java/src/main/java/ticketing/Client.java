@@ -8,6 +8,7 @@ import java.time.Duration;
 import java.util.Collection;
 import java.util.List;
 import java.util.Map;
+import java.util.Objects;
 import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ExecutionException;
@@ -185,19 +186,13 @@ public sealed class Client implements Locker, AutoCloseable permits MemoryClient
     public <T, E extends Exception> T withLock(String key, AcquireOptions options, Work<T, E> work)
             throws E, InterruptedException {
         Ticket ticket = acquire(key, options);
-        LeaseWatch watch = new LeaseWatch(ticket);
         T done;
         try {
-            done = work.run(ticket);
+            done = LeaseWatch.run(ticket, work);
         } catch (Throwable failure) {
-            watch.end();
             Answers.beforeExit(ticket.startRelease());
-            if (!ticket.isLost()) throw failure;
-            TicketingException over = ticket.lease.lossException(TicketingException.Reason.LEASE_OVER);
-            over.addSuppressed(failure);
-            throw over;
+            throw failure;
         }
-        watch.end();
         // The work is done, so an interrupt must not end this wait. Without an answer the client's own clock decides.
         if (ticket.startRelease().exceptionally(unanswered -> null).join() != ReleaseOutcome.NOT_CURRENT) return done;
         throw ticket.lease.lossException(TicketingException.Reason.LOCK_LOST);
@@ -206,6 +201,63 @@ public sealed class Client implements Locker, AutoCloseable permits MemoryClient
     @Override
     public ReleaseOutcome release(String key, long token) throws InterruptedException {
         return Answers.await(backend.release(key, token));
+    }
+
+    /**
+     * Acquires {@code key} for the name {@code holder}. The lock outlives this process: {@code lease} replaces that of
+     * the options, and may be up to 366 days, or {@link AcquireOptions#FOREVER}. If the name holds the key already, the
+     * call returns the same token, extends the lease if that makes it longer, and replaces the label if the options have
+     * one. Two processes that use the same name both hold the lock.
+     *
+     * <p>It always retries. After {@code INDETERMINATE} or an interrupt the name may hold the key: repeat the call, or
+     * release by name.
+     */
+    public StickyGrant acquireSticky(String key, String holder, Duration lease, AcquireOptions options)
+            throws InterruptedException {
+        return Sticky.acquire(backend, key, holder, Objects.requireNonNull(lease), options);
+    }
+
+    /**
+     * Makes the name's lock last at least {@code lease} from now. This is tried for 5 s.
+     *
+     * @throws LockLostException if the name does not hold the key
+     */
+    public StickyGrant renewSticky(String key, String holder, Duration lease) throws InterruptedException {
+        return Sticky.renew(backend, key, holder, lease);
+    }
+
+    /** Renews the name's lock for its own lease. */
+    public StickyGrant renewSticky(String key, String holder) throws InterruptedException {
+        return renewSticky(key, holder, null);
+    }
+
+    /**
+     * Releases the name's lock if it has this token, so a delayed call cannot end a later grant of the same name. This is
+     * tried for 5 s.
+     */
+    public ReleaseOutcome releaseSticky(String key, String holder, long token) throws InterruptedException {
+        Frames.checkName(key, holder);
+        return Answers.await(backend.releaseName(key, holder, token));
+    }
+
+    /** Releases the name's lock, whatever its token. */
+    public ReleaseOutcome releaseSticky(String key, String holder) throws InterruptedException {
+        return releaseSticky(key, holder, 0);
+    }
+
+    /**
+     * Does {@code work} under the lock {@code key}, as {@link #withLock} does, unless the run has a record. Other callers
+     * wait, and then skip the run, or take over if the runner died.
+     *
+     * <p>The run is recorded when the work returns or throws. It is not recorded if the work was interrupted or the lock
+     * was lost. So a crash between the work and its record repeats the work, unless {@link OnceOptions#withAtMostOnce}
+     * is set. The work must not release its ticket.
+     *
+     * @throws NotRecordedException if the work was done, but may run again
+     */
+    public <T, E extends Exception> OnceResult<T> once(String key, OnceOptions options, Work<T, E> work)
+            throws E, InterruptedException {
+        return new Run(backend, key, options).perform(nesting, work);
     }
 
     /**

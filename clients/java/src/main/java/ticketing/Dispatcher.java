@@ -1,11 +1,13 @@
 package ticketing;
 
 import java.nio.ByteBuffer;
+import java.time.Duration;
 import java.util.ArrayList;
 import java.util.Collection;
 import java.util.HashSet;
 import java.util.LinkedHashSet;
 import java.util.List;
+import java.util.Optional;
 import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 import java.util.function.Function;
@@ -51,6 +53,7 @@ final class Dispatcher implements Backend, Session.Events {
     private long nextOwner = 1;
     private Time.Timer routeTimer;
     private boolean isClosing;
+    private boolean hasWarnedOfSingleMode;
     private int releases;
     private int tickets;
     private long submittedAt;
@@ -89,7 +92,7 @@ final class Dispatcher implements Backend, Session.Events {
 
     @Override
     public synchronized CompletableFuture<Renewal> renew(Grant grant, int leaseSeconds, long timeout) {
-        if (grant.claim() == null) return CompletableFuture.failedFuture(new UnsupportedException());
+        if (grant.claim() == null) return CompletableFuture.failedFuture(new UnsupportedException(2));
         byte[] key = Frames.keyBytes(grant.key());
         ObjLongConsumer<ByteBuffer> frame =
                 (out, owner) -> Frames.putRenew(out, leaseSeconds, owner, grant.token(), grant.claim(), key);
@@ -135,6 +138,44 @@ final class Dispatcher implements Backend, Session.Events {
         ObjLongConsumer<ByteBuffer> frame = (out, owner) -> Frames.putWithdraw(out, owner, token, claim, keyBytes);
         Call.Query query = new Call.Query(Call.Query.Kind.WITHDRAWAL, key, Session.RELEASE_ANSWER_TIMEOUT, frame);
         return askToEnd(query, RELEASE_TIMEOUT);
+    }
+
+    @Override
+    public synchronized CompletableFuture<ReleaseOutcome> releaseName(String key, String holder, long token) {
+        ObjLongConsumer<ByteBuffer> frame = (out, owner) -> Frames.putReleaseName(out, owner, token, key, holder);
+        Call.Query query = new Call.Query(Call.Query.Kind.NAME_RELEASE, key, Session.RELEASE_ANSWER_TIMEOUT, frame);
+        return askToEnd(query, RELEASE_TIMEOUT);
+    }
+
+    @Override
+    public synchronized CompletableFuture<Step.Result> step(Step step, long timeout) {
+        Call.Query.Kind kind =
+                switch (step.kind()) {
+                    case STICK -> Call.Query.Kind.STICK;
+                    case BEGIN, BEGIN_AT_MOST_ONCE -> Call.Query.Kind.BEGIN;
+                    case FINISH -> Call.Query.Kind.FINISH;
+                };
+        ObjLongConsumer<ByteBuffer> frame = (out, owner) -> Frames.putStep(out, owner, step);
+        return ask(new Call.Query(kind, step.key(), Session.RELEASE_ANSWER_TIMEOUT, frame), timeout, this::resultOf);
+    }
+
+    private Step.Result resultOf(Call.Query.Result result) {
+        if (result.answer() instanceof Reply.Recorded run) {
+            warnUnless(run.isDurable());
+            return new Step.Result(null, run.label());
+        }
+        Reply.Stuck stuck = (Reply.Stuck) result.answer();
+        warnUnless(stuck.isDurable());
+        Duration left = Duration.ofNanos(Math.max(0, stuck.leftMs() * 1_000_000 - time.read().since(result.sentAt())));
+        Optional<Duration> remaining = stuck.leftMs() < 0 ? Optional.empty() : Optional.of(left);
+        return new Step.Result(new StickyGrant(stuck.token(), remaining), null);
+    }
+
+    private void warnUnless(boolean isDurable) {
+        if (isDurable || hasWarnedOfSingleMode) return;
+        hasWarnedOfSingleMode = true;
+        Threads.warn("this server runs in single mode, so a restart forgets its sticky locks and the records of runs;"
+                + " a one-node cluster is the durable choice");
     }
 
     private CompletableFuture<ReleaseOutcome> askToEnd(Call.Query query, long timeout) {
@@ -266,7 +307,7 @@ final class Dispatcher implements Backend, Session.Events {
     public void fail(Call call, TicketingException failure) {
         if (call instanceof Call.Acquire acquire) acquires.fail(acquire, failure);
         if (!(call instanceof Call.Query query)) return;
-        boolean isUnknown = query.mayEndGrant() && (query.wasTried || query.session != null);
+        boolean isUnknown = (query.mayEndGrant() || query.level() == 3) && (query.wasTried || query.session != null);
         if (isUnknown) failure = new TicketingException(TicketingException.Reason.INDETERMINATE, failure.getMessage());
         query.answer.completeExceptionally(failure);
     }

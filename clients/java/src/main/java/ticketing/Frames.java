@@ -19,6 +19,7 @@ final class Frames {
     static final int LEVEL_2_FRAME_BYTES_MAX = 512;
 
     static final int LABEL_BYTES_MAX = 128;
+    static final int HOLDER_BYTES_MAX = 64;
     static final int WAIT_SECONDS_MAX = 255;
     static final int HOLDERS_MAX = 1024;
 
@@ -44,11 +45,21 @@ final class Frames {
      * @throws IllegalArgumentException if it is none
      */
     static byte[] keyBytes(String key) {
+        return wordBytes("key", key, KEY_BYTES_MAX);
+    }
+
+    /** Checks a key and the name of its holder in the same way. */
+    static void checkName(String key, String holder) {
+        keyBytes(key);
+        wordBytes("holder name", holder, HOLDER_BYTES_MAX);
+    }
+
+    static byte[] wordBytes(String what, String word, int max) {
         // A carriage return is nearly always left over from the end of a line.
-        if (key.chars().anyMatch(c -> c == ' ' || c == '\n' || c == '\r')) {
-            throw new IllegalArgumentException("a key must not contain a space or a line end");
+        if (word.chars().anyMatch(c -> c == ' ' || c == '\n' || c == '\r')) {
+            throw new IllegalArgumentException("a " + what + " must not contain a space or a line end");
         }
-        return encode("key", key, 1, KEY_BYTES_MAX);
+        return encode(what, word, 1, max);
     }
 
     /**
@@ -85,10 +96,31 @@ final class Frames {
     /** Appends the frame that asks for a lock under a claim. */
     static void putAcquire(
             ByteBuffer out, int wait, long owner, Call.AcquireRequest request, Claim claim, int attempt) {
-        out.put((byte) 'a').put((byte) wait).put((byte) request.leaseSeconds()).putLong(owner);
-        claim.put(out.putShort((short) request.options().limit())).putInt(attempt).put(keyBytes(request.key()));
-        String label = request.options().label();
-        if (!label.isEmpty()) out.put((byte) ' ').put(labelBytes(label));
+        out.put((byte) (request.holder().isEmpty() ? 'a' : 'n'));
+        out.put((byte) wait).put((byte) request.leaseSeconds()).putLong(owner);
+        claim.put(out.putShort((short) request.options().limit())).putInt(attempt);
+        putBody(out, request.key(), request.holder(), request.options().label());
+    }
+
+    static void putStep(ByteBuffer out, long owner, Step step) {
+        if (step.kind() == Step.Kind.STICK) out.put((byte) 's');
+        else out.put((byte) 'u').put((byte) step.kind().ordinal());
+        out.putInt((int) step.seconds()).putLong(owner);
+        if (step.grant() == null) Claim.NONE.put(out.putLong(0));
+        else step.grant().claim().put(out.putLong(step.grant().token()));
+        putBody(out, step.key(), step.name(), step.label());
+    }
+
+    static void putReleaseName(ByteBuffer out, long owner, long token, String key, String holder) {
+        putBody(out.put((byte) 'x').putLong(owner).putLong(token), key, holder);
+    }
+
+    /** Ends a frame with words that were checked, and leaves out those that are empty. */
+    private static void putBody(ByteBuffer out, String key, String... words) {
+        out.put(key.getBytes(StandardCharsets.UTF_8));
+        for (String word : words) {
+            if (!word.isEmpty()) out.put((byte) ' ').put(word.getBytes(StandardCharsets.UTF_8));
+        }
         out.put(NEWLINE);
     }
 
@@ -117,7 +149,7 @@ final class Frames {
         char op = (char) (in.get(start) & 0xff);
         int body = start + 1 + headerBytes(op);
         int end = body;
-        int max = op == 'H' || Character.isLowerCase(op) ? LEVEL_2_FRAME_BYTES_MAX : FRAME_BYTES_MAX;
+        int max = "HSU".indexOf(op) >= 0 || Character.isLowerCase(op) ? LEVEL_2_FRAME_BYTES_MAX : FRAME_BYTES_MAX;
         while (end < in.limit() && in.get(end) != NEWLINE && end - start <= max) end++;
         if (end - start > max) throw new MalformedFrameException("a frame is too long");
         if (end >= in.limit()) return null;
@@ -134,6 +166,8 @@ final class Frames {
             case 'b', 'd' -> 9;
             case 'k' -> 12;
             case 'h' -> 18;
+            case 'S' -> 25;
+            case 'U' -> 10;
             case 'M', 'L', 'E' -> 0;
             default -> throw new MalformedFrameException("unknown op " + (int) op);
         };
@@ -149,6 +183,7 @@ final class Frames {
                     case 'e' -> body.getBytes(StandardCharsets.UTF_8).length <= LABEL_BYTES_MAX;
                     case 'h' -> isKey(body) && in.getChar(header + 16) <= HOLDERS_MAX;
                     case 'A', 'g' -> isKey(body) && in.getLong(header) != 0;
+                    case 'U' -> isKey(body.split(" ", 2)[0]);
                     default -> isKey(body);
                 };
         if (!isValid) throw new MalformedFrameException("an invalid frame " + op);
@@ -160,6 +195,13 @@ final class Frames {
             case 'k' -> new Reply.Renewed(in.getLong(header), unsigned(in, header + 8), body);
             case 'd' -> new Reply.Withdrawn(in.getLong(header), in.get(header + 8) == 1, body);
             case 'h' -> new Reply.Holders(in.getLong(header), in.getLong(header + 8), in.getChar(header + 16), body);
+            case 'S' -> new Reply.Stuck(
+                    in.getLong(header), in.getLong(header + 8), in.getLong(header + 16), in.get(header + 24) == 1, body);
+            case 'U' -> {
+                String[] words = body.split(" ", 2);
+                String label = in.get(header + 8) == 0 ? null : words.length == 2 ? words[1] : "";
+                yield new Reply.Recorded(in.getLong(header), in.get(header + 9) == 1, words[0], label);
+            }
             case 'e' -> new Reply.Listed(new Holder(in.getLong(header), body));
             case 'T', 'B' -> new Reply.NotGranted(op == 'B', in.getLong(header), body);
             case 'R', 'N' -> new Reply.Released(op == 'R', in.getLong(header), body);

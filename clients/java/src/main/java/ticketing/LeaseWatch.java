@@ -6,6 +6,21 @@ final class LeaseWatch {
     private boolean isEnded;
     private boolean hasInterrupted;
 
+    /** Does work in this thread. If it fails after the loss of the lock, the loss is thrown instead. */
+    static <T, E extends Exception> T run(Ticket ticket, Locker.Work<T, E> work) throws E, InterruptedException {
+        LeaseWatch watch = new LeaseWatch(ticket);
+        try {
+            return work.run(ticket);
+        } catch (Throwable failure) {
+            if (!ticket.isLost()) throw failure;
+            TicketingException over = ticket.lease.lossException(TicketingException.Reason.LEASE_OVER);
+            over.addSuppressed(failure);
+            throw over;
+        } finally {
+            watch.end();
+        }
+    }
+
     LeaseWatch(Ticket ticket) {
         // In the timer's own thread: no pool, however busy, delays the interrupt.
         ticket.lease.loss.thenRun(this::interrupt);

@@ -1,11 +1,13 @@
 package ticketing;
 
+import java.time.Duration;
 import java.util.ArrayDeque;
 import java.util.HashMap;
 import java.util.LinkedHashMap;
 import java.util.LinkedHashSet;
 import java.util.List;
 import java.util.Map;
+import java.util.Optional;
 import java.util.Queue;
 import java.util.Set;
 import java.util.concurrent.CompletableFuture;
@@ -19,7 +21,26 @@ final class MemoryTable implements Backend {
     /** A server's default limit on the waiters of a key. */
     private static final int WAITERS_MAX = 2048;
 
-    private record Held(Grant grant, AcquireOptions options, Time.Timer expiry) {}
+    /** The name that holds the records of runs. */
+    private static final String RECORD_NAME = "once";
+
+    private static final class Held {
+        final int limit;
+        Grant grant;
+        String label;
+        Time.Timer expiry;
+
+        /** Null unless it is sticky. {@code seconds} is then the lease that last moved its deadline. */
+        String name;
+
+        long seconds;
+
+        Held(Grant grant, AcquireOptions options) {
+            this.grant = grant;
+            limit = options.limit();
+            label = options.label();
+        }
+    }
 
     private static final class Key {
         /** By token, in their order. */
@@ -33,12 +54,16 @@ final class MemoryTable implements Backend {
 
         boolean admits(Call.Acquire call) {
             return holders.size() < call.request.options().limit()
-                    && holders.values().stream().allMatch(held -> holders.size() < held.options().limit());
+                    && holders.values().stream().allMatch(held -> holders.size() < held.limit);
+        }
+
+        Held named(String name) {
+            if (name.isEmpty()) return null;
+            return holders.values().stream().filter(held -> name.equals(held.name)).findAny().orElse(null);
         }
 
         Listing listing() {
-            Stream<Holder> listed =
-                    holders.values().stream().map(held -> new Holder(held.grant().token(), held.options().label()));
+            Stream<Holder> listed = holders.values().stream().map(held -> new Holder(held.grant.token(), held.label));
             return new Listing(version, listed.toList());
         }
     }
@@ -96,9 +121,40 @@ final class MemoryTable implements Backend {
         Held held = key(grant.key()).holders.get(grant.token());
         if (held == null) return CompletableFuture.failedFuture(Cause.ENDED.exception());
         Renewal renewal = new Renewal(time.read(), leaseSeconds * 1_000_000_000L);
-        held.expiry().cancel();
-        hold(held.grant().renewed(renewal), held.options());
+        extend(held, renewal.lasts());
         return CompletableFuture.completedFuture(renewal);
+    }
+
+    @Override
+    public synchronized CompletableFuture<ReleaseOutcome> releaseName(String key, String holder, long token) {
+        Held held = key(key).named(holder);
+        // No grant has token 0.
+        return release(key, held != null && (token == 0 || token == held.grant.token()) ? held.grant.token() : 0);
+    }
+
+    @Override
+    public synchronized CompletableFuture<Step.Result> step(Step step, long timeout) {
+        if (isClosed) return closed();
+        Key key = key(step.key());
+        Held own = step.grant() == null ? null : key.holders.get(step.grant().token());
+        Held named = step.kind() == Step.Kind.STICK ? key.named(step.name()) : null;
+        if (own == null && named == null) return CompletableFuture.failedFuture(Cause.ENDED.exception());
+        if (step.kind() == Step.Kind.STICK) {
+            StickyGrant held = stick(named == null ? own : named, step.name(), step);
+            if (named != null && own != null) free(key, own.grant.token());
+            return CompletableFuture.completedFuture(new Step.Result(held, null));
+        }
+        AcquireOptions shortest = AcquireOptions.DEFAULT.withLease(Duration.ofSeconds(1));
+        var run = new Call.AcquireRequest(step.key() + "@" + step.name(), shortest, 0);
+        Held record = key(run.key()).named(RECORD_NAME);
+        if (record == null && !key(run.key()).holders.isEmpty()) {
+            return CompletableFuture.failedFuture(Cause.LIMIT.exception());
+        }
+        if (step.kind() == Step.Kind.FINISH || record == null && step.kind() == Step.Kind.BEGIN_AT_MOST_ONCE) {
+            stick(record == null ? hold(run) : record, RECORD_NAME, step);
+        }
+        if (step.kind() == Step.Kind.FINISH) free(key, own.grant.token());
+        return CompletableFuture.completedFuture(new Step.Result(null, record == null ? null : record.label));
     }
 
     @Override
@@ -132,7 +188,7 @@ final class MemoryTable implements Backend {
 
     synchronized boolean expire(String key) {
         List<Held> holders = List.copyOf(key(key).holders.values());
-        for (Held held : holders) expire(held.grant());
+        for (Held held : holders) expire(held.grant);
         return !holders.isEmpty();
     }
 
@@ -145,15 +201,43 @@ final class MemoryTable implements Backend {
         return keys.computeIfAbsent(name, absent -> new Key());
     }
 
-    private void hold(Grant grant, AcquireOptions options) {
-        Time.Timer expiry = time.after(grant.remaining(time.read()), () -> expire(grant));
-        key(grant.key()).holders.put(grant.token(), new Held(grant, options, expiry));
+    private Held hold(Call.AcquireRequest request) {
+        Held held = new Held(request.grant(++token, time.read(), null), request.options());
+        key(request.key()).holders.put(token, held);
+        key(request.key()).version++;
+        extend(held, 0);
+        return held;
+    }
+
+    /** Makes a grant last at least so many ns. Returns whether that moved its deadline. */
+    private boolean extend(Held held, long lasts) {
+        Grant former = held.grant;
+        held.grant = former.renewed(new Renewal(time.read(), lasts));
+        if (held.expiry != null) held.expiry.cancel();
+        held.expiry = time.after(held.grant.remaining(time.read()), () -> expire(held.grant));
+        return held.grant != former;
+    }
+
+    /** Gives a grant a name and the step's label, and extends it. */
+    private StickyGrant stick(Held held, String name, Step step) {
+        long seconds = step.seconds() == 0 ? held.seconds : step.seconds();
+        if (extend(held, seconds * 1_000_000_000L) || held.name == null) held.seconds = seconds;
+        held.name = name;
+        Key key = key(held.grant.key());
+        if (!step.label().isEmpty() && !step.label().equals(held.label)) {
+            held.label = step.label();
+            key.version++;
+            notifyWatches(key);
+        }
+        serve(key);
+        Duration left = Duration.ofNanos(held.grant.remaining(time.read()));
+        return new StickyGrant(held.grant.token(), held.seconds == Step.ENDLESS ? Optional.empty() : Optional.of(left));
     }
 
     private boolean free(Key key, long token) {
         Held held = key.holders.remove(token);
         if (held == null) return false;
-        held.expiry().cancel();
+        held.expiry.cancel();
         key.version++;
         serve(key);
         notifyWatches(key);
@@ -162,14 +246,16 @@ final class MemoryTable implements Backend {
 
     /** Grants the key to the waiters at the head of its queue, as far as the limits allow. */
     private void serve(Key key) {
+        for (Call.Acquire call : key.waiters.stream().filter(call -> key.named(call.request.holder()) != null).toList()) {
+            key.waiters.remove(call);
+            call.timer.cancel();
+            call.answer.completeExceptionally(Cause.HELD_BY_NAME.exception());
+        }
         while (!isClosed && !key.waiters.isEmpty() && key.admits(key.waiters.iterator().next())) {
             Call.Acquire call = key.waiters.iterator().next();
             key.waiters.remove(call);
             call.timer.cancel();
-            Grant grant = call.request.grant(++token, time.read(), null);
-            hold(grant, call.request.options());
-            key.version++;
-            call.answer.complete(grant);
+            call.answer.complete(hold(call.request).grant);
             notifyWatches(key);
         }
     }

@@ -27,6 +27,12 @@ sealed interface Reply {
     /** {@code d}. */
     record Withdrawn(long owner, boolean wasCurrent, String key) implements Answer {}
 
+    /** {@code S}. {@code leftMs} is -1 for no end. */
+    record Stuck(long owner, long token, long leftMs, boolean isDurable, String key) implements Answer {}
+
+    /** {@code U}. {@code label} is null if the run has no record. */
+    record Recorded(long owner, boolean isDurable, String key, String label) implements Answer {}
+
     /** {@code h}. So many {@link Listed} follow. */
     record Holders(long owner, long version, int count, String key) implements Answer {}
 

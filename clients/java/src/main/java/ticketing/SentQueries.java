@@ -141,8 +141,14 @@ final class SentQueries {
         query.overdue.cancel();
         if (query.call.kind.isWatch()) watches--;
         if (query.call.kind == Call.Query.Kind.RENEWAL) renewedAt = time.now();
-        if (answer instanceof Reply.Denied denied) query.call.answer.completeExceptionally(denied.cause().exception());
-        else query.call.answer.complete(new Call.Query.Result(answer, query.at, query.holders));
+        if (!(answer instanceof Reply.Denied denied)) {
+            query.call.answer.complete(new Call.Query.Result(answer, query.at, query.holders));
+        } else if (query.call.level() == 3 && query.call.wasTried && denied.cause().isPassing()) {
+            // A busy server has not looked at what an earlier try did.
+            events.fail(query.call, denied.cause().exception());
+        } else {
+            query.call.answer.completeExceptionally(denied.cause().exception());
+        }
     }
 
     private void suspect(Sent query) {

@@ -152,8 +152,8 @@ final class Session {
         Iterator<Call> calls = queue.iterator();
         while (legacy.isNegotiated() && out.remaining() > Frames.LEVEL_2_FRAME_BYTES_MAX && calls.hasNext()) {
             Call call = calls.next();
-            if (call.needsLevel2() && level < 2) {
-                failures.add(() -> events.fail(call, new UnsupportedException()));
+            if (call.level() > Math.max(1, level)) {
+                failures.add(() -> events.fail(call, new UnsupportedException(call.level())));
             } else if (call instanceof Call.Query query && queries.hasRoomFor(query)) {
                 queries.put(out, query, at);
             } else if (call instanceof Call.Query) {
@@ -302,7 +302,7 @@ final class Session {
             case "no_leader" -> endRefused(null);
             case "not_active" -> end(new DisconnectReason(DisconnectReason.Kind.REFUSED));
             case "auth_failed" -> end(new DisconnectReason(DisconnectReason.Kind.AUTH));
-            case "bad_op", "bad_lease", "bad_key", "line_too_long", "bad_limit", "bad_claim", "bad_label" ->
+            case "bad_op", "bad_lease", "bad_key", "line_too_long", "bad_limit", "bad_claim", "bad_label", "bad_holder" ->
                     end(new DisconnectReason(DisconnectReason.Kind.PROTOCOL, reason));
             // A newer server may have new reasons. They refuse nothing. Nor does "bad_request", which
             // comes when the link or this process stood still inside a frame.

@@ -4,7 +4,7 @@ import java.util.Optional;
 
 /** A call did not do what was asked. Its subclasses single out special cases of a reason. */
 public sealed class TicketingException extends RuntimeException
-        permits ForbiddenException, LockLostException, UnsupportedException {
+        permits ForbiddenException, LockLostException, NotRecordedException, UnsupportedException {
     private static final long serialVersionUID = 1L;
 
     /** The reasons, told apart by what a caller does about them. */
@@ -37,8 +37,8 @@ public sealed class TicketingException extends RuntimeException
         /** No server accepts the auth token. */
         AUTH(true, "the auth token was refused"),
         /**
-         * The other end does not speak the protocol, or {@linkplain UnsupportedException not its level 2}, or its
-         * certificate is not accepted.
+         * The other end does not speak the protocol, or {@linkplain UnsupportedException not the level that is
+         * needed}, or its certificate is not accepted.
          */
         PROTOCOL(true, "the server does not speak the protocol"),
         /** This client has too many calls under way. Nothing was sent. */
@@ -58,8 +58,8 @@ public sealed class TicketingException extends RuntimeException
     /** The reason. */
     private final Reason reason;
 
-    /** Null unless a busy server gave one. */
-    BusyCause busyCause;
+    /** Null unless a server gave one. */
+    Cause refusal;
 
     TicketingException(Reason reason) {
         this(reason, null);
@@ -83,7 +83,9 @@ public sealed class TicketingException extends RuntimeException
 
     /** Returns why the server was busy, if it reported that. */
     public Optional<BusyCause> busyCause() {
-        return Optional.ofNullable(busyCause);
+        return Optional.ofNullable(refusal)
+                .filter(cause -> cause.isPassing() || cause == Cause.STICKY_LIMIT)
+                .map(cause -> BusyCause.valueOf(cause.name()));
     }
 
     /**

@@ -93,26 +93,83 @@ public final class Conformance {
             case "remaining" -> report(call, "remaining", HELD.get(call).remainingMs());
             case "release" -> release(call, HELD.get(call));
             case "release_token" -> releaseToken(client, call, told);
+            case "acquire_sticky", "renew_sticky", "release_sticky", "once" -> {
+                Thread thread = Threads.background("call", () -> block(client, call, told));
+                CANCELLATIONS.put(call, thread::interrupt);
+                thread.start();
+            }
             case "cancel" -> CANCELLATIONS.get(call).run();
             default -> report(call, "unsupported", "");
         }
     }
 
+    /** Carries out a call that blocks. */
+    private static void block(Client client, String call, Map<String, String> told) {
+        String key = told.get("key");
+        String holder = told.get("holder");
+        Duration lease = seconds(told, "lease_s");
+        try {
+            switch (told.get("do")) {
+                case "acquire_sticky" -> {
+                    told.putAll(Map.of("lease_s", "1", "retry", "true"));
+                    reportSticky(call, client.acquireSticky(key, holder, lease, options(told)));
+                }
+                case "renew_sticky" -> reportSticky(
+                        call,
+                        told.containsKey("lease_s") ? client.renewSticky(key, holder, lease) : client.renewSticky(key, holder));
+                case "release_sticky" -> {
+                    long token = Long.parseUnsignedLong(told.getOrDefault("token", "0"));
+                    reportRelease(call, client.releaseSticky(key, holder, token), "");
+                }
+                default -> once(client, call, told);
+            }
+        } catch (InterruptedException interrupted) {
+            report(call, "cancelled", "");
+        } catch (IOException failed) {
+            report(call, "failed", "");
+        } catch (NotRecordedException | LockLostException failure) {
+            report(call, failure instanceof LockLostException ? "lost" : "not_recorded", "");
+        } catch (TicketingException failure) {
+            reportFailure(call, failure);
+        } catch (IllegalArgumentException invalid) {
+            report(call, "refused", ",\"reason\":" + quoted(invalid.getMessage()));
+        }
+    }
+
+    private static void reportSticky(String call, StickyGrant held) {
+        Long left = held.remaining().map(Duration::toMillis).orElse(null);
+        report(call, "granted", ",\"token\":" + quoted(held.token()) + ",\"remaining_ms\":" + left);
+    }
+
+    private static void once(Client client, String call, Map<String, String> told)
+            throws IOException, InterruptedException {
+        OnceOptions options = OnceOptions.id(told.get("id")).withRemember(seconds(told, "remember_s"))
+                .withMaxWait(seconds(told, "wait_s")).withLabel(told.getOrDefault("label", ""));
+        if (Boolean.parseBoolean(told.get("at_most_once"))) options = options.withAtMostOnce();
+        if (Boolean.parseBoolean(told.get("retry_failed"))) options = options.withRetryFailed();
+        OnceResult<?> result = client.once(told.get("key"), options, ticket -> {
+            report(call, "working", "");
+            if (Boolean.parseBoolean(told.get("fail"))) throw new IOException("the work failed");
+            return null;
+        });
+        report(call, result.ran() ? "ran" : "skipped", result.ran() ? "" : ",\"label\":" + quoted(result.label()));
+    }
+
+    private static Duration seconds(Map<String, String> told, String name) {
+        String value = told.getOrDefault(name, "null");
+        return value.equals("null") ? AcquireOptions.FOREVER : Duration.ofSeconds(Long.parseLong(value));
+    }
+
     private static AcquireOptions options(Map<String, String> told) {
-        Function<String, Duration> seconds =
-                name -> {
-                    String value = told.getOrDefault(name, "null");
-                    return value.equals("null") ? AcquireOptions.FOREVER : Duration.ofSeconds(Long.parseLong(value));
-                };
         return new AcquireOptions(
-                seconds.apply("wait_s"),
-                seconds.apply("lease_s"),
+                seconds(told, "wait_s"),
+                seconds(told, "lease_s"),
                 Duration.ZERO,
                 Boolean.parseBoolean(told.get("retry")),
                 told.getOrDefault("label", "").replace("\\n", "\n"),
                 Integer.parseInt(told.getOrDefault("limit", "1")),
                 Boolean.parseBoolean(told.get("renew")),
-                seconds.apply("max_hold_s"));
+                seconds(told, "max_hold_s"));
     }
 
     private static <T> void hold(String call, CompletableFuture<T> asked, Function<T, Held> wrap) {

@@ -17,11 +17,11 @@ public class MemoryTest {
     private static final AcquireOptions LONG =
             AcquireOptions.DEFAULT.withMaxWait(Duration.ofSeconds(60)).withLease(Duration.ofSeconds(240));
 
-    private interface Case {
+    interface Case {
         void run(Client client) throws Exception;
     }
 
-    private static void onBoth(Case check) throws Exception {
+    static void onBoth(Case check) throws Exception {
         try (Client client = new MemoryClient()) {
             check.run(client);
         }

@@ -92,7 +92,7 @@ final class Peer implements Link {
         for (Holder holder : holders) say('e', holder.label(), holder.token());
     }
 
-    private void send(byte[] frame) {
+    void send(byte[] frame) {
         session.received(ByteBuffer.wrap(frame));
     }
 

@@ -17,19 +17,21 @@ record Request(
         int attempt,
         String label) {
     static int headerBytes(int op) {
-        return Map.of('A', 10, 'R', 8, 'a', 32, 'r', 33, 'w', 32, 'o', 17, 'p', 0).get((char) op);
+        return Map.of('A', 10, 'R', 8, 'a', 32, 'r', 33, 'w', 32, 'o', 17, 'p', 0, 'n', 32, 's', 36, 'u', 37).get((char) op);
     }
 
     /** Takes the next frame, which must be whole, out of {@code in}. */
     static Request take(ByteBuffer in) {
         char op = (char) in.get();
-        int waitSeconds = isAmong(op, "Aao") ? in.get() & 0xff : 0;
-        int lease = isAmong(op, "Aar") ? in.get() & 0xff : 0;
+        int waitSeconds = isAmong(op, "Aano") ? in.get() & 0xff : 0;
+        int lease = isAmong(op, "Aanr") ? in.get() & 0xff : 0;
+        if (op == 'u') in.get();
+        if (isAmong(op, "su")) lease = in.getInt();
         long owner = isAmong(op, "Rp") ? 0 : in.getLong();
-        long token = isAmong(op, "Rrwo") ? in.getLong() : 0;
-        int limit = op == 'a' ? in.getShort() : 0;
-        String claim = isAmong(op, "arw") ? in.getLong() + "/" + in.getLong() : "";
-        int attempt = op == 'a' ? in.getInt() : 0;
+        long token = isAmong(op, "Rrwosu") ? in.getLong() : 0;
+        int limit = isAmong(op, "an") ? in.getShort() : 0;
+        String claim = isAmong(op, "anrwsu") ? in.getLong() + "/" + in.getLong() : "";
+        int attempt = isAmong(op, "an") ? in.getInt() : 0;
         int start = in.position();
         while (in.get() != '\n') {}
         String[] body = new String(in.array(), start, in.position() - 1 - start, StandardCharsets.UTF_8).split(" ", 2);

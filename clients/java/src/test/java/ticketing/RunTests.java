@@ -20,6 +20,7 @@ public final class RunTests {
                     RandomTest.class,
                     ClientTest.class,
                     MemoryTest.class,
+                    StickyTest.class,
                     RuntimeTest.class);
 
     private RunTests() {}

@@ -1,0 +1,10 @@
+package ticketing;
+
+/**
+ * The result of {@link Client#once}.
+ *
+ * @param ran true if this call did the work, false if it skipped a run that has a record
+ * @param value what the work returned, or null if it was skipped
+ * @param label that of the run's record: who ran it, and how it ended
+ */
+public record OnceResult<T>(boolean ran, T value, String label) {}

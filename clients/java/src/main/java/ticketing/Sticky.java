@@ -1,0 +1,91 @@
+package ticketing;
+
+import java.time.Duration;
+import java.util.concurrent.CompletableFuture;
+
+/**
+ * The calls for sticky locks.
+ *
+ * <p>It handles a caller that dies in the queue or is interrupted: an acquire first gets an ordinary short grant under a
+ * claim, and only then converts it. A withdrawal goes by that claim, which a converted grant no longer has.
+ */
+final class Sticky {
+    private static final Duration SHORT_LEASE = Duration.ofSeconds(10);
+
+    private Sticky() {}
+
+    static StickyGrant acquire(Backend backend, String key, String holder, Duration lease, AcquireOptions options)
+            throws InterruptedException {
+        if (options.renew() || !options.workBudget().isZero()) {
+            throw new IllegalArgumentException("a sticky lock takes neither renewal nor a work budget");
+        }
+        Step byName = byName(key, holder, options.label(), lease);
+        Time time = backend.time();
+        AcquireOptions brief = options.withLease(SHORT_LEASE).withRetry();
+        Call.AcquireRequest request = Call.AcquireRequest.starting(key, brief, time.now()).atLevel3(holder);
+        for (long timeout = request.deadline() - time.now(); ; timeout = stepTimeout(request, time)) {
+            Step.Result held = await(backend, byName, timeout);
+            if (held != null) return held.held();
+            if (time.now() >= request.deadline()) throw new TicketingException(TicketingException.Reason.TIMEOUT);
+            held = convert(backend, request, byName);
+            if (held != null) return held.held();
+        }
+    }
+
+    /** {@code lease} is null for the grant's own. */
+    static StickyGrant renew(Backend backend, String key, String holder, Duration lease) throws InterruptedException {
+        Step.Result held = await(backend, byName(key, holder, "", lease), Backend.RELEASE_TIMEOUT);
+        if (held != null) return held.held();
+        throw new LockLostException(TicketingException.Reason.LEASE_OVER, key, holder + " does not hold it");
+    }
+
+    /** Does a step. Returns null if its grant is not current. */
+    static Step.Result await(Backend backend, Step step, long timeout) throws InterruptedException {
+        if (Thread.interrupted()) throw new InterruptedException();
+        CompletableFuture<Step.Result> answer = backend.step(step, timeout);
+        try {
+            return Answers.await(answer);
+        } catch (TicketingException failure) {
+            if (failure.refusal == Cause.ENDED) return null;
+            throw failure;
+        } finally {
+            synchronized (backend) {
+                answer.cancel(false);
+            }
+        }
+    }
+
+    /** Acquires a short grant and makes it sticky. Returns null if the call must start over. */
+    private static Step.Result convert(Backend backend, Call.AcquireRequest request, Step byName)
+            throws InterruptedException {
+        Call.Acquire call = backend.acquire(request);
+        Grant grant = null;
+        try {
+            grant = Answers.await(call.answer);
+            Step convert = new Step(Step.Kind.STICK, call.key, byName.name(), byName.label(), byName.seconds(), grant);
+            return await(backend, convert, stepTimeout(request, backend.time()));
+        } catch (InterruptedException interrupted) {
+            backend.abandon(call);
+            throw interrupted;
+        } catch (TicketingException failure) {
+            if (failure.refusal == Cause.HELD_BY_NAME) return null;
+            if (grant == null) throw failure;
+            backend.abandon(call);
+            if (failure.isDefinitive()) throw failure;
+            String advice = "the name may hold the key; repeat the call, or release by name";
+            throw new TicketingException(TicketingException.Reason.INDETERMINATE, failure.getMessage(), advice);
+        }
+    }
+
+    /** Leaves time for the step after an answer that came at the end of the wait. */
+    private static long stepTimeout(Call.AcquireRequest request, Time time) {
+        return Math.max(request.deadline() - time.now(), Backend.RELEASE_TIMEOUT);
+    }
+
+    private static Step byName(String key, String holder, String label, Duration lease) {
+        Frames.checkName(key, holder);
+        boolean isEndless = lease != null && lease.compareTo(AcquireOptions.FOREVER) >= 0;
+        long seconds = isEndless ? Step.ENDLESS : lease == null ? 0 : Step.seconds("a sticky lease with an end", lease);
+        return new Step(Step.Kind.STICK, key, holder, label, seconds, null);
+    }
+}
