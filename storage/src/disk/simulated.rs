@@ -1,9 +1,9 @@
 //! A disk in memory that knows which bytes are durable, for tests.
 //!
 //! A power cut can come at any operation of any thread. Of the unsynced writes it keeps each sector
-//! (512 bytes) or loses it, at random. Some cuts also leave garbage in whole blocks that those writes
-//! touch, whatever was durable there. Of the unsynced creations, renames and removals it keeps all
-//! up to some point.
+//! (512 bytes) or loses it, at random. Some cuts also leave garbage in whole blocks that those
+//! writes touch, whatever was durable there. Of the unsynced creations, renames and removals it
+//! keeps all up to some point.
 //!
 //! A block is one sector unless a test asks for more, to suit the small segments of simulations.
 

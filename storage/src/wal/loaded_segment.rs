@@ -144,8 +144,8 @@ impl LoadedSegment {
         })
     }
 
-    /// Returns true if nothing but the first part of a padding record is between `end` and the end of
-    /// its block.
+    /// Returns true if nothing but the first part of a padding record is between `end` and the end
+    /// of its block.
     pub(crate) fn is_padded(&self, end: End, block_bytes: usize) -> bool {
         let mut expected = Vec::new();
         let padded = padding::fill(&mut expected, &self.segment, end, block_bytes);

@@ -14,9 +14,9 @@
 //! [metadata](crate::metadata) changes.
 //!
 //! The file has two checksummed slots in different disk blocks. A power cut may leave garbage in
-//! each block that is not synced, so the writes stay in one slot until a sync has covered the last of
-//! them, and only then move to the other. One slot is therefore always whole. A slot has no version:
-//! each start writes it anew, so its version is that of the directory.
+//! each block that is not synced, so the writes stay in one slot until a sync has covered the last
+//! of them, and only then move to the other. One slot is therefore always whole. A slot has no
+//! version: each start writes it anew, so its version is that of the directory.
 
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};

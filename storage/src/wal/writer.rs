@@ -220,10 +220,11 @@ impl Writer {
 
     /// Moves on to a new segment from a recovered log that ends without padding.
     ///
-    /// A full disk whose reserve is used up has no file for one, and only a purge, which is a record
-    /// too, brings one back. The block is then padded in place. After a torn write that is safe,
-    /// because no caller has seen the block's records yet and the watermark does not cover them.
-    /// For the log of an earlier release it is one more write of the kind that the release made.
+    /// A full disk whose reserve is used up has no file for one, and only a purge, which is a
+    /// record too, brings one back. The block is then padded in place. After a torn write that is
+    /// safe, because no caller has seen the block's records yet and the watermark does not cover
+    /// them. For the log of an earlier release it is one more write of the kind that the release
+    /// made.
     pub(crate) fn leave_unpadded_block(&mut self) -> Result<(), Error> {
         let error = match self.pool.take(self.segment.number + 1) {
             Ok(segment) => return self.begin(segment),

@@ -350,7 +350,8 @@ async fn reading_goes_on_while_segments_are_purged_and_recycled() {
     assert!(reading.await.unwrap() > 10);
     drop((log, storage));
     // 30 to 80 entries are live, each in one of the 7 blocks of a segment: at most 13 segments. Two
-    // more may wait to be recycled and one is kept ready, then there are the reserve and the watermark.
+    // more may wait to be recycled and one is kept ready, then there are the reserve and the
+    // watermark.
     let names = std::fs::read_dir(dir.path().join("wal")).unwrap();
     let names: Vec<_> = names.map(|file| file.unwrap().file_name()).collect();
     assert!(names.len() <= 17 + storage::SPARE_SEGMENTS, "{names:?}");

@@ -1,4 +1,4 @@
-//! What a server replies to the frames of level 2, as facts of its [`surface`](super::surface).
+//! Lists the replies to the frames of level 2, as facts of the [`surface`](super::surface).
 
 use super::surface::Facts;
 use crate::harness::claims::{Claiming, Session, renew, watch, withdraw};

@@ -1,4 +1,4 @@
-//! What a server replies over its HTTP API, as facts of its [`surface`](super::surface).
+//! Lists the replies of the HTTP API, as facts of the [`surface`](super::surface).
 
 use serde_json::Value;
 

@@ -5,8 +5,8 @@
 //! sequence number begins, and does so at many places. The log must then have exactly what was
 //! written to it.
 //!
-//! A write fills its last block with padding, so the test puts the forged record back. It would stay
-//! behind a write that ends with a block, and in the log of an earlier release.
+//! A write fills its last block with padding, so the test puts the forged record back. It would
+//! stay behind a write that ends with a block, and in the log of an earlier release.
 
 use support::format_version::VERSION_MIN;
 
