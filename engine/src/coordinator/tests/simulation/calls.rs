@@ -8,7 +8,7 @@
 
 mod sticky;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use fastrand::Rng;
 use wire::level3::{self, Cause, Claim, Limit, Renew, Reply, Request, Version, Watch, Withdraw};
@@ -43,6 +43,10 @@ struct Life {
     is_sticky: bool,
     /// The claim under which each grant was made.
     claims: BTreeMap<Token, Claim>,
+    /// The grants that have become sticky.
+    stuck: BTreeSet<Token>,
+    /// The tokens that a session or an operator has asked to release.
+    released: BTreeSet<Token>,
     /// The sessions that are open, and their nodes.
     sessions: BTreeMap<SessionId, usize>,
     /// Numbers sessions and owners.
@@ -80,6 +84,8 @@ impl Life {
             keys,
             is_sticky,
             claims: BTreeMap::new(),
+            stuck: BTreeSet::new(),
+            released: BTreeSet::new(),
             rng,
             world,
             witness: Witness::new(cap),
@@ -306,6 +312,14 @@ impl Life {
     }
 
     fn handle(&mut self, event: Event) {
+        if let Event::Request {
+            request: Request::Release(Release { token, .. }),
+            ..
+        }
+        | Event::ForcedRelease { token, .. } = &event
+        {
+            self.released.insert(*token);
+        }
         let effects = self.world.handle(event);
         self.observe(effects);
     }
@@ -354,6 +368,7 @@ impl Life {
         if let Some((batch, applied)) = entry.batch.filter(|_| entry.is_first) {
             self.witness.observe(entry.made_at, &batch, &applied);
             for (command, outcome) in batch.commands.iter().zip(&applied.outcomes) {
+                self.check_stays(command, outcome);
                 let attempt = outcome.attempt();
                 assert!(
                     !matches!(attempt, Some(Attempt::Held(_))),

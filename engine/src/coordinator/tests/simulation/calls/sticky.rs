@@ -7,7 +7,7 @@ use wire::{Key, Owner};
 
 use super::{Asked, Life, MILLISECOND};
 use crate::coordinator::Event;
-use crate::lock_table::Stamp;
+use crate::lock_table::{Command, Outcome, Stamp};
 
 /// The ids of runs.
 const IDS: [&str; 2] = ["1", "2"];
@@ -151,6 +151,21 @@ impl Life {
                 },
             ) => cause.as_str(),
             (request, reply) => panic!("{reply:?} is no answer to {request:?}"),
+        }
+    }
+
+    /// Checks that the coordinator ends no sticky grant by a release of its own.
+    pub(super) fn check_stays(&mut self, command: &Command, outcome: &Outcome) {
+        match (command, outcome) {
+            (_, Outcome::Changed(Ok(change))) => {
+                self.stuck
+                    .extend(change.sticky.as_ref().map(|lock| lock.grant.token));
+            }
+            (Command::Release { token, .. }, Outcome::Released { .. }) => {
+                let is_asked = !self.stuck.contains(token) || self.released.contains(token);
+                assert!(is_asked, "{command:?} ends a sticky grant");
+            }
+            _ => {}
         }
     }
 
