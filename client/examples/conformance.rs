@@ -10,7 +10,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use ticketing_client::{Acquire, Client, Error, Holder, ReleaseOutcome, Ticket, Token};
+use ticketing_client::{
+    Acquire, Client, Error, FOREVER, Holder, Once, OnceOutcome, ReleaseOutcome, StickyGrant,
+    Ticket, Token,
+};
 use tokio::sync::mpsc::{self, UnboundedReceiver};
 use tokio::task::JoinSet;
 
@@ -42,6 +45,10 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
             "acquire_all" => tokio::spawn(acquire_all(client, name, instruction, orders)),
             "watch" => tokio::spawn(watch(client, name, instruction, orders)),
             "release_token" => tokio::spawn(release_token(client, name, instruction)),
+            "acquire_sticky" | "renew_sticky" | "release_sticky" => {
+                tokio::spawn(sticky(client, name, instruction, orders))
+            }
+            "once" => tokio::spawn(once(client, name, instruction)),
             _ => {
                 // A call that has ended by itself needs no more instructions.
                 let send = |call: &mpsc::UnboundedSender<_>| call.send(instruction["do"].clone());
@@ -173,6 +180,71 @@ async fn release_token(client: Client, call: String, instruction: Value) {
     report_release(&client, &call, client.release(text("key"), token).await);
 }
 
+async fn sticky(client: Client, call: String, instruction: Value, mut orders: Orders) {
+    let text = |name: &str| instruction[name].as_str();
+    let seconds = |name: &str| instruction[name].as_u64().map(Duration::from_secs);
+    let (key, holder) = (text("key").expect("a key"), text("holder").expect("a name"));
+    let granted = match text("do") {
+        Some("release_sticky") => {
+            let token = text("token").map(|token| Token::new(token.parse().expect("a token")));
+            return report_release(
+                &client,
+                &call,
+                client.release_sticky(key, holder, token).await,
+            );
+        }
+        Some("renew_sticky") => client.renew_sticky(key, holder, seconds("lease_s")).await,
+        _ => {
+            let mut request =
+                client.acquire_sticky(key, holder, seconds("lease_s").unwrap_or(FOREVER));
+            if let Some(label) = text("label") {
+                request = request.label(label);
+            }
+            tokio::select! {
+                _ = orders.recv() => return report(&call, "cancelled", json!({})),
+                granted = request.wait(seconds("wait_s").unwrap_or(Duration::MAX)) => granted,
+            }
+        }
+    };
+    match granted {
+        Ok(StickyGrant {
+            token, remaining, ..
+        }) => {
+            let left = remaining.map(|left| left.as_millis() as u64);
+            report(
+                &call,
+                "granted",
+                json!({ "token": token.to_string(), "remaining_ms": left }),
+            );
+        }
+        Err(error) => report_error(&client, &call, &error),
+    }
+}
+
+async fn once(client: Client, call: String, instruction: Value) {
+    let text = |name: &str| instruction[name].as_str().expect("a string");
+    let seconds = |name: &str| Duration::from_secs(instruction[name].as_u64().expect("a number"));
+    let mut once = Once::id(text("id")).label(text("label"));
+    once = once.remember(seconds("remember_s")).wait(seconds("wait_s"));
+    if instruction["at_most_once"] == true {
+        once = once.at_most_once();
+    }
+    if instruction["retry_failed"] == true {
+        once = once.retry_failed();
+    }
+    // The work's own error is `None`.
+    let work = async |_: &Ticket| {
+        report(&call, "working", json!({}));
+        (instruction["fail"] != true).then_some(()).ok_or(None)
+    };
+    match client.once(text("key"), once, work).await {
+        Ok(OnceOutcome::Ran(())) => report(&call, "ran", json!({})),
+        Ok(OnceOutcome::Skipped(by)) => report(&call, "skipped", json!({ "label": by.as_str() })),
+        Err(None) => report(&call, "failed", json!({})),
+        Err(Some(error)) => report_error(&client, &call, &error),
+    }
+}
+
 fn report_release(client: &Client, call: &str, outcome: Result<ReleaseOutcome, Error>) {
     match outcome {
         Ok(ReleaseOutcome::Released) => report(call, "released", json!({})),
@@ -186,7 +258,9 @@ fn report_release(client: &Client, call: &str, outcome: Result<ReleaseOutcome, E
 fn report_error(client: &Client, call: &str, error: &Error) {
     let outcome = match error {
         Error::Timeout => "timed_out",
-        Error::Busy => "busy",
+        Error::Busy | Error::StickyLimit => "busy",
+        Error::NotRecorded(_) => "not_recorded",
+        error if error.is_lock_lost() => "lost",
         Error::Forbidden => "forbidden",
         Error::Unsupported => "old_server",
         error if error.is_definitive() => "refused",

@@ -39,8 +39,8 @@ impl Client {
     /// # use ticketing_client::*;
     /// # async fn example(client: Client) -> Result<(), Error> {
     /// let migrate = async |ticket: &Ticket| Ok::<_, Error>(ticket.token());
-    /// if let OnceOutcome::Skipped(record) = client.once("migrate", Once::id("v2"), migrate).await? {
-    ///     println!("done before: {record}");
+    /// if let OnceOutcome::Skipped(by) = client.once("migrate", Once::id("v2"), migrate).await? {
+    ///     println!("done before: {by}");
     /// }
     /// # Ok(()) }
     /// ```

@@ -1,10 +1,12 @@
 //! The server that users get for their own tests.
 
+use std::time::UNIX_EPOCH;
+
 use tokio::time::sleep;
 
 use super::*;
 use crate::testing::{Fault, Server};
-use crate::{BusyCause, Loss, ReleaseOutcome};
+use crate::{BusyCause, FOREVER, Loss, Once, OnceOutcome, ReleaseOutcome};
 
 #[tokio::test(start_paused = true)]
 async fn leases_expire_unless_renewed_and_a_long_wait_keeps_its_place() {
@@ -68,6 +70,70 @@ async fn an_injected_failure_ends_one_call_and_is_outlasted_by_one_that_retries(
     let ticket = request.retry().await.unwrap();
     assert_eq!(ticket.token(), Token::new(3));
     assert_eq!(server.holders("k").len(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_sticky_lock_ends_with_its_lease_and_a_record_is_forgotten() {
+    let server = Server::new();
+    let (client, hour) = (server.client().unwrap(), ms(3_600_000));
+    client.acquire_sticky("k", "me", hour).await.unwrap();
+    client
+        .acquire_sticky("endless", "me", FOREVER)
+        .await
+        .unwrap();
+    let once = Once::per(hour).at(UNIX_EPOCH + 7 * hour - ms(1));
+    let ran = client.once("job", once, async |_| Ok::<_, Error>(())).await;
+    assert_eq!(ran.unwrap(), OnceOutcome::Ran(()));
+    let held = || ["k", "job@6", "endless"].map(|key| server.holders(key).len());
+    for (pause, expected) in [
+        (hour - ms(1), [1, 1, 1]),
+        (ms(1), [0, 1, 1]),
+        (hour - ms(1), [0, 1, 1]),
+        (ms(1), [0, 0, 1]),
+    ] {
+        sleep(pause).await;
+        assert_eq!(held(), expected);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_caller_waits_for_one_period_and_long_work_keeps_its_lock() {
+    let client = Server::new().client().unwrap();
+    let (once, started) = (Once::per(ms(600_000)), Instant::now());
+    let work = async |_: &Ticket| {
+        let other = client.once("job", once.clone(), async |_| Ok::<_, Error>(()));
+        assert_error!(other.await.unwrap_err(), Error::Timeout);
+        Ok::<_, Error>(started.elapsed().as_secs_f64().round())
+    };
+    let ran = client.once("job", once.clone(), work).await;
+    assert_eq!(ran.unwrap(), OnceOutcome::Ran(600.0));
+}
+
+#[cfg(feature = "blocking")]
+#[test]
+fn the_blocking_client_has_sticky_locks_and_runs() {
+    let server = Server::new();
+    let client = server.blocking_client().unwrap();
+    let grant = client.acquire_sticky("k", "me", FOREVER).acquire().unwrap();
+    assert_eq!(client.renew_sticky("k", "me", None).unwrap(), grant);
+    let released = client.release_sticky("k", "me", None);
+    assert_eq!(released.unwrap(), ReleaseOutcome::Released);
+
+    let once = Once::id("1").label("me");
+    let lost = client.once("job", once.clone(), |ticket| {
+        server.release_by_force("job");
+        ticket.lost()
+    });
+    assert!(
+        lost.is_err_and(|error| matches!(error, Error::NotRecorded(_)) && error.is_lock_lost())
+    );
+    let run = || {
+        client
+            .once("job", once.clone(), |_| Ok::<_, Error>(5))
+            .unwrap()
+    };
+    assert_eq!(run(), OnceOutcome::Ran(5));
+    assert_eq!(run(), OnceOutcome::Skipped("me ok".parse().unwrap()));
 }
 
 #[cfg(feature = "blocking")]

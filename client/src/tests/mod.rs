@@ -34,6 +34,7 @@ mod reports;
 mod runtimes;
 mod semaphore;
 mod several_keys;
+mod sticky;
 mod surface;
 mod waits;
 mod watches;

@@ -3,10 +3,8 @@
 
 use std::time::Duration;
 
-use client::{Acquire, BusyCause, Claim, Client, Error, Loss, ReleaseOutcome, Token, testing};
+use client::{Acquire, BusyCause, Claim, Client, Error, Loss, ReleaseOutcome, Token};
 use tokio::task::JoinSet;
-
-use crate::harness::Server;
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -22,19 +20,23 @@ macro_rules! cases {
         mod $case {
             #[test]
             fn in_memory() {
-                let server = super::testing::Server::new();
-                super::run(super::$case(&|| server.client().expect("inside a runtime")));
+                let server = client::testing::Server::new();
+                crate::in_memory::run(super::$case(&|| server.client().expect("inside a runtime")));
             }
 
             #[test]
             fn real() {
-                let server = super::Server::single(&[]);
-                let builder = super::Client::builder().addresses([&server.address]);
-                super::run(super::$case(&|| builder.clone().build().expect("valid settings")));
+                let server = crate::harness::Server::single(&[]);
+                let builder = client::Client::builder().addresses([&server.address]);
+                let connect = || builder.clone().build().expect("valid settings");
+                crate::in_memory::run(super::$case(&connect));
             }
         }
     )*};
 }
+
+mod runs;
+mod sticky;
 
 cases!(
     a_lock_excludes_others_and_is_not_reentrant,

@@ -224,3 +224,28 @@ fn replace(cluster: &mut Cluster, index: usize) {
     node.start();
     await_ready(node);
 }
+
+#[test]
+#[ignore = "needs the released version"]
+fn sticky_calls_are_unsupported_by_the_released_server() {
+    let mut cluster = prepare(1, &[]);
+    cluster.nodes[0].set_binary(Some(&released_version()));
+    cluster.start_all();
+    await_ready(&cluster.nodes[0]);
+    let builder = client::Client::builder().addresses([&cluster.nodes[0].address]);
+    let client = builder.build_blocking().unwrap();
+    let request = client.lock("k", std::time::Duration::ZERO).wait(SETTLE);
+    let ticket = request.retry().acquire().unwrap();
+    for error in [
+        client
+            .acquire_sticky("k", "me", client::FOREVER)
+            .acquire()
+            .err(),
+        client.renew_sticky("k", "me", None).err(),
+        client.release_sticky("k", "me", None).err(),
+        client.once("k", client::Once::id("1"), |_| Ok(())).err(),
+    ] {
+        assert!(matches!(error, Some(Error::Unsupported)), "{error:?}");
+    }
+    assert_eq!(ticket.release().unwrap(), client::ReleaseOutcome::Released);
+}

@@ -1,0 +1,234 @@
+//! Sticky locks and runs against servers that are old, refuse, or fall silent.
+
+use wire::level3::{RunStep, Stick};
+
+use super::level2::*;
+use super::*;
+use crate::{FOREVER, Once, OnceOutcome, ReleaseOutcome, StickyGrant};
+
+async fn accept_at(server: &mut Server, level: Level) -> Peer {
+    let mut peer = Peer::authenticate(server.connection().await).await;
+    peer.offer(level).await;
+    peer
+}
+
+async fn connected3() -> (Server, Client, Peer) {
+    let mut server = Server::alone();
+    let client = server.client();
+    let peer = accept_at(&mut server, Level::Three).await;
+    (server, client, peer)
+}
+
+fn acquire(client: &Client) -> JoinHandle<Result<StickyGrant, Error>> {
+    tokio::spawn(client.acquire_sticky("k", "me", FOREVER).into_future())
+}
+
+async fn succeed(client: Client) -> Result<OnceOutcome<()>, Error> {
+    client.once("k", Once::id("1"), async |_| Ok(())).await
+}
+
+impl Peer {
+    async fn after_pings(&mut self) -> Request {
+        loop {
+            match self.any_request().await {
+                Request::Ping => {}
+                request => return request,
+            }
+        }
+    }
+
+    async fn stick(&mut self) -> Stick {
+        match self.after_pings().await {
+            Request::Stick(stick) => *stick,
+            other => panic!("expected an `s`, got {other:?}"),
+        }
+    }
+
+    /// Refuses the request by name, and returns the acquire that follows.
+    async fn named(&mut self) -> Attempt {
+        let by_name = self.stick().await;
+        assert_eq!(by_name.short, None);
+        self.refuse(by_name.owner, &by_name.key, Cause::Ended).await;
+        match self.after_pings().await {
+            Request::Named(named) => named.acquire,
+            other => panic!("expected an `n`, got {other:?}"),
+        }
+    }
+
+    /// Grants a short lease under token 7, and returns the convert.
+    async fn convert(&mut self) -> Stick {
+        let attempt = self.named().await;
+        assert_eq!(attempt.lease.seconds(), 10);
+        self.grant_attempt(7, &attempt).await;
+        let convert = self.stick().await;
+        assert_eq!(convert.short, Some((Token::new(7), attempt.claim)));
+        convert
+    }
+
+    async fn stuck(&mut self, stick: Stick, left_ms: u64) {
+        self.say2(Reply2::Sticky {
+            owner: stick.owner,
+            token: Token::new(7),
+            left_ms,
+            durable: true,
+            key: stick.key,
+        })
+        .await;
+    }
+
+    /// Expects this step of a run, and answers it if `recorded` is given.
+    async fn step(&mut self, step: RunStep, recorded: Option<bool>) {
+        let Request::Run(run) = self.after_pings().await else {
+            panic!("expected a `u`");
+        };
+        assert_eq!(run.step, step);
+        if let Some(recorded) = recorded {
+            self.say2(Reply2::Run {
+                owner: run.owner,
+                recorded,
+                durable: true,
+                key: run.key.job().clone(),
+                label: Default::default(),
+            })
+            .await;
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_below_level_3_is_sent_nothing() {
+    for level in [Level::One, Level::Two] {
+        let mut server = Server::alone();
+        let client = server.client();
+        let mut peer = accept_at(&mut server, level).await;
+        let call = acquire(&client);
+        peer.expect_probe().await;
+        for error in [
+            call.await.unwrap().unwrap_err(),
+            client.renew_sticky("k", "me", None).await.unwrap_err(),
+            client.release_sticky("k", "me", None).await.unwrap_err(),
+            succeed(client.clone()).await.unwrap_err(),
+        ] {
+            assert_error!(error, Error::Unsupported, level);
+        }
+        peer.expect_silence(1000).await;
+        peer.say2(Reply2::Level(Level::Three)).await;
+        peer.expect_silence(1).await;
+        let _call = acquire(&client);
+        peer.named().await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_follower_that_still_offers_level_2_does_not_decide() {
+    let ([mut lagging, mut leader], client) = network::client();
+    let mut old = accept_at(&mut lagging, Level::Two).await;
+    let mut new = accept_at(&mut leader, Level::Three).await;
+    old.say(Reply::Leader(lagging.address.clone())).await;
+    let _call = acquire(&client);
+    assert_eq!(old.release().await.token, Token::new(0));
+    old.say(Reply::Moved(leader.address.clone())).await;
+    new.named().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_convert_that_ended_starts_over_and_the_lease_counts_from_the_request() {
+    let (_server, client, mut peer) = connected3().await;
+    let call = acquire(&client);
+    let first = peer.convert().await;
+    peer.refuse(first.owner, &first.key, Cause::Ended).await;
+    peer.expect_claimed_release(7).await;
+    let second = peer.convert().await;
+    assert_ne!(first.short, second.short);
+    peer.expect_silence(300).await;
+    peer.stuck(second, 60_000).await;
+    assert_eq!(call.await.unwrap().unwrap().remaining, Some(ms(59_700)));
+    peer.expect_silence(60_000).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_convert_that_is_refused_or_cancelled_gives_the_short_grant_back() {
+    let (_server, client, mut peer) = connected3().await;
+    let call = acquire(&client);
+    let convert = peer.convert().await;
+    peer.refuse(convert.owner, &convert.key, Cause::Forbidden)
+        .await;
+    assert_error!(call.await.unwrap().unwrap_err(), Error::Forbidden);
+    peer.expect_claimed_release(7).await;
+
+    let call = acquire(&client);
+    peer.convert().await;
+    call.abort();
+    peer.expect_claimed_release(7).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_convert_whose_first_reply_is_lost_is_not_reported_as_refused() {
+    let (mut server, client, mut peer) = connected3().await;
+    let call = acquire(&client);
+    let first = peer.convert().await;
+    drop(peer);
+    let mut peer = accept_at(&mut server, Level::Three).await;
+    let repeat = peer.stick().await;
+    assert_eq!(repeat.short, first.short);
+    peer.refuse(repeat.owner, &repeat.key, Cause::Limit).await;
+    assert_error!(call.await.unwrap().unwrap_err(), Error::Indeterminate);
+    peer.expect_claimed_release(7).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_ordinary_limit_is_retried_and_the_sticky_limit_is_not() {
+    let (_server, client, mut peer) = connected3().await;
+    let call = acquire(&client);
+    let first = peer.named().await;
+    peer.refuse(first.owner, &first.key, Cause::Limit).await;
+    let Request::Named(second) = peer.after_pings().await else {
+        panic!("expected another attempt");
+    };
+    peer.refuse(second.acquire.owner, &first.key, Cause::StickyLimit)
+        .await;
+    peer.expect_silence(2000).await;
+    let error = call.await.unwrap().unwrap_err();
+    assert!(error.to_string().contains("16384 sticky locks"), "{error}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_repeated_release_that_finds_nothing_is_over() {
+    let (mut server, client, mut peer) = connected3().await;
+    let call = tokio::spawn(async move { client.release_sticky("k", "me", None).await });
+    peer.any_request().await;
+    drop(peer);
+    let mut peer = accept_at(&mut server, Level::Three).await;
+    let Request::Unstick(repeat) = peer.any_request().await else {
+        panic!("expected an `x`");
+    };
+    let (owner, key, released) = (repeat.owner, repeat.key, false);
+    peer.say2(Reply2::Withdrawn {
+        owner,
+        released,
+        key,
+    })
+    .await;
+    assert_eq!(call.await.unwrap().unwrap(), ReleaseOutcome::Over);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_finish_outlasts_a_silent_connection_but_not_the_lease() {
+    for is_answered in [true, false] {
+        let (mut server, client, mut peer) = connected3().await;
+        let call = tokio::spawn(succeed(client));
+        let Request::Claim(attempt) = peer.after_pings().await else {
+            panic!("expected an acquire");
+        };
+        peer.grant_attempt(7, &attempt).await;
+        peer.step(RunStep::Begin, Some(false)).await;
+        peer.step(RunStep::Finish, None).await;
+        let mut next = accept_at(&mut server, Level::Three).await;
+        next.step(RunStep::Finish, is_answered.then_some(true))
+            .await;
+        match call.await.unwrap() {
+            Ok(outcome) => assert!(is_answered && outcome == OnceOutcome::Ran(())),
+            Err(error) => assert!(!is_answered && matches!(error, Error::NotRecorded(_))),
+        }
+    }
+}
