@@ -78,13 +78,13 @@ func (t *holding) isAtMaxHold() bool {
 	return t.isCapped || t.renewed.endsIn() >= t.holdLeft()
 }
 
-// startRenewing starts automatic renewal, or gives it another maximum hold, which counts from now.
+// startRenewing starts automatic renewal. The maximum hold counts from now.
 func (t *holding) startRenewing(maxHold time.Duration) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.maxHold, t.heldSince = maxHold, readClocks()
 	defer t.scheduleCheck()
-	if t.stopRenewals != nil || isClosed(t.ended) {
+	if isClosed(t.ended) {
 		return
 	}
 	t.renewals, t.stopRenewals = context.WithCancel(context.Background())

@@ -18,7 +18,7 @@ func TestTheMemoryClientBehavesLikeAServer(t *testing.T) {
 		"try": aHeldLockIsNoErrorForATry, "readers": readersShareAKeyAndDoNotOvertakeAWriter,
 		"election": anElectionIsObservedAndHandedOver, "several keys": severalKeysAreLostAndReleasedTogether,
 		"interruption": anInterruptedWaitHasAnUnknownOutcome, "forced release": aForcedReleaseIsALoss,
-		"nesting": aNestedAcquireBlamesItself,
+		"nesting": aNestedAcquireBlamesItself, "maximum hold of a set": theWaitForALaterKeyCountsAsHeld,
 	})
 }
 
@@ -114,6 +114,14 @@ func aNestedAcquireBlamesItself(t *testing.T, client *Client) {
 	if !errors.Is(err, ErrTimeout) || !strings.Contains(err.Error(), "itself") || log.count("itself") == 0 {
 		t.Errorf("got %v", err)
 	}
+}
+
+func theWaitForALaterKeyCountsAsHeld(t *testing.T, client *Client) {
+	blocker, _ := client.Acquire(background, "y", renewing)
+	defer blocker.Release(background)
+	limited := Options{Wait: 20 * time.Second, Lease: longLease, Renew: true, MaxHold: 50 * time.Millisecond}
+	_, err := client.LockAll(background, []string{"x", "y"}, limited)
+	expectError(t, err, ErrMaxHold)
 }
 
 func TestATestCanInjectFailures(t *testing.T) {

@@ -34,7 +34,8 @@ type holdings struct {
 
 // LockAll acquires all keys, or none. It takes them in order of their bytes under one deadline, so callers that name
 // them in different orders cannot deadlock. It renews the earlier ones while it waits, so more than one key needs
-// protocol level 2. If one of those is lost meanwhile, it fails with the reason of the loss.
+// protocol level 2. If one of those is lost meanwhile, it fails with the reason of the loss. MaxHold counts from
+// each key's own grant.
 func (c *Client) LockAll(ctx context.Context, keys []string, options Options) (*TicketSet, error) {
 	keys, err := sortedKeys(keys, options)
 	if err != nil {
@@ -86,8 +87,8 @@ func (s *TicketSet) acquire(ctx context.Context, client *Client, keys []string, 
 		}
 		ticket, err := client.acquire(untilLost, r)
 		if err == nil {
-			if index < len(keys)-1 {
-				ticket.startRenewing(0)
+			if options.Renew || index < len(keys)-1 {
+				ticket.startRenewing(options.MaxHold)
 			}
 			s.owned = append(s.owned, ticket)
 			s.add(ticket.holding)
@@ -100,9 +101,7 @@ func (s *TicketSet) acquire(ctx context.Context, client *Client, keys []string, 
 		}
 	}
 	for _, ticket := range s.tickets {
-		if options.Renew {
-			ticket.startRenewing(options.MaxHold)
-		} else {
+		if !options.Renew {
 			ticket.stopRenewing()
 		}
 	}

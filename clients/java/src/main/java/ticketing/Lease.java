@@ -153,13 +153,13 @@ final class Lease {
         return 0;
     }
 
-    /** Starts automatic renewal, or gives it another maximum hold, which counts from now. */
+    /** Starts automatic renewal. The maximum hold counts from now. */
     void startRenewing(AcquireOptions options) {
         if (isEnded) return;
         maxHold = options.maxHold().toNanos();
         heldSince = backend.time().read();
         checkLease();
-        if (isEnded || renewer != null) return;
+        if (isEnded) return;
         renewer = new Renewer(this, backend, grant.lease());
         renewer.start(options.limit() == 1);
     }

@@ -4,7 +4,6 @@ import java.time.Duration;
 import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.Collection;
-import java.util.Collections;
 import java.util.Comparator;
 import java.util.List;
 
@@ -44,10 +43,9 @@ final class SetAcquisition extends Pending<TicketSet> {
 
     private void acquireNext() {
         String key = keys.get(held.size());
-        // The maximum hold of an earlier key starts with the last one, but it limits the margin of the lost signal now.
-        Duration half = options.renew() ? options.maxHold().dividedBy(2) : Duration.ZERO;
-        AcquireOptions earlier = options.withWorkBudget(Collections.min(List.of(options.workBudget(), half)));
-        AcquireOptions step = held.size() < keys.size() - 1 ? earlier.withRenew() : options;
+        // An earlier key is renewed while the call waits. A maximum hold counts from each key's own grant.
+        boolean isAsAsked = options.renew() || held.size() == keys.size() - 1;
+        AcquireOptions step = isAsAsked ? options : options.withWorkBudget(Duration.ZERO).withRenew();
         long now = backend.time().now();
         // If the wait is used up, the other keys may still be free.
         Call.AcquireRequest request =
@@ -75,10 +73,7 @@ final class SetAcquisition extends Pending<TicketSet> {
     }
 
     private void finish() {
-        for (Ticket ticket : held) {
-            if (options.renew()) ticket.lease.startRenewing(options);
-            else ticket.lease.stopRenewing();
-        }
+        if (!options.renew()) held.forEach(ticket -> ticket.lease.stopRenewing());
         TicketSet set = new TicketSet(backend, held);
         // An earlier lease may be a third used. If its renewal fails, the lease is insufficient.
         if (isUsable(set)) answer.complete(set);
