@@ -69,7 +69,8 @@
 //!
 //! A *sticky* grant belongs to a holder name instead of a claim, and may last for days or have no
 //! end. The queue never hands one out: the caller gets a short grant and converts it. The *record*
-//! of a run is a sticky grant on a key of its own, which only the holder of the job's key can write.
+//! of a run is a sticky grant on a key of its own, which only the holder of the job's key can
+//! write.
 //!
 //! # Limits
 //!

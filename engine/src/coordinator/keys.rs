@@ -41,7 +41,8 @@ pub(super) struct MirroredGrant {
     pub(super) renewed: bool,
     /// `None` for an ordinary grant.
     pub(super) tenure: Option<Arc<Tenure>>,
-    /// The number of unanswered requests that may take its claim away; see [`sticky`](super::sticky).
+    /// The number of unanswered requests that may take its claim away; see
+    /// [`sticky`](super::sticky).
     pub(super) unsettled: u32,
 }
 
@@ -287,7 +288,8 @@ impl Keys {
         self.enter(key, held.limit()).grants.push(held);
     }
 
-    /// Returns the grant of `key` with this token. Change its deadline only by [`renew`](Self::renew).
+    /// Returns the grant of `key` with this token. Change its deadline only by
+    /// [`renew`](Self::renew).
     pub(super) fn grant_mut(&mut self, key: &Key, token: Token) -> Option<&mut MirroredGrant> {
         let mut grants = self.states.get_mut(key)?.grants.iter_mut();
         grants.find(|held| held.grant.token == token)

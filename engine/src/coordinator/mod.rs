@@ -32,7 +32,8 @@
 //!   belonged to the epoch is dropped as a whole, and the session is marked. Every later
 //!   request of a marked session is refused, too, even when this node serves again.
 //! - **No command reaches the log before every node can read it.** Requests of a level are refused
-//!   until [`Event::Level`] reports its format switch. Before the first, acquires make old commands.
+//!   until [`Event::Level`] reports its format switch. Before the first, acquires make old
+//!   commands.
 //! - **Everything is bounded.** Acquires by their gates, releases and renewals by the lane whose
 //!   places [`Effect::ReleaseSettled`] gives back, own releases by the number of grants, watches by
 //!   their limits, sessions by the listener.

@@ -5,9 +5,10 @@
 //! left.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 use wire::level3::{Claim, Renew, Withdraw};
-use wire::{Key, Token};
+use wire::{Key, Owner, Token};
 
 use super::admission::{Admission, CountedAs, Limits};
 use super::cluster_clock::{ClusterClock, IDLE_STAMP_NANOS_MAX, STAMP_NANOS_MAX};
@@ -18,10 +19,11 @@ use super::metrics::{ClosedGates, CoordinatorGauges, CoordinatorMetrics};
 use super::queue_lengths::QueueLengths;
 use super::quotas::{Charge, Quotas};
 use super::sessions::Sessions;
-use super::sticky::{StickyCounts, StickyRequest};
 use super::waiters::{Waiter, WaiterId, Waiters};
 use super::watch_table::Watches;
 use crate::feed::{Activation, LeaderEpoch};
+use crate::identity::Identity;
+use crate::lock_table::Command;
 
 /// A queue of pending requests with fewer places than this is never shrunk.
 const PENDING_KEPT: usize = 1024;
@@ -102,6 +104,40 @@ impl RequestKind {
             },
         }
     }
+}
+
+/// A request about a sticky grant or a run.
+#[derive(Clone, Debug)]
+pub(super) struct StickyRequest {
+    pub(super) session: SessionId,
+    /// The identity of the session, as it was when the request arrived.
+    pub(super) identity: Arc<Identity>,
+    pub(super) owner: Owner,
+    pub(super) command: Command,
+}
+
+impl StickyRequest {
+    /// Returns the grant that this request keeps unsettled.
+    pub(super) fn unsettles(&self) -> Option<Token> {
+        match &self.command {
+            Command::Stick(stick) => stick.short.map(|(token, _)| token),
+            Command::Run(run) => Some(run.token),
+            _ => None,
+        }
+    }
+}
+
+/// The numbers of the mirror's grants that have a tenure.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct StickyCounts {
+    /// Sticky grants, records and reservations.
+    pub(super) places: usize,
+    /// Sticky grants and records.
+    pub(super) grants: usize,
+    /// Sticky grants without an end.
+    pub(super) endless: usize,
+    /// Keys that have one of those, and waiters.
+    pub(super) endless_with_waiters: usize,
 }
 
 /// A batch that was taken and is not applied.

@@ -1,18 +1,19 @@
 //! Requests about sticky grants and runs, and their outcomes.
 //!
 //! They pass the release lane, and the lock table decides them: a deposed leader's mirror would say
-//! that a run has no record when it has one. The coordinator checks rights and quotas, and keeps its
-//! queues true. Handles:
+//! that a run has no record when it has one. The coordinator checks rights and quotas, and keeps
+//! its queues true. Handles:
 //!
 //! - *A name that waits for its own grant.* Its acquire is refused with `held_by_name`, on arrival
-//!   or when the name gets the key. The client then asks the table, so a stale refusal does no harm.
+//!   or when the name gets the key. The client then asks the table, so a stale refusal does no
+//!   harm.
 //! - *A withdrawal that a conversion overtakes.* It ends nothing, so the next waiter must not be
 //!   proposed behind it. A grant is *unsettled* while a conversion or a step of a run names it:
 //!   withdrawals leave no mark on it, and a repeated claim waits for the outcome.
 //! - *A guessed token.* A grant that the mirror does not have yet cannot be marked unsettled. No
 //!   client has been told of it either, so the command names no grant.
-//! - *Records that pass a quota.* The record's key is charged from the arrival of a step, then by the
-//!   reservation, then by the record.
+//! - *Records that pass a quota.* The record's key is charged from the arrival of a step, then by
+//!   the reservation, then by the record.
 
 use std::sync::Arc;
 
@@ -27,47 +28,13 @@ use super::keys::MirroredGrant;
 use super::lane::{NO_TOKEN, is_allowed, refuse};
 use super::outcomes::{Answer, NANOS_PER_MILLISECOND};
 use super::quotas::Charge;
-use super::serving::{RequestKind, Serving, TableRequest};
+use super::serving::{RequestKind, Serving, StickyRequest, TableRequest};
 use super::step::Step;
 use super::waiters::Waiter;
-use crate::identity::{Denial, Identity, Requester, Right};
+use crate::identity::{Denial, Requester, Right};
 use crate::lock_table::{
     Change, Command, Lock, Outcome, Refusal, RunCommand, Stamp, StickCommand, Sticky, Tenure,
 };
-
-/// A request that is on its way through the lock table.
-#[derive(Clone, Debug)]
-pub(super) struct StickyRequest {
-    pub(super) session: SessionId,
-    /// The identity of the session, as it was when the request arrived.
-    pub(super) identity: Arc<Identity>,
-    owner: Owner,
-    pub(super) command: Command,
-}
-
-impl StickyRequest {
-    /// Returns the grant that this request keeps unsettled.
-    pub(super) fn unsettles(&self) -> Option<Token> {
-        match &self.command {
-            Command::Stick(stick) => stick.short.map(|(token, _)| token),
-            Command::Run(run) => Some(run.token),
-            _ => None,
-        }
-    }
-}
-
-/// The numbers of the mirror's grants that have a tenure.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct StickyCounts {
-    /// Sticky grants, records and reservations.
-    pub(super) places: usize,
-    /// Sticky grants and records.
-    pub(super) grants: usize,
-    /// Sticky grants without an end.
-    pub(super) endless: usize,
-    /// Keys that have one of those, and waiters.
-    pub(super) endless_with_waiters: usize,
-}
 
 impl Serving {
     /// Checks that the grant of an acquire with a holder name could become sticky.
@@ -393,7 +360,8 @@ fn requester(id: SessionId, step: &Step) -> Arc<Requester> {
     Arc::clone(&session.requester)
 }
 
-/// Returns true if the session may hold `key` for `lease`. Otherwise the denial is counted and logged.
+/// Returns true if the session may hold `key` for `lease`. Otherwise the denial is counted and
+/// logged.
 fn may_hold(id: SessionId, key: &Key, lease: Option<StickyLease>, step: &mut Step) -> bool {
     if !is_allowed(id, Right::Acquire, key, step) {
         return false;

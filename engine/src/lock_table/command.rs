@@ -7,7 +7,7 @@ use wire::level3::{Claim, HolderName, Limit};
 use wire::{Key, Lease, Token};
 
 use super::applicant::Applicant;
-use super::sticky::{Change, Refusal, RunCommand, StickCommand, Tenure};
+use super::tenure::{Refusal, RunCommand, StickCommand, Sticky, Tenure};
 
 /// Cluster time: nanoseconds from 0, carried by log entries. Never a wall clock.
 #[derive(
@@ -254,6 +254,17 @@ impl Outcome {
     }
 }
 
+/// The effect of a [`StickCommand`] or a [`RunCommand`].
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Change {
+    /// The sticky grant or the record as it is now, if there is one.
+    pub sticky: Option<Lock>,
+    /// The job's grant with its reservation, if the requester is to do the work.
+    pub reserving: Option<Lock>,
+    /// The short grant or the job's grant, if it was released.
+    pub released: Option<Token>,
+}
+
 /// A lock that is held, or that has just ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Lock {
@@ -272,7 +283,7 @@ pub struct Lock {
 
 impl Lock {
     /// Returns its name and lease, if it is a sticky grant or a record.
-    pub fn sticky(&self) -> Option<&super::Sticky> {
+    pub fn sticky(&self) -> Option<&Sticky> {
         self.tenure.as_ref()?.sticky()
     }
 }

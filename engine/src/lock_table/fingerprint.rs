@@ -9,7 +9,7 @@
 use wire::Key;
 
 use super::command::{Held, Stamp};
-use super::sticky::Tenure;
+use super::tenure::Tenure;
 
 /// The sum over all held locks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

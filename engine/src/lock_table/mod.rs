@@ -44,6 +44,7 @@ mod fingerprint;
 mod grants;
 mod snapshot;
 mod sticky;
+mod tenure;
 #[cfg(test)]
 mod tests;
 
@@ -55,12 +56,12 @@ use wire::{Key, LEASE_SECONDS_MAX, Lease, Token};
 pub use applicant::Applicant;
 pub(crate) use applicant::fits;
 pub use command::{
-    Applied, Attempt, Batch, Command, Grant, Listed, Listing, Lock, Outcome, Stamp, Summary,
-    TokenFloor,
+    Applied, Attempt, Batch, Change, Command, Grant, Listed, Listing, Lock, Outcome, Stamp,
+    Summary, TokenFloor,
 };
 pub(crate) use fingerprint::{chain, text_hash};
 pub use snapshot::{Image, format_version};
-pub use sticky::{Change, Refusal, RunCommand, StickCommand, Sticky, Tenure};
+pub use tenure::{Refusal, RunCommand, StickCommand, Sticky, Tenure};
 
 use command::Held;
 use deadlines::Deadlines;

@@ -22,7 +22,8 @@ use super::applicant::Applicant;
 use super::command::{Grant, Held, Stamp};
 use super::deadlines::Deadlines;
 use super::grants::Grants;
-use super::sticky::{Tenure, end_of};
+use super::sticky::end_of;
+use super::tenure::Tenure;
 use super::{LockTable, STAMP_MAX};
 use support::codec::{self, Format};
 

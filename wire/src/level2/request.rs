@@ -185,7 +185,8 @@ pub fn encode_request(request: &Request, out: &mut Vec<u8>) {
 }
 
 impl Acquire {
-    /// Reads the header of an acquire. `body` reads the key, the label and whatever else the op has.
+    /// Reads the header of an acquire. `body` reads the key, the label and whatever else the op
+    /// has.
     pub(crate) fn decode_with<T>(
         mut frame: Frame<'_>,
         body: impl FnOnce(&Frame<'_>) -> Result<(Key, Label, T), Reason>,

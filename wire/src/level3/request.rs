@@ -79,10 +79,16 @@ impl From<crate::Request> for Request {
 /// ```
 pub fn decode_request(buf: &[u8], level: Level) -> Decode<Request> {
     match (level, op(buf)) {
-        (Level::Three, Some(b'n')) => decode(buf, 32, Named::decode),
-        (Level::Three, Some(b's')) => decode(buf, 36, Stick::decode),
-        (Level::Three, Some(b'x')) => decode(buf, 16, Unstick::decode),
-        (Level::Three, Some(b'u')) => decode(buf, 37, Run::decode),
+        (Level::Three, Some(b'n')) => decode(buf, 32, Named::decode)
+            .map(Box::new)
+            .map(Request::Named),
+        (Level::Three, Some(b's')) => decode(buf, 36, Stick::decode)
+            .map(Box::new)
+            .map(Request::Stick),
+        (Level::Three, Some(b'x')) => decode(buf, 16, Unstick::decode)
+            .map(Box::new)
+            .map(Request::Unstick),
+        (Level::Three, Some(b'u')) => decode(buf, 37, Run::decode).map(Box::new).map(Request::Run),
         (Level::Three, Some(b'p')) => decode(buf, 0, |frame| match frame.body {
             [] => Ok(Request::Ping),
             _ => Err(Reason::BadRequest),

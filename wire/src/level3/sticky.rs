@@ -1,8 +1,8 @@
 //! The requests about sticky grants and runs: bytes to values and back.
 
 use super::types::{HolderName, RunKey, RunStep, StickyLease};
-use super::{Acquire, CLAIM_BYTES, Claim, Label, Reason, Request};
 use crate::level2::framing::{Frame, encode};
+use crate::level2::{Acquire, CLAIM_BYTES, Claim, Label, Reason};
 use crate::{Key, Owner, Token};
 
 /// The fields of an acquire whose grant is to become sticky.
@@ -87,13 +87,13 @@ pub(super) fn space_before(label: &Label) -> &'static [u8] {
 }
 
 impl Named {
-    pub(super) fn decode(frame: Frame<'_>) -> Result<Request, Reason> {
+    pub(super) fn decode(frame: Frame<'_>) -> Result<Self, Reason> {
         let (acquire, holder) = Acquire::decode_with(frame, |frame| {
             let (key, name, text) = words(frame)?;
             let holder = holder(name)?;
             Ok((key, label(text.unwrap_or_default())?, holder))
         })?;
-        Ok(Request::Named(Box::new(Self { acquire, holder })))
+        Ok(Self { acquire, holder })
     }
 
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
@@ -103,7 +103,7 @@ impl Named {
 }
 
 impl Stick {
-    pub(super) fn decode(mut frame: Frame<'_>) -> Result<Request, Reason> {
+    pub(super) fn decode(mut frame: Frame<'_>) -> Result<Self, Reason> {
         let seconds = Some(u32::from_be_bytes(frame.bytes())).filter(|seconds| *seconds != 0);
         let lease = seconds.map(StickyLease::try_from).transpose();
         let lease = lease.map_err(|_| Reason::BadLease)?;
@@ -115,14 +115,14 @@ impl Stick {
             (_, claim) => Some((token, claim?)),
         };
         let (key, name, text) = words(&frame)?;
-        Ok(Request::Stick(Box::new(Self {
+        Ok(Self {
             lease,
             owner,
             short,
             key,
             holder: holder(name)?,
             label: text.map(label).transpose()?,
-        })))
+        })
     }
 
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
@@ -146,17 +146,17 @@ impl Stick {
 }
 
 impl Unstick {
-    pub(super) fn decode(mut frame: Frame<'_>) -> Result<Request, Reason> {
+    pub(super) fn decode(mut frame: Frame<'_>) -> Result<Self, Reason> {
         let (owner, token) = (frame.owner(), frame.token());
         let (key, name, None) = words(&frame)? else {
             return Err(Reason::BadHolder);
         };
-        Ok(Request::Unstick(Box::new(Self {
+        Ok(Self {
             owner,
             token: Some(token).filter(|token| token.get() != 0),
             key,
             holder: holder(name)?,
-        })))
+        })
     }
 
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
@@ -172,7 +172,7 @@ impl Unstick {
 }
 
 impl Run {
-    pub(super) fn decode(mut frame: Frame<'_>) -> Result<Request, Reason> {
+    pub(super) fn decode(mut frame: Frame<'_>) -> Result<Self, Reason> {
         let step = match frame.byte() {
             1 => RunStep::Begin,
             2 => RunStep::BeginAtMostOnce,
@@ -184,7 +184,7 @@ impl Run {
         let (owner, token, claim) = (frame.owner(), frame.token(), frame.claim()?);
         let (job, id, text) = words(&frame)?;
         let id = std::str::from_utf8(id).map_err(|_| Reason::BadKey)?;
-        Ok(Request::Run(Box::new(Self {
+        Ok(Self {
             step,
             remember,
             owner,
@@ -192,7 +192,7 @@ impl Run {
             claim,
             key: RunKey::new(job, id).map_err(|_| Reason::BadKey)?,
             label: label(text.unwrap_or_default())?,
-        })))
+        })
     }
 
     pub(super) fn encode(&self, out: &mut Vec<u8>) {

@@ -9,8 +9,9 @@ use wire::{Key, Owner, Token};
 use super::world::{IDENTITY, Node, World};
 use crate::coordinator::admission::CountedAs;
 use crate::coordinator::keys::ReleaseProgress;
-use crate::coordinator::serving::{RequestKind, Serving, TableRequest};
-use crate::coordinator::sticky::{StickyCounts, StickyRequest};
+use crate::coordinator::serving::{
+    RequestKind, Serving, StickyCounts, StickyRequest, TableRequest,
+};
 use crate::coordinator::waiters::{Place, Waiter, WaiterId};
 use crate::coordinator::{ClosedGates, CoordinatorGauges, SessionId};
 

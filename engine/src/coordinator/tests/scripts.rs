@@ -18,10 +18,12 @@
 //!   `withdraw SESSION KEY claim=N [token=N]`;
 //!   `watch SESSION KEY [wait=S] [after=VERSION]`, by default after the session's last `holders`
 //! - level 3: `ping SESSION..`, `silent SESSION..`, `has_waiters SESSION`
-//! - sticky grants: `acquire` with `holder=NAME`; `stick SESSION KEY holder=NAME [seconds=S|forever]
+//! - sticky grants: `acquire` with `holder=NAME`; `stick SESSION KEY holder=NAME
+//!   [seconds=S|forever]
 //!   [token=N claim=N] [label=TEXT]`; `unstick SESSION KEY holder=NAME [token=N]`;
 //!   `begin|begin_once|finish SESSION KEY id=ID token=N claim=N [seconds=S] [label=TEXT]`; `sticky`
-//! - `identity SESSION [name=NAME] [only=acquire] [max_keys=N] [max_hold=S]`: limits what a session may do
+//! - `identity SESSION [name=NAME] [only=acquire] [max_keys=N] [max_hold=S]`: limits what a session
+//!   may do
 //! - `undelivered KEY token=N`, `force KEY token=N`
 //! - `take [max=N]`: a batch goes into the log; `apply`: the oldest is applied; `commit`: both,
 //!   until nothing is left; `lose N`: the newest ones never commit

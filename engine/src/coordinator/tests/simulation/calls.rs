@@ -635,8 +635,8 @@ fn sticky_grants_and_runs_keep_their_promises() {
     live(true, 22);
 }
 
-/// Plays lives, in which `kinds` kinds of reply must occur. `SIMULATION_SEED` is the first seed, and
-/// `SIMULATION_LIVES` the number of lives.
+/// Plays lives, in which `kinds` kinds of reply must occur. `SIMULATION_SEED` is the first seed,
+/// and `SIMULATION_LIVES` the number of lives.
 fn live(is_sticky: bool, kinds: usize) {
     let number = |name: &str| {
         std::env::var(name)

@@ -39,11 +39,12 @@ enum Kind {
 }
 
 pub(super) fn intents() -> impl Strategy<Value = StickyIntent> {
+    let steps = vec![RunStep::Begin, RunStep::BeginAtMostOnce, RunStep::Finish];
     let kinds = prop_oneof![
         2 => Just(Kind::Convert),
         1 => any::<bool>().prop_map(|own_lease| Kind::Extend { own_lease }),
         1 => any::<bool>().prop_map(|with_token| Kind::Release { with_token }),
-        3 => select(&[RunStep::Begin, RunStep::BeginAtMostOnce, RunStep::Finish][..]).prop_map(Kind::Run),
+        3 => select(steps).prop_map(Kind::Run),
     ];
     let fields = (
         kinds,

@@ -1,0 +1,102 @@
+//! The replicated vocabulary of sticky grants and runs. Their rules are in `sticky`.
+
+use serde::{Deserialize, Serialize};
+use wire::level3::{Claim, HolderName, Label, RECORD_HOLDER, RunStep, StickyLease};
+use wire::{Key, Token};
+
+/// The part of a grant that takes one of the sticky places. The position of a
+/// variant is its number in a snapshot.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Tenure {
+    /// The grant belongs to a name.
+    Sticky(Sticky),
+    /// The grant is an ordinary one, and keeps room for the record with this key.
+    Reserving(Key),
+}
+
+/// The terms of a sticky grant.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Sticky {
+    /// The name to which it belongs, within the identity of its applicant.
+    pub holder: HolderName,
+    /// The lease that last set its deadline.
+    pub lease: StickyLease,
+    /// For a record: the claim and the step that wrote it last, by which a repeat is recognized.
+    pub(super) writer: Option<(Claim, RunStep)>,
+}
+
+impl Sticky {
+    /// Returns true if it is the record of a run.
+    pub fn is_record(&self) -> bool {
+        self.holder.as_str() == RECORD_HOLDER
+    }
+}
+
+impl Tenure {
+    /// Returns the terms, unless it is a reservation.
+    pub fn sticky(&self) -> Option<&Sticky> {
+        match self {
+            Self::Sticky(sticky) => Some(sticky),
+            Self::Reserving(_) => None,
+        }
+    }
+
+    pub(super) fn forget_claim(&mut self) {
+        if let Self::Sticky(sticky) = self {
+            sticky.writer = None;
+        }
+    }
+}
+
+/// Extends the grant of a name, or makes one of a short grant.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StickCommand {
+    /// The lock's name.
+    pub key: Key,
+    /// The name to which the grant belongs.
+    pub holder: HolderName,
+    /// The requester's identity.
+    pub identity: String,
+    /// How long the grant is to last from now on; `None` for its own lease.
+    pub lease: Option<StickyLease>,
+    /// The short grant to convert, or to release if the name holds the key.
+    pub short: Option<(Token, Claim)>,
+    /// The new label, if any.
+    pub label: Option<Label>,
+    /// The maximum hold of the identity.
+    pub hold_seconds_max: Option<u32>,
+}
+
+/// One step of a run.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RunCommand {
+    /// The step.
+    pub step: RunStep,
+    /// The job's key.
+    pub job: Key,
+    /// The runner's grant of it.
+    pub token: Token,
+    /// The claim that the grant must have.
+    pub claim: Claim,
+    /// The requester's identity.
+    pub identity: String,
+    /// The record's key.
+    pub record: Key,
+    /// The record's lease.
+    pub remember: StickyLease,
+    /// The record's label.
+    pub label: Label,
+    /// The maximum hold of the identity.
+    pub hold_seconds_max: Option<u32>,
+}
+
+/// The reason why a [`StickCommand`] or a [`RunCommand`] changed nothing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Refusal {
+    /// The name does not hold the key, and the grant in the command is not current.
+    Ended,
+    /// All [`STICKY_GRANTS_MAX`](wire::level3::STICKY_GRANTS_MAX) places are taken.
+    StickyLimit,
+    /// The record cannot be granted: its key is held as a lock, or there is no key or token left.
+    Blocked,
+}
