@@ -6,6 +6,7 @@ It checks the asyncio client, or with the argument ``blocking`` the one for prog
 import asyncio
 import contextlib
 import json
+import math
 import sys
 import threading
 from pathlib import Path
@@ -26,6 +27,10 @@ RELEASED = {
 }
 
 
+class WorkFailed(ValueError):
+    """The error of a job's own work."""
+
+
 def report(call, outcome, **details):
     # In one write: threads may report at the same time.
     line = json.dumps({"call": call, "outcome": outcome, **details}) + "\n"
@@ -33,8 +38,10 @@ def report(call, outcome, **details):
     sys.stdout.flush()
 
 
-def report_error(call, error):
-    if isinstance(error, ticketing.LockTimeout):
+def report_error(call, verb, error):
+    if verb == "renew":
+        outcome = "not_renewed"
+    elif isinstance(error, ticketing.LockTimeout):
         outcome = "timed_out"
     elif isinstance(error, ticketing.Forbidden):
         outcome = "forbidden"
@@ -42,6 +49,12 @@ def report_error(call, error):
         outcome = "old_server"
     elif isinstance(error, ticketing.Busy):
         outcome = "busy"
+    elif isinstance(error, ticketing.NotRecorded):
+        outcome = "not_recorded"
+    elif isinstance(error, ticketing.LockLost) and verb in ("renew_sticky", "once"):
+        outcome = "lost"
+    elif isinstance(error, WorkFailed):
+        outcome = "failed"
     elif isinstance(error, ValueError):
         outcome = "refused"
     else:
@@ -77,6 +90,42 @@ def acquire(client, instruction):
     return client.acquire(instruction["key"], **options)
 
 
+def call_sticky(client, instruction):
+    """Calls either kind of client."""
+    names = instruction["key"], instruction["holder"]
+    lease = instruction["lease_s"] or math.inf if "lease_s" in instruction else None
+    if instruction["do"] == "acquire_sticky":
+        return client.acquire_sticky(*names, lease, wait=instruction["wait_s"], label=instruction.get("label"))
+    if instruction["do"] == "renew_sticky":
+        return client.renew_sticky(*names, lease)
+    return client.release_sticky(*names, int(instruction["token"]) if "token" in instruction else None)
+
+
+def report_sticky(call, result):
+    if result in RELEASED:
+        return report(call, RELEASED[result])
+    remaining_ms = None if result.remaining is None else int(result.remaining * 1000)
+    report(call, "granted", token=str(result.token), remaining_ms=remaining_ms)
+
+
+def once(client, instruction):
+    """Returns the decorator of either kind of client."""
+    fields = ("id", "remember_s", "wait_s", "label", "at_most_once", "retry_failed")
+    options = {field.removesuffix("_s"): instruction[field] for field in fields if field in instruction}
+    return client.once(instruction["key"], on_skip=lambda label: {"outcome": "skipped", "label": label}, **options)
+
+
+def work(instruction):
+    report(instruction["call"], "working")
+    if instruction.get("fail"):
+        raise WorkFailed
+    return {"outcome": "ran"}
+
+
+async def work_in_loop(instruction):
+    return work(instruction)
+
+
 async def follow(client, instruction, tickets):
     """Follows one instruction with the asyncio client."""
     call, verb = instruction["call"], instruction["do"]
@@ -95,13 +144,17 @@ async def follow(client, instruction, tickets):
             report_ticket(call, "renewed", tickets[call])
         elif verb == "remaining":
             report_ticket(call, "remaining", tickets[call])
+        elif verb.endswith("_sticky"):
+            report_sticky(call, await call_sticky(client, instruction))
+        elif verb == "once":
+            report(call, **await once(client, instruction)(work_in_loop)(instruction))
         elif verb == "watch":
             async for holders in client.watch(instruction["key"]):
                 report_holders(call, holders)
         else:
             report(call, "unsupported")
     except (ticketing.Error, ValueError) as error:
-        report(call, "not_renewed") if verb == "renew" else report_error(call, error)
+        report_error(call, verb, error)
 
 
 async def check_asyncio():
@@ -137,6 +190,10 @@ def follow_blocking(client, instruction, tickets):
             report_ticket(call, "renewed", tickets[call])
         elif verb == "remaining":
             report_ticket(call, "remaining", tickets[call])
+        elif verb.endswith("_sticky"):
+            report_sticky(call, call_sticky(client, instruction))
+        elif verb == "once":
+            report(call, **once(client, instruction)(work)(instruction))
         elif verb == "watch":
             for holders in client.watch(instruction["key"]):
                 report_holders(call, holders)
@@ -144,7 +201,7 @@ def follow_blocking(client, instruction, tickets):
             # Only an exception in its own thread cancels a blocking call.
             report(call, "unsupported")
     except (ticketing.Error, ValueError) as error:
-        report(call, "not_renewed") if verb == "renew" else report_error(call, error)
+        report_error(call, verb, error)
 
 
 def check_blocking():

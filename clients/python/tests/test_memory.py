@@ -1,18 +1,22 @@
 """The clients in memory, and through them what all clients offer on top of acquire and release."""
 
 import asyncio
+import contextlib
 import gc
+import logging
+import math
 import os
 import socket
 import subprocess
 import unittest
+import unittest.mock
 from concurrent.futures import ThreadPoolExecutor
 
 import ticketing
 import ticketing.blocking
 from ticketing.testing import BlockingMemoryClient, MemoryClient
 
-from .server import until
+from .server import Server, until
 
 RELEASED = ticketing.ReleaseOutcome.RELEASED
 
@@ -152,6 +156,171 @@ class Cases:
                 await self.acquire_without_an_answer(client, "a")
             self.assertFalse(caught.exception.is_definitive)
 
+    async def test_the_maximum_hold_of_a_key_includes_the_wait_for_the_next(self):
+        async with await self.client() as client, client.lock("b", lease=250):
+            with self.assertRaisesRegex(ticketing.LockLost, "earlier key.*maximum hold"):
+                await client.acquire_all(["a", "b"], wait=20, renew=True, max_hold=0.05)
+
+    async def test_a_sticky_lock_is_repeated_renewed_and_released_by_its_name(self):
+        async with await self.client() as client:
+            token, remaining = await client.acquire_sticky("a", "me", 7200, label="first")
+            self.assertTrue(7000 < remaining <= 7200, remaining)
+            self.assertEqual((await client.acquire_sticky("a", "me", 60, wait=0)).token, token)
+            self.assertGreater((await client.renew_sticky("a", "me")).remaining, 7000)
+            self.assertEqual(await client.renew_sticky("a", "me", math.inf), (token, None))
+            self.assertEqual(await client.holders("a"), [(token, "first")])
+            self.assertEqual(await client.acquire_sticky("a", "me", 60, label=""), (token, None))
+            self.assertEqual(await client.holders("a"), [(token, "")])
+            with self.assertRaises(ticketing.LockTimeout):
+                await client.acquire_sticky("a", "other", 60, wait=0)
+            for arguments in (("other",), ("me", token + 1)):
+                self.assertIs(await client.release_sticky("a", *arguments), ticketing.ReleaseOutcome.NOT_CURRENT)
+            self.assertIs(await client.release_sticky("a", "me", token), RELEASED)
+            with self.assertRaises(ticketing.LockLost):
+                await client.renew_sticky("a", "me")
+
+    async def test_racing_acquires_of_one_name_take_one_permit(self):
+        async with await self.client() as client:
+            for key, permits in (("a", 2), ("b", 1)):
+                blocker = await client.acquire(key)
+                calls = (client.acquire_sticky(key, "me", 600, wait=60, permits=permits) for _ in range(2))
+                racing = asyncio.gather(*calls)
+                await self.settle(client)
+                await blocker.release()
+                first, second = await racing
+                self.assertEqual((second.token, await client.holders(key)), (first.token, [(first.token, "")]))
+
+    async def test_a_sticky_acquire_that_is_cancelled_in_the_queue_leaves_nothing_held(self):
+        async with await self.client() as client:
+            blocker = await client.acquire("a")
+            call = asyncio.ensure_future(client.acquire_sticky("a", "me", math.inf, wait=None))
+            await self.settle(client)
+            call.cancel()
+            await asyncio.wait([call])
+            await self.settle(client)
+            await blocker.release()
+            self.assertEqual((await client.acquire("a", wait=0)).token, 2)
+
+    async def test_one_caller_runs_a_job_for_each_id_and_the_others_get_its_label(self):
+        async with await self.client() as client:
+
+            @client.once("job", id=lambda release: release, label="é" * 64, on_skip=lambda label: label)
+            async def deploy(release):
+                await self.settle(client)
+                return ticketing.current_ticket().key
+
+            with self.assertNoLosses():
+                results = await asyncio.gather(*map(deploy, ["v1", "v1", "v2", "v1"]))
+            self.assertEqual(sorted(results), 2 * ["job"] + 2 * ["é" * 62 + " ok"])
+            self.assertEqual(await client.holders("job"), [])
+            await client.release_sticky("job@v1", "once")
+            self.assertEqual(await deploy("v1"), "job")
+
+    async def test_a_period_is_an_id(self):
+        async with await self.client() as client:
+            job = client.once("job", per=3600)(succeed)
+            for now, result in ((7200, "done"), (10_799.9, None), (10_800, "done")):
+                with unittest.mock.patch("time.time", return_value=now):
+                    self.assertEqual(await job(), result)
+            self.assertEqual((await client.leader("job@2")).label, f"{socket.gethostname()}:{os.getpid()} ok")
+            self.assertTrue(7000 < (await client.renew_sticky("job@3", "once")).remaining <= 7200)
+
+    async def test_a_waiter_takes_over_from_a_lost_or_cancelled_runner_unless_at_most_once(self):
+        async with await self.client() as client:
+            for key, at_most_once, result in (("a", False, "done"), ("b", True, "me started")):
+                for run, error in (("lost", ticketing.LockLost), ("cancelled", asyncio.CancelledError)):
+                    once = client.once(key, id=run, label="me", at_most_once=at_most_once, on_skip=str)
+                    started = asyncio.Event()
+
+                    async def hang(started):
+                        started.set()
+                        await asyncio.Event().wait()
+
+                    runner = asyncio.ensure_future(once(hang)(started))
+                    await started.wait()
+                    waiter = asyncio.ensure_future(once(succeed)())
+                    await self.settle(client)
+                    await self.force_release(client, key) if run == "lost" else runner.cancel()
+                    with self.assertRaises(error):
+                        await runner
+                    self.assertEqual(await waiter, result)
+
+    async def test_a_failed_run_is_recorded_unless_it_is_to_be_retried(self):
+        async def fail():
+            raise KeyError
+
+        async with await self.client() as client:
+            for run, options, result in (
+                ("1", {}, "me failed"),
+                ("2", {"at_most_once": True}, "me failed"),
+                ("3", {"retry_failed": True}, "done"),
+            ):
+                once = client.once("job", id=run, label="me", on_skip=str, **options)
+                with self.assertRaises(KeyError):
+                    await once(fail)()
+                self.assertEqual(await once(succeed)(), result)
+
+    async def test_work_that_cannot_be_recorded_is_reported_and_frees_the_job(self):
+        async with await self.client() as client:
+            with self.assertRaisesRegex(ticketing.NotRecorded, "done but not recorded.*limit"):
+                await client.once("job", id="1")(client.acquire_sticky)("job@1", "squatter", 60)
+            self.assertEqual(await client.holders("job"), [])
+
+    async def test_bad_names_ids_and_durations_are_named(self):
+        async with await self.client() as client:
+            for options, words in (
+                ({"id": "é" * 62 + "x"}, "at most 128 bytes"),
+                ({"id": "a@b"}, "an id"),
+                ({"id": ""}, "an id"),
+                ({"id": lambda: 7}, "an id is a str"),
+                ({}, "either per or id"),
+                ({"per": 1, "id": "1"}, "either per or id"),
+                ({"per": 1.5}, "per must"),
+                ({"per": 1, "remember": math.inf}, "remember must"),
+                ({"per": 1, "at_most_once": True, "retry_failed": True}, "exclude"),
+                ({"every": 1}, "'every'"),
+            ):
+                with self.assertRaisesRegex((ValueError, TypeError), words):
+                    await client.once("job", **options)(succeed)()
+            self.assertEqual(await client.once("job", id="é" * 62)(succeed)(), "done")
+            for holder, lease in (("", 1), ("a b", 1), ("é" * 33, 1), ("me", 0), ("me", None), ("me", 367 * 86_400)):
+                with self.assertRaisesRegex(ValueError, "lease" if holder == "me" else "a holder"):
+                    await client.acquire_sticky("a", holder, lease)
+            with self.assertRaisesRegex(ValueError, "token 0"):
+                await client.release_sticky("a", "me", 0)
+
+    async def settle(self, client):
+        """Lets the calls that have started reach the queue."""
+        for _ in range(4):
+            await asyncio.sleep(0)
+            await client.holders("other")
+
+    @contextlib.contextmanager
+    def assertNoLosses(self):
+        with self.assertLogs("ticketing", "WARNING") as log:
+            logging.getLogger("ticketing").warning("the log is not empty")
+            yield
+        self.assertEqual([line for line in log.output if "lost" in line], [])
+
+
+async def succeed():
+    return "done"
+
+
+class AtAnOldServer(unittest.IsolatedAsyncioTestCase):
+    async def test_sticky_locks_and_runs_are_unsupported_and_not_sent(self):
+        for level in (1, 2):
+            async with Server(level=level) as server, ticketing.Client([server.address]) as client:
+                for call in (
+                    client.acquire_sticky("a", "me", 60, wait=60),
+                    client.renew_sticky("a", "me"),
+                    client.release_sticky("a", "me"),
+                    client.once("a", id="1")(succeed)(),
+                ):
+                    with self.assertRaisesRegex(ticketing.Unsupported, "level 3"):
+                        await call
+                self.assertEqual(set(server.ops), {"R"})
+
 
 @unittest.skipUnless("SERVER_BINARY" in os.environ, "clients/test names the server")
 class AtAServer(Cases, unittest.IsolatedAsyncioTestCase):
@@ -166,6 +335,13 @@ class AtAServer(Cases, unittest.IsolatedAsyncioTestCase):
         client = ticketing.Client([f"127.0.0.1:{port}"], auth_token="secret")
         await client.wait_ready(60)
         return client
+
+    async def test_a_server_that_forgets_is_warned_of_once(self):
+        async with await self.client() as client:
+            with self.assertLogs("ticketing", "WARNING") as log:
+                await client.acquire_sticky("a", "me", 60)
+                await client.once("job", id="1")(succeed)()
+            self.assertEqual(["one-node cluster" in line for line in log.output], [True])
 
     async def kill(self):
         if self.server.returncode is None:
@@ -294,3 +470,23 @@ class Blocking(unittest.TestCase):
                 tickets.renew()
                 self.assertEqual((tickets.tokens, client.holders("b")), ({"a": 1, "b": 2}, [(2, "both")]))
             self.assertIs(client.acquire_all(["a", "b"], wait=0).release(), RELEASED)
+
+    def test_a_run_is_recorded_unless_it_is_interrupted_or_lost(self):
+        with BlockingMemoryClient() as client:
+
+            @client.once("job", id="1", label="me", on_skip=str)
+            def job(error):
+                if error is ticketing.LockLost:
+                    return client.expire(ticketing.blocking.current_ticket().key)
+                raise error
+
+            for error in (KeyboardInterrupt, SystemExit, ticketing.LockLost, KeyError):
+                self.assertRaises(error, job, error)
+            self.assertEqual(job(KeyError), "me failed")
+            self.assertRaises(ticketing.NotRecorded, client.once("job", id="2")(client.close))
+
+    def test_a_sticky_lock_is_held_by_its_name(self):
+        with BlockingMemoryClient() as client:
+            grant = client.acquire_sticky("a", "me", math.inf, label="why", permits=2)
+            self.assertEqual((client.renew_sticky("a", "me"), client.holders("a")), (grant, [(1, "why")]))
+            self.assertIs(client.release_sticky("a", "me", grant.token), RELEASED)

@@ -59,6 +59,6 @@ class Frames(unittest.TestCase):
         for end in range(len(frames)):
             self.assertEqual(_wire.decode(frames[:end], 0), (None, 0))
         self.assertEqual(_wire.decode(frames, 0), (("h", (10, 0x33, 2), b"job", ((7, "a b"), (8, ""))), len(frames)))
-        for faulty in (head + b"Lhost:1\n", frames[len(head) :], b"b" + bytes(8) + b"\x09job\n", b"H\0\n"):
+        for faulty in (head + b"Lhost:1\n", frames[len(head) :], b"b" + bytes(8) + b"\x0bjob\n", b"H\0\n"):
             with self.assertRaises(_wire.MalformedFrame):
                 _wire.decode(bytearray(faulty), 0)

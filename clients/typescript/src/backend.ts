@@ -1,5 +1,6 @@
 /** The interface between a client and the source of its locks: real servers, or a table in memory. */
 
+import type { Command } from "./connection/frames.js";
 import { TicketingError } from "./errors.js";
 import type { Grant } from "./lease/grant.js";
 import type { Logger } from "./api/settings.js";
@@ -27,6 +28,14 @@ export interface Holders {
  */
 export type ReleaseOutcome = "released" | "not_current" | "over";
 
+/** A lock that belongs to a name. Nothing renews or releases it by itself. */
+export interface StickyGrant {
+  /** The fencing token. */
+  readonly token: bigint;
+  /** The time that was surely left when the call returned; `Infinity` if the lease has no end. */
+  readonly remainingMs: number;
+}
+
 /** What a caller asks for, checked. */
 export interface AcquireRequest {
   readonly key: string;
@@ -42,6 +51,10 @@ export interface AcquireRequest {
   readonly limit: number;
   /** True if the grant is to be renewed. */
   readonly renews: boolean;
+  /** The name for which a sticky grant is to follow. */
+  readonly holder?: string;
+  /** The protocol level that the rest of the call needs. */
+  readonly level?: 3;
 }
 
 /** Takes the result of a call. */
@@ -81,6 +94,12 @@ export interface Backend {
   poll(key: string, version: bigint, limits: PollLimits, answer: Answer<Holders>): Cancel;
   /** With `grant` it ends that grant only, even if another one has the same token. */
   release(key: string, token: bigint, answer: Answer<ReleaseOutcome>, grant?: Grant, timeoutMs?: number): void;
+  /** Extends the name's grant, or converts a short one. It fails with `lock_lost` if there is neither. */
+  stick(command: Command, timeoutMs: number, answer: Answer<StickyGrant>): Cancel | void;
+  /** Releases the name's grant. */
+  unstick(command: Command, timeoutMs: number, answer: Answer<ReleaseOutcome>): void;
+  /** Takes a step of a run, and answers with the label of its record if that precludes the work. */
+  step(command: Command, timeoutMs: number, answer: Answer<string | undefined>): Cancel | void;
   close(): Promise<void>;
 }
 

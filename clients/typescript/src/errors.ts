@@ -19,6 +19,8 @@ const MEANINGS = {
   lease_over: { definitive: false, message: "the lease ended before the work did" },
   /** The work was done, but another client may have held the lock before its end. */
   lock_lost: { definitive: false, message: "the lock was lost before the work was done" },
+  /** The work of `once` was done, but its record is not known to be written. */
+  not_recorded: { definitive: false, message: "the work was done but not recorded, and may run again" },
   /** No server could be reached in time. Nothing was sent. */
   not_connected: { definitive: true, message: "no server could be reached" },
   /**
@@ -56,7 +58,7 @@ export class TicketingError extends Error {
   readonly definitive: boolean;
 
   /** Why the server was `busy`, if it gave a cause. */
-  busyCause?: "limit" | "quarantine" | "disk_full" | "forbidden";
+  busyCause?: "limit" | "quarantine" | "disk_full" | "sticky_limit" | "forbidden";
 
   /** `detail` is what a server or the system said about it, for people. `message` replaces the code's. */
   constructor(code: ErrorCode, detail?: string, message: string = MEANINGS[code].message) {
@@ -79,6 +81,9 @@ export class ForbiddenError extends TicketingError {
   }
 }
 
+/** The name in an acquire holds the key already. No caller sees this. */
+export class HeldByNameError extends TicketingError {}
+
 /** The causes in a `b`, from number 1 on. */
 export const CAUSES = [
   "limit",
@@ -89,6 +94,8 @@ export const CAUSES = [
   "superseded",
   "ended",
   "silent",
+  "held_by_name",
+  "sticky_limit",
 ] as const;
 
 export type Cause = typeof CAUSES[number];
@@ -97,6 +104,7 @@ const BUSY = {
   limit: "a limit or the identity's quota is reached",
   quarantine: "the cluster is in quarantine until earlier leases have expired",
   disk_full: "the leader's disk is full",
+  sticky_limit: "the limit of 16,384 sticky locks and records of runs is reached",
 };
 
 /** Returns the error for a refusal. */
@@ -107,14 +115,22 @@ export function refusalError(cause: Cause | undefined): TicketingError {
     case "limit":
     case "quarantine":
     case "disk_full":
+    case "sticky_limit":
       return Object.assign(new TicketingError("busy", BUSY[cause]), { busyCause: cause });
     case "forbidden":
       return new ForbiddenError();
+    case "held_by_name":
+      return new HeldByNameError("busy");
     case "superseded":
       return new TicketingError("busy", undefined, "the request was replaced or withdrawn");
     default:
       return new TicketingError("indeterminate", `the server refused the request as ${cause}`);
   }
+}
+
+/** Returns the error for a command whose grant has ended. */
+export function endedError(): TicketingError {
+  return new LockLostError("lock_lost", undefined, "the lock is no longer held");
 }
 
 /** The reason why there is no connection to an address: it could not be made, or it ended. */

@@ -10,7 +10,9 @@
  * outcome is unknown, the client says so and does not guess. A grant that no caller waits for is given back.
  */
 
-export type { Holder, ReleaseOutcome } from "./backend.js";
+export type { Holder, ReleaseOutcome, StickyGrant } from "./backend.js";
+export type { OnceOptions, OnceOutcome } from "./call/once.js";
+export type { StickyOptions } from "./call/sticky.js";
 export { Client, type ElectOptions, type Locker, type WatchOptions } from "./api/client.js";
 export { type ErrorCode, ForbiddenError, LockLostError, TicketingError } from "./errors.js";
 export type { Loss } from "./lease/grant.js";

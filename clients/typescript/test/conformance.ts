@@ -6,6 +6,8 @@ import {
   type AcquireOptions,
   Client,
   ForbiddenError,
+  LockLostError,
+  type StickyGrant,
   type TicketSet,
   type ReleaseOutcome,
   type Ticket,
@@ -15,6 +17,8 @@ import {
 /** The limit that stands for a shared lock. */
 const SHARED = 1024;
 
+const WORK_FAILED = new Error("the work failed");
+
 /** A line from the standard input. */
 interface Instruction {
   readonly call: string;
@@ -23,7 +27,13 @@ interface Instruction {
   readonly keys: string[];
   readonly token: string;
   readonly wait_s: number | null;
-  readonly lease_s: number;
+  readonly lease_s?: number | null;
+  readonly holder: string;
+  readonly id: string;
+  readonly remember_s: number;
+  readonly at_most_once?: boolean;
+  readonly retry_failed?: boolean;
+  readonly fail?: boolean;
   readonly label?: string;
   readonly limit?: number;
   readonly retry?: boolean;
@@ -43,11 +53,23 @@ function reportRelease(call: string, outcome: ReleaseOutcome, details: object = 
   report(call, outcome === "over" ? "indeterminate" : outcome, details);
 }
 
-function outcomeOf(error: unknown): string {
+function reportSticky(call: string, { token, remainingMs }: StickyGrant): void {
+  // JSON has null for Infinity.
+  report(call, "granted", { token: String(token), remaining_ms: Math.floor(remainingMs) });
+}
+
+function msOf(seconds: number | null | undefined): number {
+  return (seconds ?? Infinity) * 1000;
+}
+
+function outcomeOf(error: unknown, verb: string): string {
+  if (error === WORK_FAILED) return "failed";
+  if (error instanceof LockLostError && (verb === "once" || verb === "renew_sticky")) return "lost";
   if (error instanceof RangeError) return "refused";
   if (!(error instanceof TicketingError)) throw error;
   if (error instanceof ForbiddenError) return "forbidden";
   if (error.code === "timeout") return "timed_out";
+  if (error.code === "not_recorded") return error.code;
   if (error.code === "busy") return "busy";
   if (error.code === "unsupported") return "old_server";
   return error.definitive ? "refused" : "indeterminate";
@@ -56,8 +78,8 @@ function outcomeOf(error: unknown): string {
 function optionsOf(instruction: Instruction, signal: AbortSignal): AcquireOptions {
   const { wait_s, lease_s, label = "", limit = 1, retry = false, renew = false, max_hold_s } = instruction;
   return {
-    waitMs: (wait_s ?? Infinity) * 1000,
-    leaseMs: lease_s * 1000,
+    waitMs: msOf(wait_s),
+    leaseMs: msOf(lease_s),
     retry,
     label,
     renew,
@@ -78,7 +100,8 @@ function granted(call: string, ticket: Ticket | TicketSet, tokens: object): void
 }
 
 async function follow(instruction: Instruction, signal: AbortSignal): Promise<void> {
-  const { call, key } = instruction;
+  const { call, key, holder, label, lease_s, token } = instruction;
+  const waiting = { waitMs: msOf(instruction.wait_s), signal, ...(label !== undefined && { label }) };
   switch (instruction.do) {
     case "acquire": {
       const ticket = await broker.acquire(key, optionsOf(instruction, signal));
@@ -92,7 +115,7 @@ async function follow(instruction: Instruction, signal: AbortSignal): Promise<vo
     case "release":
       return reportRelease(call, await tickets.get(call)!.release(), remaining(call));
     case "release_token":
-      return reportRelease(call, await broker.release(key, BigInt(instruction.token)));
+      return reportRelease(call, await broker.release(key, BigInt(token)));
     case "renew":
       return tickets.get(call)!.renew().then(
         () => report(call, "renewed", remaining(call)),
@@ -105,6 +128,21 @@ async function follow(instruction: Instruction, signal: AbortSignal): Promise<vo
         report(call, "holders", { holders: list.map(({ token, label }) => ({ token: String(token), label })) });
       }
       return;
+    case "acquire_sticky":
+      return reportSticky(call, await broker.acquireSticky(key, holder, msOf(lease_s), waiting));
+    case "renew_sticky":
+      return reportSticky(call, await broker.renewSticky(key, holder, lease_s === undefined ? lease_s : msOf(lease_s)));
+    case "release_sticky":
+      return reportRelease(call, await broker.releaseSticky(key, holder, token ? BigInt(token) : undefined));
+    case "once": {
+      const { id, remember_s, at_most_once: atMostOnce = false, retry_failed: retryFailed = false } = instruction;
+      const options = { ...waiting, id, rememberMs: msOf(remember_s), atMostOnce, retryFailed };
+      const outcome = await broker.once(key, options, () => {
+        report(call, "working");
+        if (instruction.fail) throw WORK_FAILED;
+      });
+      return outcome.ran ? report(call, "ran") : report(call, "skipped", { label: outcome.label });
+    }
     case "cancel":
       return cancelling.get(call)?.abort();
     default:
@@ -118,7 +156,7 @@ for await (const line of createInterface({ input: process.stdin })) {
   if (!cancelling.has(call)) cancelling.set(call, new AbortController());
   const { signal } = cancelling.get(call)!;
   follow(instruction, signal).catch((error: Error) => {
-    report(call, signal.aborted ? "cancelled" : outcomeOf(error), { reason: error.message });
+    report(call, signal.aborted ? "cancelled" : outcomeOf(error, instruction.do), { reason: error.message });
   });
 }
 await broker.close();

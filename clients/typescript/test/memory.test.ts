@@ -2,12 +2,15 @@
 
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
+import { hostname } from "node:os";
 import test from "node:test";
 import { setTimeout } from "node:timers";
 import { setFlagsFromString } from "node:v8";
 import { runInNewContext } from "node:vm";
 
 import { Client, type Locker, LockLostError, MemoryClient } from "../src/index.js";
+import { HELLO_KEY } from "../src/connection/frames.js";
+import { frame } from "./cluster.js";
 import { Service, until } from "./loopback.js";
 
 /** A source of locks, and the ways to make it misbehave. */
@@ -284,4 +287,156 @@ both(
 
 both("an unknown outcome is not definitive", async ({ acquireWithoutAnswer }) => {
   await assert.rejects(acquireWithoutAnswer("k"), { code: "indeterminate", definitive: false });
+});
+
+both("the maximum hold of a key includes the wait for the next", async ({ client }) => {
+  await client.acquire("b", { leaseMs: 250_000 });
+  const call = client.lockAll(["a", "b"], { waitMs: 20_000, renew: true, maxHoldMs: 50 });
+  await assert.rejects(call, { code: "lock_lost", message: /earlier key/ });
+});
+
+/** Lets the calls that have started reach the queue. */
+async function settle(client: Locker): Promise<void> {
+  for (let round = 0; round < 4; round += 1) await client.holders("other");
+}
+
+both("a sticky lock is repeated, renewed and released by its name", async ({ client, warnings }) => {
+  const { token, remainingMs } = await client.acquireSticky("k", "me", 7_200_000, { label: "first" });
+  assert(remainingMs > 7_000_000 && remainingMs <= 7_200_000, String(remainingMs));
+  assert.equal((await client.acquireSticky("k", "me", 60_000, { waitMs: 0 })).token, token);
+  assert((await client.renewSticky("k", "me")).remainingMs > 7_000_000);
+  assert.deepEqual(await client.renewSticky("k", "me", Infinity), { token, remainingMs: Infinity });
+  assert.deepEqual(await client.holders("k"), [{ token, label: "first" }]);
+  assert.deepEqual(await client.acquireSticky("k", "me", 60_000, { label: "" }), { token, remainingMs: Infinity });
+  assert.deepEqual(await client.holders("k"), [{ token, label: "" }]);
+  await assert.rejects(client.acquireSticky("k", "other", 60_000, { waitMs: 0 }), { code: "timeout" });
+  assert.equal(await client.releaseSticky("k", "other"), "not_current");
+  assert.equal(await client.releaseSticky("k", "me", token + 1n), "not_current");
+  assert.equal(await client.releaseSticky("k", "me", token), "released");
+  await assert.rejects(client.renewSticky("k", "me"), LockLostError);
+  assert.deepEqual(warnings.map((line) => /one-node cluster/.test(line)), client instanceof Client ? [true] : []);
+});
+
+both("racing acquires of one name take one permit", async ({ client }) => {
+  for (const permits of [2, 1]) {
+    const key = `k${permits}`;
+    const blocker = await client.acquire(key);
+    const race = () => client.acquireSticky(key, "me", 600_000, { waitMs: 60_000, permits });
+    const racing = Promise.all([race(), race()]);
+    await settle(client);
+    await blocker.release();
+    const [{ token }, second] = await racing;
+    assert.deepEqual([second.token, await client.holders(key)], [token, [{ token, label: "" }]]);
+  }
+});
+
+both("a sticky acquire that is aborted in the queue leaves nothing held", async ({ client }) => {
+  const [blocker, aborting] = [await client.acquire("k"), new AbortController()];
+  const call = client.acquireSticky("k", "me", Infinity, { waitMs: 60_000, signal: aborting.signal });
+  await settle(client);
+  // As the signal of another ticket would.
+  aborting.abort(new LockLostError("lease_over", "changed my mind"));
+  await assert.rejects(call, /changed my mind/);
+  await settle(client);
+  await blocker.release();
+  assert.equal((await client.acquire("k", { waitMs: 0 })).token, 2n);
+});
+
+both("one caller runs a job for each id, and the others get its label", async ({ client, warnings }) => {
+  const key = "k".repeat(120);
+  const deploy = (id: string) => client.once(key, { id, label: "ä".repeat(64) }, () => settle(client).then(() => id));
+  const skipped = { ran: false, label: `${"ä".repeat(62)} ok` } as const;
+  const outcomes = await Promise.all(["v1", "v1", "v2", "v1"].map(deploy));
+  assert.deepEqual(outcomes, [{ ran: true, value: "v1" }, skipped, { ran: true, value: "v2" }, skipped]);
+  assert.deepEqual([await client.holders(key), warnings.filter((line) => /lost/.test(line))], [[], []]);
+  await client.releaseSticky(`${key}@v1`, "once");
+  assert((await deploy("v1")).ran);
+});
+
+both("a period is an id", async ({ client }) => {
+  const perMs = 1000 * 365 * 86_400_000;
+  assert((await client.once("k", { perMs }, () => {})).ran);
+  const label = `${hostname()}:${process.pid} ok`;
+  assert.deepEqual(await client.once("k", { id: "0" }, () => {}), { ran: false, label });
+  assert((await client.renewSticky("k@0", "once")).remainingMs > 365 * 86_400_000);
+});
+
+both("a waiter takes over from a lost or aborted runner, unless at most once", async ({ client, forceRelease }) => {
+  for (const atMostOnce of [false, true]) {
+    for (const id of ["lost", "aborted"]) {
+      const [key, options, aborting] = [`k${atMostOnce}`, { id, label: "me", atMostOnce }, new AbortController()];
+      let hasStarted = false;
+      const runner = client.once(key, { ...options, signal: aborting.signal }, async ({ signal }) => {
+        hasStarted = true;
+        await aborted(id === "lost" ? signal : aborting.signal);
+        aborting.signal.throwIfAborted();
+      });
+      const ended = assert.rejects(runner, id === "lost" ? LockLostError : { name: "AbortError" });
+      await until(() => hasStarted);
+      const waiter = client.once(key, options, () => 7);
+      await settle(client);
+      await (id === "lost" ? forceRelease(key) : aborting.abort());
+      await ended;
+      assert.deepEqual(await waiter, atMostOnce ? { ran: false, label: "me started" } : { ran: true, value: 7 });
+    }
+  }
+});
+
+both("a failed run is recorded unless it is to be retried", async ({ client }) => {
+  for (const each of [{ id: "1" }, { id: "2", atMostOnce: true }, { id: "3", retryFailed: true }]) {
+    const options = { ...each, label: "me" };
+    await assert.rejects(client.once("k", options, () => Promise.reject(new Error("broken"))), /broken/);
+    const expected = each.retryFailed ? { ran: true, value: 7 } : { ran: false, label: "me failed" };
+    assert.deepEqual<object>(await client.once("k", options, () => 7), expected);
+  }
+});
+
+both("work that cannot be recorded is reported, and frees the job", async ({ client }) => {
+  const call = client.once("k", { id: "1" }, () => client.acquireSticky("k@1", "squatter", 60_000));
+  await assert.rejects(call, { code: "not_recorded", message: /done but not recorded.*limit/ });
+  assert.deepEqual(await client.holders("k"), []);
+});
+
+both("bad names, ids and durations are named", async ({ client }) => {
+  for (const [options, message] of [
+    [{ id: `${"ä".repeat(62)}x` }, /an id.*128 bytes/],
+    [{ id: "a@b" }, /an id/],
+    [{ id: "" }, /an id/],
+    [{}, /either perMs or id/],
+    [{ perMs: 1000, id: "1" }, /either perMs or id/],
+    [{ perMs: 1500 }, /perMs must/],
+    [{ perMs: 1000, rememberMs: Infinity }, /rememberMs must/],
+    [{ perMs: 1000, atMostOnce: true, retryFailed: true }, /exclude/],
+    [{ per: 1 } as object, /unknown option "per"/],
+  ] as const) {
+    await assert.rejects(client.once("job", options, () => {}), { name: "RangeError", message });
+  }
+  assert((await client.once("job", { id: "ä".repeat(62) }, () => {})).ran);
+  for (const holder of ["", "a b", "ä".repeat(33)]) await assert.rejects(client.renewSticky("k", holder), /a holder/);
+  for (const ms of [0, 367 * 86_400_000]) await assert.rejects(client.acquireSticky("k", "me", ms), /leaseMs must/);
+  await assert.rejects(client.releaseSticky("k", "me", 0n), /token 0/);
+});
+
+test("at an old server sticky locks and runs are unsupported, and not sent", async () => {
+  for (const level of [undefined, "02"]) {
+    const ops = new Set<string>();
+    const service = new Service(false, ({ op, key }, socket) => {
+      ops.add(op);
+      if (!level || key !== HELLO_KEY) return false;
+      socket.write(frame("H", [level], ""));
+      return true;
+    });
+    const client = new Client({ addresses: [await service.listen()], authToken: "secret" });
+    try {
+      const unsupported = { code: "unsupported", message: /level 3/ };
+      await assert.rejects(client.acquireSticky("k", "me", 60_000, { waitMs: 60_000 }), unsupported);
+      await assert.rejects(client.renewSticky("k", "me"), unsupported);
+      await assert.rejects(client.releaseSticky("k", "me"), unsupported);
+      await assert.rejects(client.once("k", { id: "1" }, () => {}), unsupported);
+      assert.deepEqual([...ops], ["R"]);
+    } finally {
+      await client.close();
+      service.close();
+    }
+  }
 });

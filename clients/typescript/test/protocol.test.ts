@@ -85,7 +85,7 @@ test("malformed frames are refused", () => {
     Buffer.from(`L${"h".repeat(192)}`),
     frame("E", [], ""),
     frame("H", ["00"], ""),
-    frame("b", [1n, "09"], "k"),
+    frame("b", [1n, "0b"], "k"),
     frame("e", [1n], ""),
     frame("h", [1n, 1n, "0401"], "k"),
     Buffer.concat([frame("h", [1n, 1n, "0001"], "k"), frame("L", [], "h:1")]),

@@ -27,6 +27,7 @@ declare const Buffer: {
 
 declare const process: {
   readonly platform: string;
+  readonly pid: number;
   readonly execPath: string;
   readonly argv: readonly string[];
   readonly env: Readonly<Record<string, string | undefined>>;
@@ -37,6 +38,7 @@ declare const process: {
 };
 
 declare module "node:os" {
+  export function hostname(): string;
   export function uptime(): number;
 }
 

@@ -13,7 +13,7 @@ An outcome is never guessed: :attr:`Error.is_definitive` says whether it is cert
 
 from ._api.client import Client, current_ticket
 from ._api.ticket import Leadership, Ticket, TicketSet
-from ._backend import Holder, ReleaseOutcome
+from ._backend import Holder, ReleaseOutcome, StickyGrant
 from ._call.request import Options
 from ._errors import (
     AuthRefused,
@@ -28,6 +28,7 @@ from ._errors import (
     LockTimeout,
     NoLeader,
     NotConnected,
+    NotRecorded,
     ProtocolError,
     TlsError,
     UnknownReason,
@@ -58,9 +59,11 @@ __all__ = [
     "MultiTicket",
     "NoLeader",
     "NotConnected",
+    "NotRecorded",
     "Options",
     "ProtocolError",
     "ReleaseOutcome",
+    "StickyGrant",
     "Ticket",
     "TicketSet",
     "TlsError",

@@ -9,6 +9,7 @@ import math
 from typing import NamedTuple, Protocol
 
 from ._call.request import Request
+from ._connection.wire import Command
 from ._lease.grant import Grant
 
 #: Seconds for which the server holds one poll of a watch.
@@ -33,6 +34,15 @@ class Holder(NamedTuple):
     token: int
     #: The label of its acquire; empty if it had none.
     label: str
+
+
+class StickyGrant(NamedTuple):
+    """A lock that belongs to a name. Nothing renews or releases it by itself."""
+
+    #: The fencing token.
+    token: int
+    #: The seconds that were surely left when the call returned; None if the lease has no end.
+    remaining: float | None
 
 
 #: The version of a key's holders, which is never 0, and the holders in the order of their tokens.
@@ -61,6 +71,16 @@ class Backend(Protocol):
     def release(self, key: bytes, token: int, grant: Grant | None = None) -> asyncio.Future[ReleaseOutcome]:
         """Starts a release, which continues whether or not it is awaited. Do not cancel the future. With ``grant`` it
         ends that grant only, even if another one has the same token."""
+
+    async def stick(self, command: Command, deadline: float) -> StickyGrant:
+        """Extends the name's grant, or converts a short one. It raises :class:`LockLost` if there is neither."""
+
+    async def unstick(self, command: Command, deadline: float) -> ReleaseOutcome:
+        """Releases the name's grant."""
+
+    async def step(self, command: Command, deadline: float) -> str | None:
+        """Takes a step of a run, and returns the label of its record if that precludes the work. It raises
+        :class:`LockLost` if the job's grant has ended."""
 
     async def wait_ready(self, timeout: float) -> None:
         """Returns once requests are served."""

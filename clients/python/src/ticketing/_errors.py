@@ -18,7 +18,7 @@ class LockTimeout(Error):
 class Busy(Error):
     """The server is at one of its limits. The lock was not acquired."""
 
-    #: ``"limit"``, ``"quarantine"``, ``"disk_full"`` or ``"forbidden"``; None if the server gave no cause.
+    #: ``"limit"``, ``"quarantine"``, ``"disk_full"``, ``"sticky_limit"`` or ``"forbidden"``; None if none was given.
     cause: str | None = None
 
 
@@ -26,6 +26,10 @@ class Forbidden(Busy):
     """The client's identity may not do this, or the lease exceeds its maximum hold. A retry does not help."""
 
     cause = "forbidden"
+
+
+class HeldByName(Error):
+    """The name in an acquire holds the key already. No caller sees this."""
 
 
 class Unsupported(Error):
@@ -91,3 +95,12 @@ class LockLost(Error):
 
 class LeaseOver(LockLost):
     """The lock was lost during a block, which was cancelled. Catch :class:`LockLost`, which covers every loss."""
+
+
+class NotRecorded(Error):
+    """The work of ``once`` was done, but its record is not known to be written. It may run again."""
+
+    is_definitive = False
+
+    def __str__(self) -> str:
+        return f"the work was done but not recorded, and may run again: {super().__str__()}"

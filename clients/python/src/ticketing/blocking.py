@@ -26,9 +26,10 @@ from typing import TYPE_CHECKING, Any, TypeVar, cast
 from ._api import client as _client
 from ._api import settings as _settings
 from ._api import ticket as _ticket
-from ._backend import Holder, ReleaseOutcome
+from ._backend import Holder, ReleaseOutcome, StickyGrant
+from ._call.once import Job, OnceOptions, Recorded
 from ._call.request import Options
-from ._errors import Closed, LockLost, LockTimeout
+from ._errors import Closed, LockLost, LockTimeout, NotRecorded
 from ._lease.grant import Loss
 from ._runner import Call, Runner
 
@@ -139,9 +140,7 @@ class Client:
         arguments. :func:`current_ticket` returns the ticket."""
 
         def decorate(function: Function) -> Function:
-            deferred = (inspect.iscoroutinefunction, inspect.isgeneratorfunction, inspect.isasyncgenfunction)
-            if any(is_deferred(function) for is_deferred in deferred):
-                raise TypeError(f"the body of {function!r} would run after the lock is released")
+            _check_decorated(function)
 
             @functools.wraps(function)
             def run_locked(*args: Any, **kwargs: Any) -> Any:
@@ -156,6 +155,68 @@ class Client:
             return cast(Function, run_locked)
 
         return decorate
+
+    def once(
+        self, key: str | Callable[..., str], **options: Unpack[OnceOptions]
+    ) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
+        """Returns a decorator for a job that one caller runs in each period or for each id, see
+        :meth:`ticketing.Client.once`. A run that ``KeyboardInterrupt`` or ``SystemExit`` ends is not recorded."""
+        job = Job(key, options)
+
+        def decorate(function: Callable[..., Any]) -> Callable[..., Any]:
+            _check_decorated(function)
+
+            @functools.wraps(function)
+            def run_once(*args: Any, **kwargs: Any) -> Any:
+                run = job.run_of(*args, **kwargs)
+
+                def finish(has_failed: bool) -> None:
+                    held = cast(_ticket.Ticket, ticket._ticket)
+                    try:
+                        self._runner.run(lambda: job.finish(held, run, has_failed=has_failed))
+                    except Closed as error:
+                        raise NotRecorded(str(error)) from error
+
+                with contextlib.ExitStack() as stack:
+                    try:
+                        ticket = stack.enter_context(self._hold(Ticket, lambda: job.begin(self._client._binding, run)))
+                    except Recorded as record:
+                        return job.on_skip(*record.args)
+                    stack.callback(_CURRENT_TICKET.reset, _CURRENT_TICKET.set(ticket))
+                    try:
+                        value = function(*args, **kwargs)
+                    except Exception:
+                        finish(has_failed=True)
+                        raise
+                    finish(has_failed=False)
+                    return value
+
+            return run_once
+
+        return decorate
+
+    def acquire_sticky(
+        self,
+        key: str,
+        holder: str,
+        lease: float,
+        *,
+        wait: float | None = 10.0,
+        label: str | None = None,
+        shared: bool = False,
+        permits: int | None = None,
+    ) -> StickyGrant:
+        """Acquires a lock that outlives this process, see :meth:`ticketing.Client.acquire_sticky`."""
+        start = functools.partial(self._client.acquire_sticky, wait=wait, label=label, shared=shared, permits=permits)
+        return self._runner.run(lambda: start(key, holder, lease))
+
+    def renew_sticky(self, key: str, holder: str, lease: float | None = None) -> StickyGrant:
+        """Extends the lock of the name ``holder``, see :meth:`ticketing.Client.renew_sticky`."""
+        return self._runner.run(lambda: self._client.renew_sticky(key, holder, lease))
+
+    def release_sticky(self, key: str, holder: str, token: int | None = None) -> ReleaseOutcome:
+        """Releases the lock of the name ``holder``; with ``token``, only that grant. It is tried for 5 s."""
+        return self._runner.run(lambda: self._client.release_sticky(key, holder, token))
 
     def acquire_all(
         self,
@@ -363,11 +424,17 @@ MultiTicket = TicketSet
 
 
 def current_ticket() -> Ticket:
-    """Returns the ticket of the innermost running function that has the decorator :meth:`Client.locked`."""
+    """Returns the ticket of the innermost running function that has the decorator ``locked`` or ``once``."""
     ticket = _CURRENT_TICKET.get(None)
     if ticket is None:
-        raise LookupError("no function with the decorator Client.locked is running")
+        raise LookupError("no function with the decorator Client.locked or Client.once is running")
     return ticket
+
+
+def _check_decorated(function: object) -> None:
+    deferred = (inspect.iscoroutinefunction, inspect.isgeneratorfunction, inspect.isasyncgenfunction)
+    if any(is_deferred(function) for is_deferred in deferred):
+        raise TypeError(f"the body of {function!r} would run after the lock is released")
 
 
 def _listed(keys: Iterable[str]) -> Iterable[str]:

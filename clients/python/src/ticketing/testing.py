@@ -16,16 +16,18 @@ from typing import Literal, NamedTuple
 from . import blocking
 from ._api.binding import Binding
 from ._api.client import Client
-from ._backend import Holder, ReleaseOutcome, State
+from ._backend import Holder, ReleaseOutcome, State, StickyGrant
 from ._call.claim import Claim
 from ._call.request import Request
 from ._connection.queries import refusal
-from ._connection.wire import Cause
-from ._errors import Closed, Error, Indeterminate, LockTimeout
+from ._connection.wire import FOREVER, Cause, Command, Step
+from ._errors import Closed, Error, HeldByName, Indeterminate, LockLost, LockTimeout
 from ._lease import clock
 from ._lease.grant import Grant, Loss
 
 __all__ = ["BlockingMemoryClient", "MemoryClient"]
+
+_RECORD_HOLDER = b"once"
 
 
 class MemoryClient(Client):
@@ -85,6 +87,8 @@ class _Entry(NamedTuple):
     grant: Grant
     lease: Grant
     request: Request
+    #: The holder of a sticky grant.
+    name: bytes = b""
 
 
 class _Table:
@@ -115,6 +119,8 @@ class _Table:
             while True:
                 self._check_open()
                 holders = self._holders(key)
+                if request.holder and any(holder.name == request.holder for holder in holders):
+                    raise HeldByName
                 limit = min(each.limit for each in (request, *(holder.request for holder in holders)))
                 if len(holders) < limit and queue[0] is place:
                     return self._grant(key, request)
@@ -128,7 +134,7 @@ class _Table:
     def _grant(self, key: bytes, request: Request) -> Grant:
         self._token += 1
         token, now = self._token, clock.now()
-        claim = Claim(key, lambda _: self._free(key, token))
+        claim = Claim(key, lambda _: self._free(key, token) if self._find(key, b"", token) else None)
         claim.open_attempts = 1
         grant, lease = (Grant(claim, token, request.lease_s, now) for _ in range(2))
         self._held[key] = [*self._holders(key), _Entry(grant, lease, request)]
@@ -146,7 +152,7 @@ class _Table:
     async def poll(self, key: bytes, version: int, wait_s: int, deadline: float, patience: float = math.inf) -> State:
         while True:
             self._check_open()
-            holders = [Holder(grant.token, request.label.decode()) for grant, _, request in self._holders(key)]
+            holders = [Holder(grant.token, request.label.decode()) for grant, _, request, _ in self._holders(key)]
             current = hash(tuple(holders)) or 1
             if current != version:
                 return current, holders
@@ -162,6 +168,49 @@ class _Table:
         # As with a server, other tasks run before the reply arrives.
         outcome.get_loop().call_soon(outcome.set_result, result)
         return outcome
+
+    async def stick(self, command: Command, deadline: float) -> StickyGrant:
+        self._check_open()
+        key = command.key
+        named = self._find(key, command.name)
+        short = self._find(key, b"", command.token) if command.token else None
+        if named and short:
+            self._free(key, command.token)
+        old = named or short
+        if old is None:
+            raise LockLost("the lock is no longer held")
+        lease, seconds, left = old.lease, command.seconds or old.lease.lease_s, old.lease.remaining()
+        if old is short or seconds > left:
+            lease = Grant(lease.claim, lease.token, seconds, clock.now(), max(0, left - seconds))
+        request = old.request if command.label is None else old.request._replace(label=command.label)
+        self._held[key][self._held[key].index(old)] = _Entry(old.grant, lease, request, command.name)
+        self._notify()
+        return StickyGrant(lease.token, None if lease.lease_s == FOREVER else lease.remaining())
+
+    async def unstick(self, command: Command, deadline: float) -> ReleaseOutcome:
+        named = self._find(command.key, command.name, command.token)
+        return await self.release(command.key, named.grant.token if named else 0)
+
+    async def step(self, command: Command, deadline: float) -> str | None:
+        self._check_open()
+        key = command.key + b"@" + command.name
+        job, record = self._find(command.key, b"", command.token), self._find(key, _RECORD_HOLDER)
+        if job is None:
+            raise LockLost("the lock is no longer held")
+        if record is None and self._holders(key):
+            raise refusal(Cause.LIMIT)
+        if record and command.step != Step.FINISH:
+            return record.request.label.decode()
+        if command.step != Step.BEGIN:
+            token = 0 if record else self._grant(key, job.request._replace(lease_s=command.seconds)).token
+            await self.stick(command._replace(key=key, name=_RECORD_HOLDER, token=token), deadline)
+        if command.step == Step.FINISH:
+            self._free(command.key, command.token)
+        return None
+
+    def _find(self, key: bytes, name: bytes, token: int = 0) -> _Entry | None:
+        """Returns the grant of this name, which is empty unless it is sticky. Token 0 matches any."""
+        return next((each for each in self._holders(key) if each.name == name and token in (0, each.grant.token)), None)
 
     def _free(self, key: bytes, token: int) -> None:
         self._held[key] = [holder for holder in self._holders(key) if holder.grant.token != token]

@@ -77,6 +77,28 @@ def test_every_task_of_a_prefork_worker_gets_the_lock(start, tmp_path):
     assert {file.stem for file in tmp_path.glob("*.done")} == {f"worker-{token + 1}" for token in range(CALLS)}
 
 
+@pytest.mark.parametrize(
+    "command",
+    [
+        "celery --app once_jobs worker --pool prefork --concurrency 2 --without-mingle --without-gossip",
+        "once_jobs apscheduler",
+        "once_jobs django",
+    ],
+)
+def test_one_of_three_workers_runs_each_job_and_takes_over_from_a_killed_one(start, tmp_path, command):
+    calls = tmp_path / "calls"
+    calls.touch()
+    for _ in range(3):
+        start(command)
+    # Of nine calls, one is killed.
+    expected = ["ran v1", "ran v2", "ran v3", *5 * ["skipped ok"]]
+    until = time.monotonic() + PATIENCE
+    while calls.read_text().count("\n") < len(expected) and time.monotonic() < until:
+        time.sleep(0.05)
+    assert sorted(calls.read_text().splitlines()) == expected
+    assert (tmp_path / "killed").exists()
+
+
 def test_two_clients_and_django_work_under_gevent(start):
     assert start("gevent_app").wait(PATIENCE) == 0
 

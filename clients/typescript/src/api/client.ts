@@ -1,6 +1,8 @@
 /** The client of one server or cluster: its settings are checked here, and its calls begin here. */
 
-import { acquire, enclosing } from "../call/acquiring.js";
+import { acquire, holding } from "../call/acquiring.js";
+import { type OnceOptions, type OnceOutcome, once } from "../call/once.js";
+import { type StickyOptions, acquireSticky, byName } from "../call/sticky.js";
 import {
   type Backend,
   type Holder,
@@ -8,17 +10,18 @@ import {
   LEADER_CHECK_KEY,
   type PollLimits,
   type ReleaseOutcome,
+  type StickyGrant,
   WATCH_WAIT_SECONDS,
   promised,
 } from "../backend.js";
 import { connect } from "../connection/connections.js";
-import { ForbiddenError, LockLostError, TicketingError } from "../errors.js";
-import { type AcquireOptions, checkKey, checkKeys, checkNames, checkTimeout, plan } from "./options.js";
+import { ForbiddenError, TicketingError } from "../errors.js";
+import { type AcquireOptions, checkKey, checkKeys, checkNames, checkTimeout, checkToken, plan } from "./options.js";
 import { type ClientOptions, type Environment, optionsFromEnv } from "./settings.js";
-import { type Hold, Leadership, Ticket, TicketSet, grantsOf } from "./ticket.js";
+import { Leadership, Ticket, TicketSet } from "./ticket.js";
 import { type Time, systemTime } from "../lease/time.js";
 
-/** The time limit of a call that changes nothing. */
+/** The time limit of a call that does not wait. */
 const TIMEOUT_MS_DEFAULT = 5000;
 
 const ELECTION_LEASE_MS_DEFAULT = 10_000;
@@ -28,9 +31,6 @@ const WATCH_RETRY_PAUSE_MS = 1000;
 
 /** The time without a leader, or by which its answer is late, after which a watch has lost contact. */
 const CONTACT_TIMEOUT_MS = 2000;
-
-/** The number of enclosing grants that are remembered. Work that schedules itself would add one each time. */
-const NESTING_MAX = 64;
 
 export type ElectOptions = Pick<AcquireOptions, "leaseMs" | "workBudgetMs" | "signal">;
 
@@ -111,6 +111,43 @@ export class BaseClient {
   }
 
   /**
+   * Does `work` at one of the callers in each period `perMs`, or for each `id`. The others wait, take over if the
+   * runner dies or loses its lock, and otherwise skip it. The work runs as in {@link withLock}.
+   *
+   * Work that throws is recorded too, unless `retryFailed` is set or `options.signal` is aborted. The error
+   * `not_recorded` means that the work was done and may run again, as it may if the runner dies just before
+   * the record is written.
+   */
+  once<T>(key: string, options: OnceOptions, work: (ticket: Ticket) => T | Promise<T>): Promise<OnceOutcome<T>> {
+    return once(key, options, work, this.backend, this.time);
+  }
+
+  /**
+   * Acquires a lock that belongs to the name `holder` and outlives this process. `leaseMs` is up to 366 days,
+   * or `Infinity`. If the name holds the lock already, this extends the lease and returns the same token. It
+   * retries within the wait. After `indeterminate` or an abort, repeat the call or release by name.
+   */
+  async acquireSticky(key: string, holder: string, leaseMs: number, options: StickyOptions = {}): Promise<StickyGrant> {
+    return acquireSticky(byName("s", key, holder, leaseMs), options, this.backend, this.time);
+  }
+
+  /**
+   * Extends the lock of the name `holder` to `leaseMs` from now, or to its own lease. It never shortens it.
+   * This is tried for 5 s, and rejected with `lock_lost` if the name does not hold the lock.
+   */
+  async renewSticky(key: string, holder: string, leaseMs?: number): Promise<StickyGrant> {
+    const command = byName("s", key, holder, leaseMs);
+    return promised((answer) => this.backend.stick(command, TIMEOUT_MS_DEFAULT, answer));
+  }
+
+  /** Releases the lock of the name `holder`; with `token`, only that grant. This is tried for 5 s. */
+  async releaseSticky(key: string, holder: string, token?: bigint): Promise<ReleaseOutcome> {
+    if (token !== undefined && checkToken(token) === 0n) throw new RangeError("no grant has the token 0");
+    const command = { ...byName("x", key, holder), token: token ?? 0n };
+    return promised((answer) => this.backend.unstick(command, TIMEOUT_MS_DEFAULT, answer));
+  }
+
+  /**
    * Waits, without a limit and across failovers, until this caller leads. `label` tells the others who that
    * is, for example by an address. If the leader dies, the next candidate takes over within the lease,
    * which is 10 s unless set. Leadership counts as lost `workBudgetMs` before the lease ends: a third of
@@ -185,9 +222,7 @@ export class BaseClient {
   /** Releases a grant by its token, from anywhere. This is tried for 5 s. */
   async release(key: string, token: bigint): Promise<ReleaseOutcome> {
     checkKey(key);
-    if (typeof token !== "bigint" || BigInt.asUintN(64, token) !== token) {
-      throw new RangeError(`a token is an unsigned 64-bit bigint, not the ${typeof token} ${String(token)}`);
-    }
+    checkToken(token);
     return promised((answer) => this.backend.release(key, token, answer));
   }
 
@@ -246,20 +281,4 @@ export class Client extends BaseClient {
   static fromEnv(env?: Environment): Client {
     return new Client(optionsFromEnv(env));
   }
-}
-
-/** Does `work`, and releases the locks. */
-async function holding<H extends Hold, T>(hold: H, work: (hold: H) => T | Promise<T>): Promise<T> {
-  let done: T;
-  try {
-    const outer = enclosing.getStore() ?? [];
-    done = await enclosing.run([...outer, ...hold[grantsOf]].slice(-NESTING_MAX), work, hold);
-  } catch (error) {
-    // The error may end the process, and with it a release in the background.
-    await hold.release().catch(() => {});
-    if (!hold.loss || (error as Error | undefined)?.name !== "AbortError") throw error;
-    throw Object.assign(new LockLostError("lock_lost", undefined, hold.signal.reason.message), { cause: error });
-  }
-  await hold.finish();
-  return done;
 }

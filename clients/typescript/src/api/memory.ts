@@ -1,9 +1,19 @@
 /** A client whose locks live in memory, for testing programs that use locks. */
 
-import type { AcquireRequest, Answer, Backend, Cancel, Holders, PollLimits, ReleaseOutcome } from "../backend.js";
+import type {
+  AcquireRequest,
+  Answer,
+  Backend,
+  Cancel,
+  Holders,
+  PollLimits,
+  ReleaseOutcome,
+  StickyGrant,
+} from "../backend.js";
+import { type Command, FOREVER, Step } from "../connection/frames.js";
 import { BaseClient } from "./client.js";
 import { Claim } from "../call/claim.js";
-import { TicketingError, refusalError } from "../errors.js";
+import { TicketingError, endedError, refusalError } from "../errors.js";
 import { Grant, type Loss } from "../lease/grant.js";
 import { TIMER_MS_MAX, checkNames } from "./options.js";
 import { type ClientOptions, DEFAULT_LOGGER, type Logger } from "./settings.js";
@@ -44,11 +54,15 @@ export class MemoryClient extends BaseClient {
   }
 }
 
+const RECORD_HOLDER = "once";
+
 interface Entry {
   /** The lease as the holder counts it, and as the table does. */
   readonly grant: Grant;
-  readonly lease: Grant;
-  readonly request: AcquireRequest;
+  lease: Grant;
+  request: AcquireRequest;
+  /** The holder of a sticky grant. */
+  name?: string;
   timer?: Timer;
 }
 
@@ -68,6 +82,11 @@ class Lock {
 
   hasRoomFor({ limit }: AcquireRequest): boolean {
     return this.holders.size < Math.min(limit, ...[...this.holders].map(({ request }) => request.limit));
+  }
+
+  /** Returns the grant of this name, which only a sticky one has. Token 0 matches any. */
+  find(name: string | undefined, token = 0n): Entry | undefined {
+    return [...this.holders].find((each) => each.name === name && [0n, each.lease.token].includes(token));
   }
 
   state(): Holders {
@@ -153,6 +172,47 @@ class MemoryTable implements Backend {
     answer(entry ? "released" : "not_current");
   }
 
+  stick(command: Command, _timeoutMs: number, answer: Answer<StickyGrant>): void {
+    if (this.isClosed) return void refuseAsClosed(answer);
+    const { key, name, label, token } = command;
+    const lock = this.lock(key);
+    const [named, short] = [lock.find(name), token ? lock.find(undefined, token) : undefined];
+    const entry = named ?? short;
+    if (!entry) return answer(endedError());
+    const [seconds, leftMs] = [command.seconds === FOREVER ? Infinity : command.seconds, entry.lease.remainingMs()];
+    const ms = seconds ? seconds * 1000 : entry.lease.leaseMs;
+    const term = { since: systemTime.read(), ms: Math.max(ms, leftMs) };
+    if (!named || ms > leftMs) entry.lease = new Grant(entry.lease.claim, entry.lease.token, ms, term, systemTime);
+    entry.name = name;
+    if (label !== undefined && label !== entry.request.label) {
+      entry.request = { ...entry.request, label };
+      lock.changed();
+    }
+    if (named && short) this.free(lock, [short]);
+    else this.serve(lock);
+    answer({ token: entry.lease.token, remainingMs: term.ms });
+  }
+
+  unstick({ key, name, token }: Command, _timeoutMs: number, answer: Answer<ReleaseOutcome>): void {
+    this.release(key, this.lock(key).find(name, token)?.lease.token ?? 0n, answer);
+  }
+
+  step(command: Command, timeoutMs: number, answer: Answer<string | undefined>): void {
+    if (this.isClosed) return void refuseAsClosed(answer);
+    const key = `${command.key}@${command.name}`;
+    const job = this.lock(command.key).find(undefined, command.token);
+    const record = this.lock(key).find(RECORD_HOLDER);
+    if (!job) return answer(endedError());
+    if (!record && this.lock(key).holders.size > 0) return answer(refusalError("limit"));
+    if (record && command.step !== Step.Finish) return answer(record.request.label);
+    if (command.step !== Step.Begin) {
+      const token = record ? 0n : this.grant({ ...job.request, key, leaseSeconds: 1 }).token;
+      this.stick({ ...command, key, name: RECORD_HOLDER, token }, timeoutMs, () => {});
+    }
+    if (command.step === Step.Finish) this.free(this.lock(command.key), [job]);
+    answer(undefined);
+  }
+
   end(key: string, loss: Loss): boolean {
     const entries = [...this.lock(key).holders];
     if (entries.length > 0) this.free(this.lock(key), entries, loss);
@@ -196,26 +256,36 @@ class MemoryTable implements Backend {
   private serve(lock: Lock): boolean {
     const before = lock.version;
     for (const waiter of lock.waiters) {
+      if (!waiter.request.holder || !lock.find(waiter.request.holder)) continue;
+      waiter.timer.cancel();
+      lock.waiters.delete(waiter);
+      waiter.answer(refusalError("held_by_name"));
+    }
+    for (const waiter of lock.waiters) {
       const { request } = waiter;
       if (!lock.hasRoomFor(request)) break;
       waiter.timer.cancel();
       lock.waiters.delete(waiter);
-      const ms = request.leaseSeconds * 1000;
-      const [token, term] = [++this.token, { since: systemTime.read(), ms }];
-      const claim: Claim = new Claim(request.key, () => this.release(request.key, token, () => {}, grant));
-      claim.openAttempts = 1;
-      const grant = new Grant(claim, token, ms, term, systemTime);
-      const entry = { grant, lease: new Grant(claim, token, ms, term, systemTime), request };
-      lock.holders.add(entry);
-      this.expireInTime(lock, entry);
-      lock.changed();
-      waiter.answer(grant);
+      waiter.answer(this.grant(request));
     }
     return lock.version !== before;
   }
 
+  private grant(request: AcquireRequest): Grant {
+    const [lock, ms] = [this.lock(request.key), request.leaseSeconds * 1000];
+    const [token, term] = [++this.token, { since: systemTime.read(), ms }];
+    const claim = new Claim(request.key, () => entry.name ?? this.release(request.key, token, () => {}, grant));
+    claim.openAttempts = 1;
+    const grant: Grant = new Grant(claim, token, ms, term, systemTime);
+    const entry: Entry = { grant, lease: new Grant(claim, token, ms, term, systemTime), request };
+    lock.holders.add(entry);
+    this.expireInTime(lock, entry);
+    lock.changed();
+    return grant;
+  }
+
   private expireInTime(lock: Lock, entry: Entry): void {
-    const ms = entry.lease.remainingMs();
+    const ms = Math.min(entry.lease.remainingMs(), TIMER_MS_MAX);
     if (ms === 0) return this.free(lock, [entry], "expired");
     entry.timer = systemTime.after(ms, () => this.expireInTime(lock, entry), "background");
   }

@@ -3,7 +3,7 @@
 import type { AcquireRequest } from "../backend.js";
 import { HOLDERS_MAX, WAIT_SECONDS_MAX, keyFault, labelFault } from "../connection/frames.js";
 
-const LEASE_SECONDS_MAX = 250;
+export const LEASE_SECONDS_MAX = 250;
 
 const WAIT_MS_DEFAULT = 10_000;
 const LEASE_MS_DEFAULT = 30_000;
@@ -112,6 +112,11 @@ export function checkKeys(keys: Iterable<string>): string[] {
   return distinct.sort((one, other) => Buffer.compare(Buffer.from(one), Buffer.from(other)));
 }
 
+export function checkToken(token: bigint): bigint {
+  if (typeof token === "bigint" && BigInt.asUintN(64, token) === token) return token;
+  throw new RangeError(`a token is an unsigned 64-bit bigint, not the ${typeof token} ${String(token)}`);
+}
+
 export function checkTimeout(timeoutMs: number): number {
   if (timeoutMs > 0 && timeoutMs <= TIMER_MS_MAX) return timeoutMs;
   throw new RangeError(`timeoutMs must be 1 to ${TIMER_MS_MAX}, not ${timeoutMs}`);
@@ -140,7 +145,7 @@ function refuse(fault: string | undefined): void {
 }
 
 /** Returns the duration in whole seconds, rounded up. */
-function wholeSeconds(what: string, ms: number, min: number, max: number): number {
+export function wholeSeconds(what: string, ms: number, min: number, max: number): number {
   const seconds = Math.ceil(ms / 1000);
   if (ms >= 0 && seconds >= min && seconds <= max) return seconds;
   throw new RangeError(`${what} must be ${min * 1000} to ${max * 1000}, not ${ms}`);

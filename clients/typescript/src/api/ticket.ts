@@ -31,6 +31,7 @@ const forgotten = new FinalizationRegistry<readonly [Backend, readonly Grant[]]>
 /** The names of methods that only this package calls. */
 export const deliver = Symbol("deliver");
 export const grantsOf = Symbol("grantsOf");
+export const releaseBy = Symbol("releaseBy");
 export const startRenewing = Symbol("startRenewing");
 export const stopRenewing = Symbol("stopRenewing");
 
@@ -110,12 +111,17 @@ export class Hold {
    * calls return the same promise.
    */
   release(): Promise<ReleaseOutcome> {
+    const { backend } = this;
+    return this[releaseBy]((grant) => promised((answer) => backend.release(grant.key, grant.token, answer, grant)));
+  }
+
+  [releaseBy](send: (grant: Grant) => Promise<ReleaseOutcome>): Promise<ReleaseOutcome> {
     if (!this.released) {
       const { backend, grants, loss } = this;
       const release = (grant: Grant) => {
         backend.held.delete(grant);
         grant.logger = undefined;
-        return promised<ReleaseOutcome>((answer) => backend.release(grant.key, grant.token, answer, grant));
+        return send(grant);
       };
       this.released = Promise.allSettled(grants.map(release)).then((results) => {
         const outcome = loss ? "not_current" : combine(results);

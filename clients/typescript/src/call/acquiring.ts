@@ -1,4 +1,4 @@
-/** Acquires one or more keys in their order under one deadline, or gives all of them back. */
+/** Acquires one or more keys in their order under one deadline, or gives all of them back, and runs work under them. */
 
 import { AsyncLocalStorage } from "node:async_hooks";
 
@@ -6,13 +6,16 @@ import type { AcquireRequest, Backend, Cancel } from "../backend.js";
 import { LockLostError, TicketingError } from "../errors.js";
 import type { Grant } from "../lease/grant.js";
 import { IMMEDIATE_TIMEOUT_MS, type Plan } from "../api/options.js";
-import { Hold, deliver as markDelivered, startRenewing, stopRenewing } from "../api/ticket.js";
+import { Hold, deliver as markDelivered, grantsOf, startRenewing, stopRenewing } from "../api/ticket.js";
 import type { Time } from "../lease/time.js";
 
 const EARLIER_LOST = "an earlier key was lost while waiting for the next one";
 
+/** The number of enclosing grants that are remembered. Work that schedules itself would add one each time. */
+const NESTING_MAX = 64;
+
 /** The grants of the `withLock` calls in whose work the caller runs. */
-export const enclosing = new AsyncLocalStorage<readonly Grant[]>();
+const enclosing = new AsyncLocalStorage<readonly Grant[]>();
 
 type HoldClass<H> = new (grants: readonly Grant[], backend: Backend, time: Time) => H;
 
@@ -79,7 +82,7 @@ export function acquire<H extends Hold>(
         const hold = new Hold([...grants], backend, time);
         earlier = hold;
         if (hold.loss) return earlierLost();
-        hold[startRenewing]({ ...plan, budgetMs: 0, maxHoldMs: Infinity });
+        hold[startRenewing]({ ...plan, budgetMs: 0 });
         hold.signal.addEventListener("abort", earlierLost);
         // The last grant may have come in the second by which its wait was rounded up.
         const now = time.now();
@@ -102,4 +105,20 @@ export function acquire<H extends Hold>(
     signal?.addEventListener("abort", abort);
     next();
   });
+}
+
+/** Does `work`, and releases the locks. */
+export async function holding<H extends Hold, T>(hold: H, work: (hold: H) => T | Promise<T>): Promise<T> {
+  let done: T;
+  try {
+    const outer = enclosing.getStore() ?? [];
+    done = await enclosing.run([...outer, ...hold[grantsOf]].slice(-NESTING_MAX), work, hold);
+  } catch (error) {
+    // The error may end the process, and with it a release in the background.
+    await hold.release().catch(() => {});
+    if (!hold.loss || (error as Error | undefined)?.name !== "AbortError") throw error;
+    throw Object.assign(new LockLostError("lock_lost", undefined, hold.signal.reason.message), { cause: error });
+  }
+  await hold.finish();
+  return done;
 }

@@ -8,7 +8,7 @@
 
 import type { AcquireRequest, Answer } from "../backend.js";
 import { AcquireCall } from "./calls.js";
-import { ForbiddenError, TicketingError } from "../errors.js";
+import { ForbiddenError, HeldByNameError, TicketingError } from "../errors.js";
 import { Claim } from "./claim.js";
 import { Grant } from "../lease/grant.js";
 import type { Time, Timer } from "../lease/time.js";
@@ -71,7 +71,7 @@ export class Acquisition {
     if (this.request.retries && leftMs > 0) {
       if (!answer.definitive || (answer.code === "timeout" && call.outlastsFrame)) return this.attempt();
       // A refusal without a cause may be one that waiting does not fix.
-      const mayPass = answer.busyCause !== undefined && answer.busyCause !== "forbidden";
+      const mayPass = ![undefined, "forbidden", "sticky_limit"].includes(answer.busyCause);
       if (mayPass && !this.request.isImmediate) return this.retryAfterPause(answer, leftMs);
     }
     this.end(this.explain(answer));
@@ -90,7 +90,7 @@ export class Acquisition {
   private explain(error: TicketingError): TicketingError {
     if (!error.definitive) return error;
     // A leader answers `T` only if the claim does not hold the key.
-    const isSettled = error.code === "timeout" || error instanceof ForbiddenError;
+    const isSettled = error.code === "timeout" || error instanceof ForbiddenError || error instanceof HeldByNameError;
     if (this.claim.strayAttempts > 0 || (this.claim.openAttempts > 0 && !isSettled)) {
       const detail = `an earlier attempt had no answer, and then: ${error.message}`;
       return new TicketingError("indeterminate", detail);

@@ -69,11 +69,13 @@ export class ReleaseCall {
   ) {}
 }
 
-/** A renewal, a withdrawal or a poll: a request that is safe to repeat at the next leader. */
+/** A renewal, a withdrawal, a poll or a command: a request that is safe to repeat at the next leader. */
 export interface Query {
   readonly key: string;
   /** The op of its answer, unless that is a refusal. */
-  readonly op: "k" | "d" | "h";
+  readonly op: "k" | "d" | "h" | "S" | "U";
+  /** The protocol level that it needs. */
+  readonly level?: 3;
   /** The time for which the server may hold it. */
   readonly waitMs?: number;
   /** The time without an answer after which the connection is suspect. */
@@ -85,8 +87,8 @@ export interface Query {
   frame(owner: bigint): Buffer;
   /** Gets each answer, also a late one, with the time before its request was sent. */
   replied?(reply: QueryReply, sentAt: ClockReading): void;
-  /** Gets the first answer, or the reason why there is none. */
-  answer(answer: QueryReply | TicketingError): void;
+  /** Gets the first answer, or why there is none, and whether a try without an answer may have had effect. */
+  answer(answer: QueryReply | TicketingError, wasTried?: boolean): void;
 }
 
 /** A query without an answer. */
@@ -96,8 +98,15 @@ export class QueryCall {
   timer: Timer | undefined;
   /** The time since which no leader is known to have had it. */
   searchStart = 0;
+  /** True if an earlier try may have had effect. */
+  wasTried = false;
 
   constructor(readonly query: Query) {}
 }
 
 export type Call = AcquireCall | ReleaseCall | QueryCall;
+
+/** Returns the protocol level that a call needs, if that is above 2. */
+export function levelOf(call: Call): number {
+  return call instanceof ReleaseCall ? 0 : ((call instanceof QueryCall ? call.query : call.request).level ?? 0);
+}

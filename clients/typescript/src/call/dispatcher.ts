@@ -10,7 +10,7 @@
 import { type AcquireEvent, react } from "./acquire-state.js";
 import { Acquisition, type Attempts } from "./acquisition.js";
 import type { AcquireRequest, Answer, Cancel, ReleaseOutcome } from "../backend.js";
-import { AcquireCall, type Call, type Query, QueryCall, ReleaseCall } from "./calls.js";
+import { AcquireCall, type Call, type Query, QueryCall, ReleaseCall, levelOf } from "./calls.js";
 import { type DisconnectReason, TicketingError, isDistrust, unsentError } from "../errors.js";
 import type { QueryReply } from "../connection/frames.js";
 import type { Claim } from "./claim.js";
@@ -46,6 +46,8 @@ const CLOSE_TIMEOUT_MS = 5000;
 /** The time that a leader has to reply after another node has named it. Then the former leader is checked. */
 const HEARSAY_TIMEOUT_MS = 1000;
 
+const NO_LEVEL_3 = "the leader does not offer protocol level 3: finish upgrading the servers";
+
 export interface DispatcherOptions {
   readonly followedMax?: number;
   readonly logger?: Logger;
@@ -80,7 +82,7 @@ export class Dispatcher implements SessionEvents, Attempts {
   /** `dialNow` is called when the node at an index is said to lead and is worth dialling. */
   constructor(
     addresses: readonly string[],
-    private readonly time: Time,
+    readonly time: Time,
     private readonly dialNow: (index: number) => void,
     private readonly options: DispatcherOptions = {},
   ) {
@@ -253,12 +255,13 @@ export class Dispatcher implements SessionEvents, Attempts {
   }
 
   queryAnswered(call: QueryCall, answer: QueryReply | TicketingError): void {
-    if (this.endQuery(call)) call.query.answer(answer);
+    const isUnanswered = answer instanceof TicketingError && call.session !== undefined;
+    if (this.endQuery(call)) call.query.answer(answer, call.wasTried || isUnanswered);
   }
 
   unsupported(call: Call): void {
     if (call instanceof ReleaseCall) this.releaseAnswered(call, call.wasTried ? "over" : "not_current");
-    else this.fail(call, new TicketingError("unsupported"));
+    else this.fail(call, new TicketingError("unsupported", undefined, levelOf(call) ? NO_LEVEL_3 : undefined));
   }
 
   suspect(session: Session): void {
@@ -329,7 +332,7 @@ export class Dispatcher implements SessionEvents, Attempts {
     for (const call of this.takeReleases(session, mayBeDone)) rerouted.add(call);
     // They are older than those in the queue.
     this.queue = new Set([...rerouted, ...this.queue]);
-    this.requeueQueries(session);
+    this.requeueQueries(session, mayBeDone);
     const error = new TicketingError("indeterminate", reason.detail);
     for (const call of failed) if (this.acquires.has(call)) this.happen(call, event, error);
     this.sendQueued();
@@ -371,16 +374,17 @@ export class Dispatcher implements SessionEvents, Attempts {
    */
   private superseded(former: Session): void {
     this.queue = new Set([...this.takeReleases(former, true), ...this.queue]);
-    this.requeueQueries(former);
+    this.requeueQueries(former, true);
     for (const call of [...former.acquires.values()]) {
       if (call.sentUnder.isStored && call.request.retries && call.state === "sent") this.abandonAttempt(call);
     }
   }
 
-  private requeueQueries(session: Session): void {
+  private requeueQueries(session: Session, mayBeDone: boolean): void {
     for (const { call } of session.queries.values()) {
       if (call.session !== session || !this.queries.has(call)) continue;
       call.session = undefined;
+      call.wasTried ||= mayBeDone;
       this.queryQueue.add(call);
       if (session.hasServed) call.searchStart = this.time.now();
       this.awaitContact(call, call.searchStart);

@@ -1,11 +1,20 @@
-/** Renewals, withdrawals and polls: their frames, and what their answers mean. */
+/** Renewals, withdrawals, polls and commands: their frames, and what their answers mean. */
 
 import type { Answer, Holders, PollLimits } from "../backend.js";
 import type { Query } from "./calls.js";
-import { TicketingError, refusalError } from "../errors.js";
-import { type QueryReply, renewFrame, watchFrame, withdrawFrame } from "../connection/frames.js";
+import { ForbiddenError, TicketingError, endedError, refusalError } from "../errors.js";
+import {
+  type Command,
+  type QueryReply,
+  commandFrame,
+  renewFrame,
+  watchFrame,
+  withdrawFrame,
+} from "../connection/frames.js";
 import type { Claim } from "./claim.js";
 import type { Grant } from "../lease/grant.js";
+import type { ClockReading } from "../lease/time.js";
+import { LEASE_SECONDS_MAX } from "../api/options.js";
 import type { Logger } from "../api/settings.js";
 
 export function renewal(grant: Grant, answer: Answer<undefined>): Query {
@@ -52,6 +61,34 @@ export function poll(key: string, version: bigint, limits: PollLimits, answer: A
     ...(contactMs && { contact: { ms: contactMs, dueMs: version === 0n ? 0 : waitSeconds * 1000 } }),
     frame: (owner) => watchFrame(waitSeconds, owner, version, key),
     answer: (reply) => answer(errorOf(reply) ?? (reply as Holders)),
+  };
+}
+
+/** The answer to a command, the time before it was sent, and whether an earlier try may have had effect. */
+export type Executed<Op> = QueryReply & { readonly op: Op; readonly sentAt: ClockReading; readonly wasTried: boolean };
+
+export function execution<Op extends Query["op"]>(command: Command, op: Op, answer: Answer<Executed<Op>>): Query {
+  let sentAt: ClockReading;
+  return {
+    key: command.key,
+    op,
+    level: 3,
+    isLasting: true,
+    frame: (owner) => commandFrame(owner, command),
+    replied(_, at) {
+      sentAt = at;
+    },
+    answer(reply, wasTried = false) {
+      if (reply instanceof TicketingError) {
+        return answer(wasTried && reply.definitive ? new TicketingError("indeterminate", reply.message) : reply);
+      }
+      if (reply.op !== "b") return answer({ ...reply, sentAt, wasTried } as Executed<Op>);
+      const error = reply.cause === "ended" ? endedError() : refusalError(reply.cause);
+      if (error instanceof ForbiddenError && (command.seconds ?? 0) > LEASE_SECONDS_MAX) {
+        error.message += `; more than ${LEASE_SECONDS_MAX} s needs the right "sticky"`;
+      }
+      answer(error);
+    },
   };
 }
 

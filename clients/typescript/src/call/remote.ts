@@ -1,10 +1,21 @@
 /** The backend for real servers. It passes each call to the dispatcher. */
 
-import type { AcquireRequest, Answer, Backend, Cancel, Holders, PollLimits, ReleaseOutcome } from "../backend.js";
+import type {
+  AcquireRequest,
+  Answer,
+  Backend,
+  Cancel,
+  Holders,
+  PollLimits,
+  ReleaseOutcome,
+  StickyGrant,
+} from "../backend.js";
+import type { Command } from "../connection/frames.js";
 import type { Dispatcher } from "./dispatcher.js";
 import { TicketingError } from "../errors.js";
 import type { Grant } from "../lease/grant.js";
-import { poll, renewal } from "./queries.js";
+import { elapsed } from "../lease/time.js";
+import { execution, poll, renewal } from "./queries.js";
 import type { Logger } from "../api/settings.js";
 
 /** The maximum number of tickets that watch their key: a quarter of what a session may have. */
@@ -13,6 +24,7 @@ export const TICKET_WATCHES_MAX = 256;
 export class Remote implements Backend {
   spareWatches = TICKET_WATCHES_MAX;
   readonly held = new Set<Grant>();
+  private isDurable = true;
 
   constructor(
     private readonly dispatcher: Dispatcher,
@@ -37,6 +49,39 @@ export class Remote implements Backend {
 
   release(key: string, token: bigint, answer: Answer<ReleaseOutcome>, grant?: Grant, timeoutMs?: number): void {
     this.dispatcher.release(key, token, answer, grant, timeoutMs);
+  }
+
+  stick(command: Command, timeoutMs: number, answer: Answer<StickyGrant>): Cancel {
+    const query = execution(command, "S", (reply) => {
+      if (reply instanceof TicketingError) return answer(reply);
+      this.noteDurability(reply);
+      const passedMs = elapsed(reply.sentAt, this.dispatcher.time.read());
+      answer({ token: reply.token, remainingMs: Math.max(0, reply.leftMs - passedMs) });
+    });
+    return this.dispatcher.ask(query, timeoutMs);
+  }
+
+  unstick(command: Command, timeoutMs: number, answer: Answer<ReleaseOutcome>): void {
+    const query = execution(command, "d", (reply) => {
+      if (reply instanceof TicketingError) return answer(reply);
+      answer(reply.isReleased ? "released" : reply.wasTried ? "over" : "not_current");
+    });
+    this.dispatcher.ask(query, timeoutMs);
+  }
+
+  step(command: Command, timeoutMs: number, answer: Answer<string | undefined>): Cancel {
+    const query = execution(command, "U", (reply) => {
+      if (reply instanceof TicketingError) return answer(reply);
+      this.noteDurability(reply);
+      answer(reply.label);
+    });
+    return this.dispatcher.ask(query, timeoutMs);
+  }
+
+  private noteDurability({ isDurable }: { readonly isDurable: boolean }): void {
+    if (isDurable || !this.isDurable) return;
+    this.isDurable = false;
+    this.logger?.warn("ticketing: a single server forgets sticky locks and runs at a restart: use a one-node cluster");
   }
 
   /** Returns whether the client holds a lock or has a call pending. */

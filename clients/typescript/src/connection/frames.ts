@@ -7,7 +7,13 @@ import type { AcquireRequest, Holder } from "../backend.js";
 import { CAUSES, type Cause } from "../errors.js";
 
 const KEY_BYTES_MAX = 128;
-const LABEL_BYTES_MAX = 128;
+export const LABEL_BYTES_MAX = 128;
+
+export const STICKY_SECONDS_MAX = 366 * 86_400;
+
+/** A lease without an end in a request, and in a reply. */
+export const FOREVER = 2 ** 32 - 1;
+const NO_END = 2n ** 64n - 1n;
 
 /** The longest wait in a frame. */
 export const WAIT_SECONDS_MAX = 255;
@@ -44,7 +50,30 @@ const HEADER_BYTES = new Map([
   ["d", 9],
   ["h", 18],
   ["e", 8],
+  ["S", 25],
+  ["U", 10],
 ]);
+
+/** The step in a `u`. */
+export enum Step {
+  Begin = 1,
+  BeginAtMostOnce = 2,
+  Finish = 3,
+}
+
+/** An `s`, `x` or `u`. A number or claim that is missing is zero. */
+export interface Command {
+  readonly op: "s" | "x" | "u";
+  readonly key: string;
+  /** The holder's name, or the run's id. */
+  readonly name: string;
+  readonly seconds?: number;
+  /** Without one the label stays as it is. */
+  readonly label?: string | undefined;
+  readonly token?: bigint;
+  readonly claim?: Uint8Array;
+  readonly step?: Step;
+}
 
 /** A server's frame. */
 export type WireReply =
@@ -62,11 +91,13 @@ export type Reply =
   | (Addressed & { readonly op: "g"; readonly token: bigint; readonly waitedMs: number })
   | QueryReply;
 
-/** The answer to a renewal, a withdrawal or a poll. An acquire can get a `b`, too. */
+/** The answer to a renewal, a withdrawal, a poll or a command. An acquire can get a `b`, too. */
 export type QueryReply =
   | (Addressed & { readonly op: "b"; readonly cause: Cause | undefined })
   | (Addressed & { readonly op: "k"; readonly leaseMs: number })
   | (Addressed & { readonly op: "d"; readonly isReleased: boolean })
+  | (Addressed & { readonly op: "S"; readonly token: bigint; readonly leftMs: number; readonly isDurable: boolean })
+  | (Addressed & { readonly op: "U"; readonly label: string | undefined; readonly isDurable: boolean })
   | HoldersReply;
 
 type HoldersReply = Addressed & { readonly op: "h"; readonly version: bigint; readonly holders: Holder[] };
@@ -114,9 +145,9 @@ export function claimedFrame(
   owner: bigint,
   claim: Uint8Array,
   attempt: number,
-  { key, label, leaseSeconds, limit }: AcquireRequest,
+  { key, holder, label, leaseSeconds, limit }: AcquireRequest,
 ): Buffer {
-  const frame = emptyFrame("a", 32, label ? `${key} ${label}` : key);
+  const frame = emptyFrame(holder ? "n" : "a", 32, key + (holder ? ` ${holder}` : "") + (label && ` ${label}`));
   frame[1] = wait;
   frame[2] = leaseSeconds;
   frame.writeBigUInt64BE(owner, 3);
@@ -149,6 +180,20 @@ export function watchFrame(wait: number, owner: bigint, version: bigint, key: st
   frame[1] = wait;
   frame.writeBigUInt64BE(owner, 2);
   frame.writeBigUInt64BE(version, 10);
+  return frame;
+}
+
+export function commandFrame(owner: bigint, command: Command): Buffer {
+  const { op, key, name, label, step = 0, seconds = 0, token = 0n, claim = new Uint8Array(16) } = command;
+  const ownerAt = { x: 1, s: 5, u: 6 }[op];
+  const body = label === undefined ? `${key} ${name}` : `${key} ${name} ${label}`;
+  const frame = emptyFrame(op, op === "x" ? 16 : ownerAt + 31, body);
+  frame.writeBigUInt64BE(owner, ownerAt);
+  frame.writeBigUInt64BE(token, ownerAt + 8);
+  if (op === "x") return frame;
+  if (op === "u") frame[1] = step;
+  frame.writeUInt32BE(seconds, ownerAt - 4);
+  frame.set(claim, ownerAt + 16);
   return frame;
 }
 
@@ -210,7 +255,7 @@ function frameEnd(bytes: Buffer, start: number): number | undefined {
   const header = HEADER_BYTES.get(op);
   if (header === undefined) throw new MalformedFrame(`unknown op ${JSON.stringify(op)}`);
   const end = bytes.indexOf(NEWLINE, start + 1 + header);
-  const bytesMax = op >= "a" ? LONG_FRAME_BYTES_MAX : FRAME_BYTES_MAX;
+  const bytesMax = op >= "a" || op === "U" ? LONG_FRAME_BYTES_MAX : FRAME_BYTES_MAX;
   if ((end < 0 ? bytes.length : end) - start > bytesMax) {
     throw new MalformedFrame("a frame is too long");
   }
@@ -246,6 +291,16 @@ function parse(bytes: Buffer, start: number, end: number): WireReply {
       return { op, ...addressed(9), isReleased: bytes[start + 9] === 1 };
     case "h":
       return { op, ...addressed(18), version: bytes.readBigUInt64BE(start + 9), holders: [] };
+    case "S": {
+      const [token, left] = [bytes.readBigUInt64BE(start + 9), bytes.readBigUInt64BE(start + 17)];
+      const leftMs = left === NO_END ? Infinity : Number(left);
+      return { op, ...addressed(25), token, leftMs, isDurable: bytes[start + 25] === 1 };
+    }
+    case "U": {
+      const [key = "", ...words] = body(10).split(" ");
+      const label = bytes[start + 9] === 1 ? words.join(" ") : undefined;
+      return { op, owner: bytes.readBigUInt64BE(start + 1), key, label, isDurable: bytes[start + 10] === 1 };
+    }
     case "A": {
       const token = bytes.readBigUInt64BE(start + 1);
       if (token === 0n) throw new MalformedFrame("a grant without a token");

@@ -9,7 +9,7 @@
  */
 
 import { LEADER_CHECK_KEY, type ReleaseOutcome } from "../backend.js";
-import { AcquireCall, type Call, QueryCall, type ReleaseCall } from "../call/calls.js";
+import { AcquireCall, type Call, QueryCall, type ReleaseCall, levelOf } from "../call/calls.js";
 import { type DisconnectReason, TicketingError, refusalError } from "../errors.js";
 import {
   HELLO_KEY,
@@ -155,8 +155,14 @@ export class Session {
         if (bytes >= WRITE_BYTES) break;
         // Its timer ends it in this moment.
         if (call instanceof AcquireCall && call.request.deadline <= now) continue;
+        const isTooOld = this.level < levelOf(call);
+        // Only the leader's level counts, as a follower may lag behind it.
+        if (isTooOld && !this.hasServed) {
+          if (this.releases.size === 0) frames.push(this.releaseFrame(LEADER_CHECK_KEY, 0n, undefined, now, at));
+          continue;
+        }
         queue.delete(call);
-        if (this.legacy.refuses(call)) {
+        if (isTooOld || this.legacy.refuses(call)) {
           unsupported.push(call);
           continue;
         }
@@ -322,6 +328,8 @@ export class Session {
       case "k":
       case "d":
       case "h":
+      case "S":
+      case "U":
         return this.takeQueryReply(reply);
       case "H":
         return this.takeLevel(reply.level);
@@ -406,6 +414,7 @@ export class Session {
       case "bad_limit":
       case "bad_claim":
       case "bad_label":
+      case "bad_holder":
         return this.end({ kind: "protocol", detail: reason });
       default:
         // A newer server may have new reasons. They refuse nothing. Nor does "bad_request", which

@@ -10,12 +10,14 @@ import inspect
 import logging
 import math
 import ssl
-from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterable, Mapping
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Coroutine, Iterable, Mapping
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 
-from .._backend import WATCH_WAIT, Holder, ReleaseOutcome
+from .._backend import WATCH_WAIT, Holder, ReleaseOutcome, StickyGrant
 from .._call import acquiring as _acquiring
 from .._call import request as _request
+from .._call import sticky as _sticky
+from .._call.once import Job, OnceOptions, Recorded
 from .._call.remote import Remote
 from .._call.request import Options
 from .._errors import Busy, Forbidden, InsufficientLease, LockTimeout, NoLeader
@@ -158,8 +160,7 @@ class Client:
         same arguments. :func:`current_ticket` returns the ticket."""
 
         def decorate(function: AsyncFunction) -> AsyncFunction:
-            if not inspect.iscoroutinefunction(function):
-                raise TypeError(f"{function!r} is not a coroutine function: use ticketing.blocking.Client")
+            _check_decorated(function)
 
             @functools.wraps(function)
             async def run_locked(*args: Any, **kwargs: Any) -> Any:
@@ -174,6 +175,76 @@ class Client:
             return cast(AsyncFunction, run_locked)
 
         return decorate
+
+    def once(
+        self, key: str | Callable[..., str], **options: Unpack[OnceOptions]
+    ) -> Callable[[Callable[..., Awaitable[Any]]], Callable[..., Coroutine[Any, Any, Any]]]:
+        """Returns a decorator for a job that one caller runs in each period ``per``, or for each ``id``. The others
+        wait, take over if the runner dies or is cancelled, and otherwise return None. :class:`OnceOptions` lists the
+        arguments. The function runs as under :meth:`locked`.
+
+        A run that raises an ``Exception`` is recorded too, unless ``retry_failed`` is set. :class:`NotRecorded` means
+        that the work was done and may run again, as it may if the runner dies just before the record is written.
+        """
+        job = Job(key, options)
+
+        def decorate(function: Callable[..., Awaitable[Any]]) -> Callable[..., Coroutine[Any, Any, Any]]:
+            _check_decorated(function)
+
+            @functools.wraps(function)
+            async def run_once(*args: Any, **kwargs: Any) -> Any:
+                run = job.run_of(*args, **kwargs)
+                try:
+                    ticket = await job.begin(self._binding, run)
+                except Recorded as record:
+                    return job.on_skip(*record.args)
+                async with holding(ticket):
+                    outer = _CURRENT_TICKET.set(ticket)
+                    try:
+                        value = await function(*args, **kwargs)
+                    except Exception:
+                        await job.finish(ticket, run, has_failed=True)
+                        raise
+                    finally:
+                        _CURRENT_TICKET.reset(outer)
+                    await job.finish(ticket, run, has_failed=False)
+                    return value
+
+            return run_once
+
+        return decorate
+
+    async def acquire_sticky(
+        self,
+        key: str,
+        holder: str,
+        lease: float,
+        *,
+        wait: float | None = 10.0,
+        label: str | None = None,
+        shared: bool = False,
+        permits: int | None = None,
+    ) -> StickyGrant:
+        """Acquires a lock that belongs to the name ``holder`` and outlives this process. ``lease`` is up to 366 days,
+        or ``math.inf``. If the name holds the lock already, this extends the lease and returns the same token. It
+        retries within ``wait``. After :class:`Indeterminate` or a cancellation, repeat the call or release by name."""
+        options = Options(label=label or "", shared=shared, permits=permits, retry=True)
+        request = _request.check(asyncio.get_running_loop().time(), wait, _sticky.SHORT_LEASE, 0, options)
+        command = _sticky.by_name("s", key, holder, lease)._replace(label=None if label is None else request.label)
+        return await _sticky.acquire(self._binding.backend(), command, request)
+
+    async def renew_sticky(self, key: str, holder: str, lease: float | None = None) -> StickyGrant:
+        """Extends the lock of the name ``holder`` to ``lease`` from now, or to its own lease. It never shortens it.
+        It is tried for 5 s. :class:`LockLost` is raised if the name does not hold the lock."""
+        deadline = asyncio.get_running_loop().time() + _request.TRY_TIMEOUT
+        return await self._binding.backend().stick(_sticky.by_name("s", key, holder, lease), deadline)
+
+    async def release_sticky(self, key: str, holder: str, token: int | None = None) -> ReleaseOutcome:
+        """Releases the lock of the name ``holder``; with ``token``, only that grant. It is tried for 5 s."""
+        if token == 0:
+            raise ValueError("no grant has the token 0")
+        command = _sticky.by_name("x", key, holder)._replace(token=0 if token is None else _request.check_token(token))
+        return await self._binding.backend().unstick(command, asyncio.get_running_loop().time() + _request.TRY_TIMEOUT)
 
     async def acquire_all(
         self,
@@ -292,8 +363,13 @@ class Client:
 
 
 def current_ticket() -> Ticket:
-    """Returns the ticket of the innermost running function that has the decorator :meth:`Client.locked`."""
+    """Returns the ticket of the innermost running function that has the decorator ``locked`` or ``once``."""
     ticket = _CURRENT_TICKET.get(None)
     if ticket is None:
-        raise LookupError("no function with the decorator Client.locked is running")
+        raise LookupError("no function with the decorator Client.locked or Client.once is running")
     return ticket
+
+
+def _check_decorated(function: object) -> None:
+    if not inspect.iscoroutinefunction(function):
+        raise TypeError(f"{function!r} is not a coroutine function: use ticketing.blocking.Client")

@@ -173,10 +173,12 @@ class Hold:
         while self._renewals:
             self._renewals.pop().stop()
 
-    def _release_once(self) -> asyncio.Future[ReleaseOutcome]:
+    def _release_once(
+        self, release: Callable[[], asyncio.Future[ReleaseOutcome]] | None = None
+    ) -> asyncio.Future[ReleaseOutcome]:
         if self._release is None:
             is_lost = bool(self.loss)
-            self._release = self._release_all()
+            self._release = (release or self._release_all)()
             if not is_lost:
                 self._release.add_done_callback(self._released)
             # A forked child must leave its copy of the parent's event loop alone.

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-import math
 import weakref
 from typing import TypeVar
 
@@ -77,7 +76,7 @@ async def _acquire_next(binding: Binding, grants: list[Grant], key: bytes, reque
         # The last grant came in the second by which its wait was rounded up.
         request = request._replace(is_immediate=True, deadline=now + TRY_TIMEOUT)
     earlier = Hold(binding, grants.copy())
-    earlier._start_renewing(request._replace(max_hold=math.inf, work_budget=0))
+    earlier._start_renewing(request._replace(work_budget=0))
     acquiring = asyncio.ensure_future(binding.backend().acquire(key, request))
     lost = asyncio.ensure_future(earlier.lost())
 

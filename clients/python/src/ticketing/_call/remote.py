@@ -2,7 +2,7 @@
 
 An acquire whose outcome is unknown is repeated only if its caller asked for that. It is repeated under its claim,
 so the leader replaces a grant that nobody received, and it is withdrawn if the call ends without a ticket.
-Releases, withdrawals, renewals and polls are safe to repeat, so they go to whichever node leads until one answers.
+All other requests are safe to repeat, so they go to whichever node leads until one answers.
 """
 
 from __future__ import annotations
@@ -19,21 +19,25 @@ from typing import Any, TypeVar
 
 from .. import _legacy
 from .._api import settings as _settings
-from .._backend import Holder, ReleaseOutcome, State
+from .._backend import Holder, ReleaseOutcome, State, StickyGrant
 from .._connection import wire
 from .._connection.connections import Connections
-from .._connection.queries import Answer, Queries, refusal
+from .._connection.queries import Answer, refusal
 from .._connection.session import LATE_ANSWER_TIMEOUT, LEADER_CHECK_KEY, ReleaseAnswer, Session
 from .._errors import (
     Busy,
     Error,
     Forbidden,
+    HeldByName,
     Indeterminate,
+    LockLost,
     LockTimeout,
     NoLeader,
     NotConnected,
     UnknownReason,
+    Unsupported,
 )
+from .._lease import clock
 from .._lease.grant import Grant
 from .claim import Claim
 from .request import Request
@@ -64,7 +68,7 @@ class _Call:
     def explain(self, error: Error) -> Error:
         """Returns the error of the whole call, whose last attempt ended with ``error``."""
         # A leader answers `T` only if the claim does not hold the key.
-        is_open = self.claim.open_attempts > 0 and not isinstance(error, (LockTimeout, Forbidden))
+        is_open = self.claim.open_attempts > 0 and not isinstance(error, (LockTimeout, Forbidden, HeldByName))
         if error.is_definitive and (is_open or self.claim.stray_attempts > 0):
             return Indeterminate(f"an earlier attempt had no answer, and then: {error}")
         if self.was_queued and isinstance(error, (NoLeader, NotConnected, UnknownReason)) and error.is_definitive:
@@ -83,6 +87,7 @@ class Remote:
         self._cleanups: set[asyncio.Task[Any]] = set()
         self._acquires = 0
         self._queries = 0
+        self._is_durable = True
         self._grants: weakref.WeakSet[Grant] = weakref.WeakSet()
         self._closing: asyncio.Task[None] | None = None
 
@@ -118,6 +123,9 @@ class Remote:
         pause = BUSY_PAUSE_FIRST
         while True:
             session = await self._connections.route(request.deadline, is_lasting=request.retry)
+            if session.level < request.level:
+                await self._refuse_if_leading(session, request.deadline)
+                continue
             outlasts_frame = request.deadline - self._loop.time() > wire.WAIT_SECONDS_MAX
             try:
                 answer = await session.acquire(call.claim, request)
@@ -129,7 +137,7 @@ class Remote:
                     raise
             except Busy as error:
                 # A refusal without a cause may be one that waiting does not fix.
-                if not request.retry or request.is_immediate or error.cause in (None, "forbidden"):
+                if not request.retry or request.is_immediate or error.cause in (None, "forbidden", "sticky_limit"):
                     raise
                 await self._connections.pause(min(random.uniform(pause / 2, pause), self._left(request.deadline)))
                 if self._left(request.deadline) <= 0:
@@ -145,6 +153,14 @@ class Remote:
                 call.was_queued |= answer.was_queued
                 if self._left(request.deadline) <= 0:
                     raise self._connections.unserved()
+
+    async def _refuse_if_leading(self, session: Session, deadline: float) -> None:
+        """Handles a node below level 3. Only the leader's level counts, as a follower may lag behind it."""
+        if session.has_served:
+            raise Unsupported("the leader does not offer protocol level 3: finish upgrading the servers")
+        if self._left(deadline) <= 0:
+            raise self._connections.no_leader()
+        await self._release_at(session, LEADER_CHECK_KEY, 0, None, deadline)
 
     def _left(self, deadline: float) -> float:
         return deadline - self._loop.time()
@@ -213,7 +229,7 @@ class Remote:
     async def _withdraw(self, claim: Claim) -> None:
         deadline = self._loop.time() + RELEASE_TIMEOUT
         try:
-            reply = await self._ask(lambda queries: queries.withdraw(claim), deadline, is_cleanup=True)
+            reply = await self._ask(lambda at: at.queries.withdraw(claim), deadline, is_cleanup=True)
         except Error:
             claim.is_withdrawing = False
             raise
@@ -237,14 +253,14 @@ class Remote:
         if not grant.claim.is_stored:
             raise _legacy.unsupported()
         grant.obstacle = self._connections.obstacle
-        await self._ask(lambda queries: queries.renew(grant), deadline, is_lasting=True)
+        await self._ask(lambda at: at.queries.renew(grant), deadline, is_lasting=True)
 
     async def poll(self, key: bytes, version: int, wait_s: int, deadline: float, patience: float = math.inf) -> State:
         # A watch waits without a deadline. A leader answers version 0 at once.
         is_watch, due = deadline == math.inf, wait_s if version else 0
         try:
             reply = await self._ask(
-                lambda queries: queries.poll(key, version, wait_s), deadline, patience, due, is_lasting=is_watch
+                lambda at: at.queries.poll(key, version, wait_s), deadline, patience, due, is_lasting=is_watch
             )
         except Indeterminate:
             raise self._connections.no_leader() from None
@@ -254,10 +270,11 @@ class Remote:
 
     async def _ask(
         self,
-        send: Callable[[Queries], Answer],
+        send: Callable[[Session], Answer],
         deadline: float,
         patience: float = math.inf,
         due: float = 0,
+        level: int = 0,
         **kind: bool,
     ) -> wire.Reply:
         """Sends a query to one leader after another, until it is answered. It gives up early if no leader has had the
@@ -267,10 +284,13 @@ class Remote:
             search_until = self._loop.time() + patience
             while True:
                 session = await self._connections.route(deadline, search_until, **kind)
+                if session.level < level:
+                    await self._refuse_if_leading(session, deadline)
+                    continue
                 if session.legacy.is_needed:
                     raise _legacy.unsupported()
                 overdue = min(deadline, self._loop.time() + due + patience)
-                reply = await self._answer(send(session.queries), overdue, None)
+                reply = await self._answer(send(session), overdue, None)
                 if reply is not None:
                     return reply
                 if self._left(overdue) <= 0:
@@ -291,6 +311,54 @@ class Remote:
                 answer = await self._release_at(session, LEADER_CHECK_KEY, 0, None, deadline)
         finally:
             self._queries -= 1
+
+    # Sticky grants and runs.
+
+    async def stick(self, command: wire.Command, deadline: float) -> StickyGrant:
+        reply, sent_at, _ = await self._command(command, deadline)
+        _, token, left_ms, _ = reply.numbers
+        return StickyGrant(token, None if left_ms == wire.NO_END else max(0, left_ms / 1000 - clock.passed(sent_at)))
+
+    async def unstick(self, command: wire.Command, deadline: float) -> ReleaseOutcome:
+        reply, _, was_sent = await self._command(command, deadline)
+        if reply.numbers[1]:
+            return ReleaseOutcome.RELEASED
+        return ReleaseOutcome.OVER if was_sent else ReleaseOutcome.NOT_CURRENT
+
+    async def step(self, command: wire.Command, deadline: float) -> str | None:
+        reply, _, _ = await self._command(command, deadline)
+        return reply.body.partition(b" ")[2].decode(errors="replace") if reply.numbers[1] else None
+
+    async def _command(self, command: wire.Command, deadline: float) -> tuple[wire.Reply, clock.Reading, bool]:
+        """Returns the reply, the time before its request was sent, and whether an earlier try may have had effect."""
+        session: Session | None = None
+        sent_at, was_sent = clock.now(), False
+
+        def may_be_done() -> bool:
+            return was_sent or (session is not None and session.unanswered_release() is ReleaseAnswer.UNANSWERED)
+
+        def send(at: Session) -> Answer:
+            nonlocal session, sent_at, was_sent
+            was_sent, session, sent_at = may_be_done(), at, clock.now()
+            return at.queries.command(command)
+
+        try:
+            reply = await self._ask(send, deadline, level=3, is_lasting=True)
+        except Error as error:
+            if error.is_definitive and may_be_done():
+                raise Indeterminate(f"there was no answer, and then: {error}") from error
+            raise
+        if reply.op == "b":
+            cause = reply.numbers[1]
+            if cause == wire.Cause.ENDED:
+                raise LockLost("the lock is no longer held")
+            if cause == wire.Cause.FORBIDDEN and command.seconds > wire.LEASE_SECONDS_MAX:
+                raise Forbidden(f"{refusal(cause)}; more than {wire.LEASE_SECONDS_MAX} s needs the right `sticky`")
+            raise refusal(cause)
+        if reply.op != "d" and not reply.numbers[-1] and self._is_durable:
+            self._is_durable = False
+            _log.warning("a single server forgets sticky locks and runs when it restarts: use a one-node cluster")
+        return reply, sent_at, was_sent
 
     # Closing.
 

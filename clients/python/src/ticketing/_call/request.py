@@ -47,6 +47,10 @@ class Request(NamedTuple):
     renew: bool
     max_hold: float
     retry: bool
+    #: The name for which a sticky grant is to follow.
+    holder: bytes = b""
+    #: The protocol level that the rest of the call needs.
+    level: int = 0
 
     @property
     def margin(self) -> float:
@@ -55,9 +59,7 @@ class Request(NamedTuple):
 
 
 def check(now: float, wait: float | None, lease: float, work_budget: float, options: Options) -> Request:
-    unknown = options.keys() - Options.__optional_keys__
-    if unknown:
-        raise TypeError(f"unexpected keyword argument {min(unknown)!r}")
+    check_names(options, Options.__optional_keys__)
     renew, retry, max_hold = options.get("renew", False), options.get("retry", False), options.get("max_hold")
     wait_s = _check_wait(math.inf if wait is None else wait, retry)
     if not 0 < lease <= wire.LEASE_SECONDS_MAX:
@@ -79,6 +81,11 @@ def check(now: float, wait: float | None, lease: float, work_budget: float, opti
         max_hold=max_hold or math.inf,
         retry=retry,
     )
+
+
+def check_names(options: Iterable[str], known: frozenset[str]) -> None:
+    if not known.issuperset(options):
+        raise TypeError(f"unexpected keyword argument {min(set(options) - known)!r}")
 
 
 def check_key(key: str) -> bytes:

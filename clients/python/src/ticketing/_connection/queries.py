@@ -1,4 +1,4 @@
-"""The renewals, withdrawals and polls on one connection: requests that are safe to repeat elsewhere."""
+"""The requests on one connection that are safe to repeat elsewhere: renewals, withdrawals, polls and commands."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from collections.abc import Callable
 from typing import NamedTuple, Optional, Protocol
 
 from .._call.claim import Claim
-from .._errors import Busy, Error, Forbidden, Indeterminate
+from .._errors import Busy, Error, Forbidden, HeldByName, Indeterminate
 from .._lease import clock
 from .._lease.grant import Grant, Loss
 from . import wire
@@ -22,6 +22,7 @@ _CAUSES: dict[int, str] = {
     wire.Cause.LIMIT: "a limit or the identity's quota is reached",
     wire.Cause.QUARANTINE: "the cluster was recovered and is in quarantine until earlier leases have expired",
     wire.Cause.DISK_FULL: "the leader's disk is full",
+    wire.Cause.STICKY_LIMIT: "the limit of 16,384 sticky locks and records of runs is reached",
 }
 
 
@@ -93,6 +94,10 @@ class Queries:
         frame = wire.encode_watch(wait_s, owner, version, key)
         return self._send(owner, key, frame, "h", lambda _: None, wait_s).answer
 
+    def command(self, command: wire.Command) -> Answer:
+        owner, op = self._connection.new_owner(), "d" if command.op == "x" else command.op.upper()
+        return self._send(owner, command.key, command.encode(owner), op, lambda _: None).answer
+
     def _send(
         self, owner: int, key: bytes, frame: bytes, op: str, apply: Callable[[wire.Reply], None], wait_s: int = 0
     ) -> _Query:
@@ -110,7 +115,7 @@ class Queries:
 
     def answered(self, reply: wire.Reply) -> None:
         query = self._sent.get(reply.numbers[0])
-        if query is None or query.key != reply.body or reply.op not in (query.op, "b"):
+        if query is None or query.key != reply.body.partition(b" ")[0] or reply.op not in (query.op, "b"):
             raise wire.MalformedFrame("an answer to no request")
         del self._sent[reply.numbers[0]]
         for timer in query.timers:
@@ -137,6 +142,8 @@ def refusal(cause: int) -> Error:
     """Returns the error for a ``b``."""
     if cause == wire.Cause.FORBIDDEN:
         return Forbidden("forbidden: the identity lacks the right or the prefix, or the lease exceeds its maximum hold")
+    if cause == wire.Cause.HELD_BY_NAME:
+        return HeldByName()
     if cause in _CAUSES:
         error = Busy(f"the server is busy: {_CAUSES[cause]}")
         error.cause = wire.Cause(cause).name.lower()

@@ -251,7 +251,7 @@ class Session(asyncio.Protocol):
         elif op == "b" and numbers[0] in self._acquires:
             is_silent = numbers[1] == wire.Cause.SILENT
             self._not_acquired(numbers[0], body, Refused(was_queued=True) if is_silent else refusal(numbers[1]))
-        elif op in "bkdh":
+        elif op in "bkdhSU":
             self.queries.answered(reply)
         elif op == "R":
             self._released(numbers[0], body, ReleaseAnswer.RELEASED)
@@ -368,7 +368,7 @@ class Session(asyncio.Protocol):
             claim.attempt += 1
             claim.open_attempts += 1
             fields = request.lease_s, owner, request.limit, claim.secret, claim.attempt, claim.key, request.label
-            frame = wire.encode_claimed(wait_s, *fields)
+            frame = wire.encode_claimed(wait_s, *fields, request.holder)
         call = self._acquires[owner] = _Acquire(claim, request, sent_at, now + wait_s, self._loop.create_future())
         if claim.is_stored and left > wire.WAIT_SECONDS_MAX:
             call.timer = self._loop.call_at(call.due - REPEAT_AHEAD, self._give_up, owner, call)
@@ -554,7 +554,16 @@ class Session(asyncio.Protocol):
 
 
 #: The reasons for which servers refuse what this client never sends.
-_KNOWN_FAULTS = (b"bad_op", b"bad_lease", b"bad_key", b"line_too_long", b"bad_limit", b"bad_claim", b"bad_label")
+_KNOWN_FAULTS = (
+    b"bad_op",
+    b"bad_lease",
+    b"bad_key",
+    b"line_too_long",
+    b"bad_limit",
+    b"bad_claim",
+    b"bad_label",
+    b"bad_holder",
+)
 
 
 def _fail(answer: asyncio.Future[Grant | Refused], error: Error) -> None:

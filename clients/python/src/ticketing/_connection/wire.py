@@ -17,6 +17,12 @@ HANDSHAKE_LINE_BYTES_MAX = 256
 LABEL_BYTES_MAX = 128
 HOLDERS_MAX = 1024
 CLAIM_BYTES = 16
+HOLDER_BYTES_MAX = 64
+STICKY_SECONDS_MAX = 366 * 86_400
+
+#: A lease without an end in a request, and in a reply.
+FOREVER = 2**32 - 1
+NO_END = 2**64 - 1
 
 #: A release of token 0 with this key asks for the server's level.
 HELLO_KEY = b"\0level2"
@@ -28,7 +34,7 @@ _CHALLENGE = b"SHA-256 "
 _NONCE_BYTES = 8
 
 _SHORT_FRAMES = {"A": "QQ", "T": "Q", "B": "Q", "R": "Q", "N": "Q", "M": "", "L": "", "E": ""}
-_LONG_FRAMES = {"H": "B", "g": "QQI", "b": "QB", "k": "QI", "d": "QB", "h": "QQH", "e": "Q"}
+_LONG_FRAMES = {"H": "B", "g": "QQI", "b": "QB", "k": "QI", "d": "QB", "h": "QQH", "e": "Q", "S": "QQQB", "U": "QBB"}
 
 # The header of each reply, and the maximum length of its frame.
 _LAYOUTS = {
@@ -51,6 +57,38 @@ class Cause(enum.IntEnum):
     SUPERSEDED = 6
     ENDED = 7
     SILENT = 8
+    HELD_BY_NAME = 9
+    STICKY_LIMIT = 10
+
+
+class Step(enum.IntEnum):
+    """The step in a ``u``."""
+
+    BEGIN = 1
+    BEGIN_AT_MOST_ONCE = 2
+    FINISH = 3
+
+
+class Command(NamedTuple):
+    """An ``s``, ``x`` or ``u``."""
+
+    op: str
+    key: bytes
+    #: The holder's name, or the run's id.
+    name: bytes
+    seconds: int = 0
+    #: None leaves the label as it is.
+    label: bytes | None = None
+    token: int = 0
+    claim: bytes = bytes(CLAIM_BYTES)
+    step: Step = Step.BEGIN
+
+    def encode(self, owner: int) -> bytes:
+        header = struct.pack(">QQ", owner, self.token)
+        if self.op != "x":
+            header = struct.pack(">I", self.seconds) + header + self.claim
+        body = self.key + b" " + self.name + (b"" if self.label is None else b" " + self.label)
+        return self.op.encode() + (bytes([self.step]) if self.op == "u" else b"") + header + body + b"\n"
 
 
 class MalformedFrame(Exception):
@@ -74,10 +112,18 @@ def encode_release(token: int, key: bytes) -> bytes:
 
 
 def encode_claimed(
-    wait_s: int, lease_s: int, owner: int, limit: int, claim: bytes, attempt: int, key: bytes, label: bytes
+    wait_s: int,
+    lease_s: int,
+    owner: int,
+    limit: int,
+    claim: bytes,
+    attempt: int,
+    key: bytes,
+    label: bytes,
+    holder: bytes = b"",
 ) -> bytes:
     header = struct.pack(">BBQH16sI", wait_s, lease_s, owner, limit, claim, attempt)
-    return b"a" + header + (key + b" " + label if label else key) + b"\n"
+    return (b"n" if holder else b"a") + header + b" ".join(filter(None, (key, holder, label))) + b"\n"
 
 
 def encode_renew(lease_s: int, owner: int, token: int, claim: bytes, key: bytes) -> bytes:
@@ -136,7 +182,7 @@ def _is_valid(reply: Reply) -> bool:
     if reply.op in "Hg":
         return reply.numbers[0] > 0
     if reply.op == "b":
-        return Cause.LIMIT <= reply.numbers[1] <= Cause.SILENT
+        return Cause.LIMIT <= reply.numbers[1] <= Cause.STICKY_LIMIT
     if reply.op == "h":
         return reply.numbers[2] <= HOLDERS_MAX
     return reply.op != "e"

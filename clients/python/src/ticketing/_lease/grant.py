@@ -70,8 +70,9 @@ class Grant:
         return max(0.0, self.remaining() - self.margin)
 
     def limit_hold(self, seconds: float) -> None:
-        """Ends the lease after this time from now at the latest, however it is renewed."""
-        self._hold = clock.now(), seconds
+        """Ends the lease after this time from the first call at the latest, however it is renewed."""
+        if self._hold[1] == math.inf:
+            self._hold = clock.now(), seconds
 
     def is_extendable(self) -> bool:
         """Returns whether the lease ends before any maximum hold."""

@@ -1,0 +1,62 @@
+"""The calls for locks that belong to a name and outlive their process.
+
+A caller may die while it waits. So it waits for an ordinary grant with a short lease, and converts that once it has
+it. The conversion removes the claim, so a withdrawal is always safe: it ends the short grant or nothing.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import math
+
+from .._backend import Backend, StickyGrant
+from .._connection import wire
+from .._errors import HeldByName, Indeterminate, LockLost, LockTimeout
+from .request import TRY_TIMEOUT, Request, check_key
+
+#: Seconds of the grant that is converted.
+SHORT_LEASE = 10
+
+
+def by_name(op: str, key: str, holder: str, lease: float | None = None) -> wire.Command:
+    """Checks the arguments. Without a lease the grant's own applies."""
+    if not isinstance(holder, str):
+        raise TypeError(f"a holder is a str, not {type(holder).__name__}")
+    name = holder.encode()
+    if not 1 <= len(name) <= wire.HOLDER_BYTES_MAX or " " in holder or "\n" in holder:
+        raise ValueError(f"a holder has 1 to {wire.HOLDER_BYTES_MAX} bytes and no space or newline: {holder!r}")
+    if lease is not None and lease != math.inf and not 0 < lease <= wire.STICKY_SECONDS_MAX:
+        raise ValueError(f"lease must be 1 to {wire.STICKY_SECONDS_MAX} seconds, or math.inf, not {lease}")
+    return wire.Command(op, check_key(key), name, wire.FOREVER if lease == math.inf else math.ceil(lease or 0))
+
+
+async def acquire(backend: Backend, command: wire.Command, request: Request) -> StickyGrant:
+    if not command.seconds:
+        raise ValueError("a sticky lock needs a lease: math.inf has no end")
+    with backend.acquiring():
+        try:
+            return await _acquire(backend, command, request._replace(holder=command.name, level=3))
+        except Indeterminate as error:
+            raise Indeterminate(f"{error}: repeat the call, or release by name") from error
+
+
+async def _acquire(backend: Backend, command: wire.Command, request: Request) -> StickyGrant:
+    now, deadline = asyncio.get_running_loop().time, request.deadline
+    while True:
+        with contextlib.suppress(LockLost):
+            return await backend.stick(command, deadline)
+        if now() >= request.deadline:
+            if request.is_immediate:
+                raise LockTimeout("others held the lock until the wait was over")
+            request = request._replace(is_immediate=True, deadline=now() + TRY_TIMEOUT)
+        with contextlib.suppress(HeldByName, LockLost):
+            short = await backend.acquire(command.key, request)
+            try:
+                convert = command._replace(token=short.token, claim=short.claim.secret)
+                return await backend.stick(convert, now() + max(short.remaining(), TRY_TIMEOUT))
+            except BaseException as error:
+                if not isinstance(error, LockLost):
+                    short.claim.abandon()
+                raise
+        deadline = max(request.deadline, now() + TRY_TIMEOUT)

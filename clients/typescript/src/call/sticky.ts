@@ -1,0 +1,66 @@
+/**
+ * The calls for locks that belong to a name and outlive their process.
+ *
+ * A caller may die while it waits. So it waits for an ordinary grant with a short lease, and converts that
+ * once it has it. The conversion removes the claim, so a withdrawal is always safe: it ends the short grant
+ * or nothing.
+ */
+
+import { type AcquireOptions, IMMEDIATE_TIMEOUT_MS, checkKey, checkNames, plan, wholeSeconds } from "../api/options.js";
+import { type AcquireRequest, type Backend, type StickyGrant, promised } from "../backend.js";
+import { type Command, FOREVER, STICKY_SECONDS_MAX } from "../connection/frames.js";
+import { HeldByNameError, LockLostError, TicketingError } from "../errors.js";
+import type { Grant } from "../lease/grant.js";
+import type { Time } from "../lease/time.js";
+
+const HOLDER_BYTES_MAX = 64;
+
+/** The lease of the grant that is converted. */
+const SHORT_LEASE_MS = 10_000;
+
+export type StickyOptions = Pick<AcquireOptions, "waitMs" | "label" | "shared" | "permits" | "signal">;
+
+/** Checks the arguments. Without a lease the grant's own applies. */
+export function byName(op: "s" | "x", key: string, name: string, leaseMs?: number): Command {
+  if (typeof name !== "string" || !/^[^ \n\ud800-\udfff]+$/u.test(name) || Buffer.byteLength(name) > HOLDER_BYTES_MAX) {
+    throw new RangeError(`a holder has 1 to ${HOLDER_BYTES_MAX} bytes and no space or newline: "${name}"`);
+  }
+  const command = { op, key: checkKey(key), name };
+  if (leaseMs === undefined) return command;
+  const seconds = leaseMs === Infinity ? FOREVER : wholeSeconds("leaseMs", leaseMs, 1, STICKY_SECONDS_MAX);
+  return { ...command, seconds };
+}
+
+export async function acquireSticky(named: Command, options: StickyOptions, backend: Backend, time: Time) {
+  checkNames(options, ["waitMs", "label", "shared", "permits", "signal"]);
+  if (!named.seconds) throw new RangeError("a sticky lock needs leaseMs: Infinity has no end");
+  const { request: checked, signal } = plan({ ...options, leaseMs: SHORT_LEASE_MS, retry: true }, time.now());
+  const command = { ...named, label: options.label };
+  let request: AcquireRequest = { ...checked, key: named.key, holder: named.name, level: 3 };
+  const stick = (each: Command, ms: number) => promised<StickyGrant>((done) => backend.stick(each, ms, done), signal);
+  const startOver = (error: unknown): undefined => {
+    // The reason of a ticket's signal is a lost lock too.
+    signal?.throwIfAborted();
+    if (error instanceof LockLostError || error instanceof HeldByNameError) return undefined;
+    if (!(error instanceof TicketingError) || error.code !== "indeterminate") throw error;
+    throw new TicketingError("indeterminate", "repeat the call, or release by name", error.message);
+  };
+  const convert = (short: Grant) => {
+    const ms = Math.max(short.remainingMs(), IMMEDIATE_TIMEOUT_MS);
+    return stick({ ...command, token: short.token, claim: short.claim.secret }, ms).catch((error) => {
+      if (signal?.aborted || !(error instanceof LockLostError)) short.giveBack();
+      throw error;
+    });
+  };
+  for (let leastMs = 0; ; leastMs = IMMEDIATE_TIMEOUT_MS) {
+    const held = await stick(command, Math.max(request.deadline - time.now(), leastMs)).catch(startOver);
+    if (held) return held;
+    if (time.now() >= request.deadline) {
+      if (request.isImmediate) throw new TicketingError("timeout");
+      request = { ...request, isImmediate: true, deadline: time.now() + IMMEDIATE_TIMEOUT_MS };
+    }
+    const short = promised<Grant>((answer) => backend.acquire(request, answer), signal);
+    const converted = await short.then(convert).catch(startOver);
+    if (converted) return converted;
+  }
+}
