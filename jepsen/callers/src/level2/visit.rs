@@ -70,14 +70,18 @@ impl Visit {
 
     /// Has an HTTP caller hold the key while `size` others wait for it or watch it, at the node
     /// that leads. Those that are turned away come back. Returns how many requests were sent.
-    pub async fn crowd(self, setup: ClientSetup, size: usize) -> u64 {
+    pub async fn crowd(self, mut setup: ClientSetup, size: usize) -> u64 {
+        // All stay at this node: a crowd may keep out the monitor, which then sees no leader.
+        let leader = watch::Sender::new(setup.leader.borrow().clone());
+        if let Some(node) = &*leader.borrow() {
+            setup.nodes = vec![node.clone()];
+        }
+        setup.leader = leader.subscribe();
         let (stop, mut clients) = self.clients(setup, self.after);
         let habits = self.habits((CROWD_WAIT_S, HOLDER_LEASE_S));
         clients.spawn(|worker| http_holder::run(worker, habits));
         witness::start(&mut clients);
         sleep(HEAD_START).await;
-        let leader = clients.setup.leader.borrow().clone();
-        clients.setup.nodes = leader.map_or(clients.setup.nodes, |leader| vec![leader]);
         let requests = watch::Sender::new(0);
         for _ in 0..size {
             let (habits, requests) = (self.habits((CROWD_WAIT_S, 1)), requests.clone());
