@@ -47,6 +47,20 @@ clean_runs! {
     stranded_leader: "--seed=3 --faults=stranded-leader --workload=expiry",
 }
 
+// Runs in which a healthy client must keep its lock or its turn, and the patches that they found.
+clean_runs! {
+    // `dead-waiters-stay`
+    vanished_host: "--seed=1 --faults=host-vanishes --workload=expiry",
+    // `frozen-waiters-stay`
+    frozen_host: "--seed=1 --faults=host-freezes --workload=expiry",
+    // `no-spare-slots`
+    crowd: "--seed=4 --faults=crowd --workload=expiry",
+    // `holder-backs-off`
+    outage: "--seed=20 --faults=clients-refused --workload=holders",
+    // `token-read-once`
+    token_rotation: "--seed=2 --faults=token-rotation --workload=holders",
+}
+
 fn simulate(arguments: &[&str]) -> Output {
     let mut command = Command::new(env!("CARGO_BIN_EXE_simulation"));
     let output = command.arg("--brief").args(arguments).output();
