@@ -1,6 +1,5 @@
 /** The interface between a client and the source of its locks: real servers, or a table in memory. */
 
-import type { Command } from "./connection/frames.js";
 import { TicketingError } from "./errors.js";
 import type { Grant } from "./lease/grant.js";
 import type { Logger } from "./api/settings.js";
@@ -55,6 +54,27 @@ export interface AcquireRequest {
   readonly holder?: string;
   /** The protocol level that the rest of the call needs. */
   readonly level?: 3;
+}
+
+/** The step in a `u`. */
+export enum Step {
+  Begin = 1,
+  BeginAtMostOnce = 2,
+  Finish = 3,
+}
+
+/** An `s`, `x` or `u`. A number or claim that is missing is zero. */
+export interface Command {
+  readonly op: "s" | "x" | "u";
+  readonly key: string;
+  /** The holder's name, or the run's id. */
+  readonly name: string;
+  readonly seconds?: number;
+  /** Without one the label stays as it is. */
+  readonly label?: string | undefined;
+  readonly token?: bigint;
+  readonly claim?: Uint8Array;
+  readonly step?: Step;
 }
 
 /** Takes the result of a call. */

@@ -1,16 +1,18 @@
 /** A client whose locks live in memory, for testing programs that use locks. */
 
-import type {
-  AcquireRequest,
-  Answer,
-  Backend,
-  Cancel,
-  Holders,
-  PollLimits,
-  ReleaseOutcome,
-  StickyGrant,
+import {
+  type AcquireRequest,
+  type Answer,
+  type Backend,
+  type Cancel,
+  type Command,
+  type Holders,
+  type PollLimits,
+  type ReleaseOutcome,
+  type StickyGrant,
+  Step,
 } from "../backend.js";
-import { type Command, FOREVER, Step } from "../connection/frames.js";
+import { FOREVER } from "../connection/frames.js";
 import { BaseClient } from "./client.js";
 import { Claim } from "../call/claim.js";
 import { TicketingError, endedError, refusalError } from "../errors.js";

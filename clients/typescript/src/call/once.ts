@@ -9,8 +9,8 @@ import { hostname } from "node:os";
 
 import { type AcquireOptions, TIMER_MS_MAX, checkKey, checkNames, plan, wholeSeconds } from "../api/options.js";
 import { Ticket, grantsOf, releaseBy } from "../api/ticket.js";
-import { type Backend, promised } from "../backend.js";
-import { type Command, LABEL_BYTES_MAX, STICKY_SECONDS_MAX, Step, keyFault } from "../connection/frames.js";
+import { type Backend, type Command, Step, promised } from "../backend.js";
+import { LABEL_BYTES_MAX, STICKY_SECONDS_MAX, keyFault } from "../connection/frames.js";
 import { LockLostError, TicketingError } from "../errors.js";
 import type { Grant } from "../lease/grant.js";
 import type { Time } from "../lease/time.js";

@@ -1,16 +1,9 @@
 /** Renewals, withdrawals, polls and commands: their frames, and what their answers mean. */
 
-import type { Answer, Holders, PollLimits } from "../backend.js";
+import type { Answer, Command, Holders, PollLimits } from "../backend.js";
 import type { Query } from "./calls.js";
 import { ForbiddenError, TicketingError, endedError, refusalError } from "../errors.js";
-import {
-  type Command,
-  type QueryReply,
-  commandFrame,
-  renewFrame,
-  watchFrame,
-  withdrawFrame,
-} from "../connection/frames.js";
+import { type QueryReply, commandFrame, renewFrame, watchFrame, withdrawFrame } from "../connection/frames.js";
 import type { Claim } from "./claim.js";
 import type { Grant } from "../lease/grant.js";
 import type { ClockReading } from "../lease/time.js";

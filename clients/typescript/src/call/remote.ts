@@ -5,12 +5,12 @@ import type {
   Answer,
   Backend,
   Cancel,
+  Command,
   Holders,
   PollLimits,
   ReleaseOutcome,
   StickyGrant,
 } from "../backend.js";
-import type { Command } from "../connection/frames.js";
 import type { Dispatcher } from "./dispatcher.js";
 import { TicketingError } from "../errors.js";
 import type { Grant } from "../lease/grant.js";

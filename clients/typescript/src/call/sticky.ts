@@ -7,8 +7,8 @@
  */
 
 import { type AcquireOptions, IMMEDIATE_TIMEOUT_MS, checkKey, checkNames, plan, wholeSeconds } from "../api/options.js";
-import { type AcquireRequest, type Backend, type StickyGrant, promised } from "../backend.js";
-import { type Command, FOREVER, STICKY_SECONDS_MAX } from "../connection/frames.js";
+import { type AcquireRequest, type Backend, type Command, type StickyGrant, promised } from "../backend.js";
+import { FOREVER, STICKY_SECONDS_MAX } from "../connection/frames.js";
 import { HeldByNameError, LockLostError, TicketingError } from "../errors.js";
 import type { Grant } from "../lease/grant.js";
 import type { Time } from "../lease/time.js";

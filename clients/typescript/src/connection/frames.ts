@@ -3,7 +3,7 @@
  * It is binary and may hold a newline, so it is counted and not searched.
  */
 
-import type { AcquireRequest, Holder } from "../backend.js";
+import type { AcquireRequest, Command, Holder } from "../backend.js";
 import { CAUSES, type Cause } from "../errors.js";
 
 const KEY_BYTES_MAX = 128;
@@ -53,27 +53,6 @@ const HEADER_BYTES = new Map([
   ["S", 25],
   ["U", 10],
 ]);
-
-/** The step in a `u`. */
-export enum Step {
-  Begin = 1,
-  BeginAtMostOnce = 2,
-  Finish = 3,
-}
-
-/** An `s`, `x` or `u`. A number or claim that is missing is zero. */
-export interface Command {
-  readonly op: "s" | "x" | "u";
-  readonly key: string;
-  /** The holder's name, or the run's id. */
-  readonly name: string;
-  readonly seconds?: number;
-  /** Without one the label stays as it is. */
-  readonly label?: string | undefined;
-  readonly token?: bigint;
-  readonly claim?: Uint8Array;
-  readonly step?: Step;
-}
 
 /** A server's frame. */
 export type WireReply =
