@@ -31,7 +31,7 @@ const SETTINGS: &[(&str, &[&str])] = &[
     (ELECTION_TIMEOUT, &["500", "1000", "2000"]),
     (SNAPSHOT_ENTRIES, &["1000", "16384"]),
     ("MAX_WAITERS", &["2", "2048", "2048"]),
-    (MAX_CONNECTIONS, &["128", "1024"]),
+    (MAX_CONNECTIONS, &["144", "1024"]),
 ];
 
 /// Returns the arguments with everything decided. What was given stays as it is, and does not
