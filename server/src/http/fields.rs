@@ -7,12 +7,16 @@ use std::ops::RangeInclusive;
 use axum::extract::Query;
 use hyper::Uri;
 use serde_json::{Map, Value};
-use wire::level3::{CLAIM_BYTES, Claim};
+use wire::Wait;
+use wire::level3::{CLAIM_BYTES, Claim, HOLDERS_MAX, Limit};
 
 use super::problem::{Code, Problem};
 
 /// Most characters of an unknown field's name that an error repeats.
 const NAME_CHARS_MAX: usize = 24;
+
+/// The lease of a request that names none.
+pub(super) const LEASE_SECONDS_DEFAULT: u8 = 30;
 
 /// The fields of one request.
 pub(super) struct Fields {
@@ -67,6 +71,33 @@ impl Fields {
     /// Returns true if the request has this field.
     pub(super) fn has(&self, name: &str) -> bool {
         self.values.contains_key(name)
+    }
+
+    /// Returns true if the field is this string.
+    pub(super) fn is(&self, name: &str, text: &str) -> bool {
+        self.values.get(name).is_some_and(|value| value == text)
+    }
+
+    /// Refuses a request that has the field `name` and one of `others`.
+    pub(super) fn exclude(&self, name: &str, others: &[&str]) -> Result<(), Problem> {
+        match others
+            .iter()
+            .find(|other| self.has(name) && self.has(other))
+        {
+            Some(other) => Err(bad(format_args!("`{other}` cannot be used with `{name}`"))),
+            None => Ok(()),
+        }
+    }
+
+    /// Returns the field `wait`, or its default.
+    pub(super) fn wait(&self) -> Result<Wait, Problem> {
+        Ok(Wait(self.number("wait", 0..=u8::MAX)?.unwrap_or(0)))
+    }
+
+    /// Returns the field `limit`, or its default.
+    pub(super) fn limit(&self) -> Result<Limit, Problem> {
+        let limit = self.number("limit", 1..=HOLDERS_MAX)?.unwrap_or(1);
+        Ok(Limit::new(limit).expect("it is within the bounds"))
     }
 
     /// Returns a string field as `parse` reads it; `None` if it is absent.
@@ -136,6 +167,15 @@ pub(super) fn parse_claim(text: &str) -> Result<Claim, &'static str> {
         .into_iter()
         .fold(0, |high, low| high << 4 | u128::from(low));
     Claim::try_from(number.to_be_bytes())
+}
+
+/// Returns a claim for a request that brings none.
+pub(super) fn draw_claim() -> Result<Claim, Problem> {
+    let mut bytes = [0; CLAIM_BYTES];
+    let drawn = getrandom::fill(&mut bytes)
+        .ok()
+        .and_then(|()| Claim::new(bytes));
+    drawn.ok_or_else(|| Code::Limit.because("this node has no random bytes for a claim"))
 }
 
 fn bad(detail: impl Display) -> Problem {

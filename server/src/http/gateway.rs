@@ -10,24 +10,29 @@
 
 use std::mem::take;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use engine::coordinator::uses_release_lane;
 use raft::Node;
 use raft::node::TunnelError;
+use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
-use wire::Wait;
-use wire::level3::{Reason, Reply, Request, Withdraw};
+use wire::level3::{Level, Reason, Reply, Request, Withdraw};
+use wire::{Owner, Wait};
 
 use super::metrics::HttpMetrics;
 use super::relay::{Caller, Follower};
-use crate::driver::LocalSessions;
+use crate::driver::{LocalSessions, Queries};
+
+/// Each request has a session of its own, so one owner does for all.
+pub(super) const OWNER: Owner = Owner(1);
 
 /// A request waits at least this long for a leader, so that most elections go unnoticed.
 const LEADER_WAIT_MIN: Duration = Duration::from_secs(2);
 
-/// How long a request waits for the switch to format version 2. A new cluster or node learns its
+/// How long a request waits for the format switch that it needs. A new cluster or node learns its
 /// leader just before it applies the switch.
 const SWITCH_WAIT: Duration = Duration::from_secs(2);
 
@@ -52,7 +57,7 @@ const WITHDRAWAL_TIMEOUT: Duration = Duration::from_secs(60);
 pub(super) enum Failure {
     /// No leader was reached, and nothing was changed.
     NoLeader,
-    /// The cluster does not offer protocol level 2 yet.
+    /// The cluster does not offer the protocol level of the request yet.
     NotUpgraded,
     /// The leader does not know the caller's token.
     Unauthorized,
@@ -63,6 +68,9 @@ pub(super) enum Failure {
 /// See the [module](self).
 pub(super) struct Gateway {
     local: LocalSessions,
+    queries: Queries,
+    /// True once this node was seen to offer level 3, which it then does for good.
+    has_level_3: AtomicBool,
     /// `None` in single mode.
     follower: Option<Follower>,
     withdrawals: Arc<Semaphore>,
@@ -74,12 +82,15 @@ pub(super) struct Gateway {
 impl Gateway {
     pub(super) fn new(
         local: LocalSessions,
+        queries: Queries,
         node: Option<Arc<Node>>,
         metrics: Arc<HttpMetrics>,
         stop: watch::Receiver<()>,
     ) -> Self {
         Self {
             local,
+            queries,
+            has_level_3: AtomicBool::new(false),
             follower: node.map(Follower::new),
             withdrawals: Arc::new(Semaphore::new(WITHDRAWALS_MAX)),
             metrics,
@@ -93,18 +104,30 @@ impl Gateway {
         caller: &Caller,
         mut request: Request,
     ) -> Result<Reply, Failure> {
-        let wait = wait_of(&mut request).map_or(0, |wait| wait.0);
-        let patience = Duration::from_secs(wait.into()).max(LEADER_WAIT_MIN);
+        let wait = wait_of(&mut request).map_or(Wait(0), |wait| *wait);
+        self.call_within(caller, request, wait).await
+    }
+
+    /// Like [`call`](Self::call), and waits as long for a leader as a request with this `wait`.
+    pub(super) async fn call_within(
+        &self,
+        caller: &Caller,
+        request: Request,
+        wait: Wait,
+    ) -> Result<Reply, Failure> {
+        let patience = Duration::from_secs(wait.0.into()).max(LEADER_WAIT_MIN);
         self.retry(caller, request, patience).await
     }
 
     /// Sends a withdrawal without waiting for it.
     pub(super) fn withdraw_in_background(self: &Arc<Self>, caller: &Arc<Caller>, what: Withdraw) {
-        let Ok(permit) = Arc::clone(&self.withdrawals).try_acquire_owned() else {
+        let permit = Arc::clone(&self.withdrawals).try_acquire_owned();
+        // A request that is dropped with the runtime has nowhere to send it from.
+        let (Ok(permit), Ok(runtime)) = (permit, Handle::try_current()) else {
             return;
         };
         let (gateway, caller) = (Arc::clone(self), Arc::clone(caller));
-        tokio::spawn(async move {
+        runtime.spawn(async move {
             let _permit = permit;
             let request = Request::Withdraw(what);
             let _ = gateway.retry(&caller, request, WITHDRAWAL_TIMEOUT).await;
@@ -195,6 +218,10 @@ impl Gateway {
                     TunnelError::OldFormat => Failure::NotUpgraded,
                     TunnelError::Unreachable => Failure::NoLeader,
                 })?;
+                // A leader of an earlier release would close the tunnel, which others wait in.
+                if request.level() == Level::Three && !self.offers_level_3().await {
+                    return Err(Failure::NotUpgraded);
+                }
                 let relayed = async {
                     self.metrics.relayed.add_one();
                     if let Request::Watch(watch) = &request {
@@ -214,6 +241,16 @@ impl Gateway {
         reply.ok_or(Failure::Unknown)
     }
 
+    async fn offers_level_3(&self) -> bool {
+        if !self.has_level_3.load(Ordering::Relaxed)
+            && let Some(report) = self.queries.report().await
+            && report.level >= Level::Three
+        {
+            self.has_level_3.store(true, Ordering::Relaxed);
+        }
+        self.has_level_3.load(Ordering::Relaxed)
+    }
+
     async fn leader_changed(&self) {
         match &self.follower {
             Some(follower) => follower.status_changed().await,
@@ -224,32 +261,42 @@ impl Gateway {
 
 /// Returns true if `request` may be sent again after an unknown outcome.
 fn is_repeatable(request: &Request) -> bool {
-    !matches!(request, Request::Claim(_))
+    !matches!(request, Request::Claim(_) | Request::Named(_))
 }
 
 fn wait_of(request: &mut Request) -> Option<&mut Wait> {
     match request {
         Request::Claim(acquire) => Some(&mut acquire.wait),
+        Request::Named(named) => Some(&mut named.acquire.wait),
         Request::Watch(watch) => Some(&mut watch.wait),
         _ => None,
     }
 }
 
-/// Returns `request` with the wait that is left after `delay`, rounded up.
+/// Returns `request` with the wait that is left after `delay`.
 fn delayed(request: &Request, delay: Duration) -> Request {
     let mut request = request.clone();
-    if let Some(Wait(seconds)) = wait_of(&mut request) {
-        *seconds = seconds.saturating_sub(delay.as_secs().try_into().unwrap_or(u8::MAX));
+    if let Some(wait) = wait_of(&mut request) {
+        *wait = wait_after(*wait, delay);
     }
     request
 }
 
-/// Adds the time before the successful try to the `waited_ms` of a grant. Like the leader's part,
-/// it is 0.1 % short, for clocks that run at different rates.
+/// Returns what is left of `wait` after `delay`, rounded up.
+pub(super) fn wait_after(Wait(seconds): Wait, delay: Duration) -> Wait {
+    Wait(seconds.saturating_sub(delay.as_secs().try_into().unwrap_or(u8::MAX)))
+}
+
+/// Returns the milliseconds of `delay` that may be added to a lease. Like the leader's part, they
+/// are 0.1 % short, for clocks that run at different rates.
+pub(super) fn sure_millis(delay: Duration) -> u32 {
+    u32::try_from((delay - delay / 1000).as_millis()).unwrap_or(0)
+}
+
+/// Adds the time before the successful try to the `waited_ms` of a grant.
 fn counted_from_call(mut reply: Reply, delay: Duration) -> Reply {
     if let Reply::Claimed { waited_ms, .. } = &mut reply {
-        let delay_ms = u32::try_from((delay - delay / 1000).as_millis()).unwrap_or(0);
-        *waited_ms = waited_ms.saturating_add(delay_ms);
+        *waited_ms = waited_ms.saturating_add(sure_millis(delay));
     }
     reply
 }

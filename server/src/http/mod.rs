@@ -6,7 +6,9 @@
 //! | `connection` | HTTP/1.1 on one connection, and its time limits |
 //! | `access`, `hosts` | bearer tokens and connection quotas; keeps web pages out |
 //! | `routes` | turns an HTTP request into a request of protocol level 2, and the reply into JSON |
-//! | `fields`, `handle`, `problem` | the input, the handle of a grant, and the errors |
+//! | `sticky` | the same for a lock that belongs to a holder name, at level 3 |
+//! | `fields`, `handle` | the input, and the handle of a grant |
+//! | `problem`, `outcomes` | the errors, and the one that each refusal or failure becomes |
 //! | `holder_lists` | renders a list of holders once for all who get it |
 //! | `own_lease` | the lease of a grant, for a renewal that names none |
 //! | `gateway` | finds the leader, retries what is safe to retry |
@@ -24,12 +26,14 @@ mod holder_lists;
 pub(crate) mod hosts;
 mod listener;
 mod metrics;
+mod outcomes;
 mod own_lease;
 mod problem;
 mod relay;
 pub(crate) mod request_head;
 mod routes;
 mod shared;
+mod sticky;
 
 use std::sync::Arc;
 
@@ -78,11 +82,18 @@ impl Http {
             tasks.spawn(leader.serve(tunnels));
         }
         if let Some(port) = port {
-            let gateway = Gateway::new(local, node, Arc::clone(&metrics), stop.clone());
+            let queries = view.driver().clone();
+            let gateway = Gateway::new(
+                local,
+                queries.clone(),
+                node,
+                Arc::clone(&metrics),
+                stop.clone(),
+            );
             let shared = Arc::new(Shared {
                 access: Access::new(view.clone(), port.hosts),
                 gateway: Arc::new(gateway),
-                queries: view.driver().clone(),
+                queries,
                 lists: HolderLists::new(),
                 metrics: Arc::clone(&metrics),
                 stop,

@@ -64,6 +64,12 @@ pub(super) struct Problem {
 }
 
 impl Problem {
+    /// Appends `text` to the detail.
+    pub(super) fn and(mut self, text: &str) -> Self {
+        self.detail.to_mut().push_str(text);
+        self
+    }
+
     /// Returns the document, as one line.
     pub(super) fn to_json(&self) -> String {
         let status = self.code.status();

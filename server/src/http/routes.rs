@@ -1,4 +1,5 @@
-//! The routes: each makes one request of protocol level 2, and words its reply.
+//! The routes: each makes one request of protocol level 2, and words its reply. Requests with
+//! a holder name go to [`sticky`].
 //!
 //! Fault handled: *a request that a proxy or `curl --retry` sends twice.* Without a claim the two
 //! are separate acquires. With one they have the same attempt, so the lock table refuses the later.
@@ -10,28 +11,20 @@ use std::sync::Arc;
 use hyper::body::Bytes;
 use hyper::{Method, Uri};
 use serde_json::{Value, json};
-use wire::level3::{
-    Acquire, CLAIM_BYTES, Cause, Claim, HOLDERS_MAX, Label, Limit, Renew, Reply, Request, Version,
-    Watch, Withdraw,
-};
-use wire::{Key, LEASE_SECONDS_MAX, Lease, Owner, Wait};
+use wire::level3::{Acquire, Label, Renew, Reply, Request, Version, Watch, Withdraw};
+use wire::{Key, LEASE_SECONDS_MAX, Lease};
 
-use super::fields::{Fields, parse_claim};
-use super::gateway::{Failure, Gateway};
+use super::fields::{Fields, LEASE_SECONDS_DEFAULT, draw_claim, parse_claim};
+use super::gateway::{Failure, Gateway, OWNER};
 use super::handle::Handle;
+use super::outcomes::{ENDED, problem};
 use super::own_lease::own_lease;
 use super::problem::{Code, Problem};
 use super::relay::Caller;
 use super::shared::Shared;
+use super::sticky;
 
 const DESCRIPTION: &str = include_str!("openapi.json");
-
-const LEASE_SECONDS_DEFAULT: u8 = 30;
-
-/// Each request has a session of its own, so one owner does for all.
-const OWNER: Owner = Owner(1);
-
-const ENDED: &str = "the grant has ended: it was released or replaced, or its lease expired";
 
 /// A path of the API.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -109,21 +102,25 @@ async fn acquire(
     caller: &Arc<Caller>,
     body: &[u8],
 ) -> Result<Value, Problem> {
-    let known = ["key", "lease", "wait", "label", "limit", "claim", "attempt"];
+    let known = [
+        "key", "lease", "wait", "label", "limit", "claim", "attempt", "holder",
+    ];
     let fields = Fields::of_body(body, &known)?;
+    if fields.has("holder") {
+        return sticky::acquire(gateway, caller, &fields).await;
+    }
     let key = fields.required("key", str::parse::<Key>)?;
     let chosen = fields.text("claim", parse_claim)?;
     let attempt = fields.number("attempt", 1..=u32::MAX)?;
     if attempt.is_some() && chosen.is_none() {
         return Err(Code::BadRequest.because("`attempt` needs a `claim`"));
     }
-    let limit = fields.number("limit", 1..=HOLDERS_MAX)?.unwrap_or(1);
     let (lease, claim) = (lease(&fields)?, chosen.map_or_else(draw_claim, Ok)?);
     let request = Request::Claim(Acquire {
-        wait: wait(&fields)?,
+        wait: fields.wait()?,
         lease,
         owner: OWNER,
-        limit: Limit::new(limit).expect("it is within the bounds"),
+        limit: fields.limit()?,
         claim,
         attempt: attempt.unwrap_or(1),
         key: key.clone(),
@@ -158,7 +155,10 @@ async fn acquire(
 }
 
 async fn renew(shared: &Shared, caller: &Caller, body: &[u8]) -> Result<Value, Problem> {
-    let fields = Fields::of_body(body, &["handle", "lease"])?;
+    let fields = Fields::of_body(body, &["handle", "lease", "key", "holder"])?;
+    if is_by_name(&fields)? {
+        return sticky::renew(&shared.gateway, caller, &fields).await;
+    }
     let (handle, mut lease) = (handle(&fields)?, lease(&fields)?);
     if !fields.has("lease")
         && let Some(own) = own_lease(&shared.queries, &handle).await
@@ -181,7 +181,11 @@ async fn renew(shared: &Shared, caller: &Caller, body: &[u8]) -> Result<Value, P
 }
 
 async fn release(gateway: &Gateway, caller: &Caller, body: &[u8]) -> Result<Value, Problem> {
-    let Handle { token, claim, key } = handle(&Fields::of_body(body, &["handle"])?)?;
+    let fields = Fields::of_body(body, &["handle", "key", "holder", "token"])?;
+    if is_by_name(&fields)? {
+        return sticky::release(gateway, caller, &fields).await;
+    }
+    let Handle { token, claim, key } = handle(&fields)?;
     let request = Request::Withdraw(Withdraw {
         owner: OWNER,
         token: Some(token),
@@ -199,7 +203,7 @@ async fn holders(shared: &Shared, caller: &Caller, uri: &Uri) -> Result<Bytes, P
     let fields = Fields::of_query(uri, &["key", "after", "wait"])?;
     let after = fields.number("after", 0..=u64::MAX)?;
     let request = Request::Watch(Watch {
-        wait: wait(&fields)?,
+        wait: fields.wait()?,
         owner: OWNER,
         after: after.map_or(Version::NONE, Version),
         key: fields.required("key", str::parse)?,
@@ -211,78 +215,21 @@ async fn holders(shared: &Shared, caller: &Caller, uri: &Uri) -> Result<Bytes, P
 }
 
 fn lease(fields: &Fields) -> Result<Lease, Problem> {
-    let seconds = fields.number("lease", 1..=LEASE_SECONDS_MAX)?;
+    let seconds = fields.number("lease", 1..=LEASE_SECONDS_MAX);
+    let hint = "; a longer lease needs a lock that is acquired with `holder`";
+    let seconds = seconds.map_err(|problem| problem.and(hint))?;
     let lease = Lease::from_seconds(seconds.unwrap_or(LEASE_SECONDS_DEFAULT));
     Ok(lease.expect("it is within the bounds"))
 }
 
-fn wait(fields: &Fields) -> Result<Wait, Problem> {
-    Ok(Wait(fields.number("wait", 0..=u8::MAX)?.unwrap_or(0)))
+/// Returns true if a renewal or a release names its grant by key and holder, not by a handle.
+fn is_by_name(fields: &Fields) -> Result<bool, Problem> {
+    let by_name = ["key", "holder", "token"];
+    fields.exclude("handle", &by_name)?;
+    Ok(by_name.iter().any(|name| fields.has(name)))
 }
 
 fn handle(fields: &Fields) -> Result<Handle, Problem> {
     let parse = |text: &str| Handle::decode(text).ok_or("it is not a handle from /v1/acquire");
     fields.required("handle", parse)
-}
-
-fn draw_claim() -> Result<Claim, Problem> {
-    let mut bytes = [0; CLAIM_BYTES];
-    let drawn = getrandom::fill(&mut bytes)
-        .ok()
-        .and_then(|()| Claim::new(bytes));
-    drawn.ok_or_else(|| Code::Limit.because("this node has no random bytes for a claim"))
-}
-
-/// Words an outcome that is no success.
-fn problem(outcome: Result<Reply, Failure>) -> Problem {
-    match outcome {
-        Ok(Reply::TimedOut { .. }) => Code::Held.because("the key is held, and the wait expired"),
-        Ok(Reply::Refused { cause, .. }) => refusal(cause),
-        Err(Failure::NoLeader) => {
-            Code::NoLeader.because("this node cannot reach a leader; nothing was changed")
-        }
-        Err(Failure::NotUpgraded) => Code::NotUpgraded.because(
-            "the cluster has not switched to format version 2; it does so when all members have \
-             run this release for CLUSTER_DOWNGRADE_MINUTES",
-        ),
-        Err(Failure::Unauthorized) => {
-            Code::Unauthorized.because("the leader does not accept this bearer token")
-        }
-        Ok(_) | Err(Failure::Unknown) => {
-            Code::OutcomeUnknown.because("the leader did not answer; it is safe to retry")
-        }
-    }
-}
-
-fn refusal(cause: Cause) -> Problem {
-    let (code, detail) = match cause {
-        // An HTTP request sends no ping, so it is never silent.
-        Cause::Limit | Cause::Silent => (
-            Code::Limit,
-            "a limit of the server or the identity's quota is reached",
-        ),
-        Cause::Quarantine => (
-            Code::Quarantine,
-            "the cluster was recovered, and grants nothing until earlier leases have expired",
-        ),
-        Cause::DiskFull => (Code::DiskFull, "the leader's disk is full"),
-        Cause::Forbidden => (
-            Code::Forbidden,
-            "the identity lacks the right or the key's prefix, or the lease exceeds its maximum \
-             hold",
-        ),
-        Cause::Repeated => (
-            Code::Repeated,
-            "this claim already holds the key or waits for it: if you did not get that response, \
-             retry with a higher `attempt`",
-        ),
-        Cause::Superseded => (
-            Code::Superseded,
-            "a higher attempt under this claim has taken this request's place",
-        ),
-        Cause::HeldByName => (Code::Repeated, "this holder name already holds the key"),
-        Cause::StickyLimit => (Code::Limit, "the limit of 16,384 sticky locks is reached"),
-        Cause::Ended => (Code::Ended, ENDED),
-    };
-    code.because(detail)
 }

@@ -233,6 +233,11 @@ const EXAMPLES: &[(&str, &str, Trial)] = &[
     ),
     (
         "docs/reference/HTTP.md",
+        "api=http://127.0.0.1:8225\ncurl",
+        Trial::Elsewhere("http::locks"),
+    ),
+    (
+        "docs/reference/HTTP.md",
         "api=http://127.0.0.1:8225\nclaim",
         Trial::Elsewhere("http::locks"),
     ),

@@ -73,6 +73,26 @@ pub(crate) fn withdraw(key: &str, number: u64, token: u64) -> Vec<u8> {
     frame(&[b"w", &owner, &token, &claim(number)], key)
 }
 
+/// An `s` frame by name, for the grant's own lease.
+pub(crate) fn renew_by_name(key: &str, holder: &str) -> Vec<u8> {
+    frame(&[b"s", &[0; 36]], &format!("{key} {holder}"))
+}
+
+/// An `x` frame without a token.
+pub(crate) fn release_by_name(key: &str, holder: &str) -> Vec<u8> {
+    frame(&[b"x", &[0; 16]], &format!("{key} {holder}"))
+}
+
+/// A `u` frame that begins the run `1`.
+pub(crate) fn begin_run(key: &str, number: u64, token: u64) -> Vec<u8> {
+    let (owner, token) = (number.to_be_bytes(), token.to_be_bytes());
+    let start = [b'u', 1, 0, 0, 0, LEASE_SECONDS];
+    frame(
+        &[&start, &owner, &token, &claim(number)],
+        &format!("{key} 1"),
+    )
+}
+
 /// An `o` frame.
 pub(crate) fn watch(key: &str, owner: u64, wait: u8, version: u64) -> Vec<u8> {
     frame(
@@ -129,6 +149,8 @@ impl Session {
             'b' | 'd' => &[8, 1],
             'k' => &[8, 4],
             'h' => &[8, 8, 2],
+            'S' => &[8, 8, 8, 1],
+            'U' => &[8, 1, 1],
             'A' => &[8, 8],
             'e' | 'T' | 'B' | 'R' | 'N' => &[8],
             _ => &[],

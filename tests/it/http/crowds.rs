@@ -3,8 +3,11 @@
 use serde_json::json;
 
 use super::access::write_identity;
+use super::sticky::named;
 use super::{Caller, With, await_metric, await_waiters, cluster, ok, problem, single, waiting};
-use crate::harness::claims::{Claiming, Session, renew, withdraw};
+use crate::harness::claims::{
+    Claiming, Session, begin_run, release_by_name, renew, renew_by_name, withdraw,
+};
 use crate::harness::{Raw, Server};
 
 const TOKEN: &str = "the-token-of-payments";
@@ -19,6 +22,9 @@ fn holders_get_through(with: &With<Server>) {
     let session = || Session::over(Raw::connect_with(&server.address, TOKEN));
     let grant = caller().hold("http");
     let token = session().hold(Claiming::new("wire", 1));
+    for key in ["named-http", "named-wire"] {
+        ok(caller().post("acquire", json!({"key": key, "holder": "me", "lease": 250})));
+    }
     caller().hold("crowded");
     await_metric(server, "ticketing_connections", 0);
     let wait = |_| {
@@ -46,6 +52,15 @@ fn holders_get_through(with: &With<Server>) {
     holder.expect_end();
     ok(caller().release(&grant));
     assert_eq!(session().ask(renew("wire", 1, token)).op, 'k');
+    problem(caller().post("acquire", named("free", "me")), 429, "limit");
+    ok(caller().post("renew", named("named-http", "me")));
+    ok(caller().post("release", named("named-http", "me")));
+    assert_eq!(session().ask(renew_by_name("named-wire", "me")).op, 'S');
+    assert_eq!(
+        session().ask(release_by_name("named-wire", "me")).fields,
+        [0, 1]
+    );
+    assert_eq!(session().ask(begin_run("wire", 1, token)).op, 'U');
     assert_eq!(session().ask(withdraw("wire", 1, token)).fields, [1, 1]);
     await_waiters(server, CONNECTIONS);
 }

@@ -64,8 +64,8 @@ fn an_invalid_field_is_named_and_the_connection_stays_usable() {
         ),
         (
             "release",
-            json!({"key": "k"}).to_string(),
-            "unknown field \"key\"",
+            json!({"lease": 5}).to_string(),
+            "unknown field \"lease\"",
         ),
     ] {
         let detail = problem(caller.post(route, &body), 400, "bad_request");

@@ -209,7 +209,12 @@ fn the_examples_of_the_manual_work() {
             r#""token":"1"}]"#,
             r#"{"released":true}"#,
         ][..],
-        &[r#""token":"2"}"#],
+        &[
+            r#"{"durable":false,"lease_ms":7"#,
+            r#""token":"2"}"#,
+            r#"{"released":true}"#,
+        ],
+        &[r#""token":"3"}"#],
     ];
     assert_eq!(scripts.len(), expected.len());
     for (script, parts) in scripts.into_iter().zip(expected) {

@@ -7,6 +7,7 @@ mod failover;
 mod input;
 mod locks;
 mod long_polls;
+mod sticky;
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;

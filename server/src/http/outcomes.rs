@@ -1,0 +1,68 @@
+//! Words the outcomes of a request that are no success.
+
+use wire::level3::{Cause, Reply};
+
+use super::gateway::Failure;
+use super::problem::{Code, Problem};
+
+pub(super) const ENDED: &str =
+    "the grant has ended: it was released or replaced, or its lease expired";
+
+/// Words an outcome that is no success.
+pub(super) fn problem(outcome: Result<Reply, Failure>) -> Problem {
+    match outcome {
+        Ok(Reply::TimedOut { .. }) => Code::Held.because("the key is held, and the wait expired"),
+        Ok(Reply::Refused { cause, .. }) => refusal(cause),
+        Err(Failure::NoLeader) => {
+            Code::NoLeader.because("this node cannot reach a leader; nothing was changed")
+        }
+        Err(Failure::NotUpgraded) => not_upgraded(2),
+        Err(Failure::Unauthorized) => {
+            Code::Unauthorized.because("the leader does not accept this bearer token")
+        }
+        Ok(_) | Err(Failure::Unknown) => {
+            Code::OutcomeUnknown.because("the leader did not answer; it is safe to retry")
+        }
+    }
+}
+
+fn refusal(cause: Cause) -> Problem {
+    let (code, detail) = match cause {
+        // An HTTP request sends no ping, so it is never silent.
+        Cause::Limit | Cause::Silent => (
+            Code::Limit,
+            "a limit of the server or the identity's quota is reached",
+        ),
+        Cause::Quarantine => (
+            Code::Quarantine,
+            "the cluster was recovered, and grants nothing until earlier leases have expired",
+        ),
+        Cause::DiskFull => (Code::DiskFull, "the leader's disk is full"),
+        Cause::Forbidden => (
+            Code::Forbidden,
+            "the identity lacks the right or the key's prefix, or the lease exceeds its maximum \
+             hold",
+        ),
+        Cause::Repeated => (
+            Code::Repeated,
+            "this claim already holds the key or waits for it: if you did not get that response, \
+             retry with a higher `attempt`",
+        ),
+        Cause::Superseded => (
+            Code::Superseded,
+            "a higher attempt under this claim has taken this request's place",
+        ),
+        Cause::HeldByName => (Code::Repeated, "this holder name already holds the key"),
+        Cause::StickyLimit => (Code::Limit, "the limit of 16,384 sticky locks is reached"),
+        Cause::Ended => (Code::Ended, ENDED),
+    };
+    code.because(detail)
+}
+
+/// Returns the error for a request that needs this format version.
+pub(super) fn not_upgraded(version: u8) -> Problem {
+    Code::NotUpgraded.because(format!(
+        "the cluster has not switched to format version {version}; it does so when all members \
+         have run this release for CLUSTER_DOWNGRADE_MINUTES"
+    ))
+}

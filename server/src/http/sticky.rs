@@ -1,0 +1,224 @@
+//! The routes for a lock that belongs to a holder name, and outlives its caller.
+//!
+//! The node acquires as a client of protocol level 3 does. It asks whether the name holds the key,
+//! waits for a short grant if it does not, and converts that grant.
+//!
+//! Fault handled: *a caller that leaves, or a node that dies, while the request is queued.* Only a
+//! short grant is ever queued for, and only the request's own future converts it. So a caller that
+//! has left gets no long lease. A short grant that is not converted is withdrawn by its claim. That
+//! cannot end a converted grant, which has no claim, and which a repeated request may be using.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use tokio::time::Instant;
+use wire::level3::{
+    Acquire, Cause, HolderName, Label, Named, Reply, Request, STICKY_SECONDS_MAX, Stick,
+    StickyLease, Unstick, Withdraw,
+};
+use wire::{Key, LEASE_SECONDS_MAX, Lease, Token};
+
+use super::fields::{Fields, LEASE_SECONDS_DEFAULT, draw_claim};
+use super::gateway::{Failure, Gateway, OWNER, sure_millis, wait_after};
+use super::outcomes;
+use super::problem::{Code, Problem};
+use super::relay::Caller;
+
+/// The longest lease of the short grant, which is all that a node leaves behind if it dies.
+const SHORT_LEASE_SECONDS: u8 = 10;
+
+/// The most times that an acquire starts: again after each lost leader, and after each race with
+/// another request of the same name.
+const ROUNDS_MAX: usize = 16;
+
+const NOT_HELD: &str = "this holder does not hold the key: it was released, or its lease expired";
+
+const UNKNOWN: &str = "the lock may have been granted: repeat the request, or release by name";
+
+/// Serves an acquire that has a `holder`.
+pub(super) async fn acquire(
+    gateway: &Arc<Gateway>,
+    caller: &Arc<Caller>,
+    fields: &Fields,
+) -> Result<Value, Problem> {
+    fields.exclude("holder", &["claim", "attempt"])?;
+    let default = StickyLease::from_seconds(LEASE_SECONDS_DEFAULT.into());
+    let lease = lease(fields)?.unwrap_or(default.expect("it is within the bounds"));
+    let by_name = by_name(fields, Some(lease))?;
+    let (wait, limit, started) = (fields.wait()?, fields.limit()?, Instant::now());
+    let wait_left = || wait_after(wait, started.elapsed());
+    for _ in 0..ROUNDS_MAX {
+        let (delay, request) = (started.elapsed(), Request::Stick(by_name.clone()));
+        match gateway.call_within(caller, request, wait_left()).await {
+            outcome if is_refused(&outcome, Cause::Ended) => {}
+            outcome => return acquired(outcome, delay),
+        }
+        let claim = draw_claim()?;
+        let acquire = Acquire {
+            wait: wait_left(),
+            lease: short_lease(lease),
+            owner: OWNER,
+            limit,
+            claim,
+            attempt: 1,
+            key: by_name.key.clone(),
+            label: by_name.label.clone().unwrap_or_default(),
+        };
+        let holder = by_name.holder.clone();
+        let request = Request::Named(Box::new(Named { acquire, holder }));
+        let withdrawal = || Withdraw {
+            owner: OWNER,
+            token: None,
+            claim,
+            key: by_name.key.clone(),
+        };
+        let token = match gateway.call(caller, request).await {
+            Ok(Reply::Claimed { token, .. }) => token,
+            outcome if is_refused(&outcome, Cause::HeldByName) => continue,
+            Err(Failure::Unknown) => {
+                gateway.withdraw_in_background(caller, withdrawal());
+                match wait_left().0 {
+                    0 => return Err(Code::OutcomeUnknown.because(UNKNOWN)),
+                    _ => continue,
+                }
+            }
+            other => return Err(problem(other)),
+        };
+        let mut short = ShortGrant {
+            gateway,
+            caller,
+            withdrawal: Some(withdrawal()),
+        };
+        let mut convert = by_name.clone();
+        convert.short = Some((token, claim));
+        let delay = started.elapsed();
+        let outcome = gateway.call(caller, Request::Stick(convert)).await;
+        if matches!(outcome, Ok(Reply::Sticky { .. })) {
+            short.withdrawal = None;
+        }
+        if !is_refused(&outcome, Cause::Ended) {
+            return acquired(outcome, delay);
+        }
+    }
+    Err(Code::OutcomeUnknown.because(UNKNOWN))
+}
+
+/// Serves a renewal that has a `key` and a `holder`.
+pub(super) async fn renew(
+    gateway: &Gateway,
+    caller: &Caller,
+    fields: &Fields,
+) -> Result<Value, Problem> {
+    let request = Request::Stick(by_name(fields, lease(fields)?)?);
+    granted(gateway.call(caller, request).await, Duration::ZERO)
+}
+
+/// Serves a release that has a `key` and a `holder`.
+pub(super) async fn release(
+    gateway: &Gateway,
+    caller: &Caller,
+    fields: &Fields,
+) -> Result<Value, Problem> {
+    let token = fields.text("token", parse_token)?;
+    let request = Request::Unstick(Box::new(Unstick {
+        owner: OWNER,
+        token,
+        key: fields.required("key", str::parse::<Key>)?,
+        holder: fields.required("holder", str::parse::<HolderName>)?,
+    }));
+    match gateway.call(caller, request).await {
+        Ok(Reply::Withdrawn { released: true, .. }) => Ok(json!({ "released": true })),
+        Ok(Reply::Withdrawn { .. }) => Err(Code::Ended.because(match token {
+            Some(_) => "this holder does not hold the key with this token",
+            None => NOT_HELD,
+        })),
+        other => Err(problem(other)),
+    }
+}
+
+/// A short grant, which is withdrawn when this is dropped, unless it was converted.
+struct ShortGrant<'a> {
+    gateway: &'a Arc<Gateway>,
+    caller: &'a Arc<Caller>,
+    withdrawal: Option<Withdraw>,
+}
+
+impl Drop for ShortGrant<'_> {
+    fn drop(&mut self) {
+        if let Some(withdrawal) = self.withdrawal.take() {
+            self.gateway.withdraw_in_background(self.caller, withdrawal);
+        }
+    }
+}
+
+/// Returns the request that extends the grant of the name in `fields`.
+fn by_name(fields: &Fields, lease: Option<StickyLease>) -> Result<Box<Stick>, Problem> {
+    Ok(Box::new(Stick {
+        lease,
+        owner: OWNER,
+        short: None,
+        key: fields.required("key", str::parse::<Key>)?,
+        holder: fields.required("holder", str::parse::<HolderName>)?,
+        label: fields.text("label", str::parse::<Label>)?,
+    }))
+}
+
+fn lease(fields: &Fields) -> Result<Option<StickyLease>, Problem> {
+    if fields.is("lease", "forever") {
+        return Ok(Some(StickyLease::FOREVER));
+    }
+    let seconds = fields.number("lease", 1..=u64::from(STICKY_SECONDS_MAX));
+    let seconds = seconds.map_err(|problem| problem.and(r#" (366 days), or "forever""#))?;
+    Ok(seconds.map(|seconds| StickyLease::from_seconds(seconds).expect("it is within the bounds")))
+}
+
+/// It is never longer than `lease`, because a conversion shortens no lease.
+fn short_lease(lease: StickyLease) -> Lease {
+    let seconds = u8::try_from(u32::from(lease)).unwrap_or(u8::MAX);
+    Lease::from_seconds(seconds.min(SHORT_LEASE_SECONDS)).expect("it is within the bounds")
+}
+
+/// On the wire, token 0 would mean any grant of the name.
+fn parse_token(text: &str) -> Result<Token, &'static str> {
+    let number = text.parse().ok();
+    let number = number.filter(|number| *number != 0 && !text.starts_with('+'));
+    number.map(Token::new).ok_or("it is not a fencing token")
+}
+
+fn is_refused(outcome: &Result<Reply, Failure>, expected: Cause) -> bool {
+    matches!(outcome, Ok(Reply::Refused { cause, .. }) if *cause == expected)
+}
+
+fn acquired(outcome: Result<Reply, Failure>, delay: Duration) -> Result<Value, Problem> {
+    match outcome {
+        Err(Failure::Unknown) => Err(Code::OutcomeUnknown.because(UNKNOWN)),
+        other => granted(other, delay),
+    }
+}
+
+/// Words the outcome of an `s` that was sent `delay` after the HTTP request arrived.
+fn granted(outcome: Result<Reply, Failure>, delay: Duration) -> Result<Value, Problem> {
+    let Ok(Reply::Sticky {
+        token,
+        left_ms,
+        durable,
+        ..
+    }) = outcome
+    else {
+        return Err(problem(outcome));
+    };
+    let lease_ms = (left_ms != Reply::NO_END).then(|| left_ms + u64::from(sure_millis(delay)));
+    Ok(json!({ "token": token.get().to_string(), "lease_ms": lease_ms, "durable": durable }))
+}
+
+fn problem(outcome: Result<Reply, Failure>) -> Problem {
+    match outcome {
+        Err(Failure::NotUpgraded) => outcomes::not_upgraded(3).and(". `holder` needs that version"),
+        _ if is_refused(&outcome, Cause::Ended) => Code::Ended.because(NOT_HELD),
+        _ if is_refused(&outcome, Cause::Forbidden) => outcomes::problem(outcome).and(&format!(
+            ". A lease above {LEASE_SECONDS_MAX} s needs the right `sticky`"
+        )),
+        _ => outcomes::problem(outcome),
+    }
+}
