@@ -11,6 +11,8 @@ use super::case::{Options, Outcome, PLAIN};
 use super::event::{Failure, SessionId};
 use super::grant::Grant;
 use super::report::Report;
+use super::sticky_call::StickyCall;
+use super::sticky_words::{RUNNER, Task, WAIT_S};
 
 /// How long after its time a renewal or a lost signal may come before the case is tried again.
 pub(super) const LATENESS_MAX: Duration = Duration::from_millis(1500);
@@ -44,6 +46,8 @@ pub(super) struct Call {
     pub(super) outcomes: Vec<Outcome>,
     /// The reports that no step has awaited yet.
     pub(super) reports: VecDeque<Report>,
+    /// The rest of the state, if it is a sticky call or a run.
+    pub(super) sticky: Option<StickyCall>,
 }
 
 /// An acquire as it came to a node.
@@ -129,6 +133,14 @@ impl Calls {
         claimed: Option<&level3::Acquire>,
         request: Request,
     ) -> Result<&'static str, Failure> {
+        if let Some(call) = self
+            .0
+            .get_mut(key.as_str())
+            .filter(|it| it.sticky.is_some())
+        {
+            // The client chooses the lease of such a call.
+            call.lease_s = lease_s;
+        }
         let mut calls = self.0.iter();
         let found = calls.find(|(_, call)| call.key == key.as_str() && call.lease_s == lease_s);
         let Some((&name, call)) = found else {
@@ -336,12 +348,39 @@ impl Call {
             measured_after: now,
             outcomes: Vec::new(),
             reports: VecDeque::new(),
+            sticky: None,
         }
     }
 
     /// Makes a call that acquires nothing.
     pub(super) fn without_acquire(key: &'static str, now: Duration) -> Self {
         Self::new(key, None, 0, PLAIN, now)
+    }
+
+    /// Makes a sticky call or a run.
+    pub(super) fn with_task(key: &'static str, task: Task, now: Duration) -> Self {
+        let is_run = matches!(task, Task::Once { .. });
+        let options = Options {
+            retry: true,
+            renew: is_run,
+            label: if is_run { RUNNER } else { "" },
+            ..PLAIN
+        };
+        Self {
+            sticky: Some(StickyCall::new(task)),
+            ..Self::new(key, Some(WAIT_S), 0, options, now)
+        }
+    }
+
+    /// Returns the token and the claim of the newest grant.
+    pub(super) fn held(&self) -> Option<(Token, Claim)> {
+        Some((self.grant.as_ref()?.token, self.request().claim?.0))
+    }
+
+    /// Forgets the acquires of a sticky call that starts over, and so draws a new claim.
+    pub(super) fn start_over(&mut self) {
+        self.requests.clear();
+        (self.grant, self.withdrawn_at, self.releasing_at) = (None, None, None);
     }
 
     /// Returns the newest acquire.

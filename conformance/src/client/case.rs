@@ -7,6 +7,8 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use wire::level3::{Cause, Level};
 
+use super::sticky_words::{Frame, Task, Verdict};
+
 /// The address of a leader that no client is given. The name never resolves.
 pub(super) const UNLISTED_LEADER: &str = "leader.invalid:5225";
 
@@ -272,6 +274,14 @@ pub(super) enum Step {
     NoPing,
     /// No release of the call's grant has come.
     NotReleased(&'static str),
+    /// The client is told to make a sticky call or a run.
+    Sticky(&'static str, Task),
+    /// Awaits the call's next `s`, `x` or `u`. It must be this one, at this node.
+    Sends(&'static str, Frame, usize),
+    /// Answers the request that was awaited.
+    Replies(&'static str, Verdict),
+    /// The call has sent no `s`, `x` or `u`, and reported nothing, that no step has awaited.
+    Idle(&'static str),
     /// Lets time pass.
     Pause { ms: u64 },
 }
@@ -320,6 +330,7 @@ impl Step {
                 json!({ "call": call, "do": "release_token", "key": key, "token": "7" })
             }
             Self::Watch(call) => json!({ "call": call, "do": "watch", "key": call }),
+            Self::Sticky(call, task) => task.instruction(call),
             Self::Cancel(call) => simple(call, "cancel"),
             Self::Release(call) => simple(call, "release"),
             Self::Renew(call) => simple(call, "renew"),
@@ -377,7 +388,7 @@ pub(super) enum Outcome {
     Lost,
     /// The identity may not make this request.
     Forbidden,
-    /// The call needs level 2, and the leader lacks it.
+    /// The call needs a level that the leader lacks.
     OldServer,
     /// A manual renewal extended the lease.
     Renewed,
@@ -387,6 +398,16 @@ pub(super) enum Outcome {
     Remaining,
     /// A watch delivered a list of holders.
     Holders,
+    /// The work of a run has started.
+    Working,
+    /// The work succeeded, and the run is recorded.
+    Ran,
+    /// The work's own error was passed on.
+    Failed,
+    /// The run had a record.
+    Skipped,
+    /// The work was done, and the finish failed.
+    NotRecorded,
     /// The client can't do what it was told.
     Unsupported,
 }

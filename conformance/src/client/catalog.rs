@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 use wire::level3::Level;
 
 use super::case::Case;
-use super::{cases, level2, level3};
+use super::{cases, level2, level3, sticky_cases};
 use crate::result::name_at;
 
 /// All cases by level. Each level repeats cases of the one before it, and then has its own.
@@ -22,5 +22,6 @@ pub static CASES: LazyLock<Vec<Case>> = LazyLock::new(|| {
     let repeated = level2::REPEATED_AT_LEVEL_3.into_iter().flatten();
     all.extend(repeated.map(|case| repeat(Level::Three, case)));
     all.extend(level3::CASES);
+    all.extend(sticky_cases::CASES);
     all
 });

@@ -14,6 +14,7 @@ use super::nodes::Nodes;
 use super::outcomes;
 use super::report::Report;
 use super::service::Service;
+use super::sticky_words::Frame;
 use super::timeline::Timeline;
 use super::watches::as_reported;
 
@@ -222,6 +223,8 @@ impl Engine {
             }
             Step::ReleaseToken { call, key } => calls.told(call, Call::without_acquire(key, now)),
             Step::Watch(call) => calls.told(call, Call::without_acquire(call, now)),
+            Step::Sticky(call, task) => calls.told(call, Call::with_task(call, task, now)),
+            Step::Replies(call, verdict) => service.answer_sticky(call, verdict, out),
             Step::Renew(call) => calls.get_mut(call).was_told_to_renew = true,
             Step::AskRemaining(call) => calls.get_mut(call).measured_after = now,
             Step::EndGrant(call) => {
@@ -266,6 +269,23 @@ impl Engine {
         }
     }
 
+    /// Returns whether the call has sent this `s`, `x` or `u` to this node.
+    fn sends(&mut self, name: &'static str, frame: Frame, node: usize) -> Result<bool, Failure> {
+        let call = self.service.calls.get_mut(name);
+        let sent = call
+            .sticky
+            .as_mut()
+            .and_then(|sticky| sticky.unanswered.as_mut());
+        let Some(sent) = sent.filter(|sent| !sent.is_awaited && sent.node == node) else {
+            return self.still_runs(name, &format!("sent {frame:?} to node {node}"));
+        };
+        sent.is_awaited = true;
+        match sent.frame == frame {
+            true => Ok(true),
+            false => Err(format!("it sent {:?} instead of {frame:?}", sent.frame).into()),
+        }
+    }
+
     /// Returns whether that has happened which a step awaits.
     fn is_done(&mut self, step: &Step) -> Result<bool, Failure> {
         let now = self.out.now;
@@ -280,6 +300,16 @@ impl Engine {
                 let request = calls.get(call).requests.last();
                 let is_asked = request.is_some_and(|sent| sent.node == node && sent.is_queued());
                 is_asked || self.still_runs(call, &format!("asked node {node}"))?
+            }
+            Step::Sends(call, frame, node) => return self.sends(call, frame, node),
+            Step::Idle(call) => {
+                let call = calls.get(call);
+                check_silent(call, "it did not wait for the answer", now)?;
+                let sent = call.sticky.as_ref().and_then(|sticky| sticky.unanswered);
+                if let Some(sent) = sent.filter(|sent| !sent.is_awaited) {
+                    return Err(format!("it should not have sent {:?}", sent.frame).into());
+                }
+                true
             }
             Step::Greeted => self.service.is_greeted,
             Step::HellosRefusedAtMost(count_max) => {

@@ -5,11 +5,11 @@
 //! depends on chance. So the client under test talks to scripted nodes, which bring about one such
 //! moment in each case.
 //!
-//! `cases`, `level2` and `level3` are the cases, as data. `engine` plays one of them: plain data,
-//! events in and actions out. `service` answers requests for the nodes. `calls` and `outcomes`
-//! check what holds in every case, whatever the steps say: no request is sent twice, no client
-//! claims more of a lease than there is, no refusal is made up. `run` adds real connections and the
-//! process of the client.
+//! `cases`, `level2`, `level3` and `sticky_cases` are the cases, as data. `engine` plays one of
+//! them: plain data, events in and actions out. `service` answers requests for the nodes. `calls`,
+//! `sticky_call` and `outcomes` check what holds in every case, whatever the steps say: no request
+//! is sent twice, no client claims more of a lease than there is, no refusal is made up. `run` adds
+//! real connections and the process of the client.
 
 mod calls;
 mod case;
@@ -27,6 +27,9 @@ mod process;
 mod report;
 mod run;
 mod service;
+mod sticky_call;
+mod sticky_cases;
+mod sticky_words;
 mod timeline;
 mod watches;
 

@@ -9,6 +9,7 @@ use super::case::Outcome;
 use super::event::Failure;
 use super::grant::Grant;
 use super::report::Report;
+use super::sticky_words::RECORD;
 use crate::clock::at_least;
 
 /// Checks a report that came at `now`, and queues it for the steps.
@@ -20,6 +21,22 @@ pub(super) fn accept(calls: &mut Calls, report: Report, now: Duration) -> Result
     let Some(call) = calls.0.get(report.call.as_str()) else {
         return Err("it reported a call that it was not told of".into());
     };
+    if let Some(sticky) = &call.sticky {
+        match report.outcome {
+            Outcome::Granted => {
+                let reported = (report.token.as_deref(), report.remaining_ms);
+                sticky.check_grant(reported, call.measured_after)?;
+            }
+            Outcome::Working => sticky.check_work()?,
+            Outcome::Skipped if report.label.as_deref() != Some(RECORD) => {
+                return Err(format!("the label of the record is {RECORD:?}").into());
+            }
+            _ => {}
+        }
+        // It returns no ticket, so the rules that depend on `outcomes` do not apply.
+        calls.get_mut(&report.call).reports.push_back(report);
+        return Ok(());
+    }
     let all = calls.0.values();
     let mut locks: Vec<_> = all
         .filter(|part| part.group == Some(&report.call))

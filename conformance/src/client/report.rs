@@ -17,6 +17,8 @@ pub(super) struct Report {
     pub(super) tokens: Option<BTreeMap<String, String>>,
     pub(super) remaining_ms: Option<u64>,
     pub(super) holders: Option<Vec<ReportedHolder>>,
+    /// The record of a run that was skipped.
+    pub(super) label: Option<String>,
     #[serde(default)]
     pub(super) reason: String,
 }

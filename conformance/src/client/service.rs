@@ -10,6 +10,8 @@ use super::calls::{self, Calls, RequestState};
 use super::case::{Answer, Op, Role, Server};
 use super::event::{Action, Failure, Output, SessionId};
 use super::nodes::Nodes;
+use super::sticky_call::key_of;
+use super::sticky_words::{Frame, HOLDER, Task, Verdict};
 use super::watches::Watches;
 
 /// The maximum number of level-2 requests in a case, and that of pings. No case needs more than 30,
@@ -91,25 +93,20 @@ impl Service {
                 None => return Ok(()),
             },
             Request::Ping => return Ok(()),
-            Request::Named(_) | Request::Stick(_) | Request::Unstick(_) | Request::Run(_) => {
-                return Err("it sent a sticky request that no call asked for".into());
-            }
             // It can't be granted, and may be asked for elsewhere already.
             _ if self.nodes.is_refused(session) => {
                 self.nodes.refuse(session, out);
                 return Ok(());
             }
             Request::Acquire(acquire) => return self.acquire(session, &acquire, None, out),
-            Request::Claim(claimed) => {
-                let acquire = wire::Acquire {
-                    wait: claimed.wait,
-                    lease: claimed.lease,
-                    owner: claimed.owner,
-                    key: claimed.key.clone(),
-                };
-                return self.acquire(session, &acquire, Some(&claimed), out);
+            Request::Claim(claimed) => return self.claim(session, &claimed, None, out),
+            Request::Named(named) => {
+                return self.claim(session, &named.acquire, Some(named.holder.as_str()), out);
             }
             _ if self.nodes.refuse(session, out) => return Ok(()),
+            Request::Stick(_) | Request::Unstick(_) | Request::Run(_) => {
+                return self.sticky(session, &request, out.now);
+            }
             Request::Release(release) => {
                 if self.level == Level::Three && self.calls.is_claimed(&release) {
                     let fault = "after a restart that token may be another holder's";
@@ -184,13 +181,11 @@ impl Service {
             Request::Renew(request) => request.owner,
             Request::Withdraw(request) => request.owner,
             Request::Watch(request) => request.owner,
-            Request::Release(_)
-            | Request::Hello
-            | Request::Ping
-            | Request::Named(_)
-            | Request::Stick(_)
-            | Request::Unstick(_)
-            | Request::Run(_) => return Ok(()),
+            Request::Named(request) => request.acquire.owner,
+            Request::Stick(request) => request.owner,
+            Request::Unstick(request) => request.owner,
+            Request::Run(request) => request.owner,
+            Request::Release(_) | Request::Hello | Request::Ping => return Ok(()),
         };
         match self.unanswered().any(|other| other == (session, owner)) {
             true => Err("two requests on one connection have the same owner".into()),
@@ -212,6 +207,70 @@ impl Service {
             token: Token::new(0),
             key: HELLO_KEY.parse().expect("it is a key"),
         })
+    }
+
+    /// Handles an `a`, or an `n` with its `holder`.
+    fn claim(
+        &mut self,
+        session: SessionId,
+        claimed: &level3::Acquire,
+        holder: Option<&str>,
+        out: &mut Output,
+    ) -> Result<(), Failure> {
+        let call = self.calls.0.get(claimed.key.as_str());
+        let expected = match call.and_then(|call| Some(call.sticky.as_ref()?.task)) {
+            Some(Task::Acquire { .. }) => Some(HOLDER),
+            Some(Task::Once { .. }) | None => None,
+            Some(task) => return Err(format!("it sent an acquire for {task:?}").into()),
+        };
+        if holder != expected {
+            return Err(format!("its acquire has the name {holder:?}, not {expected:?}").into());
+        }
+        let acquire = wire::Acquire {
+            wait: claimed.wait,
+            lease: claimed.lease,
+            owner: claimed.owner,
+            key: claimed.key.clone(),
+        };
+        self.acquire(session, &acquire, Some(claimed), out)
+    }
+
+    /// Leaves an `s`, `x` or `u` to the steps.
+    fn sticky(
+        &mut self,
+        session: SessionId,
+        request: &Request,
+        now: Duration,
+    ) -> Result<(), Failure> {
+        const UNASKED: &str = "it sent a sticky request that no call asked for";
+        let call = key_of(request).and_then(|key| self.calls.0.get_mut(key.as_str()));
+        let call = call.ok_or(UNASKED)?;
+        let (held, origin) = (call.held(), (self.nodes.node_of(session), session));
+        let sticky = call.sticky.as_mut().ok_or(UNASKED)?;
+        if sticky.received(request, held, origin, now)? == Frame::ByName {
+            call.start_over();
+        }
+        Ok(())
+    }
+
+    /// Answers the newest `s`, `x` or `u` of a call.
+    pub(super) fn answer_sticky(&mut self, name: &str, verdict: Verdict, out: &mut Output) {
+        let call = self.calls.get_mut(name);
+        let key = call.wire_key();
+        let sticky = call.sticky.as_mut().expect("it is a sticky call");
+        let (sent, reply) = sticky.answer(verdict, key);
+        // After these, the claim names no grant.
+        let is_spent = matches!(
+            (sent.frame, verdict),
+            (Frame::Convert, Verdict::Holds { .. })
+                | (Frame::Finish, Verdict::Recorded)
+                | (_, Verdict::Denied(Cause::Ended))
+        );
+        if let Some(grant) = &mut call.grant {
+            grant.ended |= is_spent;
+        }
+        call.measured_after = out.now;
+        self.nodes.send(sent.session, sent.at, &reply, out);
     }
 
     fn acquire(

@@ -3,7 +3,7 @@
 //! A call is one acquire and what follows it. Cases name calls by letters and connections by
 //! numbers. A connection is opened by the first step that uses it.
 
-use wire::level3::{Cause, Level};
+use wire::level3::{Cause, Level, RunStep};
 
 /// One situation, and the steps that bring it about.
 #[derive(Clone, Copy, Debug)]
@@ -22,7 +22,7 @@ impl Case {
     }
 }
 
-/// The fields of an `a`.
+/// The fields of an `a` or an `n`.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Ask {
     pub(super) on: usize,
@@ -33,6 +33,27 @@ pub(super) struct Ask {
     pub(super) label: &'static str,
     /// The earlier call whose claim it repeats, and its attempt. A new claim starts at attempt 1.
     pub(super) repeats: Option<(&'static str, u32)>,
+    /// The name, which makes it an `n`.
+    pub(super) holder: Option<&'static str>,
+}
+
+/// The fields of an `s`.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct StickAsk {
+    pub(super) holder: &'static str,
+    pub(super) lease_s: u8,
+    /// The call whose token and claim it carries.
+    pub(super) converts: Option<&'static str>,
+}
+
+/// The record that the answer to a `u` reports.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Record {
+    None,
+    /// The record that this call wrote.
+    By(&'static str),
+    /// Nothing: the answer is `b ended`.
+    Unknown,
 }
 
 /// One step of a case. Each that names an answer awaits it on its connection: as the next one at
@@ -115,6 +136,16 @@ pub(super) enum Step {
     Ping { on: usize },
     /// The call's acquire gets `b silent`, and not before the server may send that.
     Silenced(&'static str),
+    /// Sends an `s`, and awaits `S` with the token of this call, or else `b ended`.
+    Stick(StickAsk, Option<&'static str>),
+    /// Sends an `x`, and awaits `d 1` if it `ends` the grant of a call, or else `d 0`.
+    Unstick {
+        holder: &'static str,
+        token_of: Option<&'static str>,
+        ends: Option<&'static str>,
+    },
+    /// Sends a `u` under the call's grant, and awaits its answer.
+    Run(&'static str, RunStep, Record),
     /// Lets time pass.
     Pause { ms: u64 },
 }

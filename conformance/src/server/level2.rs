@@ -27,6 +27,7 @@ pub(super) const NOW: Ask = Ask {
     limit: 1,
     label: "",
     repeats: None,
+    holder: None,
 };
 
 /// An exclusive acquire whose wait outlasts the case.
@@ -39,7 +40,11 @@ pub(super) const WAITING: Ask = Ask {
 /// A shared acquire that does not wait.
 const READER: Ask = Ask { limit: 1024, ..NOW };
 
-const fn withdraw(call: &'static str, token_of: Option<&'static str>, released: bool) -> Step {
+pub(super) const fn withdraw(
+    call: &'static str,
+    token_of: Option<&'static str>,
+    released: bool,
+) -> Step {
     Step::Withdraw {
         call,
         token_of,
@@ -56,7 +61,7 @@ pub(super) const fn renewed(call: &'static str, lease_s: u8) -> Step {
     }
 }
 
-const fn not_renewed(call: &'static str, claim_of: &'static str) -> Step {
+pub(super) const fn not_renewed(call: &'static str, claim_of: &'static str) -> Step {
     Step::Renew {
         call,
         claim_of,

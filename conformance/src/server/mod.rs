@@ -1,9 +1,9 @@
 //! Checks a server: another implementation, a test double, or one behind a proxy.
 //!
-//! Every case speaks to the server in frames, on connections of its own. `cases`, `level2` and
-//! `level3` are the list, as data; `player` plays one. `calls` checks each grant against what holds
-//! in every case: tokens grow, no lock has more holders than its limits allow, no lease ends
-//! early.
+//! Every case speaks to the server in frames, on connections of its own. `cases`, `level2`,
+//! `level3` and `sticky` are the list, as data; `player` plays one. `calls` checks each grant
+//! against what holds in every case: tokens grow, no lock has more holders than its limits allow,
+//! no lease ends early.
 
 use std::sync::LazyLock;
 
@@ -16,6 +16,7 @@ mod level3;
 mod nodes;
 mod player;
 mod run;
+mod sticky;
 
 pub use case::Case;
 pub use nodes::Server;
@@ -23,7 +24,7 @@ pub use run::run_cases;
 
 /// All cases, those of level 1 first.
 pub static CASES: LazyLock<Vec<Case>> =
-    LazyLock::new(|| [cases::CASES, level2::CASES, level3::CASES].concat());
+    LazyLock::new(|| [cases::CASES, level2::CASES, level3::CASES, sticky::CASES].concat());
 
 #[cfg(test)]
 mod planted;

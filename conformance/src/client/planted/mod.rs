@@ -4,6 +4,7 @@
 
 mod model;
 mod replies;
+mod sticky;
 
 use std::time::Duration;
 
@@ -12,7 +13,7 @@ use wire::level3::Level;
 use self::model::{Bug, Model};
 use super::case::Case;
 use super::engine::{Engine, Progress};
-use super::{CASES, level2, level3};
+use super::{CASES, level2, level3, sticky_cases};
 
 /// The step of the simulated clock.
 const TICK: Duration = Duration::from_millis(2);
@@ -97,11 +98,32 @@ const PLANTED: &[(&str, Bug, &str)] = &[
     ("3/release-after-a-loss-at-level-1", Bug::ReleasesLostToken, "another holder's"),
     ("3/silent-leader", Bug::IgnoresOtherNodes, "1500 ms are allowed"),
     ("3/dials-during-an-outage", Bug::BacksOff, "without a Dial"),
+    ("3/sticky-convert", Bug::ReturnsShortGrant, "no `S` has confirmed"),
+    ("3/sticky-convert", Bug::CountsFromReply, "at most"),
+    ("3/sticky-repeated", Bug::SkipsByName, "ByName"),
+    ("3/sticky-starts-over", Bug::NeverStartsOver, "ended before it sent ByName"),
+    ("3/sticky-convert-refused", Bug::NeverWithdraws, "Releasing"),
+    ("3/sticky-cancelled", Bug::NeverWithdraws, "Withdrawing"),
+    ("3/sticky-cancelled", Bug::ConvertsAfterCancel, "should not have sent Convert"),
+    ("3/sticky-after-a-failover", Bug::SendsOnce, "ended before it sent Convert"),
+    ("3/sticky-renewal-and-release", Bug::DropsToken, "do not match"),
+    ("3/sticky-below-level-3", Bug::IgnoresMissingLevel, "bad_op at level 2"),
+    ("3/once-runs", Bug::WorksBeforeBegin, "it did the work"),
+    ("3/once-runs", Bug::ReleasesBeforeFinish, "released"),
+    ("3/once-skips", Bug::IgnoresRecord, "it did the work"),
+    ("3/once-skips", Bug::NeverWithdraws, "Releasing"),
+    ("3/once-begin-refused", Bug::NeverWithdraws, "Releasing"),
+    ("3/once-after-a-failover", Bug::SendsOnce, "ended before it sent Finish"),
+    ("3/once-after-a-failover", Bug::IgnoresAtMostOnce, "instead of BeginAtMostOnce"),
+    ("3/once-fails", Bug::NeverRecordsFailures, "ended before it sent Finish"),
+    ("3/once-fails", Bug::IgnoresRetryFailed, "Releasing"),
+    ("3/once-not-recorded", Bug::IgnoresRefusal, "said Ran"),
 ];
 
 /// Returns the cases that levels 2 and 3 add.
 fn own_cases() -> impl Iterator<Item = &'static Case> {
-    level2::CASES.into_iter().flatten().chain(level3::CASES)
+    let level_3 = level3::CASES.iter().chain(sticky_cases::CASES);
+    level2::CASES.into_iter().flatten().chain(level_3)
 }
 
 /// Plays a case to the model. Returns why it failed, with all that happened.

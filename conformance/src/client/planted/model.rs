@@ -10,6 +10,7 @@ use wire::level3::{
 };
 use wire::{Key, Lease, Owner, Release, Token, Wait};
 
+use super::sticky::Job;
 use crate::client::event::{Action, Event, SessionId};
 
 /// A mistake that the model can make.
@@ -76,6 +77,18 @@ pub(super) enum Bug {
     ReleasesLostToken,
     IgnoresOtherNodes,
     BacksOff,
+    ReturnsShortGrant,
+    SkipsByName,
+    NeverStartsOver,
+    ConvertsAfterCancel,
+    SendsOnce,
+    DropsToken,
+    WorksBeforeBegin,
+    ReleasesBeforeFinish,
+    IgnoresRecord,
+    IgnoresAtMostOnce,
+    NeverRecordsFailures,
+    IgnoresRetryFailed,
 }
 
 /// The pause before a retry or a new connection.
@@ -104,6 +117,8 @@ pub(super) struct Model {
     pub(super) first_level: Option<Level>,
     pub(super) calls: BTreeMap<String, Call>,
     pub(super) watches: BTreeMap<String, Watch>,
+    /// The sticky calls and runs.
+    pub(super) jobs: Vec<Job>,
     /// Releases and withdrawals without an answer, and the connection that each was sent on.
     pub(super) chores: Vec<(Request, Option<SessionId>)>,
     pub(super) events: Vec<Event>,
@@ -208,6 +223,7 @@ impl Model {
         }
         self.connect();
         self.each_call(Self::drive);
+        self.drive_jobs();
         self.send_background();
         self.keep_pinging();
         std::mem::take(&mut self.events)
@@ -225,12 +241,12 @@ impl Model {
         self.events.push(Event::Said(details.to_string()));
     }
 
-    fn number(&mut self) -> u64 {
+    pub(super) fn number(&mut self) -> u64 {
         self.counter += 1;
         self.counter
     }
 
-    fn claim(&mut self) -> Claim {
+    pub(super) fn claim(&mut self) -> Claim {
         let number = if self.has(Bug::ReusesClaim) {
             1
         } else {
@@ -240,6 +256,9 @@ impl Model {
     }
 
     fn obey(&mut self, told: Value) {
+        if self.obey_sticky(&told) {
+            return;
+        }
         let name = told["call"].as_str().unwrap().to_owned();
         let what = told["do"].as_str().unwrap().to_owned();
         let Some(mut call) = self.calls.remove(&name) else {
@@ -379,7 +398,7 @@ impl Model {
     }
 
     /// Returns the level of the connection that requests can be sent on.
-    fn level(&self) -> Option<Level> {
+    pub(super) fn level(&self) -> Option<Level> {
         let link = &self.links[&self.current?];
         if self.has(Bug::SendsBeforeLevel) && link.is_proven {
             return Some(Level::Two);
@@ -391,7 +410,7 @@ impl Model {
             .or(Some(level))
     }
 
-    fn send(&mut self, request: impl FnOnce(Owner) -> Request) -> Sent {
+    pub(super) fn send(&mut self, request: impl FnOnce(Owner) -> Request) -> Sent {
         let (session, owner) = (self.current.unwrap(), Owner(self.number()));
         let mut bytes = Vec::new();
         encode_request(&request(owner), &mut bytes);
@@ -401,7 +420,7 @@ impl Model {
     }
 
     /// Sends a `p` if the current connection takes one, and has had none for a while.
-    fn ping(&mut self) {
+    pub(super) fn ping(&mut self) {
         let lowest = if self.has(Bug::PingsAtLevel2) {
             Level::Two
         } else {

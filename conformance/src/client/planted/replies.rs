@@ -61,6 +61,7 @@ impl Model {
             | Reply::Sticky { owner, .. }
             | Reply::Run { owner, .. }
             | Reply::Holders { owner, .. } => {
+                self.answer_jobs(*owner, reply);
                 let mut is_known = self.withdrawn(*owner, reply) || self.watched(*owner, reply);
                 self.each_call(|model, call| is_known |= model.answered(call, *owner, reply));
                 if !is_known && self.has(Bug::ClosesOnStaleReply) {

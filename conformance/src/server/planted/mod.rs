@@ -1,6 +1,7 @@
 //! Proves the cases of levels 2 and 3: a model server passes each, and fails it with a planted bug.
 
 mod model;
+mod sticky;
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -53,11 +54,30 @@ const PLANTED: &[(&str, Bug, &str)] = &[
     ("3/silent-waiter", Bug::DropsWaitersEarly, "after only"),
     ("3/live-waiter", Bug::CountsOnlyFirstPing, "not the grant"),
     ("3/waiter-without-pings", Bug::ExpectsPingsOfAll, "not the grant"),
+    ("3/convert", Bug::KeepsClaim, "released: false"),
+    ("3/convert", Bug::ForgetsRenewal, "TimedOut"),
+    ("3/by-name", Bug::IgnoresNames, "Ended"),
+    ("3/by-name", Bug::ShortensLease, "not the sticky grant"),
+    ("3/release-by-name", Bug::IgnoresNames, "released: false"),
+    ("3/release-by-name", Bug::WithdrawsAnyToken, "released: false"),
+    ("3/held-by-name", Bug::KeepsWaitersOfName, "at Denied(\"b\""),
+    ("3/held-by-name", Bug::QueuesBehindOwnName, "at Denied(\"c\""),
+    ("3/one-permit-for-a-name", Bug::KeepsSecondPermit, "not the grant"),
+    ("3/run", Bug::RecordsAtBegin, "recorded: false"),
+    ("3/run", Bug::KeepsKeyAtFinish, "not the grant"),
+    ("3/run", Bug::RefusesRepeats, "Ended"),
+    ("3/run-at-most-once", Bug::RecordsOnlyAtFinish, "at Run(\"b\""),
+    ("3/run-at-most-once", Bug::RefusesRepeats, "at Run(\"a\""),
+    ("3/run-without-its-grant", Bug::RecordsWithoutGrant, "Ended"),
+    ("3/bad-holder", Bug::OneReasonForAll, "BadHolder"),
 ];
 
 /// Returns the cases that the model can play.
 fn cases() -> impl Iterator<Item = &'static Case> {
-    level2::CASES.iter().chain(level3::CASES)
+    level2::CASES
+        .iter()
+        .chain(level3::CASES)
+        .chain(super::sticky::CASES)
 }
 
 /// Serves a connection: of a follower if there is a `leader`.

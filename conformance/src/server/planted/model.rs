@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 use tokio::sync::mpsc::UnboundedSender;
 use wire::Token;
 use wire::level3::{
-    Acquire, Cause, Claim, Holders, Label, Level, Limit, Renew, Reply, Request, SILENCE_MAX,
-    Version, Watch, Withdraw,
+    Acquire, Cause, Claim, HolderName, Holders, Label, Level, Limit, Renew, Reply, Request,
+    SILENCE_MAX, Version, Watch, Withdraw,
 };
 
 /// A mistake that the model can make, or a way in which it is older.
@@ -45,6 +45,16 @@ pub(super) enum Bug {
     DropsWaitersEarly,
     CountsOnlyFirstPing,
     ExpectsPingsOfAll,
+    KeepsClaim,
+    IgnoresNames,
+    KeepsWaitersOfName,
+    QueuesBehindOwnName,
+    KeepsSecondPermit,
+    RecordsAtBegin,
+    KeepsKeyAtFinish,
+    RefusesRepeats,
+    RecordsOnlyAtFinish,
+    RecordsWithoutGrant,
 }
 
 /// The claim that stands for an acquire of level 1.
@@ -53,20 +63,26 @@ const UNCLAIMED: [u8; 16] = [0xff; 16];
 type Session = UnboundedSender<Reply>;
 
 /// A request that waits, its session, and the time of its arrival.
-struct Waiting<T>(T, Session, Instant);
+pub(super) struct Waiting<T>(pub(super) T, pub(super) Session, Instant);
 
-struct Grant {
-    request: Acquire,
-    token: Token,
-    until: Instant,
+pub(super) struct Grant {
+    pub(super) request: Acquire,
+    pub(super) token: Token,
+    pub(super) until: Instant,
+    /// The name, once it is sticky.
+    pub(super) holder: Option<HolderName>,
 }
 
 #[derive(Default)]
 pub(super) struct Table {
     pub(super) bug: Option<Bug>,
     tokens: u64,
-    grants: Vec<Grant>,
-    queue: Vec<Waiting<Acquire>>,
+    pub(super) grants: Vec<Grant>,
+    pub(super) queue: Vec<Waiting<Acquire>>,
+    /// The claim and the name of each `n`.
+    pub(super) names: Vec<(Claim, HolderName)>,
+    /// The record of the only run: the claim that wrote it, and its label.
+    pub(super) record: Option<(Claim, Label)>,
     watches: Vec<Waiting<Watch>>,
     /// The sessions that have sent a `p`, and the time of their newest request.
     pingers: Vec<(Session, Instant)>,
@@ -83,16 +99,24 @@ impl Table {
         }
     }
 
-    fn has(&self, bug: Bug) -> bool {
+    pub(super) fn has(&self, bug: Bug) -> bool {
         self.bug == Some(bug)
     }
 
     pub(super) fn request(&mut self, request: Request, session: &Session) {
         self.note_life(&request, session);
         let reply = match request {
-            Request::Named(_) | Request::Stick(_) | Request::Unstick(_) | Request::Run(_) => {
-                unreachable!("no case sends them")
+            Request::Named(named) => {
+                if self.held_by(&named.holder).is_some() && !self.has(Bug::QueuesBehindOwnName) {
+                    Some(refusal(named.acquire, Cause::HeldByName))
+                } else {
+                    self.names.push((named.acquire.claim, named.holder));
+                    self.acquire(named.acquire, session)
+                }
             }
+            Request::Stick(request) => Some(self.stick(*request)),
+            Request::Unstick(request) => Some(self.unstick(*request)),
+            Request::Run(request) => Some(self.run(*request)),
             Request::Ping => self
                 .has(Bug::AnswersPing)
                 .then_some(Reply::Level(Level::Three)),
@@ -176,7 +200,7 @@ impl Table {
     }
 
     /// Removes grants. Returns true if there was one.
-    fn end(&mut self, is_it: impl Fn(&Grant) -> bool) -> bool {
+    pub(super) fn end(&mut self, is_it: impl Fn(&Grant) -> bool) -> bool {
         self.grants.extract_if(.., |grant| is_it(grant)).count() > 0
     }
 
@@ -294,6 +318,7 @@ impl Table {
             request,
             token,
             until,
+            holder: None,
         });
     }
 
@@ -351,6 +376,6 @@ impl Table {
     }
 }
 
-fn refusal(Acquire { owner, key, .. }: Acquire, cause: Cause) -> Reply {
+pub(super) fn refusal(Acquire { owner, key, .. }: Acquire, cause: Cause) -> Reply {
     Reply::Refused { owner, cause, key }
 }

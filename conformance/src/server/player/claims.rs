@@ -33,7 +33,14 @@ impl Player<'_> {
         };
         self.calls
             .add(name, Call::new(ask.on, request, Some(claimed.clone())));
-        self.send(ask.on, &Request::Claim(claimed)).await
+        let request = match ask.holder {
+            None => Request::Claim(claimed),
+            Some(holder) => Request::Named(Box::new(level3::Named {
+                acquire: claimed,
+                holder: holder.parse().expect("the names of cases are valid"),
+            })),
+        };
+        self.send(ask.on, &request).await
     }
 
     pub(super) async fn await_queued(&mut self, name: &str) -> Result<(), String> {

@@ -1,6 +1,7 @@
 //! Plays one case to a server, and checks each grant and each end of a wait.
 
 mod claims;
+mod sticky;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -200,6 +201,13 @@ impl<'a> Player<'a> {
                 self.write(on, bytes).await?;
                 self.await_refusal(on, reason).await
             }
+            Step::Stick(ask, holds) => self.stick(&ask, holds).await,
+            Step::Unstick {
+                holder,
+                token_of,
+                ends,
+            } => self.unstick(holder, token_of, ends).await,
+            Step::Run(call, step, record) => self.run(call, step, record).await,
             Step::Pause { ms } => {
                 tokio::time::sleep(Duration::from_millis(ms)).await;
                 Ok(())
@@ -399,6 +407,8 @@ fn owner_of(reply: &Reply) -> Option<Owner> {
         | Reply::Refused { owner, .. }
         | Reply::Renewed { owner, .. }
         | Reply::Withdrawn { owner, .. }
+        | Reply::Sticky { owner, .. }
+        | Reply::Run { owner, .. }
         | Reply::Holders { owner, .. } => Some(*owner),
         _ => None,
     }

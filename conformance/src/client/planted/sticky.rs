@@ -1,0 +1,286 @@
+//! The sticky calls and runs of the model client.
+
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use wire::level3::{
+    self, Cause, Claim, Level, Limit, Named, Reply, Request, Run, RunKey, RunStep, Stick,
+    StickyLease, Unstick, Withdraw,
+};
+use wire::{Key, Lease, Owner, Token, Wait};
+
+use super::model::{Bug, Model, Sent};
+
+/// The request that a call sends next.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Phase {
+    ByName,
+    Acquire,
+    Convert,
+    Unstick,
+    Begin,
+    Finish,
+    Done,
+}
+
+pub(super) struct Job {
+    told: Value,
+    key: Key,
+    phase: Phase,
+    claim: Claim,
+    token: Token,
+    sent: Option<Sent>,
+}
+
+impl Job {
+    fn is(&self, what: &str) -> bool {
+        self.told["do"] == what
+    }
+
+    fn text(&self, field: &str) -> &str {
+        self.told[field].as_str().unwrap_or_default()
+    }
+
+    fn seconds(&self, field: &str) -> Option<StickyLease> {
+        StickyLease::from_seconds(self.told[field].as_u64()?).ok()
+    }
+
+    fn request(&self, owner: Owner) -> Request {
+        let (key, claim, token) = (self.key.clone(), self.claim, self.token);
+        let holder = || self.text("holder").parse().unwrap();
+        match self.phase {
+            Phase::ByName | Phase::Convert => Request::Stick(Box::new(Stick {
+                lease: self
+                    .seconds("lease_s")
+                    .or(self.is("acquire_sticky").then_some(StickyLease::FOREVER)),
+                owner,
+                short: (self.phase == Phase::Convert).then_some((token, claim)),
+                key,
+                holder: holder(),
+                label: None,
+            })),
+            Phase::Acquire => {
+                let acquire = level3::Acquire {
+                    wait: Wait(60),
+                    lease: Lease::from_seconds(10).unwrap(),
+                    owner,
+                    limit: Limit::EXCLUSIVE,
+                    claim,
+                    attempt: 1,
+                    key,
+                    label: self.text("label").parse().unwrap(),
+                };
+                match self.is("once") {
+                    true => Request::Claim(acquire),
+                    false => Request::Named(Box::new(Named {
+                        acquire,
+                        holder: holder(),
+                    })),
+                }
+            }
+            Phase::Unstick => Request::Unstick(Box::new(Unstick {
+                owner,
+                token: self.text("token").parse().ok().map(Token::new),
+                key,
+                holder: holder(),
+            })),
+            _ => {
+                let (step, outcome) = match self.phase {
+                    Phase::Finish if self.told["fail"] == true => (RunStep::Finish, "failed"),
+                    Phase::Finish => (RunStep::Finish, "ok"),
+                    _ if self.told["at_most_once"] == true => (RunStep::BeginAtMostOnce, "started"),
+                    _ => (RunStep::Begin, "started"),
+                };
+                Request::Run(Box::new(Run {
+                    step,
+                    remember: self.seconds("remember_s").unwrap(),
+                    owner,
+                    token,
+                    claim,
+                    key: RunKey::new(key, self.text("id")).unwrap(),
+                    label: format!("{} {outcome}", self.text("label")).parse().unwrap(),
+                }))
+            }
+        }
+    }
+}
+
+impl Model {
+    /// Takes an instruction if it is for a sticky call or a run.
+    pub(super) fn obey_sticky(&mut self, told: &Value) -> bool {
+        let phase = match told["do"].as_str().unwrap() {
+            "acquire_sticky" if self.has(Bug::SkipsByName) => Phase::Acquire,
+            "acquire_sticky" | "renew_sticky" => Phase::ByName,
+            "release_sticky" => Phase::Unstick,
+            "once" => Phase::Acquire,
+            _ => {
+                let Some(mut job) = self.jobs.pop() else {
+                    return false;
+                };
+                self.give_back(&job);
+                self.end(&mut job, "cancelled", json!({}));
+                if self.has(Bug::ConvertsAfterCancel) {
+                    job.phase = Phase::Acquire;
+                }
+                self.jobs.push(job);
+                return true;
+            }
+        };
+        let mut job = Job {
+            told: told.clone(),
+            key: told["key"].as_str().unwrap().parse().unwrap(),
+            phase,
+            claim: self.claim(),
+            token: Token::new(0),
+            sent: None,
+        };
+        match self.bug {
+            Some(Bug::DropsToken) => job.told["token"] = Value::Null,
+            Some(Bug::IgnoresAtMostOnce) => job.told["at_most_once"] = false.into(),
+            Some(Bug::IgnoresRetryFailed) => job.told["retry_failed"] = false.into(),
+            Some(Bug::NeverRecordsFailures) => job.told["retry_failed"] = true.into(),
+            _ => {}
+        }
+        self.jobs.push(job);
+        true
+    }
+
+    /// Sends the requests that the current connection has not got yet.
+    pub(super) fn drive_jobs(&mut self) {
+        let Some(level) = self.level() else { return };
+        let mut jobs = std::mem::take(&mut self.jobs);
+        for job in jobs.iter_mut().filter(|job| job.phase != Phase::Done) {
+            let is_moved = job
+                .sent
+                .is_some_and(|sent| Some(sent.session) != self.current);
+            if level < Level::Three && !self.has(Bug::IgnoresMissingLevel) {
+                self.end(job, "old_server", json!({}));
+            } else if is_moved && self.has(Bug::SendsOnce) {
+                self.end(job, "indeterminate", json!({}));
+            } else if is_moved || job.sent.is_none() {
+                self.ping();
+                job.sent = Some(self.send(|owner| job.request(owner)));
+            }
+        }
+        self.jobs = jobs;
+    }
+
+    pub(super) fn answer_jobs(&mut self, owner: Owner, reply: &Reply) {
+        let mut jobs = std::mem::take(&mut self.jobs);
+        for job in jobs.iter_mut().filter(|job| job.phase != Phase::Done) {
+            if let Some(sent) = job.sent.take_if(|sent| sent.owner == owner) {
+                self.advance(job, sent, reply);
+            }
+        }
+        self.jobs = jobs;
+    }
+
+    fn advance(&mut self, job: &mut Job, sent: Sent, reply: &Reply) {
+        let result = if job.told["fail"] == true {
+            "failed"
+        } else {
+            "ran"
+        };
+        match (reply, job.phase) {
+            (Reply::Claimed { token, .. }, _) => {
+                job.token = *token;
+                job.phase = if job.is("once") {
+                    Phase::Begin
+                } else {
+                    Phase::Convert
+                };
+                if self.has(Bug::ReturnsShortGrant) {
+                    self.end(job, "granted", json!({ "token": token.to_string() }));
+                } else if self.has(Bug::WorksBeforeBegin) {
+                    self.say(job.key.as_str(), "working", json!({}));
+                }
+            }
+            (Reply::Sticky { token, left_ms, .. }, _) => {
+                let from = if self.has(Bug::CountsFromReply) {
+                    self.now
+                } else {
+                    sent.at
+                };
+                let left = Duration::from_millis(*left_ms) - (self.now - from);
+                let left = (*left_ms != Reply::NO_END).then_some(left.as_millis() as u64);
+                self.end(
+                    job,
+                    "granted",
+                    json!({ "token": token.to_string(), "remaining_ms": left }),
+                );
+            }
+            (Reply::Withdrawn { released, .. }, _) => {
+                self.end(
+                    job,
+                    if *released { "released" } else { "not_current" },
+                    json!({}),
+                );
+            }
+            (Reply::Refused { .. }, Phase::Finish) if !self.has(Bug::IgnoresRefusal) => {
+                self.end(job, "not_recorded", json!({}));
+            }
+            (_, Phase::Finish) => self.end(job, result, json!({})),
+            (
+                Reply::Run {
+                    recorded: true,
+                    label,
+                    ..
+                },
+                _,
+            ) if !self.has(Bug::IgnoresRecord) => {
+                self.give_back(job);
+                self.end(job, "skipped", json!({ "label": label.as_str() }));
+            }
+            (Reply::Run { .. }, _) => {
+                self.say(job.key.as_str(), "working", json!({}));
+                job.phase = Phase::Finish;
+                if result == "failed" && job.told["retry_failed"] == true {
+                    self.give_back(job);
+                    self.end(job, result, json!({}));
+                } else if self.has(Bug::ReleasesBeforeFinish) {
+                    self.give_back(job);
+                }
+            }
+            (Reply::Refused { cause, .. }, phase) => self.refused(job, *cause, phase),
+            _ => unreachable!("no case sends it"),
+        }
+    }
+
+    fn refused(&mut self, job: &mut Job, cause: Cause, phase: Phase) {
+        match (cause, phase) {
+            (Cause::Ended, _) if job.is("renew_sticky") => self.end(job, "lost", json!({})),
+            (Cause::Ended, Phase::ByName) => {
+                (job.phase, job.claim) = (Phase::Acquire, self.claim())
+            }
+            (Cause::Ended | Cause::HeldByName, _) if !self.has(Bug::NeverStartsOver) => {
+                job.phase = Phase::ByName;
+            }
+            _ => {
+                self.give_back(job);
+                let outcome = if cause == Cause::Forbidden {
+                    "forbidden"
+                } else {
+                    "busy"
+                };
+                self.end(job, outcome, json!({}));
+            }
+        }
+    }
+
+    fn give_back(&mut self, job: &Job) {
+        if !self.has(Bug::NeverWithdraws) {
+            let withdraw = Withdraw {
+                owner: Owner(self.number()),
+                token: None,
+                claim: job.claim,
+                key: job.key.clone(),
+            };
+            self.chores.push((Request::Withdraw(withdraw), None));
+        }
+    }
+
+    fn end(&mut self, job: &mut Job, outcome: &str, details: Value) {
+        job.phase = Phase::Done;
+        self.say(job.key.as_str(), outcome, details);
+    }
+}
