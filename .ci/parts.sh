@@ -70,6 +70,7 @@ part_tests_with_tools() {
     install openssl openssl
     install ip iproute2
     install nft nftables
+    install faketime faketime
     run cargo test --workspace --tests --locked --no-fail-fast -- --ignored \
         --skip next_version --skip released_version --skip web_page --skip containers --skip on_xfs \
         --skip child_that --skip write_fixture --skip record_release

@@ -9,7 +9,7 @@ use super::error::{CliError, exit_with};
 use super::exit::EXIT_USAGE;
 #[cfg(target_os = "linux")]
 use super::locks::lock::{launch, supervisor};
-use super::locks::{acquire, inspect, list, lock, release, renew, watch};
+use super::locks::{acquire, inspect, list, lock, once, release, renew, watch};
 use super::tools::{bench, conformance, reference};
 use crate::VERSION;
 
@@ -32,11 +32,13 @@ enum Subcommands {
     Dev(dev::DevArgs),
     /// Run a command while holding a lock
     Lock(lock::LockArgs),
+    /// Run a command on one of the hosts that call it, once for a period or an id
+    Once(once::OnceArgs),
     /// Acquire a lock, print its token, and exit without releasing it
     Acquire(acquire::AcquireArgs),
     /// Extend the lease of a lock from `acquire`
     Renew(renew::RenewArgs),
-    /// Release a lock by its token
+    /// Release a lock by its token or its holder's name
     Release(release::ReleaseArgs),
     /// Print a lock's holders, and a new line whenever they change
     Watch(watch::WatchArgs),
@@ -113,6 +115,7 @@ fn dispatch(command: Subcommands) -> Result<(), CliError> {
         Subcommands::Config(command) => config::run(&command),
         Subcommands::Dev(args) => dev::run(&args),
         Subcommands::Lock(args) => lock::run(&args),
+        Subcommands::Once(args) => once::run(&args),
         Subcommands::Acquire(args) => acquire::run(&args),
         Subcommands::Release(args) => release::run(&args),
         Subcommands::Renew(args) => renew::run(&args),

@@ -75,7 +75,9 @@ pub const CODES: [(u8, &str); 12] = [
 /// Returns the code of any call's error.
 pub(super) fn error_code(error: &Error) -> u8 {
     match error {
-        Error::Timeout | Error::Busy | Error::InsufficientLease { .. } => EXIT_NOT_ACQUIRED,
+        Error::Timeout | Error::Busy | Error::StickyLimit | Error::InsufficientLease { .. } => {
+            EXIT_NOT_ACQUIRED
+        }
         Error::Auth | Error::Forbidden => EXIT_AUTH,
         Error::InvalidInput(_) | Error::UnsupportedDuration { .. } => EXIT_USAGE,
         _ => EXIT_UNAVAILABLE,

@@ -151,6 +151,20 @@ impl Client {
             _ => ReleaseOutcome::NotCurrent,
         })
     }
+
+    /// Returns true once a reply about a sticky lock or a run has shown that the server is in
+    /// single mode, where a restart forgets both.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # fn example(client: ticketing_client::Client) {
+    /// assert!(!client.is_volatile(), "this program needs a cluster");
+    /// # }
+    /// ```
+    pub fn is_volatile(&self) -> bool {
+        self.dispatcher().volatile_warning.is_completed()
+    }
 }
 
 impl Acquire<StickyGrant> {

@@ -336,6 +336,19 @@ impl Client {
             .run(self.client.release_claimed(key, token, claim))
     }
 
+    /// See [`crate::Client::is_volatile`].
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # fn example(client: ticketing_client::blocking::Client) {
+    /// assert!(!client.is_volatile(), "this program needs a cluster");
+    /// # }
+    /// ```
+    pub fn is_volatile(&self) -> bool {
+        self.client.is_volatile()
+    }
+
     /// See [`crate::Client::obstacle`].
     ///
     /// # Examples

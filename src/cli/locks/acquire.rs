@@ -1,20 +1,24 @@
 //! `ticketing acquire`: takes a lock and leaves it held, for scripts that release it themselves.
 //!
 //! The lock outlives this process until `ticketing release` or the end of its lease. So the caller
-//! must have its token: if that can't be printed the lock is given back.
+//! must have its token: if that can't be printed the lock is given back. A sticky lock (`--holder`)
+//! stays: its name is enough to release it, and an earlier call may have taken it.
 
 use std::io::{self, Write as _};
 use std::os::unix::process::parent_id;
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
-use client::Token;
+use client::{FOREVER, Token};
+use wire::level3::HolderName;
 
 use super::claim_file::ClaimFile;
-use super::lock_request::{LockRequest, LockRequestArgs, Renewal, parse_keys};
+use super::durations::{check_short_lease, parse_sticky_lease};
+use super::lock_request::{LockRequest, LockRequestArgs, Renewal, WaitStyle, parse_keys};
 use crate::cli::connect::ConnectArgs;
 use crate::cli::environment::path_parser;
 use crate::cli::error::CliError;
+use crate::cli::exit::{EXIT_SIGNAL, EXIT_UNAVAILABLE};
 use crate::cli::runtime::block_on;
 use crate::cli::signals::Signals;
 use crate::escape;
@@ -33,11 +37,19 @@ pub(super) enum GrantFormat {
 /// The arguments of `acquire`.
 #[derive(clap::Args, Clone, Debug)]
 #[command(after_long_help = crate::cli::exit::help())]
+#[command(mut_arg("lease", |lease| lease.value_parser(parse_sticky_lease).help(
+    "How long the lock is held unless it is renewed: seconds, a duration such as 2h, or `forever`. \
+     More than 250 s needs --holder"
+)))]
 pub struct AcquireArgs {
     #[command(flatten)]
     connect: ConnectArgs,
     #[command(flatten)]
     request: LockRequestArgs,
+    /// Hold the lock under this name, such as a host or a pipeline run, for up to 366 days or
+    /// without an end. Repeating the command returns the same token. A name is not a secret
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["claim_file", "once"])]
+    holder: Option<HolderName>,
     /// Output format
     #[arg(long, value_enum, ignore_case = true, value_name = "FORMAT",
           default_value_t = GrantFormat::Text)]
@@ -56,6 +68,9 @@ pub fn run(args: &AcquireArgs) -> Result<(), CliError> {
 
 async fn acquire(args: &AcquireArgs) -> Result<(), CliError> {
     let keys = parse_keys(&args.key, &[])?;
+    if args.holder.is_none() {
+        check_short_lease(args.request.lease())?;
+    }
     let client = args.connect.client()?;
     let claim_file = args
         .claim_file
@@ -79,7 +94,11 @@ async fn acquire(args: &AcquireArgs) -> Result<(), CliError> {
         },
         max_hold: None,
         held_by_parent: None,
+        style: WaitStyle::Interactive,
     };
+    if let Some(holder) = &args.holder {
+        return acquire_sticky(args, &request, holder.as_str(), &mut signals).await;
+    }
     let tickets = request.acquire(&mut signals).await?;
     let ticket = tickets.iter().next().expect("there is one key");
     let saved = claim_file.zip(ticket.claim());
@@ -90,8 +109,8 @@ async fn acquire(args: &AcquireArgs) -> Result<(), CliError> {
             print_grant(
                 &args.key,
                 ticket.token(),
-                lease,
-                ticket.remaining(),
+                Some(lease),
+                Some(ticket.remaining()),
                 args.output,
             )
         });
@@ -106,32 +125,70 @@ async fn acquire(args: &AcquireArgs) -> Result<(), CliError> {
     Ok(printed?)
 }
 
-/// Prints a grant of which `remaining` is left.
+async fn acquire_sticky(
+    args: &AcquireArgs,
+    request: &LockRequest<'_>,
+    holder: &str,
+    signals: &mut Signals,
+) -> Result<(), CliError> {
+    let (key, lease) = (&args.key, args.request.lease());
+    let grant = request.acquire_sticky(holder, signals).await;
+    let grant = grant.inspect_err(|error| {
+        let is_chosen = args.request.conflict_exit_code() == Some(error.code());
+        if !is_chosen && (error.code() == EXIT_UNAVAILABLE || error.code() > EXIT_SIGNAL) {
+            complain!(
+                "if {holder:?} holds {key:?} all the same, repeating this command returns its \
+                 token, and `ticketing release --holder` releases it"
+            );
+        }
+    })?;
+    args.request.warn_if_volatile(request.client, "this lock");
+    request.client.close().await;
+    let lease = Some(lease).filter(|lease| *lease != FOREVER && grant.remaining.is_some());
+    Ok(print_grant(
+        key,
+        grant.token,
+        lease,
+        grant.remaining,
+        args.output,
+    )?)
+}
+
+/// Prints a grant of which `remaining` is left, or that has no end. `lease` is the one that was
+/// asked for, if that is known and finite.
 pub(super) fn print_grant(
     key: &str,
     token: Token,
-    lease: Duration,
-    remaining: Duration,
+    lease: Option<Duration>,
+    remaining: Option<Duration>,
     format: GrantFormat,
 ) -> io::Result<()> {
     // Rounded down, to the millisecond.
-    let remaining = Duration::from_millis(remaining.as_millis() as u64);
-    let (lease, remaining_seconds) = (lease.as_secs(), remaining.as_secs_f64());
+    let remaining = remaining.map(|left| Duration::from_millis(left.as_millis() as u64));
+    let lease = lease.map(|lease| lease.as_secs());
+    let remaining_seconds = remaining.map(|left| left.as_secs_f64());
     // By the wall clock, which may jump: for people. Programs count from `remaining`.
-    let valid_until = humantime::format_rfc3339_seconds(SystemTime::now() + remaining);
+    let valid_until = remaining.map(|left| SystemTime::now() + left);
+    let valid_until = valid_until.map(|end| humantime::format_rfc3339_seconds(end).to_string());
     let text = match format {
-        GrantFormat::Text => format!(
-            "key {key}\ntoken {token}\nlease-seconds {lease}\n\
-             remaining-seconds {remaining_seconds}\n\
-             valid-until {valid_until} (wall clock, for information only)\n"
-        ),
+        GrantFormat::Text => {
+            let lease = lease.map_or(String::new(), |lease| format!("lease-seconds {lease}\n"));
+            let end = match remaining_seconds.zip(valid_until) {
+                Some((seconds, end)) => format!(
+                    "remaining-seconds {seconds}\n\
+                     valid-until {end} (wall clock, for information only)"
+                ),
+                None => "remaining-seconds forever".to_owned(),
+            };
+            format!("key {key}\ntoken {token}\n{lease}{end}\n")
+        }
         GrantFormat::Json => {
             let grant = serde_json::json!({
                 "key": key,
                 "token": token,
                 "lease_seconds": lease,
                 "remaining_seconds": remaining_seconds,
-                "valid_until_wall_clock": valid_until.to_string(),
+                "valid_until_wall_clock": valid_until,
             });
             format!("{grant}\n")
         }

@@ -12,8 +12,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use client::Claim;
+use wire::Lease;
 
-use super::lock_request::parse_lease;
 use crate::cli::error::CliError;
 use crate::input::text;
 
@@ -81,7 +81,10 @@ fn parse(content: &str) -> Option<SavedClaim> {
     let words: Vec<_> = text::trim(content).split_whitespace().collect();
     let (digits, lease_seconds) = match words[..] {
         [digits] => (digits, None),
-        [digits, "lease-seconds", seconds] => (digits, Some(parse_lease(seconds).ok()?)),
+        [digits, "lease-seconds", seconds] => {
+            let lease = Lease::from_seconds(seconds.parse().ok()?).ok()?;
+            (digits, Some(lease.seconds()))
+        }
         _ => return None,
     };
     let number = u128::from_str_radix(digits, 16).ok();

@@ -8,12 +8,14 @@
 
 use std::time::Duration;
 
-use client::{AcquireError, BusyCause, Client, Error, KEYS_MAX, Key, Label, TicketSet};
+use client::{
+    Acquire, AcquireError, BusyCause, Client, Error, KEYS_MAX, Key, Label, StickyGrant, TicketSet,
+};
 use tokio::sync::watch;
-use tokio::time::sleep;
-use wire::LEASE_SECONDS_MAX;
+use tokio::time::{Instant, sleep};
 use wire::level2::{HOLDERS_MAX, Limit};
 
+use super::durations::{SHORT_LEASE_MAX, parse_lease, parse_wait};
 use super::holder;
 use crate::cli::connect::ConnectArgs;
 use crate::cli::diagnosis::diagnose;
@@ -24,29 +26,25 @@ use crate::cli::signals::Signals;
 /// The time after which a wait is told on standard error.
 const NOTICE_AFTER: Duration = Duration::from_secs(2);
 
-/// The answer to a duration that is no number.
-const NO_SECONDS: &str = "expected a whole number of seconds without a unit, such as 30";
-
-/// The lease of a request that names none.
-pub(super) const LEASE_SECONDS_DEFAULT: u8 = 30;
-
 /// How long a single try may take to reach a server.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A likely reason for `forbidden`, if a lock or a record is to last long.
+pub(super) const STICKY_RIGHT_HINT: &str =
+    "more than 250 s needs the right `sticky`, and must be within the identity's maximum hold";
+
+/// Gets the cause of each busy reply that is retried.
+type BusySender = watch::Sender<Option<BusyCause>>;
 
 /// The flags about the lock itself.
 #[derive(clap::Args, Clone, Debug)]
 pub(super) struct LockRequestArgs {
-    /// How long to wait for the lock, in seconds or `forever`, counted from when a server is
-    /// reachable; 0: try once
-    #[arg(long, value_name = "SECONDS", default_value = "10", value_parser = parse_wait)]
+    /// How long to wait for the lock, counted from when a server is reachable: seconds, a duration
+    /// such as 10m, or `forever`; 0: try once
+    #[arg(long, value_name = "DURATION", default_value = "10", value_parser = parse_wait)]
     wait: Duration,
-    /// How long the lock is held unless it is renewed, in seconds, 1 to 250
-    #[arg(long, value_name = "SECONDS", default_value_t = LEASE_SECONDS_DEFAULT,
-          value_parser = parse_lease)]
-    lease: u8,
-    /// Describes the holder to others, in up to 128 bytes [default: USER@HOST pid N]
-    #[arg(long, value_name = "TEXT")]
-    label: Option<Label>,
+    #[command(flatten)]
+    common: CommonLockArgs,
     /// Acquire a read lock: shared with other readers, never with an exclusive holder
     #[arg(long, conflicts_with = "permits")]
     shared: bool,
@@ -58,6 +56,17 @@ pub(super) struct LockRequestArgs {
     /// and with 75 if the server is busy
     #[arg(long)]
     once: bool,
+}
+
+/// The flags that `once` has as well.
+#[derive(clap::Args, Clone, Debug)]
+pub(super) struct CommonLockArgs {
+    /// How long the lock is held unless it is renewed, 1 to 250 seconds
+    #[arg(long, value_name = "DURATION", default_value = "30", value_parser = parse_lease)]
+    lease: Duration,
+    /// Describes the holder to others, in up to 128 bytes [default: USER@HOST pid N]
+    #[arg(long, value_name = "TEXT")]
+    label: Option<Label>,
     /// Exit code to use instead of 75 if the wait times out because the lock is held
     #[arg(long, visible_alias = "skip-code", value_name = "CODE")]
     conflict_exit_code: Option<u8>,
@@ -67,9 +76,32 @@ pub(super) struct LockRequestArgs {
 }
 
 impl LockRequestArgs {
+    /// Returns the flags of an exclusive lock with retries.
+    pub(super) fn exclusive(wait: Duration, common: CommonLockArgs) -> Self {
+        Self {
+            wait,
+            common,
+            shared: false,
+            permits: None,
+            once: false,
+        }
+    }
+
+    /// Prints a warning if the server has reported that a restart forgets `what`.
+    pub(super) fn warn_if_volatile(&self, client: &Client, what: &str) {
+        if !self.common.quiet {
+            warn_if_volatile(client, what);
+        }
+    }
+
     /// Returns how long the lock is held without a renewal.
     pub(super) fn lease(&self) -> Duration {
-        Duration::from_secs(self.lease.into())
+        self.common.lease
+    }
+
+    /// Returns the exit code that the user chose for a wait that times out.
+    pub(super) fn conflict_exit_code(&self) -> Option<u8> {
+        self.common.conflict_exit_code
     }
 
     /// Returns the number of holders that the request accepts.
@@ -83,7 +115,8 @@ impl LockRequestArgs {
 
     /// Returns the label, which by default names the process `pid`.
     pub(super) fn label(&self, pid: u32) -> Label {
-        self.label
+        self.common
+            .label
             .clone()
             .unwrap_or_else(|| holder::default_label(pid))
     }
@@ -100,6 +133,16 @@ pub(super) enum Renewal {
     UntilRefused,
 }
 
+/// How a wait is counted and reported.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum WaitStyle {
+    /// It starts once a server is reached, and a long one is reported.
+    Interactive,
+    /// It starts at once and prints nothing, because waiting is normal for a scheduled job. A wait
+    /// that is longer than asked for could outlast the record of the run.
+    Scheduled,
+}
+
 /// One request for one or several locks.
 pub(super) struct LockRequest<'a> {
     pub(super) flags: &'a LockRequestArgs,
@@ -113,6 +156,7 @@ pub(super) struct LockRequest<'a> {
     pub(super) max_hold: Option<Duration>,
     /// A key that an enclosing `lock` holds. Waiting for it is useless, so there is one try.
     pub(super) held_by_parent: Option<&'a Key>,
+    pub(super) style: WaitStyle,
 }
 
 impl LockRequest<'_> {
@@ -123,11 +167,60 @@ impl LockRequest<'_> {
                 "--wait must be 0 to 255 seconds with --once: a longer wait needs retries",
             ));
         }
+        self.wait_for(signals, async |busy_cause| {
+            let wait = self.reach_server().await?;
+            let request = self.client.lock_all(self.keys, self.budget);
+            let request = self.with_flags(request, wait, busy_cause);
+            let mut request = request.lease(self.flags.lease());
+            request = match self.renewal {
+                Renewal::Never => request,
+                // The supervisor stops the command in time, so no early lost signal is needed.
+                Renewal::UntilExpired => request.renew().notice(Duration::ZERO),
+                Renewal::UntilRefused => request.renew_until_refused(),
+            };
+            if let Some(max_hold) = self.max_hold {
+                request = request.max_hold(max_hold);
+            }
+            request.detailed().await
+        })
+        .await
+    }
+
+    /// Waits for the only key under the name `holder`, as [`Self::acquire`] does.
+    pub(super) async fn acquire_sticky(
+        &self,
+        holder: &str,
+        signals: &mut Signals,
+    ) -> Result<StickyGrant, CliError> {
+        let (key, lease) = (&self.keys[0], self.flags.lease());
+        self.wait_for(signals, async |busy_cause| {
+            let wait = self.reach_server().await?;
+            // The default label must not replace one that an earlier call has given.
+            if self.flags.common.label.is_none() {
+                match self.client.renew_sticky(key, holder, Some(lease)).await {
+                    Err(error @ Error::Unsupported) => return Err(error.into()),
+                    // The acquire retries, or reports the same error with its cause.
+                    Err(_) => {}
+                    Ok(grant) => return Ok(grant),
+                }
+            }
+            let request = self.client.acquire_sticky(key, holder, lease);
+            self.with_flags(request, wait, busy_cause).detailed().await
+        })
+        .await
+    }
+
+    /// Runs `send` until it ends or a signal comes, and reports a failure.
+    async fn wait_for<T>(
+        &self,
+        signals: &mut Signals,
+        send: impl AsyncFnOnce(BusySender) -> Result<T, AcquireError>,
+    ) -> Result<T, CliError> {
         let outcome = tokio::select! {
             biased;
             signal = signals.next() => Err(signal_code(signal.signal.as_raw())),
             outcome = async {
-                match self.ask().await {
+                match self.ask(send).await {
                     Ok(tickets) => Ok(tickets),
                     // Printed now, because withdrawing the request below may take a while.
                     Err(error) => Err(self.refused(&error).await.report()),
@@ -150,15 +243,18 @@ impl LockRequest<'_> {
     }
 
     /// Asks for the locks, and reports when that takes a while.
-    async fn ask(&self) -> Result<TicketSet, AcquireError> {
+    async fn ask<T>(
+        &self,
+        send: impl AsyncFnOnce(BusySender) -> Result<T, AcquireError>,
+    ) -> Result<T, AcquireError> {
         let (wait, client) = (self.flags.wait, self.client);
         let (busy_sender, busy_cause) = watch::channel(None);
-        let tickets = self.send(busy_sender);
+        let tickets = send(busy_sender);
         tokio::pin!(tickets);
         tokio::select! {
             biased;
             outcome = &mut tickets => return outcome,
-            () = sleep(NOTICE_AFTER), if wait > NOTICE_AFTER && !self.flags.quiet => {}
+            () = sleep(NOTICE_AFTER), if wait > NOTICE_AFTER && self.reports_progress() => {}
         }
         let waiting = format!("waiting for {}", self.subject());
         if !client.is_connected() {
@@ -182,45 +278,47 @@ impl LockRequest<'_> {
         tickets.await
     }
 
-    /// Sends the request. `busy_cause` gets the cause of each busy reply that is retried.
-    async fn send(
-        &self,
-        busy_cause: watch::Sender<Option<BusyCause>>,
-    ) -> Result<TicketSet, AcquireError> {
-        let flags = self.flags;
-        // The wait for the lock begins when there is a server to ask.
-        let connect_timeout = match flags.wait {
+    fn reports_progress(&self) -> bool {
+        self.style == WaitStyle::Interactive && !self.flags.common.quiet
+    }
+
+    /// Waits until there is a server to ask, and returns the wait for the lock.
+    async fn reach_server(&self) -> Result<Duration, Error> {
+        let (wait, started) = (self.flags.wait, Instant::now());
+        let connect_timeout = match wait {
             Duration::ZERO => CONNECT_TIMEOUT,
             wait => wait,
         };
         self.client.wait_ready(connect_timeout).await?;
-        let mut request = self
-            .client
-            .lock_all(self.keys, self.budget)
-            .wait(self.held_by_parent.map_or(flags.wait, |_| Duration::ZERO))
-            .lease(flags.lease())
+        Ok(match self.style {
+            _ if self.held_by_parent.is_some() => Duration::ZERO,
+            WaitStyle::Interactive => wait,
+            WaitStyle::Scheduled => wait.saturating_sub(started.elapsed()),
+        })
+    }
+
+    /// Sets the options that every kind of request has.
+    fn with_flags<Held>(
+        &self,
+        request: Acquire<Held>,
+        wait: Duration,
+        busy_cause: BusySender,
+    ) -> Acquire<Held> {
+        let request = request
+            .wait(wait)
             .label(self.label.as_str())
-            .permits(flags.limit().get().into())
+            .permits(self.flags.limit().get().into())
             .await_answer();
-        request = match self.renewal {
-            Renewal::Never => request,
-            // The supervisor stops the command in time, so no early lost signal is needed.
-            Renewal::UntilExpired => request.renew().notice(Duration::ZERO),
-            Renewal::UntilRefused => request.renew_until_refused(),
-        };
-        if let Some(max_hold) = self.max_hold {
-            request = request.max_hold(max_hold);
+        if self.flags.once {
+            return request;
         }
-        if !flags.once {
-            let is_quiet = flags.quiet;
-            request = request.on_retry(move |failed| {
-                busy_cause.send_replace(failed.busy_cause);
-                if !is_quiet && !failed.error.is_definitive() {
-                    complain!("the connection was lost before the reply arrived: retrying");
-                }
-            });
-        }
-        request.detailed().await
+        let reports_progress = self.reports_progress();
+        request.on_retry(move |failed| {
+            busy_cause.send_replace(failed.busy_cause);
+            if reports_progress && !failed.error.is_definitive() {
+                complain!("the connection was lost before the reply arrived: retrying");
+            }
+        })
     }
 
     /// Returns `the lock "a"` or `the locks "a", "b"`.
@@ -236,6 +334,7 @@ impl LockRequest<'_> {
         let is_conflict = matches!(error, Error::Timeout);
         let exit_code = self
             .flags
+            .common
             .conflict_exit_code
             .filter(|_| is_conflict)
             .unwrap_or(code);
@@ -246,7 +345,7 @@ impl LockRequest<'_> {
             );
             return CliError::new(exit_code, message);
         }
-        if is_conflict && self.flags.quiet {
+        if is_conflict && self.flags.common.quiet {
             return CliError::silent(exit_code);
         }
         let reason = diagnose(self.connect, self.client, error).await;
@@ -254,6 +353,9 @@ impl LockRequest<'_> {
             (Error::Timeout, _) => ", and others held it".to_owned(),
             (Error::Busy, Some(cause)) => format!(": {cause}"),
             (Error::Busy, None) => ", or this identity may not have it".to_owned(),
+            (Error::Forbidden, _) if self.flags.lease() > SHORT_LEASE_MAX => {
+                format!(": {STICKY_RIGHT_HINT}")
+            }
             (Error::InsufficientLease { .. }, _)
                 if self.max_hold.is_some() && self.keys.len() > 1 =>
             {
@@ -292,50 +394,12 @@ pub(super) fn parse_keys(key: &str, others: &[String]) -> Result<Vec<Key>, CliEr
     Ok(keys)
 }
 
-pub(super) fn parse_lease(text: &str) -> Result<u8, String> {
-    let seconds: u64 = text.parse().map_err(|_| NO_SECONDS)?;
-    let lease = u8::try_from(seconds).ok();
-    let lease = lease.filter(|seconds| (1..=LEASE_SECONDS_MAX).contains(seconds));
-    lease.ok_or_else(|| {
-        format!("it must be 1 to {LEASE_SECONDS_MAX} seconds: for longer work, use `lock --renew`")
-    })
-}
-
-fn parse_wait(text: &str) -> Result<Duration, String> {
-    if text.eq_ignore_ascii_case("forever") {
-        return Ok(Duration::MAX);
-    }
-    let seconds = text
-        .parse()
-        .map_err(|_| format!("{NO_SECONDS}, or `forever`"))?;
-    Ok(Duration::from_secs(seconds))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn seconds_are_asked_for_in_words() {
-        assert_eq!(
-            (parse_lease("250"), parse_wait("0")),
-            (Ok(250), Ok(Duration::ZERO))
+/// Prints a warning if the server has reported that a restart forgets `what`.
+pub(super) fn warn_if_volatile(client: &Client, what: &str) {
+    if client.is_volatile() {
+        complain!(
+            "warning: this server runs in single mode, so a restart forgets {what}. A cluster of \
+             one node keeps it"
         );
-        let unit = "expected a whole number of seconds without a unit, such as 30";
-        for text in ["30s", "1m", "", "-1", "0.5"] {
-            assert_eq!(parse_lease(text), Err(unit.to_owned()), "{text:?}");
-            assert_eq!(
-                parse_wait(text),
-                Err(format!("{unit}, or `forever`")),
-                "{text:?}"
-            );
-        }
-        let lease = parse_lease("3600").expect_err("an hour");
-        assert_eq!(
-            lease,
-            "it must be 1 to 250 seconds: for longer work, use `lock --renew`"
-        );
-        assert_eq!(parse_wait("3600"), Ok(Duration::from_secs(3600)));
-        assert_eq!(parse_wait("Forever"), Ok(Duration::MAX));
     }
 }

@@ -2,6 +2,7 @@
 
 pub mod acquire;
 mod claim_file;
+mod durations;
 mod forced_release;
 mod holder;
 pub mod inspect;
@@ -12,6 +13,11 @@ pub mod lock;
 #[path = "lock_refusal.rs"]
 pub mod lock;
 mod lock_request;
+#[cfg(target_os = "linux")]
+pub mod once;
+#[cfg(not(target_os = "linux"))]
+#[path = "once_refusal.rs"]
+pub mod once;
 pub mod release;
 pub mod renew;
 pub mod watch;

@@ -1,9 +1,10 @@
-//! `ticketing release`: ends a grant with its token, on any host. An operator can do it without the
-//! token: see `forced_release.rs`.
+//! `ticketing release`: ends a grant with its token or its name, on any host. An operator can do
+//! it without either: see `forced_release.rs`.
 
 use std::path::PathBuf;
 
 use client::{ReleaseOutcome, Token};
+use wire::level3::HolderName;
 
 use super::claim_file;
 use super::forced_release::{self, ForcedReleaseArgs};
@@ -24,10 +25,14 @@ pub struct ReleaseArgs {
     /// safe even if it has the same token, as after the restart of a single server
     #[arg(long, value_name = "FILE", value_parser = path_parser(), conflicts_with = "force")]
     claim_file: Option<PathBuf>,
+    /// The name that `ticketing acquire --holder` was given. With a TOKEN as well, a later grant of
+    /// the same name is safe
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["claim_file", "force"])]
+    holder: Option<HolderName>,
     /// The lock's name
     key: String,
     /// The grant's fencing token. With --force it picks one holder of a shared key
-    #[arg(required_unless_present = "force")]
+    #[arg(required_unless_present_any = ["force", "holder"])]
     token: Option<u64>,
     #[command(flatten)]
     forced: ForcedReleaseArgs,
@@ -35,9 +40,31 @@ pub struct ReleaseArgs {
 
 /// Releases.
 pub fn run(args: &ReleaseArgs) -> Result<(), CliError> {
+    if let Some(holder) = &args.holder {
+        return block_on(release_sticky(args, holder.as_str()));
+    }
     match args.token {
         Some(token) if !args.forced.is_forced() => block_on(release(args, token)),
         token => forced_release::run(&args.forced, &args.key, token),
+    }
+}
+
+async fn release_sticky(args: &ReleaseArgs, holder: &str) -> Result<(), CliError> {
+    let (client, key) = (args.connect.client()?, &args.key);
+    let token = args.token.map(Token::new);
+    match client.release_sticky(key, holder, token).await {
+        Ok(ReleaseOutcome::Released) => Ok(()),
+        Ok(ReleaseOutcome::NotCurrent) => {
+            let under = token.map_or(String::new(), |token| format!(" under token {token}"));
+            let message = format!("{holder:?} does not hold {key:?}{under}");
+            Err(CliError::new(EXIT_NOT_CURRENT, message))
+        }
+        Ok(ReleaseOutcome::Over) => Err(CliError::unavailable(format!(
+            "{holder:?} no longer holds {key:?}, but a reply was lost, so it is unknown since when"
+        ))),
+        Err(error) => Err(diagnose(&args.connect, &client, &error)
+            .await
+            .context("release")),
     }
 }
 

@@ -1,19 +1,25 @@
-//! `ticketing renew`: extends the lease of a grant that `ticketing acquire --claim-file` took.
+//! `ticketing renew`: extends the lease of a grant that `ticketing acquire --claim-file` took, or
+//! that a name holds.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use client::{Error, Token};
+use client::{Error, FOREVER, Token};
+use wire::level3::HolderName;
 
 use super::acquire::{GrantFormat, print_grant};
 use super::claim_file;
-use super::lock_request::{LEASE_SECONDS_DEFAULT, parse_lease};
+use super::durations::{check_short_lease, parse_sticky_lease};
+use super::lock_request::{STICKY_RIGHT_HINT, warn_if_volatile};
 use crate::cli::connect::ConnectArgs;
 use crate::cli::diagnosis::diagnose;
 use crate::cli::environment::path_parser;
 use crate::cli::error::CliError;
-use crate::cli::exit::EXIT_NOT_CURRENT;
+use crate::cli::exit::{EXIT_AUTH, EXIT_NOT_CURRENT};
 use crate::cli::runtime::block_on;
+
+/// The shortest lease of a renewal with a claim that names none.
+const LEASE_SECONDS_DEFAULT: u8 = 30;
 
 /// The arguments of `renew`.
 #[derive(clap::Args, Clone, Debug)]
@@ -22,12 +28,16 @@ pub struct RenewArgs {
     #[command(flatten)]
     connect: ConnectArgs,
     /// The file that `ticketing acquire --claim-file` wrote
-    #[arg(long, value_name = "FILE", value_parser = path_parser())]
-    claim_file: PathBuf,
-    /// New lease, counted from now, in seconds, 1 to 250 [default: the lease given to `acquire`, or
-    /// 30 if that is more]
-    #[arg(long, value_name = "SECONDS", value_parser = parse_lease)]
-    lease: Option<u8>,
+    #[arg(long, value_name = "FILE", value_parser = path_parser(),
+          required_unless_present = "holder")]
+    claim_file: Option<PathBuf>,
+    /// The name that `ticketing acquire --holder` was given
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["claim_file", "token"])]
+    holder: Option<HolderName>,
+    /// New lease, counted from now: seconds, a duration such as 2h, or `forever`. More than 250 s
+    /// needs --holder [default: the lease given to `acquire`; with --claim-file at least 30]
+    #[arg(long, value_name = "DURATION", value_parser = parse_sticky_lease)]
+    lease: Option<Duration>,
     /// Output format
     #[arg(long, value_enum, ignore_case = true, value_name = "FORMAT",
           default_value_t = GrantFormat::Text)]
@@ -35,22 +45,63 @@ pub struct RenewArgs {
     /// The lock's name
     key: String,
     /// The grant's fencing token
-    token: u64,
+    #[arg(required_unless_present = "holder")]
+    token: Option<u64>,
 }
 
 /// Renews the grant and prints it.
 pub fn run(args: &RenewArgs) -> Result<(), CliError> {
-    block_on(renew(args))
+    match (&args.holder, &args.claim_file, args.token) {
+        (Some(holder), ..) => block_on(renew_sticky(args, holder.as_str())),
+        (None, Some(file), Some(token)) => block_on(renew(args, file, Token::new(token))),
+        _ => unreachable!("the parser requires both without --holder"),
+    }
 }
 
-async fn renew(args: &RenewArgs) -> Result<(), CliError> {
-    let saved = claim_file::read(&args.claim_file)?;
-    let client = args.connect.client()?;
-    let (key, token) = (&args.key, Token::new(args.token));
+async fn renew_sticky(args: &RenewArgs, holder: &str) -> Result<(), CliError> {
+    let (client, key) = (args.connect.client()?, &args.key);
+    match client.renew_sticky(key, holder, args.lease).await {
+        Ok(grant) => {
+            warn_if_volatile(&client, "this lock");
+            let lease = args
+                .lease
+                .filter(|lease| *lease != FOREVER && grant.remaining.is_some());
+            Ok(print_grant(
+                key,
+                grant.token,
+                lease,
+                grant.remaining,
+                args.output,
+            )?)
+        }
+        Err(Error::LockLost) => Err(CliError::new(
+            EXIT_NOT_CURRENT,
+            format!("{holder:?} does not hold {key:?}"),
+        )),
+        Err(error @ Error::Forbidden) => Err(CliError::new(
+            EXIT_AUTH,
+            format!("renew: {error}: {STICKY_RIGHT_HINT}"),
+        )),
+        Err(error) => Err(diagnose(&args.connect, &client, &error)
+            .await
+            .context("renew")),
+    }
+}
+
+async fn renew(args: &RenewArgs, file: &Path, token: Token) -> Result<(), CliError> {
+    args.lease.map(check_short_lease).transpose()?;
+    let saved = claim_file::read(file)?;
+    let (client, key) = (args.connect.client()?, &args.key);
     let own = saved.lease_seconds.unwrap_or(0).max(LEASE_SECONDS_DEFAULT);
-    let lease = Duration::from_secs(args.lease.unwrap_or(own).into());
+    let lease = args.lease.unwrap_or(Duration::from_secs(own.into()));
     match client.renew(key, token, saved.claim, lease).await {
-        Ok(remaining) => Ok(print_grant(key, token, lease, remaining, args.output)?),
+        Ok(left) => Ok(print_grant(
+            key,
+            token,
+            Some(lease),
+            Some(left),
+            args.output,
+        )?),
         Err(Error::LockLost) => Err(CliError::new(
             EXIT_NOT_CURRENT,
             format!(

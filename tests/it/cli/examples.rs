@@ -130,6 +130,28 @@ const EXAMPLES: &[(&str, &str, Trial)] = &[
         },
     ),
     (
+        "docs/reference/CLI.md",
+        "ticketing once --per 1d",
+        Trial::Run {
+            // An id, so that the example also works at midnight.
+            replaced: &[
+                ("--per 1d", Word::Text("--id today")),
+                ("./report.sh", Word::Text("true")),
+            ],
+            says: "nightly-report@today ",
+            takes: None,
+        },
+    ),
+    (
+        "docs/reference/CLI.md",
+        "ticketing acquire --holder",
+        Trial::Run {
+            replaced: &[],
+            says: "lease-seconds 7200",
+            takes: Some("deploy"),
+        },
+    ),
+    (
         "docs/operations/STUCK_LOCK.md",
         "ticketing inspect",
         Trial::Run {
@@ -496,7 +518,8 @@ impl Setting {
             assert!(text.contains(from), "{from:?} is not in {block}");
             text = text.replace(from, &self.word(*to));
         }
-        let ended = output(self.shell(&text), SETTLE);
+        // The longest one plays all conformance cases to the servers, one after the other.
+        let ended = output(self.shell(&text), 4 * SETTLE);
         let said = self.said();
         assert!(ended.status.success(), "{text}\n{said}\n{ended:?}");
         assert!(said.contains(says), "{text}\n{said}");

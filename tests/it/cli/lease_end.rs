@@ -1,7 +1,12 @@
 //! A command that works longer than its lease: it has ended when the lease has.
 
+use std::io::IoSlice;
+use std::mem::MaybeUninit;
+use std::os::fd::{AsFd as _, OwnedFd};
+use std::os::unix::net::UnixDatagram;
 use std::process::Command;
 
+use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags, sendmsg};
 use rustix::process::Signal;
 
 use super::{Running, code, code_of, gone, lock, send, stubborn, stubborn_tree, tree, with_tree};
@@ -168,8 +173,17 @@ fn a_lock_that_another_released_is_no_success() {
 
 /// Runs the last step before a command by itself, as a supervisor does.
 fn launch(parent: u32, lease_end: &str, ending: &str, file: &str) -> Command {
+    // The channel to the supervisor begins with the command's standard input.
+    let (ours, theirs) = UnixDatagram::pair().expect("a pair of sockets");
+    let descriptors = [ours.as_fd()];
+    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
+    let mut control = SendAncillaryBuffer::new(&mut space);
+    control.push(SendAncillaryMessage::ScmRights(&descriptors));
+    let first = [IoSlice::new(b"0")];
+    sendmsg(&ours, &first, &mut control, SendFlags::empty()).expect("it is sent");
     let mut command = binary();
     command
+        .stdin(OwnedFd::from(theirs))
         .args(["lock-launch", "--parent", &parent.to_string()])
         .args([
             "--lease-end",

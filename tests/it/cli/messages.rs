@@ -108,11 +108,12 @@ fn each_fault_of_tls_has_its_own_words() {
 }
 
 #[test]
-fn a_duration_with_a_unit_is_answered_with_what_is_wanted() {
+fn a_wrong_duration_is_answered_with_what_is_wanted() {
     for (flags, wanted) in [
-        (["--lease", "30s"], "without a unit, such as 30"),
+        (["--lease", "0.5"], "expected whole seconds"),
         (["--lease", "3600"], "1 to 250 seconds"),
-        (["--wait", "1m"], "without a unit, such as 30"),
+        (["--lease", "forever"], "`acquire --holder NAME`"),
+        (["--wait", "soon"], "such as 30s, 2m or 1h, or `forever`"),
     ] {
         fails(
             "127.0.0.1:1",
@@ -176,6 +177,22 @@ fn a_lock_is_kept_after_a_short_command() {
     next.ask(acquire("free", 0, 1, 1)).token();
     let too_long = ["--hold-at-least", "30", "job", "--", "true"];
     assert_eq!(code_of(lock(&server.address, &too_long)), code::USAGE);
+}
+
+#[test]
+fn a_lock_is_kept_after_a_command_that_itself_exits_with_a_code_of_lock() {
+    let server = Server::single(&[]);
+    for own in ["126", "127", "76"] {
+        let flags = ["--lease", "250", "--hold-at-least", "200", own, "--"];
+        let script = format!("echo command $$; exit {own}");
+        let rest = [&flags[..], &["sh", "-c", &script]].concat();
+        let mut running = Running::start(lock(&server.address, &rest));
+        super::gone(&[running.pid("command ")]);
+        fails_to_acquire(&server, &["--wait", "1", own, "--", "true"]);
+        running.process.signal(Signal::TERM);
+        assert_eq!(running.code().to_string(), own);
+        assert!(!running.process.log().contains("ticketing:"));
+    }
 }
 
 #[test]

@@ -11,6 +11,7 @@ mod grants;
 mod lease_end;
 mod lock;
 mod messages;
+mod once;
 mod operate;
 mod outages;
 mod outliving;
@@ -18,7 +19,9 @@ mod reference;
 mod renewal;
 mod sharing;
 mod signals;
+mod skewed_hosts;
 mod start_errors;
+mod sticky;
 mod surroundings;
 mod terminal;
 mod top;
@@ -64,6 +67,19 @@ fn code_of(command: Command) -> i32 {
         .status
         .code()
         .unwrap_or_else(|| panic!("it exits by itself: {output:?}"))
+}
+
+/// Runs a subcommand with these words, and returns its exit code, output and error output.
+fn ran(subcommand: &str, addresses: &str, words: &str) -> (i32, String, String) {
+    let words: Vec<_> = words.split_whitespace().collect();
+    result_of(client(subcommand, addresses, &words))
+}
+
+fn result_of(command: Command) -> (i32, String, String) {
+    let output = output(command, 2 * PATIENCE);
+    let text = |bytes| String::from_utf8(bytes).expect("it is text");
+    let code = output.status.code().expect("it exits by itself");
+    (code, text(output.stdout), text(output.stderr))
 }
 
 /// The addresses of all nodes, as one types them.

@@ -13,18 +13,29 @@ use std::time::Duration;
 
 use client::{Error, ReleaseOutcome};
 
+use super::channel::Ending;
 use crate::cli::exit::{EXIT_LEASE_OVER, EXIT_LOCK_LOST};
 
 /// How the command under the lock ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct CommandEnd {
+pub(in crate::cli::locks) struct CommandEnd {
     /// Its exit code.
-    pub(super) code: u8,
+    pub(in crate::cli::locks) code: u8,
+    pub(in crate::cli::locks) ending: Ending,
+    /// True if a signal has asked this process to stop while the command ran.
+    pub(in crate::cli::locks) is_interrupted: bool,
     /// The time from the grant to the command's end.
     pub(super) held: Duration,
     /// How long the lease had been over at the command's end; `None` while it ran.
     pub(super) lease_over: Option<Duration>,
     pub(super) cause: StopCause,
+}
+
+impl CommandEnd {
+    /// True if the command was stopped, or not started, because its lease ended.
+    pub(super) fn is_out_of_time(&self) -> bool {
+        self.code == EXIT_LEASE_OVER && self.ending != Ending::Exited
+    }
 }
 
 /// Why the lease ended, if it did before the command.
@@ -56,7 +67,8 @@ pub(super) fn exit_code(
     released: &Result<ReleaseOutcome, Error>,
 ) -> (u8, Option<String>) {
     let cause = end.cause.as_str();
-    let stopped = (end.code == EXIT_LEASE_OVER)
+    let stopped = end
+        .is_out_of_time()
         .then(|| format!("the lease of {key:?} ended before the command did: {cause}"));
     match released {
         // No proof is missing here: the servers have already reported the loss.
@@ -116,6 +128,11 @@ mod tests {
     fn end(code: u8, lease_over_ms: Option<u64>) -> CommandEnd {
         CommandEnd {
             code,
+            ending: match code {
+                EXIT_LEASE_OVER => Ending::Stopped,
+                _ => Ending::Exited,
+            },
+            is_interrupted: false,
             held: Duration::from_millis(3_120),
             lease_over: lease_over_ms.map(Duration::from_millis),
             cause: StopCause::NoRenewal,

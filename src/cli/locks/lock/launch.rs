@@ -6,6 +6,9 @@
 //! than the end of the command takes. And the kernel is asked to kill this process when its parent,
 //! the supervisor, is gone; the `exec` keeps that, except for a program with privileges of its own,
 //! like sudo.
+//!
+//! A command may itself exit with 126 or 127. So this process tells the supervisor whether it has
+//! become the command: `true` before the `exec`, and `false` if that returns.
 
 use std::ffi::OsString;
 use std::io;
@@ -15,6 +18,7 @@ use std::time::Duration;
 
 use rustix::process::{Signal, getpid, getppid, set_parent_process_death_signal};
 
+use super::channel::Channel;
 use super::clock::SharedInstant;
 use super::end_policy::{EndPolicy, parse_seconds};
 use crate::cli::error::CliError;
@@ -25,7 +29,7 @@ pub(in crate::cli) const NAME: &str = "lock-launch";
 
 /// A command with its arguments.
 #[derive(clap::Args, Clone, Debug)]
-pub(super) struct CommandArgs {
+pub(in crate::cli::locks) struct CommandArgs {
     /// Command to run; TICKETING_KEY, TICKETING_TOKEN, TICKETING_KEYS, TICKETING_TOKENS and
     /// TICKETING_LEASE_SECONDS are set for it
     #[arg(required = true, trailing_var_arg = true, allow_hyphen_values = true)]
@@ -87,13 +91,14 @@ pub(crate) fn run(args: &LaunchArgs) -> Result<(), CliError> {
     let [program, arguments @ ..] = args.command.command.as_slice() else {
         return Err(CliError::silent(EXIT_FAILURE));
     };
+    let (channel, stdin) = Channel::from_stdin()?;
     if args.lease_end.remaining() <= args.end_duration {
         return Err(CliError::silent(EXIT_LEASE_OVER));
     }
-    Err(refused(
-        program,
-        &Command::new(program).args(arguments).exec(),
-    ))
+    channel.send(true);
+    let error = Command::new(program).args(arguments).stdin(stdin).exec();
+    channel.send(false);
+    Err(refused(program, &error))
 }
 
 /// Returns this program as a process to start, even if its file was replaced meanwhile.

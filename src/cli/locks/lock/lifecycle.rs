@@ -70,6 +70,8 @@ pub(super) struct Lifecycle {
     schedule: Option<EndSchedule>,
     policy: EndPolicy,
     phase: CommandPhase,
+    /// True if the command got TERM because the lease was about to end.
+    was_stopped: bool,
 }
 
 impl Lifecycle {
@@ -79,12 +81,18 @@ impl Lifecycle {
             schedule: policy.schedule(remaining),
             policy: *policy,
             phase: CommandPhase::Runs,
+            was_stopped: false,
         }
     }
 
     /// True if the command's first process has ended.
     pub(super) fn has_ended(&self) -> bool {
         matches!(self.phase, CommandPhase::OthersFinish { .. })
+    }
+
+    /// True if the command did not end by itself, but because of its lease.
+    pub(super) fn was_stopped(&self) -> bool {
+        self.was_stopped
     }
 
     /// Moves the end of the lease to this time.
@@ -134,6 +142,7 @@ impl Lifecycle {
         }
         (now >= schedule.term).then(|| {
             self.phase = CommandPhase::Terminating;
+            self.was_stopped = true;
             CommandEffect::Terminate
         })
     }

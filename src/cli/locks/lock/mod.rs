@@ -17,11 +17,11 @@
 //! **The exit code** is the command's, as shells report it, or one of [`exit`](crate::cli::exit);
 //! `exit_code` decides which, from the answer to the release.
 
+mod channel;
 mod clock;
 mod end_policy;
 mod exit_code;
 pub(in crate::cli) mod launch;
-mod lease_channel;
 mod lifecycle;
 mod nesting;
 mod process_table;
@@ -31,21 +31,23 @@ pub(in crate::cli) mod supervisor;
 
 use std::time::Duration;
 
-use client::{Key, Loss, TicketSet};
+use client::{Client, Key, Loss, TicketSet};
 use tokio::time::sleep;
 
+pub(super) use self::channel::Ending;
 use self::clock::SharedInstant;
 use self::end_policy::{EndPolicy, OnLeaseEnd, hold_budget, parse_max_hold, parse_seconds};
-use self::exit_code::{CommandEnd, StopCause, exit_code};
+pub(super) use self::exit_code::CommandEnd;
+use self::exit_code::{StopCause, exit_code};
 use self::launch::CommandArgs;
 use self::nesting::{HELD_VARIABLE, WantedLocks};
 use self::supervised::SupervisedCommand;
-use super::lock_request::{LockRequest, LockRequestArgs, Renewal, parse_keys};
+use super::lock_request::{LockRequest, LockRequestArgs, Renewal, WaitStyle, parse_keys};
 use crate::cli::admin_client::ADMIN_TOKEN_VARIABLE;
 use crate::cli::connect::{AUTH_TOKEN_VARIABLE, ConnectArgs};
 use crate::cli::diagnosis::obstacle;
 use crate::cli::error::{CliError, exit_with};
-use crate::cli::exit::{EXIT_CANNOT_EXECUTE, EXIT_LEASE_OVER, EXIT_NOT_ACQUIRED, EXIT_NOT_FOUND};
+use crate::cli::exit::EXIT_NOT_ACQUIRED;
 use crate::cli::runtime::block_on;
 use crate::cli::signals::Signals;
 
@@ -63,21 +65,11 @@ pub struct LockArgs {
     /// Renew the lease for as long as the command runs, under the same token
     #[arg(long)]
     renew: bool,
-    /// Renew, but stop the command in time to hold the lock for at most this long: seconds, or a
-    /// duration such as 10m or 2h. It counts from the grant of the first key
-    #[arg(long, value_name = "DURATION", value_parser = parse_max_hold)]
-    max_hold: Option<Duration>,
+    #[command(flatten)]
+    stop: StopArgs,
     /// Another lock to hold as well, up to 16 in all; the order does not matter
     #[arg(long, value_name = "KEY")]
     also: Vec<String>,
-    /// Action to take if the command is still running when the lease is about to expire
-    #[arg(long, value_enum, ignore_case = true, value_name = "WHAT",
-          default_value_t = OnLeaseEnd::Term)]
-    on_lease_end: OnLeaseEnd,
-    /// Grace period between TERM and KILL, in seconds [default: 5, or a fifth of the lease if that
-    /// is less]
-    #[arg(long, value_name = "SECONDS", value_parser = parse_seconds)]
-    kill_after: Option<Duration>,
     /// Minimum time to hold the lock, in seconds, even if the command exits sooner. This keeps a
     /// host with a slow clock from running the same job again
     #[arg(long, value_name = "SECONDS", value_parser = parse_seconds)]
@@ -93,18 +85,56 @@ pub struct LockArgs {
     command: CommandArgs,
 }
 
+/// The flags about stopping a command that is still running.
+#[derive(clap::Args, Clone, Debug)]
+pub(super) struct StopArgs {
+    /// Renew, but stop the command in time to hold the lock for at most this long: seconds, or a
+    /// duration such as 10m or 2h. It counts from the grant of the first key
+    #[arg(long, value_name = "DURATION", value_parser = parse_max_hold)]
+    max_hold: Option<Duration>,
+    /// Action to take if the command is still running when the lease is about to expire
+    #[arg(long, value_enum, ignore_case = true, value_name = "WHAT",
+          default_value_t = OnLeaseEnd::Term)]
+    on_lease_end: OnLeaseEnd,
+    /// Grace period between TERM and KILL, in seconds [default: 5, or a fifth of the lease if that
+    /// is less]
+    #[arg(long, value_name = "SECONDS", value_parser = parse_seconds)]
+    kill_after: Option<Duration>,
+}
+
 impl LockArgs {
+    /// Returns the arguments of `lock --renew` for one key.
+    pub(super) fn renewing(
+        connect: ConnectArgs,
+        request: LockRequestArgs,
+        stop: StopArgs,
+        key: String,
+        command: CommandArgs,
+    ) -> Self {
+        Self {
+            connect,
+            request,
+            renew: true,
+            stop,
+            also: Vec::new(),
+            hold_at_least: None,
+            work_budget: None,
+            key,
+            command,
+        }
+    }
+
     /// Returns how long the lock is kept at the least.
     fn hold(&self) -> Duration {
         self.hold_at_least.unwrap_or_default()
     }
 
     fn renews(&self) -> bool {
-        self.renew || self.max_hold.is_some()
+        self.renew || self.stop.max_hold.is_some()
     }
 
     fn renewal(&self) -> Renewal {
-        match (self.renews(), self.on_lease_end) {
+        match (self.renews(), self.stop.on_lease_end) {
             (false, _) => Renewal::Never,
             (true, OnLeaseEnd::Term) => Renewal::UntilExpired,
             (true, OnLeaseEnd::Warn) => Renewal::UntilRefused,
@@ -113,8 +143,11 @@ impl LockArgs {
 
     fn policy(&self) -> EndPolicy {
         let lease = self.request.lease();
-        let shortest = self.max_hold.map_or(lease, |max_hold| max_hold.min(lease));
-        EndPolicy::new(self.on_lease_end, self.kill_after, shortest)
+        let shortest = self
+            .stop
+            .max_hold
+            .map_or(lease, |max_hold| max_hold.min(lease));
+        EndPolicy::new(self.stop.on_lease_end, self.stop.kill_after, shortest)
     }
 
     /// Returns how much of the lease must be left when the grant arrives.
@@ -124,7 +157,7 @@ impl LockArgs {
             let work = policy.budget(lease, self.work_budget)?;
             return Ok(work.max(hold_budget(lease, self.hold())?));
         }
-        if let Some(max_hold) = self.max_hold {
+        if let Some(max_hold) = self.stop.max_hold {
             let work = self.work_budget.unwrap_or_default();
             policy.check_max_hold(max_hold, work.max(self.hold()))?;
         }
@@ -169,78 +202,122 @@ impl LockArgs {
 
 /// Takes the lock, runs the command, releases.
 pub fn run(args: &LockArgs) -> Result<(), CliError> {
-    let keys = parse_keys(&args.key, &args.also)?;
-    let budget = args.budget()?;
-    let wanted = WantedLocks {
-        keys: &keys,
-        limit: args.request.limit(),
-        addresses: args.connect.addresses()?,
-    };
-    block_on(run_locked(args, &wanted, budget))
+    block_on(async {
+        let mut job = LockedJob::new(args)?;
+        let tickets = job.acquire(WaitStyle::Interactive).await?;
+        let until = SharedInstant::now() + args.hold();
+        let end = job.run_command(&tickets).await?;
+        // A lock that may be lost is released at once, because only the reply decides the exit
+        // code. So is one under which nothing was done.
+        let may_be_lost =
+            end.is_out_of_time() || end.lease_over.is_some() || end.cause == StopCause::Refused;
+        let is_kept = end.ending != Ending::NotStarted && !may_be_lost;
+        if is_kept && !keep(until, &tickets, end.is_interrupted, &mut job.signals).await {
+            let _ = tickets.detach();
+            return exit_with(end.code);
+        }
+        job.release(tickets, end).await
+    })
 }
 
-async fn run_locked(
-    args: &LockArgs,
-    wanted: &WantedLocks<'_>,
+/// The steps of a command under its locks, for `lock` and `once`.
+pub(super) struct LockedJob<'a> {
+    args: &'a LockArgs,
+    wanted: WantedLocks,
     budget: Duration,
-) -> Result<(), CliError> {
-    let client = args.connect.client()?;
-    let mut signals = Signals::listen()?;
-    let request = LockRequest {
-        flags: &args.request,
-        connect: &args.connect,
-        client: &client,
-        keys: wanted.keys,
-        label: args.request.label(std::process::id()),
-        budget,
-        renewal: args.renewal(),
-        max_hold: args.max_hold,
-        held_by_parent: wanted.held_by_parent(),
-    };
-    let tickets = request.acquire(&mut signals).await?;
-    if let Err(error) = args.check_hold_left(&tickets) {
-        // The reason for not starting is reported, not a failure to release.
-        let _ = tickets.release().await;
-        return Err(error);
+    pub(super) client: Client,
+    pub(super) signals: Signals,
+}
+
+impl<'a> LockedJob<'a> {
+    /// Checks the arguments, and catches signals from now on.
+    pub(super) fn new(args: &'a LockArgs) -> Result<Self, CliError> {
+        let keys = parse_keys(&args.key, &args.also)?;
+        let budget = args.budget()?;
+        let wanted = WantedLocks {
+            keys,
+            limit: args.request.limit(),
+            addresses: args.connect.addresses()?,
+        };
+        Ok(Self {
+            args,
+            wanted,
+            budget,
+            client: args.connect.client()?,
+            signals: Signals::listen()?,
+        })
     }
-    let granted = SharedInstant::now();
-    let mut command =
-        SupervisedCommand::new(&tickets, args.policy(), args.renews(), &args.command)?;
-    set_environment(&mut command.process, args, wanted, &tickets);
-    let ran = command.run(&args.key, &mut signals).await?;
-    let (lease_end, held) = (ran.lease_end, granted.elapsed());
-    let end = CommandEnd {
-        code: ran.code,
-        held,
-        lease_over: lease_end.remaining().is_zero().then(|| lease_end.elapsed()),
-        cause: args.stop_cause(&tickets),
-    };
-    let has_run_out = end.code == EXIT_LEASE_OVER || end.lease_over.is_some();
-    if has_run_out
-        && end.cause == StopCause::NotRenewed
-        && let Some(obstacle) = obstacle(&args.connect, &client)
-    {
-        complain!("the lease of {:?} was not renewed: {obstacle}", args.key);
+
+    /// Waits for the locks.
+    pub(super) async fn acquire(&mut self, style: WaitStyle) -> Result<TicketSet, CliError> {
+        let args = self.args;
+        let request = LockRequest {
+            flags: &args.request,
+            connect: &args.connect,
+            client: &self.client,
+            keys: &self.wanted.keys,
+            label: args.request.label(std::process::id()),
+            budget: self.budget,
+            renewal: args.renewal(),
+            max_hold: args.stop.max_hold,
+            held_by_parent: self.wanted.held_by_parent(),
+            style,
+        };
+        let tickets = request.acquire(&mut self.signals).await?;
+        if let Err(error) = args.check_hold_left(&tickets) {
+            // The reason for not starting is reported, not a failure to release.
+            let _ = tickets.release().await;
+            return Err(error);
+        }
+        Ok(tickets)
     }
-    let until = granted + args.hold();
-    // A lock that may be lost is released at once, because only the reply decides the exit code.
-    let is_kept = was_started(end.code) && !has_run_out && end.cause != StopCause::Refused;
-    if is_kept && !keep(until, &tickets, ran.is_stopping, &mut signals).await {
-        let _ = tickets.detach();
-        return exit_with(end.code);
+
+    /// Runs the command, and waits until none of its processes is left.
+    pub(super) async fn run_command(
+        &mut self,
+        tickets: &TicketSet,
+    ) -> Result<CommandEnd, CliError> {
+        let (args, granted) = (self.args, SharedInstant::now());
+        let mut command = SupervisedCommand::new(tickets, args.policy(), &args.command)?;
+        set_environment(&mut command.process, args, &self.wanted, tickets);
+        let ran = command.run(&args.key, &mut self.signals).await?;
+        let lease_end = ran.lease_end;
+        let end = CommandEnd {
+            code: ran.code,
+            ending: ran.ending,
+            is_interrupted: ran.is_stopping,
+            held: granted.elapsed(),
+            lease_over: lease_end.remaining().is_zero().then(|| lease_end.elapsed()),
+            cause: args.stop_cause(tickets),
+        };
+        if (end.is_out_of_time() || end.lease_over.is_some())
+            && end.cause == StopCause::NotRenewed
+            && let Some(obstacle) = obstacle(&args.connect, &self.client)
+        {
+            complain!("the lease of {:?} was not renewed: {obstacle}", args.key);
+        }
+        Ok(end)
     }
-    let released = tickets.release().await;
-    let (code, line) = exit_code(&args.key, end, &released);
-    if let Some(line) = line {
-        complain!("{line}");
+
+    /// Releases the locks, and returns the exit code that the reply and the command's end give.
+    pub(super) async fn release(
+        &self,
+        tickets: TicketSet,
+        end: CommandEnd,
+    ) -> Result<(), CliError> {
+        let released = tickets.release().await;
+        let (code, line) = exit_code(&self.args.key, end, &released);
+        if let Some(line) = line {
+            complain!("{line}");
+        }
+        exit_with(code)
     }
-    exit_with(code)
 }
 
 fn set_environment(
     process: &mut std::process::Command,
     args: &LockArgs,
-    wanted: &WantedLocks<'_>,
+    wanted: &WantedLocks,
     tickets: &TicketSet,
 ) {
     let keys: Vec<_> = wanted.keys.iter().map(Key::as_str).collect();
@@ -259,11 +336,6 @@ fn set_environment(
         // The command, and all that it starts, needs the locks' tokens and no other.
         .env_remove(AUTH_TOKEN_VARIABLE)
         .env_remove(ADMIN_TOKEN_VARIABLE);
-}
-
-/// True if the command may have done some of its work: a lock for nothing is not kept.
-fn was_started(code: u8) -> bool {
-    !matches!(code, EXIT_CANNOT_EXECUTE | EXIT_NOT_FOUND | EXIT_LEASE_OVER)
 }
 
 /// Keeps the lock until then. Returns false if it is to be left to its lease, which a signal asks

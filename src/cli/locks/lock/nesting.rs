@@ -15,13 +15,13 @@ use super::process_table;
 pub(super) const HELD_VARIABLE: &str = "TICKETING_HELD";
 
 /// The locks that this process asks for.
-pub(super) struct WantedLocks<'a> {
-    pub(super) keys: &'a [Key],
+pub(super) struct WantedLocks {
+    pub(super) keys: Vec<Key>,
     pub(super) limit: Limit,
     pub(super) addresses: Vec<String>,
 }
 
-impl WantedLocks<'_> {
+impl WantedLocks {
     /// Returns the value of [`HELD_VARIABLE`] for the command.
     pub(super) fn variable(&self) -> String {
         let (pid, limit) = (getpid().as_raw_nonzero(), self.limit.get());
@@ -85,7 +85,7 @@ mod tests {
             ("nonsense", 1, false),
         ] {
             let wanted = WantedLocks {
-                keys: &["job".parse().unwrap()],
+                keys: vec!["job".parse().unwrap()],
                 limit: Limit::new(limit).unwrap(),
                 addresses: vec!["a:1".to_owned()],
             };

@@ -50,6 +50,8 @@ pub(super) struct ProcessTree {
     leads_group: bool,
     /// True until it was waited for; its id is not used again before.
     root_runs: bool,
+    /// True if a signal ended it.
+    was_signalled: bool,
     /// `None` if it was begun outside this PID namespace, from where its id can't be seen.
     session: Option<Pid>,
 }
@@ -73,6 +75,7 @@ impl ProcessTree {
             root: Pid::from_child(&command.spawn()?),
             leads_group,
             root_runs: true,
+            was_signalled: false,
             session,
         })
     }
@@ -84,10 +87,16 @@ impl ProcessTree {
         while let Ok(Some((pid, status))) = wait(WaitOptions::NOHANG) {
             if pid == self.root && self.root_runs {
                 self.root_runs = false;
+                self.was_signalled = status.signaled();
                 code = Some(exit_code(status));
             }
         }
         code
+    }
+
+    /// True if a signal has ended the command's first process.
+    pub(super) fn was_signalled(&self) -> bool {
+        self.was_signalled
     }
 
     /// Sends a signal to the command's processes in its session: to its group in one step, so that

@@ -11,10 +11,10 @@ use rustix::process::{Pid, Signal, kill_process};
 use tokio::process::Child;
 use tokio::time::sleep;
 
+use super::channel::{Channel, Ending};
 use super::clock::SharedInstant;
 use super::end_policy::{EndPolicy, OnLeaseEnd};
 use super::launch::CommandArgs;
-use super::lease_channel::LeaseSender;
 use super::process_tree;
 use super::supervisor::SupervisorArgs;
 use crate::cli::exit::{EXIT_FAILURE, EXIT_LEASE_OVER, signal_code};
@@ -30,8 +30,7 @@ pub(super) struct SupervisedCommand<'a> {
     policy: EndPolicy,
     /// The supervisor, not yet started.
     pub(super) process: Command,
-    /// `None` if the lease is not renewed.
-    channel: Option<LeaseSender>,
+    channel: Channel,
     lease_end: SharedInstant,
     in_job: bool,
 }
@@ -39,6 +38,7 @@ pub(super) struct SupervisedCommand<'a> {
 /// How a command ended.
 pub(super) struct SupervisedEnd {
     pub(super) code: u8,
+    pub(super) ending: Ending,
     /// True if a signal has asked this process to stop meanwhile.
     pub(super) is_stopping: bool,
     /// The last end of the lease that was known.
@@ -49,17 +49,12 @@ impl<'a> SupervisedCommand<'a> {
     pub(super) fn new(
         tickets: &'a TicketSet,
         policy: EndPolicy,
-        renews: bool,
         command: &CommandArgs,
     ) -> io::Result<Self> {
         let (lease_end, in_job) = (lease_end(tickets), has_terminal());
-        let args = SupervisorArgs::new(policy, lease_end, !in_job, renews, command);
-        let (mut process, mut channel) = (args.into_process(), None);
-        if renews {
-            let (sender, stdin) = LeaseSender::open()?;
-            process.stdin(stdin);
-            channel = Some(sender);
-        }
+        let mut process = SupervisorArgs::new(policy, lease_end, !in_job, command).into_process();
+        let (channel, stdin) = Channel::open(io::stdin())?;
+        process.stdin(stdin);
         Ok(Self {
             tickets,
             policy,
@@ -73,7 +68,7 @@ impl<'a> SupervisedCommand<'a> {
     /// Runs the command and waits until none of its processes is left.
     pub(super) async fn run(self, key: &str, signals: &mut Signals) -> io::Result<SupervisedEnd> {
         let (tickets, policy, mut lease_end) = (self.tickets, self.policy, self.lease_end);
-        let announce = |lease_end| self.channel.iter().for_each(|to| to.send(lease_end));
+        let announce = |lease_end: SharedInstant| self.channel.send(lease_end);
         stop_ignoring_children()?;
         // If the supervisor is killed, this process ends the command.
         process_tree::adopt_descendants()?;
@@ -88,10 +83,16 @@ impl<'a> SupervisedCommand<'a> {
                 biased;
                 status = supervisor.wait() => {
                     let code = ended(status?, is_lost);
-                    return Ok(SupervisedEnd { code, is_stopping, lease_end });
+                    // A supervisor that was killed has reported nothing.
+                    let ending = self.channel.newest().unwrap_or(Ending::Stopped);
+                    // Ctrl-C reaches the command directly, which may end before the signal is read.
+                    while let Some(signal) = signals.pending() {
+                        is_stopping |= asks_to_stop(&signal);
+                    }
+                    return Ok(SupervisedEnd { code, ending, is_stopping, lease_end });
                 }
                 signal = signals.next() => {
-                    is_stopping |= ![Signal::USR1, Signal::USR2].contains(&signal.signal);
+                    is_stopping |= asks_to_stop(&signal);
                     if !(self.in_job && reached_job(&signal)) {
                         send(&supervisor, signal.signal);
                     }
@@ -153,6 +154,10 @@ fn lease_end(tickets: &TicketSet) -> SharedInstant {
     // In this order, so that the time in between makes the lease look shorter.
     let now = SharedInstant::now();
     now + tickets.remaining()
+}
+
+fn asks_to_stop(signal: &Received) -> bool {
+    ![Signal::USR1, Signal::USR2].contains(&signal.signal)
 }
 
 /// True if all of the job got the signal as well: a terminal sends the signals of its keys to the

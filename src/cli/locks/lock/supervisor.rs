@@ -4,7 +4,7 @@
 //! Faults answered: `ticketing lock` is killed (`kill -9`, the OOM killer), stopped (Ctrl-Z, a
 //! debugger), or stuck in its network, while the command works on. The end of the command must not
 //! depend on any of that. So a process of its own sees to it, which knows the end of the lease and
-//! needs no network. A renewal moves that end only if it is [announced](super::lease_channel) in
+//! needs no network. A renewal moves that end only if it is [announced](super::channel) in
 //! time. The supervisor is the command's parent, and the reaper of all processes that the command
 //! starts ([`process_tree`](super::process_tree)).
 //!
@@ -26,10 +26,10 @@ use std::time::Duration;
 
 use rustix::process::{Pid, Signal, getpid, getppid, set_parent_process_death_signal, setpgid};
 
+use super::channel::{Channel, Ending};
 use super::clock::SharedInstant;
 use super::end_policy::{EndPolicy, OnLeaseEnd, parse_seconds};
 use super::launch::{CommandArgs, LaunchArgs, own_binary};
-use super::lease_channel::LeaseReceiver;
 use super::lifecycle::{CommandEffect, CommandEvent, Lifecycle};
 use super::process_tree::{self, ProcessTree};
 use crate::cli::error::{CliError, exit_with};
@@ -60,9 +60,6 @@ pub(crate) struct SupervisorArgs {
     /// Gives the command a process group of its own
     #[arg(long)]
     own_group: bool,
-    /// Standard input is the channel for new ends of the lease
-    #[arg(long)]
-    renews: bool,
     #[command(flatten)]
     command: CommandArgs,
 }
@@ -73,7 +70,6 @@ impl SupervisorArgs {
         policy: EndPolicy,
         lease_end: SharedInstant,
         own_group: bool,
-        renews: bool,
         command: &CommandArgs,
     ) -> Self {
         Self {
@@ -82,7 +78,6 @@ impl SupervisorArgs {
             kill_after: policy.kill_after,
             on_lease_end: policy.on_lease_end,
             own_group,
-            renews,
             command: command.clone(),
         }
     }
@@ -98,9 +93,6 @@ impl SupervisorArgs {
             .args(["--on-lease-end", self.on_lease_end.name()]);
         if self.own_group {
             process.arg("--own-group");
-        }
-        if self.renews {
-            process.arg("--renews");
         }
         process.arg("--").args(&self.command.command);
         process
@@ -125,7 +117,9 @@ pub(crate) fn run(args: &SupervisorArgs) -> Result<(), CliError> {
     }));
     let mut supervisor = Supervisor::start(args)
         .map_err(|error| CliError::failure(format!("the command can't be supervised: {error}")))?;
-    exit_with(supervisor.supervise())
+    let code = supervisor.supervise();
+    supervisor.to_parent.send(supervisor.ending());
+    exit_with(code)
 }
 
 struct Supervisor {
@@ -134,7 +128,8 @@ struct Supervisor {
     lifecycle: Lifecycle,
     started: SharedInstant,
     signals: Receiver<Received>,
-    renewals: Option<LeaseReceiver>,
+    to_parent: Channel,
+    to_launch: Channel,
 }
 
 impl Supervisor {
@@ -154,12 +149,10 @@ impl Supervisor {
         let started = SharedInstant::now();
         let lifecycle = Lifecycle::new(&args.policy(), args.lease_end.remaining());
         let launch = LaunchArgs::new(args.policy(), args.lease_end, &args.command);
-        let (mut launch, mut renewals) = (launch.into_process(), None);
-        if args.renews {
-            let (receiver, stdin) = LeaseReceiver::from_stdin()?;
-            launch.stdin(stdin);
-            renewals = Some(receiver);
-        }
+        let (to_parent, stdin) = Channel::from_stdin()?;
+        let (to_launch, stdin) = Channel::open(stdin)?;
+        let mut launch = launch.into_process();
+        launch.stdin(stdin);
         let processes = ProcessTree::start(launch, args.own_group)?;
         // Not before: a command without a group of its own must start in that of `ticketing lock`,
         // else a Ctrl-C might miss it.
@@ -170,8 +163,22 @@ impl Supervisor {
             lifecycle,
             started,
             signals,
-            renewals,
+            to_parent,
+            to_launch,
         })
+    }
+
+    /// Returns how the command ended, once it has.
+    fn ending(&self) -> Ending {
+        if self.to_launch.newest() != Some(true) {
+            Ending::NotStarted
+        } else if self.lifecycle.was_stopped() {
+            Ending::Stopped
+        } else if self.processes.was_signalled() {
+            Ending::Signalled
+        } else {
+            Ending::Exited
+        }
     }
 
     fn supervise(&mut self) -> u8 {
@@ -205,7 +212,7 @@ impl Supervisor {
         {
             return Some(code);
         }
-        if let Some(lease_end) = self.renewals.as_ref().and_then(LeaseReceiver::newest) {
+        if let Some(lease_end) = self.to_parent.newest::<SharedInstant>() {
             // In this order, so that the time in between makes the lease look shorter.
             let now = self.started.elapsed();
             self.lifecycle.set_lease_end(now + lease_end.remaining());

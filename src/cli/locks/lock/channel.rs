@@ -1,0 +1,148 @@
+//! The channel between `ticketing lock` and its supervisor, and that between the supervisor and the
+//! process that becomes the command. New ends of the lease go down, and the [`Ending`] comes up.
+//!
+//! Fault answered: a command that keeps running because its supervisor believes in a renewal that
+//! did not happen. The supervisor only acts on the last deadline that it received. A message is
+//! an instant on the machine's clocks and is sent after the server confirmed the renewal, so one
+//! that is late or lost can only end the command early. Neither side blocks.
+//!
+//! The channel is a pair of datagram sockets without a name, so no other process can write to it.
+//! The child gets its end as standard input, and the real standard input in the first message. The
+//! command therefore inherits no additional descriptor.
+
+use std::fmt::{self, Display};
+use std::io::{self, IoSlice, IoSliceMut};
+use std::mem::MaybeUninit;
+use std::os::fd::{AsFd, OwnedFd};
+use std::os::unix::net::UnixDatagram;
+use std::process::Stdio;
+use std::str::FromStr;
+
+use rustix::net::{
+    RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer,
+    SendAncillaryMessage, SendFlags, recvmsg, sendmsg,
+};
+
+/// More than the text of an instant has.
+const MESSAGE_BYTES_MAX: usize = 64;
+
+/// How a command came to its exit code. The code alone cannot tell, because a command may use any.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::cli::locks) enum Ending {
+    /// It never ran: it could not be executed, or too little of the lease was left.
+    NotStarted,
+    /// It exited by itself.
+    Exited,
+    /// A signal ended it, and the end of the lease was not the reason.
+    Signalled,
+    /// It was stopped because the lease ended or its supervisor was killed.
+    Stopped,
+}
+
+impl Display for Ending {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Debug::fmt(self, f)
+    }
+}
+
+impl FromStr for Ending {
+    type Err = ();
+
+    fn from_str(text: &str) -> Result<Self, ()> {
+        let all = [
+            Self::NotStarted,
+            Self::Exited,
+            Self::Signalled,
+            Self::Stopped,
+        ];
+        all.into_iter()
+            .find(|one| one.to_string() == text)
+            .ok_or(())
+    }
+}
+
+/// One end of a channel.
+pub(super) struct Channel {
+    socket: UnixDatagram,
+    /// The parent keeps the child's end open too. Linux discards a socket's unread messages when
+    /// it sends to a closed peer, so a renewal could otherwise erase the child's last report.
+    _childs_end: Option<UnixDatagram>,
+}
+
+impl Channel {
+    /// Opens a channel that passes `stdin` on. Returns this end, and the child's standard input.
+    pub(super) fn open(stdin: impl AsFd) -> io::Result<(Self, Stdio)> {
+        let (ours, theirs) = UnixDatagram::pair()?;
+        let descriptors = [stdin.as_fd()];
+        let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
+        let mut control = SendAncillaryBuffer::new(&mut space);
+        control.push(SendAncillaryMessage::ScmRights(&descriptors));
+        sendmsg(
+            &ours,
+            &[IoSlice::new(b"0")],
+            &mut control,
+            SendFlags::empty(),
+        )?;
+        ours.set_nonblocking(true)?;
+        let channel = Self {
+            socket: ours,
+            _childs_end: Some(theirs.try_clone()?),
+        };
+        Ok((channel, OwnedFd::from(theirs).into()))
+    }
+
+    /// Takes the channel from standard input. Returns it, and the standard input for the command.
+    pub(super) fn from_stdin() -> io::Result<(Self, OwnedFd)> {
+        let socket = UnixDatagram::from(io::stdin().as_fd().try_clone_to_owned()?);
+        socket.set_nonblocking(true)?;
+        let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
+        let mut control = RecvAncillaryBuffer::new(&mut space);
+        let mut byte = [0];
+        let buffers = &mut [IoSliceMut::new(&mut byte)];
+        recvmsg(&socket, buffers, &mut control, RecvFlags::CMSG_CLOEXEC)?;
+        let stdin = control.drain().find_map(|message| match message {
+            RecvAncillaryMessage::ScmRights(mut descriptors) => descriptors.next(),
+            _ => None,
+        });
+        let stdin =
+            stdin.ok_or_else(|| io::Error::other("its standard input was not passed on"))?;
+        Ok((
+            Self {
+                socket,
+                _childs_end: None,
+            },
+            stdin,
+        ))
+    }
+
+    pub(super) fn send(&self, message: impl Display) {
+        // It fails if the other process no longer reads and its queue is full.
+        let _ = self.socket.send(message.to_string().as_bytes());
+    }
+
+    /// Returns the newest message, if any has arrived since the last call.
+    pub(super) fn newest<T: FromStr>(&self) -> Option<T> {
+        let (mut buffer, mut newest) = ([0; MESSAGE_BYTES_MAX], None);
+        while let Ok(length @ 1..) = self.socket.recv(&mut buffer) {
+            let text = std::str::from_utf8(&buffer[..length]).ok();
+            newest = text.and_then(|text| text.parse().ok()).or(newest);
+        }
+        newest
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_report_survives_a_renewal_that_is_sent_after_the_child_has_ended() {
+        let (channel, stdin) = Channel::open(io::stdin()).unwrap();
+        let mut child = std::process::Command::new("sh");
+        child.args(["-c", "printf Exited >&0"]).stdin(stdin);
+        assert!(child.status().unwrap().success());
+        drop(child);
+        channel.send("a renewal");
+        assert_eq!(channel.newest(), Some(Ending::Exited));
+    }
+}

@@ -1,0 +1,209 @@
+//! `ticketing once`: which runs are recorded, who takes over, and what an operator sees.
+
+use std::process::{Command, Stdio};
+
+use rustix::process::Signal;
+
+use super::outages::finish;
+use super::{Running, client, code, gone, ran, result_of, stubborn};
+use crate::harness::http::get;
+use crate::harness::{SETTLE, Server, eventually};
+
+/// `once` for the job `job`. A single server's warning is turned off.
+fn once(server: &Server, flags: &str, script: &str) -> Command {
+    let mut command = client("once", &server.address, &["--quiet"]);
+    command.args(flags.split_whitespace());
+    command.args(["job", "--", "sh", "-c", script]);
+    command
+}
+
+/// Returns true if a later caller runs its command. One that skips it prints nothing.
+fn runs_again(server: &Server, run: &str) -> bool {
+    let (code, out, error) = result_of(once(server, run, "echo ran"));
+    assert_eq!((code, &*error), (0, ""), "{run}");
+    !out.is_empty()
+}
+
+fn record(server: &Server, run: &str) -> String {
+    ran("once", &server.address, &format!("--show {run} job")).1
+}
+
+/// Starts a run that lasts until [`finish`].
+fn runner(server: &Server, flags: &str) -> Running {
+    let mut command = once(server, flags, "echo command $$; read -r line");
+    command.stdin(Stdio::piped());
+    let running = Running::start(command);
+    running.said("command ");
+    running
+}
+
+/// Starts a second caller without `--quiet`, and returns once it waits.
+fn waiter(server: &Server, id: &str) -> Running {
+    let words = ["--id", id, "job", "--", "echo", "took over"];
+    let running = Running::start(client("once", &server.address, &words));
+    eventually("it waits", SETTLE, || {
+        (get(&server.admin, "/v1/locks").json()["locks"][0]["waiters"] == 1).then_some(())
+    });
+    running
+}
+
+#[test]
+fn a_run_that_ends_by_itself_is_recorded_whatever_its_exit_code() {
+    let server = Server::single(&[]);
+    for (script, code, outcome) in [
+        ("true", 0, "ok"),
+        ("exit 3", 3, "exit 3"),
+        ("exit 76", 76, "exit 76"),
+        ("exit 127", 127, "exit 127"),
+        ("exit 137", 137, "exit 137"),
+        ("kill -9 $$", 137, "signal 9"),
+    ] {
+        let id = outcome.replace(' ', "-");
+        let run = format!("--id {id}");
+        let first = result_of(once(&server, &format!("{run} --label me"), script));
+        assert_eq!(first, (code, String::new(), String::new()));
+        assert!(!runs_again(&server, &run), "{script}");
+        assert_eq!(record(&server, &run), format!("job@{id} me {outcome}\n"));
+    }
+}
+
+#[test]
+fn a_run_that_failed_with_retry_failed_or_never_started_is_left_to_the_next_caller() {
+    let server = Server::single(&[]);
+    assert_eq!(
+        result_of(once(&server, "--id a --retry-failed", "exit 3")).0,
+        3
+    );
+    assert!(runs_again(&server, "--id a --retry-failed"));
+    assert!(!runs_again(&server, "--id a --retry-failed"));
+    for (id, program, code) in [("b", "no-such-command", 127), ("c", "/dev/null", 126)] {
+        let words = format!("--id {id} job -- {program}");
+        assert_eq!(ran("once", &server.address, &words).0, code);
+        assert!(runs_again(&server, &format!("--id {id}")));
+    }
+}
+
+#[test]
+fn others_wait_in_silence_and_skip_or_time_out() {
+    let server = Server::single(&[]);
+    let mut first = runner(&server, "--id a");
+    let mut second = waiter(&server, "a");
+    // Another run of the job cannot overlap it. Its wait is one period.
+    let late = ran("once", &server.address, "--per 3s job -- echo ran");
+    assert_eq!((late.0, &*late.1), (code::NOT_ACQUIRED, ""));
+    assert_eq!(late.2.lines().count(), 1, "{late:?}");
+    assert_eq!((finish(&mut first), second.code()), (0, 0));
+    assert_eq!(second.process.log(), "");
+}
+
+#[test]
+fn a_waiter_takes_over_from_a_runner_that_is_stopped_or_killed() {
+    for signal in [Signal::TERM, Signal::KILL] {
+        let server = Server::single(&[]);
+        let first = runner(&server, "--id a --lease 10");
+        let mut second = waiter(&server, "a");
+        first.process.signal(signal);
+        assert_eq!((second.code(), second.count("took over")), (0, 1));
+        gone(&[first.pid("command ")]);
+        assert!(
+            second
+                .process
+                .log()
+                .contains("a restart forgets the record")
+        );
+        assert!(!runs_again(&server, "--id a"));
+    }
+}
+
+#[test]
+fn a_run_that_loses_its_lock_is_stopped_and_not_recorded() {
+    let server = Server::single(&[]);
+    let flags = "--id a --kill-after 0.2";
+    let mut first = Running::start(once(&server, flags, &stubborn("command")));
+    first.said("command ");
+    assert_eq!(ran("release", &server.address, "job 1").0, 0);
+    assert_eq!(first.code(), code::LEASE_OVER);
+    assert!(runs_again(&server, "--id a"));
+}
+
+#[test]
+fn a_run_that_cannot_be_recorded_says_so() {
+    let server = Server::single(&[]);
+    let mut first = runner(&server, "--id a --on-lease-end warn");
+    assert_eq!(ran("release", &server.address, "job 1").0, 0);
+    assert_eq!(finish(&mut first), code::LOCK_LOST);
+    first.said("ticketing: the command ended with 0, but \"job@a\" is not known to be recorded");
+    assert!(runs_again(&server, "--id a"));
+}
+
+#[test]
+fn no_one_takes_over_a_run_that_is_at_most_once() {
+    let server = Server::single(&[]);
+    let mut first = runner(&server, "--id a --at-most-once --label me");
+    first.process.signal(Signal::TERM);
+    assert_eq!(first.code(), 128 + Signal::TERM.as_raw());
+    assert_eq!(record(&server, "--id a"), "job@a me started\n");
+    assert!(!runs_again(&server, "--id a --at-most-once"));
+    assert!(runs_again(&server, "--id b --at-most-once --label me"));
+    assert_eq!(record(&server, "--id b"), "job@b me ok\n");
+}
+
+#[test]
+fn a_run_is_repeated_once_it_is_forgotten() {
+    let server = Server::single(&[]);
+    let operate = |words: &str| {
+        let mut command = client("once", &server.address, &[]);
+        command.args(words.split(' '));
+        command.env("TICKETING_ADMIN_ADDRS", &server.admin);
+        result_of(command)
+    };
+    for words in ["--show job", "--show --id a job", "--forget --id a job"] {
+        assert_eq!(operate(words).0, code::NOT_CURRENT, "{words}");
+    }
+    assert!(runs_again(&server, "--id a --label one"));
+    assert!(runs_again(&server, "--id b --label two --remember 30d"));
+    let listed = operate("--show job").1;
+    let rows: Vec<_> = listed.lines().skip(1).collect();
+    assert_eq!(rows.len(), 2, "{listed}");
+    assert!(
+        rows[0].starts_with("job@a ") && rows[0].ends_with(" one ok"),
+        "{listed}"
+    );
+    assert!(
+        rows[1].contains(" 29 d 23 h ") || rows[1].contains(" 30 d 0 h "),
+        "{listed}"
+    );
+    assert_eq!(operate("--forget --id a job").0, 0);
+    assert!(runs_again(&server, "--id a") && !runs_again(&server, "--id b"));
+
+    assert!(runs_again(&server, "--id c --remember 1"));
+    eventually("the record expires", SETTLE, || {
+        runs_again(&server, "--id c").then_some(())
+    });
+}
+
+#[test]
+fn wrong_flags_are_refused_by_name_before_a_server_is_asked() {
+    let too_long = format!("--id {} job true", "x".repeat(125));
+    for (words, named) in [
+        ("job true", "--per"),
+        ("--per 1d job", "COMMAND"),
+        ("--per 1d --id a job true", "--id"),
+        ("--per 0 job true", "--per"),
+        ("--per 1M job true", "--id"),
+        ("--id a@b job true", "@"),
+        (&too_long, "128"),
+        (
+            "--id a --retry-failed --at-most-once job true",
+            "--at-most-once",
+        ),
+        ("--id a --lease 2h job true", "1 to 250 seconds"),
+        ("--forget job", "--per"),
+        ("--show --forget --id a job", "--forget"),
+        ("--show --id a job true", "--show"),
+    ] {
+        let (exit, _, error) = ran("once", "127.0.0.1:1", words);
+        assert_eq!(exit, code::USAGE, "{words}: {error}");
+        assert!(error.contains(named), "{words}: {error}");
+    }
+}
