@@ -203,6 +203,17 @@ spec:
             description: >-
               A renewal was refused, or a renewed lease expired without a release. The work under
               that lock was probably interrupted.
+        # Queues are empty for a moment after a failover, and between the attempts of a retrying job.
+        - alert: TicketingEndlessLockBlocks
+          expr: max by (namespace, job) (max_over_time(ticketing_endless_locks_with_waiters[2m])) > 0
+          for: 15m
+          labels:
+            severity: warning
+          annotations:
+            summary: A lock without an end keeps others waiting
+            description: >-
+              It never expires, and may have been forgotten. `ticketing locks` shows its holder
+              name and its waiters.
         - alert: TicketingAuthFailures
           expr: >-
             sum by (namespace, job)

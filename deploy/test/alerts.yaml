@@ -288,3 +288,25 @@ tests:
           - exp_labels: {severity: warning, namespace: n, job: silent}
             exp_annotations: *lost
       - {eval_time: 20m, alertname: TicketingRenewalsLost, exp_alerts: []}
+
+  - name: an endless lock that has waiters across a failover, beside one that has them briefly
+    interval: 1m
+    input_series:
+      - series: ticketing_endless_locks_with_waiters{namespace="n", job="forgotten", pod="ticketing-0"}
+        values: 1x7 0x30
+      - series: ticketing_endless_locks_with_waiters{namespace="n", job="forgotten", pod="ticketing-1"}
+        values: 0x8 1x11 0x17
+      - series: ticketing_endless_locks_with_waiters{namespace="n", job="brief", pod="ticketing-0"}
+        values: 1x9 0x28
+    alert_rule_test:
+      - {eval_time: 14m, alertname: TicketingEndlessLockBlocks, exp_alerts: []}
+      - eval_time: 16m
+        alertname: TicketingEndlessLockBlocks
+        exp_alerts:
+          - exp_labels: {severity: warning, namespace: n, job: forgotten}
+            exp_annotations:
+              summary: A lock without an end keeps others waiting
+              description: >-
+                It never expires, and may have been forgotten. `ticketing locks` shows its holder
+                name and its waiters.
+      - {eval_time: 25m, alertname: TicketingEndlessLockBlocks, exp_alerts: []}

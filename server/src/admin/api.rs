@@ -180,6 +180,20 @@ pub struct ListedLock {
     /// The holder's label and limit.
     #[serde(flatten)]
     pub terms: ListedTerms,
+    /// Null unless the grant is a sticky lock or the record of a run.
+    pub sticky: Option<ListedSticky>,
+}
+
+/// The part of a grant that only sticky locks and records have.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ListedSticky {
+    /// The holder name.
+    pub name: String,
+    /// True if the grant lasts until it is released. Its `lease_seconds` and `remaining_ms` are
+    /// then 2^32 - 1 seconds, because older readers need numbers there.
+    pub endless: bool,
+    /// True if it is the record of a run. Its label names the runner and the outcome.
+    pub record: bool,
 }
 
 /// The label and limit of an acquire. The defaults stand for level 1, and for older servers.
@@ -214,6 +228,32 @@ pub struct ListedWaiter {
     pub waited_ms: u64,
     /// Time until its wait is over, in milliseconds.
     pub remaining_ms: u64,
+}
+
+impl ListedLock {
+    /// Returns true if the grant lasts until it is released.
+    pub fn is_endless(&self) -> bool {
+        self.sticky.as_ref().is_some_and(|sticky| sticky.endless)
+    }
+
+    /// Returns true if the grant is the record of a run.
+    pub fn is_record(&self) -> bool {
+        self.sticky.as_ref().is_some_and(|sticky| sticky.record)
+    }
+
+    /// Returns the holder name of a sticky lock. A record has none that a caller chose.
+    pub fn name(&self) -> Option<&str> {
+        let lock = self.sticky.as_ref().filter(|sticky| !sticky.record);
+        lock.map(|sticky| sticky.name.as_str())
+    }
+
+    /// Returns the kind of grant in words: a record, or the limit of a lock.
+    pub fn mode(&self) -> String {
+        match self.is_record() {
+            true => "record".to_owned(),
+            false => self.terms.mode(),
+        }
+    }
 }
 
 impl fmt::Display for ListedClient {

@@ -5,10 +5,14 @@ use engine::identity::Requester;
 use engine::lock_table::{Applicant, Listed, Listing};
 use serde::Serialize;
 
-use super::api::{ListedClient, ListedLock, ListedTerms, ListedWaiter, Locks};
+use super::api::{ListedClient, ListedLock, ListedSticky, ListedTerms, ListedWaiter, Locks};
 use crate::escape;
 
 const NANOS_PER_MS: u64 = 1_000_000;
+
+/// Stands for the lease and the remaining time of a grant without an end. It is exact in readers
+/// that keep numbers as floating point, also in milliseconds.
+const ENDLESS_SECONDS: u64 = u32::MAX as u64;
 
 impl Locks {
     /// Drops waiters and rows from the end until the JSON has at most `bytes_max` bytes. Queues get
@@ -48,6 +52,12 @@ fn json_bytes(value: &impl Serialize) -> usize {
 pub(super) fn locks(listing: Listing, inspections: &[Inspection]) -> Locks {
     let listed = |(listed, inspection): (Listed, &Inspection)| {
         let remaining = listed.lock.grant.deadline.0.saturating_sub(listing.now.0);
+        let sticky = listed.lock.sticky();
+        let lease_seconds = match sticky {
+            Some(sticky) => sticky.lease.seconds().map(u64::from),
+            None => Some(listed.lease.seconds().into()),
+        };
+        let remaining_ms = lease_seconds.map(|_| remaining / NANOS_PER_MS);
         let applicant = &listed.lock.applicant;
         let holder = inspection.holder.as_deref().map(client);
         let identity = applicant
@@ -56,13 +66,18 @@ pub(super) fn locks(listing: Listing, inspections: &[Inspection]) -> Locks {
         ListedLock {
             key: listed.lock.key.as_str().to_owned(),
             token: listed.lock.grant.token.get(),
-            lease_seconds: listed.lease.seconds().into(),
+            lease_seconds: lease_seconds.unwrap_or(ENDLESS_SECONDS),
             held_ms: listing.now.0.saturating_sub(listed.lock.since.0) / NANOS_PER_MS,
-            remaining_ms: remaining / NANOS_PER_MS,
+            remaining_ms: remaining_ms.unwrap_or(ENDLESS_SECONDS * 1000),
             waiters: inspection.waiters as u64,
             identity: identity.or_else(|| Some(holder.as_ref()?.identity.clone())),
             holder,
             terms: terms(applicant),
+            sticky: sticky.map(|sticky| ListedSticky {
+                name: sticky.holder.as_str().to_owned(),
+                endless: lease_seconds.is_none(),
+                record: sticky.is_record(),
+            }),
             queue: inspection.queue.iter().map(waiter).collect(),
         }
     };
@@ -108,7 +123,7 @@ mod tests {
     #[test]
     fn a_row_of_an_older_server_is_an_exclusive_lock_without_a_label() {
         let lock: ListedLock = serde_json::from_str(RELEASED_ROW).unwrap();
-        assert_eq!(lock.identity, None);
+        assert_eq!((&lock.identity, &lock.sticky), (&None, &None));
         for terms in [&lock.terms, &lock.queue[0].terms] {
             assert_eq!((&*terms.label, &*terms.mode()), ("", "exclusive"));
         }

@@ -52,9 +52,9 @@ use support::reloadable::Reloadable;
 use tokio::sync::oneshot;
 
 pub use api::{
-    LEADER_PREFIX, LOCKS_DEFAULT, LOCKS_MAX, ListedClient, ListedLock, ListedTerms, ListedWaiter,
-    Locks, MemberKind, MemberStatus, Mode, NodeRole, NodeStatus, Panel, SILENT_MS, Top,
-    Transferred,
+    LEADER_PREFIX, LOCKS_DEFAULT, LOCKS_MAX, ListedClient, ListedLock, ListedSticky, ListedTerms,
+    ListedWaiter, Locks, MemberKind, MemberStatus, Mode, NodeRole, NodeStatus, Panel, SILENT_MS,
+    Top, Transferred,
 };
 
 use crate::config::Secret;

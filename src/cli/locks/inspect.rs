@@ -6,8 +6,8 @@ use clap::Args;
 use serde::Serialize;
 use wire::level2::HOLDERS_MAX;
 
-use super::list::{holder, identity, list, warn_unless_leader};
-use crate::admin::{LOCKS_MAX, ListedLock, ListedTerms};
+use super::list::{holder, identity, lease_and_left, list, warn_unless_leader};
+use crate::admin::{LOCKS_MAX, ListedLock, ListedSticky, ListedTerms};
 use crate::cli::admin_client::{AdminArgs, AdminClient, OutputFormat};
 use crate::cli::answering_nodes::{AnsweringNode, AnsweringNodes};
 use crate::cli::error::CliError;
@@ -57,6 +57,7 @@ struct InspectedHolder<'a> {
     lease_seconds: u64,
     held_ms: u64,
     remaining_ms: u64,
+    sticky: Option<&'a ListedSticky>,
 }
 
 impl<'a> From<&'a ListedLock> for InspectedHolder<'a> {
@@ -69,6 +70,7 @@ impl<'a> From<&'a ListedLock> for InspectedHolder<'a> {
             lease_seconds: lock.lease_seconds,
             held_ms: lock.held_ms,
             remaining_ms: lock.remaining_ms,
+            sticky: lock.sticky.as_ref(),
         }
     }
 }
@@ -142,6 +144,7 @@ pub(super) fn describe(held: &HeldKey) -> String {
     };
     let key = &first.key;
     match held.grants().len() as u64 {
+        1 if first.is_record() => format!("{key:?} is the record of a run, {}", grant(first)),
         1 => format!("{key:?} is held under {}, {waiters}", grant(first)),
         count => format!("{key:?} has {} holders, {waiters}", grouped(count)),
     }
@@ -155,16 +158,19 @@ pub(super) fn holders(held: &HeldKey) -> Vec<String> {
 }
 
 fn grant(lock: &ListedLock) -> String {
-    let holder = holder(lock);
-    format!(
-        "token {}: granted {} ago to {}{}, {} left of a lease of {} s",
-        lock.token,
-        elapsed(lock.held_ms),
-        holder.unwrap_or("a client that only the leader of that time knew".into()),
-        terms(&lock.terms),
-        brief(lock.remaining_ms),
-        lock.lease_seconds
-    )
+    let holder = holder(lock).unwrap_or("a client that only the leader of that time knew".into());
+    let (token, age, terms) = (lock.token, elapsed(lock.held_ms), terms(&lock.terms));
+    let name = lock.name().map(|name| format!(" as {name:?}"));
+    let name = name.unwrap_or_default();
+    let end = match lease_and_left(lock) {
+        None => "without an end".to_owned(),
+        Some((_, left)) if lock.is_record() => format!("remembered for another {left}"),
+        Some((lease, left)) => format!("{left} left of a lease of {lease}"),
+    };
+    match lock.is_record() {
+        true => format!("token {token}: written {age} ago by {holder}{terms}, {end}"),
+        false => format!("token {token}: granted {age} ago to {holder}{name}{terms}, {end}"),
+    }
 }
 
 /// Returns the label and the limit in brackets, unless they are the defaults.
@@ -215,6 +221,7 @@ mod tests {
             waiters: 2,
             holder: Some(client("cron")),
             identity: None,
+            sticky: None,
             terms: ListedTerms::default(),
             queue: vec![ListedWaiter {
                 client: client("web"),
@@ -236,6 +243,39 @@ mod tests {
         );
         let first = "  1. web at 10.0.0.7:41000 has waited for 2.0 s, and gives up in 500 ms";
         assert_eq!(queue(&lock()), [first, "  and 1 more"]);
+    }
+
+    #[test]
+    fn a_sticky_lock_has_its_name_and_its_real_end() {
+        let described = |name: &str, endless, record| {
+            describe(&HeldKey(vec![ListedLock {
+                key: "k".to_owned(),
+                lease_seconds: 7200,
+                remaining_ms: 7_000_000,
+                sticky: Some(ListedSticky {
+                    name: name.to_owned(),
+                    endless,
+                    record,
+                }),
+                ..lock()
+            }]))
+        };
+        let held = r#""k" is held under token 4006: granted 17.6 s ago to cron at 10.0.0.7:41000"#;
+        assert_eq!(
+            described("db\u{1b}", false, false),
+            format!(
+                r#"{held} as "db\u{{1b}}", 1 h 56 min left of a lease of 2 h 0 min, 2 waiters"#
+            )
+        );
+        assert_eq!(
+            described("db", true, false),
+            format!(r#"{held} as "db", without an end, 2 waiters"#)
+        );
+        assert_eq!(
+            described("once", false, true),
+            "\"k\" is the record of a run, token 4006: written 17.6 s ago by cron at \
+             10.0.0.7:41000, remembered for another 1 h 56 min"
+        );
     }
 
     #[test]

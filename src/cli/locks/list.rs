@@ -5,13 +5,14 @@
 
 use clap::Args;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use wire::LEASE_SECONDS_MAX;
 
 use crate::admin::{LOCKS_DEFAULT, LOCKS_MAX, ListedLock, Locks};
 use crate::cli::admin_client::{AdminArgs, AdminClient, OutputFormat};
 use crate::cli::answering_nodes::{AnsweringNode, AnsweringNodes};
 use crate::cli::error::CliError;
 use crate::cli::runtime::block_on;
-use crate::cli::text_table::{Align, TextTable, brief, elapsed, grouped};
+use crate::cli::text_table::{Align, TextTable, elapsed, grouped};
 
 /// The arguments of `locks`.
 #[derive(Args, Debug)]
@@ -79,6 +80,15 @@ pub(super) fn holder(lock: &ListedLock) -> Option<String> {
     with_address.or_else(|| Some(identity(lock)?.escape_debug().to_string()))
 }
 
+/// Returns the lease and what is left of it, or `None` if the grant has no end.
+pub(super) fn lease_and_left(lock: &ListedLock) -> Option<(String, String)> {
+    let lease = match lock.lease_seconds {
+        seconds if seconds <= LEASE_SECONDS_MAX.into() => format!("{seconds} s"),
+        seconds => elapsed(seconds.saturating_mul(1000)),
+    };
+    (!lock.is_endless()).then(|| (lease, elapsed(lock.remaining_ms)))
+}
+
 fn show(locks: &Locks, output: OutputFormat) {
     if output == OutputFormat::Json {
         let text = serde_json::to_string_pretty(locks);
@@ -94,7 +104,9 @@ fn lines(locks: &Locks) -> Vec<String> {
     if locks.locks.is_empty() {
         return vec!["no key is held".to_owned()];
     }
-    let mut table = TextTable::new([
+    // Without sticky locks, the columns are those that scripts may rely on.
+    let has_names = locks.locks.iter().any(|lock| lock.name().is_some());
+    let columns = [
         ("KEY", Align::Left),
         ("TOKEN", Align::Right),
         ("LEASE", Align::Right),
@@ -103,21 +115,26 @@ fn lines(locks: &Locks) -> Vec<String> {
         ("HOLDER", Align::Left),
         ("HELD", Align::Right),
         ("MODE", Align::Left),
-        ("LABEL", Align::Left),
-    ]);
+    ];
+    let names = has_names.then_some(("NAME", Align::Left));
+    let columns = columns.into_iter().chain(names);
+    let mut table = TextTable::new(columns.chain([("LABEL", Align::Left)]));
     for lock in &locks.locks {
-        table.row(vec![
+        let (lease, left) = lease_and_left(lock).unwrap_or(("forever".into(), "forever".into()));
+        let mut cells = vec![
             lock.key.clone(),
             // As `release` takes it.
             lock.token.to_string(),
-            format!("{} s", lock.lease_seconds),
-            brief(lock.remaining_ms),
+            lease,
+            left,
             grouped(lock.waiters),
             holder(lock).unwrap_or("?".to_owned()),
             elapsed(lock.held_ms),
-            lock.terms.mode(),
-            lock.terms.label.clone(),
-        ]);
+            lock.mode(),
+        ];
+        cells.extend(has_names.then(|| lock.name().unwrap_or("-").to_owned()));
+        cells.push(lock.terms.label.clone());
+        table.row(cells);
     }
     let mut lines = table.lines();
     if locks.more {
@@ -144,6 +161,7 @@ mod tests {
             waiters: 2,
             holder: None,
             queue: Vec::new(),
+            sticky: None,
             identity: key.is_ascii().then(|| "web".to_owned()),
             terms: ListedTerms {
                 label: key.to_owned(),

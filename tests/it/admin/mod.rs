@@ -13,5 +13,6 @@ mod operators;
 mod renewal_rights;
 mod stalled_log;
 mod status;
+mod sticky;
 mod warnings;
 mod web_page;

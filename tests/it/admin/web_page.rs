@@ -53,6 +53,9 @@ fn a_browser_asks_for_the_token_shows_keys_as_text_and_notices_changes() {
     let labelled = client.lock("labelled", Duration::ZERO).lease(LONG_LEASE);
     let _ticket = labelled.label("<img src=x>\u{1b}").acquire().expect("free");
     browser.shows("\t<img src=x>\\u{1b}\tdefault\texclusive");
+    let freeze = client.acquire_sticky("freeze", "<img/src=y>", client::FOREVER);
+    freeze.acquire().expect("free");
+    assert!(browser.shows("\t<img/src=y>\t").contains("\tforever\t"));
     assert_eq!(browser.evaluate("document.images.length"), 0);
     assert_eq!(browser.evaluate("getComputedStyle(panels).display"), "grid");
 

@@ -128,19 +128,39 @@ pub(super) fn queues(longest: &[(Key, usize)]) -> Panel {
 pub(super) fn held_locks(locks: &[ListedLock]) -> Panel {
     let rows = locks.iter().map(|lock| {
         let label = Some(&lock.terms.label).filter(|label| !label.is_empty());
+        let left = match lock.is_endless() {
+            true => "forever".to_owned(),
+            false => age(Duration::from_millis(lock.remaining_ms)),
+        };
+        // A narrow terminal drops the mode, so this column marks a record too.
+        let unnamed = if lock.is_record() {
+            "(record)"
+        } else {
+            UNKNOWN
+        };
         [
             lock.key.clone(),
             lock.token.to_string(),
-            age(Duration::from_millis(lock.remaining_ms)),
+            left,
             age(Duration::from_millis(lock.held_ms)),
+            lock.name().unwrap_or(unnamed).to_owned(),
             label.cloned().unwrap_or(UNKNOWN.into()),
             lock.identity.clone().unwrap_or(UNKNOWN.into()),
-            lock.terms.mode(),
+            lock.mode(),
         ]
     });
-    // A narrow terminal drops columns from the right.
-    let columns = ["key", "token", "left", "held", "label", "identity", "mode"];
-    panel("Held locks", columns, rows)
+    // A narrow terminal drops columns from the right, so an empty one must not take their room.
+    const NAME: usize = 4;
+    let columns = [
+        "key", "token", "left", "held", "name", "label", "identity", "mode",
+    ];
+    let mut held = panel("Held locks", columns, rows);
+    if locks.iter().all(|lock| lock.sticky.is_none()) {
+        for cells in held.rows.iter_mut().chain([&mut held.columns]) {
+            cells.remove(NAME);
+        }
+    }
+    held
 }
 
 /// Returns the bucket's bound for a percentile of the nanoseconds that `end` has and `start` not.

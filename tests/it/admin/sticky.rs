@@ -1,0 +1,78 @@
+//! Sticky locks and the records of runs, as the operators' commands show them.
+
+use std::time::Duration;
+
+use client::{Error, FOREVER, Once};
+use serde_json::{Value, json};
+
+use super::holders::{blocking_client, operate};
+use crate::harness::http::get;
+use crate::harness::{Cluster, SETTLE, eventually};
+
+#[test]
+fn names_real_ends_and_records_are_shown_after_a_failover() {
+    let mut cluster = Cluster::start(3);
+    let client = blocking_client(&Vec::from_iter(&cluster.nodes), "");
+    let hours = |count: u64| Duration::from_secs(count * 3600);
+    // A shorter lease that follows must not hide the real end.
+    for (key, name, lease) in [
+        ("freeze", "ops\u{1b}", FOREVER),
+        ("freeze", "ops\u{1b}", hours(1)),
+        ("host", "db-1", hours(5)),
+        ("host", "db-1", hours(1)),
+    ] {
+        let asked = client.acquire_sticky(key, name, lease).wait(SETTLE);
+        asked.acquire().expect("it is free");
+    }
+    let run = Once::id("7").label("web-1").remember(hours(9));
+    let ran = client.once("job", run, |_| Ok::<_, Error>(()));
+    ran.expect("it is recorded");
+
+    let leader = cluster.settle();
+    cluster.nodes[leader].kill();
+    let node = &cluster.nodes[cluster.others(leader)[0]];
+    let rows = eventually("the job's own grant has ended", SETTLE, || {
+        let rows = get(&node.admin, "/v1/locks").json()["locks"].clone();
+        (rows[2]["key"] == "job@7").then_some(rows)
+    });
+    let expected = [
+        ("ops\u{1b}", true, false, u64::from(u32::MAX)),
+        ("db-1", false, false, 5 * 3600),
+        ("once", false, true, 9 * 3600),
+    ];
+    for (index, (name, endless, record, lease)) in expected.into_iter().enumerate() {
+        let row = &rows[index];
+        let sticky = json!({"name": name, "endless": endless, "record": record});
+        assert_eq!(row["sticky"], sticky);
+        assert_eq!(row["lease_seconds"], lease);
+        let left = row["remaining_ms"].as_u64().expect("a number") / 1000;
+        assert!((lease - 3000..=lease).contains(&left), "{row}");
+    }
+
+    let shown = |command: &str| {
+        eventually("there is a quorum", SETTLE, || {
+            let (code, shown) = operate(node, &Vec::from_iter(command.split(' ')));
+            (code == 0).then_some(shown)
+        })
+    };
+    for (command, parts) in [
+        ("inspect freeze", [r#"as "ops\u{1b}""#, "without an end"]),
+        ("inspect host", [r#"as "db-1""#, "lease of 5 h 0 min"]),
+        ("inspect job@7", ["the record of a run", "web-1 ok"]),
+        ("locks", [r"ops\u{1b}", "forever"]),
+        ("locks", ["db-1", "5 h 0 min"]),
+        ("locks", ["record", "web-1 ok"]),
+        ("top", [r"ops\u{1b}", "forever"]),
+        ("top", ["db-1", "h "]),
+        ("top", ["(record)", "web-1 ok"]),
+    ] {
+        let shown = shown(command);
+        let has_all = |line: &str| parts.iter().all(|part| line.contains(part));
+        assert!(shown.lines().any(has_all), "{parts:?}: {shown}");
+    }
+    assert_eq!(shown("locks").matches("forever").count(), 2);
+    let inspected: Value = serde_json::from_str(&shown("inspect --json host")).expect("JSON");
+    for grant in [&inspected, &inspected["holders"][0]] {
+        assert_eq!(grant["sticky"], rows[1]["sticky"]);
+    }
+}
