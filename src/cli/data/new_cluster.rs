@@ -71,7 +71,7 @@ impl NewClusterArgs {
             token,
             quarantine_seconds: self.quarantine,
         };
-        let mut plan = plan(cluster, known, floor);
+        let mut plan = plan(cluster, known, floor) + &sticky_risks(table.as_ref());
         for verdict in node.iter().flat_map(|node| &node.verdicts) {
             plan += &format!("\n- {} The new cluster drops this verdict.", verdict.risk());
         }
@@ -116,4 +116,24 @@ fn plan(cluster: &Cluster, known: Option<u64>, floor: TokenFloor) -> String {
          - If the old cluster granted a token above {token}, tokens are granted twice.\n\
          - If an old holder has more than {seconds} s of lease left, a lock can get two holders."
     )
+}
+
+/// Returns the risks for sticky locks and records, whose leases outlast any quarantine. Data
+/// without any gets the warning too: the old cluster may have made its first one later.
+fn sticky_risks(table: Option<&LockTable>) -> String {
+    let listing = table.map(|table| table.list("", usize::MAX, table.summary().now));
+    let grants = listing.iter().flat_map(|listing| &listing.locks);
+    let sticky = grants.filter_map(|listed| listed.lock.sticky());
+    let (records, locks): (Vec<_>, Vec<_>) = sticky.partition(|sticky| sticky.is_record());
+    let lost = "\n- Sticky locks and records of runs that are not in this data are lost, and the \
+                quarantine does not cover them: such a lock can get a second holder, and such a \
+                job can run again.";
+    match (locks.len(), records.len()) {
+        (0, 0) => lost.to_owned(),
+        (locks, records) => format!(
+            "{lost}\n- Those in this data are kept (sticky locks: {locks}, records: {records}), \
+             even if they were released since. Each has the time left that it had then, and can \
+             be renewed and released by name."
+        ),
+    }
 }

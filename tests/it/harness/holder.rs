@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use client::{Client, Error, Ticket};
+use client::{Client, Error, FOREVER, Once, OnceOutcome, ReleaseOutcome, Ticket, Token};
 use tokio::runtime::Runtime;
 
 use super::{SETTLE, Server, eventually};
@@ -30,6 +30,38 @@ impl Holder {
         let acquire = self.client.lock(key, Duration::ZERO).lease(LEASE).renew();
         self.runtime
             .block_on(acquire.wait(SETTLE).retry().into_future())
+    }
+
+    /// Acquires a sticky lock without an end, which needs level 3.
+    pub(crate) fn try_hold_as(&self, key: &str, name: &str) -> Result<Token, Error> {
+        let acquire = self.client.acquire_sticky(key, name, FOREVER).wait(SETTLE);
+        Ok(self.runtime.block_on(acquire.into_future())?.token)
+    }
+
+    /// Returns the token under which `name` holds the key, by a renewal.
+    pub(crate) fn token_of(&self, key: &str, name: &str) -> Option<Token> {
+        eventually("an answer to a renewal by name", SETTLE, || {
+            let renewal = self.client.renew_sticky(key, name, None);
+            match self.runtime.block_on(renewal) {
+                Ok(grant) => Some(Some(grant.token)),
+                Err(Error::LockLost) => Some(None),
+                Err(_) => None,
+            }
+        })
+    }
+
+    /// Releases a sticky lock that `name` must hold.
+    pub(crate) fn release_as(&self, key: &str, name: &str) -> Result<(), Error> {
+        let release = self.client.release_sticky(key, name, None);
+        assert_ne!(self.runtime.block_on(release)?, ReleaseOutcome::NotCurrent);
+        Ok(())
+    }
+
+    /// Runs an empty job once for `id`. Returns false if it was skipped.
+    pub(crate) fn try_run(&self, key: &str, id: &str) -> Result<bool, Error> {
+        let run = Once::id(id).lease(LEASE).wait(SETTLE);
+        let call = self.client.once(key, run, async |_| Ok::<_, Error>(()));
+        Ok(self.runtime.block_on(call)? == OnceOutcome::Ran(()))
     }
 
     /// Renews until a leader answers. Returns false if it says that the grant has ended.

@@ -8,6 +8,7 @@ mod members;
 mod mistakes;
 mod new_cluster;
 mod stalls;
+mod sticky;
 
 use serde_json::Value;
 
@@ -130,7 +131,7 @@ fn await_log(node: &Server, text: &str) {
 }
 
 /// Waits until `ticketing status` says `text`, and returns all that it says.
-fn await_status(cluster: &Cluster, text: &str) -> String {
+pub(crate) fn await_status(cluster: &Cluster, text: &str) -> String {
     eventually(text, SETTLE, || {
         Some(run(cluster, &["status"]).output).filter(|said| said.contains(text))
     })

@@ -10,6 +10,7 @@ use serde_json::Value;
 
 use super::{ADMIN_TOKEN, CURRENT, releases, run};
 use crate::harness::claims::{Claiming, Session, renew, watch};
+use crate::harness::holder::Holder;
 use crate::harness::http::try_get;
 use crate::harness::loop_disk;
 use crate::harness::{Cluster, Frame, Raw, SETTLE, Server, acquire, eventually, gate, release};
@@ -138,6 +139,25 @@ fn the_data_directory_of_each_release_opens_whole() {
         assert_holds(node, &mut session, &state);
         let token = ask(&mut session, acquire("new", 0, 1, 1)).token();
         assert_eq!(token, state.tokens_granted + 1);
+    }
+}
+
+#[test]
+fn the_data_of_each_release_takes_sticky_locks_without_a_version_in_between() {
+    for release in releases() {
+        println!("{}", release.display());
+        let (state, mut cluster) = (State::of(&release), prepare());
+        let node = &mut cluster.nodes[0];
+        node.set_variable("CLUSTER_DOWNGRADE_MINUTES", "0");
+        unpack(&release, node.data_dir());
+        start(node);
+        let holder = Holder::connect(std::slice::from_ref(node));
+        let token = eventually("level 3", SETTLE, || holder.try_hold_as("new", "ops").ok());
+        node.kill();
+        let mut session = start(node);
+        assert_eq!(holder.token_of("new", "ops"), Some(token));
+        holder.release_as("new", "ops").expect("the node serves");
+        assert_holds(node, &mut session, &state);
     }
 }
 

@@ -12,7 +12,8 @@ use crate::harness::holder::Holder;
 use crate::harness::process::{level_1_version, released_version};
 use crate::harness::{Cluster, Frame, SETTLE, Server, acquire, eventually, release};
 use crate::recovery::{
-    assert_held, await_ready, grant, kill_all, prepare, run_until_done, start_clients, status,
+    assert_held, await_ready, await_status, grant, kill_all, prepare, run_until_done,
+    start_clients, status,
 };
 
 const SNAPSHOT_ENTRIES: u64 = 50;
@@ -24,7 +25,68 @@ fn a_cluster_is_upgraded_and_rolled_back_under_load_without_losing_a_lock() {
     let mut cluster = start_released(&released);
     let holder = Holder::connect(&cluster.nodes);
     let ticket = holder.try_hold("renewed").unwrap();
-    upgrade_and_roll_back(&mut cluster, &released, || assert!(holder.renew(&ticket)));
+    upgrade_and_roll_back(&mut cluster, &released, || {
+        assert!(holder.renew(&ticket));
+        assert_level_3_is_refused(&holder);
+    });
+}
+
+fn assert_level_3_is_refused(holder: &Holder) {
+    for error in [
+        holder.try_hold_as("freeze", "ops").err(),
+        holder.release_as("freeze", "ops").err(),
+        holder.try_run("job", "1").err(),
+    ] {
+        assert!(matches!(error, Some(Error::Unsupported)), "{error:?}");
+    }
+}
+
+#[test]
+#[ignore = "needs the released version"]
+fn an_upgraded_cluster_offers_level_3_after_the_switch_and_can_no_longer_roll_back() {
+    let released = released_version();
+    let mut cluster = start_released(&released);
+    let (clients, holder) = (start_clients(&cluster), Holder::connect(&cluster.nodes));
+    let ticket = holder.try_hold("renewed").unwrap();
+    for index in 0..3 {
+        let reason = format!("{} runs an older version", cluster.nodes[index].address);
+        assert!(await_status(&cluster, &reason).contains("level 2: no sticky locks"));
+        restart_with(&mut cluster.nodes[index], None);
+        transfer(&mut cluster, index);
+        assert_level_3_is_refused(&holder);
+        clients.check("before the switch");
+    }
+    await_status(&cluster, "a rollback is still possible");
+
+    // The leader's setting decides when the window ends.
+    cluster.nodes[0].set_variable("CLUSTER_DOWNGRADE_MINUTES", "0");
+    restart_with(&mut cluster.nodes[0], None);
+    let token = eventually("level 3", SETTLE, || {
+        transfer(&mut cluster, 0);
+        holder.try_hold_as("freeze", "ops").ok()
+    });
+    assert!(holder.try_run("job", "1").expect("a leader"));
+    clients.check("after the switch");
+    eventually("a follower has switched", SETTLE, || {
+        (status(&cluster.nodes[1])["format_version_written"] == 3).then_some(())
+    });
+
+    kill_all(&mut cluster);
+    let node = &mut cluster.nodes[1];
+    node.set_binary(Some(&released));
+    node.spawn();
+    eventually("the released build refuses the data", SETTLE, || {
+        node.log()
+            .find("has format version 3, and this build reads up to 2")
+    });
+    node.kill();
+    node.set_binary(None);
+    cluster.start_all();
+    assert!(holder.renew(&ticket));
+    assert_eq!(holder.token_of("freeze", "ops"), Some(token));
+    assert!(!holder.try_run("job", "1").expect("a leader"));
+    clients.check("after the switch and a crash of all nodes");
+    clients.finish();
 }
 
 #[test]

@@ -28,7 +28,7 @@ fn node(number: u64, role: NodeRole) -> NodeAnswer {
         node_id: Some(format!("{number:016x}")),
         cluster_id: Some("3f2a90b1c4d5e6f73f2a90b1c4d5e6f7".to_owned()),
         format_version_written: Some(1),
-        protocol_level: Some(2),
+        protocol_level: Some(3),
         role: Some(role),
         active: leads,
         ready: true,
@@ -90,7 +90,7 @@ cluster 3f2a90b1, term 7, version 0.1.0, 127.0.0.1:5225 leads
   admin 127.0.0.1:7227  unreachable: Connection refused (os error 111)
 
 locks held 12, waiters 3, tokens granted 98,765, state 00f00d0000f00d00
-protocol level 2";
+protocol level 3";
     assert_eq!(shown(&asked), expected);
 }
 
@@ -136,6 +136,21 @@ protocol level 1: no renewals, labels, watches or shared locks yet
     }
     let text = shown(&[leader]);
     assert!(text.contains("after CLUSTER_DOWNGRADE_MINUTES"), "{text}");
+}
+
+#[test]
+fn level_2_comes_with_its_reason() {
+    let mut leader = node(5, NodeRole::Leader);
+    let status = leader.status.as_mut().expect("there");
+    status.protocol_level = Some(2);
+    for (member, format) in status.members.iter_mut().flatten().zip([3, 2, 3]) {
+        (member.format_version_read, member.last_contact_ms) = (Some(format), Some(12));
+    }
+    let expected = "\
+protocol level 2: no sticky locks or `once` yet
+  127.0.0.1:5226 runs an older version: upgrade it";
+    let text = shown(&[leader]);
+    assert!(text.ends_with(expected), "{text}");
 }
 
 #[test]
