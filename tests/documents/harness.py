@@ -20,10 +20,10 @@ BINARY = Path(os.environ.get("SERVER_BINARY", ROOT / "target/debug/ticketing")).
 PATIENCE = 180
 
 
-def block(page, heading):
-    """Returns the first block of code below a heading of a page in docs/."""
+def block(page, heading, index: int = 0):
+    """Returns a block of code, by default the first, below a heading of a page in docs/."""
     section = (ROOT / "docs" / page).read_text().split(f"\n## {heading}\n")[1]
-    return re.search(r"```\w+\n(.*?)```", section, re.DOTALL)[1]
+    return re.findall(r"```\w+\n(.*?)```", section, re.DOTALL)[index]
 
 
 def await_that(what, condition):

@@ -5,6 +5,7 @@ import re
 import shlex
 import socket
 import subprocess
+import time
 
 from harness import BINARY, PATIENCE, ServerTest, await_that, block, run, running, said
 
@@ -18,7 +19,12 @@ def command_of(heading):
     text = block("guide/RECIPES.md", heading)
     if words := re.search(r"command: \[(.*)\]", text):
         return words[1].replace(",", "")
-    return re.search("ticketing lock .*", text)[0]
+    return re.search("ticketing (lock|once) .*", text)[0]
+
+
+def commands_of(heading: str, prefix: str, index: int = 0) -> list[str]:
+    """Returns the rest of each line of a recipe that has `prefix`."""
+    return re.findall(f"{prefix}(.*)", block("guide/RECIPES.md", heading, index))
 
 
 class Recipes(ServerTest):
@@ -34,12 +40,23 @@ class Recipes(ServerTest):
         (self.folder / "runs").touch()
         return [int(token) for token in (self.folder / "runs").read_text().split()]
 
+    def code(self, line: str) -> int:
+        return int(run("sh", "-c", line, cwd=self.folder, env=self.environment).returncode)
+
     def check_runs_once(self, line):
-        self.script("make-report", JOB)
-        self.start(f"exec {line}")
-        await_that("the first host has run the job", self.runs)
+        """The first host is stopped, the second takes over, and the third and a late one skip the job."""
+        if (today := 86_400 - time.time() % 86_400) < PATIENCE:
+            time.sleep(today)  # All hosts must start on the same day.
+        self.script("make-report", f"{JOB}; {UNTIL_DONE}")
+        first = self.start(f"exec {line}")
+        await_that("the first host runs the job", self.runs)
+        others = [self.start(f"exec {line}") for _ in range(2)]
+        first.terminate()
+        await_that("another host takes over", lambda: len(self.runs()) == 2)
+        (self.folder / "done").touch()
+        self.assertEqual([host.wait(PATIENCE) for host in others], [0, 0])
         late = run("sh", "-c", line, cwd=self.folder, env=self.environment)
-        self.assertEqual((late.returncode, self.runs()), (0, [1]), late)
+        self.assertEqual((late.returncode, late.stdout + late.stderr, len(self.runs())), (0, "", 2), late)
 
     def check_takes_its_turn(self, line, key, job, keys=1):
         self.script(job, JOB)
@@ -58,6 +75,41 @@ class Recipes(ServerTest):
 
     def test_pods_run_a_job_once(self):
         self.check_runs_once(command_of("Kubernetes jobs"))
+
+    def test_a_pod_that_replaces_a_failed_one_runs_the_job(self) -> None:
+        self.script("make-report", "exit 3")
+        self.assertEqual([self.code(command_of("Kubernetes jobs")) for _ in range(2)], [3, 3])
+
+    def test_a_pipeline_keeps_its_lock_between_steps(self) -> None:
+        acquire, *_, release = commands_of("A lock across CI steps", "- run: ")
+        first, second = "export GITHUB_RUN_ID=1; exec ", "export GITHUB_RUN_ID=2; exec "
+        self.assertEqual(self.code(first + acquire), 0)
+        waiting = self.start(second + acquire)
+        self.assertIn("waiting for", waiting.stderr.readline())
+        self.assertEqual(self.code(first + acquire), 0, "a rerun gets it back")
+        self.assertEqual((self.code(second + release), waiting.poll()), (79, None))
+        self.assertEqual((self.code(first + release), waiting.wait(PATIENCE)), (0, 0))
+
+    def test_a_freeze_holds_back_a_deploy(self) -> None:
+        freeze, thaw = block("guide/RECIPES.md", "A deploy freeze").splitlines()
+        self.script("deploy.sh", JOB)
+        self.assertEqual(self.code(freeze), 0)
+        deploy = self.start(f"exec {command_of('CI deploys')}")
+        self.assertTrue(any("ask Dana" in line for line in deploy.stderr))
+        self.assertEqual(self.runs(), [])
+        self.assertEqual((self.code(thaw), deploy.wait(PATIENCE), len(self.runs())), (0, 0, 1))
+
+    def test_a_third_machine_reboots_when_one_is_back(self) -> None:
+        # Only the commands of `ticketing` are run.
+        acquire, reboot = commands_of("Rolling reboots", "ExecStart=")
+        self.assertEqual(reboot, "systemctl reboot")
+        (release,) = commands_of("Rolling reboots", "ExecStart=", 1)
+        (no_permit,) = commands_of("Rolling reboots", "SuccessExitStatus=", 1)
+        self.assertEqual([self.code(acquire.replace("%H", host)) for host in "aab"], [0, 0, 0])
+        third = self.start(f"exec {acquire.replace('%H', 'c')}")
+        self.assertIn("waiting for", third.stderr.readline())
+        self.assertEqual((self.code(release.replace("%H", "d")), third.poll()), (int(no_permit), None))
+        self.assertEqual((self.code(release.replace("%H", "a")), third.wait(PATIENCE)), (0, 0))
 
     def test_a_deploy_takes_its_turn(self):
         self.check_takes_its_turn(command_of("CI deploys"), "deploy/production", "deploy.sh")

@@ -112,7 +112,11 @@ const EXAMPLES: &[(&str, &str, Trial)] = &[
         "README.md",
         "ticketing lock --lease 60 nightly-report",
         Trial::Run {
-            replaced: &[("./report.sh", Word::Text("true")), ("42", Word::LastToken)],
+            replaced: &[
+                ("./report.sh", Word::Text("true")),
+                ("./backup.sh", Word::Text("true")),
+                ("42", Word::LastToken),
+            ],
             says: "token ",
             takes: Some("nightly-report"),
         },
@@ -189,6 +193,11 @@ const EXAMPLES: &[(&str, &str, Trial)] = &[
             says: "",
             takes: None,
         },
+    ),
+    (
+        "docs/guide/RECIPES.md",
+        "ticketing acquire --holder freeze",
+        Trial::Elsewhere("tests/documents"),
     ),
     (
         "docs/guide/RECIPES.md",
