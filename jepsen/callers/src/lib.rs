@@ -2,9 +2,9 @@
 //! [`Dialer`] gives them their network, so `jepsen` and the simulation have the same clients.
 //!
 //! Most workloads are plain data in the crate [`workload`]; `drive` carries their steps out.
-//! Those that are about connections are here, one file each, and those of protocol level 2 in
-//! `level2`. Either way clients work until they are told to stop, and then come to the end of what
-//! they are doing.
+//! Those that are about connections are here, one file each, and those of later protocol levels in
+//! `level2` and `level3`. Either way clients work until they are told to stop, and then come to the
+//! end of what they are doing.
 //!
 //! A new workload is a function there or a file here, and a variant of [`Workload`].
 
@@ -14,6 +14,7 @@ mod drive;
 mod idle_session;
 mod last_client;
 mod level2;
+mod level3;
 pub mod official;
 mod queues;
 mod raw_client;
@@ -30,6 +31,7 @@ pub use dial::{ByteStream, Connecting, Connection, Dialer, HTTP_PORT, answer_cha
 pub use idle_session::IdleSession;
 pub use last_client::acquire_every_key;
 pub use level2::{Visit, Waiters};
+pub use level3::once;
 pub use raw_client::{Connector, SentCall, Session};
 pub use worker::{ClientSetup, Clients, Worker};
 
@@ -66,6 +68,10 @@ pub enum Workload {
     Http,
     /// Holders that keep their locks for long, and a witness of when they could renew
     Holders,
+    /// Sticky locks under names that race and cancel, beside ordinary lockers
+    Sticky,
+    /// Hosts with different wall clocks that run two jobs once in every period
+    Once,
 }
 
 impl Workload {
@@ -93,6 +99,8 @@ impl Workload {
             Self::Shared => level2::shared(clients),
             Self::Http => level2::http(clients),
             Self::Holders => level2::holders(clients),
+            Self::Sticky => level3::sticky::start(clients),
+            Self::Once => once::start(clients),
         }
     }
 }

@@ -9,7 +9,7 @@ use fastrand::Rng;
 use crate::clients;
 use crate::context::{HostId, enter, now_ms};
 use crate::process::Process;
-use crate::settings::{CLIENT_HOSTS, Settings};
+use crate::settings::Settings;
 
 /// How many numbers the clients of one process have.
 const CLIENTS_PER_PROCESS: u32 = 1000;
@@ -28,6 +28,7 @@ pub(crate) struct ClientHosts {
     setup: ClientSetup,
     hosts: Vec<ClientHost>,
     workloads: Vec<Workload>,
+    periods: Option<u64>,
     random: Rng,
     pause_ms: Range<u64>,
     next_at: u64,
@@ -52,15 +53,16 @@ impl ClientHosts {
         };
         let mut hosts = Self {
             setup,
-            hosts: (0..CLIENT_HOSTS).map(host).collect(),
+            hosts: (0..settings.client_hosts()).map(host).collect(),
             random: Rng::with_seed(settings.seed ^ 0xC11E),
             pause_ms: settings.client_pause_ms.clone(),
             workloads: settings.workloads.clone(),
+            periods: settings.periods,
             next_at: 0,
             next_client: 1,
             next_pause: FIRST_PAUSE,
         };
-        (0..CLIENT_HOSTS).for_each(|host| hosts.start_process(host));
+        (0..settings.client_hosts()).for_each(|host| hosts.start_process(host));
         hosts.next_at = hosts.random.u64(hosts.pause_ms.clone());
         hosts
     }
@@ -69,9 +71,12 @@ impl ClientHosts {
         enter(self.hosts[host].id);
         let workload = self.workloads[self.random.usize(..self.workloads.len())];
         let clients = Clients::new(self.setup.clone(), self.random.u64(..), self.next_client);
-        let main = clients::run(clients, workload);
         self.next_client += CLIENTS_PER_PROCESS;
-        self.hosts[host].process = Some(Process::start(self.hosts[host].id, main));
+        let id = self.hosts[host].id;
+        self.hosts[host].process = Some(match self.periods {
+            Some(periods) => Process::start(id, clients::run_jobs(clients, host, periods)),
+            None => Process::start(id, clients::run(clients, workload)),
+        });
     }
 
     /// Has something happen to a process, if it is time.
@@ -84,7 +89,9 @@ impl ClientHosts {
         if self.hosts[host].paused.is_some() {
             return;
         }
-        if self.random.bool() {
+        // A new process begins at its current period. So one lives on, and sees every period.
+        let must_live = self.periods.is_some() && host == 0;
+        if self.random.bool() && !must_live {
             tracing::info!(
                 host,
                 "a process of clients is killed, and another one starts"

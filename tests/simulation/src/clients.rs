@@ -4,7 +4,9 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use callers::{ClientSetup, Clients, Connecting, Connection, Dialer, Workload, answer_challenge};
+use callers::{
+    ClientSetup, Clients, Connecting, Connection, Dialer, Workload, answer_challenge, once,
+};
 use checker::Error;
 use client::Client;
 use support::machine::SimulatedMachine;
@@ -47,6 +49,16 @@ pub(crate) async fn run(mut clients: Clients, workload: Workload) {
     let started = workload.start(&mut clients);
     started.expect("the addresses are valid");
     // The run has the time limit, and notices panics.
+    clients.finish(Duration::MAX).await;
+}
+
+/// Runs the jobs of one host until its last period has a record.
+pub(crate) async fn run_jobs(mut clients: Clients, host: usize, periods: u64) {
+    let client = clients
+        .setup
+        .official_client()
+        .expect("the addresses are valid");
+    once::start_host(&mut clients, &client, once::CLOCKS_BEHIND_MS[host], periods);
     clients.finish(Duration::MAX).await;
 }
 

@@ -3,6 +3,7 @@
 //! Such a cluster may not know the newest grants, holds keys that were released after its backup,
 //! and refuses acquires during its quarantine. So until the last old lease has expired, `T`, `B`
 //! watches, and the answers that report the end of an old grant are taken out of the history.
+//! Sticky locks and records may be lost or come back for good, so they are judged only until then.
 //!
 //! Grants and renewals are never taken out: no key may have too many holders and no token may be
 //! granted twice, whichever cluster granted them. Few keys have a lost holder, so any grant is a
@@ -71,6 +72,8 @@ impl LostState {
 
     /// Makes the answers that depend on the lost state say nothing.
     pub(crate) fn excuse(&self, history: &mut History) {
+        history.sticky.retain(|(at, _)| *at < self.time.start);
+        history.once.retain(|(at, _)| *at < self.time.start);
         let sightings = &mut history.sightings;
         sightings.retain(|(at, seen)| *at < self.time.start || seen.since >= self.time.end);
         let operations = history.operations.iter_mut();

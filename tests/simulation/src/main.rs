@@ -81,10 +81,13 @@ struct Args {
     /// Has all clients do this work, in the place of what the seed draws.
     #[arg(long, value_parser = parse_workload)]
     workload: Option<Workload>,
+    /// Has five hosts run the jobs of the workload `once` until so many periods have a record.
+    #[arg(long, conflicts_with = "workload")]
+    periods: Option<u64>,
     /// Ends at the first seed that fails.
     #[arg(long, conflicts_with = "seed")]
     fail_fast: bool,
-    /// Ends the faults of each run after eight seconds.
+    /// Ends the faults of each run after eight seconds, unless it has periods.
     #[arg(long)]
     brief: bool,
     /// The seeds to run, from the first to before the last: `1..100`.
@@ -102,7 +105,9 @@ impl Args {
         if let Some(workload) = self.workload {
             settings.workloads = vec![workload];
         }
-        if self.brief {
+        if let Some(periods) = self.periods {
+            settings.with_periods(periods)
+        } else if self.brief {
             settings.brief()
         } else {
             settings
@@ -113,6 +118,7 @@ impl Args {
     fn of_seed(&self, seed: u64) -> Vec<String> {
         let mut arguments = vec![format!("--seed={seed}")];
         arguments.extend(self.brief.then(|| "--brief".to_owned()));
+        arguments.extend(self.periods.map(|periods| format!("--periods={periods}")));
         arguments.extend(self.faults.iter().map(|name| format!("--faults={name}")));
         arguments.extend(
             self.workload
@@ -199,7 +205,8 @@ fn repeat(seed: u64, args: &Args) -> String {
 fn print(report: &Report) {
     let (run, counts) = (&report.verdict.run, &report.verdict.counts);
     println!(
-        "seed {}: {} nodes, {} s, {} faults, {} calls, {} grants, {} renewals, {:016x}",
+        "seed {}: {} nodes, {} s, {} faults, {} calls, {} grants, {} renewals, \
+         {} sticky events, {} job events, {:016x}",
         run.seed,
         run.nodes,
         counts.seconds,
@@ -207,6 +214,8 @@ fn print(report: &Report) {
         counts.calls,
         counts.grants,
         counts.renewals,
+        report.history.sticky.len(),
+        report.history.once.len(),
         report.fingerprint
     );
     for violation in report.verdict.violations.iter().take(PRINTED_MAX) {

@@ -101,6 +101,9 @@ impl Life {
             let cluster = life.cluster.borrow();
             cluster.leader.is_some() && cluster.has_voters(cluster.size)
         })?;
+        self.step_until("a record of every period", PHASE_MS_MAX, |life| {
+            settings.periods.is_none() || life.clients.have_ended()
+        })?;
         let end = now_ms() + settings.calm_ms;
         while now_ms() < end {
             self.step()?;

@@ -2,13 +2,13 @@
 
 use std::ops::Range;
 
-use callers::Workload;
+use callers::{Workload, once};
 use fastrand::Rng;
 
 use crate::network::Latency;
 
-/// Hosts with clients.
-pub(crate) const CLIENT_HOSTS: usize = 2;
+/// Hosts with clients, unless a run has periods.
+const CLIENT_HOSTS: usize = 2;
 
 /// Hosts for nodes that are added to the cluster.
 pub(crate) const SPARE_HOSTS: usize = 2;
@@ -18,7 +18,7 @@ const BRIEF_MS: u64 = 8_000;
 
 /// The workloads that seeds draw from. A register would not outlive its process, and a crowd would
 /// only take time.
-pub(crate) const WORKLOADS: [Workload; 13] = [
+pub(crate) const WORKLOADS: [Workload; 15] = [
     Workload::Mutex,
     Workload::Uncontended,
     Workload::Expiry,
@@ -32,6 +32,8 @@ pub(crate) const WORKLOADS: [Workload; 13] = [
     Workload::Shared,
     Workload::Http,
     Workload::Holders,
+    Workload::Sticky,
+    Workload::Once,
 ];
 
 /// The settings of one run.
@@ -59,6 +61,8 @@ pub(crate) struct Settings {
     pub(crate) faults: Vec<String>,
     /// The workloads that each process of clients draws from.
     pub(crate) workloads: Vec<Workload>,
+    /// If set, each host of clients runs the jobs of `once` for so many periods, and nothing else.
+    pub(crate) periods: Option<u64>,
     /// For how long clients go on after all faults, in milliseconds.
     pub(crate) calm_ms: u64,
     /// The most by which the clock of a node is slow, in thousandths. None is fast: leases would
@@ -76,7 +80,26 @@ impl Settings {
     /// Returns the number of all hosts: those of nodes, those of clients, one that vanishes, and
     /// that of a stranger.
     pub(crate) fn hosts(&self) -> usize {
-        self.node_hosts() + CLIENT_HOSTS + 2
+        self.node_hosts() + self.client_hosts() + 2
+    }
+
+    /// Returns the number of hosts with clients.
+    pub(crate) fn client_hosts(&self) -> usize {
+        self.periods
+            .map_or(CLIENT_HOSTS, |_| once::CLOCKS_BEHIND_MS.len())
+    }
+
+    /// Makes it a run of jobs, with faults during all periods and time to work between them.
+    pub(crate) fn with_periods(self, periods: u64) -> Self {
+        Self {
+            periods: Some(periods),
+            faults_ms: periods * once::PERIOD_MS,
+            fault_pause_ms: 1..15_000,
+            fault_ms: 1..4_000,
+            client_pause_ms: 100..4_000,
+            calm_ms: 0,
+            ..self
+        }
     }
 
     /// Makes the run short, for tests that are run all the time.
@@ -108,6 +131,7 @@ impl Settings {
             nodes,
             faults: Vec::new(),
             workloads: WORKLOADS.to_vec(),
+            periods: None,
             calm_ms: [0, 0, 10_000, 30_000][random.usize(..4)],
             clock_slow_permille_max: [0, 0, 1, 10][random.usize(..4)],
             waiters_per_key_max: [1, 2, 2048, 2048, 2048][random.usize(..5)],

@@ -61,6 +61,14 @@ clean_runs! {
     token_rotation: "--seed=2 --faults=token-rotation --workload=holders",
 }
 
+// Sticky locks, and jobs that run once.
+clean_runs! {
+    sticky_locks: "--seed=2 --faults=kill,power --workload=sticky",
+    jobs: "--seed=2 --faults=kill,power --workload=once",
+    a_hundred_periods: "--seed=2 --faults=kill,power --periods=100",
+    a_hundred_periods_on_five_nodes: "--seed=4 --faults=kill,power,deposed-leader --periods=100",
+}
+
 fn simulate(arguments: &[&str]) -> Output {
     let mut command = Command::new(env!("CARGO_BIN_EXE_simulation"));
     let output = command.arg("--brief").args(arguments).output();

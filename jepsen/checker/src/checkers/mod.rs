@@ -23,6 +23,7 @@ mod linearizable;
 mod lost_wakeup;
 mod missing_tokens;
 mod needless_loss;
+mod once;
 mod quiet;
 mod recovery;
 mod release;
@@ -34,6 +35,7 @@ mod sample;
 mod service;
 mod session_order;
 mod stale_leader;
+mod sticky;
 mod tenures;
 mod terms;
 mod token_order;
@@ -65,6 +67,8 @@ const CHECKERS: &[Checker] = &[
     ("renewals", renewals::check),
     ("claims", claims::check),
     ("watches", watches::check),
+    ("sticky", sticky::check),
+    ("once", once::check),
     ("levels", levels::check),
     ("holding", holding::check),
     ("answers", answers::check),

@@ -6,13 +6,18 @@
 //! - Tokens begin at 1, and each grant takes the next. So each token below a known one was granted,
 //!   and if no client was told of it, then to an acquire of unknown outcome: when a token is
 //!   answered, no more tokens below it are missing than such acquires had been called.
-//!   Only a token floor skips tokens: those from the last known one up to the floor.
+//!   Only a token floor skips tokens: those from the last known one up to the floor. An unlisted
+//!   call counts as [`TOKENS_PER_UNLISTED_CALL`] acquires of unknown outcome.
 
 use std::collections::BTreeMap;
 
 use super::missing_tokens::gaps;
 use super::violation::Violation;
 use crate::history::{Call, Grant, History, Outcome};
+
+/// A grant, the record of a run, and two lost attempts. Most calls take one token or none, and the
+/// allowance is pooled, so it also covers the rare call that loses more attempts.
+const TOKENS_PER_UNLISTED_CALL: usize = 4;
 
 pub(super) fn check(history: &History) -> Vec<Violation> {
     let mut violations = repeated(history);
@@ -34,7 +39,9 @@ fn left_out(history: &History) -> Vec<Violation> {
         let floors = history.token_floors.iter().copied();
         let floor = floors.filter(|floor| *floor <= gap.last).max();
         missing += gap.last - floor.unwrap_or(0).max(gap.first - 1);
-        let called = unknown.partition_point(|called| *called < gap.granted_by) as u64;
+        let before = |calls: &[u64]| calls.partition_point(|called| *called < gap.granted_by);
+        let unlisted = before(&history.unlisted) * TOKENS_PER_UNLISTED_CALL;
+        let called = (before(&unknown) + unlisted) as u64;
         if missing - reported > called {
             let (first, last, next) = (gap.first, gap.last, gap.next);
             let text = format!(

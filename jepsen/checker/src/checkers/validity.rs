@@ -5,12 +5,13 @@
 //!   and, if there were faults at all, one hit the leader and one a node that did not lead;
 //! - clients got grants, and a register without a check behind the same lock lost updates, if there
 //!   was one: else nothing ever outlived its lease, and the register with the check shows nothing;
+//! - the workloads `sticky` and `once`, if they ran, got a sticky lock and a record;
 //! - the run came to its end: healed, every node's state seen.
 
 use std::collections::BTreeMap;
 
 use super::fencing::lost_updates;
-use crate::history::History;
+use crate::history::{History, OnceStep};
 
 /// Fewer grants than this show nothing.
 const GRANTS_MIN: usize = 50;
@@ -38,8 +39,21 @@ pub(crate) fn problems(history: &History) -> Vec<String> {
         problems
             .push("the register without a check lost no update: no work outlived its lease".into());
     }
+    level3(history, &mut problems);
     faults(history, &mut problems);
     problems
+}
+
+fn level3(history: &History, problems: &mut Vec<String>) {
+    let has = |workload| history.info.workloads.iter().any(|name| name == workload);
+    let mut sticky = history.sticky.iter();
+    if has("sticky") && sticky.all(|(_, event)| event.holder.is_empty()) {
+        problems.push("no sticky lock was granted".into());
+    }
+    let mut steps = history.once.iter().map(|(_, event)| event.step);
+    if has("once") && !steps.any(|step| matches!(step, OnceStep::Recorded { .. })) {
+        problems.push("no run of a job was recorded".into());
+    }
 }
 
 fn faults(history: &History, problems: &mut Vec<String>) {

@@ -32,6 +32,14 @@ impl Violation {
         }
     }
 
+    /// Makes one that events of a key show.
+    pub(super) fn of_events(key: &str, at: u64, text: String) -> Self {
+        Self {
+            key: Some(key.to_owned()),
+            ..Self::general(at, format!("{key}: {text}"))
+        }
+    }
+
     /// Makes one that is about no single key.
     pub(super) fn general(at: u64, text: String) -> Self {
         Self {

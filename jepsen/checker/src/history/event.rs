@@ -5,6 +5,7 @@ use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 
+use super::level3::{OnceEvent, StickyEvent};
 use super::name::Name;
 
 /// Nanoseconds of a millisecond.
@@ -41,6 +42,12 @@ pub enum EventKind {
     Saw(Sighting),
     /// A leader answered a witness.
     Probe(Probe),
+    /// A caller did or learned something about a key with sticky locks.
+    Sticky(StickyEvent),
+    /// A caller did or learned something about the run of a job.
+    Once(OnceEvent),
+    /// A call begins that may take tokens, and is not written down as an operation.
+    Unlisted,
     /// These clients send nothing more, and their connections were not closed.
     Vanished { clients: Range<u32> },
     /// A fault began.

@@ -13,6 +13,7 @@
 //! see, they are in order of their beginnings.
 
 mod event;
+mod level3;
 mod name;
 mod operation;
 mod reader;
@@ -26,6 +27,7 @@ pub use event::{
     Answer, Call, ClientKind, Damage, EventKind, FaultBegan, FaultEnded, LAST_CLIENT, MS,
     NodeStatus, OpId, Probe, Refusal, RegisterAccess, RunInfo, S, Sighting, Terms, UnknownReason,
 };
+pub use level3::{OnceEvent, OnceStep, REMEMBER_SECONDS, StickyEvent, StickyStep};
 pub use name::Name;
 pub use operation::{Grant, Operation, Outcome};
 pub use reader::{DamagedNode, Death, History};

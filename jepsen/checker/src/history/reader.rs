@@ -9,6 +9,7 @@ use std::path::Path;
 use super::event::{
     Call, Damage, Event, EventKind, NodeStatus, Probe, RegisterAccess, RunInfo, Sighting,
 };
+use super::level3::{OnceEvent, StickyEvent};
 use super::name::Name;
 use super::operation::{FaultPeriod, Grant, NEVER, Operation};
 use super::sink::Record;
@@ -24,6 +25,10 @@ pub struct History {
     pub accesses: Vec<(u64, RegisterAccess)>,
     pub sightings: Vec<(u64, Sighting)>,
     pub probes: Vec<(u64, Probe)>,
+    pub sticky: Vec<(u64, StickyEvent)>,
+    pub once: Vec<(u64, OnceEvent)>,
+    /// When calls began that may take tokens, and are not among the operations.
+    pub unlisted: Vec<u64>,
     /// When which clients vanished with their host.
     pub vanished: Vec<(u64, Range<u32>)>,
     pub faults: Vec<FaultPeriod>,
@@ -190,6 +195,9 @@ impl Reader {
             EventKind::Store(access) => history.accesses.push((at, access)),
             EventKind::Saw(sighting) => history.sightings.push((at, sighting)),
             EventKind::Probe(probe) => history.probes.push((at, probe)),
+            EventKind::Sticky(event) => history.sticky.push((at, event)),
+            EventKind::Once(event) => history.once.push((at, event)),
+            EventKind::Unlisted => history.unlisted.push(at),
             EventKind::Vanished { clients } => history.vanished.push((at, clients)),
             EventKind::Began(begin) => {
                 self.faults.insert(begin.fault, history.faults.len());
