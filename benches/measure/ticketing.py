@@ -90,6 +90,8 @@ class Session:
         """Returns the letter of the next reply that is no announcement; nothing at the end of the connection."""
         while True:
             letter = self.input.read(1)
+            if letter == b"\n":
+                continue
             self.input.read(FIXED_BYTES.get(letter, 0))
             self.input.readline()
             if letter != b"L":

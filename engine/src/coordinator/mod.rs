@@ -290,10 +290,9 @@ impl Coordinator {
         self.serving.is_some()
     }
 
-    /// Returns true if the session has an acquire that was queued behind others.
-    pub fn has_waiters(&self, id: SessionId) -> bool {
-        let session = self.sessions.get(id);
-        session.is_some_and(|session| session.queued > 0)
+    /// Returns the number of the session's acquires that were queued behind others.
+    pub fn waiters_of(&self, id: SessionId) -> usize {
+        self.sessions.get(id).map_or(0, |session| session.queued)
     }
 
     /// Returns the holder of the grant `token` of `key`, and the first `queue_max` waiters at

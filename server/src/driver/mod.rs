@@ -270,8 +270,8 @@ impl<C: Consensus> Driver<C> {
         self.has_waiting_requests
             .store(any_waits, Ordering::Relaxed);
         self.outboxes.cut_stalled();
-        let has_waiters = |session| self.coordinator.has_waiters(session);
-        self.outboxes.wake_changed(has_waiters);
+        let waiters = |session| self.coordinator.waiters_of(session);
+        self.outboxes.wake_changed(waiters);
     }
 
     fn handle_feed(&mut self, now: u64, feed: Feed) {
@@ -362,8 +362,8 @@ impl<C: Consensus> Driver<C> {
                 requests,
             } => {
                 self.handle_requests(now, session, arrived, requests);
-                let has_waiters = self.coordinator.has_waiters(session);
-                self.outboxes.taken_in(session, has_waiters);
+                let waiters = self.coordinator.waiters_of(session);
+                self.outboxes.taken_in(session, waiters);
             }
             SessionMessage::InputEnded { session, last } => {
                 self.handle(now, Event::InputEnded { session, last });

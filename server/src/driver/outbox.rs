@@ -47,7 +47,7 @@ struct OutboxState {
     is_cut: bool,
     /// Reads whose requests were sent to the driver and not taken in.
     reads_ahead: usize,
-    has_waiters: bool,
+    waiters: usize,
     /// No more replies will come: the session writes those in the queue and closes.
     ending: bool,
     /// The session has closed the outbox.
@@ -64,8 +64,8 @@ pub(crate) struct OutboxContents {
     pub(crate) left: usize,
     /// The session has read far enough ahead: it is woken when the driver has caught up.
     pub(crate) is_ahead: bool,
-    /// The session has an acquire that is queued behind others. It is woken when this changes.
-    pub(crate) has_waiters: bool,
+    /// The session's acquires that are queued behind others. It is woken when this changes.
+    pub(crate) waiters: usize,
     /// The client reads too little: the session closes at once, without writing the rest.
     pub(crate) is_cut: bool,
     /// No more replies will come.
@@ -124,9 +124,9 @@ impl Outbox {
     }
 
     /// Wakes the session, which looks into its outbox then.
-    pub(crate) fn wake(&self, has_waiters: bool) {
+    pub(crate) fn wake(&self, waiters: usize) {
         let mut state = self.state();
-        state.has_waiters = has_waiters;
+        state.waiters = waiters;
         let waker = state.waker.take();
         drop(state);
         if let Some(waker) = waker {
@@ -172,7 +172,7 @@ impl Outbox {
             taken,
             left: state.replies.len(),
             is_ahead: state.reads_ahead >= READS_AHEAD_MAX,
-            has_waiters: state.has_waiters,
+            waiters: state.waiters,
             is_cut: state.is_cut,
             ending: state.ending,
         }
@@ -229,7 +229,7 @@ mod tests {
                 taken: 2,
                 left: 1,
                 is_ahead: false,
-                has_waiters: false,
+                waiters: 0,
                 is_cut: false,
                 ending: false
             }

@@ -29,7 +29,7 @@ struct SessionOutbox {
     /// True if the newest reply was [`NOT_ACTIVE`].
     refused: bool,
     /// The value that the session was last woken with.
-    has_waiters: bool,
+    waiters: usize,
     /// The coordinator gives a session one long list at a time.
     list: Option<UnsentList>,
     /// The number of checks in a row that found it stalled.
@@ -49,7 +49,7 @@ impl Outboxes {
             is_to_wake: false,
             ended: false,
             refused: false,
-            has_waiters: false,
+            waiters: 0,
             list: None,
             stalled_checks: 0,
         };
@@ -66,10 +66,10 @@ impl Outboxes {
         self.sessions.get(&session).is_some_and(|s| !s.ended)
     }
 
-    /// Notes that the requests of one read were taken in, and whether the session has waiters now.
-    pub(super) fn taken_in(&mut self, session: SessionId, has_waiters: bool) {
+    /// Notes that the requests of one read were taken in, and how many waiters the session has now.
+    pub(super) fn taken_in(&mut self, session: SessionId, waiters: usize) {
         let known = self.sessions.get(&session);
-        if known.is_some_and(|s| s.outbox.remove_read_ahead() || s.has_waiters != has_waiters) {
+        if known.is_some_and(|s| s.outbox.remove_read_ahead() || s.waiters != waiters) {
             self.changed(session);
         }
     }
@@ -147,14 +147,14 @@ impl Outboxes {
         }
     }
 
-    /// Wakes the sessions whose outbox has changed, and tells each whether it has waiters. That
+    /// Wakes the sessions whose outbox has changed, and tells each how many waiters it has. That
     /// changes only with a request or a reply, so the other sessions need no check.
-    pub(super) fn wake_changed(&mut self, has_waiters: impl Fn(SessionId) -> bool) {
+    pub(super) fn wake_changed(&mut self, waiters: impl Fn(SessionId) -> usize) {
         for session in self.to_wake.drain(..) {
             if let Some(known) = self.sessions.get_mut(&session) {
                 known.is_to_wake = false;
-                known.has_waiters = has_waiters(session);
-                known.outbox.wake(known.has_waiters);
+                known.waiters = waiters(session);
+                known.outbox.wake(known.waiters);
             }
         }
     }

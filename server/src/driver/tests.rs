@@ -142,7 +142,7 @@ async fn a_session_learns_of_its_waiters_and_can_have_them_dropped() {
         // The first report may overtake the messages, but ends a round that takes them in.
         task.queries().report().await.unwrap();
         let mut cx = Context::from_waker(Waker::noop());
-        outbox.take(&mut cx, 0, drop).has_waiters
+        outbox.take(&mut cx, 0, drop).waiters > 0
     };
     request(&inbox, SESSION, vec![acquire(7)]);
     assert!(!has_waiters().await);

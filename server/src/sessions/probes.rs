@@ -11,8 +11,10 @@
 //! least 1.2 s after the first, and the verdict comes within 2.8 s.
 //!
 //! The kernel sends no probes while data is unacknowledged, and counts the timeout from that data's
-//! first retransmission instead. So a reply to a host that has just died starts the timeout once
-//! more, which concerns a connection that has further waiters and sends no pings.
+//! first retransmission instead. So a reply to a host that has just died would start the timeout
+//! once more, and keep the connection's other waiters for twice as long. A session that may get
+//! such a reply, and sends no pings, therefore writes the protocol's keep-alive at each check. The
+//! oldest unacknowledged byte is then as old as the silence.
 
 use std::io;
 use std::time::Duration;

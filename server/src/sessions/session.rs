@@ -107,6 +107,8 @@ pub(super) struct Session<T> {
     sends_pings: bool,
     /// True once it has sent a watch.
     watches: bool,
+    /// Its acquires that are queued behind others.
+    waiters: usize,
     probes: Probes,
     /// True if it serves only renewals and releases.
     is_spare: bool,
@@ -176,6 +178,7 @@ impl<T: ClientStream> Session<T> {
             level: Level::One,
             sends_pings: false,
             watches: false,
+            waiters: 0,
             probes: Probes::default(),
             is_spare: false,
             input_ended: false,
@@ -266,6 +269,9 @@ impl<T: ClientStream> Session<T> {
                 }
                 SessionEvent::TimedOut(SessionTimeout::Quiet) => {
                     self.probes.check(&self.stream);
+                    if !self.sends_pings && self.waiters + usize::from(self.watches) > 1 {
+                        self.write_buffer.add_keep_alive();
+                    }
                     if self.timeouts.silence.period_ended() && self.sends_pings {
                         let silent = SessionMessage::Silent { session: self.id };
                         self.inbox.send(silent).await?;
@@ -408,8 +414,9 @@ impl<T: ClientStream> Session<T> {
             && !too_many_unsent
             && !contents.is_ahead;
         self.timeouts.frame.set_reading(reading);
-        self.timeouts.silence.update(contents.has_waiters, reading);
-        if !contents.has_waiters {
+        self.waiters = contents.waiters;
+        self.timeouts.silence.update(self.waiters > 0, reading);
+        if self.waiters == 0 {
             self.probes.relax(&self.stream);
         }
         if reading && let Poll::Ready(event) = self.poll_read(cx) {

@@ -65,6 +65,13 @@ impl WriteBuffer {
         }
     }
 
+    /// Adds a lone newline, unless a write is in progress.
+    pub(super) fn add_keep_alive(&mut self) {
+        if self.bytes.is_empty() {
+            self.bytes.push(b'\n');
+        }
+    }
+
     /// Returns the number of replies that are not written and flushed.
     pub(super) fn replies(&self) -> usize {
         self.replies

@@ -144,6 +144,7 @@ impl Session {
     pub(crate) fn reply(&mut self) -> Reply {
         let op = char::from(self.number(1) as u8);
         let widths: &[usize] = match op {
+            '\n' => return self.reply(),
             'H' => &[1],
             'g' => &[8, 8, 4],
             'b' | 'd' => &[8, 1],

@@ -358,6 +358,8 @@ impl Raw {
     pub(crate) fn receive(&mut self, within: Duration) -> Received {
         let deadline = Instant::now() + within;
         loop {
+            let keep_alives = self.unread.iter().take_while(|byte| **byte == b'\n');
+            self.unread.drain(..keep_alives.count());
             if let Some((frame, consumed)) = Frame::parse(&self.unread) {
                 self.unread.drain(..consumed);
                 return Received::Frame(frame);

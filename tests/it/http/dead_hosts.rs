@@ -101,6 +101,23 @@ fn all_waiters_of_a_dead_host_are_dropped() {
 
 #[test]
 #[ignore = "needs nftables and namespaces"]
+fn a_reply_to_a_dead_host_does_not_prolong_its_other_waiters() {
+    let name = "a_reply_to_a_dead_host_does_not_prolong_its_other_waiters";
+    with_packet_filter(name, || {
+        let with = single(&[]);
+        with.caller(0).hold("k");
+        let mut session = session_from_host(&with.servers.address);
+        // The first times out just before the verdict on the host is due.
+        session.send([acquire("k", 2, 1, 1), acquire("k", 200, 250, 2)].concat());
+        await_waiters(&with.servers, 2);
+        // Counted from that reply, the timeout would let the connection outlast this outage.
+        cut_off(3);
+        await_waiters(&with.servers, 0);
+    });
+}
+
+#[test]
+#[ignore = "needs nftables and namespaces"]
 fn a_dead_queued_writer_does_not_block_readers() {
     with_packet_filter("a_dead_queued_writer_does_not_block_readers", || {
         let with = single(&[]);
@@ -126,14 +143,19 @@ fn a_pause_of_one_second_costs_no_place() {
         // The pause should find the connections at every point between two probes.
         let queue = |number| {
             sleep(Duration::from_millis(50));
-            queue_each_kind(&with.servers.address, &with.apis, number)
+            let mut waiters = queue_each_kind(&with.servers.address, &with.apis, number);
+            if number % 2 == 0 {
+                // With a second waiter, the connection also gets keep-alives.
+                waiters.0.send(acquire("k", 200, 250, 2));
+            }
+            waiters
         };
         let _waiters: Vec<_> = (1..=20).map(queue).collect();
-        await_waiters(&with.servers, 60);
+        await_waiters(&with.servers, 70);
         cut_off(1);
         // Any verdict on the pause has been reached by then.
         sleep(Duration::from_secs(5));
-        await_waiters(&with.servers, 60);
+        await_waiters(&with.servers, 70);
     });
 }
 

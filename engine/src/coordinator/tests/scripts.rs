@@ -360,7 +360,7 @@ impl Runner for Script {
             "silent" => self.each(&mut args, Event::Silent)?,
             "has_waiters" => {
                 let coordinator = &self.0.node().coordinator;
-                coordinator.has_waiters(session(&mut args)?).to_string()
+                (coordinator.waiters_of(session(&mut args)?) > 0).to_string()
             }
             "open" => self.each(&mut args, opened)?,
             "close" => self.each(&mut args, Event::Closed)?,
