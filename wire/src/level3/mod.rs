@@ -1,7 +1,7 @@
 //! Level 3 of the protocol: waiters that show that they are alive, sticky grants, and jobs that run
 //! once.
 //!
-//! The types here cover all levels, and those of [`level2`](crate::level2) convert into them. They
+//! The types here cover all levels, and those of [`level2`] convert into them. They
 //! are separate because programs match on the enums of level 2, which therefore cannot grow. What
 //! has not changed is re-exported, so a program needs only this module.
 //!

@@ -40,7 +40,7 @@ pub(super) async fn show_all(connect: &ConnectArgs, key: &str) -> Result<(), Cli
     // With a second `@`, the record is that of another job.
     found
         .locks
-        .retain(|lock| !lock.key[prefix.len()..].contains('@'));
+        .retain(|lock| lock.is_record() && !lock.key[prefix.len()..].contains('@'));
     found.locks.sort_by_key(|lock| lock.token);
     if found.locks.is_empty() {
         return Err(missing(key));
