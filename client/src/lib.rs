@@ -46,7 +46,20 @@
 //! over, or its connection was lost. The request is then withdrawn in the background, which
 //! releases the grant. A dropped [`Ticket`] is released, too. If that fails, the lease ends it.
 //!
-#![doc = include_str!("legacy/older_servers.md")]
+//! # Older servers
+//!
+//! Each connection negotiates its protocol level. An *old server* offers only level 1, as a cluster
+//! does until its upgrade is complete. With one:
+//!
+//! - Renewal, shared locks, several keys and watches fail with [`Error::Unsupported`].
+//! - Labels are dropped, and a ticket has no [claim](Ticket::claim).
+//! - [`Error::Busy`] has no cause and may also mean [`Error::Forbidden`], so it is not retried.
+//! - A grant whose reply was lost stays until its lease expires. A call that retries after such a loss
+//!   and gets no grant ends with [`Error::Indeterminate`], even if the server reports the lock as held.
+//! - A ticket is released by its token alone. A ticket that is known to be lost is not released,
+//!   because a restarted server may have given that token to the next holder.
+//!
+//! Sticky locks and [`Client::once`] need level 3, and fail with [`Error::Unsupported`] below it.
 //!
 //! # Waiting
 //!
