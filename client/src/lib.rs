@@ -54,8 +54,9 @@
 //! - Renewal, shared locks, several keys and watches fail with [`Error::Unsupported`].
 //! - Labels are dropped, and a ticket has no [claim](Ticket::claim).
 //! - [`Error::Busy`] has no cause and may also mean [`Error::Forbidden`], so it is not retried.
-//! - A grant whose reply was lost stays until its lease expires. A call that retries after such a loss
-//!   and gets no grant ends with [`Error::Indeterminate`], even if the server reports the lock as held.
+//! - A grant whose reply was lost stays until its lease expires. A call that retries after such a
+//!   loss and gets no grant ends with [`Error::Indeterminate`], even if the server reports the lock
+//!   as held.
 //! - A ticket is released by its token alone. A ticket that is known to be lost is not released,
 //!   because a restarted server may have given that token to the next holder.
 //!
