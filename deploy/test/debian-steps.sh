@@ -46,7 +46,7 @@ dpkg --install /root/2.deb
 await_ready
 wait
 grep 'every counter is exact' /root/load
-get /v1/status | grep '"format_version_read": *3'
+get /v1/status | grep '"format_version_read": *4'
 [ "$(property MainPID)" != "$first" ]
 ticketing release kept "$token"
 
