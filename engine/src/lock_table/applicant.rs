@@ -99,16 +99,16 @@ impl TryFrom<Unchecked> for Applicant {
     type Error = &'static str;
 
     fn try_from(read: Unchecked) -> Result<Self, Self::Error> {
+        // No identity has an empty name: that stands for a grant without an applicant.
+        let is_name = |name: &str| (1..=NAME_BYTES_MAX).contains(&name.len());
         match read.text.split_at_checked(read.label_bytes.into()) {
-            Some((label, name)) if Label::check(label).is_ok() && name.len() <= NAME_BYTES_MAX => {
-                Ok(Self {
-                    limit: read.limit,
-                    claim: read.claim,
-                    attempt: read.attempt,
-                    label_bytes: read.label_bytes,
-                    text: read.text,
-                })
-            }
+            Some((label, name)) if Label::check(label).is_ok() && is_name(name) => Ok(Self {
+                limit: read.limit,
+                claim: read.claim,
+                attempt: read.attempt,
+                label_bytes: read.label_bytes,
+                text: read.text,
+            }),
             _ => Err("a label or the name of an identity is invalid"),
         }
     }
