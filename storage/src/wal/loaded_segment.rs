@@ -136,7 +136,7 @@ impl LoadedSegment {
     }
 
     /// Returns the end of the records, and the number of the record that would be next.
-    fn end(&self) -> (usize, u64) {
+    pub(crate) fn end(&self) -> (usize, u64) {
         let after_head = (self.head.length, self.head.sequence.saturating_add(1));
         let last = self.records().last();
         last.map_or(after_head, |(offset, record)| {

@@ -180,6 +180,11 @@ pub(crate) fn open(
     };
     let is_unpadded = !newest.is_padded(end, directory.block_bytes());
     let watermark = finish(directory, &replay, &newest, strays, is_unpadded, watermark)?;
+    // The zeros can complete a torn record that ends in zeros. Every later start will read it, so
+    // this one must too. The end only moves forward, so this does not repeat forever.
+    if strays > 0 && LoadedSegment::read(directory, store_id, last)?.end() != newest.end() {
+        return open(directory, store_id, segment_bytes);
+    }
 
     let purged = numbers.range(..oldest).map(|number| segment::name(*number));
     let files = UnusedFiles {

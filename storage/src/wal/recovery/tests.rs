@@ -4,7 +4,7 @@ use super::*;
 use crate::disk::simulated::SimulatedDisk;
 use crate::disk::{BLOCK_BYTES, OsDirectory};
 use crate::wal::index::EntryRange;
-use crate::wal::record::{ALIGNMENT, Op};
+use crate::wal::record::{self, ALIGNMENT, Op, RecordHeader};
 use crate::wal::segment::{SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN};
 
 const STORE: u128 = 7;
@@ -119,4 +119,29 @@ fn the_largest_entry_fits_behind_the_largest_head() {
         segment::HEAD_BYTES_MAX <= BLOCK_BYTES
             && BLOCK_BYTES + cut + record <= SEGMENT_BYTES_MIN as usize
     );
+}
+
+#[test]
+fn a_torn_record_that_the_zeros_complete_is_found_by_every_start() {
+    let disk = created();
+    let head = Beginning::read(&disk, 1).unwrap().head.unwrap();
+    let header = RecordHeader {
+        salt: head.head.salt,
+        sequence: 2,
+        synced: 0,
+        version: VERSION_MIN,
+    };
+    let (index, bytes) = (0, vec![0; BLOCK_BYTES + 100]);
+    let mut torn = Vec::new();
+    record::write_op(&mut torn, header, &Op::Entry { index, bytes });
+    torn[BLOCK_BYTES] = 0xA5;
+    let stray = RecordHeader {
+        sequence: 3,
+        ..header
+    };
+    record::write_op(&mut torn, stray, &Op::Truncate { next: 1 });
+    let first = disk.open(&segment::name(1)).unwrap();
+    first.write_at(head.length as u64, &torn).unwrap();
+    let next = || open(&disk, STORE, SEGMENT_BYTES_MIN).unwrap().sequence;
+    assert_eq!([next(), next()], [3, 3]);
 }
