@@ -127,11 +127,12 @@ def check_go(project: Project) -> None:
         "GOMODCACHE": str(project.folder / "modules"),
         "GOFLAGS": "-modcacherw",
     }
-    project.run("git", "-C", "repository.git", "tag", "clients/go/v0.1.0")
+    [version] = re.findall(r'^version = "(.*)"', (CLIENTS.parent / "Cargo.toml").read_text(), re.MULTILINE)
+    project.run("git", "-C", "repository.git", "tag", f"clients/go/v{version}")
     project.folder /= "program"
     project.folder.mkdir()
     project.run("go", "mod", "init", "program")
-    project.run("go", "mod", "edit", "-require=ticketing@v0.1.0", f"-replace=ticketing={module}@v0.1.0")
+    project.run("go", "mod", "edit", f"-require=ticketing@v{version}", f"-replace=ticketing={module}@v{version}")
     for program in project.released_programs("main.go"):
         project.run("go", "mod", "tidy", **offline)
         project.run("go", "mod", "vendor", **offline)

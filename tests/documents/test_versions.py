@@ -1,6 +1,7 @@
 """Compares what badges and packages say of the project with Cargo.toml."""
 
 import re
+import subprocess
 import tomllib
 import unittest
 
@@ -20,8 +21,9 @@ class Versions(unittest.TestCase):
         for name, value in facts.items():
             self.assertEqual(find(">([^<]*)</text>", f"docs/images/badge-{name}.svg"), [name, value])
 
-    def test_the_chart_has_the_version_of_the_server(self):
-        self.assertEqual(find("appVersion: (.*)", "deploy/kubernetes/chart/Chart.yaml"), [PACKAGE["version"]])
+    def test_clients_packages_and_examples_have_the_version_of_the_server(self):
+        checked = subprocess.run([ROOT / ".ci/version"], capture_output=True, text=True, check=False)
+        self.assertEqual((checked.stderr, checked.returncode), ("", 0))
 
     def test_image_and_compose_name_the_same_bases_by_digest(self):
         pinned = r"\w+:[\w.-]+@sha256:[0-9a-f]{64}"
