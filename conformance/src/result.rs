@@ -12,7 +12,7 @@ pub fn level_of(name: &str) -> Level {
 }
 
 /// Returns the name of a case without its level.
-pub(crate) fn bare_name(name: &str) -> &str {
+fn bare_name(name: &str) -> &str {
     name.split_once('/').map_or(name, |(_, bare)| bare)
 }
 

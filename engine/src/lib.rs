@@ -20,13 +20,13 @@
 //! # An acquire, from its arrival to its answer
 //!
 //! ```text
-//!            Event::Acquire                      take_batch()
+//!            Event::Request                      take_batch()
 //!  session ────────────────► Coordinator ─────────────────────► Consensus::propose
 //!                             queues, admission,                     │
 //!                             requests without an outcome            │ one order, for all nodes
 //!                                  ▲                                 ▼
 //!  session ◄───────────────────────┘◄──────────────────────── LockTable::apply
-//!            Effect::Reply            Feed::Applied                  outcomes
+//!            Effect::Reply            Event::Applied                 outcomes
 //! ```
 //!
 //! 1. The [`Coordinator`] looks whether a limit is reached. If so the answer is `B`, now or never.

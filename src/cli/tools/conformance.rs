@@ -59,13 +59,13 @@ struct Selection {
     #[arg(long, value_name = "LEVEL", default_value_t = 2,
           value_parser = clap::value_parser!(u8).range(1..=3))]
     level: u8,
-    /// Print one JSON object for each case
+    /// Print one JSON object for each case: case, result (passed, failed or not_run), why, seen
     #[arg(long)]
     json: bool,
     /// Count a case that cannot be run as failed
     #[arg(long)]
     strict: bool,
-    /// List the cases without running them
+    /// List the cases, each with what it requires, without running them
     #[arg(long)]
     list: bool,
 }

@@ -150,7 +150,10 @@ fn cases_are_listed_and_an_unknown_one_is_refused() {
     let mut command = binary();
     command.args(["conformance", "client", "--list"]);
     let listed = output(command, PATIENCE);
-    assert!(String::from_utf8_lossy(&listed.stdout).contains("late-grant"));
+    let listed = String::from_utf8_lossy(&listed.stdout);
+    let line = listed.lines().find(|line| line.starts_with("late-grant "));
+    let duty = "A grant that arrives after its call has ended is released.";
+    assert!(line.is_some_and(|line| line.ends_with(duty)), "{listed}");
     let (code, _) = check(&["--case", "no-such-case"], Path::new("true"), PATIENCE);
     assert_eq!(code, Some(code::USAGE));
 }
