@@ -81,11 +81,11 @@ const EXAMPLES: &[(&str, &str, Trial)] = &[
     ),
     (
         "README.md",
-        "cargo run -- lock demo",
+        "for host in a b c",
         Trial::Run {
             replaced: &[],
-            says: "I hold the lock under token ",
-            takes: Some("demo"),
+            says: "the backup runs on ",
+            takes: None,
         },
     ),
     (
@@ -114,7 +114,6 @@ const EXAMPLES: &[(&str, &str, Trial)] = &[
         Trial::Run {
             replaced: &[
                 ("./report.sh", Word::Text("true")),
-                ("./backup.sh", Word::Text("true")),
                 ("42", Word::LastToken),
             ],
             says: "token ",
