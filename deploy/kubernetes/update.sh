@@ -3,9 +3,12 @@
 #
 # usage: update.sh NAMESPACE COMMAND...
 #        update.sh ticketing kubectl apply --kustomize deploy/kubernetes/overlays/mine
+#        update.sh ticketing true        finishes an update that was interrupted, or applied without this script
 #
-# Kubernetes itself replaces the next pod even when another one is down, and ignores the disruption budget. So this
-# holds the update back with a partition, and lowers that pod by pod. After an interruption, run it again.
+# Exit code: 0 when all pods are updated and ready, that of the command if it fails, 64 for wrong usage, and otherwise 1.
+#
+# Kubernetes' rolling update replaces the next pod even when another one is down, and ignores the disruption budget. So
+# the strategy is OnDelete, and this evicts the pods. The budget then also keeps an update and a drain from each taking one.
 set -eu
 if [ $# -lt 2 ]; then
     echo "usage: $0 NAMESPACE COMMAND..." >&2
@@ -16,63 +19,144 @@ shift
 
 # The longest wait for one step. An empty node waits five minutes for its vote.
 seconds_max=600
+# A pod that is unready for this long is broken, and not just waiting for an election.
+broken_seconds=15
+
+fail() {
+    echo "$0: $1" >&2
+    exit 1
+}
 
 get() {
-    kubectl --namespace "$namespace" get "$1" --ignore-not-found --output "jsonpath=$2"
+    kubectl --namespace "$namespace" get statefulset/ticketing --ignore-not-found --output "jsonpath=$1"
 }
 
-hold_below() {
-    kubectl --namespace "$namespace" patch statefulset/ticketing --type merge \
-        --patch "{\"spec\":{\"updateStrategy\":{\"rollingUpdate\":{\"partition\":$1}}}}" >/dev/null
+# Prints the generation that the change has made.
+set_strategy() {
+    kubectl --namespace "$namespace" patch statefulset/ticketing --type merge --output 'jsonpath={.metadata.generation}' \
+        --patch "{\"spec\":{\"updateStrategy\":$1}}"
 }
 
-# A pod that is being deleted has a deletion time, and is not ready here.
-is_ready() {
-    [ "$(get "pod/ticketing-$1" '{.metadata.deletionTimestamp}{.status.conditions[?(@.type=="Ready")].status}')" = True ]
+stop_rolling_updates() {
+    set_strategy '{"type":"OnDelete","rollingUpdate":null}'
 }
 
-others_are_ready() {
-    for other in $(seq 0 $((replicas - 1))); do
-        [ "$other" = "$1" ] || is_ready "$other" || return 1
-    done
+# Sets `pods` to a line for each replica, the last one first: NAME updated|outdated|absent ready|unready UID SINCE.
+# A terminating pod is absent. Fails until Kubernetes has seen the newest change, which may be somebody else's.
+read_pods() {
+    state=$(get '{.metadata.generation},{.status.observedGeneration},{.spec.replicas},{.status.updateRevision}') || return 1
+    IFS=, read -r generation observed replicas revision <<END
+$state
+END
+    [ -n "$generation" ] && [ "$generation" = "$observed" ] || return 1
+    ready='.status.conditions[?(@.type=="Ready")]'
+    fields="{.metadata.name},{.metadata.deletionTimestamp},{.metadata.labels.controller-revision-hash}"
+    fields="$fields,{$ready.status},{.metadata.uid},{$ready.lastTransitionTime}"
+    found=$(kubectl --namespace "$namespace" get pods --selector statefulset.kubernetes.io/pod-name \
+        --output "jsonpath={range .items[*]}$fields{\"\\n\"}{end}") || return 1
+    pods=$(echo "$found" | awk -F , -v replicas="$replicas" -v revision="$revision" '
+        $2 == "" { pod[$1] = ($3 == revision ? "updated" : "outdated") " " ($4 == "True" ? "ready" : "unready") " " $5 " " $6 }
+        END {
+            for (number = replicas - 1; number >= 0; number--) {
+                name = "ticketing-" number
+                print name, (name in pod ? pod[name] : "absent unready")
+            }
+        }')
 }
 
-is_observed() {
-    [ "$(get statefulset/ticketing '{.status.observedGeneration}')" = "$(get statefulset/ticketing '{.metadata.generation}')" ]
+# Prints the lines of `pods` that have these words.
+pods_that_are() {
+    echo "$pods" | grep " $1" || true
 }
 
-is_updated() {
-    [ "$(get "pod/ticketing-$1" '{.metadata.labels.controller-revision-hash}')" = "$revision" ] && is_ready "$1"
-}
-
-# await WHAT CONDITION...
+# await CONDITION: polls a function, which sets `awaited` to what it lacks.
 await() {
-    what=$1
-    shift
     deadline=$(($(date +%s) + seconds_max))
-    "$@" || echo "waiting until $what"
-    until "$@"; do
+    awaited="Kubernetes has seen the change"
+    reported=$awaited
+    until "$1"; do
+        [ "$awaited" = "$reported" ] || echo "waiting until $awaited"
+        reported=$awaited
         if [ "$(date +%s)" -ge "$deadline" ]; then
-            echo "$0: gave up waiting until $what. The update stays held back: fix that and run this again" >&2
-            exit 1
+            kubectl --namespace "$namespace" get pods --selector app.kubernetes.io/name=ticketing >&2 || true
+            fail "gave up waiting until $awaited. The update is unfinished: fix that and run this again"
         fi
         sleep 1
     done
 }
 
-replicas=$(get statefulset/ticketing '{.spec.replicas}')
-if [ -z "$replicas" ]; then
-    echo "$0: there is no statefulset/ticketing in the namespace $namespace" >&2
-    exit 1
+# The change may be the repair for these pods, and the budget refuses to evict them if several are unready, or if there is
+# only one replica. This runs once, at the start: an outage in the middle must not spread a bad change to all pods.
+delete_broken_pods() {
+    await read_pods
+    suspects=$(pods_that_are "outdated unready")
+    [ -n "$suspects" ] || return 0
+    echo "waiting $broken_seconds s for unready pods to recover"
+    sleep "$broken_seconds"
+    await read_pods
+    # A line changes whenever the pod's readiness does.
+    for pod in $(pods_that_are "outdated unready" | grep -Fx "$suspects" | cut -d ' ' -f 1); do
+        echo "replacing $pod, which is not ready"
+        kubectl --namespace "$namespace" delete pod "$pod" --wait=false --ignore-not-found >/dev/null
+        replaced=true
+    done
+}
+
+# evict NAME UID
+evict() {
+    refusal=$(kubectl create --raw "/api/v1/namespaces/$namespace/pods/$1/eviction" --filename - 2>&1 <<END
+{"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": "$1"}, "deleteOptions": {"preconditions": {"uid": "$2"}}}
+END
+    ) && return
+    case $refusal in *Forbidden*) fail "cannot evict $1: $refusal" ;; esac
+    awaited="$1 can be evicted: $refusal"
+    return 1
+}
+
+# Evicts an outdated pod if all others are ready, or sets `finished` if none is left.
+advance() {
+    read_pods || return 1
+    # One that has become unready goes first, because no other can.
+    read -r next _ _ uid _ <<END
+$(pods_that_are "outdated unready" && pods_that_are "outdated ready")
+END
+    missing=$(pods_that_are unready | cut -d ' ' -f 1 | grep -Fxv "${next:-none}" | paste -s -d ' ' -)
+    if [ -n "$missing" ]; then
+        awaited="these pods are ready: $missing"
+        return 1
+    elif [ -z "$next" ]; then
+        finished=true
+    else
+        evict "$next" "$uid" || return 1
+        echo "replacing $next"
+        replaced=true
+    fi
+}
+
+# A StatefulSet of version 0.1.0 has rolling updates, and perhaps a partition that holds them back.
+strategy=$(get '{.spec.updateStrategy}')
+[ -n "$strategy" ] || fail "there is no statefulset/ticketing in the namespace $namespace"
+generation=$(stop_rolling_updates)
+"$@" || {
+    code=$?
+    # Rolling updates resume only if that starts none: the command has changed nothing, and no partition hid a change.
+    case $strategy in
+    *OnDelete* | *'"partition":'[1-9]*) ;;
+    *) [ "$(get '{.metadata.generation}')" != "$generation" ] || set_strategy "$strategy" >/dev/null ;;
+    esac
+    echo "$0: the command failed, so no pod was replaced. Correct it and run this again" >&2
+    exit "$code"
+}
+if [ "$(get '{.spec.updateStrategy.type}')" = RollingUpdate ]; then
+    stop_rolling_updates >/dev/null
+    echo "$0: the command set the strategy RollingUpdate, so Kubernetes may have stopped a pod already. Use OnDelete" >&2
 fi
-hold_below "$replicas"
-"$@"
-await "Kubernetes has seen the change" is_observed
-replicas=$(get statefulset/ticketing '{.spec.replicas}')
-revision=$(get statefulset/ticketing '{.status.updateRevision}')
-for pod in $(seq $((replicas - 1)) -1 0); do
-    await "all pods but ticketing-$pod are ready" others_are_ready "$pod"
-    hold_below "$pod"
-    await "ticketing-$pod is updated and ready" is_updated "$pod"
+
+replaced=false
+finished=false
+delete_broken_pods
+until $finished; do
+    await advance
 done
+$replaced || echo "no pod needed replacing"
 echo "all pods are updated"

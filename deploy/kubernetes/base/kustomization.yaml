@@ -1,4 +1,4 @@
-# Three nodes of ticketing. See README.md two directories up for what must be there before.
+# Three nodes of ticketing. ../README.md lists what must exist first.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: ticketing

@@ -7,9 +7,10 @@ spec:
   replicas: 3
   # A cluster is bootstrapped only when all of its members are there, so none may wait for another.
   podManagementPolicy: Parallel
-  # One after the other, but without regard to a pod that is down already: use ../update.sh.
+  # A rolling update would stop a second pod while one is down. So a change replaces no running pod
+  # by itself: apply it through ../update.sh.
   updateStrategy:
-    type: RollingUpdate
+    type: OnDelete
   # The volumes are the locks. They go when an operator deletes them, never with the set.
   persistentVolumeClaimRetentionPolicy:
     whenDeleted: Retain
@@ -35,13 +36,17 @@ spec:
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile:
           type: RuntimeDefault
-      # Two nodes that fail together are a lost quorum. Different machines where there are any,
-      # different zones where it can be had.
+      # Two nodes that fail together are a lost quorum. So each has a machine of its own,
+      # and a zone of its own where possible.
       topologySpreadConstraints:
         - topologyKey: kubernetes.io/hostname
           maxSkew: 1
           whenUnsatisfiable: DoNotSchedule
-          # Else a tainted control plane counts as an empty machine, and keeps a pod pending.
+          # With fewer machines than this, the skew is measured from zero, so each takes one pod
+          # at most. With more, one is always empty. Any number from `replicas` up has that effect.
+          # Anti-affinity could not be turned off pod by pod, because old pods repel the new ones.
+          minDomains: 100
+          # Where machines are shared, a tainted control plane must not count as an empty one.
           nodeTaintsPolicy: Honor
           labelSelector:
             matchLabels:

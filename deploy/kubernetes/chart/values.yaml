@@ -4,8 +4,14 @@
 # Name with tag or digest.
 image: ticketing:local
 
-# The number of nodes. deploy/README.md says how to change it in a running cluster.
+# The number of nodes. deploy/kubernetes/README.md says how to change it in a running cluster.
 replicas: 3
+
+# Lets nodes share a machine, for clusters with fewer machines than nodes. Losing one machine can then cost the quorum.
+shareMachines: false
+
+# With OnDelete, update.sh replaces the pods. With RollingUpdate, Kubernetes does, even while another pod is down.
+updateStrategy: OnDelete
 
 # The secret with auth-token, cluster-secret and admin-token. The chart does not make it.
 secretName: ticketing

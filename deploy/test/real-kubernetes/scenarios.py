@@ -1,19 +1,27 @@
-"""Operates a cluster on a real Kubernetes as deploy/README.md describes, while a client pod takes locks."""
+"""Operates a cluster on a real Kubernetes as deploy/kubernetes/README.md describes, while a client pod takes locks."""
 
 import json
 import os
-import subprocess
 import sys
 import time
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any
 
 import control_plane
-from shell import PATIENCE_SECONDS, attempt, create, get, run, until
+import scheduling
+import updates
+from cluster import (
+    MANIFESTS,
+    SECRETS,
+    address,
+    await_ready,
+    give_vote,
+    lose_volume,
+    shared_overlay,
+    ticketing,
+)
+from shell import attempt, create, get, run, until
 
-MANIFESTS = Path(__file__).resolve().parents[2] / "kubernetes"
-SECRETS = "/etc/ticketing/secrets"
 HELD_EXIT_CODE = 75
 
 # Prints the token of each grant, and ends at the first failure.
@@ -23,54 +31,6 @@ LOAD = "while ticketing lock --wait 30 --lease 5 load -- sh -c 'echo $TICKETING_
 LEASE_SECONDS = 20
 HOLD = (f"exec ticketing lock --renew --wait 30 --lease {LEASE_SECONDS} renewed -- "
         "sh -c 'trap \"exit 0\" TERM; echo $TICKETING_TOKEN; while :; do sleep 1; done'")
-
-
-def address(pod: int) -> str:
-    return f"ticketing-{pod}.ticketing-peers.ticketing.svc:5225"
-
-
-def pods() -> dict[str, Any]:
-    found = get("pods", "--selector=app.kubernetes.io/name=ticketing")["items"]
-    return {pod["metadata"]["name"]: pod for pod in found}
-
-
-def is_ready(pod: Any) -> bool:
-    if pod is None:
-        return False
-    conditions = {condition["type"]: condition["status"] for condition in pod["status"].get("conditions", [])}
-    return conditions.get("Ready") == "True" and "deletionTimestamp" not in pod["metadata"]
-
-
-def await_ready(count: int) -> None:
-    until(f"{count} pods are ready", lambda: sum(map(is_ready, pods().values())) == count)
-
-
-def uids() -> set[str]:
-    return {pod["metadata"]["uid"] for pod in pods().values() if "deletionTimestamp" not in pod["metadata"]}
-
-
-def ticketing(pod: str, *arguments: str) -> subprocess.CompletedProcess[str]:
-    return attempt("kubectl", "exec", pod, "--", "/usr/local/bin/ticketing", *arguments)
-
-
-def give_vote(pod: int) -> None:
-    add = ["members", "add", address(pod), "--yes", "--admin=127.0.0.1:7225", f"--admin-token-file={SECRETS}/admin-token"]
-
-    def has_vote() -> bool:
-        # Until an empty node has joined, the address means the voter that it replaces, and nothing changes.
-        return ticketing("ticketing-1", *add).returncode == 0 and is_ready(pods().get(f"ticketing-{pod}"))
-
-    until(f"pod {pod} has its vote", has_vote)
-
-
-def start_update(*command: object) -> subprocess.Popen[str]:
-    words = [str(word) for word in (MANIFESTS / "update.sh", "ticketing", *command)]
-    return subprocess.Popen(words, stdout=subprocess.PIPE, text=True)
-
-
-def finish_update(update: subprocess.Popen[str]) -> None:
-    said = update.communicate(timeout=2 * PATIENCE_SECONDS)[0]
-    assert update.returncode == 0, said
 
 
 def prepare_namespace() -> None:
@@ -150,12 +110,6 @@ def deleted_leader() -> None:
     await_ready(3)
 
 
-def lose_volume(pod: int) -> None:
-    run("kubectl", "delete", "persistentvolumeclaim", f"data-ticketing-{pod}", "--wait=false")
-    run("kubectl", "delete", "pod", f"ticketing-{pod}")
-    await_ready(2)
-
-
 def lost_volume() -> None:
     lose_volume(2)
     control_plane.add_volume()
@@ -163,63 +117,15 @@ def lost_volume() -> None:
     await_ready(3)
 
 
-def update_while_a_pod_is_down() -> None:
-    lose_volume(0)
-    running = {pods()[f"ticketing-{pod}"]["metadata"]["uid"] for pod in (1, 2)}
-    update = start_update("kubectl", "set", "env", "statefulset/ticketing", "CLUSTER_BOOTSTRAP=never")
-    assert update.stdout and any("all pods but ticketing-2" in line for line in update.stdout)
-    check_load()
-    assert running <= uids(), "the update has stopped a second pod"
-    control_plane.add_volume()
-    give_vote(0)
-    finish_update(update)
-    assert not running & uids()
+def install_base() -> None:
+    run("kubectl", "apply", "--kustomize", shared_overlay())
 
 
-def helm_upgrade(*values: str) -> list[object]:
-    return ["helm", "upgrade", "--install", "ticketing", MANIFESTS / "chart", "--reuse-values", *values]
-
-
-def update_by_helm() -> None:
-    before = uids()
-    finish_update(start_update(*helm_upgrade("--set=settings.CLUSTER_BOOTSTRAP=never")))
-    assert not before & uids()
-
-
-def scale_to_five() -> None:
-    update = start_update(*helm_upgrade("--set=replicas=5"))
-    for pod in (3, 4):
-        control_plane.add_volume()
-    for pod in (3, 4):
-        give_vote(pod)
-    finish_update(update)
-    await_ready(5)
-
-
-def check_scheduling() -> None:
-    """Three pods find room on two workers beside a tainted control plane. These nodes have no kubelet."""
-    label = {"pool": "without-kubelet"}
-    for name in ("control-plane", "worker-1", "worker-2"):
-        create("Node", {"name": name, "labels": label | {"kubernetes.io/hostname": name}},
-               status={"allocatable": {"pods": "9", "cpu": "4", "memory": "4Gi", "ephemeral-storage": "4Gi"}})
-        run("kubectl", "taint", "node", name, "node.kubernetes.io/not-ready-")
-    run("kubectl", "taint", "node", "control-plane", "node-role.kubernetes.io/control-plane:NoSchedule")
-    template = get("statefulset/ticketing")["spec"]["template"]
-    spec = template["spec"] | {"nodeSelector": label}
-    spec["volumes"].append({"name": "data", "emptyDir": {}})
-    names = [f"scheduled-{number}" for number in range(3)]
-    for name in names:
-        create("Pod", {"name": name, "labels": template["metadata"]["labels"]}, spec=spec)
-    until("all three are scheduled", lambda: all("nodeName" in get(f"pod/{name}")["spec"] for name in names))
-    run("kubectl", "delete", "pods", *names, "--force")
-    run("kubectl", "delete", "nodes", "--selector=pool=without-kubelet")
-
-
-def operate(install: list[object], changes: list[Callable[[], None]]) -> None:
+def operate(install: Callable[[], None], changes: list[Callable[[], None]]) -> None:
     prepare_namespace()
     for _ in range(3):
         control_plane.add_volume()
-    run(*install)
+    install()
     await_ready(3)
     start_client("client", LOAD)
     check_load()
@@ -231,11 +137,11 @@ def main() -> None:
     os.chdir(work)
     try:
         control_plane.start(server, tools)
-        operate(["kubectl", "apply", "--kustomize", MANIFESTS / "base"],
-                [deleted_leader, lost_volume, update_while_a_pod_is_down])
-        check_scheduling()
+        scheduling.check()
+        operate(install_base, [deleted_leader, lost_volume, updates.mistyped_command, updates.mistyped_image,
+                               updates.broken_first_pod, updates.partition_left_behind, updates.while_a_pod_is_down])
         run("kubectl", "delete", "namespace", "ticketing")
-        operate(helm_upgrade(), [update_by_helm, scale_to_five])
+        operate(updates.repair_a_chart_that_never_started, [updates.helm_alone, updates.scale_to_five])
     except BaseException:
         for what in (["get", "pods,persistentvolumeclaims"], ["events"],
                      ["logs", "client", "--timestamps", "--tail=10"], ["logs", "holder", "--timestamps"],

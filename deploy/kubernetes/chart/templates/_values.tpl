@@ -13,6 +13,10 @@
     {{ if eq .name "CLUSTER_PEERS" }}{{ set . "value" (join "," $peers) }}{{ end }}
   {{ end }}
 
+  {{/* After `--reuse-values`, the values that the previous chart did not have are missing. */}}
+  {{ with .values.updateStrategy }}{{ set $.spec.updateStrategy "type" . }}{{ end }}
+  {{ if .values.shareMachines }}{{ set (first $pod.topologySpreadConstraints) "minDomains" 1 }}{{ end }}
+
   {{ set $container "image" .values.image }}
   {{ mergeOverwrite $container.resources .values.resources }}
   {{ mergeOverwrite (first .spec.volumeClaimTemplates).spec .values.volumeClaim }}

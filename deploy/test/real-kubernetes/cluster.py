@@ -1,0 +1,71 @@
+"""Installs, reads and changes the pods of Ticketing."""
+
+import json
+import os
+import subprocess
+from pathlib import Path
+from typing import Any
+
+from shell import attempt, get, run, until
+
+MANIFESTS = Path(__file__).resolve().parents[2] / "kubernetes"
+SECRETS = "/etc/ticketing/secrets"
+
+
+def shared_overlay(resource: str = "base") -> Path:
+    """Writes an overlay with which the pods fit on the one kubelet."""
+    folder = Path("overlay").absolute()
+    folder.mkdir(exist_ok=True)
+    manifests = os.path.relpath(MANIFESTS, folder)
+    overlay = {"resources": [f"{manifests}/{resource}"], "components": [f"{manifests}/components/share-machines"]}
+    (folder / "kustomization.yaml").write_text(json.dumps(overlay))
+    return folder
+
+
+def helm_upgrade(*values: str) -> list[object]:
+    return ["helm", "upgrade", "--install", "ticketing", MANIFESTS / "chart", "--reuse-values",
+            *(f"--set={value}" for value in values)]
+
+
+def address(pod: int) -> str:
+    return f"ticketing-{pod}.ticketing-peers.ticketing.svc:5225"
+
+
+def pods() -> dict[str, Any]:
+    found = get("pods", "--selector=app.kubernetes.io/name=ticketing")["items"]
+    return {pod["metadata"]["name"]: pod for pod in found}
+
+
+def is_ready(pod: Any) -> bool:
+    if pod is None:
+        return False
+    conditions = {condition["type"]: condition["status"] for condition in pod["status"].get("conditions", [])}
+    return conditions.get("Ready") == "True" and "deletionTimestamp" not in pod["metadata"]
+
+
+def await_ready(count: int) -> None:
+    until(f"{count} pods are ready", lambda: sum(map(is_ready, pods().values())) == count)
+
+
+def uids() -> set[str]:
+    return {pod["metadata"]["uid"] for pod in pods().values() if "deletionTimestamp" not in pod["metadata"]}
+
+
+def ticketing(pod: str, *arguments: str) -> subprocess.CompletedProcess[str]:
+    return attempt("kubectl", "exec", pod, "--", "/usr/local/bin/ticketing", *arguments)
+
+
+def give_vote(pod: int) -> None:
+    add = ["members", "add", address(pod), "--yes", "--admin=127.0.0.1:7225", f"--admin-token-file={SECRETS}/admin-token"]
+
+    def has_vote() -> bool:
+        # Until an empty node has joined, the address means the voter that it replaces, and nothing changes.
+        return ticketing("ticketing-1", *add).returncode == 0 and is_ready(pods().get(f"ticketing-{pod}"))
+
+    until(f"pod {pod} has its vote", has_vote)
+
+
+def lose_volume(pod: int) -> None:
+    run("kubectl", "delete", "persistentvolumeclaim", f"data-ticketing-{pod}", "--wait=false")
+    run("kubectl", "delete", "pod", f"ticketing-{pod}")
+    await_ready(2)

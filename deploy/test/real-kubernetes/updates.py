@@ -1,0 +1,166 @@
+"""What update.sh does with good changes, bad changes and broken pods."""
+
+import json
+import subprocess
+
+import control_plane
+from cluster import (
+    MANIFESTS,
+    await_ready,
+    give_vote,
+    helm_upgrade,
+    is_ready,
+    lose_volume,
+    pods,
+    shared_overlay,
+    uids,
+)
+from shell import PATIENCE_SECONDS, attempt, get, run, until
+
+SCRIPT = MANIFESTS / "update.sh"
+SET = "statefulset/ticketing"
+
+
+class Update:
+    """A run of the script in the background."""
+
+    def __init__(self, *command: object) -> None:
+        words = [str(word) for word in ("timeout", PATIENCE_SECONDS, SCRIPT, "ticketing", *command)]
+        self.process = subprocess.Popen(words, stdout=subprocess.PIPE, text=True)
+        self.output = ""
+
+    def await_line(self, text: str) -> None:
+        for line in self.process.stdout or []:
+            self.output += line
+            if text in line:
+                return
+        raise AssertionError(f"the script has ended without printing {text!r}:\n{self.output}")
+
+    def interrupt(self) -> None:
+        self.process.terminate()
+        self.process.wait()
+
+    def finish(self) -> list[str]:
+        """Waits for success, checks that it is true, and returns the replaced pods in order."""
+        self.await_line("all pods are updated")
+        assert self.process.wait() == 0, self.output
+        revision = get(SET)["status"]["updateRevision"]
+        for name, pod in pods().items():
+            assert pod["metadata"]["labels"]["controller-revision-hash"] == revision, name
+            assert is_ready(pod), name
+        return [line.split()[1].rstrip(",") for line in self.output.splitlines() if line.startswith("replacing")]
+
+
+def names(*numbers: int) -> list[str]:
+    return [f"ticketing-{number}" for number in numbers]
+
+
+def uids_of(*numbers: int) -> set[str]:
+    found = pods()
+    return {found[name]["metadata"]["uid"] for name in names(*numbers)}
+
+
+def patch(what: str, **spec: object) -> None:
+    run("kubectl", "patch", what, "--type=merge", "--patch", json.dumps({"spec": spec}))
+
+
+def leave_partition(partition: int) -> None:
+    """Leaves the strategy as the script of version 0.1.0 did: with 0 after a success, and with more after a failure."""
+    patch(SET, updateStrategy={"type": "RollingUpdate", "rollingUpdate": {"partition": partition}})
+
+
+def mistyped_command() -> None:
+    """The command's exit code is passed on, and the strategy stays as it was, whether it is the old one or the new."""
+    before = uids()
+    for prepare in (lambda: leave_partition(0), lambda: Update("true").finish()):
+        prepare()
+        strategy = get(SET)["spec"]["updateStrategy"]
+        ended = attempt(SCRIPT, "ticketing", "kubeclt", "apply")
+        assert ended.returncode == 127, ended
+        assert get(SET)["spec"]["updateStrategy"] == strategy
+    assert strategy == {"type": "OnDelete"}
+    assert uids() == before
+    assert attempt(SCRIPT, "ticketing").returncode == 64
+    assert attempt(SCRIPT, "tikceting", "true").returncode == 1
+
+
+def mistyped_image() -> None:
+    """The typo costs one pod, Kubernetes does not report success, and the correction brings the pod back."""
+    others = uids_of(0, 1)
+    update = Update("kubectl", "set", "image", SET, "ticketing=ticketing:lcoal")
+    update.await_line("these pods are ready: ticketing-2")
+    until("pod 2 has the wrong image", lambda: "lcoal" in json.dumps(pods().get("ticketing-2")))
+    update.interrupt()
+    assert attempt("kubectl", "rollout", "status", SET, "--watch=false").returncode != 0
+    assert Update("kubectl", "set", "image", SET, "ticketing=ticketing:local").finish() == names(2)
+    assert others <= uids()
+
+
+def broken_first_pod() -> None:
+    """Pod 0 gets the change first, although it is the last in order."""
+    run("kubectl", "set", "image", "pod/ticketing-0", "ticketing=ticketing:missing")
+    await_ready(2)
+    assert Update("kubectl", "set", "env", SET, "RUST_LOG=info").finish() == names(0, 2, 1)
+
+
+def partition_left_behind() -> None:
+    """The change that a partition has hidden is delivered, but only when the disruption budget allows it."""
+    before = uids()
+    leave_partition(3)
+    run("kubectl", "set", "env", SET, "RUST_LOG-")
+    assert attempt(SCRIPT, "ticketing", "false").returncode == 1
+    assert get(SET)["spec"]["updateStrategy"] == {"type": "OnDelete"}
+    leave_partition(3)
+    budget = "poddisruptionbudget/ticketing"
+    patch(budget, maxUnavailable=0)
+    until("the budget is used up", lambda: get(budget)["status"]["disruptionsAllowed"] == 0)
+    update = Update("true")
+    update.await_line("ticketing-2 can be evicted")
+    assert uids() == before
+    run("kubectl", "apply", "--kustomize", shared_overlay())
+    assert update.finish() == names(2, 1, 0)
+
+
+def while_a_pod_is_down() -> None:
+    """No second pod is stopped while one cannot come back."""
+    lose_volume(0)
+    running = uids_of(1, 2)
+    update = Update("kubectl", "set", "env", SET, "CLUSTER_BOOTSTRAP=never")
+    update.await_line("these pods are ready: ticketing-0")
+    control_plane.add_volume()
+    until("pod 0 runs", lambda: pods().get("ticketing-0", {}).get("status", {}).get("phase") == "Running")
+    assert running <= uids(), "the update has stopped a second pod"
+    give_vote(0)
+    update.finish()
+    assert not running & uids()
+
+
+def repair_a_chart_that_never_started() -> None:
+    """All pods are broken, so the budget refuses every eviction. The release has the strategy of version 0.1.0."""
+    run(*helm_upgrade("shareMachines=true", "updateStrategy=RollingUpdate", "settings.CLUSTER_BOOTSTRAP=atuo"))
+    leave_partition(3)
+    until("all pods have crashed", lambda: [pod["status"]["phase"] for pod in pods().values()] == ["Running"] * 3)
+    eviction = {"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": "ticketing-0"}}
+    refused = attempt("kubectl", "create", "--raw=/api/v1/namespaces/ticketing/pods/ticketing-0/eviction",
+                      "--filename=-", stdin=json.dumps(eviction))
+    assert "disruption budget" in refused.stderr, refused
+    assert Update(*helm_upgrade("updateStrategy=OnDelete", "settings.CLUSTER_BOOTSTRAP=auto")).finish() == names(2, 1, 0)
+
+
+def helm_alone() -> None:
+    """Helm replaces nothing, and prints the command that does."""
+    before = uids()
+    assert "update.sh ticketing true" in run(*helm_upgrade("settings.CLUSTER_BOOTSTRAP=never"))
+    until("Kubernetes has seen the change", lambda: not get(SET)["status"].get("updatedReplicas"))
+    assert uids() == before
+    assert Update("true").finish() == names(2, 1, 0)
+
+
+def scale_to_five() -> None:
+    update = Update(*helm_upgrade("replicas=5"))
+    for pod in (3, 4):
+        control_plane.add_volume()
+    for pod in (3, 4):
+        give_vote(pod)
+    update.finish()
+    await_ready(5)
