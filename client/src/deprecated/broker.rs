@@ -1,4 +1,4 @@
-//! The API of the first release, as wrappers around today's. `docs/operations/UPGRADING.md` has the
+//! The API of the first release, as wrappers around today's. The deprecation notes have the
 //! new names.
 
 #![allow(deprecated, missing_docs, reason = "all of it is hidden")]
