@@ -1,6 +1,13 @@
 # The parts of the gate. Each runs in a shell of its own, which ends at the first command that fails.
+# With `|| true`, a part continues without a tool on a developer's machine. With CI set, it fails all the same.
 
 server=$target/debug/ticketing
+
+# The gate's own logic.
+part_gate() {
+    install python3 python3
+    run python3 -B .ci/test_gate.py
+}
 
 part_format() {
     run cargo fmt --all --check
@@ -57,8 +64,15 @@ part_tests() {
     run cargo test --workspace
 }
 
+# require_tests NAME: fails if no ignored end-to-end test has that name, which cargo would count as a success.
+require_tests() {
+    cargo test --quiet --workspace --test it --locked -- --ignored --list "$@" | grep ': test$' >/dev/null ||
+        { echo "no ignored end-to-end test matches $*" && false; }
+}
+
 # end_to_end NAME: runs end-to-end tests that need more than Rust, and are left out by default.
 end_to_end() {
+    require_tests "$@"
     run cargo test --workspace --test it --locked -- --ignored "$@"
 }
 
@@ -117,10 +131,15 @@ client() {
 
 part_python_client() {
     client python
+    # Some of these need a newer Python than Debian's.
+    if conda_tool python3.13 python=3.13; then
+        run env -C clients/python python3.13 -B -m unittest tests.test_runtime
+    fi
 }
 
 part_go_client() {
     install go golang-go || true
+    install gcc gcc || true
     client go
 }
 
@@ -147,8 +166,8 @@ part_simulation() {
 }
 
 part_fuzzing() {
-    if command -v c++ &&
-        { cargo fuzz --version || run cargo install --locked --debug cargo-fuzz@0.13.2; } &&
+    if install c++ g++ &&
+        { cargo fuzz --version || obtain cargo-fuzz run cargo install --locked --debug cargo-fuzz@0.13.2; } &&
         cp Cargo.lock tests/fuzz/ && run cargo fetch --manifest-path tests/fuzz/Cargo.toml; then
         run env FUZZ_SEED="$seed" tests/fuzz/run 30
     else
@@ -170,15 +189,9 @@ part_faults() {
     install iptables iptables
     install mkfs.xfs xfsprogs
     install faketime faketime
-    # 1: a promise was broken. 2: the run shows nothing (a fault did not bite, a host could not be
-    # made), which is no fault of the product: it is done once more, and then said.
-    for _ in 1 2; do
-        code=0
-        run "$target/debug/jepsen" run --suite ci --minutes 5 --seed "$seed" --shared-machine \
-            --out "$target/jepsen" || code=$?
-        [ "$code" = 2 ] || return "$code"
-    done
-    not_run "the tests under faults showed nothing on this machine"
+    install mkfs.ext4 e2fsprogs
+    until_conclusive "$seed" '^  invalid: ' \
+        "$target/debug/jepsen" run --suite ci --minutes 5 --shared-machine --out "$target/jepsen"
 }
 
 # Power cuts of whole clusters. Exit code 1: something was lost, or a node refused to start.
@@ -188,8 +201,9 @@ part_power_cuts() {
         return
     fi
     install mkfs.xfs xfsprogs
-    optional "file systems in files (ext4 and XFS)" "$target/debug/jepsen" power --seed 1 --minutes 2 \
-        --tables small --snapshots often --out "$target/jepsen"
+    install mkfs.ext4 e2fsprogs
+    until_conclusive 1 '^| all | | | [1-9]' \
+        "$target/debug/jepsen" power --minutes 2 --tables small --snapshots often --out "$target/jepsen"
 }
 
 # Full disks, shared blocks and power cuts on XFS. The mounts end with their namespace.
@@ -199,6 +213,7 @@ part_loop_mounts() {
         return
     fi
     install mkfs.xfs xfsprogs
+    require_tests on_xfs
     run unshare --mount cargo test --workspace --test it --locked -- --ignored on_xfs
 }
 
@@ -263,13 +278,11 @@ part_book() {
     fi
 }
 
-# The manifests, without a cluster. The schemas can be missing where a registry can't be reached; that
-# is said, and is no fault of the manifests.
+# The manifests, without a cluster.
 part_kubernetes() {
-    if command -v kubectl >/dev/null && run python3 -m venv "$target/kubernetes" &&
-        run "$target/kubernetes/bin/pip" install --quiet kubernetes-validate==1.37.0; then
+    if conda_tool kubectl kubernetes-client=1.34.3 && python_tools kubernetes kubernetes-validate==1.37.0; then
         conda_tool helm kubernetes-helm=4 || true
-        run "$target/kubernetes/bin/python" deploy/test/kubernetes.py "$server"
+        run python3 deploy/test/kubernetes.py "$server"
     else
         not_run "the check of the Kubernetes manifests needs kubectl, python3 and schemas"
     fi

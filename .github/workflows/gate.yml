@@ -18,5 +18,9 @@ jobs:
           # The gate builds the released commits, and lints only files added since.
           fetch-depth: 0
           persist-credentials: false
+      # The gate installs everything else itself.
+      - uses: mamba-org/setup-micromamba@v3
+        with:
+          init-shell: none
       # As root, because the fault tests need namespaces and loop mounts.
-      - run: sudo --preserve-env env "PATH=$PATH" .ci/run
+      - run: sudo --preserve-env env CI=true "PATH=$PATH:$HOME/micromamba-bin" .ci/run

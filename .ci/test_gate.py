@@ -1,0 +1,111 @@
+"""Runs a copy of the gate with planted parts, and with installers that are only scripts."""
+
+import os
+import re
+import shutil
+import subprocess
+import tempfile
+import unittest
+from pathlib import Path
+
+HERE = Path(__file__).resolve().parent
+
+PYTHON_SKIP = """
+echo 'import unittest
+class Test(unittest.TestCase):
+    def test(self): self.skipTest("no database")' >test_planted.py
+python3 -B -m unittest """
+
+# Each of these parts ends with 0, and has left something out.
+SKIPS = [
+    "not_run 'a check'",
+    "optional 'a tool' sh -c 'exit 2'",
+    "install planted-tool planted-package || true",
+    "conda_tool planted-tool planted-package || true",
+    "if install planted-tool planted-package; then planted-tool; fi",
+    "sh -c 'echo not run: the chart needs helm >&2'",
+    "echo 'not run  a-case: the adapter cannot cancel'",
+    PYTHON_SKIP + "--verbose",
+    PYTHON_SKIP,
+    "echo 'Ran 0 tests in 0.000s'",
+    "echo '3 passed, 1 skipped in 0.52s'",
+    "echo '    --- SKIP: TestLock/on_a_server (0.00s)'",
+    "echo '# skipped 2'",
+]
+
+
+class Gate(unittest.TestCase):
+    def setUp(self):
+        self.root = Path(self.enterContext(tempfile.TemporaryDirectory()))
+        shutil.copytree(HERE, self.root / ".ci")
+        self.program("git", "echo 12345678")
+        self.program("apt-get", "exit 100")
+        self.program("micromamba", "exit 1")
+
+    def program(self, name, script):
+        (self.root / name).write_text(f"#!/bin/sh\n{script}\n")
+        (self.root / name).chmod(0o755)
+
+    def gate(self, body, ci="true", part="planted"):
+        """Runs one part with this body. Returns the gate's exit code and the skips of its summary."""
+        (self.root / ".ci/parts.sh").write_text(f"part_{part}() {{\n{body}\n}}\n")
+        environment = {"PATH": f"{self.root}:{os.environ['PATH']}", "CI": ci}
+        ended = subprocess.run([self.root / ".ci/run", part], env=environment, capture_output=True, check=False)
+        return ended.returncode, re.findall(f"^not run in {part}: (.*)", ended.stdout.decode(), re.MULTILINE)
+
+    def test_a_skip_is_always_reported_and_fails_in_ci(self):
+        for body in SKIPS:
+            for ci, expected in (("true", 1), ("", 0)):
+                with self.subTest(body=body, ci=ci):
+                    code, skips = self.gate(body, ci)
+                    self.assertEqual((code, len(skips)), (expected, 1), skips)
+
+    def test_a_part_that_skips_nothing_passes(self):
+        quiet = "echo 'test_a_run_is_skipped ... ok'; echo '# skipped 0'; echo OK"
+        self.assertEqual(self.gate(f"install sh dash; optional 'a tool' true; {quiet}"), (0, []))
+
+    def test_a_failure_is_no_skip(self):
+        self.assertEqual(self.gate("optional 'a tool' false; true", ci=""), (1, []))
+
+    def test_the_list_allows_one_skip_of_one_part(self):
+        (self.root / ".ci/allowed-skips").write_text("planted: no database\n    A reason.\n")
+        self.assertEqual(self.gate(PYTHON_SKIP + "--verbose"), (0, ["no database (allowed)"]))
+        self.assertEqual(self.gate("not_run 'no database'", part="other")[0], 1)
+        self.assertEqual(self.gate("not_run 'no database'; not_run 'no data'")[0], 1)
+        self.assertEqual(self.gate("not_run 'no database'; false")[0], 1)
+
+    def test_an_installation_is_retried(self):
+        self.program("apt-get", '[ "$1" = install ] || exit 100; [ -e tried ] || { touch tried; exit 100; }')
+        self.assertEqual(self.gate("install planted-tool planted-package"), (0, []))
+
+    def test_a_run_under_faults_may_be_inconclusive_but_must_be_judged(self):
+        def faults(script):
+            self.program("jepsen", f'echo "$2" >>seeds; {script}')
+            (self.root / "seeds").write_text("")
+            code, _ = self.gate("until_conclusive 7 '^  invalid: ' jepsen", part="faults")
+            return code, (self.root / "seeds").read_text().split()
+
+        self.assertEqual(faults("exit 0"), (0, ["7"]))
+        self.assertEqual(faults("exit 1"), (1, ["7"]))
+        self.assertEqual(faults("[ $2 = 9 ] || exit 2"), (0, ["7", "8", "9"]))
+        self.assertEqual(faults("echo '  invalid: no fault hit a leader'; exit 2"), (0, ["7", "8"]))
+        self.assertEqual(faults("echo '  invalid: no fault hit a leader'; exit $((9 - $2))"), (1, ["7", "8"]))
+        self.assertEqual(faults("exit 2"), (1, ["7", "8", "9"]))
+
+
+class Parts(unittest.TestCase):
+    def test_each_part_is_in_the_whole_gate_or_on_the_list(self):
+        defined = set(re.findall(r"^part_(\w+)\(\)", (HERE / "parts.sh").read_text(), re.MULTILINE))
+        whole_gate = (HERE / "run").read_text().rpartition("\nfi\n")[2]
+        scheduled = set(re.findall(r"\w+", re.sub("#.*", "", whole_gate)))
+        allowed = re.findall(r"^(\w+): (.*)\n    \S", (HERE / "allowed-skips").read_text(), re.MULTILINE)
+        self.assertEqual(defined - scheduled, {part for part, skip in allowed if skip == "the whole part"})
+        self.assertLessEqual({part for part, _ in allowed}, defined)
+
+    def test_each_allowed_skip_has_a_reason(self):
+        text = (HERE / "allowed-skips").read_text()
+        self.assertEqual(re.findall(r"^\w+: .*\n(?!    \S)", text, re.MULTILINE), [])
+
+
+if __name__ == "__main__":
+    unittest.main()
