@@ -5,14 +5,6 @@ pub mod cli;
 
 pub use conformance;
 pub use ticketing_server::{
-    admin, config, driver, identities, reload, sessions as server, start as node,
+    VERSION, admin, config, driver, identities, reload, sessions as server, start as node,
 };
 use ticketing_server::{escape, input, logging};
-
-/// The version, with the commit and the target of the build.
-pub const VERSION: &str = concat!(
-    env!("CARGO_PKG_VERSION"),
-    " (",
-    env!("TICKETING_BUILD"),
-    ")"
-);

@@ -13,3 +13,11 @@ pub mod logging;
 pub mod reload;
 pub mod sessions;
 pub mod start;
+
+/// The version, with the commit and the target of the build.
+pub const VERSION: &str = concat!(
+    env!("CARGO_PKG_VERSION"),
+    " (",
+    env!("TICKETING_BUILD"),
+    ")"
+);

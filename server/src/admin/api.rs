@@ -38,6 +38,9 @@ pub const SILENT_MS: u64 = 5_000;
 pub struct NodeStatus {
     /// Version of the program.
     pub version: String,
+    /// The commit that the program was built from. Null if the build does not know it, and older
+    /// servers lack the field.
+    pub commit: Option<String>,
     /// The mode: part of a cluster, or single.
     pub mode: Mode,
     /// The node's client address.

@@ -16,6 +16,7 @@ pub(super) fn status(report: &NodeReport) -> NodeStatus {
     let notices = report.raft.iter().flat_map(|raft| &raft.notices);
     NodeStatus {
         version: env!("CARGO_PKG_VERSION").to_owned(),
+        commit: Some(env!("TICKETING_COMMIT").to_owned()).filter(|commit| !commit.is_empty()),
         mode: overview.map_or(Mode::Single, |_| Mode::Cluster),
         address: report.address.clone(),
         node_id: overview.map(|overview| hex(overview.node_id)),

@@ -92,7 +92,7 @@ fn a_server_says_at_its_start_what_it_is() {
     let first = log.lines().next().expect("a line");
     let parts = [
         "starting",
-        env!("TICKETING_BUILD"),
+        ticketing::VERSION,
         "mode=\"single\"",
         &format!("clients={}", server.address),
         &format!("admin={}", server.admin),

@@ -6,24 +6,30 @@ use std::process::Command;
 
 use tempfile::TempDir;
 
-use crate::harness::PATIENCE;
+use crate::harness::http::get;
 use crate::harness::process::{binary, output};
+use crate::harness::{PATIENCE, Server};
 
 /// The text of the build script in place of an unknown commit.
 const UNKNOWN: &str = "unknown commit";
 
 #[test]
-fn the_version_is_shown_with_what_the_build_script_said() {
+fn the_command_line_and_the_status_name_the_same_build() {
     let mut command = binary();
     command.arg("--version");
     let said = output(command, PATIENCE);
-    let (version, build) = (env!("CARGO_PKG_VERSION"), env!("TICKETING_BUILD"));
-    assert_eq!(
-        String::from_utf8_lossy(&said.stdout),
-        format!("ticketing {version} ({build})\n")
+    let said = String::from_utf8_lossy(&said.stdout);
+    let server = Server::single(&[]);
+    let status = get(&server.admin, "/v1/status").json();
+    let version = env!("CARGO_PKG_VERSION");
+    assert_eq!(status["version"], version);
+    let commit = status.get("commit").expect("the status has the field");
+    let start = format!(
+        "ticketing {version} ({}, ",
+        commit.as_str().unwrap_or(UNKNOWN)
     );
-    let (commit, target) = build.split_once(", ").expect("a commit and a target");
-    assert!(!commit.is_empty() && target.contains('-'), "{build}");
+    let target = said.strip_prefix(&start).expect(&said);
+    assert!(target.contains('-') && target.ends_with(")\n"), "{said}");
 }
 
 /// The build script by itself.
@@ -32,7 +38,7 @@ struct BuildScript(TempDir);
 impl BuildScript {
     fn compile() -> Self {
         let dir = TempDir::new().expect("a temporary directory");
-        let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("build.rs");
+        let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("server/build.rs");
         let mut rustc = Command::new("rustc");
         rustc.args(["--edition", "2024", "-o"]);
         rustc.arg(dir.path().join("script")).arg(source);
@@ -43,10 +49,12 @@ impl BuildScript {
 
     /// Returns its commit for the sources in `root`.
     fn commit(&self, root: &Path, profile: &str, more: &[(&str, &str)]) -> String {
-        let mut script = inside(root, self.0.path().join("script"));
+        let package = root.join("server");
+        std::fs::create_dir_all(&package).expect("it can be made");
+        let mut script = inside(&package, self.0.path().join("script"));
         script
             .env_remove("TICKETING_COMMIT")
-            .env("CARGO_MANIFEST_DIR", root)
+            .env("CARGO_MANIFEST_DIR", &package)
             .env("PROFILE", profile)
             .env("TARGET", "here")
             .envs(more.iter().copied());
@@ -56,7 +64,11 @@ impl BuildScript {
         let start = "cargo::rustc-env=TICKETING_BUILD=";
         let line = text.lines().find_map(|line| line.strip_prefix(start));
         let commit = line.and_then(|build| build.strip_suffix(", here"));
-        commit.expect("it names the build").to_owned()
+        let commit = commit.expect("it names the build");
+        let known = commit.replace(UNKNOWN, "");
+        let for_status = format!("cargo::rustc-env=TICKETING_COMMIT={known}\n");
+        assert!(text.contains(&for_status), "{text}");
+        commit.to_owned()
     }
 }
 

@@ -1,18 +1,19 @@
-//! The lines about versions that differ, and the notices of the nodes.
+//! The lines about builds that differ, and the notices of the nodes.
 
 use std::collections::BTreeMap;
 
 use crate::admin::NodeStatus;
 
-/// Returns a line for each version if there are several, and one for each topic of notices.
+/// Returns a line for each build if there are several, and one for each topic of notices.
 pub(super) fn lines(known: &[&NodeStatus]) -> Vec<String> {
-    let mut versions: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    let mut versions: BTreeMap<String, Vec<&str>> = BTreeMap::new();
     let mut topics: BTreeMap<&str, (&str, Vec<&str>)> = BTreeMap::new();
     for status in known {
-        versions
-            .entry(&status.version)
-            .or_default()
-            .push(&status.address);
+        let build = match &status.commit {
+            Some(commit) => format!("{} ({commit})", status.version),
+            None => status.version.clone(),
+        };
+        versions.entry(build).or_default().push(&status.address);
         for (topic, text) in &status.notices {
             let (shown, nodes) = topics.entry(topic).or_insert((text, Vec::new()));
             nodes.push(&status.address);

@@ -23,6 +23,7 @@ fn node(number: u64, role: NodeRole) -> NodeAnswer {
     ];
     let status = NodeStatus {
         version: "0.1.0".to_owned(),
+        commit: None,
         mode: Mode::Cluster,
         address: format!("127.0.0.1:522{number}"),
         node_id: Some(format!("{number:016x}")),
@@ -115,6 +116,21 @@ fn versions_that_differ_are_shown_with_their_nodes() {
     let text = shown(&[node(5, NodeRole::Leader), updated]);
     let expected = "version 0.1.0 runs on 127.0.0.1:5225\nversion 0.2.0 runs on 127.0.0.1:5226";
     assert!(text.ends_with(expected), "{text}");
+}
+
+#[test]
+fn two_builds_of_one_version_are_told_apart_by_their_commits() {
+    let built = |number, commit: &str| {
+        let mut node = node(number, NodeRole::Follower);
+        node.status.as_mut().expect("there").commit = Some(commit.to_owned());
+        node
+    };
+    let text = shown(&[built(5, "aaa"), built(6, "bbb"), built(7, "aaa")]);
+    let expected = "\
+version 0.1.0 (aaa) runs on 127.0.0.1:5225, 127.0.0.1:5227
+version 0.1.0 (bbb) runs on 127.0.0.1:5226";
+    assert!(text.ends_with(expected), "{text}");
+    assert!(!shown(&[built(5, "aaa"), built(6, "aaa")]).contains("runs on"));
 }
 
 #[test]

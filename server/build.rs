@@ -20,16 +20,18 @@ fn main() {
         None if std::env::var("PROFILE").as_deref() == Ok("release") => commit(),
         None => None,
     };
+    let known = commit.as_deref().unwrap_or_default();
+    println!("cargo::rustc-env={COMMIT_VARIABLE}={known}");
     let commit = commit.unwrap_or_else(|| "unknown commit".to_owned());
     println!("cargo::rustc-env=TICKETING_BUILD={commit}, {target}");
 }
 
-/// The commit that is checked out in the repository whose root is this folder.
+/// The commit that is checked out in the repository whose root is the workspace.
 fn commit() -> Option<String> {
-    let here = std::env::var("CARGO_MANIFEST_DIR").ok()?;
+    let workspace = Path::new(&std::env::var("CARGO_MANIFEST_DIR").ok()?).join("..");
     // Sources that lie somewhere in another repository are none of its commits.
     let root = git(&["rev-parse", "--show-toplevel"])?;
-    if Path::new(&root).canonicalize().ok()? != Path::new(&here).canonicalize().ok()? {
+    if Path::new(&root).canonicalize().ok()? != workspace.canonicalize().ok()? {
         return None;
     }
     for name in ["HEAD", "logs/HEAD"] {
