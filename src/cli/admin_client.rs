@@ -18,6 +18,9 @@ use tokio::time::timeout;
 use super::environment::{file, secret, variable};
 use super::error::CliError;
 use super::exit::{EXIT_AUTH, EXIT_FAILURE, EXIT_UNAVAILABLE};
+use super::format::FormatArgs;
+pub(super) use super::format::OutputFormat;
+use crate::input::duration::{Unit, counter};
 use crate::input::value;
 
 /// Where the nodes of `ticketing dev` have their endpoints unless told otherwise.
@@ -54,25 +57,12 @@ pub(super) struct AdminArgs {
     /// itself in env TICKETING_ADMIN_TOKEN]
     #[arg(long, value_name = "FILE")]
     admin_token_file: Option<PathBuf>,
-    /// Timeout for each node, in milliseconds, 1 to 60000
+    /// Timeout for each node: milliseconds, or a duration up to 60s
     #[arg(long, value_name = "MS", default_value_t = TIMEOUT_MS_DEFAULT,
-          value_parser = clap::value_parser!(u64).range(1..=60_000))]
+          value_parser = counter(Unit::Milliseconds, 1..=60_000))]
     timeout_ms: u64,
-    /// Output format
-    #[arg(long, value_enum, ignore_case = true, default_value_t = OutputFormat::Table)]
-    output: OutputFormat,
-    /// Shorthand for --output json
-    #[arg(long, conflicts_with = "output")]
-    json: bool,
-}
-
-/// How an answer is printed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub(super) enum OutputFormat {
-    /// A table.
-    Table,
-    /// One JSON value.
-    Json,
+    #[command(flatten)]
+    format: FormatArgs,
 }
 
 /// A client of some nodes' endpoints.
@@ -85,11 +75,7 @@ pub(super) struct AdminClient {
 impl AdminArgs {
     /// Returns how the answer is printed.
     pub(super) fn output(&self) -> OutputFormat {
-        if self.json {
-            OutputFormat::Json
-        } else {
-            self.output
-        }
+        self.format.get()
     }
 
     /// Returns the client, or one line about the argument that is wrong.
@@ -153,8 +139,7 @@ impl AdminClient {
             admin: Vec::new(),
             admin_token_file: None,
             timeout_ms: TIMEOUT_MS_DEFAULT,
-            output: OutputFormat::Table,
-            json: false,
+            format: FormatArgs::default(),
         };
         (is_dev || variable(ADDRESSES_VARIABLE).is_some()).then(|| args.client())
     }

@@ -3,8 +3,8 @@
 use clap::Args;
 use serde::Serialize;
 
-use super::admin_client::OutputFormat;
 use super::error::CliError;
+use super::format::OutputFormat;
 
 /// The flag of every subcommand that changes a cluster.
 #[derive(Args, Clone, Debug)]

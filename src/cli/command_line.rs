@@ -178,7 +178,89 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
-    use crate::config::{check_variables, is_own_variable};
+    use crate::config::{SETTINGS, check_variables, is_own_variable};
+    use crate::input::duration::Unit;
+
+    /// Returns every subcommand that can be run, at any depth.
+    fn runnable_commands() -> Vec<clap::Command> {
+        let mut program = definition();
+        program.build();
+        let (mut left, mut found) = (vec![program], Vec::new());
+        while let Some(command) = left.pop() {
+            left.extend(command.get_subcommands().cloned());
+            if !command.is_subcommand_required_set() {
+                found.push(command);
+            }
+        }
+        found
+    }
+
+    fn accepts(argument: &clap::Arg, value: &str) -> bool {
+        let alone = clap::Arg::new("value").value_parser(argument.get_value_parser().clone());
+        let command = clap::Command::new("test").arg(alone);
+        command.try_get_matches_from(["test", value]).is_ok()
+    }
+
+    #[test]
+    fn every_command_with_a_result_takes_both_flags_for_json() {
+        let without_result = ["serve", "dev", "lock", "completions", "man"];
+        for command in runnable_commands() {
+            if without_result.contains(&command.get_name()) {
+                continue;
+            }
+            let flag = |name| {
+                command
+                    .get_arguments()
+                    .find(|it| it.get_long() == Some(name))
+            };
+            let (Some(output), Some(_)) = (flag("output"), flag("json")) else {
+                panic!("`{command}` must flatten `FormatArgs`");
+            };
+            for format in ["json", "text", "table"] {
+                assert!(accepts(output, format), "{command} --output {format}");
+            }
+        }
+    }
+
+    #[test]
+    fn every_flag_for_a_time_takes_units_and_bare_numbers() {
+        let time_words = [
+            "ms", "seconds", "minutes", "hours", "days", "timeout", "after", "since", "wait",
+            "lease", "hold", "interval",
+        ];
+        let mut checked = 0;
+        for command in runnable_commands() {
+            for argument in command.get_arguments() {
+                let flag = argument.get_long().unwrap_or_default();
+                let names = argument.get_value_names().unwrap_or_default();
+                if names
+                    .iter()
+                    .all(|name| Unit::of_placeholder(name).is_none())
+                {
+                    let is_time = flag.split('-').any(|word| time_words.contains(&word));
+                    let takes_number =
+                        argument.get_action().takes_values() && accepts(argument, "2");
+                    assert!(
+                        !(is_time && takes_number),
+                        "{command} --{flag} is no DURATION"
+                    );
+                } else if SETTINGS.iter().all(|setting| setting.flag != flag) {
+                    // Settings are parsed later, together with their variables.
+                    for (value, is_valid) in
+                        [("2", true), ("2s", true), ("2000ms", true), ("2x", false)]
+                    {
+                        assert_eq!(
+                            accepts(argument, value),
+                            is_valid,
+                            "{command} --{flag} {value}"
+                        );
+                    }
+                    checked += 1;
+                }
+            }
+        }
+        assert!(checked > 20, "only {checked} flags were found");
+    }
 
     fn said(arguments: &[&str]) -> String {
         let line = ["ticketing"].iter().chain(arguments);
@@ -221,7 +303,8 @@ mod tests {
         );
         assert_eq!(
             said(&["lock", "--kill-after", "soon", "job", "true"]),
-            "invalid value 'soon' for '--kill-after <SECONDS>': not a number of seconds"
+            "invalid value 'soon' for '--kill-after <DURATION>': expected seconds, or a duration \
+             such as 30s, 2m or 1h"
         );
         assert_eq!(
             said(&["release", "job", "-1"]),

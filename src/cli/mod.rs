@@ -22,6 +22,7 @@ mod diagnosis;
 mod environment;
 pub mod error;
 pub mod exit;
+mod format;
 pub mod locks;
 mod runtime;
 mod server_settings;

@@ -9,6 +9,7 @@
 //! value. They name a line but never quote it: the file may hold secrets.
 
 pub mod key;
+pub mod duration;
 pub mod pem;
 pub mod secrets;
 pub mod text;

@@ -9,12 +9,15 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
 use clap::Args;
+use serde_json::json;
 
 use crate::cli::admin_client;
 use crate::cli::error::CliError;
 use crate::cli::exit::EXIT_FAILURE;
+use crate::cli::format::FormatArgs;
 use crate::cli::runtime::block_on;
 use crate::config::{ADMIN_BIND, PORT, Setting, admin_address, from_environment};
+use crate::input::duration::{Unit, counter};
 use crate::input::text;
 
 /// The arguments of `health`.
@@ -30,10 +33,12 @@ pub struct HealthArgs {
     /// server
     #[arg(long, value_name = "HOST:PORT")]
     admin: Option<String>,
-    /// Timeout in milliseconds, 1 to 60000
+    /// Timeout: milliseconds, or a duration up to 60s
     #[arg(long, value_name = "MS", default_value_t = 2000,
-          value_parser = clap::value_parser!(u64).range(1..=60_000))]
+          value_parser = counter(Unit::Milliseconds, 1..=60_000))]
     timeout_ms: u64,
+    #[command(flatten)]
+    format: FormatArgs,
 }
 
 /// Asks, prints the answer, and fails with exit code 1 unless the node is healthy.
@@ -55,8 +60,12 @@ pub fn run(args: &HealthArgs) -> Result<(), CliError> {
         let answer = answer.map_err(|error| {
             CliError::failure(format!("the admin endpoint at {address}: {error}"))
         })?;
-        say!("{}", answer.text.trim_end());
-        match answer.status.is_success() {
+        let (is_healthy, detail) = (answer.status.is_success(), answer.text.trim_end());
+        match args.format.is_json() {
+            true => say!("{:#}", json!({"healthy": is_healthy, "detail": detail})),
+            false => say!("{detail}"),
+        }
+        match is_healthy {
             true => Ok(()),
             false => Err(CliError::silent(EXIT_FAILURE)),
         }

@@ -3,29 +3,33 @@
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
+use serde_json::json;
 
 use super::facts;
 use super::stopped_node::StoppedNode;
-use crate::cli::admin_client::OutputFormat;
 use crate::cli::change::ConfirmArgs;
 use crate::cli::environment::path_parser;
 use crate::cli::error::CliError;
+use crate::cli::format::FormatArgs;
 use crate::cli::runtime::block_on;
 
 /// The subcommands of `data`.
 #[derive(Subcommand, Debug)]
 pub enum DataCommand {
     /// Verify a data directory, and show its newest entry and token, the tail of its log included
-    Inspect {
-        /// The data directory
-        #[arg(value_parser = path_parser())]
-        dir: PathBuf,
-        /// Print one JSON object
-        #[arg(long)]
-        json: bool,
-    },
+    Inspect(InspectArgs),
     /// Allow a node to restart after it was stopped as an old copy or as diverged
     LiftVerdict(LiftVerdictArgs),
+}
+
+/// The arguments of `data inspect`.
+#[derive(Args, Debug)]
+pub struct InspectArgs {
+    /// The data directory
+    #[arg(value_parser = path_parser())]
+    dir: PathBuf,
+    #[command(flatten)]
+    format: FormatArgs,
 }
 
 /// The arguments of `data lift-verdict`.
@@ -36,12 +40,14 @@ pub struct LiftVerdictArgs {
     dir: PathBuf,
     #[command(flatten)]
     confirm: ConfirmArgs,
+    #[command(flatten)]
+    format: FormatArgs,
 }
 
 /// Runs one subcommand.
 pub fn run(command: &DataCommand) -> Result<(), CliError> {
     match command {
-        DataCommand::Inspect { dir, json } => block_on(inspect(dir, *json)),
+        DataCommand::Inspect(args) => block_on(inspect(&args.dir, args.format.is_json())),
         DataCommand::LiftVerdict(args) => block_on(lift_verdict(args)),
     }
 }
@@ -54,7 +60,11 @@ async fn open(dir: &Path) -> Result<StoppedNode, CliError> {
 async fn lift_verdict(args: &LiftVerdictArgs) -> Result<(), CliError> {
     let (node, dir) = (open(&args.dir).await?, args.dir.display());
     if node.verdicts.is_empty() {
-        say!("{dir} has no verdict");
+        let plan = format!("{dir} has no verdict");
+        match args.format.is_json() {
+            true => say!("{:#}", json!({"plan": plan, "done": false, "result": null})),
+            false => say!("{plan}"),
+        }
         return Ok(());
     }
     let mut plan = format!(
@@ -71,9 +81,7 @@ async fn lift_verdict(args: &LiftVerdictArgs) -> Result<(), CliError> {
         }
         Ok("the verdict is lifted: start the node".to_owned())
     };
-    args.confirm
-        .carry_out(OutputFormat::Table, &plan, lift)
-        .await
+    args.confirm.carry_out(args.format.get(), &plan, lift).await
 }
 
 async fn inspect(dir: &Path, json: bool) -> Result<(), CliError> {

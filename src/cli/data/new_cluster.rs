@@ -1,16 +1,18 @@
 //! The part that `recover` and `snapshot restore` share: one stopped node becomes a new cluster
 //! whose tokens are above those of the old one. [`raft::recovery`] has the argument.
 
+use clap::builder::TypedValueParser as _;
 use clap::{Args, value_parser};
 use engine::lock_table::{LockTable, TOKEN_FLOOR_MAX, TokenFloor};
 use wire::LEASE_SECONDS_MAX;
 
 use super::stopped_node::StoppedNode;
-use crate::cli::admin_client::OutputFormat;
 use crate::cli::change::ConfirmArgs;
 use crate::cli::error::CliError;
+use crate::cli::format::FormatArgs;
 use crate::cli::server_settings::ServerSettings;
 use crate::config::Cluster;
+use crate::input::duration::{Unit, counter};
 use crate::node::peer;
 
 /// The arguments that describe the new cluster.
@@ -26,15 +28,14 @@ pub(super) struct NewClusterArgs {
     tokens_from: Option<u64>,
     /// How long the new cluster waits before granting locks; must cover the longest remaining lease
     /// in the old one
-    #[arg(long, value_name = "SECONDS", default_value_t = LEASE_SECONDS_MAX,
+    #[arg(long, value_name = "DURATION", default_value_t = LEASE_SECONDS_MAX,
           num_args = 0..=1, default_missing_value = "250",
-          value_parser = value_parser!(u8).range(..=i64::from(LEASE_SECONDS_MAX)))]
+          value_parser = counter(Unit::Seconds, 0..=LEASE_SECONDS_MAX.into()).try_map(u8::try_from))]
     quarantine: u8,
     #[command(flatten)]
     confirm: ConfirmArgs,
-    /// Print one JSON object
-    #[arg(long)]
-    json: bool,
+    #[command(flatten)]
+    format: FormatArgs,
     #[command(flatten, next_help_heading = "Settings of the node, as for `serve`")]
     settings: ServerSettings,
 }
@@ -92,12 +93,9 @@ impl NewClusterArgs {
                  directories, and give each its vote with `ticketing members add`"
             ))
         };
-        let output = if self.json {
-            OutputFormat::Json
-        } else {
-            OutputFormat::Table
-        };
-        self.confirm.carry_out(output, &plan, change).await
+        self.confirm
+            .carry_out(self.format.get(), &plan, change)
+            .await
     }
 }
 

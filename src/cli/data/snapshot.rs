@@ -14,10 +14,11 @@ use raft::backup::Backup;
 use super::facts;
 use super::new_cluster::NewClusterArgs;
 use super::stopped_node::StoppedNode;
-use crate::cli::admin_client::{ANSWER_BYTES_MAX, AdminArgs, OutputFormat};
+use crate::cli::admin_client::{ANSWER_BYTES_MAX, AdminArgs};
 use crate::cli::answering_nodes::AnsweringNodes;
 use crate::cli::environment::path_parser;
 use crate::cli::error::CliError;
+use crate::cli::format::{FormatArgs, OutputFormat};
 use crate::cli::runtime::block_on;
 
 /// The last second of the year 9999, which is the last that can be printed.
@@ -32,14 +33,7 @@ pub enum SnapshotCommand {
     /// Save the token counter and the locks of a running cluster; needs the admin token
     Save(SaveArgs),
     /// Verify a backup and summarise its contents
-    Inspect {
-        /// The file, or - for standard input
-        #[arg(value_parser = path_parser())]
-        file: PathBuf,
-        /// Print one JSON object
-        #[arg(long)]
-        json: bool,
-    },
+    Inspect(InspectArgs),
     /// Create a new cluster from a backup, in the empty data directory of one stopped node
     Restore(RestoreArgs),
 }
@@ -52,6 +46,16 @@ pub struct SaveArgs {
     file: PathBuf,
     #[command(flatten)]
     admin: AdminArgs,
+}
+
+/// The arguments of `snapshot inspect`.
+#[derive(Args, Debug)]
+pub struct InspectArgs {
+    /// The file, or - for standard input
+    #[arg(value_parser = path_parser())]
+    file: PathBuf,
+    #[command(flatten)]
+    format: FormatArgs,
 }
 
 /// The arguments of `snapshot restore`.
@@ -68,7 +72,9 @@ pub struct RestoreArgs {
 pub fn run(command: &SnapshotCommand) -> Result<(), CliError> {
     match command {
         SnapshotCommand::Save(args) => block_on(save(args)),
-        SnapshotCommand::Inspect { file, json } => read(file).map(|backup| show(backup, *json)),
+        SnapshotCommand::Inspect(args) => {
+            read(&args.file).map(|backup| show(backup, args.format.is_json()))
+        }
         SnapshotCommand::Restore(args) => block_on(restore(args)),
     }
 }

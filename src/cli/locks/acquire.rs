@@ -19,6 +19,7 @@ use crate::cli::connect::ConnectArgs;
 use crate::cli::environment::path_parser;
 use crate::cli::error::CliError;
 use crate::cli::exit::{EXIT_SIGNAL, EXIT_UNAVAILABLE};
+use crate::cli::format::{Format, FormatArgs};
 use crate::cli::runtime::block_on;
 use crate::cli::signals::Signals;
 use crate::escape;
@@ -27,11 +28,16 @@ use crate::escape;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(super) enum GrantFormat {
     /// One name and value per line
+    #[value(alias = "table")]
     Text,
     /// One JSON object
     Json,
     /// Only the token, for scripts
     Token,
+}
+
+impl Format for GrantFormat {
+    const JSON: Self = Self::Json;
 }
 
 /// The arguments of `acquire`.
@@ -50,10 +56,8 @@ pub struct AcquireArgs {
     /// without an end. Repeating the command returns the same token. A name is not a secret
     #[arg(long, value_name = "NAME", conflicts_with_all = ["claim_file", "once"])]
     holder: Option<HolderName>,
-    /// Output format
-    #[arg(long, value_enum, ignore_case = true, value_name = "FORMAT",
-          default_value_t = GrantFormat::Text)]
-    output: GrantFormat,
+    #[command(flatten)]
+    format: FormatArgs<GrantFormat>,
     /// Write the secret for `renew` and `release` to this file, which only you can read
     #[arg(long, value_name = "FILE", value_parser = path_parser())]
     claim_file: Option<PathBuf>,
@@ -111,7 +115,7 @@ async fn acquire(args: &AcquireArgs) -> Result<(), CliError> {
                 ticket.token(),
                 Some(lease),
                 Some(ticket.remaining()),
-                args.output,
+                args.format.get(),
             )
         });
     match printed {
@@ -150,7 +154,7 @@ async fn acquire_sticky(
         grant.token,
         lease,
         grant.remaining,
-        args.output,
+        args.format.get(),
     )?)
 }
 

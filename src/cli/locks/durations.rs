@@ -7,6 +7,8 @@ use wire::LEASE_SECONDS_MAX;
 use wire::level3::STICKY_SECONDS_MAX;
 
 use crate::cli::error::CliError;
+use crate::input::duration::{self, Unit};
+use crate::input::text::clean;
 
 /// The longest lease of a lock without a name.
 pub(super) const SHORT_LEASE_MAX: Duration = Duration::from_secs(LEASE_SECONDS_MAX as u64);
@@ -17,15 +19,14 @@ const WHAT_LASTS_LONGER: &str = "a longer lock needs a name (`acquire --holder N
                                  process that renews it (`lock --renew`)";
 
 fn parse_whole(text: &str) -> Result<Duration, String> {
-    let plain = text.parse().ok().map(Duration::from_secs);
-    let duration = plain.or_else(|| humantime::parse_duration(text).ok());
+    let duration = duration::parse(text, Unit::Seconds).ok();
     let whole = duration.filter(|duration| duration.subsec_nanos() == 0);
     whole.ok_or_else(|| EXPECTED.to_owned())
 }
 
 /// Parses a duration of any length, or `forever`.
 pub(super) fn parse_wait(text: &str) -> Result<Duration, String> {
-    if text.eq_ignore_ascii_case("forever") {
+    if clean(text).eq_ignore_ascii_case("forever") {
         return Ok(FOREVER);
     }
     parse_whole(text).map_err(|expected| format!("{expected}, or `forever`"))

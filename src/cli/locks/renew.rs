@@ -16,6 +16,7 @@ use crate::cli::diagnosis::diagnose;
 use crate::cli::environment::path_parser;
 use crate::cli::error::CliError;
 use crate::cli::exit::{EXIT_AUTH, EXIT_NOT_CURRENT};
+use crate::cli::format::FormatArgs;
 use crate::cli::runtime::block_on;
 
 /// The shortest lease of a renewal with a claim that names none.
@@ -38,10 +39,8 @@ pub struct RenewArgs {
     /// needs --holder [default: the lease given to `acquire`; with --claim-file at least 30]
     #[arg(long, value_name = "DURATION", value_parser = parse_sticky_lease)]
     lease: Option<Duration>,
-    /// Output format
-    #[arg(long, value_enum, ignore_case = true, value_name = "FORMAT",
-          default_value_t = GrantFormat::Text)]
-    output: GrantFormat,
+    #[command(flatten)]
+    format: FormatArgs<GrantFormat>,
     /// The lock's name
     key: String,
     /// The grant's fencing token
@@ -71,7 +70,7 @@ async fn renew_sticky(args: &RenewArgs, holder: &str) -> Result<(), CliError> {
                 grant.token,
                 lease,
                 grant.remaining,
-                args.output,
+                args.format.get(),
             )?)
         }
         Err(Error::LockLost) => Err(CliError::new(
@@ -100,7 +99,7 @@ async fn renew(args: &RenewArgs, file: &Path, token: Token) -> Result<(), CliErr
             token,
             Some(lease),
             Some(left),
-            args.output,
+            args.format.get(),
         )?),
         Err(Error::LockLost) => Err(CliError::new(
             EXIT_NOT_CURRENT,

@@ -9,6 +9,7 @@ use super::holder::describe_holders;
 use crate::cli::connect::ConnectArgs;
 use crate::cli::diagnosis::diagnose;
 use crate::cli::error::CliError;
+use crate::cli::format::FormatArgs;
 use crate::cli::runtime::block_on;
 use crate::escape;
 
@@ -18,9 +19,8 @@ use crate::escape;
 pub struct WatchArgs {
     #[command(flatten)]
     connect: ConnectArgs,
-    /// Print one JSON object for each change
-    #[arg(long)]
-    json: bool,
+    #[command(flatten)]
+    format: FormatArgs,
     /// Print the current holders and exit
     #[arg(long)]
     once: bool,
@@ -68,7 +68,7 @@ async fn follow(args: &WatchArgs, client: &Client) -> Result<Option<io::Error>, 
 }
 
 fn line(args: &WatchArgs, holders: &[Holder]) -> String {
-    if !args.json {
+    if !args.format.is_json() {
         return describe_holders(&args.key, holders, holders.len());
     }
     let object = |holder: &Holder| json!({"token": holder.token, "label": holder.label});

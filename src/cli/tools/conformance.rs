@@ -8,6 +8,7 @@ use serde_json::json;
 use crate::cli::connect::ConnectArgs;
 use crate::cli::error::{CliError, exit_with};
 use crate::cli::exit::EXIT_FAILURE;
+use crate::cli::format::FormatArgs;
 use crate::cli::runtime::block_on;
 use crate::conformance::result::{CaseResult, Verdict, level_of};
 use crate::conformance::{client, server};
@@ -50,6 +51,9 @@ struct ServerArgs {
 
 /// The cases that are run, and the form of their results.
 #[derive(clap::Args, Clone, Debug)]
+#[command(mut_arg("json", |json| json.help(
+    "Print one JSON object for each case: case, result (passed, failed or not_run), why, seen"
+)))]
 struct Selection {
     /// Run only this case; can be repeated
     #[arg(long = "case", value_name = "NAME")]
@@ -59,9 +63,8 @@ struct Selection {
     #[arg(long, value_name = "LEVEL", default_value_t = 2,
           value_parser = clap::value_parser!(u8).range(1..=3))]
     level: u8,
-    /// Print one JSON object for each case: case, result (passed, failed or not_run), why, seen
-    #[arg(long)]
-    json: bool,
+    #[command(flatten)]
+    format: FormatArgs,
     /// Count a case that cannot be run as failed
     #[arg(long)]
     strict: bool,
@@ -142,7 +145,7 @@ impl Selection {
             return Ok(Some(chosen.map(|(case, _, _)| case).collect()));
         }
         for (_, name, duty) in chosen {
-            if self.json {
+            if self.format.is_json() {
                 say!("{}", json!({ "case": name, "duty": duty }));
             } else {
                 say!("{name:34} {duty}");
@@ -163,7 +166,7 @@ struct Results {
 impl Results {
     fn new(selection: &Selection) -> Self {
         Self {
-            as_json: selection.json,
+            as_json: selection.format.is_json(),
             is_strict: selection.strict,
             count: 0,
             failed: 0,

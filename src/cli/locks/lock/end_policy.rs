@@ -11,6 +11,7 @@ use std::time::Duration;
 use wire::LEASE_SECONDS_MAX;
 
 use crate::cli::error::CliError;
+use crate::input::duration::{self, Unit};
 
 /// How long killed processes may take to be gone. They free their memory first, and on a busy
 /// machine they are not scheduled at once.
@@ -156,23 +157,18 @@ fn seconds(time: Duration) -> String {
     format!("{} s", time.as_secs_f64())
 }
 
-/// Parses a flag's number of seconds, fractions allowed.
+/// Parses a duration that has to fit into a lease.
 pub(super) fn parse_seconds(text: &str) -> Result<Duration, String> {
-    let seconds: f64 = text.parse().map_err(|_| "not a number of seconds")?;
-    if !(0.0..=f64::from(LEASE_SECONDS_MAX)).contains(&seconds) {
-        return Err(format!("it must be 0 to {LEASE_SECONDS_MAX}"));
+    let duration = parse_max_hold(text)?;
+    if duration > Duration::from_secs(LEASE_SECONDS_MAX.into()) {
+        return Err(format!("it must be 0 to {LEASE_SECONDS_MAX} seconds"));
     }
-    Duration::try_from_secs_f64(seconds).map_err(|error| error.to_string())
+    Ok(duration)
 }
 
-/// Parses a number of seconds, or a duration with units.
+/// Parses a duration of any length.
 pub(super) fn parse_max_hold(text: &str) -> Result<Duration, String> {
-    let plain = text
-        .parse()
-        .ok()
-        .and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
-    let duration = plain.or_else(|| humantime::parse_duration(text).ok());
-    duration.ok_or_else(|| "expected a number of seconds, or a duration such as 10m or 2h".into())
+    duration::parse(text, Unit::Seconds)
 }
 
 #[cfg(test)]
@@ -292,8 +288,9 @@ mod tests {
     fn seconds_are_read_with_fractions_and_within_bounds() {
         assert_eq!(parse_seconds("0"), Ok(ms(0)));
         assert_eq!(parse_seconds("0.25"), Ok(ms(250)));
+        assert_eq!(parse_seconds("2m"), Ok(ms(120_000)));
         assert_eq!(parse_seconds("250"), Ok(ms(250_000)));
-        for wrong in ["", "soon", "-1", "250.001", "inf", "NaN", "1e300", "5s"] {
+        for wrong in ["", "soon", "-1", "250.001", "inf", "NaN", "1e300", "5m"] {
             assert!(parse_seconds(wrong).is_err(), "{wrong:?}");
         }
     }

@@ -70,14 +70,14 @@ pub struct LockArgs {
     /// Another lock to hold as well, up to 16 in all; the order does not matter
     #[arg(long, value_name = "KEY")]
     also: Vec<String>,
-    /// Minimum time to hold the lock, in seconds, even if the command exits sooner. This keeps a
+    /// Minimum time to hold the lock, even if the command exits sooner. This keeps a
     /// host with a slow clock from running the same job again
-    #[arg(long, value_name = "SECONDS", value_parser = parse_seconds)]
+    #[arg(long, value_name = "DURATION", value_parser = parse_seconds)]
     hold_at_least: Option<Duration>,
-    /// Minimum time that the command needs, in seconds. If less of the lease remains, the lock is
+    /// Minimum time that the command needs. If less of the lease remains, the lock is
     /// released and the command does not start [default: half of the lease that remains after the
     /// time to stop the command]
-    #[arg(long, value_name = "SECONDS", value_parser = parse_seconds)]
+    #[arg(long, value_name = "DURATION", value_parser = parse_seconds)]
     work_budget: Option<Duration>,
     /// The lock's name
     key: String,
@@ -96,9 +96,9 @@ pub(super) struct StopArgs {
     #[arg(long, value_enum, ignore_case = true, value_name = "WHAT",
           default_value_t = OnLeaseEnd::Term)]
     on_lease_end: OnLeaseEnd,
-    /// Grace period between TERM and KILL, in seconds [default: 5, or a fifth of the lease if that
+    /// Grace period between TERM and KILL [default: 5s, or a fifth of the lease if that
     /// is less]
-    #[arg(long, value_name = "SECONDS", value_parser = parse_seconds)]
+    #[arg(long, value_name = "DURATION", value_parser = parse_seconds)]
     kill_after: Option<Duration>,
 }
 

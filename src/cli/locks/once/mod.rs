@@ -22,6 +22,7 @@ use crate::cli::connect::ConnectArgs;
 use crate::cli::diagnosis::diagnose;
 use crate::cli::error::{CliError, exit_with};
 use crate::cli::exit::{EXIT_LEASE_OVER, EXIT_LOCK_LOST, EXIT_SIGNAL, signal_code};
+use crate::cli::format::FormatArgs;
 use crate::cli::runtime::block_on;
 
 /// The arguments of `once`.
@@ -31,6 +32,8 @@ use crate::cli::runtime::block_on;
 #[command(mut_arg("command", |command| {
     command.required(false).required_unless_present("operator").conflicts_with("operator")
 }))]
+#[command(mut_arg("output", |output| output.requires("show").help("Output format of --show")))]
+#[command(mut_arg("json", |json| json.requires("show")))]
 pub struct OnceArgs {
     #[command(flatten)]
     connect: ConnectArgs,
@@ -64,6 +67,8 @@ pub struct OnceArgs {
     /// the admin endpoints in TICKETING_ADMIN_ADDRS
     #[arg(long)]
     show: bool,
+    #[command(flatten)]
+    format: FormatArgs,
     /// Delete the run's record, so that the next caller runs the command again
     #[arg(long)]
     forget: bool,
@@ -105,11 +110,11 @@ impl OnceArgs {
 /// Runs the command unless the run has a record, or shows or deletes records.
 pub fn run(args: &OnceArgs) -> Result<(), CliError> {
     let Some(run) = args.named_run() else {
-        return block_on(records::show_all(&args.connect, &args.key));
+        return block_on(records::show_all(&args.connect, &args.key, args.format));
     };
     let record = run.record_key(&args.key).map_err(CliError::usage)?;
     if args.show {
-        block_on(records::show(&args.connect, &record))
+        block_on(records::show(&args.connect, &record, args.format))
     } else if args.forget {
         block_on(records::forget(&args.connect, &record))
     } else {

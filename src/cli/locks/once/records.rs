@@ -1,6 +1,7 @@
 //! `ticketing once --show` and `--forget`: the records of runs, for operators.
 
 use client::{Client, Error, Key, ReleaseOutcome};
+use serde_json::json;
 use wire::level3::RECORD_HOLDER;
 
 use crate::admin::LOCKS_MAX;
@@ -10,16 +11,25 @@ use crate::cli::connect::ConnectArgs;
 use crate::cli::diagnosis::diagnose;
 use crate::cli::error::CliError;
 use crate::cli::exit::EXIT_NOT_CURRENT;
+use crate::cli::format::FormatArgs;
 use crate::cli::locks::list::list;
 use crate::cli::text_table::{Align, TextTable, elapsed, grouped};
 
 /// Prints one record: its key, who ran the job, and how that ended.
-pub(super) async fn show(connect: &ConnectArgs, record: &Key) -> Result<(), CliError> {
+pub(super) async fn show(
+    connect: &ConnectArgs,
+    record: &Key,
+    format: FormatArgs,
+) -> Result<(), CliError> {
     let client = connect.client()?;
     match client.holders(record).await {
         Ok(holders) => {
             let holder = holders.first().ok_or_else(|| missing(record.as_str()))?;
-            say!("{} {}", record.as_str(), holder.label.as_str());
+            let (key, label) = (record.as_str(), holder.label.as_str());
+            match format.is_json() {
+                true => say!("{:#}", json!({"key": key, "label": label})),
+                false => say!("{key} {label}"),
+            }
             Ok(())
         }
         Err(error) => Err(diagnose(connect, &client, &error)
@@ -29,7 +39,11 @@ pub(super) async fn show(connect: &ConnectArgs, record: &Key) -> Result<(), CliE
 }
 
 /// Prints all records of a job, the oldest first. Only the admin endpoint can list keys.
-pub(super) async fn show_all(connect: &ConnectArgs, key: &str) -> Result<(), CliError> {
+pub(super) async fn show_all(
+    connect: &ConnectArgs,
+    key: &str,
+    format: FormatArgs,
+) -> Result<(), CliError> {
     Key::try_from(key).map_err(CliError::usage)?;
     let admin = AdminClient::from_environment(connect.is_dev()).ok_or_else(|| {
         CliError::usage("to list all records, set TICKETING_ADMIN_ADDRS; or pass --per or --id")
@@ -44,6 +58,18 @@ pub(super) async fn show_all(connect: &ConnectArgs, key: &str) -> Result<(), Cli
     found.locks.sort_by_key(|lock| lock.token);
     if found.locks.is_empty() {
         return Err(missing(key));
+    }
+    if format.is_json() {
+        let records = Vec::from_iter(found.locks.iter().map(|lock| {
+            json!({
+                "key": lock.key,
+                "label": lock.terms.label,
+                "age_ms": lock.held_ms,
+                "remaining_ms": lock.remaining_ms,
+            })
+        }));
+        say!("{:#}", json!({"records": records, "more": found.more}));
+        return Ok(());
     }
     let mut table = TextTable::new([
         ("RUN", Align::Left),

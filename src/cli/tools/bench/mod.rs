@@ -18,7 +18,9 @@ use crate::cli::connect::ConnectArgs;
 use crate::cli::diagnosis::diagnose;
 use crate::cli::error::{CliError, exit_with};
 use crate::cli::exit::EXIT_FAILURE;
+use crate::cli::format::FormatArgs;
 use crate::cli::runtime::block_on;
+use crate::input::duration::{Unit, counter};
 use report::BenchReport;
 use workload::Workload;
 
@@ -39,9 +41,9 @@ pub struct BenchArgs {
     /// Number of connections to each node, shared by the tasks
     #[arg(long, default_value_t = 1, value_parser = value_parser!(u16).range(1..=8192))]
     connections: u16,
-    /// How long each lock is held, in milliseconds
+    /// How long each lock is held: milliseconds, or a duration up to 10s
     #[arg(long, value_name = "MS", default_value_t = 0,
-          value_parser = value_parser!(u64).range(..=10_000))]
+          value_parser = counter(Unit::Milliseconds, 0..=10_000))]
     hold_ms: u64,
     /// Percentage of acquires that try once instead of waiting
     #[arg(long, value_name = "PERCENT", default_value_t = 0,
@@ -51,16 +53,18 @@ pub struct BenchArgs {
     #[arg(long, default_value_t = 40_000,
           value_parser = value_parser!(u32).range(1..=i64::from(OPERATIONS_MAX)))]
     operations: u32,
-    /// Run for this many seconds instead of a fixed number of operations
-    #[arg(long, conflicts_with = "operations", value_parser = value_parser!(u64).range(1..))]
+    /// Run for this long instead of a fixed number of operations
+    #[arg(long, value_name = "DURATION", conflicts_with = "operations",
+          value_parser = counter(Unit::Seconds, 1..=u64::MAX))]
     seconds: Option<u64>,
     /// Warm-up time before measuring
-    #[arg(long, value_name = "SECONDS", default_value_t = 0)]
+    #[arg(long, value_name = "DURATION", default_value_t = 0,
+          value_parser = counter(Unit::Seconds, 0..=u64::MAX))]
     warm_up: u64,
-    /// The lease of each lock, in seconds
-    #[arg(long, value_name = "SECONDS", default_value_t = 30,
-          value_parser = value_parser!(u8).range(2..=i64::from(wire::LEASE_SECONDS_MAX)))]
-    lease: u8,
+    /// The lease of each lock
+    #[arg(long, value_name = "DURATION", default_value_t = 30,
+          value_parser = counter(Unit::Seconds, 2..=wire::LEASE_SECONDS_MAX.into()))]
+    lease: u64,
     /// The length of each holder's label
     #[arg(long, value_name = "BYTES", default_value_t = 0,
           value_parser = value_parser!(u8).range(..=LABEL_BYTES_MAX as i64))]
@@ -68,9 +72,8 @@ pub struct BenchArgs {
     /// Hold all keys for --seconds and renew each at a third of its lease, instead of taking turns
     #[arg(long, requires = "seconds", conflicts_with_all = ["hold_ms", "tries"])]
     renew: bool,
-    /// Print one JSON object
-    #[arg(long)]
-    json: bool,
+    #[command(flatten)]
+    format: FormatArgs,
 }
 
 /// Runs the workload and prints what it measured.
@@ -85,7 +88,7 @@ async fn bench(args: &BenchArgs) -> Result<(), CliError> {
         None => (args.operations, Duration::MAX),
     };
     let hold = Duration::from_millis(args.hold_ms);
-    let lease = Duration::from_secs(args.lease.into());
+    let lease = Duration::from_secs(args.lease);
     let workload = Workload::new(args.keys, operations, args.tries, hold);
     let workload = Arc::new(workload.with_terms(lease, args.label_bytes.into()));
     let mut clients = Vec::new();
@@ -107,7 +110,7 @@ async fn bench(args: &BenchArgs) -> Result<(), CliError> {
     let started = Instant::now();
     let results = workload.run(tasks(), operations, time).await;
     let report = BenchReport::new(&results, started.elapsed(), workload.violations());
-    if args.json {
+    if args.format.is_json() {
         say!("{}", serde_json::to_string_pretty(&report)?);
     } else {
         report.print(&format!("{} keys, {} tasks", args.keys, args.tasks));
@@ -128,7 +131,7 @@ async fn hold_and_renew(
         Ok(report) => report,
         Err(error) => return Err(diagnose(&args.connect, &clients[0], &error).await),
     };
-    if args.json {
+    if args.format.is_json() {
         say!("{}", serde_json::to_string_pretty(&report)?);
     } else {
         report.print();
