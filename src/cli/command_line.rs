@@ -203,7 +203,7 @@ mod tests {
 
     #[test]
     fn every_command_with_a_result_takes_both_flags_for_json() {
-        let without_result = ["serve", "dev", "lock", "completions", "man"];
+        let without_result = ["serve", "dev", "init", "lock", "completions", "man"];
         for command in runnable_commands() {
             if without_result.contains(&command.get_name()) {
                 continue;

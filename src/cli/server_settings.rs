@@ -12,7 +12,7 @@ use crate::logging::LogFilter;
 
 /// The flags of the settings, made from their table.
 #[derive(Debug)]
-pub struct ServerSettings {
+pub(super) struct ServerSettings {
     flags: Vec<(&'static str, String)>,
 }
 

@@ -14,6 +14,7 @@ use support::reloadable::Reloadable;
 use support::secret::Secret;
 
 use super::settings::{ALLOW_READABLE_SECRETS, PREFIX, SETTINGS, Setting, SettingValue};
+use crate::input::duration::{self, Unit};
 use crate::input::secrets::{self, WrittenSecret};
 use crate::input::{text, value};
 use crate::reload::{CertificateEnd, Loaded, WatchedFiles};
@@ -178,10 +179,17 @@ impl<'a> Reader<'a> {
 
     /// A number within the bounds of its row, which must fit the type.
     pub(super) fn number<T: TryFrom<u64>>(&self, setting: &Setting) -> Result<T, ConfigError> {
-        let SettingValue::Number(_, bounds) = &setting.value else {
+        let SettingValue::Number(placeholder, bounds) = &setting.value else {
             panic!("{} is no number", setting.flag);
         };
-        let number = self.text(setting).parse::<u64>().ok();
+        let text = self.text(setting);
+        let number = match Unit::of_placeholder(placeholder) {
+            Some(unit) if text.parse::<u64>().is_err() => {
+                let count = duration::count(&text, unit, bounds);
+                Some(count.map_err(|fault| self.refuse(setting, format_args!("{fault}")))?)
+            }
+            _ => text.parse::<u64>().ok(),
+        };
         let number = number.filter(|number| bounds.contains(number));
         number
             .and_then(|number| T::try_from(number).ok())

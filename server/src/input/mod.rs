@@ -8,8 +8,8 @@
 //! Errors and warnings are half a sentence, which the caller puts behind the setting's name and
 //! value. They name a line but never quote it: the file may hold secrets.
 
-pub mod key;
 pub mod duration;
+pub mod key;
 pub mod pem;
 pub mod secrets;
 pub mod text;

@@ -61,7 +61,10 @@ fn to_json(resolved: &Result<Config, ConfigError>, shown: Option<&[ShownSetting]
         "warnings": config.map_or(&[][..], |config| &config.warnings),
     });
     if let Some(settings) = shown {
-        let row = |shown: &ShownSetting| json!({"flag": shown.setting.flag, "from": origin(shown), "value": shown.value});
+        let row = |shown: &ShownSetting| {
+            let (flag, from) = (shown.setting.flag, origin(shown));
+            json!({"flag": flag, "from": from, "value": shown.value})
+        };
         object["settings"] = settings.iter().map(row).collect();
     }
     object

@@ -14,7 +14,9 @@ use wire::level3::HolderName;
 
 use super::claim_file::ClaimFile;
 use super::durations::{check_short_lease, parse_sticky_lease};
-use super::lock_request::{LockRequest, LockRequestArgs, Renewal, WaitStyle, parse_keys};
+use super::lock_request::{
+    LockRequest, LockRequestArgs, Renewal, WaitStyle, check_visible, parse_keys,
+};
 use crate::cli::connect::ConnectArgs;
 use crate::cli::environment::path_parser;
 use crate::cli::error::CliError;
@@ -72,8 +74,9 @@ pub fn run(args: &AcquireArgs) -> Result<(), CliError> {
 
 async fn acquire(args: &AcquireArgs) -> Result<(), CliError> {
     let keys = parse_keys(&args.key, &[])?;
-    if args.holder.is_none() {
-        check_short_lease(args.request.lease())?;
+    match &args.holder {
+        Some(holder) => check_visible("--holder", holder.as_str())?,
+        None => check_short_lease(args.request.lease())?,
     }
     let client = args.connect.client()?;
     let claim_file = args

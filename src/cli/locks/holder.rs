@@ -1,11 +1,14 @@
 //! Holders in words: the label that a command gives itself, and the lines that tell a waiting
-//! `lock` or `acquire` for whom it waits.
+//! `lock` or `acquire` for whom it waits, or waited in vain.
 //!
 //! The lookup runs beside the wait and changes nothing about it. An admin endpoint knows more, so
 //! it is asked first if one is known. Otherwise the client port answers.
 
+use std::time::Duration;
+
 use client::{Client, Holder, Key, Label};
 use rustix::process::getuid;
+use tokio::time::timeout;
 use wire::level2::LABEL_BYTES_MAX;
 
 use super::inspect::{describe, find};
@@ -16,6 +19,9 @@ use crate::cli::error::CliError;
 
 /// The maximum number of holders that a waiting command names.
 const NAMED_MAX: usize = 3;
+
+/// How long a command that has failed may spend on finding out why.
+const EXPLAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Returns `USER@HOST pid N`.
 pub(super) fn default_label(pid: u32) -> Label {
@@ -84,6 +90,48 @@ pub(super) async fn lines(
         }
     }
     lines
+}
+
+/// Returns who holds `keys` after a wait for them has timed out, as the end of a sentence. Keys
+/// that the caller may not read, or that take too long to look up, are left out.
+pub(super) async fn explain_refusal(
+    client: &Client,
+    keys: &[Key],
+    own: &Label,
+    permits: Option<u16>,
+) -> String {
+    let mut text = String::new();
+    let look_up = async {
+        for key in keys {
+            let mut holders = client.holders(key).await.unwrap_or_default();
+            holders.retain(|holder| keys.len() == 1 || holder.label != *own);
+            if holders.is_empty() {
+                continue;
+            }
+            text += &format!("; {}", describe_holders(key.as_str(), &holders, NAMED_MAX));
+            // With several keys it is unknown which one was refused.
+            if let Some(permits) = permits.filter(|_| keys.len() == 1) {
+                text += &disagreement(holders.len(), permits.into());
+            }
+        }
+    };
+    let _ = timeout(EXPLAIN_TIMEOUT, look_up).await;
+    text
+}
+
+/// Infers a disagreement from the number of holders, because a watch does not report their limits.
+fn disagreement(holders: usize, permits: usize) -> String {
+    let disagree = "disagree about the number of permits, and the smallest applies";
+    if holders > permits {
+        format!("; that is more than --permits {permits}: the callers {disagree}")
+    } else if holders < permits {
+        format!(
+            "; that is fewer than --permits {permits}: unless one has just left, the callers \
+             {disagree}"
+        )
+    } else {
+        String::new()
+    }
 }
 
 async fn from_admin(connect: &ConnectArgs, key: &str) -> Result<Option<String>, CliError> {

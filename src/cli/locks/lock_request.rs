@@ -350,7 +350,11 @@ impl LockRequest<'_> {
         }
         let reason = diagnose(self.connect, self.client, error).await;
         let cause = match (error, failed.busy_cause) {
-            (Error::Timeout, _) => ", and others held it".to_owned(),
+            (Error::Timeout, _) => {
+                let (keys, permits) = (self.keys, self.flags.permits);
+                let held = holder::explain_refusal(self.client, keys, &self.label, permits).await;
+                format!(", and others held it{held}")
+            }
             (Error::Busy, Some(cause)) => format!(": {cause}"),
             (Error::Busy, None) => ", or this identity may not have it".to_owned(),
             (Error::Forbidden, _) if self.flags.lease() > SHORT_LEASE_MAX => {
@@ -376,6 +380,13 @@ impl LockRequest<'_> {
     }
 }
 
+/// Refuses a name that looks like another one, and would silently be a second lock. Only acquires
+/// check this, so that a lock under such a name can still be inspected and released.
+pub(super) fn check_visible(what: &str, name: &str) -> Result<(), CliError> {
+    crate::input::key::check_visible(name)
+        .map_err(|fault| CliError::usage(format!("{what} is {name:?}: {fault}")))
+}
+
 /// Returns `key` and `others` in the order given. One that is named twice is acquired once.
 pub(super) fn parse_keys(key: &str, others: &[String]) -> Result<Vec<Key>, CliError> {
     if others.len() >= KEYS_MAX {
@@ -384,8 +395,10 @@ pub(super) fn parse_keys(key: &str, others: &[String]) -> Result<Vec<Key>, CliEr
             others.len()
         )));
     }
+    check_visible("the key", key)?;
     let mut keys = vec![Key::try_from(key).map_err(CliError::usage)?];
     for other in others {
+        check_visible("--also", other)?;
         keys.push(
             Key::try_from(other)
                 .map_err(|error| CliError::usage(format!("--also is {other:?}: {error}")))?,

@@ -8,7 +8,7 @@ use ::client::Client;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use super::{Running, client, code, code_of, lock};
+use super::{Running, client, code, code_of, lock, ran};
 use crate::harness::process::{binary, output};
 use crate::harness::{PATIENCE, SETTLE, Server};
 
@@ -39,6 +39,29 @@ fn readers_and_permits_share_a_key_up_to_their_limit() {
     ] {
         let rest = [wrong, &["job", "--", "true"]].concat();
         assert_eq!(code_of(lock(&server.address, &rest)), code::USAGE);
+    }
+}
+
+#[test]
+fn a_refusal_names_the_holder_and_a_disagreement_about_permits() {
+    let server = Server::single(&[]);
+    let held = "--lease 250 --permits 1 --label first job";
+    assert_eq!(ran("acquire", &server.address, held).0, 0);
+    for (subcommand, words, disagrees) in [
+        ("acquire", "--wait 0 job", false),
+        ("acquire", "--wait 0 --holder me job", false),
+        ("lock", "--wait 0 free --also job true", false),
+        ("once", "--wait 0 --id 1 job true", false),
+        ("acquire", "--wait 0 --permits 1 job", false),
+        ("acquire", "--wait 0 --permits 3 job", true),
+    ] {
+        let (code, _, said) = ran(subcommand, &server.address, words);
+        assert_eq!(code, code::NOT_ACQUIRED, "{said}");
+        assert!(
+            said.contains(r#""job" is held under token 1 by "first""#),
+            "{said}"
+        );
+        assert_eq!(said.contains("number of permits"), disagrees, "{said}");
     }
 }
 

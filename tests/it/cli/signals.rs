@@ -5,7 +5,7 @@ use std::net::{Shutdown, TcpListener, TcpStream};
 
 use rustix::process::{Pid, Signal, getpgid};
 
-use super::{A_MOMENT, Running, lock, send};
+use super::{A_MOMENT, Running, client, code, lock, send};
 use crate::harness::process::detached_shell;
 use crate::harness::{Frame, PATIENCE, Raw, Server, acquire, release};
 
@@ -68,6 +68,31 @@ fn they_reach_all_of_the_command_once_and_the_lock_is_given_back() {
         assert_eq!(running.count(&format!("command {name}")), 1, "{name}");
     }
     other.ask(acquire("job", 0, 30, 1)).token();
+}
+
+#[test]
+fn a_chosen_signal_replaces_term_also_at_the_end_of_the_lease() {
+    let server = Server::single(&[]);
+    let script = listener("command");
+    let rest = ["--signal", "usr2", "--id", "1", "job", "sh", "-c", &script];
+    let mut running = Running::start(client("once", &server.address, &rest));
+    running.said("command ready");
+    running.process.signal(Signal::TERM);
+    assert_eq!((running.code(), running.count("command TERM")), (9, 0));
+
+    let flags = [
+        "--signal=USR2",
+        "--max-hold=1m",
+        "--lease=2m",
+        "--kill-after=55s",
+    ];
+    let rest = [&flags[..], &["job", "sh", "-c", &script]].concat();
+    let mut running = Running::start(lock(&server.address, &rest));
+    assert_eq!(running.code(), code::LEASE_OVER);
+    assert_eq!(
+        (running.count("command USR2"), running.count("command TERM")),
+        (1, 0)
+    );
 }
 
 #[test]

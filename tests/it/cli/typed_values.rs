@@ -1,8 +1,10 @@
 //! Settings and flags as people type them, and as env files and Kubernetes pass them.
 
-use super::code;
+use ticketing::config::SETTINGS;
+
+use super::{client, code, ran, result_of};
 use crate::harness::process::{binary, detached, output};
-use crate::harness::{SETTLE, Server};
+use crate::harness::{Raw, SETTLE, Server, acquire};
 
 const NODE: [(&str, &str); 6] = [
     ("SOCKET_BIND", "0.0.0.0"),
@@ -116,5 +118,75 @@ fn the_command_line_reads_values_as_a_server_does() {
             String::from_utf8_lossy(&said.stderr).contains("`~`"),
             "{said:?}"
         );
+    }
+}
+
+#[test]
+fn every_setting_for_a_time_takes_units() {
+    for setting in SETTINGS {
+        let (bare, with_unit) = match setting.placeholder() {
+            "MS" if setting.flag.contains("heartbeat") => ("100", "0.1s"),
+            "MS" => ("2000", "2s"),
+            "SECONDS" => ("120", "2m"),
+            "MINUTES" => ("120", "2h"),
+            _ => continue,
+        };
+        let expected = check(&[(setting.env, bare)]);
+        assert_eq!(expected.0, 0, "{}: {expected:?}", setting.env);
+        assert_eq!(check(&[(setting.env, with_unit)]), expected);
+    }
+}
+
+#[test]
+fn a_name_with_an_invisible_character_is_not_acquired_but_can_be_released() {
+    let server = Server::single(&[]);
+    for (name, character) in [("\u{feff}job", "U+FEFF"), ("job\t", "U+0009")] {
+        for (subcommand, rest) in [
+            ("acquire", &[name][..]),
+            ("acquire", &["--holder", name, "job"]),
+            ("lock", &[name, "true"]),
+            ("lock", &["--also", name, "job", "true"]),
+            ("once", &["--per", "1d", name, "true"]),
+            ("once", &["--id", name, "job", "true"]),
+        ] {
+            let (code, _, said) = result_of(client(subcommand, &server.address, rest));
+            assert!(
+                code == code::USAGE && said.contains(character),
+                "{rest:?}: {said}"
+            );
+        }
+        let token = Raw::connect(&server.address)
+            .ask(acquire(name, 0, 250, 1))
+            .token();
+        let release = client("release", &server.address, &[name, &token.to_string()]);
+        assert_eq!(result_of(release).0, 0);
+    }
+}
+
+#[test]
+fn both_flags_for_json_give_json() {
+    let server = Server::single(&[]);
+    assert_eq!(ran("once", &server.address, "--id 1 job true").0, 0);
+    for flag in ["--json", "--output=json"] {
+        for words in [
+            "acquire --shared key",
+            "watch --once key",
+            "once --show --id 1 job",
+            "once --show job",
+            "config check",
+            "config show",
+            &format!("health --admin {}", server.admin),
+        ] {
+            let mut command = detached();
+            command.args(words.split(' ')).arg(flag);
+            command.env("TICKETING_ADDRS", &server.address);
+            command.env("TICKETING_ADMIN_ADDRS", &server.admin);
+            let (code, printed, said) = result_of(command);
+            let parsed = serde_json::from_str::<serde_json::Value>(&printed);
+            assert!(
+                code == 0 && parsed.is_ok(),
+                "{words} {flag}: {printed}{said}"
+            );
+        }
     }
 }

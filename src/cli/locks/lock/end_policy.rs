@@ -27,7 +27,7 @@ const KILL_AFTER_DEFAULT: Duration = Duration::from_secs(5);
 /// The treatment of a command that still runs when its lease is about to end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(super) enum OnLeaseEnd {
-    /// Stop it in time: TERM, then KILL
+    /// Stop it in time: --signal, then KILL
     Term,
     /// Print a warning and let it continue, although others may acquire the lock
     Warn,

@@ -26,12 +26,14 @@ mod lifecycle;
 mod nesting;
 mod process_table;
 mod process_tree;
+mod stop_signal;
 mod supervised;
 pub(in crate::cli) mod supervisor;
 
 use std::time::Duration;
 
 use client::{Client, Key, Loss, TicketSet};
+use rustix::process::Signal;
 use tokio::time::sleep;
 
 pub(super) use self::channel::Ending;
@@ -96,7 +98,11 @@ pub(super) struct StopArgs {
     #[arg(long, value_enum, ignore_case = true, value_name = "WHAT",
           default_value_t = OnLeaseEnd::Term)]
     on_lease_end: OnLeaseEnd,
-    /// Grace period between TERM and KILL [default: 5s, or a fifth of the lease if that
+    /// Signal that asks the command to stop, when the lease is about to expire or this process gets
+    /// TERM: TERM, INT, HUP, QUIT, USR1 or USR2. psql cancels its statement only on INT
+    #[arg(long, value_name = "NAME", default_value = "TERM", value_parser = stop_signal::parse)]
+    signal: Signal,
+    /// Grace period between --signal and KILL [default: 5s, or a fifth of the lease if that
     /// is less]
     #[arg(long, value_name = "DURATION", value_parser = parse_seconds)]
     kill_after: Option<Duration>,
@@ -278,7 +284,8 @@ impl<'a> LockedJob<'a> {
         tickets: &TicketSet,
     ) -> Result<CommandEnd, CliError> {
         let (args, granted) = (self.args, SharedInstant::now());
-        let mut command = SupervisedCommand::new(tickets, args.policy(), &args.command)?;
+        let mut command =
+            SupervisedCommand::new(tickets, args.policy(), args.stop.signal, &args.command)?;
         set_environment(&mut command.process, args, &self.wanted, tickets);
         let ran = command.run(&args.key, &mut self.signals).await?;
         let lease_end = ran.lease_end;

@@ -49,10 +49,12 @@ impl<'a> SupervisedCommand<'a> {
     pub(super) fn new(
         tickets: &'a TicketSet,
         policy: EndPolicy,
+        signal: Signal,
         command: &CommandArgs,
     ) -> io::Result<Self> {
         let (lease_end, in_job) = (lease_end(tickets), has_terminal());
-        let mut process = SupervisorArgs::new(policy, lease_end, !in_job, command).into_process();
+        let mut process =
+            SupervisorArgs::new(policy, signal, lease_end, !in_job, command).into_process();
         let (channel, stdin) = Channel::open(io::stdin())?;
         process.stdin(stdin);
         Ok(Self {

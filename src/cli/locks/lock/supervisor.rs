@@ -32,6 +32,7 @@ use super::end_policy::{EndPolicy, OnLeaseEnd, parse_seconds};
 use super::launch::{CommandArgs, LaunchArgs, own_binary};
 use super::lifecycle::{CommandEffect, CommandEvent, Lifecycle};
 use super::process_tree::{self, ProcessTree};
+use super::stop_signal;
 use crate::cli::error::{CliError, exit_with};
 use crate::cli::signals::{QUEUED_MAX, REQUESTS, Received, listen};
 
@@ -54,6 +55,9 @@ pub(crate) struct SupervisorArgs {
     /// The time from TERM to KILL
     #[arg(long, value_parser = parse_seconds)]
     kill_after: Duration,
+    /// The signal that takes the place of TERM
+    #[arg(long, value_parser = stop_signal::parse)]
+    signal: Signal,
     /// The treatment of the command at the end of the lease
     #[arg(long)]
     on_lease_end: OnLeaseEnd,
@@ -68,6 +72,7 @@ impl SupervisorArgs {
     /// The arguments for a child of the calling process.
     pub(super) fn new(
         policy: EndPolicy,
+        signal: Signal,
         lease_end: SharedInstant,
         own_group: bool,
         command: &CommandArgs,
@@ -77,6 +82,7 @@ impl SupervisorArgs {
             lease_end,
             kill_after: policy.kill_after,
             on_lease_end: policy.on_lease_end,
+            signal,
             own_group,
             command: command.clone(),
         }
@@ -90,6 +96,7 @@ impl SupervisorArgs {
             .args(["--parent", &self.parent.to_string()])
             .args(["--lease-end", &self.lease_end.to_string()])
             .args(["--kill-after", &self.kill_after.as_secs_f64().to_string()])
+            .args(["--signal", &self.signal.as_raw().to_string()])
             .args(["--on-lease-end", self.on_lease_end.name()]);
         if self.own_group {
             process.arg("--own-group");
@@ -126,6 +133,7 @@ struct Supervisor {
     parent: Option<Pid>,
     processes: ProcessTree,
     lifecycle: Lifecycle,
+    stop_signal: Signal,
     started: SharedInstant,
     signals: Receiver<Received>,
     to_parent: Channel,
@@ -137,6 +145,7 @@ impl Supervisor {
         // The signal only wakes this process, which then checks its parent itself. It is the one
         // that children send, since a parent can't pass on that it is ignored.
         set_parent_process_death_signal(Some(Signal::CHILD))?;
+        stop_signal::stop_ignoring(args.signal)?;
         let (received, signals) = sync_channel(QUEUED_MAX);
         // A Ctrl-Z that comes before this process has a group of its own would stop it, and with it
         // the lease's end. One that is caught does not; the command starts with the default again.
@@ -161,6 +170,7 @@ impl Supervisor {
             parent: Pid::from_raw(args.parent),
             processes,
             lifecycle,
+            stop_signal: args.signal,
             started,
             signals,
             to_parent,
@@ -233,12 +243,16 @@ impl Supervisor {
     fn handle(&mut self, event: CommandEvent) -> Option<u8> {
         match self.lifecycle.step(self.started.elapsed(), event)? {
             CommandEffect::PassOn(signal) => {
-                self.processes.signal(signal);
+                self.processes.signal(if signal == Signal::TERM {
+                    self.stop_signal
+                } else {
+                    signal
+                });
                 None
             }
             CommandEffect::Terminate => {
-                self.processes.signal(Signal::TERM);
-                // A stopped process can't act on TERM.
+                self.processes.signal(self.stop_signal);
+                // A stopped process can't act on it.
                 self.processes.signal(Signal::CONT);
                 None
             }

@@ -17,7 +17,9 @@ use client::{Error, Once, Ticket};
 use super::durations::{parse_long, parse_wait};
 use super::lock::launch::CommandArgs;
 use super::lock::{CommandEnd, Ending, LockArgs, LockedJob, StopArgs};
-use super::lock_request::{CommonLockArgs, LockRequestArgs, STICKY_RIGHT_HINT, WaitStyle};
+use super::lock_request::{
+    CommonLockArgs, LockRequestArgs, STICKY_RIGHT_HINT, WaitStyle, check_visible,
+};
 use crate::cli::connect::ConnectArgs;
 use crate::cli::diagnosis::diagnose;
 use crate::cli::error::{CliError, exit_with};
@@ -112,6 +114,12 @@ pub fn run(args: &OnceArgs) -> Result<(), CliError> {
     let Some(run) = args.named_run() else {
         return block_on(records::show_all(&args.connect, &args.key, args.format));
     };
+    if !(args.show || args.forget) {
+        check_visible("the key", &args.key)?;
+        if let Some(id) = &args.id {
+            check_visible("--id", id)?;
+        }
+    }
     let record = run.record_key(&args.key).map_err(CliError::usage)?;
     if args.show {
         block_on(records::show(&args.connect, &record, args.format))
