@@ -252,11 +252,13 @@ part_dependencies() {
     fi
 }
 
-# A test whose database is missing says that it is skipped.
+# A test whose tool is missing fails if CI is set, and is reported as skipped otherwise.
 part_recipes() {
     install pg_ctlcluster postgresql || true
     conda_tool mysqld mysql-server=9.6 mysql-client=9.6 || true
     conda_tool minio minio-server=2025.01.20 || true
+    conda_tool tofu opentofu=1.11 || true
+    install systemd-analyze systemd || true
     export PYTHONPATH=$target/boto3
     python3 -c 'import boto3' || run python3 -m pip install --quiet --target "$PYTHONPATH" boto3 || true
     run env SERVER_BINARY="$server" python3 -B -m unittest discover --verbose --start-directory tests/documents

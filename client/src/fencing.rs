@@ -21,13 +21,17 @@
 //!
 //! ```sql
 //! CREATE TABLE fence (key text PRIMARY KEY, token bigint NOT NULL);
+//! CREATE PROCEDURE check_fence(k text, t bigint) LANGUAGE plpgsql AS $$
+//! BEGIN
+//!     INSERT INTO fence VALUES (k, t)
+//!     ON CONFLICT (key) DO UPDATE SET token = t WHERE fence.token <= t;
+//!     IF NOT FOUND THEN RAISE 'stale fencing token %', t; END IF;
+//! END $$;
 //!
+//! \set ON_ERROR_STOP on
 //! BEGIN;
-//! INSERT INTO fence (key, token) VALUES ('order-1', 42)
-//! ON CONFLICT (key) DO UPDATE SET token = excluded.token
-//! WHERE fence.token <= excluded.token;
-//! -- "INSERT 0 0": a later holder has written. ROLLBACK, and stop.
-//! -- "INSERT 0 1": read and write what the lock protects, then
+//! CALL check_fence('order-1', 42);
+//! -- Read and write here.
 //! COMMIT;
 //! ```
 //!
@@ -39,17 +43,22 @@
 //!
 //! # MySQL
 //!
-//! With InnoDB the number of rows does not tell whether the token was accepted, so it is read:
+//! The table must use InnoDB. The error does not abort the transaction, so the caller rolls back:
 //!
 //! ```sql
 //! CREATE TABLE fence (name varbinary(128) PRIMARY KEY, token bigint unsigned NOT NULL);
+//! DELIMITER //
+//! CREATE PROCEDURE check_fence(k varbinary(128), t bigint unsigned) BEGIN
+//!     INSERT INTO fence VALUES (k, t) ON DUPLICATE KEY UPDATE token = GREATEST(token, t);
+//!     IF (SELECT token FROM fence WHERE name = k FOR UPDATE) > t THEN
+//!         SIGNAL SQLSTATE '45000' SET MESSAGE_TEXT = 'stale fencing token';
+//!     END IF;
+//! END //
+//! DELIMITER ;
 //!
 //! START TRANSACTION;
-//! INSERT INTO fence (name, token) VALUES ('order-1', 42)
-//! ON DUPLICATE KEY UPDATE token = GREATEST(token, 42);
-//! SELECT token = 42 FROM fence WHERE name = 'order-1' FOR UPDATE;
-//! -- 0: a later holder has written. ROLLBACK, and stop.
-//! -- 1: read and write what the lock protects, then
+//! CALL check_fence('order-1', 42);
+//! -- Read and write here.
 //! COMMIT;
 //! ```
 //!

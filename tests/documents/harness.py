@@ -6,6 +6,7 @@ The server is target/debug/ticketing, or what SERVER_BINARY names.
 import contextlib
 import os
 import re
+import shutil
 import socket
 import subprocess
 import tempfile
@@ -24,6 +25,12 @@ def block(page, heading, index: int = 0):
     """Returns a block of code, by default the first, below a heading of a page in docs/."""
     section = (ROOT / "docs" / page).read_text().split(f"\n## {heading}\n")[1]
     return re.findall(r"```\w+\n(.*?)```", section, re.DOTALL)[index]
+
+
+def require(what: str, found: object) -> None:
+    """Skips a test whose tool is missing. In CI that is a failure."""
+    if not found:
+        raise (AssertionError if os.environ.get("CI") else unittest.SkipTest)(f"{what} is not installed")
 
 
 def await_that(what, condition):
@@ -80,6 +87,23 @@ class ServerTest(unittest.TestCase):
             "PATH": f"{self.folder}:{BINARY.parent}:/usr/bin:/bin",
             "TICKETING_ADDRS": f"127.0.0.1:{port}",
         }
+
+    def start_postgresql(self) -> list[str]:
+        """Starts a database that `psql` finds in the test's environment, and returns a client."""
+        # Debian keeps the server's programs out of the PATH.
+        programs = max(Path("/usr/lib/postgresql").glob("*/bin/initdb"), default=Path("/")).parent
+        require("PostgreSQL", (programs / "initdb").exists())
+        # PostgreSQL does not run as root.
+        user = "nobody" if os.getuid() == 0 else None
+        if user:
+            shutil.chown(self.folder, user)
+        options = {"cwd": self.folder, "env": {}, "user": user}
+        said(programs / "initdb", "--no-sync", "--username=postgres", "data", **options)
+        self.enterContext(running(programs / "postgres", "-F", "-D", "data", "-h", "", "-k", self.folder, **options))
+        self.environment |= {"PGHOST": str(self.folder), "PGUSER": "postgres"}
+        client = [str(programs / "psql"), "-XAtq", "-h", str(self.folder), "-U", "postgres"]
+        await_that("the database answers", lambda: run(*client, input="SELECT 1;").returncode == 0)
+        return client
 
     def acquire(self, key, lease):
         """Returns the token of a new grant. On a busy machine a short lease can be over before it is printed."""

@@ -1,13 +1,17 @@
 """Runs the commands of docs/guide/RECIPES.md. Scripts stand in for the reader's jobs."""
 
+import itertools
 import json
+import os
 import re
 import shlex
+import shutil
+import signal
 import socket
 import subprocess
 import time
 
-from harness import BINARY, PATIENCE, ServerTest, await_that, block, run, running, said
+from harness import BINARY, PATIENCE, ServerTest, await_that, block, require, run, running, said
 
 # Notes the token of each run under a lock.
 JOB = '[ -z "$TICKETING_TOKEN" ] || echo "$TICKETING_TOKEN" >>runs'
@@ -82,7 +86,7 @@ class Recipes(ServerTest):
 
     def test_a_pipeline_keeps_its_lock_between_steps(self) -> None:
         acquire, *_, release = commands_of("A lock across CI steps", "- run: ")
-        first, second = "export GITHUB_RUN_ID=1; exec ", "export GITHUB_RUN_ID=2; exec "
+        first, second = "export GITHUB_RUN_ID=1; ", "export GITHUB_RUN_ID=2; "
         self.assertEqual(self.code(first + acquire), 0)
         waiting = self.start(second + acquire)
         self.assertIn("waiting for", waiting.stderr.readline())
@@ -114,14 +118,70 @@ class Recipes(ServerTest):
     def test_a_deploy_takes_its_turn(self):
         self.check_takes_its_turn(command_of("CI deploys"), "deploy/production", "deploy.sh")
 
-    def test_an_apply_takes_its_turn(self):
-        self.check_takes_its_turn(block("guide/RECIPES.md", "Terraform"), "deploy/production", "terraform")
+    def test_a_cancelled_deploy_is_warned_and_frees_the_lock(self) -> None:
+        self.script("deploy.sh", f"trap 'touch warned; exit 1' INT TERM; {JOB}; {UNTIL_DONE}")
+        (step,) = commands_of("CI deploys", "run: ")
+        runners = {
+            "GitHub": (step, os.kill, signal.SIGINT),
+            "GitLab": (step.removeprefix("exec "), os.killpg, signal.SIGTERM),
+        }
+        for runner, (line, send, number) in runners.items():
+            (self.folder / "runs").write_text("")
+            (self.folder / "step").write_text(f"{line}\n")
+            # A test that runs in the background has inherited that INT is ignored.
+            shell = ["env", "--default-signal=INT", "bash", "-e", "step"]
+            job = self.enterContext(running(*shell, cwd=self.folder, env=self.environment, start_new_session=True))
+            await_that("the deploy runs", self.runs)
+            send(job.pid, number)
+            await_that(f"the deploy is warned on {runner}", (self.folder / "warned").exists)
+            (self.folder / "warned").unlink()
+            # Less than the lease, so only a release can free the lock.
+            self.assertEqual(self.code("ticketing lock --wait 40 deploy/production true"), 0, runner)
+
+    def test_systemd_accepts_the_units(self) -> None:
+        require("systemd", shutil.which("systemd-analyze"))
+        self.script("check-health", "")
+        names = []
+        for heading, index in itertools.product(("systemd timers", "Rolling reboots"), (0, 1)):
+            text = block("guide/RECIPES.md", heading, index)
+            names.append(f"./{text.splitlines()[0].rsplit('/')[-1]}")
+            # systemd looks for programs in the system's folders only.
+            text = text.replace("=ticketing ", f"={BINARY} ").replace("=check-", f"={self.folder}/check-")
+            (self.folder / names[-1]).write_text(text)
+        verified = run("systemd-analyze", "verify", *names, cwd=self.folder)
+        self.assertEqual(verified.returncode, 0, verified)
+        self.assertNotIn(str(self.folder), verified.stderr, "there is no warning about them")
+
+    def test_an_apply_takes_its_turn(self) -> None:
+        tofu = shutil.which("tofu")
+        require("OpenTofu", tofu)
+        self.script("terraform", f'exec {tofu} "$@"')
+        self.script("job", JOB)
+        resource = 'resource "terraform_data" "it" {\n provisioner "local-exec" { command = "./job" }\n}\n'
+        (self.folder / "main.tf").write_text(resource)
+        self.check_takes_its_turn(block("guide/RECIPES.md", "Terraform"), "deploy/production", "job")
 
     def test_a_migration_takes_its_turn(self):
         self.check_takes_its_turn(command_of("Init containers"), "shop/schema", "migrate")
 
-    def test_a_long_migration_takes_its_turn(self) -> None:
-        self.check_takes_its_turn(command_of("A long migration"), "shop/schema", "migrate.sh")
+    def test_a_long_migration_is_cancelled_with_its_lock_and_fenced(self) -> None:
+        psql = self.start_postgresql()
+        said(*psql, input=block("guide/FENCING.md", "PostgreSQL").split("\n\n")[0])
+        (self.folder / "migrate.sql").write_text(block("guide/RECIPES.md", "A long migration", 1))
+        changes, line = self.folder / "changes.sql", command_of("A long migration")
+        sleeping = "SELECT pid FROM pg_stat_activity WHERE wait_event = 'PgSleep';"
+
+        changes.write_text("CREATE TABLE shop AS SELECT pg_sleep(600)::text;")
+        host = self.start(f"exec {line}")
+        await_that("the statement runs", lambda: said(*psql, input=sleeping))
+        said(BINARY, "release", "shop/schema", "1", env=self.environment)
+        self.assertEqual((host.wait(PATIENCE), said(*psql, input=sleeping)), (76, ""))
+
+        changes.write_text("CREATE TABLE shop ();")
+        self.assertEqual(self.code(line), 0)
+        changes.write_text("DROP TABLE shop;")
+        self.assertEqual(self.code("TICKETING_TOKEN=1 psql -f migrate.sql"), 3)
+        self.assertEqual(said(*psql, input="SELECT count(*) FROM shop;"), "0")
 
     def test_a_leader_is_found_and_succeeded(self) -> None:
         self.script("scheduler", f"{JOB}; {UNTIL_DONE}; rm done")
