@@ -7,9 +7,9 @@ import subprocess
 from . import callers, report
 from .others import Redis
 from .processes import PATIENCE, Servers
-from .ticketing import Cluster, Single
+from .ticketing import Cluster
 
-ROUNDS = 3
+ROUNDS = 2
 TASKS = (1, 64)
 
 
@@ -20,23 +20,21 @@ def measure(command: list[str], servers: Servers, tasks: int) -> tuple[float, fl
     return len(result["acquires_us"]) / result["seconds"], float(statistics.median(result["acquires_us"]))
 
 
-def compare(name: str, ours: Servers, redis: Servers, redis_name: str) -> None:
+def compare(ours: Servers, redis: Servers) -> None:
     commands = {**callers.commands(), "Python, blocking": [*callers.PYTHON, "blocking"]}
     setups = {client: (command, ours) for client, command in commands.items()}
-    setups[redis_name] = ([*callers.PYTHON, "redis"], redis)
+    setups["redis-py, appendfsync always"] = ([*callers.PYTHON, "redis"], redis)
     rounds = [
         {client: [figure for tasks in TASKS for figure in measure(*setup, tasks)] for client, setup in setups.items()}
         for _ in range(ROUNDS)
     ]
-    rows = [[client, *map(statistics.median, zip(*(one[client] for one in rounds)))] for client in setups]
+    rows = [[client, *map(statistics.mean, zip(*(one[client] for one in rounds)))] for client in setups]
     head = ["one task: operations a second", "an acquire, µs", "64 tasks: operations a second", "an acquire, µs"]
-    report.table(name, ["client", *head], rows)
+    report.table("clients", ["client", *head], rows)
 
 
 def run() -> None:
     callers.commands()
     with Cluster() as cluster, Redis("--appendonly", "yes", "--appendfsync", "always") as redis:
         cluster.settle()
-        compare("clients", cluster, redis, "redis-py, 1 node, appendfsync always")
-    with Single() as single, Redis() as redis:
-        compare("clients-single", single, redis, "redis-py, no persistence")
+        compare(cluster, redis)

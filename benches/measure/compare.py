@@ -5,15 +5,14 @@ import contextlib
 import statistics
 
 from . import probes, report
-from .floor import Floor
 from .others import Etcd, Redis, ZooKeeper
 from .processes import figures, program
-from .ticketing import Cluster, Single
+from .ticketing import HttpCluster, Single
 
 ROUNDS = 3
 
 # Runs before the first round. Java compiles its code during them.
-WARM_UPS = {ZooKeeper: 20}
+WARM_UPS = {ZooKeeper: 30}
 
 # Connections, tasks, and whether the tasks share their keys.
 CONTENDED, ALONE = "contended", "one task"
@@ -28,63 +27,69 @@ CASES = {
 CLUSTER, SINGLE = "Ticketing, 3 nodes", "Ticketing, single mode"
 DURABLE, VOLATILE = "Redis, 1 node, appendfsync always", "Redis, 1 node, no persistence"
 ETCD, ZOOKEEPER = "etcd, 3 nodes", "ZooKeeper, 3 nodes"
-FLOOR = "the floor, 3 nodes"
+
+# The same cluster over HTTP, by the place of the callers' node behind the leader. Each task needs a connection.
+OVER_HTTP = {"over HTTP, to the leader": 0, "over HTTP, to a follower": 1}
+HTTP_CASES = [case for case, (connections, _, _) in CASES.items() if connections > 1]
+
+
+def drive(servers, client, address, case):
+    before = servers.cpu_seconds()
+    result = figures(program("load"), client, address, *CASES[case])
+    cpu = 1e6 * (servers.cpu_seconds() - before) / result["operations"]
+    return {**result, "rate": result["operations"] / result["seconds"], "cpu": cpu}
 
 
 def measure(servers, case):
     """Returns the figures of the faster way to use a service. The ways differ only in how they wait."""
-    results = []
-    for client in servers.clients if "shared" in CASES[case] else servers.clients[:1]:
-        address, before = servers.address(), servers.cpu_seconds()
-        result = figures(program("load"), client, address, *CASES[case])
-        cpu = 1e6 * (servers.cpu_seconds() - before) / result["operations"]
-        results.append({**result, "rate": result["operations"] / result["seconds"], "cpu": cpu})
-    return max(results, key=lambda result: result["rate"])
+    clients = servers.clients if "shared" in CASES[case] else servers.clients[:1]
+    return max((drive(servers, client, servers.address(), case) for client in clients), key=lambda result: result["rate"])
+
+
+def measure_http(cluster, place, case):
+    return drive(cluster, "ticketing-http", f"127.0.0.1:{cluster.http_ports[(cluster.leader() + place) % 3]}", case)
 
 
 def run():
     program("load")
-    program("floor")
     services = {
-        CLUSTER: Cluster(),
+        CLUSTER: HttpCluster(),
         ETCD: Etcd(3),
         ZOOKEEPER: ZooKeeper(3),
         DURABLE: Redis("--appendonly", "yes", "--appendfsync", "always"),
-        FLOOR: Floor(),
         SINGLE: Single(),
         VOLATILE: Redis(),
     }
-    results, machine = collections.defaultdict(list), []
+    results = collections.defaultdict(list)
     with contextlib.ExitStack() as stack:
         for servers in services.values():
             stack.enter_context(servers)
             for _ in range(WARM_UPS.get(type(servers), 1)):
                 measure(servers, CONTENDED)
-        for number in range(1, ROUNDS + 1):
+        for _ in range(ROUNDS):
             for case in CASES:
+                for name, place in OVER_HTTP.items() if case in HTTP_CASES else []:
+                    results[name, case].append(measure_http(services[CLUSTER], place, case))
                 for name, servers in services.items():
                     results[name, case].append(measure(servers, case))
-            machine.append([number, probes.sync(), probes.three_syncs(), probes.round_trip()])
-    report.table("probes", ["round", "write and fdatasync, µs", "three at once, µs", "loopback round trip, µs"], machine)
-    write(list(services), lambda name, case, what: float(statistics.median(r[what] for r in results[name, case])))
+
+    def median(name, case, what):
+        runs = results[name, case]
+        return float(statistics.median(result[what] for result in runs)) if runs else ""
+
+    write(list(services), median)
 
 
 def write(names, median):
-    def rows(what, names=names, cases=CASES):
-        return [[name, *(median(name, case, what) for case in cases)] for name in names]
-
-    def ratios(ours, other):
-        return [f"{ours} / {other}", *(median(ours, case, "rate") / median(other, case, "rate") for case in CASES)]
+    def rates(names, cases):
+        return [[name, *(median(name, case, "rate") for case in cases)] for name in names]
 
     short = [CONTENDED, "contended, 64 connections", ALONE]
-    pairs = [(CLUSTER, ETCD), (CLUSTER, ZOOKEEPER), (CLUSTER, DURABLE), (CLUSTER, FLOOR), (SINGLE, VOLATILE)]
-    report.table("short", ["locks a second", *short], rows("rate", names[:4], short))
-    report.table("rates", ["operations a second", *CASES], rows("rate"))
-    report.table("ratios", ["ratio", *CASES], [ratios(*pair) for pair in pairs])
-    report.table("cpu", ["CPU of all servers for an operation, µs", *CASES], rows("cpu"))
-    columns = [(case, what) for case in (ALONE, CONTENDED) for what in ("p50", "p99")]
+    report.table("short", ["locks a second", *short], rates(names[:4], short))
+    report.table("rates", ["operations a second", *CASES], rates([CLUSTER, *OVER_HTTP, *names[1:]], CASES))
+    columns = [(ALONE, "p50"), (ALONE, "p99"), (CONTENDED, "p50"), (CONTENDED, "p99"), (CONTENDED, "cpu")]
     latencies = [[name, *(median(name, *column) for column in columns)] for name in names]
-    report.table("latency", ["an acquire, µs", *map(", ".join, columns)], latencies)
+    report.table("latency", ["µs", "one task: p50", "p99", "contended: p50", "p99", "CPU"], latencies)
 
     def draw(all_axes):
         for axes, case in zip(all_axes, short):

@@ -10,13 +10,13 @@ from . import report
 from .ticketing import Cluster, await_grant
 
 # Milliseconds in each direction.
-DELAYS = [1, 5, 25, 60]
+DELAYS = [1, 10, 60]
 
 # The nodes dial this address, where a proxy delays their bytes.
 PROXY_HOST = "127.0.0.2"
 
 # Without requests only heartbeats keep the leader.
-IDLE_SECONDS = 8
+IDLE_SECONDS = 5
 
 
 def in_background(work, *arguments):
@@ -77,10 +77,10 @@ def measure(delay):
         cluster.kill(leader)
         await_grant(cluster, 0)
         failover = time.perf_counter() - began
-    return [delay, alone, contended, many["operations_per_second"], many["acquire_ms"]["p50"], "yes" if is_stable else "no", failover]
+    return [delay, alone, contended, many["operations_per_second"], "yes" if is_stable else "no", failover]
 
 
 def run():
     head = ["each way, ms", "one task: an acquire, ms", "contended, operations a second", "512 tasks on many keys"]
-    head += ["their acquire, ms", "the leader served all the time", "failover, s"]
+    head += ["stable leader", "failover, s"]
     report.table("distance", head, [measure(delay) for delay in DELAYS])

@@ -4,18 +4,19 @@ import json
 import random
 import signal
 import statistics
+import subprocess
 import time
 import urllib.request
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 
 from . import callers, report
-from .holders import LOCKS, Holders, HttpCluster
+from .holders import LOCKS, Holders
 from .others import Etcd
-from .processes import PATIENCE, Servers
-from .ticketing import Cluster, Session
+from .processes import PATIENCE, Servers, program
+from .ticketing import Cluster, HttpCluster, Session
 
-FAULTS = 20
+FAULTS = 10
 
 # A new request goes to a survivor this often, whether or not the earlier ones were answered.
 REQUEST_SECONDS = 0.005
@@ -78,6 +79,24 @@ def outage(servers: Servers, request: Request, is_silent: bool) -> float:
     return 1e3 * (ended - began)
 
 
+def crash_under_load(cluster: Cluster) -> list[float]:
+    """Kills the leader under `bench`, whose lease is so long that a lost grant would show.
+
+    Returns the milliseconds of the longest acquire, the failed operations and the keys left held.
+    """
+    leader = cluster.settle()
+    addresses = ",".join(f"127.0.0.1:{port}" for port in cluster.ports)
+    command = [program("ticketing"), "bench", "--json", "--seconds=2", f"--addrs={addresses}"]
+    with subprocess.Popen(command, stdout=subprocess.PIPE) as bench:
+        time.sleep(1)
+        cluster.kill(leader)
+        result = json.loads(bench.communicate(timeout=PATIENCE)[0])
+    assert not result["violations"], result
+    left = int(cluster.metric(cluster.leader(), "active_keys"))
+    cluster.start(leader)
+    return [result["longest_acquire_ms"], sum(result["failures"].values()), left]
+
+
 def run() -> None:
     callers.commands()
     times = {}
@@ -101,3 +120,7 @@ def run() -> None:
     ]
     report.table("failover", ["the leader", "service", "best, ms", "median, ms", "worst, ms"], rows)
     report.table("failover-holders", ["", *lost], [[f"locks lost, of {LOCKS}", *lost.values()]])
+    with Cluster() as cluster:
+        longest, failures, left = zip(*(crash_under_load(cluster) for _ in range(FAULTS)))
+    head = ["crashes", "longest acquire, ms", "failed operations", "keys left held"]
+    report.table("failover-busy", head, [[FAULTS, max(longest), sum(failures), sum(left)]])

@@ -4,13 +4,14 @@ import statistics
 import time
 
 from . import report
-from .processes import await_that
+from .processes import await_that, figures, program
 from .ticketing import HIGH_LIMITS, KEYS_MAX, Cluster, Session, await_grant
 
 REPEATS = 3
+RENEWED_LOCKS = 50_000
 
 
-def cost(cluster, *flags, operations=20_000):
+def cost(cluster, *flags, operations=10_000):
     """Returns the medians of operations a second, and of the servers' microseconds for one."""
     results = [cluster.bench(f"--operations={operations}", *flags) for _ in range(REPEATS)]
     rate, cpu = (statistics.median(result[what] for result in results) for what in ("operations_per_second", "cpu"))
@@ -37,16 +38,12 @@ def add_connections(cluster, leader, numbers):
     return [Session(cluster.ports[leader]).probe() for _ in numbers]
 
 
-def add_waiters(cluster, leader, numbers, keys=None):
+def add_waiters(cluster, leader, numbers):
     session = Session(cluster.ports[leader])
-    session.hold(numbers if keys is None or numbers.start == 0 else [])
-    session.ask(keys or numbers)
+    session.hold(numbers)
+    session.ask(numbers)
     await_that("all wait", lambda: cluster.metric(leader, "waiters") == numbers.stop)
     return [session]
-
-
-def add_waiters_of_one_key(cluster, leader, numbers):
-    return add_waiters(cluster, leader, numbers, [0] * len(numbers))
 
 
 def with_flags(counts, flags, **options):
@@ -70,7 +67,7 @@ def restart(keys, entries):
         Session(cluster.ports[leader]).hold(range(keys))
         until = entries or cluster.metric(leader, "log_last_index")
         while cluster.metric(leader, "log_last_index" if entries else "snapshot_index") < until:
-            cluster.bench("--operations=10000")
+            cluster.bench("--operations=2000", "--tasks=8")
         names = ("log_last_index", "snapshot_index", "snapshot_size_bytes")
         last, snapshot, size = (int(cluster.metric(leader, name)) for name in names)
         times = []
@@ -96,31 +93,41 @@ def expiry():
     report.table("expiry", ["leases that ended", "within seconds", "an acquire meanwhile: p50, ms", "p99", "worst"], [row])
 
 
+def renewal():
+    """Has one client renew many locks every 3 s, for longer than their lease."""
+    with Cluster() as cluster:
+        cluster.settle()
+        flags = ["--renew", f"--keys={RENEWED_LOCKS}", "--lease=9", "--seconds=12", f"--addrs={cluster.address()}"]
+        result = figures(program("ticketing"), "bench", "--json", *flags)
+    report.table("renewal", ["locks", "renewals a second", "locks lost"], [[RENEWED_LOCKS, result["renewals_per_second"], result["lost"]]])
+
+
 def run():
     curves = {
         "held keys": list(beside([1, 256, 4096, KEYS_MAX], add_keys)),
         "waiters, each for its key": list(beside([1, 1024, 16_384], add_waiters)),
-        "waiters for one other key": list(beside([1, 1024, 16_384], add_waiters_of_one_key)),
         "tasks in the queue of one key": list(with_flags([2, 64, 2048], "--keys=1 --connections=4 --tasks={}", operations=2048)),
         "idle connections": list(beside([1, 1024, 8190], add_connections)),
         "busy connections, a task each": list(with_flags([16, 128, 1024], "--keys=4096 --tasks={0} --connections={0}")),
         "nodes": list(with_nodes()),
     }
     rows = [[name, *point] for name, points in curves.items() for point in points]
-    report.table("growth", ["what grows", "to", "operations a second", "CPU of all nodes for one, µs"], rows)
-    restarts = [restart(*case) for case in [(1, 0), (4096, 0), (KEYS_MAX, 0), (KEYS_MAX, 4000), (KEYS_MAX, 15_000)]]
+    report.show(["what grows", "to", "operations a second", "CPU of all nodes for one, µs"], rows)
+    restarts = [restart(*case) for case in [(1, 0), (KEYS_MAX, 0), (KEYS_MAX, 15_000)]]
     report.table("restart", ["held keys", "entries to replay", "snapshot, bytes", "start to first grant, ms"], restarts)
     expiry()
+    renewal()
 
     def curve(axes, points, **labels):
         axes.plot(*zip(*points), marker="o")
+        for x, y in points:
+            axes.annotate(report.cell(y), (x, y), xytext=(0, 6), textcoords="offset points", ha="center")
+        axes.margins(x=0.1)
         axes.set(ylim=(0, 1.3 * max(y for _, y in points)), **labels)
 
     def draw(all_axes):
         for axes, (name, points) in zip(all_axes, curves.items()):
             scale = "linear" if name == "nodes" else "log"
             curve(axes, [(count, cpu) for count, _, cpu in points], xlabel=name, xscale=scale, ylabel="CPU for an operation, µs")
-        curve(all_axes[-2], [(keys / 1e3, size / 1e6) for keys, _, size, _ in restarts[:3]], xlabel="1,000 held keys", ylabel="snapshot, MB")
-        curve(all_axes[-1], [(log, ms) for _, log, _, ms in restarts[2:]], xlabel="entries to replay", ylabel="restart, ms")
 
-    report.plot("growth", 3, 3, draw)
+    report.plot("growth", 2, 3, draw)

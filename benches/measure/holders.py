@@ -10,22 +10,13 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from typing import Self
 
 from . import callers
-from .processes import PATIENCE, free_ports, program
-from .ticketing import Cluster
+from .processes import PATIENCE, program
+from .ticketing import HttpCluster
 
 # As in benches/callers. The locks are spread over one period of renewal, so a fault meets each phase.
 LOCKS = 8
 STAGGER_SECONDS = 0.125
 LEASE_SECONDS = 3
-
-
-class HttpCluster(Cluster):
-    def __init__(self) -> None:
-        super().__init__()
-        self.http_ports = free_ports(3)
-
-    def command(self, index: int) -> list[str]:
-        return [*super().command(index), f"--http-bind=127.0.0.1:{self.http_ports[index]}"]
 
 
 def hold_over_http(ports: list[int], number: int, stop: threading.Event) -> bool:

@@ -5,6 +5,8 @@ import urllib.request
 
 from .processes import Servers, free_ports
 
+ZOOKEEPER_JAR = "/usr/share/java/zookeeper.jar"
+
 
 def answer(port, request):
     with socket.create_connection(("127.0.0.1", port), timeout=5) as stream:
@@ -57,7 +59,7 @@ class ZooKeeper(Servers):
         common = ["tickTime=2000", "initLimit=10", "syncLimit=5", "maxClientCnxns=0", "admin.enableServer=false"]
         (data / "zoo.cfg").write_text("\n".join([*own, *common, *self.members]))
         main = "org.apache.zookeeper.server.quorum.QuorumPeerMain"
-        return ["java", "-cp", "/usr/share/java/zookeeper.jar", main, data / "zoo.cfg"]
+        return ["java", "-cp", ZOOKEEPER_JAR, main, data / "zoo.cfg"]
 
     def leads(self, index):
         return b"Mode: leader" in answer(self.ports[index], b"srvr")

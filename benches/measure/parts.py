@@ -27,4 +27,4 @@ def count_instructions():
     for part in ("codec", "lock_table", "coordinator"):
         start = instructions(part, 0)
         rows.append([part, (instructions(part, ROUNDS) - start) // (ROUNDS * OPERATIONS_PER_ROUND)])
-    report.table("instructions", ["part", "instructions for an operation"], rows)
+    report.show(["part", "instructions for an operation"], rows)

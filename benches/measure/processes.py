@@ -20,15 +20,20 @@ PATIENCE = 90
 # Below those that the kernel gives to connections, so a server finds its port free again.
 PORTS = itertools.cycle(range(31_000, 32_700))
 
+DRIVERS = ["baseline", "caller", "load"]
+
 
 @functools.cache
 def program(name):
-    """Returns the path of an optimised build of the server, or of a package of this folder."""
-    if name == "ticketing" and "SERVER_BINARY" in os.environ:
-        return os.environ["SERVER_BINARY"]
-    workspace = ROOT if name == "ticketing" else ROOT / "benches"
-    build = ["cargo", "build", "--release", "--locked", "--package", name, "--target-dir", TARGET]
-    subprocess.run(build, cwd=workspace, check=True)
+    """Returns the path of the server as it is shipped, or of an optimised package of this folder."""
+    if name == "ticketing":
+        if "SERVER_BINARY" in os.environ:
+            return Path(os.environ["SERVER_BINARY"]).resolve()
+        subprocess.run([ROOT / "deploy/release/binary.sh", TARGET / "shipped/ticketing"], cwd=ROOT, check=True)
+        return TARGET / "shipped/ticketing"
+    # Built together, these share the features of their dependencies, so each of those is compiled once.
+    packages = [f"--package={package}" for package in (DRIVERS if name in DRIVERS else [name])]
+    subprocess.run(["cargo", "build", "--release", "--locked", *packages, "--target-dir", TARGET], cwd=ROOT / "benches", check=True)
     return TARGET / "release" / name
 
 

@@ -6,6 +6,9 @@ from .processes import ROOT
 
 PAGES = ["README.md", "docs/reference/PERFORMANCE.md", "docs/operations/CAPACITY.md"]
 
+# False while the pages describe another build or machine. Then figures are only printed.
+is_writing = True
+
 
 def cell(value):
     """Writes counts exactly, and measured values with three digits."""
@@ -14,14 +17,32 @@ def cell(value):
     return f"{value:,}" if isinstance(value, int) else value
 
 
-def table(name, head, rows):
-    """Replaces the table below the comment `<!-- benches: NAME -->`."""
+def show(head, rows):
+    """Prints a table, and returns its text."""
     lines = [f"| {' | '.join(map(cell, row))} |\n" for row in [head, *rows]]
     lines.insert(1, "|---" * len(head) + "|\n")
     print("".join(lines), flush=True)
-    mark = f"<!-- benches: {name} -->\n\n"
-    for page in (ROOT / page for page in PAGES):
-        page.write_text(re.sub(rf"{mark}(\|.*\n)*", mark + "".join(lines), page.read_text()))
+    return "".join(lines)
+
+
+def replace(name, text):
+    """Replaces the tables below the comments `<!-- benches: NAME -->`. The name is a regular expression."""
+    marked = re.compile(rf"(<!-- benches: {name} -->\n\n)(\|.*\n)*")
+    pages = [page for page in (ROOT / page for page in PAGES) if marked.search(page.read_text())]
+    assert pages, f"no page has a place for the table {name}"
+    for page in pages:
+        page.write_text(marked.sub(lambda found: found[1] + text, page.read_text()))
+
+
+def table(name, head, rows):
+    text = show(head, rows)
+    if is_writing:
+        replace(name, text)
+
+
+def clear():
+    """Empties all tables, so that a measurement that fails leaves no figures of another build."""
+    replace(r"\S+", "")
 
 
 def plot(name, rows, columns, draw, **options):
@@ -31,4 +52,5 @@ def plot(name, rows, columns, draw, **options):
     matplotlib.rcParams.update({"svg.fonttype": "none", "svg.hashsalt": name, "font.size": 9})
     figure = matplotlib.figure.Figure(figsize=(10, 3 * rows), layout="constrained")
     draw(list(figure.subplots(rows, columns, **options).flat))
-    figure.savefig(ROOT / f"docs/images/{name}.svg", metadata={"Date": None, "Creator": None})
+    if is_writing:
+        figure.savefig(ROOT / f"docs/images/{name}.svg", metadata={"Date": None, "Creator": None})

@@ -1,4 +1,4 @@
-"""Needless elections under hard conditions, beside the previous release. Both clusters run at the same time."""
+"""Needless elections under hard conditions."""
 
 import contextlib
 import random
@@ -8,7 +8,7 @@ from collections.abc import Iterator
 
 from . import report
 from .distance import PROXY_HOST, in_background, proxy
-from .previous import RELEASE, PreviousCluster
+from .processes import program
 from .ticketing import Cluster
 
 SECONDS = 300
@@ -35,33 +35,28 @@ def term(cluster: Cluster) -> int:
     return int(max(cluster.metric(index, "term") for index in cluster.processes))
 
 
-def elections(condition: str) -> list[int]:
-    """Returns how far the term of each cluster rose."""
-    peer_host = PROXY_HOST if condition == "far" else "127.0.0.1"
-    clusters = [Cluster(peer_host=peer_host), PreviousCluster(peer_host=peer_host)]
-    for port in [port for cluster in clusters for port in cluster.peer_ports] if condition == "far" else []:
+def elections(condition: str) -> int:
+    """Returns how far the term rose."""
+    cluster = Cluster(peer_host=PROXY_HOST if condition == "far" else "127.0.0.1")
+    for port in cluster.peer_ports if condition == "far" else []:
         in_background(proxy, port, lambda: random.uniform(0.04, 0.08))
-    with clusters[0], clusters[1]:
-        for cluster in clusters:
-            cluster.settle()
-        before = [term(cluster) for cluster in clusters]
-        pids = [process.pid for cluster in clusters for process in cluster.processes.values()]
+    with cluster:
+        cluster.settle()
+        before = term(cluster)
         disturbances = {
             "busy": [["sh", "-c", "while :; do :; done"]] * BUSY_LOOPS,
-            "slow": [[*SLOW_SYNCS, f"--attach={pid}"] for pid in pids],
+            "slow": [[*SLOW_SYNCS, f"--attach={process.pid}"] for process in cluster.processes.values()],
         }
-        load = ["bench", "--json", "--tasks=4", f"--seconds={PHASE_SECONDS}"]
-        addresses = [",".join(f"127.0.0.1:{port}" for port in cluster.ports) for cluster in clusters]
-        benches = [[cluster.command(0)[0], *load, f"--addrs={one}"] for cluster, one in zip(clusters, addresses)]
+        addresses = ",".join(f"127.0.0.1:{port}" for port in cluster.ports)
+        load = ["bench", "--json", "--tasks=4", f"--seconds={PHASE_SECONDS}", f"--addrs={addresses}"]
         with running(disturbances.get(condition, [])) as processes:
             for _ in range(SECONDS // (2 * PHASE_SECONDS)):
-                with running(benches):
+                with running([[str(program("ticketing")), *load]]):
                     time.sleep(2 * PHASE_SECONDS)
             assert all(process.poll() is None for process in processes), "a disturbance ended early"
-        return [term(cluster) - first for cluster, first in zip(clusters, before)]
+        return term(cluster) - before
 
 
 def run() -> None:
     conditions = {"busy": "beside eight busy loops", "far": "40 to 80 ms each way", "slow": "syncs of 250 ms"}
-    rows = [[text, *elections(condition)] for condition, text in conditions.items()]
-    report.table("stability", ["elections in five minutes", "Ticketing", RELEASE], rows)
+    report.show(["", f"elections in {SECONDS} s"], [[text, elections(condition)] for condition, text in conditions.items()])

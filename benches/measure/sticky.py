@@ -3,15 +3,11 @@
 import statistics
 import struct
 
-from . import report
-from .level2 import ClaimingSession
+from . import paired, report
+from .claims import ClaimingSession
 from .ticketing import FIXED_BYTES, Cluster
 
 STICKY_MAX = 16_384
-ROUNDS = 12
-
-# Long enough to include a snapshot, which the sticky grants make larger.
-SECONDS = 3
 
 FIXED_BYTES.update({b"S": 25, b"d": 9})
 
@@ -44,20 +40,21 @@ def empty(session: ClaimingSession, keys: range) -> None:
     session.exchange(keys[-1:], by_claim, b"d")
 
 
-def run() -> None:
+def block() -> float:
+    """Two new clusters hold the sticky locks in turn, so a difference between the clusters cancels."""
     keys, ratios = range(STICKY_MAX + 1), []
-    with Cluster() as cluster:
-        leader = cluster.settle()
-        session = ClaimingSession(cluster.ports[leader])
-
-        def rate(held: int) -> float:
-            cluster.await_all("sticky_grants", held)
-            return float(cluster.bench(f"--seconds={SECONDS}")["operations_per_second"])
-
-        for _ in range(ROUNDS):
-            without = rate(0)
+    with Cluster() as one, Cluster() as other:
+        for full, plain in (one, other), (other, one):
+            plain.settle()
+            session = ClaimingSession(full.ports[full.settle()])
             fill(session, keys)
-            ratios.append(rate(STICKY_MAX) / without)
+            full.await_all("sticky_grants", STICKY_MAX)
+            plain.await_all("sticky_grants", 0)
+            ratios.append(paired.relative_rate(full, plain))
             empty(session, keys)
-    row = ["rate with 16,384 sticky locks, relative to none", min(ratios), statistics.median(ratios), max(ratios)]
-    report.table("sticky", ["", "lowest", "median", "highest"], [row])
+    return statistics.geometric_mean(ratios)
+
+
+def run() -> None:
+    ratio = paired.summary([block() for _ in range(paired.BLOCKS)])
+    report.table("sticky", ["", "relative rate"], [[f"with {STICKY_MAX:,} sticky locks, against none", ratio]])

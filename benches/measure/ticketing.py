@@ -71,6 +71,17 @@ class Cluster(Single):
         return self.leader()
 
 
+class HttpCluster(Cluster):
+    """Three nodes that serve the HTTP API too."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.http_ports = free_ports(3)
+
+    def command(self, index: int) -> list[str]:
+        return [*super().command(index), f"--http-bind=127.0.0.1:{self.http_ports[index]}"]
+
+
 class Session:
     """An authenticated connection to a node. Its keys are numbers, written with `key_bytes` digits."""
 

@@ -1,14 +1,19 @@
 //! One workload against any of four lock services. `benches/run compare` starts it.
 //!
 //! `load SERVICE ADDRESSES CONNECTIONS TASKS shared|own` prints one JSON object.
+//! `load crowd SERVICE ADDRESSES FIRST END LEASE_SECONDS` runs a [crowd] of holders instead.
 
+mod crowd;
 mod http;
 mod services;
 mod workload;
 
+use std::time::Duration;
+
 use rustix::net::sockopt::set_tcp_nodelay;
 use rustix::process::{PidfdFlags, PidfdGetfdFlags, getpid, pidfd_getfd, pidfd_open};
 
+use crowd::Crowd;
 use http::TicketingHttp;
 use services::{Etcd, LockService, Redis, Result, Ticketing, Zookeeper};
 use workload::Workload;
@@ -16,6 +21,12 @@ use workload::Workload;
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<()> {
     let arguments: Vec<_> = std::env::args().skip(1).collect();
+    if let [mode, service, addresses, first, end, lease] = &arguments[..]
+        && mode == "crowd"
+    {
+        let crowd = Crowd::new(addresses, Duration::from_secs(lease.parse()?));
+        return crowd.run(service, first.parse()?..end.parse()?).await;
+    }
     let [service, addresses, connections, tasks, keys] = &arguments[..] else {
         return Err("usage: load SERVICE ADDRESSES CONNECTIONS TASKS shared|own".into());
     };

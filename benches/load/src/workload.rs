@@ -12,7 +12,7 @@ const SHARED_KEYS: usize = 32;
 
 /// A run ends after this many operations, or after this time.
 const OPERATIONS: usize = 40_000;
-const TIME_MAX: Duration = Duration::from_millis(1500);
+const TIME_MAX: Duration = Duration::from_secs(1);
 
 /// The keys, their counters, and the list from which all tasks draw.
 pub struct Workload {

@@ -1,7 +1,7 @@
 //! A lock server that does only what durability on three nodes requires. It is a yardstick, and no
 //! use as a server: it has no elections, recovery, checksums, authentication, leases or limits.
 //!
-//! `floor leader LOG PORT FOLLOWER_PORT...` and `floor follower LOG PORT`, on loopback. Each is one
+//! `baseline leader LOG PORT FOLLOWER_PORT...` and `baseline follower LOG PORT`, on loopback. Each is one
 //! thread. The leader decides all requests that have arrived, sends them to the followers, syncs
 //! them itself, and answers when one follower has synced too.
 
@@ -17,7 +17,7 @@ use log::Log;
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let [role, log, port, followers @ ..] = &arguments[..] else {
-        return Err("usage: floor leader|follower LOG PORT [FOLLOWER_PORT...]".into());
+        return Err("usage: baseline leader|follower LOG PORT [FOLLOWER_PORT...]".into());
     };
     let log = Log::create(log)?;
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port.parse()?))?;

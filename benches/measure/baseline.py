@@ -1,4 +1,4 @@
-"""Three nodes beside the floor (benches/floor), which does the same syncs and round trips and nothing else."""
+"""Three nodes beside the baseline (benches/baseline), which does the same syncs and round trips and nothing else."""
 
 import socket
 import statistics
@@ -7,7 +7,7 @@ from . import report
 from .processes import Servers, figures, program
 from .ticketing import Cluster
 
-ROUNDS = 15
+ROUNDS = 10
 
 CASES = {
     "32 keys, one connection": [],
@@ -17,7 +17,7 @@ CASES = {
 }
 
 
-class Floor(Servers):
+class Baseline(Servers):
     clients = ("ticketing",)
 
     def __init__(self) -> None:
@@ -25,7 +25,7 @@ class Floor(Servers):
 
     def command(self, index: int) -> list[str]:
         role, ports = ("follower", [self.ports[index]]) if index else ("leader", self.ports)
-        return [str(program("floor")), role, f"{index}.records", *map(str, ports)]
+        return [str(program("baseline")), role, f"{index}.records", *map(str, ports)]
 
     def leads(self, index: int) -> bool:
         if index:
@@ -43,12 +43,12 @@ def measure(servers: Servers, flags: list[str]) -> tuple[float, float]:
 
 
 def run() -> None:
-    program("floor")
+    program("baseline")
     rows = []
-    with Cluster() as cluster, Floor() as floor:
+    with Cluster() as cluster, Baseline() as baseline:
         cluster.settle()
         for case, flags in CASES.items():
-            pairs = [(measure(cluster, flags), measure(floor, flags)) for _ in range(ROUNDS)]
+            pairs = [(measure(cluster, flags), measure(baseline, flags)) for _ in range(ROUNDS)]
             ratios = (statistics.median(ours[what] / least[what] for ours, least in pairs) for what in (0, 1))
             rows.append([case, *ratios])
-    report.table("floor", ["relative to the floor", "rate", "CPU of all servers"], rows)
+    report.table("baseline", ["relative to the baseline", "rate", "CPU of all servers"], rows)
