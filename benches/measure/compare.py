@@ -4,7 +4,7 @@ import collections
 import contextlib
 import statistics
 
-from . import probes, report
+from . import report
 from .others import Etcd, Redis, ZooKeeper
 from .processes import figures, program
 from .ticketing import HttpCluster, Single

@@ -1,9 +1,9 @@
 //! A lock server that does only what durability on three nodes requires. It is a yardstick, and no
 //! use as a server: it has no elections, recovery, checksums, authentication, leases or limits.
 //!
-//! `baseline leader LOG PORT FOLLOWER_PORT...` and `baseline follower LOG PORT`, on loopback. Each is one
-//! thread. The leader decides all requests that have arrived, sends them to the followers, syncs
-//! them itself, and answers when one follower has synced too.
+//! `baseline leader LOG PORT FOLLOWER_PORT...` and `baseline follower LOG PORT`, on loopback. Each
+//! is one thread. The leader decides all requests that have arrived, sends them to the followers,
+//! syncs them itself, and answers when one follower has synced too.
 
 mod leader;
 mod locks;

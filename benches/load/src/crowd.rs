@@ -9,7 +9,7 @@ use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 
-use etcd_client::{LeaseKeepAliveStream, LeaseKeeper, LockOptions};
+use etcd_client::LockOptions;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::{JoinSet, LocalSet};
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
@@ -25,7 +25,7 @@ const WAIT: Duration = Duration::from_secs(60);
 /// The longest pause after an error, before a client of etcd tries the next node.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
-/// What all clients of this process share.
+/// The settings that all clients of this process share.
 pub struct Crowd {
     addresses: Vec<String>,
     lease: Duration,
@@ -112,7 +112,7 @@ impl Crowd {
         drop(turn);
         let mut kept = std::pin::pin!(self.keep_alive(client.clone(), id, node));
         tokio::select! {
-            () = &mut kept => return Err(format!("the lease of {key} ended before the grant").into()),
+            () = &mut kept => return Err(format!("{key} lost its lease too early").into()),
             locked = client.lock(key, Some(LockOptions::new().with_lease(id))) => locked?,
         };
         drop(client);
@@ -141,7 +141,17 @@ impl Crowd {
                             Some(client) => client,
                             None => client.insert(self.connect_to_etcd(node).await?),
                         };
-                        renew(client, &mut stream, id).await
+                        match &mut stream {
+                            // Opening the stream is a renewal too.
+                            None => stream = Some(client.lease_keep_alive(id).await?),
+                            Some((requests, replies)) => {
+                                requests.keep_alive().await?;
+                                let reply = replies.message().await?;
+                                let renewed = reply.filter(|reply| reply.ttl() > 0);
+                                renewed.ok_or("the lease or its stream has ended")?;
+                            }
+                        }
+                        Result::Ok(())
                     };
                     match timeout(self.period() / 2, attempt).await {
                         Ok(Ok(())) => return,
@@ -156,22 +166,5 @@ impl Crowd {
             }
             renewed = Instant::now();
         }
-    }
-}
-
-/// Renews a lease of etcd once. Opening the stream is a renewal too.
-async fn renew(
-    client: &mut etcd_client::Client,
-    stream: &mut Option<(LeaseKeeper, LeaseKeepAliveStream)>,
-    id: i64,
-) -> Result<()> {
-    let Some((requests, replies)) = stream else {
-        *stream = Some(client.lease_keep_alive(id).await?);
-        return Ok(());
-    };
-    requests.keep_alive().await?;
-    match replies.message().await? {
-        Some(reply) if reply.ttl() > 0 => Ok(()),
-        _ => Err("the lease or its stream has ended".into()),
     }
 }

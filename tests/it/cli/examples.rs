@@ -112,10 +112,7 @@ const EXAMPLES: &[(&str, &str, Trial)] = &[
         "README.md",
         "ticketing lock --lease 60 nightly-report",
         Trial::Run {
-            replaced: &[
-                ("./report.sh", Word::Text("true")),
-                ("42", Word::LastToken),
-            ],
+            replaced: &[("./report.sh", Word::Text("true")), ("42", Word::LastToken)],
             says: "token ",
             takes: Some("nightly-report"),
         },
