@@ -30,7 +30,8 @@ pub(super) struct NewClusterArgs {
     /// in the old one
     #[arg(long, value_name = "DURATION", default_value_t = LEASE_SECONDS_MAX,
           num_args = 0..=1, default_missing_value = "250",
-          value_parser = counter(Unit::Seconds, 0..=LEASE_SECONDS_MAX.into()).try_map(u8::try_from))]
+          value_parser = counter(Unit::Seconds, 0..=LEASE_SECONDS_MAX.into())
+              .try_map(u8::try_from))]
     quarantine: u8,
     #[command(flatten)]
     confirm: ConfirmArgs,
