@@ -173,7 +173,10 @@ impl Connection {
         let route = Route::of_path(request.uri().path());
         let outcome = self.answer(route, request, shared).await;
         let code = outcome.as_ref().err().map(|problem| problem.code);
-        shared.metrics.count(code);
+        // The checks of a proxy would hide the callers' own responses.
+        if route != Some(Route::Ready) {
+            shared.metrics.count(code);
+        }
         let mut response = response(outcome, route);
         let mut state = self.state();
         state.probe(false);
@@ -195,8 +198,8 @@ impl Connection {
     ) -> Result<Bytes, Problem> {
         let (head, body) = request.into_parts();
         let route = Route::check(route, &head.method)?;
-        if let Some(document) = route.public_document() {
-            return Ok(document);
+        if route.is_public() {
+            return route.serve_public(shared, &head.uri);
         }
         let (access, is_for_holders) = (&shared.access, route.is_for_holders());
         let checked = access.check(&mut self.state().admission, &head.headers, is_for_holders);

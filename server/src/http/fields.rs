@@ -1,5 +1,8 @@
 //! The fields of a JSON body or a query. Every error names its field and never quotes the value,
 //! which may be a secret.
+//!
+//! Templates, shells and generated clients write `null` for a field that is not set, and put numbers
+//! in quotes. Windows adds a byte order mark, or writes UTF-16. All of these are read.
 
 use std::fmt::Display;
 use std::ops::RangeInclusive;
@@ -11,6 +14,7 @@ use wire::Wait;
 use wire::level3::{CLAIM_BYTES, Claim, HOLDERS_MAX, Limit};
 
 use super::problem::{Code, Problem};
+use crate::input::text;
 
 /// Most characters of an unknown field's name that an error repeats.
 const NAME_CHARS_MAX: usize = 24;
@@ -21,17 +25,20 @@ pub(super) const LEASE_SECONDS_DEFAULT: u8 = 30;
 /// The fields of one request.
 pub(super) struct Fields {
     values: Map<String, Value>,
-    /// In a query, numbers are text too.
-    is_query: bool,
 }
 
 impl Fields {
     /// Reads a JSON object that has no other fields than `known`.
     pub(super) fn of_body(body: &[u8], known: &[&str]) -> Result<Self, Problem> {
-        match serde_json::from_slice(body) {
-            Ok(Value::Object(values)) => Self::new(values, false, known),
-            Ok(_) => Err(bad("the body must be a JSON object")),
-            Err(error) => Err(bad(format_args!("the body is not valid JSON: {error}"))),
+        // Plain UTF-8 is the usual case, and needs no copy.
+        let value = serde_json::from_slice(body).or_else(|_| {
+            let text = text::decode(body).map_err(|_| bad("the body is not UTF-8"))?;
+            serde_json::from_str(&text)
+                .map_err(|error| bad(format_args!("the body is not valid JSON: {error}")))
+        });
+        match value? {
+            Value::Object(values) => Self::new(values, known),
+            _ => Err(bad("the body must be a JSON object")),
         }
     }
 
@@ -54,15 +61,15 @@ impl Fields {
         if values.len() < count {
             return Err(bad("the query repeats a parameter"));
         }
-        Self::new(values, true, known)
+        Self::new(values, known)
     }
 
-    fn new(values: Map<String, Value>, is_query: bool, known: &[&str]) -> Result<Self, Problem> {
+    fn new(mut values: Map<String, Value>, known: &[&str]) -> Result<Self, Problem> {
         let Some(unknown) = values.keys().find(|name| !known.contains(&name.as_str())) else {
-            return Ok(Self { values, is_query });
+            values.retain(|_, value| !value.is_null());
+            return Ok(Self { values });
         };
-        let (name, known) = (unknown.chars().take(NAME_CHARS_MAX), known.join(", "));
-        let name = String::from_iter(name);
+        let (name, known) = (shortened(unknown), known.join(", "));
         Err(bad(format_args!(
             "unknown field {name:?}; the fields are {known}"
         )))
@@ -73,9 +80,10 @@ impl Fields {
         self.values.contains_key(name)
     }
 
-    /// Returns true if the field is this string.
-    pub(super) fn is(&self, name: &str, text: &str) -> bool {
-        self.values.get(name).is_some_and(|value| value == text)
+    /// Returns true if the field is this keyword, in any case.
+    pub(super) fn is(&self, name: &str, keyword: &str) -> bool {
+        let value = self.values.get(name).and_then(Value::as_str);
+        value.is_some_and(|value| text::trim(value).eq_ignore_ascii_case(keyword))
     }
 
     /// Refuses a request that has the field `name` and one of `others`.
@@ -91,13 +99,23 @@ impl Fields {
 
     /// Returns the field `wait`, or its default.
     pub(super) fn wait(&self) -> Result<Wait, Problem> {
-        Ok(Wait(self.number("wait", 0..=u8::MAX)?.unwrap_or(0)))
+        Ok(Wait(self.seconds("wait", 0..=u8::MAX)?.unwrap_or(0)))
     }
 
     /// Returns the field `limit`, or its default.
     pub(super) fn limit(&self) -> Result<Limit, Problem> {
         let limit = self.number("limit", 1..=HOLDERS_MAX)?.unwrap_or(1);
         Ok(Limit::new(limit).expect("it is within the bounds"))
+    }
+
+    /// Returns the field `attempt`, or its default. Generated clients send the default with every
+    /// acquire, so only a later attempt needs a claim.
+    pub(super) fn attempt(&self) -> Result<u32, Problem> {
+        match self.number("attempt", 1..=u32::MAX)?.unwrap_or(1) {
+            2.. if self.has("holder") => Err(bad("`attempt` cannot be used with `holder`")),
+            2.. if !self.has("claim") => Err(bad("an `attempt` above 1 needs a `claim`")),
+            attempt => Ok(attempt),
+        }
     }
 
     /// Returns a string field as `parse` reads it; `None` if it is absent.
@@ -135,9 +153,40 @@ impl Fields {
     where
         T: TryFrom<u64> + PartialOrd + Display,
     {
+        self.whole(name, bounds, "", |text| text::trim(text).parse().ok())
+    }
+
+    /// Like [`number`](Self::number), for seconds. A string may have units, as on the command line.
+    pub(super) fn seconds<T>(
+        &self,
+        name: &str,
+        bounds: RangeInclusive<T>,
+    ) -> Result<Option<T>, Problem>
+    where
+        T: TryFrom<u64> + PartialOrd + Display,
+    {
+        let parse = |text: &str| {
+            let text = text::trim(text);
+            let with_units = || humantime::parse_duration(text).ok();
+            let whole = || with_units().filter(|duration| duration.subsec_nanos() == 0);
+            text.parse().ok().or_else(|| Some(whole()?.as_secs()))
+        };
+        self.whole(name, bounds, " of seconds", parse)
+    }
+
+    fn whole<T>(
+        &self,
+        name: &str,
+        bounds: RangeInclusive<T>,
+        of_unit: &str,
+        parse: impl FnOnce(&str) -> Option<u64>,
+    ) -> Result<Option<T>, Problem>
+    where
+        T: TryFrom<u64> + PartialOrd + Display,
+    {
         let number = match self.values.get(name) {
             None => return Ok(None),
-            Some(Value::String(text)) if self.is_query => text.parse().ok(),
+            Some(Value::String(text)) => parse(text),
             // To JSON, 30.0 is the same number as 30.
             Some(value) => value
                 .as_f64()
@@ -149,11 +198,31 @@ impl Fields {
             _ => {
                 let (min, max) = bounds.into_inner();
                 Err(bad(format_args!(
-                    "`{name}` must be a whole number from {min} to {max}"
+                    "`{name}` must be a whole number{of_unit} from {min} to {max}"
                 )))
             }
         }
     }
+}
+
+/// Refuses a query on a route that would ignore it.
+pub(super) fn refuse_query(uri: &Uri) -> Result<(), Problem> {
+    let mut parameters = uri.query().unwrap_or_default().split('&');
+    let Some(first) = parameters.find(|parameter| !parameter.is_empty()) else {
+        return Ok(());
+    };
+    // Without a name it may be a value, such as a handle.
+    Err(match first.split_once('=') {
+        Some((name, _)) => bad(format_args!(
+            "this path takes no query, but got {:?} in one",
+            shortened(name)
+        )),
+        None => bad("this path takes no query"),
+    })
+}
+
+fn shortened(name: &str) -> String {
+    name.chars().take(NAME_CHARS_MAX).collect()
 }
 
 /// Reads a claim: 32 hexadecimal digits, which may be grouped by hyphens as in a UUID.
@@ -186,20 +255,54 @@ fn bad(detail: impl Display) -> Problem {
 mod tests {
     use super::*;
 
+    fn field(value: &str) -> Fields {
+        Fields::of_body(format!(r#"{{"n":{value}}}"#).as_bytes(), &["n"]).unwrap()
+    }
+
     #[test]
     fn a_number_is_whole_and_within_its_bounds() {
-        let read = |value: &str| {
-            let fields = Fields::of_body(format!(r#"{{"n":{value}}}"#).as_bytes(), &["n"]);
-            fields.unwrap().number("n", 1..=250_u8).ok().flatten()
-        };
-        for good in ["30", "30.0", "3e1"] {
-            assert_eq!(read(good), Some(30), "{good}");
+        for read in [Fields::number, Fields::seconds] {
+            let read = |value| read(&field(value), "n", 1..=250_u8);
+            for good in ["30", "30.0", "3e1", r#""30""#, r#"" 30\r\n""#] {
+                assert_eq!(read(good), Ok(Some(30)), "{good}");
+            }
+            assert_eq!(read("null"), Ok(None));
+            let numbers = ["0", "251", "286", "-1", "1.5", "1e30"];
+            for bad in numbers.into_iter().chain(["true", "[30]", r#""""#]) {
+                assert!(read(bad).is_err(), "{bad}");
+            }
+            for bad in [r#""251""#, r#""-1""#, r#""1.5""#, r#""1,5""#, r#""NaN""#] {
+                assert!(read(bad).is_err(), "{bad}");
+            }
         }
-        for bad in [
-            "0", "251", "286", "-1", "1.5", "1e30", "\"30\"", "null", "true", "[30]",
+    }
+
+    #[test]
+    fn only_a_duration_takes_units() {
+        for (typed, seconds) in [
+            ("90s", Some(90)),
+            ("1m 30s", Some(90)),
+            ("2000ms", Some(2)),
+            ("1500ms", None),
+            ("5m", None),
         ] {
-            assert_eq!(read(bad), None, "{bad}");
+            let field = field(&format!("{typed:?}"));
+            assert_eq!(field.seconds("n", 1..=250_u8).ok().flatten(), seconds);
+            assert!(field.number("n", 1..=250_u8).is_err());
         }
+    }
+
+    #[test]
+    fn a_body_is_read_as_windows_saves_it() {
+        for typed in ["{\"n\":\r\n\"a\"}\r\n", "\u{feff}{\"n\":\"a\"}\r\n"] {
+            let little = typed.encode_utf16().flat_map(u16::to_le_bytes).collect();
+            let big = typed.encode_utf16().flat_map(u16::to_be_bytes).collect();
+            for body in [little, big, typed.as_bytes().to_vec()] {
+                assert!(Fields::of_body(&body, &["n"]).unwrap().is("n", "a"));
+            }
+        }
+        let latin_1 = Fields::of_body(b"{\"n\":\"b\xfcro\"}", &["n"]);
+        assert_eq!(latin_1.err().unwrap().detail, "the body is not UTF-8");
     }
 
     #[test]

@@ -119,6 +119,11 @@ impl Gateway {
         self.retry(caller, request, patience).await
     }
 
+    /// Returns true if this node is in contact with a leader, or leads with a quorum.
+    pub(super) fn has_leader(&self) -> bool {
+        self.follower.as_ref().is_none_or(Follower::has_leader)
+    }
+
     /// Sends a withdrawal without waiting for it.
     pub(super) fn withdraw_in_background(self: &Arc<Self>, caller: &Arc<Caller>, what: Withdraw) {
         let permit = Arc::clone(&self.withdrawals).try_acquire_owned();

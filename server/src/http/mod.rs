@@ -9,6 +9,7 @@
 //! | `sticky` | the same for a lock that belongs to a holder name, at level 3 |
 //! | `fields`, `handle` | the input, and the handle of a grant |
 //! | `problem`, `outcomes` | the errors, and the one that each refusal or failure becomes |
+//! | `held` | names the holders when an acquire finds its key held |
 //! | `holder_lists` | renders a list of holders once for all who get it |
 //! | `own_lease` | the lease of a grant, for a renewal that names none |
 //! | `gateway` | finds the leader, retries what is safe to retry |
@@ -22,6 +23,7 @@ mod connection;
 mod fields;
 mod gateway;
 mod handle;
+mod held;
 mod holder_lists;
 pub(crate) mod hosts;
 mod listener;
@@ -46,6 +48,7 @@ use tokio::task::JoinSet;
 use crate::sessions::Server;
 use access::Access;
 use gateway::Gateway;
+use held::Lookups;
 use holder_lists::HolderLists;
 use shared::Shared;
 
@@ -93,7 +96,9 @@ impl Http {
             let shared = Arc::new(Shared {
                 access: Access::new(view.clone(), port.hosts),
                 gateway: Arc::new(gateway),
+                lookups: Lookups::new(queries.clone()),
                 queries,
+                server: view.clone(),
                 lists: HolderLists::new(),
                 metrics: Arc::clone(&metrics),
                 stop,

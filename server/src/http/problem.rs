@@ -3,7 +3,9 @@
 use std::borrow::Cow;
 
 use hyper::StatusCode;
-use serde_json::json;
+use serde::Serialize;
+
+use super::held::Named;
 
 /// The media type of a problem document.
 pub(super) const CONTENT_TYPE: &str = "application/problem+json";
@@ -51,16 +53,21 @@ codes! {
 impl Code {
     /// Returns a problem of this kind. `detail` must not quote a claim, a handle or a token.
     pub(super) fn because(self, detail: impl Into<Cow<'static, str>>) -> Problem {
-        let detail = detail.into();
-        Problem { code: self, detail }
+        Problem {
+            code: self,
+            detail: detail.into(),
+            named: None,
+        }
     }
 }
 
 /// An error, with a sentence for people.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Problem {
     pub(super) code: Code,
     pub(super) detail: Cow<'static, str>,
+    /// For [`Code::Held`]: the holders, if they are known.
+    pub(super) named: Option<Box<Named>>,
 }
 
 impl Problem {
@@ -72,20 +79,33 @@ impl Problem {
 
     /// Returns the document, as one line.
     pub(super) fn to_json(&self) -> String {
+        #[derive(Serialize)]
+        struct Document<'a> {
+            code: &'a str,
+            detail: &'a str,
+            #[serde(flatten)]
+            named: Option<&'a Named>,
+            status: u16,
+            title: Option<&'a str>,
+            r#type: &'a str,
+        }
         let status = self.code.status();
-        let document = json!({
-            "type": "about:blank",
-            "title": status.canonical_reason(),
-            "status": status.as_u16(),
-            "code": self.code.as_str(),
-            "detail": self.detail,
-        });
-        format!("{document}\n")
+        let document = Document {
+            code: self.code.as_str(),
+            detail: &self.detail,
+            named: self.named.as_deref(),
+            status: status.as_u16(),
+            title: status.canonical_reason(),
+            r#type: "about:blank",
+        };
+        serde_json::to_string(&document).expect("strings and numbers always encode") + "\n"
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     #[test]

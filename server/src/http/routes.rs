@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use wire::level3::{Acquire, Label, Renew, Reply, Request, Version, Watch, Withdraw};
 use wire::{Key, LEASE_SECONDS_MAX, Lease};
 
-use super::fields::{Fields, LEASE_SECONDS_DEFAULT, draw_claim, parse_claim};
+use super::fields::{Fields, LEASE_SECONDS_DEFAULT, draw_claim, parse_claim, refuse_query};
 use super::gateway::{Failure, Gateway, OWNER};
 use super::handle::Handle;
 use super::outcomes::{ENDED, problem};
@@ -23,6 +23,7 @@ use super::problem::{Code, Problem};
 use super::relay::Caller;
 use super::shared::Shared;
 use super::sticky;
+use crate::input::key::check_visible;
 
 const DESCRIPTION: &str = include_str!("openapi.json");
 
@@ -34,6 +35,7 @@ pub(super) enum Route {
     Release,
     Holders,
     Description,
+    Ready,
 }
 
 impl Route {
@@ -44,6 +46,7 @@ impl Route {
             "/v1/release" => Some(Self::Release),
             "/v1/holders" => Some(Self::Holders),
             "/openapi.json" => Some(Self::Description),
+            "/readyz" => Some(Self::Ready),
             _ => None,
         }
     }
@@ -51,7 +54,7 @@ impl Route {
     pub(super) fn method(self) -> Method {
         match self {
             Self::Acquire | Self::Renew | Self::Release => Method::POST,
-            Self::Holders | Self::Description => Method::GET,
+            Self::Holders | Self::Description | Self::Ready => Method::GET,
         }
     }
 
@@ -66,13 +69,23 @@ impl Route {
         let route = route.ok_or_else(unknown)?;
         match route.method() {
             allowed if allowed == *method => Ok(route),
+            _ if route == Self::Ready && method == Method::HEAD => Ok(route),
             allowed => Err(Code::MethodNotAllowed.because(format!("this path takes {allowed}"))),
         }
     }
 
-    /// Returns the response of a route that needs no token.
-    pub(super) fn public_document(self) -> Option<Bytes> {
-        (self == Self::Description).then_some(Bytes::from_static(DESCRIPTION.as_bytes()))
+    /// Returns true for the routes that need no token.
+    pub(super) fn is_public(self) -> bool {
+        matches!(self, Self::Description | Self::Ready)
+    }
+
+    /// Returns the JSON body of the response of a [public](Self::is_public) route.
+    pub(super) fn serve_public(self, shared: &Shared, uri: &Uri) -> Result<Bytes, Problem> {
+        refuse_query(uri)?;
+        match self {
+            Self::Ready => ready(shared),
+            _ => Ok(DESCRIPTION.into()),
+        }
     }
 
     /// Returns the JSON body of the response.
@@ -84,12 +97,16 @@ impl Route {
         body: &[u8],
     ) -> Result<Bytes, Problem> {
         let gateway = &shared.gateway;
+        if self.method() == Method::POST {
+            let hint = "; send the fields as a JSON object in the body";
+            refuse_query(uri).map_err(|problem| problem.and(hint))?;
+        }
         let answer = match self {
-            Self::Acquire => acquire(gateway, caller, body).await,
+            Self::Acquire => acquire(shared, caller, body).await,
             Self::Renew => renew(shared, caller, body).await,
             Self::Release => release(gateway, caller, body).await,
             Self::Holders => return holders(shared, caller, uri).await,
-            Self::Description => return Ok(DESCRIPTION.into()),
+            Self::Description | Self::Ready => return self.serve_public(shared, uri),
         };
         let mut line = serde_json::to_vec(&answer?).expect("a JSON value always encodes");
         line.push(b'\n');
@@ -97,32 +114,59 @@ impl Route {
     }
 }
 
-async fn acquire(
-    gateway: &Arc<Gateway>,
-    caller: &Arc<Caller>,
-    body: &[u8],
-) -> Result<Value, Problem> {
+/// Tells a proxy whether this node can take a request to a leader.
+///
+/// The admin endpoint's `/readyz` asks for more. Some of its conditions, such as a quarantine or
+/// low disks, can fail on all nodes at once while renewals and releases still work. A proxy would
+/// then have no node left, and the holders would lose their locks.
+fn ready(shared: &Shared) -> Result<Bytes, Problem> {
+    if shared.server.is_stopping() {
+        Err(Code::NoLeader.because("this node is stopping"))
+    } else if !shared.gateway.has_leader() {
+        Err(Code::NoLeader.because("this node is not in contact with a leader or a quorum"))
+    } else {
+        Ok("{\"ready\":true}\n".into())
+    }
+}
+
+async fn acquire(shared: &Shared, caller: &Arc<Caller>, body: &[u8]) -> Result<Value, Problem> {
     let known = [
         "key", "lease", "wait", "label", "limit", "claim", "attempt", "holder",
     ];
     let fields = Fields::of_body(body, &known)?;
-    if fields.has("holder") {
-        return sticky::acquire(gateway, caller, &fields).await;
+    fields.required("key", check_visible)?;
+    fields.text("holder", check_visible)?;
+    let gateway = &shared.gateway;
+    let outcome = match fields.has("holder") {
+        true => sticky::acquire(gateway, caller, &fields).await,
+        false => acquire_with_claim(gateway, caller, &fields).await,
+    };
+    match outcome {
+        Err(held) if held.code == Code::Held => {
+            let (key, limit) = (fields.required("key", str::parse)?, fields.limit()?);
+            let named = Box::pin(shared.lookups.refusal(gateway, caller, key, limit));
+            Err(named.await.unwrap_or(held))
+        }
+        outcome => outcome,
     }
+}
+
+async fn acquire_with_claim(
+    gateway: &Arc<Gateway>,
+    caller: &Arc<Caller>,
+    fields: &Fields,
+) -> Result<Value, Problem> {
     let key = fields.required("key", str::parse::<Key>)?;
     let chosen = fields.text("claim", parse_claim)?;
-    let attempt = fields.number("attempt", 1..=u32::MAX)?;
-    if attempt.is_some() && chosen.is_none() {
-        return Err(Code::BadRequest.because("`attempt` needs a `claim`"));
-    }
-    let (lease, claim) = (lease(&fields)?, chosen.map_or_else(draw_claim, Ok)?);
+    let attempt = fields.attempt()?;
+    let (lease, claim) = (lease(fields)?, chosen.map_or_else(draw_claim, Ok)?);
     let request = Request::Claim(Acquire {
         wait: fields.wait()?,
         lease,
         owner: OWNER,
         limit: fields.limit()?,
         claim,
-        attempt: attempt.unwrap_or(1),
+        attempt,
         key: key.clone(),
         label: fields
             .text("label", str::parse::<Label>)?
@@ -215,7 +259,7 @@ async fn holders(shared: &Shared, caller: &Caller, uri: &Uri) -> Result<Bytes, P
 }
 
 fn lease(fields: &Fields) -> Result<Lease, Problem> {
-    let seconds = fields.number("lease", 1..=LEASE_SECONDS_MAX);
+    let seconds = fields.seconds("lease", 1..=LEASE_SECONDS_MAX);
     let hint = "; a longer lease needs a lock that is acquired with `holder`";
     let seconds = seconds.map_err(|problem| problem.and(hint))?;
     let lease = Lease::from_seconds(seconds.unwrap_or(LEASE_SECONDS_DEFAULT));

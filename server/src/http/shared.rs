@@ -6,15 +6,19 @@ use tokio::sync::watch;
 
 use super::access::Access;
 use super::gateway::Gateway;
+use super::held::Lookups;
 use super::holder_lists::HolderLists;
 use super::metrics::HttpMetrics;
 use crate::driver::Queries;
+use crate::sessions::ServerView;
 
 /// The parts that all connections share.
 pub(super) struct Shared {
     pub(super) access: Access,
     pub(super) gateway: Arc<Gateway>,
     pub(super) queries: Queries,
+    pub(super) server: ServerView,
+    pub(super) lookups: Lookups,
     pub(super) lists: HolderLists,
     pub(super) metrics: Arc<HttpMetrics>,
     /// Closed when the server stops.

@@ -42,7 +42,8 @@ pub(super) async fn acquire(
     caller: &Arc<Caller>,
     fields: &Fields,
 ) -> Result<Value, Problem> {
-    fields.exclude("holder", &["claim", "attempt"])?;
+    fields.exclude("holder", &["claim"])?;
+    fields.attempt()?;
     let default = StickyLease::from_seconds(LEASE_SECONDS_DEFAULT.into());
     let lease = lease(fields)?.unwrap_or(default.expect("it is within the bounds"));
     let by_name = by_name(fields, Some(lease))?;
@@ -168,7 +169,7 @@ fn lease(fields: &Fields) -> Result<Option<StickyLease>, Problem> {
     if fields.is("lease", "forever") {
         return Ok(Some(StickyLease::FOREVER));
     }
-    let seconds = fields.number("lease", 1..=u64::from(STICKY_SECONDS_MAX));
+    let seconds = fields.seconds("lease", 1..=u64::from(STICKY_SECONDS_MAX));
     let seconds = seconds.map_err(|problem| problem.and(r#" (366 days), or "forever""#))?;
     Ok(seconds.map(|seconds| StickyLease::from_seconds(seconds).expect("it is within the bounds")))
 }

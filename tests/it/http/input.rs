@@ -3,6 +3,7 @@
 use serde_json::json;
 
 use super::{CLAIM, ok, problem, single};
+use crate::harness::holder::Holder;
 
 #[test]
 fn an_invalid_field_is_named_and_the_connection_stays_usable() {
@@ -20,6 +21,19 @@ fn an_invalid_field_is_named_and_the_connection_stays_usable() {
             json!({"key": 7}).to_string(),
             "`key` must be a string",
         ),
+        (
+            "acquire",
+            json!({"key": null}).to_string(),
+            "`key` is required",
+        ),
+        (
+            "acquire?lease=200",
+            json!({"key": "k"}).to_string(),
+            "no query, but got \"lease\"",
+        ),
+        ("acquire?key=k", String::new(), "in the body"),
+        ("renew?lease=200", "{}".to_owned(), "no query"),
+        (&format!("release?{CLAIM}"), "{}".to_owned(), "no query"),
         ("acquire", json!({"key": "a b"}).to_string(), "a space"),
         ("acquire", json!({"key": long}).to_string(), "128 bytes"),
         (
@@ -29,7 +43,7 @@ fn an_invalid_field_is_named_and_the_connection_stays_usable() {
         ),
         (
             "acquire",
-            json!({"key": "k", "lease": "30"}).to_string(),
+            json!({"key": "k", "lease": "5m"}).to_string(),
             "from 1 to 250",
         ),
         (
@@ -85,7 +99,64 @@ fn an_invalid_field_is_named_and_the_connection_stays_usable() {
             "bad_request",
         );
     }
+    for path in [
+        "/openapi.json?v=1",
+        "/readyz?verbose",
+        "/v1/holders?key=a&b=c",
+    ] {
+        problem(with.caller(0).get(path), 400, "bad_request");
+    }
     assert_eq!(caller.hold("k")["token"], "1");
+}
+
+#[test]
+fn json_is_read_as_templates_and_generated_clients_write_it() {
+    let with = single(&[]);
+    let mut caller = with.caller(0);
+    let body = json!({
+        "key": "k", "lease": "2m", "wait": "0", "limit": "2", "attempt": 1,
+        "label": null, "claim": null, "holder": null,
+    });
+    let grant = ok(caller.post("acquire?", format!("\u{feff}{body}\r\n")));
+    assert!(grant["lease_ms"].as_u64() >= Some(120_000), "{grant}");
+    let body = json!({"handle": grant["handle"], "lease": "200", "key": null, "holder": null});
+    assert_eq!(ok(caller.post("renew", body))["lease_ms"], 200_000);
+    let body = json!({"key": "k", "holder": "me", "lease": "Forever", "limit": 2, "attempt": 1});
+    assert_eq!(ok(caller.post("acquire", body))["lease_ms"], json!(null));
+    ok(caller.get("/v1/holders?key=k&wait=1s"));
+    let body = json!({"key": "k", "holder": "me", "token": null, "handle": null});
+    ok(caller.post("release", body));
+}
+
+#[test]
+fn a_key_with_an_invisible_character_cannot_be_acquired_but_can_be_released() {
+    let with = single(&[]);
+    let mut caller = with.caller(0);
+    for (body, says) in [
+        (
+            json!({"key": "\u{feff}k"}),
+            "`key` is invalid: it begins with a byte order mark",
+        ),
+        (
+            json!({"key": "k\t", "claim": CLAIM}),
+            "ends with a tab (U+0009)",
+        ),
+        (json!({"key": "k\r", "holder": "me"}), "a carriage return"),
+        (json!({"key": "k", "holder": "me\r"}), "`holder` is invalid"),
+    ] {
+        let detail = problem(caller.post("acquire", body), 400, "bad_request");
+        assert!(detail.contains(says), "{detail}");
+    }
+    caller.hold("報告\u{3000}👩\u{200d}💻");
+
+    // A client library can still take such a key.
+    let holder = Holder::connect(std::slice::from_ref(&with.servers));
+    holder.try_hold_as("k\t", "me\r").expect("the key is free");
+    let listed = ok(caller.get("/v1/holders?key=k%09"));
+    assert_eq!(listed["holders"][0]["token"], "2");
+    for route in ["renew", "release"] {
+        ok(caller.post(route, json!({"key": "k\t", "holder": "me\r"})));
+    }
 }
 
 #[test]

@@ -4,9 +4,11 @@ mod access;
 mod crowds;
 mod dead_hosts;
 mod failover;
+mod held;
 mod input;
 mod locks;
 mod long_polls;
+mod readiness;
 mod sticky;
 
 use std::io::{BufRead, BufReader, Read, Write};

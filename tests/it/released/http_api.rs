@@ -24,6 +24,7 @@ const REQUESTS: &[&str] = &[
     "GET /v1/acquire",
     "GET /v1/holders",
     "GET /missing",
+    "GET /readyz",
 ];
 
 pub(super) fn probe(address: &str, facts: &mut Facts) {

@@ -57,6 +57,11 @@ impl Follower {
         status.leading && status.leader.is_some()
     }
 
+    /// Returns true if this node has heard from a leader, or from a quorum as the leader.
+    pub(in crate::http) fn has_leader(&self) -> bool {
+        self.status.borrow().leader.is_some()
+    }
+
     /// Waits for news about the leadership.
     pub(in crate::http) async fn status_changed(&self) {
         let mut status = self.status.clone();

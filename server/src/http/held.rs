@@ -1,0 +1,239 @@
+//! Names the holders in the response to an acquire that found its key held.
+//!
+//! The list comes from a watch in the caller's name. So the leader decides who may read the key,
+//! and a leader of an earlier release answers too. A watch has only tokens and labels; the rest is
+//! added from this node's own lock table, for the grants that it has applied.
+//!
+//! Handles: *a crowd that tries a key with a thousand holders.* Requests that are refused at the
+//! same time share one lookup, a response names only the first few holders, and one lookup at a
+//! time reads the lock table, so that renewals and health checks find room in the driver's queue.
+//! The names are optional: a lookup that is late, or one too many, leaves the refusal without them.
+
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::time::Duration;
+
+use engine::lock_table::Lock;
+use serde::Serialize;
+use tokio::sync::OnceCell;
+use tokio::time::timeout;
+use wire::level3::{Holders, Limit, Reply, Request, Version, Watch};
+use wire::{Key, Token, Wait};
+
+use super::gateway::{Gateway, OWNER};
+use super::problem::{Code, Problem};
+use super::relay::Caller;
+use crate::driver::Queries;
+use crate::escape;
+
+/// The maximum number of holders in a response, which then stays below its connection's buffers.
+const NAMED_MAX: usize = 4;
+
+/// The maximum number of different lookups in progress.
+const LOOKUPS_MAX: usize = 256;
+
+/// The longest that a refusal waits for the names.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The members that a `held` problem has if the holders are known.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub(super) struct Named {
+    /// The oldest grants.
+    holders: Vec<Holder>,
+    holder_count: usize,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+struct Holder {
+    token: String,
+    label: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    identity: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    holder: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    limit: Option<u16>,
+}
+
+/// The lookups in progress on this node.
+pub(super) struct Lookups {
+    in_progress: Mutex<Vec<Weak<Lookup>>>,
+    /// Locked while the lock table is read.
+    queries: tokio::sync::Mutex<Queries>,
+}
+
+struct Lookup {
+    /// The caller's token, the key and the limit.
+    question: (Vec<u8>, Key, Limit),
+    /// `None` if the caller may not read the key, or the leader did not answer.
+    answer: OnceCell<Option<Problem>>,
+}
+
+impl Lookups {
+    pub(super) fn new(queries: Queries) -> Self {
+        Self {
+            in_progress: Mutex::default(),
+            queries: queries.into(),
+        }
+    }
+
+    /// Returns the refusal of an acquire with the holders in it, if they can be had.
+    pub(super) async fn refusal(
+        &self,
+        gateway: &Gateway,
+        caller: &Caller,
+        key: Key,
+        limit: Limit,
+    ) -> Option<Problem> {
+        let lookup = self.join((caller.token.clone(), key.clone(), limit))?;
+        let answer = lookup.answer.get_or_init(|| async {
+            let watch = Request::Watch(Watch {
+                wait: Wait(0),
+                owner: OWNER,
+                after: Version::NONE,
+                key,
+            });
+            let Ok(Reply::Holders { holders, key, .. }) = gateway.call(caller, watch).await else {
+                return None;
+            };
+            let locks = self.locks(&key, holders.len()).await;
+            Some(explain(&holders, &locks, limit))
+        });
+        timeout(LOOKUP_TIMEOUT, answer).await.ok()?.clone()
+    }
+
+    fn join(&self, question: (Vec<u8>, Key, Limit)) -> Option<Arc<Lookup>> {
+        let all = self.in_progress.lock();
+        let mut all = all.unwrap_or_else(PoisonError::into_inner);
+        all.retain(|lookup| lookup.upgrade().is_some_and(|l| !l.answer.initialized()));
+        let mut lookups = all.iter().filter_map(Weak::upgrade);
+        if let Some(same) = lookups.find(|lookup| lookup.question == question) {
+            return Some(same);
+        }
+        (all.len() < LOOKUPS_MAX).then(|| {
+            let answer = OnceCell::new();
+            let lookup = Arc::new(Lookup { question, answer });
+            all.push(Arc::downgrade(&lookup));
+            lookup
+        })
+    }
+
+    /// Returns the first `count` grants of `key` in this node's lock table, in order of token.
+    async fn locks(&self, key: &Key, count: usize) -> Vec<Lock> {
+        let queries = self.queries.lock().await;
+        let listing = queries.locks(key.as_str().to_owned(), count).await;
+        let listed = listing.into_iter().flat_map(|listing| listing.locks);
+        let locks = listed.map(|listed| listed.lock);
+        locks.filter(|lock| lock.key == *key).collect()
+    }
+}
+
+/// Returns the refusal of an acquire with `limit`. `locks` may lack some of `holders`.
+fn explain(holders: &Holders, locks: &[Lock], limit: Limit) -> Problem {
+    let lock_of = |token: Token| {
+        let at = locks.binary_search_by_key(&token, |lock| lock.grant.token);
+        at.ok().map(|at| &locks[at])
+    };
+    let describe = |(token, label): (Token, &str)| {
+        let lock = lock_of(token).filter(|lock| lock.applicant.is_recorded());
+        let sticky = lock.and_then(Lock::sticky);
+        Holder {
+            token: token.get().to_string(),
+            label: label.to_owned(),
+            identity: lock.map(|lock| lock.applicant.identity().to_owned()),
+            holder: sticky.map(|sticky| sticky.holder.as_str().to_owned()),
+            limit: lock.map(|lock| lock.applicant.limit.get()),
+        }
+    };
+    let named = Named {
+        holders: holders.iter().take(NAMED_MAX).map(describe).collect(),
+        holder_count: holders.len(),
+    };
+    let known = holders.iter().filter_map(|(token, _)| lock_of(token));
+    let lowest = known.map(|lock| lock.applicant.limit.get()).min();
+    let mut detail = match (named.holders.first(), holders.len()) {
+        (None, _) => "the key was held until the wait expired, and is free now".to_owned(),
+        (Some(only), 1) => format!("the key is held by {}", name(only)),
+        (Some(first), count) => {
+            format!("the key is held by {} and {} more", name(first), count - 1)
+        }
+    };
+    if let Some(reason) = reason(holders.len(), limit.get(), lowest) {
+        detail = format!("{detail}. {reason}");
+    }
+    let mut problem = Code::Held.because(detail);
+    problem.named = Some(Box::new(named));
+    problem
+}
+
+fn name(holder: &Holder) -> String {
+    let Holder { token, label, .. } = holder;
+    let label = Some(label).filter(|label| !label.is_empty());
+    match holder.holder.as_ref().or(label) {
+        Some(name) => format!("{} (token {token})", escape::inline(name)),
+        None => format!("token {token}"),
+    }
+}
+
+/// Explains a refusal that `count` holders alone do not. The acquire had `limit`, and `lowest` is
+/// the lowest limit of a holder, if one is known.
+fn reason(count: usize, limit: u16, lowest: Option<u16>) -> Option<String> {
+    let has_room = |limit: u16| count < usize::from(limit);
+    // Readers and writers exclude each other on purpose.
+    let (writer, reader) = (Limit::EXCLUSIVE.get(), Limit::SHARED.get());
+    match lowest {
+        _ if count == 0 => None,
+        Some(lowest) if [(writer, reader), (reader, writer)].contains(&(limit, lowest)) => None,
+        Some(lowest) if has_room(limit) != has_room(lowest) => Some(format!(
+            "The callers disagree about the number of permits: this request has `limit` {limit} \
+             and a holder has {lowest}, and the lowest applies"
+        )),
+        _ => has_room(limit).then(|| {
+            "That is fewer holders than `limit`: one has just left, or an earlier request with a \
+             lower `limit` comes first"
+                .to_owned()
+        }),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_difference_that_caused_the_refusal_is_a_disagreement() {
+        let (disagree, fewer) = (Some("disagree"), Some("fewer holders"));
+        for (count, limit, lowest, expected) in [
+            (1, 1, Some(1), None),
+            (3, 3, Some(3), None),
+            (3, 2, Some(3), None),
+            (1, 1024, Some(1), None),
+            (9, 1, Some(1024), None),
+            (0, 3, None, None),
+            (3, 3, None, None),
+            (2, 5, Some(2), disagree),
+            (1, 5, Some(1), disagree),
+            (2, 2, Some(5), disagree),
+            (1, 1, Some(5), disagree),
+            (2, 3, Some(3), fewer),
+            (2, 5, Some(3), fewer),
+            (9, 1024, Some(1024), fewer),
+            (2, 5, None, fewer),
+        ] {
+            let reason = reason(count, limit, lowest);
+            let is_expected = match (&reason, expected) {
+                (Some(reason), Some(expected)) => reason.contains(expected),
+                (reason, expected) => reason.is_none() && expected.is_none(),
+            };
+            assert!(is_expected, "{count} {limit} {lowest:?}: {reason:?}");
+        }
+    }
+
+    #[test]
+    fn the_longest_list_gives_a_short_response() {
+        let label = "\u{1b}".repeat(128);
+        let holders = (1..=1024).map(|token| (Token::new(token), label.as_str()));
+        let problem = explain(&Holders::new(Version(1), holders), &[], Limit::EXCLUSIVE);
+        assert!(problem.detail.ends_with("\\u{1b} (token 1) and 1023 more"));
+        assert!(problem.to_json().len() < 5000);
+    }
+}
