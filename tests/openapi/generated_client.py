@@ -1,0 +1,23 @@
+"""Uses every route through the client that `run` has generated as the package `ticketing_api`."""
+
+import sys
+
+from ticketing_api import AuthenticatedClient, models
+from ticketing_api.api.default import acquire, holders, ready, release, renew
+
+client = AuthenticatedClient(sys.argv[1], token=sys.argv[2], raise_on_unexpected_status=True)
+assert ready.sync(client=client).ready
+
+grant = acquire.sync(client=client, body=models.AcquireRequest(key="generated"))
+assert isinstance(grant, models.Grant), grant
+refusal = acquire.sync(client=client, body=models.AcquireRequest(key="generated"))
+assert refusal.code == "held", refusal
+assert [holder.token for holder in holders.sync(client=client, key="generated").holders] == [grant.token]
+assert renew.sync(client=client, body=models.RenewByHandle(handle=grant.handle, lease=200)).lease_ms == 200_000
+assert release.sync(client=client, body=models.ReleaseByHandle(handle=grant.handle)).released
+
+name = {"key": "generated", "holder": "me"}
+grant = acquire.sync(client=client, body=models.AcquireRequest.from_dict({**name, "lease": "forever"}))
+assert grant.lease_ms is None, grant
+assert renew.sync(client=client, body=models.RenewByName(**name)).token == grant.token
+assert release.sync(client=client, body=models.ReleaseByName(**name, token=grant.token)).released
