@@ -116,8 +116,18 @@ part_web_page() {
 
 # Generated requests against the OpenAPI description.
 part_http_description() {
-    python_tools schemathesis schemathesis==4.32.5
+    python_tools schemathesis schemathesis==4.32.5 openapi-python-client==0.29.1
     run tests/openapi/run "$server" "$seed"
+}
+
+# The recipes for nginx and HAProxy, with the real proxies.
+part_proxies() {
+    if run tests/proxies/unpack "$target/tools/proxies"; then
+        run env SERVER_BINARY="$server" PROXIES="$target/tools/proxies" python3 -B -m unittest discover --verbose \
+            --start-directory tests/proxies
+    else
+        not_run "the test of the proxies needs Debian's packages of nginx and HAProxy"
+    fi
 }
 
 part_rust_client() {
