@@ -1,8 +1,8 @@
 //! The fields of a JSON body or a query. Every error names its field and never quotes the value,
 //! which may be a secret.
 //!
-//! Templates, shells and generated clients write `null` for a field that is not set, and put numbers
-//! in quotes. Windows adds a byte order mark, or writes UTF-16. All of these are read.
+//! Templates, shells and generated clients write `null` for a field that is not set, and quote
+//! numbers. Windows adds a byte order mark, or writes UTF-16. All of these are read.
 
 use std::fmt::Display;
 use std::ops::RangeInclusive;

@@ -13,14 +13,13 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
 use engine::lock_table::Lock;
-use serde::Serialize;
 use tokio::sync::OnceCell;
 use tokio::time::timeout;
 use wire::level3::{Holders, Limit, Reply, Request, Version, Watch};
 use wire::{Key, Token, Wait};
 
 use super::gateway::{Gateway, OWNER};
-use super::problem::{Code, Problem};
+use super::problem::{Code, Holder, Named, Problem};
 use super::relay::Caller;
 use crate::driver::Queries;
 use crate::escape;
@@ -33,26 +32,6 @@ const LOOKUPS_MAX: usize = 256;
 
 /// The longest that a refusal waits for the names.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// The members that a `held` problem has if the holders are known.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub(super) struct Named {
-    /// The oldest grants.
-    holders: Vec<Holder>,
-    holder_count: usize,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-struct Holder {
-    token: String,
-    label: String,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    identity: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    holder: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    limit: Option<u16>,
-}
 
 /// The lookups in progress on this node.
 pub(super) struct Lookups {

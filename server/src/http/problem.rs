@@ -5,8 +5,6 @@ use std::borrow::Cow;
 use hyper::StatusCode;
 use serde::Serialize;
 
-use super::held::Named;
-
 /// The media type of a problem document.
 pub(super) const CONTENT_TYPE: &str = "application/problem+json";
 
@@ -68,6 +66,27 @@ pub(super) struct Problem {
     pub(super) detail: Cow<'static, str>,
     /// For [`Code::Held`]: the holders, if they are known.
     pub(super) named: Option<Box<Named>>,
+}
+
+/// The members that a `held` problem has if the holders are known.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub(super) struct Named {
+    /// The oldest grants.
+    pub(super) holders: Vec<Holder>,
+    pub(super) holder_count: usize,
+}
+
+/// A holder in a `held` problem. The optional members are unknown on a node that lags.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub(super) struct Holder {
+    pub(super) token: String,
+    pub(super) label: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) identity: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) holder: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) limit: Option<u16>,
 }
 
 impl Problem {

@@ -67,7 +67,7 @@ fn is_spelling(before: Option<char>, c: char, after: Option<char>) -> bool {
     let Some(before) = before else {
         return false;
     };
-    // Scripts from Arabic to Sinhala use joiners next to Latin letters and at the end of a word too.
+    // Scripts from Arabic to Sinhala also use joiners next to Latin letters, and to end a word.
     let uses_joiners = |c| matches!(c, '\u{600}'..='\u{dff}');
     // Latin, Greek and Cyrillic come before Hebrew, and use neither joiners nor selectors.
     let is_complex = |c| c >= '\u{590}' && !is_space(c);
