@@ -1,10 +1,12 @@
 """The cost of the workload of `ticketing bench` while one thing grows, and the time of a restart."""
 
+import json
 import statistics
+import subprocess
 import time
 
 from . import report
-from .processes import await_that, figures, program
+from .processes import PATIENCE, await_that, program
 from .ticketing import HIGH_LIMITS, KEYS_MAX, Cluster, Session, await_grant
 
 REPEATS = 3
@@ -97,8 +99,10 @@ def renewal():
     """Has one client renew many locks every 3 s, for longer than their lease."""
     with Cluster() as cluster:
         cluster.settle()
-        flags = ["--renew", f"--keys={RENEWED_LOCKS}", "--lease=9", "--seconds=12", f"--addrs={cluster.address()}"]
-        result = figures(program("ticketing"), "bench", "--json", *flags)
+        flags = ["--renew", f"--keys={RENEWED_LOCKS}", "--tasks=512", "--lease=9", "--seconds=12"]
+        command = [program("ticketing"), "bench", "--json", f"--addrs={cluster.address()}", *flags]
+        # It exits with an error if a lock was lost, and the table must show that.
+        result = json.loads(subprocess.run(command, stdout=subprocess.PIPE, timeout=PATIENCE, check=False).stdout)
     report.table("renewal", ["locks", "renewals a second", "locks lost"], [[RENEWED_LOCKS, result["renewals_per_second"], result["lost"]]])
 
 
@@ -108,7 +112,7 @@ def run():
         "waiters, each for its key": list(beside([1, 1024, 16_384], add_waiters)),
         "tasks in the queue of one key": list(with_flags([2, 64, 2048], "--keys=1 --connections=4 --tasks={}", operations=2048)),
         "idle connections": list(beside([1, 1024, 8190], add_connections)),
-        "busy connections, a task each": list(with_flags([16, 128, 1024], "--keys=4096 --tasks={0} --connections={0}")),
+        "busy connections, a task each": list(with_flags([16, 128, 1024], "--keys=4096 --tasks={0} --connections={0}", operations=30_000)),
         "nodes": list(with_nodes()),
     }
     rows = [[name, *point] for name, points in curves.items() for point in points]
