@@ -283,6 +283,12 @@ impl Node {
         tunnels::listen(&*self.handles.context.upgrade()?)
     }
 
+    /// Has this leader accept a certificate for the host of a peer address for a few minutes, so
+    /// that the node there can join as a learner.
+    pub fn admit(&self, address: String) -> Result<(), OperatorRefusal> {
+        requests::admit(&*self.running_context()?, address)
+    }
+
     /// Gives the learner `id` a vote. Returns when the change is under way.
     pub async fn promote(&self, id: u64) -> Result<(), OperatorRefusal> {
         requests::promote(&*self.running_context()?, id).await

@@ -5,6 +5,7 @@ use std::sync::{Arc, OnceLock};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use storage::DiskReserve;
+use tokio::time::Instant;
 
 use super::bootstrap::{answers, participant};
 use super::disk::{rebuild, step_down};
@@ -69,13 +70,19 @@ impl PeerHandler for PeerService {
     }
 
     fn peer_addresses(&self, id: u64) -> Option<Vec<String>> {
-        let context = &self.node.get()?.context;
-        let members = context.read_metrics(|metrics| metrics.membership_config.clone());
-        if let Some(member) = members.membership().get_node(&id) {
+        let node = self.node.get()?;
+        let context = &node.context;
+        let logged = context.read_metrics(|metrics| metrics.membership_config.clone());
+        // A node that was down or empty while a host joined must accept that host as its leader,
+        // although its own log lacks the change. It learns of it from the members that it dials.
+        let heard = node.incarnations.newest_members();
+        if let Some(member) = logged.get_node(&id).or(heard.get_node(&id)) {
             return Some(vec![member.raft.clone()]);
         }
-        let known = members.nodes().map(|(_, peer)| peer).chain(&context.peers);
-        Some(known.map(|peer| peer.raft.clone()).collect())
+        let members = logged.nodes().chain(heard.nodes()).map(|(_, peer)| peer);
+        let known = members.chain(&context.peers).map(|peer| peer.raft.clone());
+        let admitted = context.new_hosts.addresses(Instant::now());
+        Some(known.chain(admitted).collect())
     }
 
     fn admits_entries(&self, bytes: usize) -> bool {

@@ -144,8 +144,8 @@ pub enum Refusal {
     TlsOff,
     /// The dialer's certificate is not for a host that it may be at.
     #[error(
-        "the dialer's certificate is not for its host in the membership or, if it is new, for a \
-         host in the acceptor's CLUSTER_PEERS"
+        "the dialer's certificate is not for its host in the membership, or it is at a new host \
+         that `ticketing members admit` has not admitted"
     )]
     CertificateName,
 }

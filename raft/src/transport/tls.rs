@@ -6,7 +6,8 @@
 //!   recording helps neither to guess the secret nor, with the secret, to read what was sent.
 //! - *A certificate of that authority for another host.* The dialer checks the name that it dials.
 //!   The acceptor checks the dialer's certificate against the host of the member that it claims to
-//!   be ([`PeerHandler::peer_addresses`](super::PeerHandler::peer_addresses)).
+//!   be ([`PeerHandler::peer_addresses`](super::PeerHandler::peer_addresses)). A dialer that
+//!   is no member must be at a member's host, a configured one, or one that an operator admitted.
 //! - *A stolen certificate on the path.* Its holder has one TLS session with each node. The proofs
 //!   of the secret depend on the exporter of their session, so they are worthless in the other.
 //! - *An authority that was taken out.* No session is resumed, so each connection is checked.

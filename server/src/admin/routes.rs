@@ -78,6 +78,7 @@ pub(super) fn router(
         .route("/v1/locks", get(v1_locks))
         .route("/v1/locks/release", post(v1_lock_release))
         .route("/v1/leader/transfer", post(v1_leader_transfer))
+        .route("/v1/members/{id}/admit", post(v1_member_admit))
         .route("/v1/members/{id}/promote", post(v1_member_promote))
         .route("/v1/members/{id}/remove", post(v1_member_remove))
         .route(&format!("{LEADER_PREFIX}/v1/{{*path}}"), any(to_leader))
@@ -307,6 +308,34 @@ fn node_id(id: &str) -> Option<u64> {
 fn no_node_id(id: &str) -> Response {
     let line = format!("{id:?} is not a node id: it must be hexadecimal, as in /v1/status");
     sentence(StatusCode::BAD_REQUEST, line)
+}
+
+/// Lets a node at a new host join. It has no id yet, so the path has its address.
+async fn v1_member_admit(
+    State(endpoint): EndpointState,
+    Extension(ClientAddress(client)): Extension<ClientAddress>,
+    Path(address): Path<String>,
+    Authorized { identity, .. }: Authorized<ChangeMembers>,
+) -> Response {
+    let identity = identity.as_deref();
+    let Some(node) = &endpoint.view.node else {
+        return sentence(StatusCode::CONFLICT, "there are no members in single mode");
+    };
+    let peer = match crate::config::PeerAddress::parse(&address) {
+        Ok(peer) => peer,
+        Err(fault) => return sentence(StatusCode::BAD_REQUEST, fault),
+    };
+    tracing::info!(
+        identity,
+        %client,
+        what = "admit",
+        node = address,
+        "an operator asks for a change of the membership"
+    );
+    match node.admit(peer.raft) {
+        Ok(()) => sentence(StatusCode::ACCEPTED, "the host may join"),
+        Err(refusal) => refuse(&refusal),
+    }
 }
 
 async fn v1_member_promote(

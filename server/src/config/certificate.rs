@@ -58,6 +58,11 @@ impl CertificateFields {
     }
 }
 
+/// Returns the time at which a certificate expires, or `None` if it is malformed.
+pub fn certificate_end(certificate: &[u8]) -> Option<SystemTime> {
+    Some(CertificateFields::parse(certificate).ok()?.end)
+}
+
 fn fields(sequence: AnyRef<'_>) -> der::Result<Vec<AnyRef<'_>>> {
     let (mut reader, mut fields) = (SliceReader::new(sequence.value())?, Vec::new());
     while !reader.is_finished() {

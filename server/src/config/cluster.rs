@@ -9,7 +9,7 @@ use raft::node::HEARTBEAT_MS;
 use raft::transport::PeerCredentials;
 use support::secret::Secret;
 
-use super::peers::{PeerAddress, UNSPECIFIED, parse_peers};
+use super::peers::{PeerAddress, UNSPECIFIED, check_peer_count, parse_peers};
 use super::reader::{ConfigError, Reader, SECRET_BYTES_MIN, shortest};
 use super::settings::{
     BIND, CLUSTER_BOOTSTRAP, CLUSTER_DOWNGRADE_MINUTES, CLUSTER_ELECTION_TIMEOUT_MS,
@@ -91,7 +91,9 @@ pub(super) fn cluster(reader: &Reader<'_>, bind: IpAddr) -> Result<Option<Cluste
         );
         return Err(reader.refuse(CLUSTER_PEERS, allowed));
     }
+    let bootstrap = reader.choice(CLUSTER_BOOTSTRAP)? == "auto";
     let peers = parse_peers(&reader.text(CLUSTER_PEERS))
+        .and_then(|peers| check_peer_count(peers.len(), bootstrap).map(|()| peers))
         .map_err(|allowed| reader.refuse(CLUSTER_PEERS, allowed))?;
     let own = reader.text(CLUSTER_SELF);
     let own = peers.iter().find(|peer| peer.client == own).cloned();
@@ -135,7 +137,7 @@ pub(super) fn cluster(reader: &Reader<'_>, bind: IpAddr) -> Result<Option<Cluste
         bind,
         peers,
         credentials,
-        bootstrap: reader.choice(CLUSTER_BOOTSTRAP)? == "auto",
+        bootstrap,
         heartbeat_ms,
         election_timeout_ms,
         snapshot_entries: reader.number(SNAPSHOT_ENTRIES)?,

@@ -26,10 +26,11 @@ use support::reloadable::Reloadable;
 use wire::AuthToken;
 
 pub use admin::{ADMIN_PORT_OFFSET, Admin, admin_address};
+pub use certificate::certificate_end;
 pub use cluster::Cluster;
 pub use description::ShownSetting;
 pub use http::{HTTP_PORT_OFFSET, Http};
-pub use peers::{PEER_PORT_OFFSET, PeerAddress};
+pub use peers::{PEER_PORT_OFFSET, PeerAddress, check_peer_count};
 pub use reader::{ConfigError, Lookup, Source};
 pub use settings::{SETTINGS, Setting, SettingValue};
 pub use support::secret::Secret;

@@ -25,6 +25,35 @@ pub struct PeerAddress {
 }
 
 impl PeerAddress {
+    /// Reads one entry of the list. An error says what is allowed.
+    pub fn parse(entry: &str) -> Result<Self, String> {
+        let (client, raft) = match entry.split_once('=') {
+            Some((client, raft)) => (client, Some(raft)),
+            None => (entry, None),
+        };
+        let complaint = |part: &str| format!("{part:?} is not host:port");
+        let (host, port) = split_address(client).ok_or_else(|| complaint(client))?;
+        let raft = match raft {
+            Some(raft) => raft.to_owned(),
+            None => {
+                let port = port.checked_add(PEER_PORT_OFFSET).ok_or_else(|| {
+                    format!(
+                        "{client:?}: its port + {PEER_PORT_OFFSET} is out of range; add =host:port"
+                    )
+                })?;
+                format!("{host}:{port}")
+            }
+        };
+        for address in [client, &raft] {
+            let (host, _) = split_address(address).ok_or_else(|| complaint(address))?;
+            if let Some(fault) = host_fault(host) {
+                return Err(format!("{address}: {fault}"));
+            }
+        }
+        let client = client.to_owned();
+        Ok(Self { client, raft })
+    }
+
     /// The port of the peer address.
     pub fn raft_port(&self) -> u16 {
         split_address(&self.raft).map_or(0, |(_, port)| port)
@@ -59,44 +88,13 @@ pub(super) fn parse_peers(list: &str) -> Result<Vec<PeerAddress>, String> {
     let mut peers = Vec::new();
     let mut seen = BTreeSet::new();
     for entry in value::list(list) {
-        let (client, raft) = match entry.split_once('=') {
-            Some((client, raft)) => (client, Some(raft)),
-            None => (entry, None),
-        };
-        let complaint = |part: &str| format!("{part:?} is not host:port");
-        let (host, port) = split_address(client).ok_or_else(|| complaint(client))?;
-        let raft = match raft {
-            Some(raft) => {
-                split_address(raft).ok_or_else(|| complaint(raft))?;
-                raft.to_owned()
-            }
-            None => {
-                let port = port.checked_add(PEER_PORT_OFFSET).ok_or_else(|| {
-                    format!(
-                        "{client:?}: its port + {PEER_PORT_OFFSET} is out of range; add =host:port"
-                    )
-                })?;
-                format!("{host}:{port}")
-            }
-        };
-        for address in [client, raft.as_str()] {
-            if let Some(fault) = split_address(address).and_then(|(host, _)| host_fault(host)) {
-                return Err(format!("{address}: {fault}"));
-            }
+        let peer = PeerAddress::parse(entry)?;
+        for address in [&peer.client, &peer.raft] {
             if !seen.insert(address.to_ascii_lowercase()) {
                 return Err(format!("{address} is listed twice"));
             }
         }
-        peers.push(PeerAddress {
-            client: client.to_owned(),
-            raft,
-        });
-    }
-    if !matches!(peers.len(), 1 | 3 | 5 | 7) {
-        return Err(format!(
-            "it must have 1, 3, 5 or 7 entries, not {}",
-            peers.len()
-        ));
+        peers.push(peer);
     }
     // On a single machine such an address works, and only gets a warning.
     if let Some(address) = peers.iter().find_map(PeerAddress::unspecified)
@@ -105,6 +103,17 @@ pub(super) fn parse_peers(list: &str) -> Result<Vec<PeerAddress>, String> {
         return Err(format!("{address} {UNSPECIFIED}"));
     }
     Ok(peers)
+}
+
+/// Checks the length of the list. A node that never bootstraps only uses it to find its cluster,
+/// which has an even number of members while it grows or a host is replaced.
+pub fn check_peer_count(count: usize, may_bootstrap: bool) -> Result<(), String> {
+    match count {
+        1 | 3 | 5 | 7 => Ok(()),
+        2 | 4 | 6 | 8 if !may_bootstrap => Ok(()),
+        _ if may_bootstrap => Err(format!("it must have 1, 3, 5 or 7 entries, not {count}")),
+        _ => Err(format!("it must have 1 to 8 entries, not {count}")),
+    }
 }
 
 /// Says why `host` is neither a name nor the IP address of one machine.
@@ -163,12 +172,17 @@ mod tests {
     }
 
     #[test]
+    fn only_a_node_that_never_bootstraps_takes_an_even_list() {
+        let valid = |may_bootstrap| {
+            Vec::from_iter((0..12).filter(|&count| check_peer_count(count, may_bootstrap).is_ok()))
+        };
+        assert_eq!(valid(true), [1, 3, 5, 7]);
+        assert_eq!(valid(false), [1, 2, 3, 4, 5, 6, 7, 8]);
+    }
+
+    #[test]
     fn bad_peer_lists_say_what_is_wrong() {
         let complaint = |list: &str| parse_peers(list).expect_err("it must be refused");
-        assert_eq!(
-            complaint("a:1,b:1"),
-            "it must have 1, 3, 5 or 7 entries, not 2"
-        );
         assert_eq!(complaint("a:1,b:1,a:1"), "a:1 is listed twice");
         assert_eq!(complaint("a:1,b:1,c:1=a:1001"), "a:1001 is listed twice");
         assert_eq!(complaint("a:1,b,c:1"), "\"b\" is not host:port");
@@ -177,7 +191,6 @@ mod tests {
             complaint("a:65000"),
             "\"a:65000\": its port + 1000 is out of range; add =host:port"
         );
-        assert_eq!(complaint(""), "it must have 1, 3, 5 or 7 entries, not 0");
         for (address, fault) in [
             ("0.0.0.0:1", "wildcard address"),
             ("[::]:1", "wildcard address"),

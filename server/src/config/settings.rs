@@ -99,7 +99,8 @@ settings! {
         "This node's entry in --cluster-peers";
     CLUSTER_PEERS = "cluster-peers", "CLUSTER_PEERS", Text("LIST"), "",
         "Initial members, comma separated: client host:port, each optionally =peer-host:port \
-         (else client port + 1000); 1, 3, 5 or 7 of them. Without it: single mode";
+         (else client port + 1000); 1, 3, 5 or 7 of them, or up to 8 with --cluster-bootstrap \
+         never. Without it: single mode";
     CLUSTER_SECRET = "cluster-secret", "CLUSTER_SECRET", Secret("SECRET"), "",
         "Secret that peers authenticate with; required unless all peers are on loopback";
     CLUSTER_SECRET_FILE = "cluster-secret-file", "CLUSTER_SECRET_FILE", Text("FILE"), "",

@@ -1,12 +1,14 @@
 //! `ticketing members`: who belongs to the cluster, and how that changes.
 //!
-//! A node joins by itself, as a learner, when it is started with the cluster's settings. `add`
-//! gives it its vote, as soon as it has the log; `remove` takes a member out. Both are asked of the
-//! leader and end when its membership shows the change.
+//! A node joins by itself, as a learner, when it is started with the cluster's settings. With TLS
+//! between nodes, one at a new host needs `admit` first. `add` gives a learner its vote, as soon as
+//! it has the log; `remove` takes a member out. Each is asked of the leader, and ends when its
+//! membership shows the change.
 
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use tokio::time::{Instant, sleep};
 
 use crate::admin::{MemberKind, MemberStatus, NodeStatus};
@@ -16,6 +18,7 @@ use crate::cli::change::ConfirmArgs;
 use crate::cli::error::CliError;
 use crate::cli::runtime::block_on;
 use crate::cli::text_table::{Align, TextTable, brief, grouped};
+use crate::config::PeerAddress;
 
 /// How long a change may take: a learner that has joined just now receives a snapshot first.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -38,6 +41,8 @@ pub struct MembersArgs {
 
 #[derive(Subcommand, Debug)]
 enum MembersCommand {
+    /// Let a running node at a new host join as a learner; needed with TLS between nodes
+    Admit(AdmitArgs),
     /// Promote a learner to voter once it has caught up; it replaces a voter with the same address
     #[command(visible_alias = "promote")]
     Add(MemberChangeArgs),
@@ -55,7 +60,18 @@ struct MemberChangeArgs {
     node: String,
 }
 
-/// A change of the membership, as the admin endpoint names it.
+#[derive(Args, Debug)]
+struct AdmitArgs {
+    #[command(flatten)]
+    admin: AdminArgs,
+    #[command(flatten)]
+    confirm: ConfirmArgs,
+    /// The node's entry in its CLUSTER_PEERS
+    #[arg(value_name = "HOST:PORT[=HOST:PORT]", value_parser = PeerAddress::parse)]
+    node: PeerAddress,
+}
+
+/// A change to a node that is a member already.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum MemberChange {
     Promote,
@@ -66,6 +82,7 @@ enum MemberChange {
 pub fn run(args: &MembersArgs) -> Result<(), CliError> {
     let (admin, change) = match &args.change {
         None => (&args.admin, None),
+        Some(MembersCommand::Admit(of)) => return block_on(admit(&of.admin.client()?, of)),
         Some(MembersCommand::Add(of)) => (&of.admin, Some((MemberChange::Promote, of))),
         Some(MembersCommand::Remove(of)) => (&of.admin, Some((MemberChange::Remove, of))),
     };
@@ -150,8 +167,49 @@ async fn carry_out(
     }
     let plan = plan(change, member, &members);
     let output = args.admin.output();
-    let changed = ask_until_done(client, change, member);
+    let (id, address) = (&member.node_id, &member.address);
+    let (name, done) = match change {
+        MemberChange::Promote => ("promote", "is a voter"),
+        MemberChange::Remove => ("remove", "is no member any more"),
+    };
+    let changed = async {
+        let path = format!("/v1/members/{id}/{name}");
+        let is_done = |members: &[MemberStatus], _| is_done(change, id, members);
+        ask_until_done(client, &path, is_done, "the change is in progress").await?;
+        Ok(format!("{address} {done}"))
+    };
     args.confirm.carry_out(output, &plan, changed).await
+}
+
+async fn admit(client: &AdminClient, args: &AdmitArgs) -> Result<(), CliError> {
+    members_of_leader(client).await?;
+    let PeerAddress {
+        client: address,
+        raft,
+    } = &args.node;
+    let plan = format!(
+        "{address} may join as a learner, with the cluster secret and a certificate for the host \
+         of {raft}"
+    );
+    let joined = async {
+        let entry = format!("{address}={raft}");
+        let entry = utf8_percent_encode(&entry, NON_ALPHANUMERIC);
+        // A dead member may have the same client address, and another host for peers.
+        let is_done = |members: &[MemberStatus], was_asked: bool| {
+            was_asked && members.iter().any(|member| member.address == *address)
+        };
+        let pending = format!(
+            "{address} has not joined: check that it runs with this CLUSTER_SELF, that its \
+             CLUSTER_PEERS lists the leader, and what it logs"
+        );
+        let path = format!("/v1/members/{entry}/admit");
+        ask_until_done(client, &path, is_done, &pending).await?;
+        Ok(format!(
+            "{address} is a member: `ticketing members add {address} --yes` gives it a vote"
+        ))
+    };
+    let output = args.admin.output();
+    args.confirm.carry_out(output, &plan, joined).await
 }
 
 /// Returns the member that is meant by an address or an id.
@@ -170,7 +228,8 @@ fn find<'a>(
         [member] => Ok(member),
         [] if change == MemberChange::Promote => Err(CliError::failure(format!(
             "{node} is not a member: start a node there with the settings of this cluster, and it \
-             joins as a learner"
+             joins as a learner. With TLS between nodes, a new host also needs `ticketing members \
+             admit`"
         ))),
         [] => Err(CliError::failure(format!(
             "{node} is not a member; `ticketing members` lists them"
@@ -232,27 +291,23 @@ fn majority(voters: usize) -> usize {
 
 /// Asks the leader, whichever node that is by then, until its membership shows the change. A new
 /// leader is asked again: the change may have been lost with the old one.
+///
+/// `is_done` gets the members, and whether a leader has accepted the request. `pending` explains a
+/// timeout that has no other reason.
 async fn ask_until_done(
     client: &AdminClient,
-    change: MemberChange,
-    member: &MemberStatus,
-) -> Result<String, CliError> {
-    let (id, address) = (&member.node_id, &member.address);
-    let (name, done) = match change {
-        MemberChange::Promote => ("promote", "is a voter"),
-        MemberChange::Remove => ("remove", "is no member any more"),
-    };
-    let path = format!("/v1/members/{id}/{name}");
+    path: &str,
+    is_done: impl Fn(&[MemberStatus], bool) -> bool,
+    pending: &str,
+) -> Result<(), CliError> {
     let deadline = Instant::now() + CHANGE_TIMEOUT;
     let mut asked_in_term = None;
     let mut reason: Option<String> = None;
     while Instant::now() < deadline {
         let delay = match members_of_leader(client).await {
-            Ok((_, members)) if is_done(change, id, &members) => {
-                return Ok(format!("{address} {done}"));
-            }
+            Ok((_, members)) if is_done(&members, asked_in_term.is_some()) => return Ok(()),
             Ok((leader, _)) if asked_in_term == Some(leader.status.term) => None,
-            Ok((leader, _)) => match client.change(&leader.admin, &path).await {
+            Ok((leader, _)) => match client.change(&leader.admin, path).await {
                 Ok(answer) if answer.status.is_success() => {
                     asked_in_term = Some(leader.status.term);
                     None
@@ -272,7 +327,7 @@ async fn ask_until_done(
         }
         sleep(CHECK_INTERVAL).await;
     }
-    let reason = reason.unwrap_or_else(|| "the change is in progress".to_owned());
+    let reason = reason.unwrap_or_else(|| pending.to_owned());
     let seconds = CHANGE_TIMEOUT.as_secs();
     Err(CliError::unavailable(format!(
         "timed out after {seconds} s: {reason}"

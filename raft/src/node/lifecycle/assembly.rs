@@ -191,6 +191,7 @@ async fn start_raft(config: Config, origin: u64) -> Result<Core, Error> {
         hashes: Arc::clone(&metric_sources.hashes),
         leadership: Arc::default(),
         membership_change: Arc::default(),
+        new_hosts: Default::default(),
     };
     Ok(Core {
         context: Arc::new(context),

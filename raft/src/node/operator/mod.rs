@@ -2,7 +2,7 @@
 //!
 //! | module | has |
 //! |---|---|
-//! | [`requests`] | transfer leadership, promote a learner, remove a member |
+//! | [`requests`] | transfer leadership, admit a host, promote a learner, remove a member |
 //! | [`relay`] | how an operator's request gets to the leader |
 //! | [`overview`] | the node and its cluster at one moment |
 //! | [`metrics`] | the metrics of a node |

@@ -1,4 +1,4 @@
-//! The requests of operators: transfer the lead, promote a learner, remove a member.
+//! The requests of operators: transfer the lead, admit a host, promote a learner, remove a member.
 //!
 //! Faults answered:
 //!
@@ -25,7 +25,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use openraft::{ChangeMembers, ServerState};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use crate::node::membership::change::{self, MembershipChange};
 use crate::node::membership::presence::present_members;
@@ -196,6 +196,14 @@ fn check_successor(
     }
     let is_there = last_contact(metrics, id).is_some_and(|age| age < recent);
     is_there.then_some(id).ok_or(OperatorRefusal::Silent(id))
+}
+
+/// Lets a node at the host of this peer address join; see
+/// [`new_hosts`](crate::node::shared::new_hosts).
+pub(crate) fn admit(context: &NodeContext, address: String) -> Result<(), OperatorRefusal> {
+    context.read_metrics(|metrics| check_leads(metrics, context.election_timeout))?;
+    context.new_hosts.admit(address, Instant::now());
+    Ok(())
 }
 
 /// Gives the learner `id` a vote, in place of a voter with its address. Returns when the change is

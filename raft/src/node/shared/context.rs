@@ -10,6 +10,7 @@ use tokio::sync::{Mutex, mpsc, watch};
 
 use super::durable_values::DurableValues;
 use super::leadership_record::LeadershipRecord;
+use super::new_hosts::NewHosts;
 use super::notices::Notices;
 use super::replacement_limit::ReplacementLimit;
 use super::stall::Stall;
@@ -40,6 +41,7 @@ pub(crate) struct NodeContext {
     pub(crate) hashes: Arc<StateHashes>,
     pub(crate) leadership: Arc<LeadershipRecord>,
     pub(crate) notices: Notices,
+    pub(crate) new_hosts: NewHosts,
     /// The queue of operators' requests from other nodes, once the node's owner reads it.
     pub(crate) relayed: OnceLock<mpsc::Sender<RelayedRequest>>,
     /// The queue of tunnels from other nodes, once the node's owner reads it.

@@ -6,6 +6,7 @@
 //! | [`tasks`] | the tasks that the node can't do without |
 //! | [`leadership_record`] | which leader epoch may propose, and which have ended |
 //! | [`leader_history`] | the latest changes of the leader |
+//! | [`new_hosts`] | the hosts that an operator has admitted |
 //! | [`notices`] | the conditions that an operator should know of |
 //! | [`stall`] | how long the node has had work without finishing any |
 //! | [`replacement_limit`] | how long an empty node waits for the place of a voter |
@@ -15,6 +16,7 @@ pub(crate) mod context;
 pub(crate) mod durable_values;
 pub(crate) mod leader_history;
 pub(crate) mod leadership_record;
+pub(crate) mod new_hosts;
 pub(crate) mod notices;
 pub(crate) mod replacement_limit;
 pub(crate) mod stall;

@@ -17,7 +17,7 @@ use futures_util::stream::FuturesUnordered;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, timeout, timeout_at};
 
-use super::store::IncarnationStore;
+use super::store::{IncarnationStore, Membership};
 use crate::node::error::Error;
 use crate::node::peers::control::{ANSWER_TIMEOUT, Answer, IncarnationNews, LogEnd, Request};
 use crate::node::peers::quorum;
@@ -52,6 +52,11 @@ impl Incarnations {
             context,
             hurry: Notify::new(),
         }
+    }
+
+    /// Returns the newest membership that this node has, or that a node it dialled has reported.
+    pub(crate) fn newest_members(&self) -> Membership {
+        self.store.newest_members()
     }
 
     /// Answers node `from`, which has begun a round.
