@@ -146,10 +146,17 @@ fn has_colour_code(line: &str) -> bool {
     line.contains("\u{1b}[")
 }
 
+/// Returns true for a token that the manual shows as an example.
+pub(crate) fn is_example(secret: &str) -> bool {
+    secret.contains("replace-with-a-random-token")
+}
+
 /// Returns what is strange about a secret that is used as it is.
 fn doubt(secret: &str) -> Option<&'static str> {
     let name = secret.split_once('=').map_or("", |(name, _)| name);
-    if secret.contains(|c| c != ' ' && c != '\t' && text::is_blank(c)) {
+    if is_example(secret) {
+        Some("is an example from the manual, which anyone can read: use a random secret")
+    } else if secret.contains(|c| c != ' ' && c != '\t' && text::is_blank(c)) {
         Some("has a line break or an invisible character inside, which is part of the secret")
     } else if secret.contains(" #") || secret.contains("\t#") {
         Some("has a # after a space, which is part of the secret: a comment needs its own line")
