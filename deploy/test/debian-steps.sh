@@ -50,6 +50,34 @@ get /v1/status | grep '"format_version_read": *4'
 [ "$(property MainPID)" != "$first" ]
 ticketing release kept "$token"
 
+# A missing secret keeps the node from starting.
+mv /etc/ticketing/auth-token /root
+systemctl restart ticketing
+timeout 60 sh -c 'until journalctl --unit ticketing | grep "contains no token"; do sleep 0.5; done'
+systemctl stop ticketing
+
+# A new cluster from `ticketing init`, by the steps that it prints.
+rm -r /etc/ticketing/* /var/lib/private/ticketing
+cd /root
+ticketing init 127.0.0.1
+install -D -m 0600 -t /etc/ticketing/node ticketing-cluster/nodes/127.0.0.1/*
+systemctl enable --now ticketing
+await_ready
+second=$(property MainPID)
+# shellcheck source=/dev/null
+. ticketing-cluster/clients/env.sh
+ticketing lock --wait 60 demo -- true
+setpriv --reuid 65534 --regid 65534 --clear-groups cat /etc/ticketing/node/node.key 2>&1 | grep 'Permission denied'
+# A renewed certificate needs no signal. A new file that only root can read needs a reload.
+ticketing init --renew
+cp ticketing-cluster/nodes/127.0.0.1/node.pem /etc/ticketing/node/
+timeout 60 sh -c 'until journalctl --unit ticketing | grep " reloaded files=.*TLS_CERT"; do sleep 0.5; done'
+sed 's/"clients"/"renamed"/' ticketing-cluster/nodes/127.0.0.1/identities.toml >identities.toml
+install -m 0600 identities.toml /etc/ticketing/node
+systemctl reload ticketing
+timeout 60 sh -c 'until journalctl --unit ticketing | grep " reloaded files=.*IDENTITIES"; do sleep 0.5; done'
+[ "$(property MainPID)" = "$second" ]
+
 dpkg --remove ticketing
 [ "$(property ActiveState)" = inactive ]
 [ ! -e /usr/bin/ticketing ]

@@ -3,7 +3,7 @@
 use clap::error::ErrorKind;
 use clap::{CommandFactory as _, Parser, Subcommand};
 
-use super::cluster::{config, dev, health, leader, members, serve, status, top};
+use super::cluster::{config, dev, health, init, leader, members, serve, status, top};
 use super::data::{directory, recover, snapshot};
 use super::error::{CliError, exit_with};
 use super::exit::EXIT_USAGE;
@@ -23,6 +23,8 @@ struct CommandLine {
 
 #[derive(Subcommand)]
 enum Subcommands {
+    /// Write certificates, secrets and settings for the nodes and clients of a cluster
+    Init(init::InitArgs),
     /// Run one node: a single server, or a member of a cluster
     Serve(Box<serve::ServeArgs>),
     /// Validate or show a server's settings without starting it
@@ -54,7 +56,7 @@ enum Subcommands {
     Locks(list::LocksArgs),
     /// Show one lock's token, remaining lease and waiters
     Inspect(inspect::InspectArgs),
-    /// List, add or remove cluster members
+    /// List, admit, add or remove cluster members
     Members(members::MembersArgs),
     /// Manage cluster leadership
     #[command(subcommand)]
@@ -111,6 +113,7 @@ fn parse_and_dispatch() -> Result<(), CliError> {
 
 fn dispatch(command: Subcommands) -> Result<(), CliError> {
     match command {
+        Subcommands::Init(args) => init::run(&args),
         Subcommands::Serve(args) => serve::run(&args),
         Subcommands::Config(command) => config::run(&command),
         Subcommands::Dev(args) => dev::run(&args),

@@ -39,6 +39,7 @@ const OTHER_VARIABLES: &[&str] = &[
     "TICKETING_HOST_2",
     "TICKETING_HOST_3",
     "TICKETING_PUBLISH",
+    "TICKETING_INIT_DIR",
     "TICKETING_IMAGE",
     "TICKETING_BUILDER_BASE",
     "TICKETING_RUNTIME_BASE",
@@ -240,7 +241,10 @@ mod tests {
 
     #[test]
     fn the_variables_of_compose_are_known() {
-        let file = include_str!("../../../deploy/compose.yaml");
+        let file = concat!(
+            include_str!("../../../deploy/compose.yaml"),
+            include_str!("../../../deploy/compose.tls.yaml")
+        );
         let names = file
             .split("${")
             .skip(1)

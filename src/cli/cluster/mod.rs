@@ -3,6 +3,7 @@
 pub mod config;
 pub mod dev;
 pub mod health;
+pub mod init;
 pub mod leader;
 pub mod members;
 pub mod serve;

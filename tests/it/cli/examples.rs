@@ -329,11 +329,6 @@ const EXAMPLES: &[(&str, &str, Trial)] = &[
         Trial::Elsewhere("recovery::new_cluster"),
     ),
     (
-        "docs/operations/ROTATION.md",
-        "key=",
-        Trial::Elsewhere("security::peers"),
-    ),
-    (
         "docs/internals/TESTING.md",
         "SIMULATION_SECONDS=600",
         Trial::Elsewhere("the tests of `engine` do it for less long"),
@@ -370,27 +365,27 @@ const EXAMPLES: &[(&str, &str, Trial)] = &[
     ),
     (
         "deploy/README.md",
-        "deploy/secrets.sh\ndocker compose",
+        "ticketing init lock1",
+        Trial::Elsewhere("security::init"),
+    ),
+    (
+        "deploy/README.md",
+        "sudo install",
+        Trial::Elsewhere("deploy/test/debian.sh"),
+    ),
+    (
+        "deploy/README.md",
+        ". ticketing-cluster",
+        Trial::Elsewhere("security::init"),
+    ),
+    (
+        "deploy/README.md",
+        "ticketing init --compose",
         Trial::Elsewhere("deploy::compose"),
     ),
     (
         "deploy/README.md",
-        "docker compose --file deploy/compose.yaml ps",
-        Trial::Elsewhere("deploy::compose"),
-    ),
-    (
-        "deploy/README.md",
-        "id=$(docker create",
-        Trial::Elsewhere("deploy::compose"),
-    ),
-    (
-        "deploy/README.md",
-        "./ticketing lock --lease 120",
-        Trial::Elsewhere("deploy::compose"),
-    ),
-    (
-        "deploy/README.md",
-        "export TICKETING_HOST_1",
+        "deploy/secrets.sh",
         Trial::Elsewhere("deploy::compose"),
     ),
     (
@@ -402,41 +397,6 @@ const EXAMPLES: &[(&str, &str, Trial)] = &[
         "deploy/README.md",
         "deploy/bases.sh",
         Trial::Elsewhere("the gate makes the bases"),
-    ),
-    (
-        "deploy/README.md",
-        "docker build --file deploy/Dockerfile",
-        Trial::Elsewhere("the gate builds the image; there is no registry to push to"),
-    ),
-    (
-        "deploy/README.md",
-        "deploy/secrets.sh\nkubectl",
-        Trial::Elsewhere("deploy/test/kubernetes.py validates the manifests"),
-    ),
-    (
-        "deploy/README.md",
-        "kubectl --namespace ticketing exec ticketing-0",
-        Trial::Elsewhere("by hand: it needs a Kubernetes"),
-    ),
-    (
-        "deploy/README.md",
-        "deploy/kubernetes/update.sh ticketing kubectl --namespace",
-        Trial::Elsewhere("deploy/test/real-kubernetes"),
-    ),
-    (
-        "deploy/README.md",
-        "deploy/kubernetes/update.sh ticketing kubectl apply",
-        Trial::Elsewhere("deploy/test/real-kubernetes"),
-    ),
-    (
-        "deploy/README.md",
-        "kubectl --namespace ticketing exec ticketing-1",
-        Trial::Elsewhere("deploy/test/real-kubernetes"),
-    ),
-    (
-        "deploy/README.md",
-        "systemctl daemon-reload",
-        Trial::Elsewhere("by hand: it needs systemd"),
     ),
 ];
 

@@ -8,12 +8,13 @@
 use std::fs;
 use std::path::Path;
 use std::process::{Command, Stdio};
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use tempfile::TempDir;
 
 use crate::harness::clients::Clients;
-use crate::harness::process::{next_version, output};
+use crate::harness::process::{binary, detached_shell, next_version, output};
 use crate::harness::raw::Received;
 use crate::harness::{Frame, PATIENCE, Raw, SETTLE, acquire, eventually, gate};
 use crate::http::Caller;
@@ -33,9 +34,39 @@ const FIRST_PORT: usize = 5225;
 /// The peer port of each container.
 const PEER_PORT: usize = 6225;
 
+/// The tests publish the same ports.
+static PORTS: Mutex<()> = Mutex::new(());
+
+#[test]
+#[ignore = "needs a container engine"]
+fn containers_from_init_serve_over_tls_and_reload_renewed_certificates() {
+    let _ports = PORTS.lock().unwrap_or_else(PoisonError::into_inner);
+    let _gate = gate::shared();
+    let _image = Image::build(IMAGE, env!("CARGO_BIN_EXE_ticketing").as_ref());
+    let dir = TempDir::new().expect("a temporary directory");
+    let cluster = dir.path().join("cluster");
+    let init = |flag| {
+        let mut command = binary();
+        command.args(["init", flag, "--dir"]).arg(&cluster);
+        said(command)
+    };
+    init("--compose");
+    let project = Project::start(dir, "compose.tls.yaml", String::new());
+    project.await_healthy();
+    let mut lock = detached_shell(". ./env.sh; \"$0\" lock --wait 60 demo -- echo held");
+    lock.current_dir(cluster.join("clients"));
+    assert_eq!(said(lock), "held");
+
+    init("--renew");
+    eventually("three nodes reload for clients and peers", SETTLE, || {
+        (project.compose(&["logs"]).matches("\"reloaded\"").count() == 2 * NODES).then_some(())
+    });
+}
+
 #[test]
 #[ignore = "needs a container engine"]
 fn containers_lose_no_lock_when_the_leader_is_cut_off_or_killed_and_when_all_restart_or_update() {
+    let _ports = PORTS.lock().unwrap_or_else(PoisonError::into_inner);
     let _gate = gate::shared();
     let image = Image::build(IMAGE, env!("CARGO_BIN_EXE_ticketing").as_ref());
     let next = Image::build(NEXT_IMAGE, &next_version());
@@ -104,6 +135,11 @@ fn containers_lose_no_lock_when_the_leader_is_cut_off_or_killed_and_when_all_res
     }
 }
 
+fn copy_shipped(name: &str, to: &TempDir) {
+    let deploy = Path::new(env!("CARGO_MANIFEST_DIR")).join("deploy");
+    fs::copy(deploy.join(name), to.path().join(name)).expect("the file is there");
+}
+
 /// Where clients on this machine find a node.
 fn address(node: usize) -> String {
     format!("127.0.0.1:{}", FIRST_PORT + node - 1)
@@ -164,6 +200,7 @@ fn quietly(command: &mut Command) {
 /// The containers, their networks and volumes; all gone at the end.
 struct Project {
     dir: TempDir,
+    file: &'static str,
     auth_token: String,
     containers: Vec<String>,
 }
@@ -172,16 +209,19 @@ impl Project {
     /// Starts everything from a copy of the files, with secrets of its own.
     fn up() -> Self {
         let dir = TempDir::new().expect("a temporary directory");
-        let deploy = Path::new(env!("CARGO_MANIFEST_DIR")).join("deploy");
-        for name in ["compose.yaml", "secrets.sh"] {
-            fs::copy(deploy.join(name), dir.path().join(name)).expect("the file is there");
-        }
+        copy_shipped("secrets.sh", &dir);
         said(Command::new(dir.path().join("secrets.sh")));
         let token = dir.path().join("secrets/auth-token");
         let token = fs::read_to_string(token).expect("the script made it");
+        Self::start(dir, "compose.yaml", token.trim_end().to_owned())
+    }
+
+    fn start(dir: TempDir, file: &'static str, auth_token: String) -> Self {
+        copy_shipped(file, &dir);
         let mut project = Self {
             dir,
-            auth_token: token.trim_end().to_owned(),
+            file,
+            auth_token,
             containers: Vec::new(),
         };
         project.compose(&["up", "--detach", "--no-build"]);
@@ -205,8 +245,9 @@ impl Project {
         };
         command
             .args(["--project-name", PROJECT, "--file"])
-            .arg(self.dir.path().join("compose.yaml"))
+            .arg(self.dir.path().join(self.file))
             .args(arguments)
+            .env("TICKETING_INIT_DIR", self.dir.path().join("cluster"))
             .env("TICKETING_IMAGE", IMAGE);
         command
     }

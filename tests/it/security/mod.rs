@@ -1,6 +1,7 @@
 //! Secrets and certificates: how they are changed, and whom they keep out.
 
 mod escaping;
+mod init;
 mod peers;
 mod pem_files;
 mod reload;

@@ -7,7 +7,6 @@ use super::{NODE, await_line, check, reload};
 use crate::harness::certificates::{Authority, TlsFiles};
 use crate::harness::http::try_get;
 use crate::harness::metrics::Page;
-use crate::harness::process::{detached_shell, output};
 use crate::harness::{Cluster, Frame, SETTLE, Server, acquire, eventually, gate};
 
 /// Gives a node these files from its next start on.
@@ -133,19 +132,4 @@ fn settings_that_would_shut_a_node_out_or_leave_it_open_are_refused() {
     refused(&flags, "expired");
     files.issue(&Authority::new(), 4000);
     refused(&flags, "invalid peer certificate");
-}
-
-#[test]
-#[ignore = "needs openssl"]
-fn the_certificates_that_the_page_makes_are_accepted() {
-    let page = include_str!("../../../docs/operations/ROTATION.md");
-    let block = page.split("```").find_map(|part| part.strip_prefix("sh\n"));
-    let check = "\"$0\" config check --data-dir data --cluster-secret 0123456789abcdef \
-                 --cluster-peers $host:5225 --cluster-self $host:5225 --peer-tls require \
-                 --peer-tls-cert $host.pem --peer-tls-key $host.key --peer-tls-ca ca.pem";
-    let dir = tempfile::tempdir().unwrap();
-    let mut shell = detached_shell(&format!("set -eu\n{}{check}", block.unwrap()));
-    shell.current_dir(&dir);
-    let said = output(shell, SETTLE);
-    assert!(said.status.success(), "{said:?}");
 }
