@@ -335,33 +335,13 @@ const EXAMPLES: &[(&str, &str, Trial)] = &[
     ),
     (
         "docs/internals/TESTING.md",
-        "cargo test -p models",
-        Trial::Elsewhere("the gate runs all tests"),
-    ),
-    (
-        "docs/internals/TESTING.md",
         "cargo run --profile simulation -p simulation",
         Trial::Elsewhere("its own tests run some seeds"),
     ),
     (
         "docs/internals/TESTING.md",
-        "tests/fuzz/run",
-        Trial::Elsewhere("the gate fuzzes for less long"),
-    ),
-    (
-        "docs/internals/TESTING.md",
         "cargo run --release -p jepsen -- run",
         Trial::Elsewhere("the gate runs jepsen"),
-    ),
-    (
-        "docs/internals/TESTING.md",
-        "cargo run --release -p jepsen -- power",
-        Trial::Elsewhere("the gate runs jepsen"),
-    ),
-    (
-        "docs/internals/TESTING.md",
-        "jepsen/bugs/run",
-        Trial::Elsewhere("by hand: each bug takes minutes"),
     ),
     (
         "deploy/README.md",
