@@ -71,6 +71,11 @@ impl Applier {
         &self.table
     }
 
+    /// See [`LockTable::keep_endings`]. An installed table does not inherit it.
+    pub fn keep_endings(&mut self) {
+        self.table.keep_endings();
+    }
+
     /// Returns cluster time at `now`, taken to have gone on since this process last saw it move.
     pub fn cluster_time(&self, now: u64) -> Stamp {
         let passed = now.saturating_sub(self.moved_at);

@@ -163,6 +163,7 @@ pub mod consensus;
 pub mod coordinator;
 pub mod feed;
 mod few;
+pub mod history;
 pub mod identity;
 pub mod lock_table;
 pub mod single;

@@ -6,11 +6,13 @@
 
 use std::collections::VecDeque;
 use std::future::{pending, ready};
+use std::sync::Arc;
 
 use wire::level3::Level;
 
 use crate::consensus::Consensus;
 use crate::feed::{Activation, Feed, LeaderEpoch, Leadership, Status};
+use crate::history::{AppliedBatch, Recorder, Timing};
 use crate::lock_table::{ACTIVE_KEYS_MAX, Batch, Listing, LockTable, Stamp, Summary};
 
 /// The only epoch.
@@ -27,6 +29,7 @@ pub struct SingleNode {
     began_at: u64,
     feed: VecDeque<Feed>,
     status: Option<Status>,
+    history: Option<Arc<dyn Recorder>>,
 }
 
 impl SingleNode {
@@ -49,7 +52,14 @@ impl SingleNode {
             began_at: now,
             feed: VecDeque::from([Feed::Level(Level::Three), Feed::Activated(activation)]),
             status: Some(status),
+            history: None,
         }
+    }
+
+    /// Passes every batch to `history`.
+    pub fn record_to(&mut self, history: Arc<dyn Recorder>) {
+        self.table.keep_endings();
+        self.history = Some(history);
     }
 
     fn cluster_time(&self, now: u64) -> Stamp {
@@ -60,6 +70,15 @@ impl SingleNode {
 impl Consensus for SingleNode {
     fn propose(&mut self, epoch: LeaderEpoch, batch: Batch) {
         let applied = self.table.apply(&batch);
+        if let Some(history) = &self.history {
+            let recorded = AppliedBatch {
+                timing: Timing::Own,
+                batch: &batch,
+                applied: &applied,
+                endings: self.table.endings(),
+            };
+            history.applied(self.began_at.saturating_add(applied.now.0), recorded);
+        }
         self.feed.push_back(Feed::Applied { epoch, applied });
     }
 

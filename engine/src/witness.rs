@@ -124,6 +124,10 @@ impl Witness {
                     let promised = u128::from(taken_at) + u128::from(deadline.0 - applied.now.0);
                     held.end_min = held.end_min.max(promised);
                 }
+                (Command::Force { key, token }, _) => {
+                    let believed = self.free(key, |held| held.token == *token);
+                    assert_eq!(outcome.is_released(), believed.is_some(), "{command:?}");
+                }
                 (Command::Withdraw { key, token, claim }, Outcome::Withdrawn(ended)) => {
                     let is_named = |held: &HeldKey| {
                         held.is_of(*claim) && token.is_none_or(|token| token == held.token)

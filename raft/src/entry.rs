@@ -210,10 +210,15 @@ mod tests {
             hold_seconds_max: None,
         };
         let (token, holder) = (None, Box::new((stick.holder.clone(), "w".to_owned())));
+        let force = Command::Force {
+            key: key.clone(),
+            token: run.token,
+        };
         let commands = vec![
             Command::Stick(stick.into()),
             Command::Unstick { key, token, holder },
             Command::Run(run.into()),
+            force,
         ];
         let entry = EntryContent::Batch(Batch {
             origin: 1,
@@ -224,13 +229,14 @@ mod tests {
         let mut bytes = entry.encode(3).0.to_vec();
         let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
         let expected = "03 00000000 0100000000000000 0200000000000000 0300000000000000 \
-            0300000000000000 \
+            0400000000000000 \
             05000000 0100000000000000 6a 0100000000000000 68 0100000000000000 77 01 2c010000 \
             01 0900000000000000 07070707070707070707070707070707 00 00 \
             06000000 0100000000000000 6a 00 0100000000000000 68 0100000000000000 77 \
             07000000 02000000 0100000000000000 6a 0900000000000000 \
             07070707070707070707070707070707 0100000000000000 77 0300000000000000 6a4031 \
-            2c010000 0100000000000000 6c 00";
+            2c010000 0100000000000000 6c 00 \
+            08000000 0100000000000000 6a 0900000000000000";
         assert_eq!(hex, expected.replace(' ', ""));
         assert_eq!(
             EntryContent::decode(&Payload(bytes.clone().into())),

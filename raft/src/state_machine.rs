@@ -26,6 +26,7 @@
 
 mod current_snapshot;
 mod hashes;
+mod recording;
 #[cfg(test)]
 mod tests;
 
@@ -46,12 +47,14 @@ use tokio::sync::{mpsc, watch};
 pub(crate) use current_snapshot::META_FORMAT;
 pub use current_snapshot::SnapshotMetrics;
 pub(crate) use hashes::{StateHash, StateHashes};
+pub(crate) use recording::Recording;
 
 use crate::entry::EntryContent;
 use crate::type_config::{LogId, Payload, TypeConfig};
 use current_snapshot::CurrentSnapshot;
 use engine::applier::Applier;
 use engine::feed::Feed;
+use engine::history::AppliedBatch;
 use engine::lock_table::{Image, Listing, LockTable, Summary};
 use support::clock::Clock;
 use support::codec::Advice;
@@ -76,6 +79,7 @@ pub struct StateMachine {
     hashes: Arc<StateHashes>,
     /// The format version that the coordinator was told of.
     version_fed: u8,
+    recording: Option<Recording>,
 }
 
 /// How far this node has applied the log, and to what effect.
@@ -115,11 +119,18 @@ impl StateMachine {
             progress,
             hashes: Arc::default(),
             version_fed: VERSION_MIN,
+            recording: None,
         };
         if let Some(level) = machine.new_level() {
             machine.feed.try_send(level).expect("the feed is empty");
         }
         (machine, feed_receiver, progress_receiver)
+    }
+
+    /// Passes every batch to a history.
+    pub(crate) fn record_to(&mut self, recording: Recording) {
+        self.applier.keep_endings();
+        self.recording = Some(recording);
     }
 
     /// The metrics of snapshots, as they are counted.
@@ -174,7 +185,17 @@ impl StateMachine {
         let entry = EntryContent::decode(payload).map_err(|error| failed(&error))?;
         match entry {
             EntryContent::Batch(batch) => {
-                let (applied, epoch) = self.applier.apply(self.clock.now(), term, &batch);
+                let now = self.clock.now();
+                let (applied, epoch) = self.applier.apply(now, term, &batch);
+                if let Some(recording) = &self.recording {
+                    let recorded = AppliedBatch {
+                        timing: recording.timing(log_id, epoch.is_some()),
+                        batch: &batch,
+                        applied: &applied,
+                        endings: self.applier.table().endings(),
+                    };
+                    recording.history.applied(now, recorded);
+                }
                 Ok(epoch.map(|epoch| Feed::Applied { epoch, applied }))
             }
             EntryContent::Activate {
@@ -282,6 +303,10 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         let received = self.current_snapshot.receive(meta.clone(), snapshot);
         let table = received.await?;
         self.applier.install(self.clock.now(), table);
+        if let Some(Recording { history, .. }) = &self.recording {
+            self.applier.keep_endings();
+            history.skipped_to(self.clock.now(), self.applier.table().now());
+        }
         self.last_applied = meta.last_log_id;
         self.membership = meta.last_membership.clone();
         if let Some(level) = self.new_level() {

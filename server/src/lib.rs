@@ -6,6 +6,7 @@ mod conditions;
 pub mod config;
 pub mod driver;
 pub mod escape;
+pub mod history;
 pub mod http;
 pub mod identities;
 pub mod input;

@@ -45,6 +45,7 @@ use tokio::time::timeout;
 
 use crate::admin::{self, Admin};
 use crate::config::{self, Config, PeerAddress};
+use crate::history::History;
 use crate::http::{self, Http};
 use crate::reload::{self, ReloadStatus};
 use crate::sessions::{Server, ServerConfig, ServerView};
@@ -160,10 +161,14 @@ pub async fn serve(
     stop_signal: impl Future<Output = &'static str>,
 ) -> Result<(), Error> {
     let mut stop_signal = pin!(stop_signal);
+    let history = config.history.clone();
+    let history = history.map(|history| Arc::new(History::new(history.log_prefixes)));
     let node = match &config.cluster {
         Some(cluster) => {
-            let start =
-                async { start_node(cluster, open_storage(cluster, host).await?, host).await };
+            let start = async {
+                let storage = open_storage(cluster, host).await?;
+                start_node(cluster, storage, history.clone(), host).await
+            };
             // Replaying a long log takes seconds, and a node may be given up at any step of it.
             tokio::select! {
                 started = start => Some(started?),
@@ -184,11 +189,14 @@ pub async fn serve(
         None => None,
     };
     let clock = host.clock();
-    let server_config = server_config(&config, Arc::clone(&clock));
+    let server_config = server_config(&config, Arc::clone(&clock), history.clone());
     let (server, node) = match node {
         Some((node, replica)) => (Server::start(listener, server_config, replica), Some(node)),
         None => {
-            let single = SingleNode::new(clock.now());
+            let mut single = SingleNode::new(clock.now());
+            if let Some(history) = history {
+                single.record_to(history);
+            }
             (Server::start(listener, server_config, single), None)
         }
     };
@@ -333,6 +341,7 @@ async fn on_disk<T: Send + 'static>(
 async fn start_node(
     cluster: &config::Cluster,
     storage: Storage,
+    history: Option<Arc<History>>,
     host: &impl Host,
 ) -> Result<(Arc<Node>, Replica), Error> {
     let address = SocketAddr::new(cluster.bind, cluster.own.raft_port());
@@ -358,6 +367,7 @@ async fn start_node(
         replace_after: cluster.replace_after,
         scrub_period: cluster.scrub_period,
         clock: host.clock(),
+        history: history.map(|history| history as _),
     })
     .await?;
     let node = Arc::new(node);
@@ -402,7 +412,11 @@ pub fn peer(address: &PeerAddress) -> Peer {
     }
 }
 
-fn server_config(config: &Config, clock: Arc<dyn Clock>) -> ServerConfig {
+fn server_config(
+    config: &Config,
+    clock: Arc<dyn Clock>,
+    history: Option<Arc<History>>,
+) -> ServerConfig {
     ServerConfig {
         identities: config.identities.clone(),
         tls: config.tls.clone(),
@@ -414,6 +428,7 @@ fn server_config(config: &Config, clock: Arc<dyn Clock>) -> ServerConfig {
             acquires_in_flight_max: ACQUIRES_IN_FLIGHT_MAX,
         },
         clock,
+        history,
     }
 }
 

@@ -9,7 +9,7 @@ use super::error::{CliError, exit_with};
 use super::exit::EXIT_USAGE;
 #[cfg(target_os = "linux")]
 use super::locks::lock::{launch, supervisor};
-use super::locks::{acquire, inspect, list, lock, once, release, renew, watch};
+use super::locks::{acquire, history, inspect, list, lock, once, release, renew, watch};
 use super::tools::{bench, conformance, reference};
 use crate::VERSION;
 
@@ -56,6 +56,8 @@ enum Subcommands {
     Locks(list::LocksArgs),
     /// Show one lock's token, remaining lease and waiters
     Inspect(inspect::InspectArgs),
+    /// Show who held a lock and when, or rank keys by time waited
+    History(history::HistoryArgs),
     /// List, admit, add or remove cluster members
     Members(members::MembersArgs),
     /// Manage cluster leadership
@@ -129,6 +131,7 @@ fn dispatch(command: Subcommands) -> Result<(), CliError> {
         Subcommands::Top(args) => top::run(&args),
         Subcommands::Locks(args) => list::run(&args),
         Subcommands::Inspect(args) => inspect::run(&args),
+        Subcommands::History(args) => history::run(&args),
         Subcommands::Members(args) => members::run(&args),
         Subcommands::Leader(command) => leader::run(&command),
         Subcommands::Snapshot(command) => snapshot::run(&command),

@@ -95,6 +95,11 @@ impl Serving {
                 claim: *claim,
             }),
             RequestKind::Sticky(sticky) => Some(sticky.command.clone()),
+            RequestKind::Release {
+                token,
+                is_forced: true,
+                ..
+            } if level >= Level::Three => Some(Command::Force { key, token: *token }),
             RequestKind::Release { token, .. } => Some(Command::Release {
                 key,
                 token: *token,

@@ -3,8 +3,9 @@
 use std::sync::Arc;
 
 use crate::feed::{Activation, LeaderEpoch, Status};
+use crate::history::Waited;
 use crate::identity::{Denial, Requester, Right};
-use crate::lock_table::Applied;
+use crate::lock_table::{Applicant, Applied, Tenure};
 use wire::level3::{Level, Reason, Reply, Request};
 use wire::{Key, Token};
 
@@ -132,5 +133,11 @@ pub enum Effect {
         token: Token,
         /// The client that got it; `None` if it was made before this epoch.
         holder: Option<Arc<Requester>>,
+        /// Its identity and label, which every leader knows.
+        applicant: Arc<Applicant>,
+        /// The holder name of a sticky grant is in here.
+        tenure: Option<Arc<Tenure>>,
     },
+    /// Add a wait to the history. An acquire that did not queue behind others causes none.
+    Waited(Waited),
 }

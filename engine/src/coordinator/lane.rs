@@ -14,7 +14,7 @@
 
 use std::sync::Arc;
 
-use wire::level3::{Cause, Claim, Renew, Reply, Withdraw};
+use wire::level3::{Cause, Renew, Reply, Withdraw};
 use wire::{Key, Release, Token};
 
 use super::event::{Effect, SessionId};
@@ -37,6 +37,7 @@ impl Serving {
             token: if is_allowed { echo } else { NO_TOKEN },
             echo,
             session: Some(id),
+            is_forced: false,
         };
         self.enter_lane(id, TableRequest { key, kind }, step);
     }
@@ -83,23 +84,28 @@ impl Serving {
         let Some(held) = held.filter(|held| held.sticky().is_none()) else {
             return;
         };
-        let claim = held.applicant.claim;
-        self.metrics.given_back += u64::from(self.release_without_session(key, token, claim));
+        let kind = RequestKind::own_release(token, held.applicant.claim);
+        self.metrics.given_back += u64::from(self.release_without_session(key, token, kind));
     }
 
     /// Releases a grant for an operator.
     pub(super) fn force_release(&mut self, key: &Key, token: Token) {
-        self.metrics.forced += u64::from(self.release_without_session(key, token, None));
+        let kind = RequestKind::Release {
+            token,
+            echo: token,
+            session: None,
+            is_forced: true,
+        };
+        self.metrics.forced += u64::from(self.release_without_session(key, token, kind));
     }
 
     /// Releases a grant and returns true, unless it has ended or is being released anyway. So there
     /// is at most one such release per grant, and it needs no admission.
-    fn release_without_session(&mut self, key: &Key, token: Token, claim: Option<Claim>) -> bool {
+    fn release_without_session(&mut self, key: &Key, token: Token, kind: RequestKind) -> bool {
         let held = self.keys.get(key).and_then(|state| state.grant(token));
         if held.is_none_or(|held| held.release != ReleaseProgress::NotAsked) {
             return false;
         }
-        let kind = RequestKind::own_release(token, claim);
         let key = key.clone();
         self.push(TableRequest { key, kind });
         true

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use wire::level3::{Cause, Reason, Reply};
 use wire::{Key, Token};
 
+use super::admission::CountedAs;
 use super::event::{Effect, SessionId};
 use super::keys::{MirroredGrant, ReleaseProgress};
 use super::quotas::Charge;
@@ -15,6 +16,7 @@ use super::serving::{BatchInFlight, RequestKind, Serving, TableRequest};
 use super::sessions::Input;
 use super::step::Step;
 use super::waiters::{Waiter, WaiterId};
+use crate::history::Waited;
 use crate::lock_table::{Applicant, Applied, Attempt, Outcome, Stamp, Sticky};
 
 pub(super) const NANOS_PER_MILLISECOND: u64 = 1_000_000;
@@ -65,7 +67,13 @@ impl Serving {
             let holder = ended.requester();
             self.metrics.expired += 1;
             self.metrics.expired_renewed += u64::from(ended.renewed);
-            step.effects.push(Effect::Expired { key, token, holder });
+            step.effects.push(Effect::Expired {
+                key,
+                token,
+                holder,
+                applicant: ended.applicant,
+                tenure: ended.tenure,
+            });
         }
         if let Some(batch) = self.land(&applied) {
             assert_eq!(
@@ -117,6 +125,7 @@ impl Serving {
                     token,
                     echo,
                     session,
+                    ..
                 },
                 outcome,
             ) => {
@@ -286,6 +295,16 @@ impl Serving {
 
     /// Tells an acquire's session its answer. A grant that can't be told is given back.
     pub(super) fn answer(&mut self, waiter: Waiter, answer: Answer, step: &mut Step) {
+        if waiter.counted_as == CountedAs::Waiter {
+            step.effects.push(Effect::Waited(Waited {
+                key: waiter.key.clone(),
+                nanos: step.now.saturating_sub(waiter.arrived),
+                token: match answer {
+                    Answer::Granted(token, _) => Some(token),
+                    _ => None,
+                },
+            }));
+        }
         let id = waiter.session;
         let session = step.sessions.get(id);
         if let Answer::Granted(token, _) = answer

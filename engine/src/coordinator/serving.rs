@@ -74,6 +74,8 @@ pub(super) enum RequestKind {
         echo: Token,
         /// The requester. `None` for a forced release, or a compensating one without a claim.
         session: Option<SessionId>,
+        /// True if an operator asked for it.
+        is_forced: bool,
     },
     Renew {
         session: SessionId,
@@ -101,6 +103,7 @@ impl RequestKind {
                 token,
                 echo: token,
                 session: None,
+                is_forced: false,
             },
         }
     }

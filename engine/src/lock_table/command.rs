@@ -113,6 +113,14 @@ pub enum Command {
     },
     /// Begin or finish a run.
     Run(Box<RunCommand>),
+    /// An operator's [`Release`](Self::Release). It has the same effect and outcome, and exists so
+    /// that the history of every node can tell the two apart.
+    Force {
+        /// The lock's name.
+        key: Key,
+        /// The grant to end.
+        token: Token,
+    },
 }
 
 impl Command {
@@ -121,7 +129,7 @@ impl Command {
         match self {
             Self::Acquire { .. } | Self::Release { .. } => 1,
             Self::AcquireAs { .. } | Self::Renew { .. } | Self::Withdraw { .. } => 2,
-            Self::Stick(_) | Self::Unstick { .. } | Self::Run(_) => 3,
+            Self::Stick(_) | Self::Unstick { .. } | Self::Run(_) | Self::Force { .. } => 3,
         }
     }
 
@@ -133,6 +141,7 @@ impl Command {
             | Self::AcquireAs { key, .. }
             | Self::Renew { key, .. }
             | Self::Withdraw { key, .. }
+            | Self::Force { key, .. }
             | Self::Unstick { key, .. } => key,
             Self::Stick(stick) => &stick.key,
             Self::Run(run) => &run.job,

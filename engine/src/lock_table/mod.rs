@@ -40,6 +40,7 @@
 mod applicant;
 mod command;
 mod deadlines;
+mod endings;
 mod fingerprint;
 mod grants;
 mod snapshot;
@@ -59,12 +60,14 @@ pub use command::{
     Applied, Attempt, Batch, Change, Command, Grant, Listed, Listing, Lock, Outcome, Stamp,
     Summary, TokenFloor,
 };
+pub use endings::{End, Ending};
 pub(crate) use fingerprint::{chain, text_hash};
 pub use snapshot::{Image, format_version};
 pub use tenure::{Refusal, RunCommand, StickCommand, Sticky, Tenure};
 
 use command::Held;
 use deadlines::Deadlines;
+use endings::Endings;
 use grants::Grants;
 
 /// The last stamp to which cluster time moves: the longest lease still fits behind it.
@@ -91,6 +94,7 @@ pub struct LockTable {
     grants: Grants,
     /// The same grants by the time at which they end.
     deadlines: Deadlines,
+    endings: Endings,
 }
 
 impl LockTable {
@@ -140,6 +144,7 @@ impl LockTable {
             self.now = self.now.max(batch.stamp);
         }
         let ended = self.end_due();
+        self.endings.clear();
         let outcomes = batch
             .commands
             .iter()
@@ -227,6 +232,24 @@ impl LockTable {
         }
     }
 
+    /// Keeps the [`endings`](Self::endings) of each batch from now on.
+    pub fn keep_endings(&mut self) {
+        self.endings.keep();
+    }
+
+    /// Returns the grants that the commands of the latest batch ended, if they are kept.
+    pub fn endings(&self) -> &[Ending] {
+        self.endings.all()
+    }
+
+    /// Ends the grant of `key` that `is_named` picks, if there is one, and returns its token.
+    fn end(&mut self, key: &Key, end: End, is_named: impl Fn(&Held) -> bool) -> Option<Token> {
+        let held = self.grants.remove(key, is_named);
+        let token = held.as_ref().map(|held| held.grant.token);
+        self.endings.note(key, held, end);
+        token
+    }
+
     /// Ends every lock whose deadline cluster time has reached, in order of (deadline, token).
     fn end_due(&mut self) -> Vec<Lock> {
         let mut ended = Vec::new();
@@ -247,7 +270,7 @@ impl LockTable {
                 Outcome::Acquired(self.attempt(key, *lease, &Applicant::unrecorded(), None, dated))
             }
             Command::Release { key, token, next } => {
-                let ended = self.grants.remove(key, |held| held.grant.token == *token);
+                let ended = self.end(key, End::Released, |held| held.grant.token == *token);
                 let next = next
                     .map(|lease| self.attempt(key, lease, &Applicant::unrecorded(), None, dated));
                 match ended {
@@ -276,11 +299,17 @@ impl LockTable {
                 Outcome::Renewed(renewed.flatten())
             }
             Command::Withdraw { key, token, claim } => {
-                let ended = self.grants.remove(key, |held| {
+                let end = token.map_or(End::Withdrawn, |_| End::Released);
+                Outcome::Withdrawn(self.end(key, end, |held| {
                     held.claim() == Some(*claim)
                         && token.is_none_or(|token| held.grant.token == token)
-                });
-                Outcome::Withdrawn(ended.map(|held| held.grant.token))
+                }))
+            }
+            Command::Force { key, token } => {
+                match self.end(key, End::Forced, |held| held.grant.token == *token) {
+                    Some(_) => Outcome::Released { next: None },
+                    None => Outcome::NotCurrent { next: None },
+                }
             }
             Command::Unstick { key, token, holder } => {
                 Outcome::Withdrawn(self.unstick(key, *token, &holder.0, &holder.1))
@@ -328,7 +357,10 @@ impl LockTable {
             return Attempt::TokensExhausted;
         };
         self.tokens_granted = token;
-        let replaced = replaced.is_some().then(|| self.grants.remove(key, is_own));
+        let since = replaced.map_or(self.now, |held| held.since);
+        if replaced.is_some() {
+            self.end(key, End::Replaced, is_own);
+        }
         let grant = Grant {
             token: Token::new(token),
             deadline: self.end_of(lease),
@@ -336,7 +368,7 @@ impl LockTable {
         let held = Held {
             grant,
             lease,
-            since: replaced.flatten().map_or(self.now, |held| held.since),
+            since,
             applicant: Arc::clone(applicant),
             tenure: None,
         };

@@ -21,6 +21,7 @@ use wire::{Key, Lease, Token};
 use super::applicant::Applicant;
 use super::command::{Grant, Held, Stamp};
 use super::deadlines::Deadlines;
+use super::endings::Endings;
 use super::grants::Grants;
 use super::sticky::end_of;
 use super::tenure::Tenure;
@@ -303,6 +304,7 @@ impl From<Image> for LockTable {
             active_keys_max: state.active_keys_max,
             grants,
             deadlines,
+            endings: Endings::default(),
         }
     }
 }

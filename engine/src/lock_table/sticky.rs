@@ -24,6 +24,7 @@ use wire::level3::{
 use wire::{Key, Lease, Token};
 
 use super::command::{Change, Grant, Held, Lock, Stamp};
+use super::endings::End;
 use super::tenure::{Refusal, RunCommand, StickCommand, Sticky, Tenure};
 use super::{Applicant, LockTable, hold_end};
 
@@ -104,11 +105,11 @@ impl LockTable {
             },
         );
         // A grant that was just converted has no claim, so this finds only a second one.
-        let released = self.grants.remove(key, is_short);
+        let released = self.end(key, End::Withdrawn, is_short);
         Ok(Change {
             sticky,
             reserving: None,
-            released: released.map(|held| held.grant.token),
+            released,
         })
     }
 
@@ -119,10 +120,9 @@ impl LockTable {
         holder: &HolderName,
         identity: &str,
     ) -> Option<Token> {
-        let ended = self.grants.remove(key, |held| {
+        self.end(key, End::Released, |held| {
             held.belongs_to(holder, identity) && token.is_none_or(|token| held.grant.token == token)
-        });
-        ended.map(|held| held.grant.token)
+        })
     }
 
     pub(super) fn run(&mut self, run: &RunCommand) -> Result<Change, Refusal> {
@@ -151,10 +151,7 @@ impl LockTable {
         }
         self.check_room(run, runner, record.is_some())?;
         if is_finish {
-            change.released = self
-                .grants
-                .remove(&run.job, is_runner)
-                .map(|held| held.grant.token);
+            change.released = self.end(&run.job, End::Finished, is_runner);
         } else {
             // Also at most once: the record may expire, or be released, before the finish.
             change.reserving = self.grants.change(&run.job, is_runner, |held| {

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use engine::history::Recorder;
 use engine::lock_table::TokenFloor;
 use openraft::{Config as RaftConfig, SnapshotPolicy};
 use storage::Storage;
@@ -94,6 +95,8 @@ pub struct Config {
     pub scrub_period: Duration,
     /// The clock of leases.
     pub clock: Arc<dyn Clock>,
+    /// The history that follows the lock table, if there is one.
+    pub history: Option<Arc<dyn Recorder>>,
 }
 
 impl Config {

@@ -40,5 +40,6 @@ pub(crate) fn config(
         replace_after: Duration::ZERO,
         scrub_period: Duration::from_secs(10),
         clock: Arc::new(MonotonicClock),
+        history: None,
     }
 }

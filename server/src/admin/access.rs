@@ -93,13 +93,12 @@ impl AccessPolicy {
         }
     }
 
-    /// Checks a request that came with these header fields. Returns the name of its identity, if
-    /// it needs one.
+    /// Checks a request that came with these header fields. Returns its identity, if it needs one.
     pub(super) fn check(
         &self,
         needed: Permission<'_>,
         headers: &HeaderMap,
-    ) -> Result<Option<Arc<str>>, AccessDenied> {
+    ) -> Result<Option<Arc<Identity>>, AccessDenied> {
         let only_reads = matches!(needed, Permission::Read | Permission::List(_));
         if only_reads && self.loopback && !headers.contains_key(REMOTE_CLIENT) {
             return Ok(None);
@@ -124,14 +123,14 @@ impl AccessPolicy {
         // All are compared, so the time does not tell which one is meant.
         let equal = tokens.iter().map(|token| shown.ct_eq(&token.0));
         if equal.fold(Choice::from(0), |one, other| one | other).into() {
-            return Ok(Some(ADMIN_NAME.into()));
+            return Ok(Some(Identity::unrestricted(ADMIN_NAME).into()));
         }
         let Some(identity) = identities.of_bearer(shown) else {
             let sentence = "the bearer token is not the server's admin token";
             return Err((StatusCode::UNAUTHORIZED, sentence.to_owned()));
         };
         match needed.check(identity) {
-            Ok(()) => Ok(Some(Arc::clone(&identity.name))),
+            Ok(()) => Ok(Some(Arc::clone(identity))),
             Err(denial) => Err(self.deny(identity, needed, denial)),
         }
     }

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `GET /v1/status` | [`NodeStatus`] |
 //! | `GET /v1/locks` | [`Locks`] |
+//! | `GET /v1/history` | [`KeyHistory`](super::KeyHistory), or [`Contention`](super::Contention) |
 //! | `GET /v1/top` | [`Top`] |
 //! | `POST /v1/leader/transfer` | [`Transferred`] |
 //!

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use axum::extract::{FromRequestParts, Query};
 use axum::http::request::Parts;
 use axum::response::{IntoResponse, Response};
+use engine::identity::Identity;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
@@ -18,8 +19,8 @@ use super::responses::deny;
 /// A request that the client is allowed to make.
 pub(super) struct Authorized<A> {
     pub(super) action: A,
-    /// The client's identity, for the audit log; `None` if the request needed no token.
-    pub(super) identity: Option<Arc<str>>,
+    /// The client's identity; `None` if the request needed no token.
+    pub(super) identity: Option<Arc<Identity>>,
 }
 
 /// The query parameters of a route, and the permission that they need.
@@ -86,6 +87,24 @@ impl Action for ListLocks {
     }
 }
 
+/// `GET /v1/history`.
+#[derive(Deserialize)]
+pub(super) struct ReadHistory {
+    pub(super) key: Option<String>,
+    #[serde(default)]
+    pub(super) prefix: String,
+    pub(super) limit: Option<String>,
+}
+
+impl Action for ReadHistory {
+    /// A ranking leaves out the keys beyond the identity's prefixes.
+    fn permission(&self, _: &Parts) -> Permission<'_> {
+        self.key
+            .as_deref()
+            .map_or(Permission::Read, Permission::List)
+    }
+}
+
 /// `POST /v1/locks/release`.
 #[derive(Deserialize)]
 pub(super) struct ForceRelease {
@@ -122,13 +141,16 @@ impl Action for ChangeMembers {
     }
 }
 
-/// Any request under `/leader`. It may be a listing, so it has the parameters of one.
+/// Any request under `/leader`, with the parameters that name keys.
 #[derive(Deserialize)]
-#[serde(transparent)]
-pub(super) struct RelayToLeader(ListLocks);
+pub(super) struct RelayToLeader {
+    key: Option<String>,
+    #[serde(default)]
+    prefix: String,
+}
 
 impl Action for RelayToLeader {
     fn permission(&self, head: &Parts) -> Permission<'_> {
-        relay::permission(head, &self.0.prefix)
+        relay::permission(head, &self.prefix, self.key.as_deref())
     }
 }

@@ -31,7 +31,7 @@ impl Locks {
 
 /// Keeps the first `items` that fit into `room` bytes, and subtracts their size from it. Returns
 /// true if any was dropped.
-fn keep_within<T: Serialize>(items: &mut Vec<T>, room: &mut usize) -> bool {
+pub(super) fn keep_within<T: Serialize>(items: &mut Vec<T>, room: &mut usize) -> bool {
     let fits = |item: &&T| {
         let left = room.checked_sub(json_bytes(item));
         *room = left.unwrap_or(*room);
@@ -43,7 +43,7 @@ fn keep_within<T: Serialize>(items: &mut Vec<T>, room: &mut usize) -> bool {
 
 /// Returns the size of `value` in an answer, with the comma or newline behind it. Escaping can make
 /// a key or label six times as long.
-fn json_bytes(value: &impl Serialize) -> usize {
+pub(super) fn json_bytes(value: &impl Serialize) -> usize {
     let text = serde_json::to_string(value).expect("plain data always encodes");
     escape::lines(&text).len() + 1
 }

@@ -1,4 +1,4 @@
-//! The admin endpoint: health, status, locks and metrics over HTTP, for people and their tools.
+//! The admin endpoint: health, status, locks, history and metrics over HTTP.
 //!
 //! ```text
 //!  probes, scrapers, `ticketing status` ──HTTP──► admin thread ──queries──► coordinator's task
@@ -31,6 +31,7 @@ mod access;
 mod api;
 mod authorized;
 mod health;
+mod history;
 mod hosts;
 mod listener;
 mod locks;
@@ -51,6 +52,7 @@ use raft::Node;
 use support::reloadable::Reloadable;
 use tokio::sync::oneshot;
 
+pub use crate::history::{ContendedKey, Contention, KeyHistory, Moment, PastGrant};
 pub use api::{
     LEADER_PREFIX, LOCKS_DEFAULT, LOCKS_MAX, ListedClient, ListedLock, ListedSticky, ListedTerms,
     ListedWaiter, Locks, MemberKind, MemberStatus, Mode, NodeRole, NodeStatus, Panel, SILENT_MS,

@@ -53,13 +53,20 @@ struct PassedAnswer {
     body: Vec<u8>,
 }
 
-/// Returns the permission that a request needs to be passed on; `prefix` is from its query.
-pub(super) fn permission<'a>(head: &Parts, prefix: &'a str) -> Permission<'a> {
+/// Returns the permission that a request needs to be passed on. `prefix` and `key` are from its
+/// query.
+pub(super) fn permission<'a>(
+    head: &Parts,
+    prefix: &'a str,
+    key: Option<&'a str>,
+) -> Permission<'a> {
     match head.uri.path().strip_prefix(LEADER_PREFIX) {
         // The leader checks the token of every change itself, on loopback too.
         _ if !head.method.is_safe() => Permission::Read,
         Some("/v1/status") => Permission::Read,
         Some("/v1/locks") => Permission::List(prefix),
+        // A leader on loopback may not look at the token, so it would not filter a ranking.
+        Some("/v1/history") => Permission::List(key.unwrap_or(prefix)),
         // Any other answer may name any key, also that of a route which is added later.
         _ => Permission::List(""),
     }

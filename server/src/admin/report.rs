@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use engine::coordinator::Inspection;
-use engine::lock_table::{Listed, Listing, Summary};
+use engine::lock_table::{Listed, Listing, Lock, Stamp, Summary};
 use raft::Node;
 use raft::node::{Metrics, Notice, Overview};
 use support::admission::ConnectionSlots;
@@ -161,14 +161,20 @@ impl NodeView {
         timeout(ANSWER_TIMEOUT, both).await.ok().flatten()
     }
 
-    /// Returns whether `token` is a current grant of `key`; `None` if there is no answer in time.
-    pub(super) async fn is_current(&self, key: &Key, token: Token) -> Option<bool> {
+    /// Returns the current grants of `key`, and cluster time; `None` if there is no answer in time.
+    pub(super) async fn holders(&self, key: &Key) -> Option<(Vec<Lock>, Stamp)> {
         // In order of key its grants come before those of all keys that begin with it.
         let driver = self.server.driver();
         let listing = driver.locks(key.as_str().to_owned(), HOLDERS_MAX.into());
         let listing = timeout(ANSWER_TIMEOUT, listing).await.ok().flatten()?;
-        let mut locks = listing.locks.iter().map(|listed| &listed.lock);
-        Some(locks.any(|lock| lock.key == *key && lock.grant.token == token))
+        let locks = listing.locks.into_iter().map(|listed| listed.lock);
+        Some((locks.filter(|lock| lock.key == *key).collect(), listing.now))
+    }
+
+    /// Returns whether `token` is a current grant of `key`; `None` if there is no answer in time.
+    pub(super) async fn is_current(&self, key: &Key, token: Token) -> Option<bool> {
+        let (held, _) = self.holders(key).await?;
+        Some(held.iter().any(|lock| lock.grant.token == token))
     }
 
     /// Releases the grant `token` of `key`. Returns false if that is not seen to be done in time.

@@ -25,6 +25,11 @@ pub(super) fn busy() -> Response {
     sentence(StatusCode::SERVICE_UNAVAILABLE, line)
 }
 
+pub(super) fn no_listing() -> Response {
+    let line = "cannot list locks: the coordinator or Raft is not responding";
+    sentence(StatusCode::SERVICE_UNAVAILABLE, line)
+}
+
 pub(super) fn sentence(status: StatusCode, line: impl Into<String>) -> Response {
     (status, escape::lines(&line.into()) + "\n").into_response()
 }

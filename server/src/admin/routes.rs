@@ -10,6 +10,7 @@ use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{any, get, post};
 use axum::{Extension, Router};
+use engine::lock_table::Lock;
 use raft::Node;
 use raft::node::OperatorRefusal;
 use tokio::sync::Semaphore;
@@ -18,15 +19,15 @@ use wire::{Key, Token};
 use super::access::{AccessPolicy, ClientAddress, Permission};
 use super::api::{LEADER_PREFIX, LOCKS_DEFAULT, LOCKS_MAX, Transferred};
 use super::authorized::{
-    Authorized, ChangeMembers, ForceRelease, ListLocks, ReadStatus, ReadTop, RelayToLeader,
-    SaveBackup, TransferLeadership,
+    Authorized, ChangeMembers, ForceRelease, ListLocks, ReadHistory, ReadStatus, ReadTop,
+    RelayToLeader, SaveBackup, TransferLeadership,
 };
 use super::health::{self, Check};
 use super::relay::{self, Relayed};
 use super::report::NodeView;
-use super::responses::{busy, deny, json, refuse, sentence};
+use super::responses::{busy, deny, json, no_listing, refuse, sentence};
 use super::top::{self, Samples, web_page};
-use super::{hosts, locks, metrics, status};
+use super::{history, hosts, locks, metrics, status};
 
 /// The state that the handlers share.
 struct Endpoint {
@@ -75,6 +76,7 @@ pub(super) fn router(
         .route("/v1/status", get(v1_status))
         .route("/v1/snapshot", get(v1_snapshot))
         .route("/v1/top", get(v1_top))
+        .route("/v1/history", get(v1_history))
         .route("/v1/locks", get(v1_locks))
         .route("/v1/locks/release", post(v1_lock_release))
         .route("/v1/leader/transfer", post(v1_leader_transfer))
@@ -204,15 +206,9 @@ async fn v1_locks(
     relayed: Option<Extension<Relayed>>,
     Authorized { action, .. }: Authorized<ListLocks>,
 ) -> Response {
-    let limit = match action.limit {
-        None => LOCKS_DEFAULT,
-        Some(text) => match text.parse::<usize>() {
-            Ok(limit) if (1..=LOCKS_MAX).contains(&limit) => limit,
-            _ => {
-                let line = format!("limit is {text:?}: it must be 1 to {LOCKS_MAX}");
-                return sentence(StatusCode::BAD_REQUEST, line);
-            }
-        },
+    let limit = match row_limit(action.limit) {
+        Ok(limit) => limit,
+        Err(line) => return sentence(StatusCode::BAD_REQUEST, line),
     };
     let after = action.after.map(Token::new);
     let Some((listing, inspections)) = endpoint.view.locks(action.prefix, after, limit).await
@@ -226,9 +222,41 @@ async fn v1_locks(
     json(&locks)
 }
 
-fn no_listing() -> Response {
-    let line = "cannot list locks: the coordinator or Raft is not responding";
-    sentence(StatusCode::SERVICE_UNAVAILABLE, line)
+async fn v1_history(
+    State(endpoint): EndpointState,
+    relayed: Option<Extension<Relayed>>,
+    Authorized { action, identity }: Authorized<ReadHistory>,
+) -> Response {
+    let view = &endpoint.view;
+    let Some(history) = view.server.history() else {
+        let line = "this node keeps no history: it was started with GRANT_HISTORY=off";
+        return sentence(StatusCode::CONFLICT, line);
+    };
+    let bounds = match row_limit(action.limit) {
+        Ok(rows) => history::Bounds {
+            rows,
+            bytes: relayed.map_or(usize::MAX, |_| relay::BODY_BYTES_MAX),
+        },
+        Err(line) => return sentence(StatusCode::BAD_REQUEST, line),
+    };
+    match action.key {
+        Some(_) if !action.prefix.is_empty() => {
+            let line = "pass either key, for its grants, or prefix, for a ranking";
+            sentence(StatusCode::BAD_REQUEST, line)
+        }
+        Some(key) => history::of_key(view, history, &key, bounds).await,
+        None => history::ranking(view, history, &action.prefix, identity.as_deref(), bounds),
+    }
+}
+
+/// Reads the parameter `limit`.
+fn row_limit(given: Option<String>) -> Result<usize, String> {
+    let Some(text) = given else {
+        return Ok(LOCKS_DEFAULT);
+    };
+    let limit = text.parse().ok();
+    let limit = limit.filter(|limit| (1..=LOCKS_MAX).contains(limit));
+    limit.ok_or_else(|| format!("limit is {text:?}: it must be 1 to {LOCKS_MAX}"))
 }
 
 /// Releases a lock without its holder. The token is asked for, so that a grant which was made
@@ -238,7 +266,7 @@ async fn v1_lock_release(
     Extension(ClientAddress(client)): Extension<ClientAddress>,
     Authorized { action, identity }: Authorized<ForceRelease>,
 ) -> Response {
-    let identity = identity.as_deref();
+    let identity = identity.as_deref().map(|identity| &*identity.name);
     let ForceRelease { key, token, reason } = action;
     if reason.trim().is_empty() || reason.len() > REASON_BYTES_MAX {
         let line =
@@ -261,14 +289,21 @@ async fn v1_lock_release(
         let line = format!("this node is not the leader: {leader}");
         return sentence(StatusCode::CONFLICT, line);
     }
-    let Some(is_current) = endpoint.view.is_current(&name, Token::new(token)).await else {
+    let Some((held, _)) = endpoint.view.holders(&name).await else {
         return no_listing();
     };
-    if !is_current {
+    let Some(lock) = held.iter().find(|lock| lock.grant.token.get() == token) else {
         let line = format!("{token} is not the current token of {key:?}");
         return sentence(StatusCode::CONFLICT, line);
-    }
-    tracing::warn!(identity, %client, key, token, reason, "an operator releases a lock by force");
+    };
+    let Lock { applicant, .. } = lock;
+    let holder = applicant.is_recorded().then(|| applicant.identity());
+    let label = Some(applicant.label()).filter(|label| !label.is_empty());
+    let name_of_holder = lock.sticky().map(|sticky| sticky.holder.as_str());
+    tracing::warn!(
+        identity, %client, key, token, reason, holder, label, name = name_of_holder,
+        "an operator releases a lock by force"
+    );
     if endpoint.view.release(&name, Token::new(token)).await {
         sentence(StatusCode::OK, "released")
     } else {
@@ -284,7 +319,7 @@ async fn v1_leader_transfer(
     Extension(ClientAddress(client)): Extension<ClientAddress>,
     Authorized { action, identity }: Authorized<TransferLeadership>,
 ) -> Response {
-    let identity = identity.as_deref();
+    let identity = identity.as_deref().map(|identity| &*identity.name);
     let Some(node) = &endpoint.view.node else {
         return sentence(StatusCode::CONFLICT, "there is no leader in single mode");
     };
@@ -317,7 +352,7 @@ async fn v1_member_admit(
     Path(address): Path<String>,
     Authorized { identity, .. }: Authorized<ChangeMembers>,
 ) -> Response {
-    let identity = identity.as_deref();
+    let identity = identity.as_deref().map(|identity| &*identity.name);
     let Some(node) = &endpoint.view.node else {
         return sentence(StatusCode::CONFLICT, "there are no members in single mode");
     };
@@ -365,7 +400,7 @@ async fn change_member(
     id: &str,
     change: impl AsyncFnOnce(&Node, u64) -> Result<(), OperatorRefusal>,
 ) -> Response {
-    let identity = identity.as_deref();
+    let identity = identity.as_deref().map(|identity| &*identity.name);
     let Some(node) = &endpoint.view.node else {
         return sentence(StatusCode::CONFLICT, "there are no members in single mode");
     };

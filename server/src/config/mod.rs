@@ -10,6 +10,7 @@ mod admin;
 mod certificate;
 mod cluster;
 mod description;
+mod history;
 mod http;
 mod peers;
 mod pem;
@@ -29,6 +30,7 @@ pub use admin::{ADMIN_PORT_OFFSET, Admin, admin_address};
 pub use certificate::certificate_end;
 pub use cluster::Cluster;
 pub use description::ShownSetting;
+pub use history::History;
 pub use http::{HTTP_PORT_OFFSET, Http};
 pub use peers::{PEER_PORT_OFFSET, PeerAddress, check_peer_count};
 pub use reader::{ConfigError, Lookup, Source};
@@ -66,6 +68,8 @@ pub struct Config {
     pub http: Option<Http>,
     /// The admin endpoint; `None` when it is off.
     pub admin: Option<Admin>,
+    /// The history of grants; `None` when it is off.
+    pub history: Option<History>,
     /// How the log is written.
     pub log_format: LogFormat,
     /// Dangers that don't prevent the start, a line each.
@@ -142,6 +146,7 @@ impl Config {
             },
             http,
             admin: admin::admin(&reader, port)?,
+            history: history::history(&reader)?,
             log_format: match reader.choice(LOG_FORMAT)? {
                 "json" => LogFormat::Json,
                 _ => LogFormat::Text,

@@ -168,6 +168,10 @@ settings! {
          status and locks";
     ADMIN_TOKEN_FILE = "admin-token-file", "ADMIN_TOKEN_FILE", Text("FILE"), "",
         "File with the admin token, or two during a rotation, one per line";
+    HISTORY = "history", "GRANT_HISTORY", Choice("on|off"), "on",
+        "Keep recent grants in up to 16 MiB of memory, for `ticketing history`";
+    HISTORY_LOG_PREFIXES = "history-log-prefixes", "HISTORY_LOG_PREFIXES", Text("LIST"), "",
+        "Log each ended grant of keys with these prefixes, comma separated; `*` for all keys";
     LOG_FORMAT = "log-format", "LOG_FORMAT", Choice("text|json"), "text",
         "Format of the log on standard error; its level is set by RUST_LOG";
 }

@@ -56,6 +56,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use engine::coordinator::{Coordinator, Effect, Event, Limits, SessionId, uses_release_lane};
+use engine::history::Waited;
 use engine::{Consensus, Feed};
 use support::clock::Clock;
 use support::machine;
@@ -66,6 +67,7 @@ use tokio::time::Instant;
 use wire::level3::{Reason, Reply, Request};
 use wire::{Key, Token};
 
+use crate::history::History;
 use crate::identities::Identities;
 use outboxes::Outboxes;
 use pipeline::Pipeline;
@@ -114,6 +116,7 @@ pub(crate) fn start(
     limits: Limits,
     identities: Reloadable<Identities>,
     clock: Arc<dyn Clock>,
+    history: Option<Arc<History>>,
 ) -> (Inbox, DriverTask) {
     let (message_sender, messages) = mpsc::channel(MESSAGES_MAX);
     let (query_sender, queries) = mpsc::channel(QUERIES_MAX);
@@ -137,6 +140,8 @@ pub(crate) fn start(
         quiet: quiet_sender,
         effects: Vec::new(),
         undelivered: Vec::new(),
+        history,
+        waits: Vec::new(),
     };
     let task = machine::spawn_server_task(driver.run(messages, queries, phase));
     let inbox = Inbox {
@@ -168,6 +173,9 @@ struct Driver<C> {
     effects: Vec<Effect>,
     /// Grants that no outbox took.
     undelivered: Vec<(Key, Token)>,
+    history: Option<Arc<History>>,
+    /// The waits that ended in this round.
+    waits: Vec<Waited>,
 }
 
 /// Reasons for a round.
@@ -261,6 +269,11 @@ impl<C: Consensus> Driver<C> {
             self.handle(now, Event::Tick);
         }
         self.propose();
+        // Before a client learns of its grant, and can end it.
+        match &self.history {
+            Some(history) if !self.waits.is_empty() => history.waited(now, &mut self.waits),
+            _ => self.waits.clear(),
+        }
         self.wake_sessions();
     }
 
@@ -447,9 +460,18 @@ impl<C: Consensus> Driver<C> {
                     key,
                     denial,
                 } => self.requesters.denied(&requester, request, &key, denial),
-                Effect::Expired { key, token, holder } => {
-                    self.requesters.expired(&key, token, holder.as_deref());
+                Effect::Expired {
+                    key,
+                    token,
+                    holder,
+                    applicant,
+                    tenure,
+                } => {
+                    let (holder, tenure) = (holder.as_deref(), tenure.as_deref());
+                    self.requesters
+                        .expired(&key, token, holder, &applicant, tenure);
                 }
+                Effect::Waited(waited) => self.waits.push(waited),
             }
         }
         self.release_lane.add_permits(settled_releases);

@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use engine::coordinator::{Coordinator, Event, QuotaUsage, SessionId};
 use engine::identity::{Denial, Requester, Right};
+use engine::lock_table::{Applicant, Tenure};
 use support::log_limiter::LogLimiter;
 use support::reloadable::Reloadable;
 use wire::level3::Reason;
@@ -138,12 +139,23 @@ impl Requesters {
     }
 
     /// May log a grant that has ended by its lease.
-    pub(super) fn expired(&self, key: &Key, token: Token, holder: Option<&Requester>) {
+    pub(super) fn expired(
+        &self,
+        key: &Key,
+        token: Token,
+        holder: Option<&Requester>,
+        applicant: &Applicant,
+        tenure: Option<&Tenure>,
+    ) {
         if let Some(dropped) = self.expiry_log.admit() {
+            let recorded = applicant.is_recorded().then(|| applicant.identity());
+            let sticky = tenure.and_then(Tenure::sticky);
             tracing::info!(
                 key = key.as_str(),
                 token = token.get(),
-                identity = holder.map(|holder| &*holder.identity.name),
+                identity = recorded.or(holder.map(|holder| &*holder.identity.name)),
+                label = Some(applicant.label()).filter(|label| !label.is_empty()),
+                name = sticky.map(|sticky| sticky.holder.as_str()),
                 client = holder.map(|holder| display(holder.address)),
                 dropped,
                 "a lease ended without a release"

@@ -23,7 +23,14 @@ fn start_for(identities: Identities) -> (Inbox, DriverTask) {
         acquires_in_flight_max: 4096,
     };
     let clock = Arc::new(ManualClock::default());
-    start(SingleNode::new(0), None, limits, identities.into(), clock)
+    start(
+        SingleNode::new(0),
+        None,
+        limits,
+        identities.into(),
+        clock,
+        None,
+    )
 }
 
 fn open(inbox: &Inbox, session: SessionId) -> Arc<Outbox> {

@@ -50,8 +50,11 @@ impl Log {
             }
         })?;
         panic::set_hook(Box::new(report_panic));
+        // These lines have a setting of their own. A quieter log must not silently lose them.
+        let grants = "ticketing_server::history::log=info".parse();
+        let filter = filter.filter.add_directive(grants.expect("it is valid"));
         let log = tracing_subscriber::fmt()
-            .with_env_filter(filter.filter)
+            .with_env_filter(filter)
             .with_writer(|| LogWriter(&QUEUE))
             // The writer can't tell colours from what a peer has sent.
             .with_ansi(false)
@@ -79,6 +82,11 @@ impl Drop for Log {
 /// Returns the number of lines that were lost since the process started.
 pub fn dropped_lines() -> u64 {
     QUEUE.dropped()
+}
+
+/// Returns true if lines that come in bulk may be logged now without displacing others.
+pub(crate) fn has_spare_room() -> bool {
+    QUEUE.is_half_empty()
 }
 
 /// Replaces the default hook, which writes to standard error directly.

@@ -106,6 +106,10 @@ impl LineQueue {
         );
     }
 
+    pub(super) fn is_half_empty(&self) -> bool {
+        self.state().bytes < QUEUED_BYTES_MAX / 2
+    }
+
     /// Returns the number of lines that found no room, or whose write failed.
     pub(super) fn dropped(&self) -> u64 {
         self.state().dropped

@@ -49,6 +49,7 @@ use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
 use crate::driver::{self, DriverTask, LocalSessions, Queries};
+use crate::history::History;
 use crate::identities::Identities;
 use listener::ConnectionContext;
 
@@ -78,6 +79,8 @@ pub struct ServerConfig {
     pub limits: Limits,
     /// The clock that leases and waits are counted with.
     pub clock: Arc<dyn Clock>,
+    /// The history that waits are added to, unless it is off.
+    pub history: Option<Arc<History>>,
 }
 
 /// A running server. Dropping it closes the listener and leaves the sessions to themselves.
@@ -106,7 +109,8 @@ impl Server {
             config.own,
             config.limits,
             config.identities.clone(),
-            config.clock,
+            Arc::clone(&config.clock),
+            config.history.clone(),
         );
         let context = ConnectionContext::new(
             config.identities.clone(),
@@ -122,6 +126,8 @@ impl Server {
             connections_max: config.connections_max,
             identities: config.identities,
             stopping: stops,
+            clock: config.clock,
+            history: config.history,
         };
         let local = LocalSessions::new(inbox.clone());
         let accepting = tokio::spawn(listener::accept_all(listener, Arc::new(context), inbox));
@@ -195,6 +201,8 @@ pub struct ServerView {
     connections_max: usize,
     identities: Reloadable<Identities>,
     stopping: watch::Receiver<bool>,
+    clock: Arc<dyn Clock>,
+    history: Option<Arc<History>>,
 }
 
 impl ServerView {
@@ -226,6 +234,16 @@ impl ServerView {
     /// Returns the identities of the server's clients.
     pub fn identities(&self) -> &Reloadable<Identities> {
         &self.identities
+    }
+
+    /// Returns the node's history, unless it is off.
+    pub(crate) fn history(&self) -> Option<&History> {
+        self.history.as_deref()
+    }
+
+    /// Returns the monotonic time by which waits are counted, in nanoseconds.
+    pub(crate) fn now(&self) -> u64 {
+        self.clock.now()
     }
 
     /// Returns true once a planned stop has begun.

@@ -4,6 +4,7 @@ pub mod acquire;
 mod claim_file;
 mod durations;
 mod forced_release;
+pub mod history;
 mod holder;
 pub mod inspect;
 pub mod list;

@@ -3,6 +3,7 @@
 mod access;
 mod claims;
 mod health;
+mod history;
 mod holders;
 mod identities;
 mod locks;

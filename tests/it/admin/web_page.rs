@@ -16,7 +16,7 @@ fn server() -> Server {
 #[test]
 fn the_page_is_open_to_all_and_its_data_is_not() {
     let server = server();
-    for path in ["/", "/top.js", "/top.css"] {
+    for path in ["/", "/top.js", "/history.js", "/top.css"] {
         let file = get(&server.admin, path);
         assert_eq!(file.status, 200);
         assert!(file.head.contains("default-src 'none'"), "{file:?}");
@@ -58,6 +58,23 @@ fn a_browser_asks_for_the_token_shows_keys_as_text_and_notices_changes() {
     assert!(browser.shows("\t<img/src=y>\t").contains("\tforever\t"));
     assert_eq!(browser.evaluate("document.images.length"), 0);
     assert_eq!(browser.evaluate("getComputedStyle(panels).display"), "grid");
+
+    let url = format!("https://ci.example.com/{}/runs/4711", "x".repeat(67));
+    let (long_key, name) = (format!("jobs/{}", "在".repeat(40)), "n".repeat(64));
+    let long = client.acquire_sticky(&long_key, &name, client::FOREVER);
+    long.label(&url).acquire().expect("free");
+    browser.shows(&url);
+    browser.enter("#key", &long_key);
+    browser.shows(&format!("still held\t-\tdefault as {name}\t{url}"));
+    // No table is wider than its box, and the long texts have not squeezed a short key.
+    let overflows = "s => s.scrollWidth > s.clientWidth";
+    let overflows = format!("[...document.querySelectorAll('section')].some({overflows})");
+    browser.evaluate("document.body.style.width = '72rem'");
+    assert_eq!(browser.evaluate(&overflows), false);
+    let lines = "(text => (text.selectNodeContents([...document.querySelectorAll('td')].findLast(\
+                 cell => cell.textContent == 'labelled')), \
+                 text.getClientRects().length))(new Range)";
+    assert_eq!(browser.evaluate(lines), 1);
 
     server.kill();
     browser.shows("The node does not answer");

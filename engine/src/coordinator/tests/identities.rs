@@ -8,6 +8,7 @@ use wire::{Acquire, Key, Lease, Owner, Release, Token, Wait};
 use super::world::{ROOMY, World, opened, requester};
 use crate::coordinator::{Effect, Event, SessionId};
 use crate::identity::{Denial, Identity, Quota, Right};
+use crate::lock_table::Applicant;
 
 /// A session that may do everything.
 const OTHER: SessionId = SessionId(1);
@@ -213,7 +214,14 @@ fn the_holder_is_known_after_its_session_and_until_the_lease_ends() {
 
     world.now = 10 * SECOND;
     let (token, holder) = (Token::new(1), Some(holder));
-    assert_eq!(commit(&mut world), [Effect::Expired { key, token, holder }]);
+    let expired = Effect::Expired {
+        key,
+        token,
+        holder,
+        applicant: Applicant::unrecorded(),
+        tenure: None,
+    };
+    assert_eq!(commit(&mut world), [expired]);
     assert_eq!(world.node().coordinator.usage("web").keys, 0);
 }
 

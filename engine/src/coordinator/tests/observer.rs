@@ -290,7 +290,7 @@ impl Observer {
                     closed.insert(*id);
                 }
                 Effect::Denied { .. } => panic!("these sessions may do everything"),
-                Effect::Expired { .. } => {}
+                Effect::Expired { .. } | Effect::Waited(_) => {}
                 Effect::ReleaseSettled => {
                     let left = self.releases[node].checked_sub(1);
                     self.releases[node] = left.expect("each release is settled once");

@@ -454,6 +454,7 @@ fn describe_batch(batch: &Batch) -> String {
                 assert_eq!(*next, None, "a hand-over is a command of its own");
                 write!(output, "{comma} release {key} token={token}")
             }
+            Command::Force { key, token } => write!(output, "{comma} force {key} token={token}"),
             Command::Stick(stick) => write!(output, "{comma} stick {} {}", stick.key, stick.holder),
             Command::Unstick { key, holder, .. } => {
                 write!(output, "{comma} unstick {key} {}", holder.0)
@@ -479,8 +480,11 @@ fn describe_batch(batch: &Batch) -> String {
 /// Effects, a line each; equal ones in a row are counted.
 fn describe(effects: &[Effect]) -> String {
     let mut output = String::new();
+    // No client sees a wait.
+    let is_shown = |effect: &&Effect| !matches!(effect, Effect::Waited(_));
+    let effects = Vec::from_iter(effects.iter().filter(is_shown));
     for equal in effects.chunk_by(|one, other| one == other) {
-        output.push_str(&describe_effect(&equal[0]));
+        output.push_str(&describe_effect(equal[0]));
         if equal.len() > 1 {
             write!(output, " ({} times)", equal.len()).expect("a string takes it");
         }
@@ -499,6 +503,7 @@ fn describe_effect(effect: &Effect) -> String {
         Effect::Close(SessionId(id)) => format!("s{id}: close"),
         Effect::ReleaseSettled => "release settled".to_owned(),
         Effect::Expired { key, token, .. } => format!("expired {key} token={token}"),
+        Effect::Waited(_) => unreachable!("it is not shown"),
         Effect::Denied { denial, .. } => format!("denied by {}", denial.as_str()),
     }
 }

@@ -165,6 +165,14 @@ fn written(intents: Vec<(StampIntent, Vec<Intent>)>) -> Vec<Batch> {
                 key: key_of(key),
                 lease: lease_of(lease),
             },
+            Intent::Release {
+                key,
+                token,
+                next: None,
+            } if key % 2 == 1 => Command::Force {
+                key: key_of(key),
+                token: token_of(key, token),
+            },
             Intent::Release { key, token, next } => Command::Release {
                 key: key_of(key),
                 token: token_of(key, token),
@@ -310,6 +318,10 @@ impl Model {
                     None => Outcome::NotCurrent { next },
                 }
             }
+            Command::Force { key, token } => {
+                let next = None;
+                self.carry_out(&Command::Release { key, token, next }, dated)
+            }
             Command::Renew {
                 key,
                 token,
@@ -446,6 +458,27 @@ proptest! {
             prop_assert_eq!(bytes(&one), bytes(&two));
             prop_assert_eq!(one.state_hash(), two.state_hash());
         }
+    }
+
+    #[test]
+    fn keeping_endings_changes_nothing_and_every_grant_ends_once(intents in logs()) {
+        let mut plain = LockTable::new(ACTIVE_KEYS_MAX);
+        let mut recorded = plain.clone();
+        recorded.keep_endings();
+        let mut ended = Vec::new();
+        for batch in written(intents) {
+            let applied = recorded.apply(&batch);
+            prop_assert_eq!(&applied, &plain.apply(&batch));
+            prop_assert_eq!(bytes(&recorded), bytes(&plain));
+            prop_assert_eq!(recorded.state_hash(), plain.state_hash());
+            prop_assert!(plain.endings().is_empty());
+            ended.extend(applied.ended);
+            ended.extend(recorded.endings().iter().map(|ending| ending.lock.clone()));
+        }
+        let all = ended.into_iter().chain(recorded.held());
+        let mut tokens = Vec::from_iter(all.map(|lock| lock.grant.token.get()));
+        tokens.sort_unstable();
+        prop_assert_eq!(tokens, Vec::from_iter(1..=recorded.tokens_granted()));
     }
 
     #[test]

@@ -5,6 +5,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use engine::feed::Feed;
+use openraft::storage::RaftLogStorage as _;
 use openraft::{Instant, TokioInstant};
 use support::net::BoundPort;
 use tokio::sync::{mpsc, watch};
@@ -26,8 +27,9 @@ use crate::node::shared::notices::Notices;
 use crate::node::shared::stall::Pulse;
 use crate::node::shared::tasks::Tasks;
 use crate::node::{disk, integrity, leadership, membership, operator, versions};
-use crate::state_machine::{Progress, RaftHandle, StateMachine};
+use crate::state_machine::{Progress, RaftHandle, Recording, StateMachine};
 use crate::transport::{Identity, LeaderStreamEnded, PeerNetwork, PeerServer};
+use crate::type_config::TypeConfig;
 
 /// A node that has just been put together.
 pub(crate) struct Assembled {
@@ -151,7 +153,7 @@ async fn start_raft(config: Config, origin: u64) -> Result<Core, Error> {
     let identity = Arc::new(identity);
     let peers = start_transport(config.listener, &identity, storage.reserve())?;
 
-    let (state_machine, feed, progress) =
+    let (mut state_machine, feed, progress) =
         StateMachine::new(origin, config.clock, storage.snapshots());
     let metric_sources = MetricSources {
         proposals: Arc::default(),
@@ -163,7 +165,18 @@ async fn start_raft(config: Config, origin: u64) -> Result<Core, Error> {
         snapshots: state_machine.snapshot_metrics(),
         hashes: state_machine.hashes(),
     };
-    let (network, log) = (peers.network.clone(), storage.log_store()?);
+    let (network, mut log) = (peers.network.clone(), storage.log_store::<TypeConfig>()?);
+    let leadership = Arc::<LeadershipRecord>::default();
+    if let Some(history) = config.history {
+        let state = log.get_log_state().await;
+        let state = state.map_err(|error| Error::Consensus(error.to_string()))?;
+        let leadership = Arc::clone(&leadership);
+        state_machine.record_to(Recording {
+            history,
+            last_at_start: state.last_log_id,
+            has_caught_up: Box::new(move || leadership.has_caught_up()),
+        });
+    }
     let raft = RaftHandle::new(id, raft_config, network, log, state_machine).await;
     let raft = raft.map_err(|error| Error::Consensus(error.to_string()))?;
     let started = TokioInstant::now();
@@ -189,7 +202,7 @@ async fn start_raft(config: Config, origin: u64) -> Result<Core, Error> {
         dialer: peers.network.dialer().clone(),
         raft,
         hashes: Arc::clone(&metric_sources.hashes),
-        leadership: Arc::default(),
+        leadership,
         membership_change: Arc::default(),
         new_hosts: Default::default(),
     };

@@ -21,6 +21,7 @@ use page::Page;
 
 use super::health;
 use super::report::NodeReport;
+use crate::history::History;
 use crate::http::HttpMetrics;
 use crate::logging;
 use crate::reload::ReloadStatus;
@@ -53,6 +54,11 @@ pub(super) fn page(
         "ticketing_log_lines_dropped_total",
         "Log lines that were lost because standard error did not take them.",
         logging::dropped_lines(),
+    );
+    page.counter(
+        "ticketing_history_lines_dropped_total",
+        "Ended grants under HISTORY_LOG_PREFIXES whose log lines were dropped.",
+        server.history().map_or(0, History::dropped_lines),
     );
     process::add(&mut page);
     files::add(&mut page, files);

@@ -5,6 +5,10 @@ const INTERVAL_MS = 1000;
 const ANSWER_TIMEOUT_MS = 5000;
 const CHART_SECONDS = 120;
 
+// These columns and the first hold text of any length. A long one wraps; a short one never does.
+const TEXT_COLUMNS = ["label", "name", "identity", "holder", "from"];
+const UNWRAPPED_LENGTH_MAX = 18;
+
 // The token is kept only here, so it is gone with the page.
 let headers = {};
 
@@ -20,11 +24,19 @@ function element(name, ...children) {
   return made;
 }
 
-function panel({ title, columns, rows }) {
-  const row = (name, cells) => element("tr", ...cells.map((cell) => element(name, printable(cell))));
-  const table = element("table", row("th", columns), ...rows.map((cells) => row("td", cells)));
-  return element("section", element("h2", title), rows.length > 0 ? table : "none");
+function table(columns, rows) {
+  const cell = (name, text, index) => {
+    const made = element(name, printable(text));
+    const isText = index === 0 || TEXT_COLUMNS.includes(columns[index]);
+    made.classList.toggle("text", isText);
+    made.classList.toggle("long", isText && text.length > UNWRAPPED_LENGTH_MAX);
+    return made;
+  };
+  const row = (name, cells) => element("tr", ...cells.map((text, index) => cell(name, text, index)));
+  return rows.length > 0 ? element("table", row("th", columns), ...rows.map((cells) => row("td", cells))) : "none";
 }
+
+const panel = ({ title, columns, rows }) => element("section", element("h2", title), table(columns, rows));
 
 function show({ heading, active, grants_per_second: grants, warnings = [], panels }) {
   byId("heading").textContent = printable(heading);
@@ -54,6 +66,8 @@ async function refresh() {
   try {
     const answer = await ask("v1/top");
     byId("login").hidden = ![401, 403].includes(answer.status);
+    // An identity that may read only some keys gets no dashboard, but it gets their history.
+    byId("history").hidden = answer.status === 401;
     if (answer.ok) {
       show(await orLeaders(await answer.json()));
     } else {

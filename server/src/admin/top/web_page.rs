@@ -24,4 +24,8 @@ pub(in crate::admin) fn routes<S: Clone + Send + Sync + 'static>() -> Router<S> 
         .route("/", file("text/html", include_str!("top.html")))
         .route("/top.css", file("text/css", include_str!("top.css")))
         .route("/top.js", file("text/javascript", include_str!("top.js")))
+        .route(
+            "/history.js",
+            file("text/javascript", include_str!("history.js")),
+        )
 }

@@ -69,6 +69,7 @@ fn config(connections_max: usize, tls: Option<rustls::ServerConfig>) -> ServerCo
             acquires_in_flight_max: 4096,
         },
         clock: Arc::new(TokioClock(Instant::now())),
+        history: None,
     }
 }
 
@@ -107,6 +108,7 @@ impl TestServer {
             config.limits,
             config.identities.clone(),
             config.clock,
+            config.history,
         );
         let context = ConnectionContext::new(
             config.identities,

@@ -403,7 +403,7 @@ impl Life {
                 Effect::Reply(id, reply) => self.observe_reply(id, &reply),
                 Effect::Close(id) | Effect::Finish(id, _) => self.forget(id),
                 Effect::ReleaseSettled => self.lane[self.world.here] -= 1,
-                Effect::Expired { .. } => {}
+                Effect::Expired { .. } | Effect::Waited(_) => {}
                 Effect::Denied { .. } => panic!("these sessions may do everything"),
             }
         }

@@ -1,0 +1,80 @@
+//! The facts that a node's history receives from its lock table.
+//!
+//! Information flows one way. A [`Recorder`] gets shared references after a batch was applied, and
+//! returns nothing, so it cannot change a snapshot, a fingerprint or an outcome.
+
+use std::fmt::Debug;
+
+use wire::{Key, Token};
+
+use crate::lock_table::{Applied, Batch, Command, Lock, Outcome, Stamp, hold_end};
+pub use crate::lock_table::{End, Ending};
+
+/// The time that an acquire spent in a queue. Only the leader knows it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Waited {
+    /// The lock's name.
+    pub key: Key,
+    /// The time from its arrival to its reply, in nanoseconds.
+    pub nanos: u64,
+    /// Its grant; `None` if it timed out, or was withdrawn or repeated.
+    pub token: Option<Token>,
+}
+
+/// When a node applies a batch, relative to its commit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Timing {
+    /// It was in the log when the process started, so an earlier process may have applied it.
+    Replayed,
+    /// The node is catching up, so the commit may be long ago.
+    Late,
+    /// The node follows the leader closely.
+    Following,
+    /// This process has just proposed it.
+    Own,
+}
+
+/// A batch that was applied, and all that it caused.
+#[derive(Clone, Copy, Debug)]
+pub struct AppliedBatch<'a> {
+    /// When this node applied it.
+    pub timing: Timing,
+    /// The batch.
+    pub batch: &'a Batch,
+    /// Its outcomes, and the leases that expired before its first command.
+    pub applied: &'a Applied,
+    /// The grants that its commands ended, in order.
+    pub endings: &'a [Ending],
+}
+
+impl AppliedBatch<'_> {
+    /// Returns the grants whose deadline this batch set to the end of their maximum hold, with that
+    /// deadline. The table does not store the maximum, so an expiry alone does not show it.
+    pub fn capped(&self) -> impl Iterator<Item = (Token, Stamp)> {
+        let results = self.batch.commands.iter().zip(&self.applied.outcomes);
+        results.filter_map(|result| match result {
+            (Command::Renew { token, lease, .. }, Outcome::Renewed(Some(deadline))) => {
+                let wanted = self.applied.now.0.saturating_add(lease.nanos());
+                (deadline.0 < wanted).then_some((*token, *deadline))
+            }
+            (Command::Stick(stick), Outcome::Changed(Ok(change))) => {
+                let Lock { grant, since, .. } = change.sticky.as_ref()?;
+                let end = hold_end(*since, Some(stick.hold_seconds_max?));
+                (grant.deadline == end).then_some((grant.token, end))
+            }
+            _ => None,
+        })
+    }
+}
+
+/// Follows a lock table. It runs between two batches, so it must be quick and must not block.
+///
+/// `now` is the process's monotonic clock, in nanoseconds.
+pub trait Recorder: Debug + Send + Sync {
+    /// Receives each batch, in log order.
+    fn applied(&self, now: u64, batch: AppliedBatch<'_>);
+
+    /// Reports that a snapshot with cluster time `stamp` has replaced the table. The batches
+    /// between the last one and the snapshot never arrive.
+    fn skipped_to(&self, now: u64, stamp: Stamp);
+}

@@ -1,0 +1,66 @@
+//! The grants that the commands of the latest batch ended, for the history. They
+//! are not state: nothing in the table reads them.
+
+use wire::Key;
+
+use super::command::{Held, Lock};
+
+/// How a grant ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum End {
+    /// It was released by token, claim or holder name.
+    Released,
+    /// Its lease expired.
+    Expired,
+    /// Its lease expired because the identity's maximum hold allowed no further renewal.
+    MaxHold,
+    /// An operator released it.
+    Forced,
+    /// The caller gave up its acquire, or found that its name held the key already.
+    Withdrawn,
+    /// A retry of the same acquire got a new token.
+    Replaced,
+    /// Its run finished, and wrote its record.
+    Finished,
+}
+
+/// A grant that a command has ended.
+#[derive(Clone, Debug)]
+pub struct Ending {
+    /// The grant as it was last.
+    pub lock: Lock,
+    /// The cause.
+    pub end: End,
+}
+
+/// `None` unless someone has asked for them. Bounded by the commands of a batch.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Endings(Option<Vec<Ending>>);
+
+impl Endings {
+    pub(super) fn keep(&mut self) {
+        self.0.get_or_insert_default();
+    }
+
+    pub(super) fn all(&self) -> &[Ending] {
+        self.0.as_deref().unwrap_or_default()
+    }
+
+    pub(super) fn clear(&mut self) {
+        self.0.iter_mut().for_each(Vec::clear);
+    }
+
+    /// Notes the end of a grant of `key`, if there was one.
+    pub(super) fn note(&mut self, key: &Key, held: Option<Held>, end: End) {
+        if let (Some(endings), Some(held)) = (&mut self.0, held) {
+            let lock = Lock {
+                key: key.clone(),
+                grant: held.grant,
+                since: held.since,
+                applicant: held.applicant,
+                tenure: held.tenure,
+            };
+            endings.push(Ending { lock, end });
+        }
+    }
+}

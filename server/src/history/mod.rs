@@ -1,0 +1,260 @@
+//! The history of grants: who held a key, when, and how each grant ended.
+//!
+//! ```text
+//!  lock table ──ended grants──► History ──► `grants`: a bounded store ──► the admin endpoint
+//!  (every node)                  ▲     └──► `log`: a line for each, under given prefixes
+//!  driver ──────waits────────────┘ `ranking`
+//!  (the leader)
+//! ```
+//!
+//! Every node applies every entry, so each keeps its own history, and a failover loses none of it.
+//! Only the waits are known to the leader alone. Records carry cluster time, and `timeline` turns
+//! that into the time of day. Nothing here is replicated, and nothing flows back into a decision.
+//!
+//! # Cost
+//!
+//! One mutex guards everything. Raft's thread takes it and reads the wall clock once per batch, and
+//! the driver takes it once per round in which a wait ended. A query holds it only while it copies
+//! a bucket or the ranking. All memory is allocated on first use, and stays within 16 MiB:
+//!
+//! | part | at most |
+//! |---|---|
+//! | `grants` | 12 MiB, and 64 KiB for compaction |
+//! | notes on current grants | 0.8 MiB |
+//! | `ranking` | 1 MiB |
+//! | `timeline` | 0.1 MiB |
+
+mod api;
+mod grants;
+mod log;
+mod ranking;
+mod record;
+#[cfg(test)]
+mod tests;
+mod timeline;
+
+use std::collections::HashMap;
+use std::fmt;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::UNIX_EPOCH;
+
+use engine::history::{AppliedBatch, End, Recorder, Timing, Waited};
+use engine::lock_table::{Lock, Stamp};
+use wire::{Key, Token};
+
+pub use api::{ContendedKey, Contention, KeyHistory, Moment, PastGrant};
+
+use api::NANOS_PER_MS;
+use grants::Grants;
+use log::GrantLog;
+use ranking::Ranking;
+use record::Record;
+use timeline::{Reading, Timeline};
+
+/// The maximum number of notes: what a hash table of 32,768 slots holds at half its load, so that
+/// removed entries never make it grow.
+const NOTES_MAX: usize = 14_000;
+
+/// The history of one node.
+pub struct History {
+    state: Mutex<State>,
+    log: GrantLog,
+}
+
+struct State {
+    grants: Grants,
+    /// Facts about current grants that the lock table does not keep.
+    notes: HashMap<Token, Note>,
+    ranking: Ranking,
+    timeline: Timeline,
+    /// Every batch after this stamp was recorded.
+    unbroken_since: Stamp,
+    /// True if grants may have ended unlogged since the last line about that.
+    has_log_gap: bool,
+}
+
+#[derive(Clone, Copy, Default)]
+struct Note {
+    waited_ms: Option<u32>,
+    /// The end of its maximum hold, once a renewal has reached it.
+    hold_end: Stamp,
+}
+
+impl History {
+    /// Creates an empty history, which logs the ended grants of keys with one of `log_prefixes`.
+    pub(crate) fn new(log_prefixes: Vec<String>) -> Self {
+        let wall = wall_clock();
+        Self {
+            state: Mutex::new(State {
+                grants: Grants::default(),
+                notes: HashMap::new(),
+                ranking: Ranking::default(),
+                timeline: Timeline::new(wall),
+                unbroken_since: Stamp(0),
+                has_log_gap: false,
+            }),
+            log: GrantLog::new(log_prefixes),
+        }
+    }
+
+    /// Adds the waits that ended on this node at `now`, and leaves `waits` empty.
+    pub(crate) fn waited(&self, now: u64, waits: &mut Vec<Waited>) {
+        let mut state = self.state();
+        for wait in waits.drain(..) {
+            if let Some(token) = wait.token {
+                state.note(token).waited_ms = u32::try_from(wait.nanos / NANOS_PER_MS).ok();
+            }
+            state.ranking.add(now, wait);
+        }
+    }
+
+    /// Returns the newest `limit` grants of `key`. `held` are its current grants at cluster time
+    /// `now`, and must have been listed before this call, so that no grant is missed between them.
+    pub(crate) fn of_key(&self, key: &Key, held: &[Lock], now: Stamp, limit: usize) -> KeyHistory {
+        let state = self.state();
+        let (bucket, timeline) = (state.grants.copy_bucket(key), state.timeline.clone());
+        let all_since = state.unbroken_since.max(state.grants.forgotten_until());
+        let unbroken_since = state.unbroken_since;
+        let current = held.iter().rev().map(|lock| {
+            let note = state.notes.get(&lock.grant.token);
+            Record::of(lock, now, None, note.and_then(|note| note.waited_ms))
+        });
+        let mut records = Vec::from_iter(current);
+        drop(state);
+
+        let (ended, kept_since) = bucket.of_key(key);
+        records.retain(|held| ended.iter().all(|ended| ended.token != held.token));
+        records.extend(ended);
+        let shown = records.iter().take(limit);
+        KeyHistory {
+            key: key.to_string(),
+            grants: shown.map(|record| record.shown(&timeline)).collect(),
+            more: records.len() > limit,
+            complete_since_unix_ms: timeline.moment(unbroken_since.max(kept_since)).unix_ms,
+            all_keys_since_unix_ms: timeline.moment(all_since).unix_ms,
+        }
+    }
+
+    /// Returns the `limit` keys with the most time waited among those that `is_shown` picks. `now`
+    /// is the monotonic clock.
+    pub(crate) fn contention(
+        &self,
+        now: u64,
+        is_shown: impl Fn(&str) -> bool,
+        limit: usize,
+    ) -> Contention {
+        let mut state = self.state();
+        let (rows, age) = state.ranking.copy(now);
+        let all_since = state.unbroken_since.max(state.grants.forgotten_until());
+        let all_since = state.timeline.moment(all_since);
+        let started_ms = state.timeline.started_unix_ms();
+        drop(state);
+
+        let shown = rows.iter().filter(|(key, _)| is_shown(key.as_str()));
+        let keys = shown.map(|(key, totals)| ContendedKey {
+            key: key.to_string(),
+            waited_ms: totals.nanos / NANOS_PER_MS,
+            longest_ms: totals.longest / NANOS_PER_MS,
+            waits: totals.waits,
+            granted: totals.granted,
+        });
+        let since = age.map(|age| wall_clock().saturating_sub(age) / NANOS_PER_MS);
+        let mut contention = Contention {
+            keys: keys.collect(),
+            more: false,
+            waits_since_unix_ms: since.unwrap_or(started_ms),
+            all_keys_since_unix_ms: all_since.unix_ms,
+        };
+        contention.rank(limit);
+        contention
+    }
+
+    /// Returns the number of ended grants whose log lines were dropped.
+    pub(crate) fn dropped_lines(&self) -> u64 {
+        self.log.dropped()
+    }
+
+    /// Records a batch, and returns the grants to log.
+    fn record(&self, reading: Reading, batch: AppliedBatch<'_>) -> Vec<(Key, PastGrant)> {
+        let state = &mut *self.state();
+        let now = batch.applied.now;
+        let is_replayed = batch.timing == Timing::Replayed;
+        let timeline = &mut state.timeline;
+        timeline.observe(reading, now, batch.batch.origin, batch.timing);
+        for (token, hold_end) in batch.capped() {
+            state.note(token).hold_end = hold_end;
+        }
+        let expired = batch.applied.ended.iter().map(|lock| (lock, End::Expired));
+        let endings = batch.endings.iter().map(|one| (&one.lock, one.end));
+        let mut lines = Vec::new();
+        for (lock, end) in expired.chain(endings) {
+            let record = state.ended(lock, end, now);
+            state.grants.push(&record);
+            if !is_replayed && self.log.admits(&lock.key, lines.len()) {
+                lines.push((lock.key.clone(), record.shown(&state.timeline)));
+            }
+        }
+        if is_replayed {
+            state.has_log_gap = true;
+        } else if std::mem::take(&mut state.has_log_gap) {
+            self.log.report_gap();
+        }
+        lines
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl State {
+    /// Returns the note on a current grant. Notes add only detail, so a full table starts over.
+    /// That also removes the rare note that arrives after its grant has ended.
+    fn note(&mut self, token: Token) -> &mut Note {
+        if self.notes.len() >= NOTES_MAX {
+            self.notes.clear();
+        }
+        self.notes.entry(token).or_default()
+    }
+
+    /// Makes the record of a grant that a batch ended at cluster time `now`.
+    fn ended<'a>(&mut self, lock: &'a Lock, end: End, now: Stamp) -> Record<'a> {
+        let note = match self.notes.is_empty() {
+            true => Note::default(),
+            false => self.notes.remove(&lock.grant.token).unwrap_or_default(),
+        };
+        let deadline = lock.grant.deadline;
+        let (until, end) = match end {
+            End::Expired if deadline == note.hold_end => (deadline, End::MaxHold),
+            End::Expired => (deadline, end),
+            _ => (now, end),
+        };
+        Record::of(lock, until, Some(end), note.waited_ms)
+    }
+}
+
+impl Recorder for History {
+    fn applied(&self, now: u64, batch: AppliedBatch<'_>) {
+        let wall = wall_clock();
+        self.log.write(&self.record(Reading { now, wall }, batch));
+    }
+
+    fn skipped_to(&self, now: u64, stamp: Stamp) {
+        let (wall, mut state) = (wall_clock(), self.state());
+        state.timeline.skip_to(Reading { now, wall }, stamp);
+        state.notes.clear();
+        (state.unbroken_since, state.has_log_gap) = (stamp, true);
+    }
+}
+
+impl fmt::Debug for History {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("History").finish_non_exhaustive()
+    }
+}
+
+/// Returns the nanoseconds since 1970. They are for display only.
+fn wall_clock() -> u64 {
+    let since = UNIX_EPOCH.elapsed().unwrap_or_default();
+    u64::try_from(since.as_nanos()).unwrap_or(u64::MAX)
+}
