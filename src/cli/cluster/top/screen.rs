@@ -95,12 +95,6 @@ fn draw_side_by_side(frame: &mut Frame<'_>, group: &[Panel], rest: Rect, lines_m
 
 /// Makes a table whose first column gets what the others leave of `width`.
 fn table(panel: &Panel, width: u16) -> Table<'static> {
-    let row = |texts: &Vec<String>| {
-        Row::new(texts.iter().enumerate().map(|(column, text)| match column {
-            0 => line(text),
-            _ => line(text).right_aligned(),
-        }))
-    };
     let widths = (1..panel.columns.len()).map(|column| {
         let texts = panel
             .rows
@@ -114,14 +108,47 @@ fn table(panel: &Panel, width: u16) -> Table<'static> {
     let widths = widths.scan(room, |room, width| {
         let width = width.min(room.saturating_sub(1).max(CUT_COLUMN_MIN));
         *room = room.checked_sub(width + 1)?;
-        Some(Length(width))
+        Some(width)
     });
+    let mut widths = Vec::from_iter(widths);
+    let others: u16 = widths.iter().map(|width| width + 1).sum();
+    widths.insert(0, width.saturating_sub(2 + others));
+    let row = |texts: &Vec<String>| {
+        let texts = texts.iter().zip(&widths);
+        let lines = texts.map(|(text, width)| shortened(text, (*width).into()));
+        Row::new(lines.enumerate().map(|(column, line)| match column {
+            0 => line,
+            _ => line.right_aligned(),
+        }))
+    };
     Table::new(
         panel.rows.iter().map(row),
-        [Fill(1)].into_iter().chain(widths),
+        widths.iter().copied().map(Length),
     )
     .header(row(&panel.columns).dim())
     .block(block(&panel.title))
+}
+
+/// Makes a line of at most `width` columns. A longer text loses its middle, because URLs and keys
+/// are recognized by their start and differ at their end.
+fn shortened(text: &str, width: usize) -> Line<'static> {
+    let whole = line(text);
+    if whole.width() <= width {
+        return whole;
+    }
+    let parts = whole.styled_graphemes(Style::new());
+    let parts = Vec::from_iter(parts.map(|part| part.symbol));
+    let fitting = |parts: &mut dyn Iterator<Item = &&str>, room: usize| {
+        let fit = |room: &mut usize, part: &&str| {
+            *room = room.checked_sub(Line::from(*part).width())?;
+            Some(())
+        };
+        parts.scan(room, fit).count()
+    };
+    let head = fitting(&mut parts.iter(), width / 2);
+    let tail = fitting(&mut parts.iter().rev(), width.saturating_sub(1) / 2);
+    let (head, tail) = (parts[..head].concat(), parts[parts.len() - tail..].concat());
+    Line::from(format!("{head}…{tail}"))
 }
 
 fn block(title: &str) -> Block<'static> {
@@ -194,6 +221,23 @@ mod tests {
         );
         let screen = drawn(80, 50);
         assert!(screen.contains("host-7 payments exclusive"), "{screen}");
+    }
+
+    #[test]
+    fn a_long_cell_keeps_its_start_and_its_end() {
+        let url = format!("https://ci.example.com/{}/runs/4711", "x".repeat(67));
+        let panel = Panel {
+            title: "Held locks".into(),
+            columns: vec!["key".into(), "label".into()],
+            rows: vec![vec![format!("jobs/{}/7", "在".repeat(40)), url]],
+        };
+        let mut terminal = Terminal::new(TestBackend::new(80, 4)).unwrap();
+        let draw = |frame: &mut Frame<'_>| frame.render_widget(table(&panel, 80), frame.area());
+        terminal.draw(draw).unwrap();
+        let screen = terminal.backend().to_string();
+        for part in ["│jobs/在", "/7 ", "https://ci.ex…", "/runs/4711│"] {
+            assert!(screen.contains(part), "{part}: {screen}");
+        }
     }
 
     #[test]
