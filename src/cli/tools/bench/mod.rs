@@ -33,7 +33,7 @@ pub struct BenchArgs {
     #[command(flatten)]
     connect: ConnectArgs,
     /// Number of locks to spread the operations over
-    #[arg(long, default_value_t = 32, value_parser = value_parser!(u32).range(1..=65_536))]
+    #[arg(long, default_value_t = 32, value_parser = value_parser!(u32).range(1..=1_000_000))]
     keys: u32,
     /// Number of concurrent tasks
     #[arg(long, default_value_t = 64, value_parser = value_parser!(u16).range(1..=10_000))]
