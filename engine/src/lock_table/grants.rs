@@ -1,31 +1,29 @@
-//! The grants of a lock table by key, with their number and their hash. All changes go through
-//! here, so the three always agree.
+//! The grants of a lock table by key and by deadline, with their number and their hash. All changes
+//! go through here, so these always agree.
 
 use std::collections::BTreeMap;
-use std::ops::Bound;
 use std::sync::Arc;
 
 use wire::{Key, Token};
 
 use super::command::{Held, Stamp};
 use super::fingerprint::Fingerprint;
-use crate::few::Few;
+use super::key_table::KeyTable;
 
 /// See the module's documentation.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Grants {
-    /// Every key that is held, with its grants in order of token. Ordered, so that walking it is
-    /// the same on every node. The largest limit bounds each list, and so each search in it.
-    keys: BTreeMap<Key, Few<Held>>,
-    count: usize,
-    /// The number of those that have a tenure.
+    keys: KeyTable,
+    /// The key of every grant, by the time at which the grant ends.
+    ends: BTreeMap<(Stamp, Token), Key>,
+    /// The number of grants that have a tenure.
     tenures: usize,
     fingerprint: Fingerprint,
 }
 
 impl Grants {
     pub(super) fn len(&self) -> usize {
-        self.count
+        self.ends.len()
     }
 
     /// Returns the number of sticky grants, records and reservations.
@@ -39,43 +37,34 @@ impl Grants {
 
     /// Returns the grants of `key`, in order of token.
     pub(super) fn of(&self, key: &Key) -> &[Held] {
-        self.keys.get(key).map_or(&[], |grants| grants)
+        self.keys.get(key)
     }
 
-    /// Returns the deadline of the grant `token`, if it is current.
-    pub(super) fn deadline(&self, key: &Key, token: Token) -> Option<Stamp> {
-        let grants = self.of(key);
-        let at = grants.binary_search_by_key(&token, |held| held.grant.token);
-        Some(grants[at.ok()?].grant.deadline)
+    /// Returns the grant with the first deadline, and among those the smallest token.
+    pub(super) fn first_to_end(&self) -> Option<(Stamp, Token, &Key)> {
+        let ((deadline, token), key) = self.ends.first_key_value()?;
+        Some((*deadline, *token, key))
     }
 
     /// Returns the grants of all keys that begin with `prefix`, in order of key and token.
     pub(super) fn with_prefix(&self, prefix: &str) -> impl Iterator<Item = (&Key, &Held)> {
-        let from = (Bound::Included(prefix), Bound::Unbounded);
-        self.keys
-            .range::<str, _>(from)
-            .take_while(move |(key, _)| key.as_str().starts_with(prefix))
-            .flat_map(|(key, grants)| grants.iter().map(move |held| (key, held)))
+        self.keys.with_prefix(prefix)
     }
 
     /// Adds a grant whose token is greater than all others of its key.
     pub(super) fn insert(&mut self, key: &Key, held: Held) {
-        self.count += 1;
         self.tenures += usize::from(held.tenure.is_some());
         self.fingerprint.add(key, &held);
-        self.keys.entry(key.clone()).or_default().push(held);
+        self.ends.insert(end_of(&held), key.clone());
+        self.keys.push(key, held);
     }
 
     /// Removes the grant of `key` that `is_named` picks, if there is one.
     pub(super) fn remove(&mut self, key: &Key, is_named: impl Fn(&Held) -> bool) -> Option<Held> {
-        let grants = self.keys.get_mut(key)?;
-        let held = grants.remove(is_named)?;
-        if grants.is_empty() {
-            self.keys.remove(key);
-        }
-        self.count -= 1;
+        let held = self.keys.remove(key, is_named)?;
         self.tenures -= usize::from(held.tenure.is_some());
         self.fingerprint.remove(key, &held);
+        self.ends.remove(&end_of(&held));
         Some(held)
     }
 
@@ -86,14 +75,15 @@ impl Grants {
         is_named: impl Fn(&Held) -> bool,
         change: impl FnOnce(&mut Held) -> T,
     ) -> Option<T> {
-        let held = self
-            .keys
-            .get_mut(key)?
-            .iter_mut()
-            .find(|held| is_named(held))?;
+        let mut grants = self.keys.get_mut(key).iter_mut();
+        let held = grants.find(|held| is_named(held))?;
         self.fingerprint.remove(key, held);
         self.tenures -= usize::from(held.tenure.is_some());
+        let noted = self.ends.remove(&end_of(held));
         let result = change(held);
+        // The key of the command would be one more allocation for each renewed grant.
+        let noted = noted.expect("every grant has an end");
+        self.ends.insert(end_of(held), noted);
         self.tenures += usize::from(held.tenure.is_some());
         self.fingerprint.add(key, held);
         Some(result)
@@ -101,17 +91,20 @@ impl Grants {
 
     /// Removes the claim of every grant.
     pub(super) fn forget_claims(&mut self) {
-        for (key, grants) in &mut self.keys {
-            for held in grants.iter_mut() {
-                self.fingerprint.remove(key, held);
+        for ((_, token), key) in self.ends.clone() {
+            let is_named = |held: &Held| held.grant.token == token;
+            self.change(&key, is_named, |held| {
                 if held.claim().is_some() {
                     Arc::make_mut(&mut held.applicant).claim = None;
                 }
                 if let Some(tenure) = &mut held.tenure {
                     Arc::make_mut(tenure).forget_claim();
                 }
-                self.fingerprint.add(key, held);
-            }
+            });
         }
     }
+}
+
+fn end_of(held: &Held) -> (Stamp, Token) {
+    (held.grant.deadline, held.grant.token)
 }

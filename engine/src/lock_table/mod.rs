@@ -39,10 +39,10 @@
 
 mod applicant;
 mod command;
-mod deadlines;
 mod endings;
 mod fingerprint;
 mod grants;
+mod key_table;
 mod snapshot;
 mod sticky;
 mod tenure;
@@ -66,7 +66,6 @@ pub use snapshot::{Image, format_version};
 pub use tenure::{Refusal, RunCommand, StickCommand, Sticky, Tenure};
 
 use command::Held;
-use deadlines::Deadlines;
 use endings::Endings;
 use grants::Grants;
 
@@ -92,8 +91,6 @@ pub struct LockTable {
     /// There are at most this many grants at once. Nothing is granted before it is set.
     active_keys_max: Option<u32>,
     grants: Grants,
-    /// The same grants by the time at which they end.
-    deadlines: Deadlines,
     endings: Endings,
 }
 
@@ -150,10 +147,6 @@ impl LockTable {
             .iter()
             .map(|command| self.carry_out(command, dated))
             .collect();
-        self.deadlines.tidy(
-            |key, token| self.grants.deadline(key, token),
-            self.grants.len(),
-        );
         Applied {
             origin: batch.origin,
             sequence: batch.sequence,
@@ -185,7 +178,7 @@ impl LockTable {
 
     /// When the next lock ends by itself, if any is held; [`Stamp::NEVER`] if none has an end.
     pub fn next_deadline(&self) -> Option<Stamp> {
-        self.deadlines.next()
+        self.grants.first_to_end().map(|(deadline, ..)| deadline)
     }
 
     /// Every lock that is held, in order of token.
@@ -253,10 +246,10 @@ impl LockTable {
     /// Ends every lock whose deadline cluster time has reached, in order of (deadline, token).
     fn end_due(&mut self) -> Vec<Lock> {
         let mut ended = Vec::new();
-        while let Some((key, token)) = self
-            .deadlines
-            .pop_due(self.now, |key, token| self.grants.deadline(key, token))
+        while let Some((deadline, token, key)) = self.grants.first_to_end()
+            && deadline <= self.now
         {
+            let key = key.clone();
             let held = self.grants.remove(&key, |held| held.grant.token == token);
             ended.push(held.expect("only a current grant is due").lock(&key));
         }
@@ -372,7 +365,6 @@ impl LockTable {
             applicant: Arc::clone(applicant),
             tenure: None,
         };
-        self.deadlines.push(grant, key.clone());
         self.grants.insert(key, held);
         Attempt::Granted(grant)
     }

@@ -4,7 +4,7 @@
 //! checksum finds bytes that changed on their way from another node or on the disk, which keep
 //! checksums of their own as well; what it lets through by chance or by malice is caught by
 //! checking everything that is true of each table (`check`), so that a decoded table is one that
-//! `apply` could have made. The heap of deadlines and the state hash are not written: they follow
+//! `apply` could have made. The order of deadlines and the state hash are not written: they follow
 //! from the locks. Version 2 may list a key several times, and adds each grant's holder.
 //! Version 3 appends the tenures, so an ordinary grant takes no more room than before.
 //!
@@ -20,7 +20,6 @@ use wire::{Key, Lease, Token};
 
 use super::applicant::Applicant;
 use super::command::{Grant, Held, Stamp};
-use super::deadlines::Deadlines;
 use super::endings::Endings;
 use super::grants::Grants;
 use super::sticky::end_of;
@@ -280,7 +279,7 @@ impl From<Image> for LockTable {
     ) -> Self {
         let mut tenures = BTreeMap::from_iter(tenures);
         let mut grants = Grants::default();
-        let deadlines = Deadlines::from_live(locks.into_iter().map(|(lock, holder)| {
+        for (lock, holder) in locks {
             let grant = Grant {
                 token: lock.token,
                 deadline: lock.deadline,
@@ -295,15 +294,13 @@ impl From<Image> for LockTable {
                 tenure: tenures.remove(&lock.token),
             };
             grants.insert(&lock.key, held);
-            (grant, lock.key)
-        }));
+        }
         Self {
             now: state.now,
             tokens_granted: state.tokens_granted,
             quarantine_end: state.quarantine_end,
             active_keys_max: state.active_keys_max,
             grants,
-            deadlines,
             endings: Endings::default(),
         }
     }

@@ -218,7 +218,6 @@ impl LockTable {
             tenure: None,
         };
         let record = write(&mut held);
-        self.deadlines.push(held.grant, key.clone());
         self.grants.insert(key, held);
         record
     }

@@ -510,30 +510,6 @@ proptest! {
     }
 
     #[test]
-    fn the_heap_stays_within_twice_the_locks_and_a_constant(
-        hand_overs in 0..2_000u64,
-        batch_length in 1..50u64,
-    ) {
-        let mut table = LockTable::new(ACTIVE_KEYS_MAX);
-        // It ends first, so the stale entries never come to the top, where they would be dropped.
-        let pinned = Command::Acquire { key: key_of(1), lease: lease_of(1) };
-        table.apply(&Batch { origin: 1, sequence: 1, stamp: Stamp(0), commands: vec![pinned] });
-        for sequence in 0..hand_overs / batch_length {
-            let newest = table.tokens_granted();
-            let hand_over = |token| Command::Release {
-                key: key_of(0),
-                token: Token::new(token),
-                next: Some(lease_of(250)),
-            };
-            let commands = (newest..newest + batch_length).map(hand_over).collect();
-            table.apply(&Batch { origin: 1, sequence, stamp: Stamp(0), commands });
-            prop_assert_eq!(table.tokens_granted(), newest + batch_length);
-            let (entries, live) = (table.deadlines.len(), table.active_keys());
-            prop_assert!(entries <= live + 64, "{entries} entries for {live} locks");
-        }
-    }
-
-    #[test]
     fn random_bytes_never_make_the_decoder_panic(mut noise: Vec<u8>) {
         let _ = LockTable::decode(&noise);
         noise.insert(0, 1);
@@ -596,7 +572,6 @@ fn batch_at(seconds: u64, commands: Vec<Command>) -> Batch {
 fn claimed_table() -> (LockTable, Command) {
     let (key, lease, hold_seconds_max) = (key_of(0), lease_of(250), None);
     let mut table = LockTable::new(ACTIVE_KEYS_MAX);
-    // An earlier deadline keeps the renewed grant's entry away from the top of the heap.
     let other = Command::Acquire {
         key: key_of(1),
         lease: lease_of(200),
@@ -628,13 +603,13 @@ fn claimed_table() -> (LockTable, Command) {
 }
 
 #[test]
-fn renewals_add_nothing_to_the_heap() {
+fn a_renewal_moves_the_deadline_and_leaves_no_other_behind() {
     let (mut table, renew) = claimed_table();
     for second in 1..1_000 {
         let applied = table.apply(&batch_at(second, vec![renew.clone()]));
         let deadline = Stamp((second + 250) * SECOND);
         assert_eq!(applied.outcomes, [Outcome::Renewed(Some(deadline))]);
-        assert_eq!(table.deadlines.len(), table.active_keys());
+        assert_eq!(table.active_keys(), table.held().len());
     }
 }
 

@@ -173,14 +173,13 @@ impl Script {
 
     fn state(&self) -> String {
         format!(
-            "now={} tokens_granted={} active_keys={} next_deadline={} heap={}\n",
+            "now={} tokens_granted={} active_keys={} next_deadline={}\n",
             time(self.table.now().0),
             self.table.tokens_granted(),
             self.table.active_keys(),
             self.table
                 .next_deadline()
                 .map_or("none".to_owned(), |stamp| time(stamp.0)),
-            self.table.deadlines.len(),
         )
     }
 

@@ -1,0 +1,127 @@
+//! The grants of each key, found by hash and listed in order of key.
+//!
+//! A command looks its key up several times, and in a tree of many held keys each lookup costs as
+//! much as the rest of the command. So only listing uses the tree. A key that became free stays in
+//! both for a while, because the same keys are usually taken again and again.
+
+use std::collections::{BTreeSet, HashMap};
+use std::ops::Bound;
+
+use wire::Key;
+
+use super::command::Held;
+use crate::few::Few;
+
+/// The number of times that keys become free before the free ones are removed.
+const FREED_MAX: usize = 256;
+
+/// See the module's documentation.
+#[derive(Clone, Debug, Default)]
+pub(super) struct KeyTable {
+    /// The grants of a key in order of token. Looked up, never walked. The largest limit bounds
+    /// each list, and so each search in it.
+    grants: HashMap<Key, Few<Held>>,
+    /// The same keys, in an order that is equal on every node.
+    order: BTreeSet<Key>,
+    /// Includes every key without grants.
+    freed: Vec<Key>,
+}
+
+impl KeyTable {
+    pub(super) fn get(&self, key: &Key) -> &[Held] {
+        self.grants.get(key).map_or(&[], |grants| grants)
+    }
+
+    pub(super) fn get_mut(&mut self, key: &Key) -> &mut [Held] {
+        self.grants.get_mut(key).map_or(&mut [], |grants| grants)
+    }
+
+    /// Returns the grants of all keys that begin with `prefix`, in order of key and token.
+    pub(super) fn with_prefix(&self, prefix: &str) -> impl Iterator<Item = (&Key, &Held)> {
+        let from = (Bound::Included(prefix), Bound::Unbounded);
+        self.order
+            .range::<str, _>(from)
+            .take_while(move |key| key.as_str().starts_with(prefix))
+            .flat_map(|key| self.get(key).iter().map(move |held| (key, held)))
+    }
+
+    /// Adds a grant behind the others of its key.
+    pub(super) fn push(&mut self, key: &Key, held: Held) {
+        if let Some(grants) = self.grants.get_mut(key) {
+            return grants.push(held);
+        }
+        self.grants.insert(key.clone(), Few::One(held));
+        self.order.insert(key.clone());
+    }
+
+    /// Removes the grant of `key` that `is_named` picks, if there is one.
+    pub(super) fn remove(&mut self, key: &Key, is_named: impl Fn(&Held) -> bool) -> Option<Held> {
+        let grants = self.grants.get_mut(key)?;
+        let held = grants.remove(is_named)?;
+        if grants.is_empty() {
+            self.freed.push(key.clone());
+            if self.freed.len() == FREED_MAX {
+                self.remove_free_keys();
+            }
+        }
+        Some(held)
+    }
+
+    fn remove_free_keys(&mut self) {
+        for key in self.freed.drain(..) {
+            if self.grants.get(&key).is_some_and(|all| all.is_empty()) {
+                self.grants.remove(&key);
+                self.order.remove(&key);
+            }
+        }
+        // Gives memory back after a crowd.
+        let needed = self.grants.len() + FREED_MAX;
+        if needed < self.grants.capacity() / 8 {
+            self.grants.shrink_to(2 * needed);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use wire::{Lease, Token};
+
+    use super::*;
+    use crate::lock_table::{Applicant, Grant, Stamp};
+
+    fn held(token: u64) -> Held {
+        Held {
+            grant: Grant {
+                token: Token::new(token),
+                deadline: Stamp(1),
+            },
+            lease: Lease::from_seconds(1).unwrap(),
+            since: Stamp(0),
+            applicant: Applicant::unrecorded(),
+            tenure: None,
+        }
+    }
+
+    #[test]
+    fn free_keys_are_never_listed_and_only_a_few_are_kept() {
+        let key = |number: usize| format!("{number:04}").parse::<Key>().unwrap();
+        let mut random = fastrand::Rng::with_seed(1);
+        let (mut table, mut expected) = (KeyTable::default(), BTreeSet::new());
+        for step in 0..20_000 {
+            // Keys are taken again while they are noted as freed, and long after.
+            let key = key(random.usize(..if step % 2 == 0 { 8 } else { 2_000 }));
+            if expected.remove(&key) {
+                assert!(table.remove(&key, |_| true).is_some());
+            } else {
+                assert!(table.get(&key).is_empty());
+                table.push(&key, held(step));
+                expected.insert(key);
+            }
+            assert_eq!(table.order.len(), table.grants.len());
+            assert!(table.order.len() < expected.len() + FREED_MAX);
+            if step % 100 == 0 {
+                assert!(table.with_prefix("").map(|(key, _)| key).eq(&expected));
+            }
+        }
+    }
+}
