@@ -3,11 +3,14 @@
 //! **Handles: an interrupted write that leaves garbage** in all of each block that it touches. If
 //! such a block held acknowledged records, they would be lost, and perhaps on all nodes at once.
 //!
-//! **The format stays.** Earlier releases read records without gaps, so padding is made of records
-//! that change nothing in any release: truncations far beyond the last entry. They have a fixed
+//! From format version 3 on, one [filler](super::record) takes the rest of the block, if it fits.
+//!
+//! **Earlier versions stay as they are.** Their releases read records without gaps, so padding is
+//! made of records that change nothing: truncations far beyond the last entry. They have a fixed
 //! length, so the last one rarely ends with the block. It is then *cut*: the next write begins with
 //! the rest of it. Until then the log ends before the cut record, and neither the watermark nor
-//! a `synced` field covers it. Losing the next block loses nothing that was acknowledged.
+//! a `synced` field covers it. Losing the next block loses nothing that was acknowledged. A gap
+//! that is too short for a filler gets a cut record in every version.
 //!
 //! A padding record depends only on the salt and its number. So recovery can tell a cut one from
 //! other bytes, and a later process can complete it. The same dependence keeps the stale bytes of a
@@ -19,11 +22,14 @@
 
 use support::format_version::VERSION_MIN;
 
-use super::record::{self, HEADER_BYTES, Op, RecordHeader};
+use super::record::{self, ALIGNMENT, HEADER_BYTES, Op, RecordHeader};
 use super::segment::Segment;
 
 /// The length of a padding record.
 pub(crate) const RECORD_BYTES: usize = HEADER_BYTES + 8;
+
+/// The first format version that has fillers.
+const FILLER_VERSION: u8 = 3;
 
 /// The end of the whole records in a segment.
 #[derive(Clone, Copy, Debug)]
@@ -48,6 +54,31 @@ pub(crate) fn fill(out: &mut Vec<u8>, segment: &Segment, end: End, block_bytes: 
     End {
         offset: end.offset + (whole * RECORD_BYTES) as u32,
         sequence: end.sequence.saturating_add(whole as u64),
+    }
+}
+
+/// Like [`fill`], for a log that is written in format version `version`.
+pub(crate) fn fill_in_version(
+    out: &mut Vec<u8>,
+    segment: &Segment,
+    end: End,
+    block_bytes: usize,
+    version: u8,
+) -> End {
+    let gap = next_block(segment, end.offset, block_bytes) - end.offset as usize;
+    if version < FILLER_VERSION || gap < RECORD_BYTES || !gap.is_multiple_of(ALIGNMENT) {
+        return fill(out, segment, end, block_bytes);
+    }
+    let header = RecordHeader {
+        salt: segment.salt,
+        sequence: end.sequence,
+        synced: 0,
+        version,
+    };
+    record::write_filler(out, header, gap);
+    End {
+        offset: end.offset + gap as u32,
+        sequence: end.sequence.saturating_add(1),
     }
 }
 

@@ -15,6 +15,9 @@
 //!
 //! The hash finds damage and tells records from all other bytes, those of an earlier life of the
 //! file and those that clients forged included, each with a probability of error of 2^-64.
+//!
+//! The payload of a *filler* is zeros. It is compared instead of hashed, which finds the same
+//! damage and saves hashing most of a block in each write.
 
 use serde::{Deserialize, Serialize};
 
@@ -42,6 +45,8 @@ const KIND_ENTRY: u8 = 3;
 const KIND_TRUNCATE: u8 = 4;
 const KIND_PURGE: u8 = 5;
 const KIND_COMMITTED: u8 = 6;
+/// Fills the rest of a block, from format version 3 on.
+const KIND_FILLER: u8 = 7;
 
 /// An encoded vote with its number. Votes are counted, so that two copies can be compared without
 /// decoding them.
@@ -170,6 +175,8 @@ impl Op {
                 })
             }
             KIND_COMMITTED => Some(Op::Committed(payload.to_vec())),
+            // Drops nothing, like the padding of earlier versions.
+            KIND_FILLER => Some(Op::Truncate { next: u64::MAX }),
             _ => None,
         }
     }
@@ -204,6 +211,12 @@ pub(crate) fn write_op(out: &mut Vec<u8>, header: RecordHeader, op: &Op) {
     write(out, header, op.kind(), |out| op.write_payload(out));
 }
 
+/// Appends a filler to `out`. Its length is `bytes`, a multiple of [`ALIGNMENT`].
+pub(crate) fn write_filler(out: &mut Vec<u8>, header: RecordHeader, bytes: usize) {
+    let end = out.len() + bytes;
+    write(out, header, KIND_FILLER, |out| out.resize(end, 0));
+}
+
 /// Appends the first record of a segment to `out`.
 pub(crate) fn write_head(out: &mut Vec<u8>, version: u8, sequence: u64, payload: &[u8]) {
     let header = RecordHeader {
@@ -234,8 +247,16 @@ fn write(out: &mut Vec<u8>, header: RecordHeader, kind: u8, payload: impl FnOnce
 
 /// Writes the hash of a record, when all the rest of it is there.
 fn seal(record: &mut [u8], salt: &Salt) {
-    let hash = salt.hash(&record[HASH_BYTES..]);
+    let hash = salt.hash(split_hashed(record).0);
     record[..HASH_BYTES].copy_from_slice(&hash.to_le_bytes());
+}
+
+/// Returns the bytes of a record that are hashed, and those that must be zeros instead.
+fn split_hashed(record: &[u8]) -> (&[u8], &[u8]) {
+    match record[KIND_AT] {
+        KIND_FILLER => record[HASH_BYTES..].split_at(HEADER_BYTES - HASH_BYTES),
+        _ => (&record[HASH_BYTES..], &[]),
+    }
 }
 
 /// A record with the right hash.
@@ -286,7 +307,10 @@ pub(crate) fn read<'a>(bytes: &'a [u8], salt: &Salt) -> Option<Record<'a>> {
         return None;
     }
     let record = bytes.get(..record_bytes(length))?;
-    if salt.hash(&record[HASH_BYTES..]) != u64::from_le_bytes(*header.first_chunk()?) {
+    let (hashed, zeros) = split_hashed(record);
+    if salt.hash(hashed) != u64::from_le_bytes(*header.first_chunk()?)
+        || zeros.iter().fold(0, |bits, byte| bits | byte) != 0
+    {
         return None;
     }
     Some(Record {
@@ -367,10 +391,14 @@ mod tests {
 
     #[test]
     fn every_flipped_bit_is_found() {
-        for op in ops() {
+        for op in ops().into_iter().map(Some).chain([None]) {
             let mut bytes = Vec::new();
             let salt = Salt::random().unwrap();
-            write_op(&mut bytes, header(salt), &op);
+            match &op {
+                Some(op) => write_op(&mut bytes, header(salt), op),
+                None => write_filler(&mut bytes, header(salt), 96),
+            }
+            assert_eq!(read(&bytes, &salt).unwrap().bytes(), bytes.len());
             for bit in 0..bytes.len() * 8 {
                 bytes[bit / 8] ^= 1 << (bit % 8);
                 assert!(read(&bytes, &salt).is_none(), "bit {bit}");

@@ -16,7 +16,7 @@ use std::sync::atomic::Ordering;
 use std::sync::mpsc::{self, Receiver};
 
 use fastrand::Rng;
-use support::format_version::WrittenVersion;
+use support::format_version::{VERSION_MAX, VERSION_MIN, WrittenVersion};
 
 use super::disk_reserve::SPARE_PLACES;
 use super::{
@@ -31,6 +31,9 @@ use model::Model;
 const STORE_ID: u128 = 7;
 const ROUNDS: u64 = 150;
 
+/// A format version for each kind of padding.
+const PADDING_VERSIONS: [u8; 2] = [VERSION_MIN, VERSION_MAX];
+
 /// Makes an empty log. With an even seed its disk has blocks of the real size.
 fn new_disk(seed: u64) -> SimulatedDisk {
     let disk = SimulatedDisk::new(seed);
@@ -42,11 +45,11 @@ fn new_disk(seed: u64) -> SimulatedDisk {
 }
 
 fn open(disk: &SimulatedDisk) -> Result<Wal, Error> {
-    open_with(disk, Failure::new())
+    open_with(disk, Failure::new(), VERSION_MIN)
 }
 
-fn open_with(disk: &SimulatedDisk, failure: Failure) -> Result<Wal, Error> {
-    let version = WrittenVersion::default();
+fn open_with(disk: &SimulatedDisk, failure: Failure, version: u8) -> Result<Wal, Error> {
+    let version = WrittenVersion::new(version);
     Wal::open(
         Arc::new(disk.clone()),
         STORE_ID,
@@ -72,7 +75,8 @@ fn live(
     mut stop: impl FnMut(&DiskState) -> bool,
 ) -> Life {
     let failure = Failure::new();
-    let wal = open_with(disk, failure.clone()).expect("the start was opened before");
+    let version = PADDING_VERSIONS[random.usize(..2)];
+    let wal = open_with(disk, failure.clone(), version).expect("the start was opened before");
     let completed = Arc::clone(&disk.state().completed);
     let (results, receiver) = mpsc::channel();
     let mut models = vec![start];
@@ -119,7 +123,9 @@ fn live(
 
 /// Opens the disk after a cut, and returns the model that its log equals.
 fn reopen(disk: &SimulatedDisk, life: &Life, completed: u64, what: &str) -> Model {
-    let wal = open(disk).unwrap_or_else(|error| panic!("{what}: {error}"));
+    let version = PADDING_VERSIONS[completed as usize % 2];
+    let wal = open_with(disk, Failure::new(), version);
+    let wal = wal.unwrap_or_else(|error| panic!("{what}: {error}"));
     let found = Model::of(&wal);
     assert!(
         life.models[completed as usize..].contains(&found),

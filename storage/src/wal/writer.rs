@@ -180,11 +180,12 @@ impl Writer {
             offset: self.offset() as u32,
             sequence: self.sequence,
         };
-        padding::fill(
+        padding::fill_in_version(
             &mut self.buffer,
             &self.segment,
             end,
             self.directory.block_bytes(),
+            self.version.get(),
         )
     }
 
