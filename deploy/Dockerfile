@@ -71,13 +71,16 @@ RUN find . -type f ! -name Cargo.toml ! -name Cargo.lock ! -path '*/src/lib.rs' 
 FROM ${BUILDER_BASE} AS build
 WORKDIR /workspace
 COPY --from=manifests /manifests .
-COPY deploy/release/binary.sh deploy/release/
-RUN deploy/release/binary.sh /tmp/empty
+# The path of a profile, which release/image.sh mounts. With one, the dependencies are built later.
+ARG PGO_PROFILE
+COPY deploy/release/compile.sh deploy/release/
+RUN [ -n "$PGO_PROFILE" ] || deploy/release/compile.sh /tmp/empty
 COPY . .
 ARG REVISION
 # The sources may be older than the empty ones that were compiled, and cargo goes by their times.
 RUN find . \( -path ./target -o -path ./raft/no-histograms \) -prune -o -name '*.rs' -exec touch {} + \
-    && TICKETING_COMMIT=$REVISION deploy/release/binary.sh /out/usr/local/bin/ticketing \
+    && if [ -n "$PGO_PROFILE" ]; then script=binary.sh; else script=compile.sh; fi \
+    && TICKETING_COMMIT=$REVISION deploy/release/$script /out/usr/local/bin/ticketing \
     && deploy/release/notices.sh /out/usr/share/doc/ticketing \
     && chmod -R u=rwX,go=rX /out
 

@@ -1,33 +1,20 @@
 #!/bin/sh
-# Builds the binary as it is shipped: optimised, without debug information, and without the paths of
-# this machine. Run it in the root of the sources.
+# Builds the binary as it is shipped: with profile-guided optimisation, without debug information,
+# and without the paths of this machine. Then it tests that binary. Run it in the root of the sources.
 #
-#   deploy/release/binary.sh FILE [TARGET]
+#   [PGO_PROFILE=PATH] deploy/release/binary.sh FILE [TARGET]
 #
-# With the TARGET x86_64-unknown-linux-musl the binary is static.
+# Without PGO_PROFILE, `profile.sh` records one as FILE.profdata. No two recordings are equal, so name
+# that file to repeat a build. With the TARGET x86_64-unknown-linux-musl the binary is static.
 set -eu
 
 file=${1:?usage: binary.sh FILE [TARGET]}
 target=${2:-$(rustc --print host-tuple)}
-sources=$(pwd -P)
-crates=${CARGO_HOME:-$HOME/.cargo}
-built=$(realpath --canonicalize-missing "${CARGO_TARGET_DIR:-target}")
+profile=${PGO_PROFILE:-$file.profdata}
 
-# Panics and log lines name source files. Cargo's own `trim-paths` is not stable in this toolchain.
-# The last match counts, so a folder stands behind those that may contain it.
-for rename in "$sources=." "$crates=cargo" "$(rustc --print sysroot)=rust" "$built=target"; do
-    RUSTFLAGS="${RUSTFLAGS-} --remap-path-prefix=$rename"
-    CFLAGS="${CFLAGS-} -ffile-prefix-map=$rename"
-done
-export RUSTFLAGS CFLAGS
-export CARGO_PROFILE_RELEASE_DEBUG=false CARGO_PROFILE_RELEASE_STRIP=debuginfo
-cargo build --locked --release --package ticketing --bin ticketing --target "$target"
-
-binary=$built/$target/release/ticketing
-for path in "$sources/src/" "$crates/registry/" "$built/"; do
-    if grep --quiet --fixed-strings "$path" "$binary"; then
-        echo "$binary contains the path $path" >&2
-        exit 1
-    fi
-done
-install -D "$binary" "$file"
+[ -n "${PGO_PROFILE-}" ] || deploy/release/profile.sh "$profile" "$target"
+# Cargo notices other flags, but not other contents of a file that they name.
+copy=$(realpath --canonicalize-missing "${CARGO_TARGET_DIR:-target}")/profiles/$(sha256sum <"$profile" | cut -c1-16)
+install -D --mode 644 --preserve-timestamps "$profile" "$copy"
+RUSTFLAGS="${RUSTFLAGS-} -Cprofile-use=$copy" deploy/release/compile.sh "$file" "$target"
+deploy/release/exercise.sh "$file" 1

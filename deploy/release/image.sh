@@ -1,7 +1,8 @@
 #!/bin/sh
-# Builds the image so that the same commit gives the same image id. Run it in the root of the sources.
+# Builds the image so that the same commit and profile give the same image id. Run it in the root of
+# the sources. `binary.sh` or `profile.sh` records the profile.
 #
-#   deploy/release/image.sh NAME [ARGUMENTS OF `buildah build`]
+#   PGO_PROFILE=PATH deploy/release/image.sh NAME [ARGUMENTS OF `buildah build`]
 #
 # `docker build` writes the time of the build into layers and history. buildah writes the time of the
 # commit instead. The format is OCI's, which has no health check: Docker's would contain random names.
@@ -9,6 +10,11 @@ set -eu
 
 name=${1:?usage: image.sh NAME [ARGUMENTS]}
 shift
+if [ -n "${PGO_PROFILE-}" ]; then
+    set -- --volume "$(realpath "$PGO_PROFILE"):/ticketing.profdata:ro" --build-arg PGO_PROFILE=/ticketing.profdata "$@"
+else
+    echo "PGO_PROFILE is not set, so the binary is built without profile-guided optimisation" >&2
+fi
 exec buildah build --file deploy/Dockerfile --identity-label=false --tag "$name" \
     --timestamp "$(git log -1 --format=%ct)" \
     --build-arg REVISION="$(git rev-parse --short=12 HEAD)" \

@@ -16,7 +16,13 @@ const LAST_LINES: usize = 80;
 /// The binary under test, with none of the caller's settings in its environment. Its admin endpoint
 /// is off unless a flag says otherwise: tests run side by side.
 pub(crate) fn binary() -> Command {
-    clean(Command::new(env!("CARGO_BIN_EXE_ticketing")))
+    clean(Command::new(binary_path()))
+}
+
+/// The one that cargo built, or SHIPPED_BINARY.
+fn binary_path() -> PathBuf {
+    let shipped = std::env::var_os("SHIPPED_BINARY");
+    shipped.map_or_else(|| env!("CARGO_BIN_EXE_ticketing").into(), PathBuf::from)
 }
 
 /// The path of the version that follows the binary under test.
@@ -46,7 +52,7 @@ fn built_from(commit: &str) -> PathBuf {
 /// The binary under test in a session of its own: without the terminal that the tests may have.
 pub(crate) fn detached() -> Command {
     let mut command = heeding("setsid");
-    command.arg(env!("CARGO_BIN_EXE_ticketing"));
+    command.arg(binary_path());
     command
 }
 

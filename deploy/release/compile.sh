@@ -1,0 +1,31 @@
+#!/bin/sh
+# Builds an optimised binary without debug information, and without the paths of this machine. Run it
+# in the root of the sources.
+#
+#   deploy/release/compile.sh FILE [TARGET]
+set -eu
+
+file=${1:?usage: compile.sh FILE [TARGET]}
+target=${2:-$(rustc --print host-tuple)}
+sources=$(pwd -P)
+crates=${CARGO_HOME:-$HOME/.cargo}
+built=$(realpath --canonicalize-missing "${CARGO_TARGET_DIR:-target}")
+
+# Panics and log lines name source files. Cargo's own `trim-paths` is not stable in this toolchain.
+# The last match counts, so a folder stands behind those that may contain it.
+for rename in "$sources=." "$crates=cargo" "$(rustc --print sysroot)=rust" "$built=target"; do
+    RUSTFLAGS="${RUSTFLAGS-} --remap-path-prefix=$rename"
+    CFLAGS="${CFLAGS-} -ffile-prefix-map=$rename"
+done
+export RUSTFLAGS CFLAGS
+export CARGO_PROFILE_RELEASE_DEBUG=false CARGO_PROFILE_RELEASE_STRIP=debuginfo
+cargo build --locked --release --package ticketing --bin ticketing --target "$target"
+
+binary=$built/$target/release/ticketing
+for path in "$sources/src/" "$crates/registry/" "$built/"; do
+    if grep --quiet --fixed-strings "$path" "$binary"; then
+        echo "$binary contains the path $path" >&2
+        exit 1
+    fi
+done
+install -D "$binary" "$file"
