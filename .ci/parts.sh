@@ -316,6 +316,13 @@ part_real_kubernetes() {
     optional "root, containerd and runc" deploy/test/real-kubernetes/run "$server" "$target/tools/kubelet"
 }
 
+# The binary as it is shipped, under the end-to-end tests. It takes two optimised builds, so it runs only by name.
+part_release() {
+    conda_tool llvm-profdata llvm-tools=22.1.2 || true
+    run deploy/release/binary.sh "$target/dist/ticketing"
+    run env SHIPPED_BINARY="$(realpath "$target/dist/ticketing")" cargo test --workspace --test it --locked
+}
+
 # A type check of the binary for macOS. It compiles every dependency once more, so it runs only by name.
 part_macos() {
     optional "rustup or micromamba" tests/macos/check
