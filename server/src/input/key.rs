@@ -49,9 +49,9 @@ fn is_space(c: char) -> bool {
 }
 
 /// Returns true for control characters, line separators, annotation marks, and Unicode's
-/// `Default_Ignorable_Code_Point`.
+/// `Default_Ignorable_Code_Point`. A tab is a gap: keys have no spaces, so it may separate words.
 fn is_invisible(c: char) -> bool {
-    c.is_control()
+    c.is_control() && c != '\t'
         || matches!(
             c,
             '\u{ad}' | '\u{34f}' | '\u{61c}' | '\u{115f}'..='\u{1160}' | '\u{17b4}'..='\u{17b5}'
@@ -153,6 +153,7 @@ mod tests {
             "bu\u{308}ro",
             "月次\u{3000}報告",
             "10\u{a0}000",
+            "tenant\treport",
             "葛\u{e0100}城",
             "نامه\u{200c}ها",
             "PDF\u{200c}ها",

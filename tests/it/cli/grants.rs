@@ -91,7 +91,7 @@ fn a_lock_stays_held_until_it_is_released_with_its_token() {
 #[test]
 fn json_holds_any_key() {
     let server = Server::single(&[]);
-    let key = "a\"b\\ c/在庫";
+    let key = "a\"b\\\tc/在庫";
     let text = said(client(
         "acquire",
         &server.address,
