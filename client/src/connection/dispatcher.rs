@@ -276,8 +276,14 @@ impl Dispatcher {
         }
     }
 
-    /// Returns once the client holds a grant or has a call in flight.
+    /// Returns once the client needs more connections soon: it has no majority of the nodes, and
+    /// holds a grant or has a call in flight.
     pub(crate) async fn demanded(&self) {
+        let mut changed = self.changed.subscribe();
+        while self.state().routes.is_majority_connected() {
+            // The sender lives as long as `self`.
+            let _ = changed.changed().await;
+        }
         // Made before the check, so that no call is missed. A grant begins with a call, too.
         let call = self.demand.notified();
         if self.holdings.is_empty() && !self.limits.has_calls() {

@@ -204,6 +204,13 @@ impl Routes {
         self.nodes.iter().any(KnownNode::is_connected)
     }
 
+    /// Returns true if most of the configured nodes are connected. One of them is in the quorum of
+    /// any new leader, and will announce it.
+    pub(crate) fn is_majority_connected(&self) -> bool {
+        let configured = self.nodes[..self.configured].iter();
+        configured.filter(|node| node.is_connected()).count() > self.configured / 2
+    }
+
     /// Returns the error of a call whose time is over before a session could take it.
     pub(crate) fn unserved(&self) -> Error {
         if self.is_connected() {

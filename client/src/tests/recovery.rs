@@ -67,6 +67,24 @@ async fn a_holder_and_a_waiter_find_a_restarted_server_within_200_ms() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_holder_hurries_to_a_dead_node_only_without_a_majority() {
+    let network = Network::default();
+    let (mut first, mut second) = (network.server("a:1"), network.server("b:1"));
+    let client = network.start(Client::builder().addresses(["a:1", "b:1", "c:1"]));
+    let (mut leader, follower) = (accept(&mut first).await, accept(&mut second).await);
+    leader.say(Reply::Leader("a:1".into())).await;
+    let _ticket = hold(&client, &mut leader, |request| request).await;
+    sleep(ms(7010)).await;
+    let mut third = network.server("c:1");
+    sleep(ms(1000)).await;
+    assert!(!third.is_dialled(), "two nodes can announce a new leader");
+    drop((second, follower));
+    let started = Instant::now();
+    third.connection().await;
+    assert_eq!(started.elapsed(), ms(0));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_new_call_ends_the_long_pause_of_an_idle_client() {
     let network = Network::default();
     let client = network.server("a:1").client();
