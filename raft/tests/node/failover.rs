@@ -137,12 +137,11 @@ async fn a_leader_that_reaches_one_of_four_followers_lets_the_connected_three_el
     for follower in [(leader + 2) % 5, (leader + 3) % 5] {
         cluster.separate(leader, follower);
     }
-    let cut = Instant::now();
+    // The simulation's scenario `stranded-leader` limits how long this takes.
     cluster
         .until("another node serves", |cluster| {
             cluster.serving().filter(|(number, _)| *number != leader)
         })
         .await;
-    println!("served again after {:?}", cut.elapsed());
     cluster.acquire("after").await;
 }

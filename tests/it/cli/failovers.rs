@@ -1,12 +1,10 @@
 //! Renewed locks and `bench` while leaders are killed.
 //!
-//! By default the runs are short and assert nothing about speed. With `FAILOVERS_FULL=1` they have
-//! their full length and check the time limits, which needs a quiet machine.
+//! These assert nothing about speed. `tests/simulation/src/scenarios.rs` has the time limits.
 
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use serde_json::Value;
 use tempfile::TempDir;
 
 use super::outages::{await_renewal, finish, holding};
@@ -17,10 +15,6 @@ use crate::harness::{Cluster, SETTLE, Server, eventually};
 /// The time for which the cluster is left alone between two faults.
 const CALM: Duration = Duration::from_secs(2);
 
-fn is_full() -> bool {
-    std::env::var_os("FAILOVERS_FULL").is_some()
-}
-
 fn kill_and_restart_leader(cluster: &mut Cluster) {
     let leader = cluster.settle();
     cluster.nodes[leader].kill();
@@ -29,14 +23,13 @@ fn kill_and_restart_leader(cluster: &mut Cluster) {
 
 #[test]
 fn a_renewed_lock_keeps_its_token_through_leader_kills_and_a_rolling_restart() {
-    let (lease, seconds) = if is_full() { ("5", 60) } else { ("15", 16) };
     let mut cluster = Cluster::start(3);
     let (addresses, dir) = (addresses_of(&cluster), TempDir::new().expect("a directory"));
     let done = dir.path().join("done");
     let script = "echo token $TICKETING_TOKEN; until [ -e \"$DONE\" ]; do sleep 0.1; done";
     let mut command = lock(
         &addresses,
-        &["--renew", "--lease", lease, "job", "--", "sh", "-c", script],
+        &["--renew", "--lease", "15", "job", "--", "sh", "-c", script],
     );
     command.env("DONE", &done);
     let mut holder = Running::start(command);
@@ -57,15 +50,11 @@ fn a_renewed_lock_keeps_its_token_through_leader_kills_and_a_rolling_restart() {
         assert!(cluster.nodes[node].stop().success());
         cluster.start_all();
     }
-    while kills == 0 || started.elapsed().as_secs() < seconds {
+    while kills == 0 || started.elapsed().as_secs() < 16 {
         sleep(CALM);
         kill_and_restart_leader(&mut cluster);
         kills += 1;
     }
-    println!(
-        "held for {:?} through {kills} leader kills",
-        started.elapsed()
-    );
     assert!(next.process.ended().is_none(), "it still waits");
     std::fs::write(done, "").expect("it can be written");
     // 0 means that the release found the token still current.
@@ -75,29 +64,21 @@ fn a_renewed_lock_keeps_its_token_through_leader_kills_and_a_rolling_restart() {
 
 #[test]
 fn a_renewed_lock_survives_silent_leaders() {
-    let (lease, rounds) = if is_full() { ("3", 20) } else { ("15", 1) };
     let mut cluster = Cluster::start(3);
-    let mut holder = holding(lock(
-        &addresses_of(&cluster),
-        &["--renew", "--lease", lease],
-    ));
-    for _ in 0..rounds {
-        // Followers detect silence early only after they have measured their leader.
-        sleep(CALM);
-        let leader = cluster.settle();
-        cluster.nodes[leader].pause();
-        let next = eventually("another leader", SETTLE, || {
-            let mut others = cluster
-                .others(leader)
-                .into_iter()
-                .map(|n| &cluster.nodes[n]);
-            others.find(|node| node.names_leader().as_ref() == Some(&node.address))
-        });
-        await_renewal(next);
-        // A leader that woke up at once would be a false alarm, which slows the next failover.
-        sleep(CALM);
-        cluster.nodes[leader].resume();
-    }
+    let mut holder = holding(lock(&addresses_of(&cluster), &["--renew", "--lease", "15"]));
+    // Followers detect silence early only after they have measured their leader.
+    sleep(CALM);
+    let leader = cluster.settle();
+    cluster.nodes[leader].pause();
+    let next = eventually("another leader", SETTLE, || {
+        let mut others = cluster
+            .others(leader)
+            .into_iter()
+            .map(|n| &cluster.nodes[n]);
+        others.find(|node| node.names_leader().as_ref() == Some(&node.address))
+    });
+    await_renewal(next);
+    cluster.nodes[leader].resume();
     assert_eq!(finish(&mut holder), 0);
 }
 
@@ -115,26 +96,14 @@ fn a_killed_holder_is_succeeded_when_its_lease_expires() {
     // By then the lease has been renewed.
     next.said("ticketing: waiting for the lock");
     holder.process.kill();
-    let killed = Instant::now();
     next.said("mine");
-    println!("succeeded after {:?}", killed.elapsed());
-    assert!(!is_full() || killed.elapsed() < Duration::from_secs(6));
 }
 
 #[test]
 fn no_key_of_a_benchmark_stays_held_after_leader_kills() {
-    let (wanted, seconds) = if is_full() { (20, "90") } else { (2, "8") };
     let mut cluster = Cluster::start(3);
     // A grant that no task received would block its key for longer than any task waits.
-    let flags = [
-        "--seconds",
-        seconds,
-        "--lease",
-        "250",
-        "--label-bytes",
-        "64",
-        "--json",
-    ];
+    let flags = ["--seconds", "8", "--lease", "250", "--label-bytes", "64"];
     let mut bench = Running::start(client("bench", &addresses_of(&cluster), &flags));
     let held = |cluster: &mut Cluster| {
         let leader = cluster.settle();
@@ -145,18 +114,11 @@ fn no_key_of_a_benchmark_stays_held_after_leader_kills() {
         (held(&mut cluster) > 1).then_some(())
     });
     let mut kills = 0;
-    while kills < wanted && bench.process.ended().is_none() {
+    while kills < 2 && bench.process.ended().is_none() {
         kill_and_restart_leader(&mut cluster);
         kills += 1;
         sleep(CALM);
     }
     assert!(bench.process.wait(3 * SETTLE).success());
-    let report: Value = serde_json::from_str(&bench.process.log()).expect("it is JSON");
-    let longest = report["longest_acquire_ms"].as_f64().expect("a number");
-    println!(
-        "{kills} leader kills, {} operations, longest acquire {longest} ms",
-        report["operations"]
-    );
     assert_eq!(held(&mut cluster), 0);
-    assert!(!is_full() || kills == wanted && longest < 1000.0);
 }

@@ -21,6 +21,7 @@
 //! | `lost_state` | the answers that are not judged after a restore |
 //! | `inspect` | promises that only the inside of nodes and disks shows |
 //! | `run` | one run from its start to its verdict |
+//! | `scenarios` | single faults, with limits on the time to recover |
 //! | `trace` | the log of a run, with virtual time |
 
 mod canaries;
@@ -37,6 +38,7 @@ mod network;
 mod node;
 mod process;
 mod run;
+mod scenarios;
 mod server;
 mod settings;
 mod tokens;
@@ -52,9 +54,10 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use callers::Workload;
-use clap::Parser;
+use clap::{Parser, ValueEnum as _};
 
 use run::Report;
+use scenarios::Scenario;
 use settings::{Settings, WORKLOADS};
 
 /// More than any run takes, on a machine that is busy with other things.
@@ -84,6 +87,9 @@ struct Args {
     /// Has five hosts run the jobs of the workload `once` until so many periods have a record.
     #[arg(long, conflicts_with = "workload")]
     periods: Option<u64>,
+    /// Runs one kind of fault, and checks the time to recover from it.
+    #[arg(long, conflicts_with_all = ["faults", "workload", "periods", "report"])]
+    scenario: Option<Scenario>,
     /// Ends at the first seed that fails.
     #[arg(long, conflicts_with = "seed")]
     fail_fast: bool,
@@ -119,6 +125,8 @@ impl Args {
         let mut arguments = vec![format!("--seed={seed}")];
         arguments.extend(self.brief.then(|| "--brief".to_owned()));
         arguments.extend(self.periods.map(|periods| format!("--periods={periods}")));
+        let scenario = self.scenario.and_then(|one| one.to_possible_value());
+        arguments.extend(scenario.map(|one| format!("--scenario={}", one.get_name())));
         arguments.extend(self.faults.iter().map(|name| format!("--faults={name}")));
         arguments.extend(
             self.workload
@@ -146,9 +154,10 @@ fn parse_range(text: &str) -> Result<Range<u64>, String> {
 
 fn main() -> ExitCode {
     let args = Args::parse();
-    let is_clean = match args.seed {
-        Some(seed) => run_seed(seed, &args),
-        None => run_seeds(&args),
+    let is_clean = match (args.seed, args.scenario) {
+        (Some(seed), Some(scenario)) => run_scenario(seed, scenario, &args),
+        (Some(seed), None) => run_seed(seed, &args),
+        (None, _) => run_seeds(&args),
     };
     if is_clean {
         ExitCode::SUCCESS
@@ -157,18 +166,51 @@ fn main() -> ExitCode {
     }
 }
 
-/// Runs one seed. Returns false if a promise was broken.
-fn run_seed(seed: u64, args: &Args) -> bool {
+/// Runs `simulate` with the randomness of the seed. Returns `None` if it panics.
+fn in_new_thread<T: Send + 'static>(
+    seed: u64,
+    args: &Args,
+    simulate: impl FnOnce() -> T + Send + 'static,
+) -> Option<T> {
     trace::start(args.trace.as_deref());
-    let (settings, repeat) = (args.settings(seed), repeat(seed, args));
     end_if_stuck(seed);
     // The randomness of a thread must be set before anything in it has drawn some.
     let thread = thread::spawn(move || {
         entropy::seed(seed);
-        run::run(&settings, repeat)
+        simulate()
     });
-    let Ok(report) = thread.join() else {
+    let result = thread.join().ok();
+    if result.is_none() {
         println!("seed {seed}: panicked: {:?}", trace::panics());
+    }
+    result
+}
+
+/// Runs one seed of a scenario. Returns false if a limit was exceeded.
+fn run_scenario(seed: u64, scenario: Scenario, args: &Args) -> bool {
+    let Some(result) = in_new_thread(seed, args, move || scenario.run(seed)) else {
+        return false;
+    };
+    match &result {
+        Ok(ms) => println!("seed {seed}: {ms} ms"),
+        Err(exceeded) => println!("seed {seed}: {exceeded}"),
+    }
+    has_no_panics() && result.is_ok()
+}
+
+/// Prints the panics of tasks, and returns true if there were none.
+fn has_no_panics() -> bool {
+    let panics = trace::panics();
+    for panic in &panics {
+        println!("  panic: {panic}");
+    }
+    panics.is_empty()
+}
+
+/// Runs one seed. Returns false if a promise was broken.
+fn run_seed(seed: u64, args: &Args) -> bool {
+    let (settings, repeat) = (args.settings(seed), repeat(seed, args));
+    let Some(report) = in_new_thread(seed, args, move || run::run(&settings, repeat)) else {
         return false;
     };
     print(&report);
@@ -179,11 +221,7 @@ fn run_seed(seed: u64, args: &Args) -> bool {
             return false;
         }
     }
-    let panics = trace::panics();
-    for panic in &panics {
-        println!("  panic: {panic}");
-    }
-    report.verdict.violations.is_empty() && panics.is_empty()
+    has_no_panics() && report.verdict.violations.is_empty()
 }
 
 /// Ends the process when it takes much longer than any run: a task that never rests stops the time

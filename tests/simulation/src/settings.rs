@@ -112,6 +112,24 @@ impl Settings {
         }
     }
 
+    /// Returns the settings of a scenario: a fast network, fast disks and true clocks.
+    pub(crate) fn undisturbed(seed: u64, nodes: usize) -> Self {
+        let drawn = Self::draw(seed);
+        let latency = Latency {
+            usual_ms: 1..3,
+            late_permille: 0,
+            disk_ms: 0..3,
+            duplicate_permille: 0,
+            ..drawn.latency
+        };
+        Self {
+            nodes,
+            latency,
+            clock_slow_permille_max: 0,
+            ..drawn
+        }
+    }
+
     /// Draws the settings of a seed.
     pub(crate) fn draw(seed: u64) -> Self {
         let mut random = Rng::with_seed(seed);

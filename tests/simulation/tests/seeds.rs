@@ -69,6 +69,16 @@ clean_runs! {
     a_hundred_periods_on_five_nodes: "--seed=4 --faults=kill,power,deposed-leader --periods=100",
 }
 
+// Time limits.
+clean_runs! {
+    killed_leaders_are_replaced_in_time: "--seed=1 --scenario=killed-leaders",
+    // `silence-ignored`
+    silent_leaders_are_replaced_in_time: "--seed=1 --scenario=silent-leaders",
+    rolling_restarts_delay_no_client: "--seed=1 --scenario=rolling-restarts",
+    a_killed_holder_is_succeeded_in_time: "--seed=1 --scenario=killed-holder",
+    a_stranded_leader_is_replaced_in_time: "--seed=1 --scenario=stranded-leader",
+}
+
 fn simulate(arguments: &[&str]) -> Output {
     let mut command = Command::new(env!("CARGO_BIN_EXE_simulation"));
     let output = command.arg("--brief").args(arguments).output();

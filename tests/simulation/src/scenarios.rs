@@ -1,0 +1,254 @@
+//! Checks how long a failover or a takeover takes. In virtual time a busy machine changes nothing.
+//!
+//! Each scenario has one kind of fault, default timers, and a fast network and disk. The seed only
+//! varies the order of events.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::time::Duration;
+
+use callers::Dialer as _;
+use checker::history::{HistoryRecords, Recorder, RunInfo};
+use clap::ValueEnum;
+use client::Client;
+use fastrand::Rng;
+use storage::Crash;
+use tokio::time::sleep;
+
+use crate::cluster::Cluster;
+use crate::context::{HostId, moment, now_ms, set_now_ms};
+use crate::inspect::LOOK_MS;
+use crate::network::Network;
+use crate::node::peer;
+use crate::process::Process;
+use crate::settings::Settings;
+use crate::tokens::TokenFile;
+
+/// How many leaders are killed, or go silent.
+const ROUNDS: usize = 6;
+
+/// The time between two faults, in which followers measure their new leader.
+const CALM_MS: u64 = 2_000;
+
+/// The limit for steps whose speed is not the subject.
+const PATIENCE_MS: u64 = 30_000;
+
+/// The longest acquire while leaders fail. Raft's timers alone would need 1.5 s.
+const ACQUIRE_MS_MAX: u64 = 1_000;
+
+/// The lease that must survive every failover, and that a dead holder leaves behind.
+const LEASE_MS: u64 = 3_000;
+
+/// The time that clients ask to have for their work.
+const BUDGET: Duration = Duration::from_millis(100);
+
+/// How long after the end of a dead holder's lease the next waiter may get the lock.
+const SUCCESSION_MS_MAX: u64 = 100;
+
+/// How long three connected nodes of five may need to replace a leader that reaches one of them.
+const STRANDED_MS_MAX: u64 = 5_000;
+
+/// A fault, with a limit on the time to recover from it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum Scenario {
+    KilledLeaders,
+    SilentLeaders,
+    RollingRestarts,
+    KilledHolder,
+    StrandedLeader,
+}
+
+/// What the clients have observed.
+#[derive(Default)]
+struct Observed {
+    holders: AtomicU64,
+    is_lost: AtomicBool,
+    /// When the acquire that is in flight began.
+    acquire_began_ms: AtomicU64,
+}
+
+/// A cluster and the processes of its clients.
+struct World {
+    cluster: Cluster,
+    clients: Vec<Process<()>>,
+    client_host: HostId,
+    observed: Arc<Observed>,
+}
+
+impl Scenario {
+    /// Returns the measured time in milliseconds, or the limit that was exceeded. The thread must
+    /// be new.
+    pub(crate) fn run(self, seed: u64) -> Result<u64, String> {
+        let _token_file = TokenFile::create();
+        let nodes = if self == Self::StrandedLeader { 5 } else { 3 };
+        let mut world = World::new(&Settings::undisturbed(seed, nodes));
+        world.start_client(hold);
+        world.until("the first grant", PATIENCE_MS, |world| world.holders() == 1)?;
+        world.pass(CALM_MS);
+        match self {
+            Self::KilledLeaders | Self::SilentLeaders | Self::RollingRestarts => {
+                self.fail_leaders(&mut world)
+            }
+            Self::KilledHolder => kill_holder(&mut world),
+            Self::StrandedLeader => strand_leader(&mut world),
+        }
+    }
+
+    /// Returns the longest acquire. The holder must keep its lock throughout.
+    fn fail_leaders(self, world: &mut World) -> Result<u64, String> {
+        world.start_client(acquire_in_a_loop);
+        world.pass(CALM_MS);
+        let mut longest = 0;
+        for round in 0..ROUNDS {
+            let node = match self {
+                Self::RollingRestarts => round % world.cluster.size,
+                _ => world.leader(),
+            };
+            let host = &mut world.cluster.nodes[node];
+            host.kept_down += 1;
+            match self {
+                Self::KilledLeaders => host.crash(Crash::Kill),
+                Self::SilentLeaders => host.paused += 1,
+                _ => host.terminate(),
+            }
+            longest = longest.max(world.pass(CALM_MS));
+            let host = &mut world.cluster.nodes[node];
+            (host.kept_down, host.paused) = (0, 0);
+            longest = longest.max(world.pass(CALM_MS));
+            if longest > ACQUIRE_MS_MAX {
+                return Err(format!("an acquire took {longest} ms in round {round}"));
+            }
+            if world.observed.is_lost.load(Relaxed) {
+                return Err(format!("the holder lost its lock in round {round}"));
+            }
+        }
+        Ok(longest)
+    }
+}
+
+/// Returns the time from the holder's death to the next grant.
+fn kill_holder(world: &mut World) -> Result<u64, String> {
+    world.start_client(hold);
+    // By then the lease has been renewed.
+    world.pass(2 * LEASE_MS);
+    if world.holders() != 1 {
+        return Err("the waiter got the lock of a live holder".to_owned());
+    }
+    world.clients.remove(0);
+    let ms_max = LEASE_MS + SUCCESSION_MS_MAX;
+    world.until("the next grant", ms_max, |world| world.holders() == 2)
+}
+
+/// Returns the time to the next leader. The old one's heartbeats still reach a node whose vote the
+/// other two need.
+fn strand_leader(world: &mut World) -> Result<u64, String> {
+    let leader = world.leader();
+    let after = |steps| (leader + steps) % 5;
+    let down = &mut world.cluster.nodes[after(1)];
+    down.kept_down += 1;
+    down.crash(Crash::Kill);
+    for follower in [after(2), after(3)] {
+        world.cluster.network.cut(HostId(leader), HostId(follower));
+        world.cluster.network.cut(HostId(follower), HostId(leader));
+    }
+    world.until("another leader", STRANDED_MS_MAX, |world| {
+        world.cluster.leader.is_some_and(|next| next.0 != leader)
+    })
+}
+
+impl World {
+    fn new(settings: &Settings) -> Self {
+        let mut random = Rng::with_seed(settings.seed);
+        let network = Network::new(random.u64(..), settings.hosts(), settings.latency.clone());
+        support::machine::simulate(Arc::new(network.clone()));
+        let recorder = Recorder::new(moment, HistoryRecords::default(), RunInfo::default());
+        Self {
+            cluster: Cluster::new(settings, network, Arc::new(recorder), &mut random),
+            clients: Vec::new(),
+            client_host: HostId(settings.node_hosts()),
+            observed: Arc::default(),
+        }
+    }
+
+    fn start_client<Work>(&mut self, work: fn(Client, Arc<Observed>) -> Work)
+    where
+        Work: Future<Output = ()> + Send + 'static,
+    {
+        let address = |node| peer(HostId(node)).client;
+        let nodes: Vec<_> = (0..self.cluster.size).map(address).collect();
+        let (network, observed) = (self.cluster.network.clone(), Arc::clone(&self.observed));
+        self.clients
+            .push(Process::start(self.client_host, async move {
+                let client = network.official_client(&nodes);
+                work(client.expect("the addresses are valid"), observed).await;
+            }));
+    }
+
+    fn leader(&self) -> usize {
+        self.cluster.leader.expect("a calm cluster has a leader").0
+    }
+
+    fn holders(&self) -> u64 {
+        self.observed.holders.load(Relaxed)
+    }
+
+    fn step(&mut self) {
+        self.cluster.network.deliver();
+        self.cluster.step();
+        if now_ms().is_multiple_of(LOOK_MS) {
+            self.cluster.look();
+        }
+        self.clients.iter_mut().for_each(Process::step);
+        set_now_ms(now_ms() + 1);
+    }
+
+    /// Lets time pass. Returns the greatest age that an acquire of the loop reached in it.
+    fn pass(&mut self, ms: u64) -> u64 {
+        let mut longest = 0;
+        for _ in 0..ms {
+            self.step();
+            let began = self.observed.acquire_began_ms.load(Relaxed);
+            longest = longest.max(now_ms().saturating_sub(began));
+        }
+        longest
+    }
+
+    /// Returns the time until `has_come`, and fails if that exceeds `ms_max`.
+    fn until(
+        &mut self,
+        what: &str,
+        ms_max: u64,
+        has_come: impl Fn(&Self) -> bool,
+    ) -> Result<u64, String> {
+        for ms in 0..=ms_max {
+            if has_come(self) {
+                return Ok(ms);
+            }
+            self.step();
+        }
+        Err(format!("{what} did not come within {ms_max} ms"))
+    }
+}
+
+/// Waits for the one renewed lock, and holds it until it is lost.
+async fn hold(client: Client, observed: Arc<Observed>) {
+    let acquire = client.lock("held", BUDGET);
+    let acquire = acquire.lease(Duration::from_millis(LEASE_MS)).renew();
+    let ticket = acquire.wait_forever().await.expect("it waits for good");
+    observed.holders.fetch_add(1, Relaxed);
+    ticket.lost().await;
+    observed.is_lost.store(true, Relaxed);
+}
+
+/// Acquires and releases one key. Its lease is long, so a grant that was left behind stops the loop.
+async fn acquire_in_a_loop(client: Client, observed: Arc<Observed>) {
+    loop {
+        observed.acquire_began_ms.store(now_ms(), Relaxed);
+        let acquire = client.lock("loop", BUDGET).wait_forever();
+        let ticket = acquire.lease(Duration::from_secs(250)).await;
+        let released = ticket.expect("the key is free").release().await;
+        // After a failover, a repeated release may find that the first one took effect.
+        let _ = released.expect("a leader answers");
+        sleep(Duration::from_millis(20)).await;
+    }
+}
