@@ -14,6 +14,7 @@ use wire::Wait;
 use wire::level3::{CLAIM_BYTES, Claim, HOLDERS_MAX, Limit};
 
 use super::problem::{Code, Problem};
+use crate::input::duration::{self, Unit};
 use crate::input::text;
 
 /// Most characters of an unknown field's name that an error repeats.
@@ -165,12 +166,7 @@ impl Fields {
     where
         T: TryFrom<u64> + PartialOrd + Display,
     {
-        let parse = |text: &str| {
-            let text = text::trim(text);
-            let with_units = || humantime::parse_duration(text).ok();
-            let whole = || with_units().filter(|duration| duration.subsec_nanos() == 0);
-            text.parse().ok().or_else(|| Some(whole()?.as_secs()))
-        };
+        let parse = |text: &str| duration::count(text, Unit::Seconds, &(0..=u64::MAX)).ok();
         self.whole(name, bounds, " of seconds", parse)
     }
 
