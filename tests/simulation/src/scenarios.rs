@@ -58,7 +58,7 @@ pub(crate) enum Scenario {
     StrandedLeader,
 }
 
-/// What the clients have observed.
+/// The observations of the clients.
 #[derive(Default)]
 struct Observed {
     holders: AtomicU64,
@@ -240,7 +240,7 @@ async fn hold(client: Client, observed: Arc<Observed>) {
     observed.is_lost.store(true, Relaxed);
 }
 
-/// Acquires and releases one key. Its lease is long, so a grant that was left behind stops the loop.
+/// Acquires and releases one key. Its lease is long, so a grant left behind stops the loop.
 async fn acquire_in_a_loop(client: Client, observed: Arc<Observed>) {
     loop {
         observed.acquire_began_ms.store(now_ms(), Relaxed);
