@@ -5,37 +5,42 @@ import statistics
 from . import paired, report
 from .ticketing import Cluster
 
-CASES = {"32 keys": 32, "a million keys": 1_000_000}
+# Each run of `ticketing bench` has keys of its own, so with one for each operation none is used twice.
+CASES = {"32 keys": 32, "ever new keys": paired.OPERATIONS}
 
-# One for each of a million keys. A run fills the history several times over, so it includes compactions.
-OPERATIONS = 1_000_000
+# Enough to fill the history, so that each further key pushes out another.
+FILLING_KEYS = 200_000
 
 MIB = 2**20
 
 
-def rate(cluster: Cluster, keys: int) -> float:
-    result = cluster.bench(f"--operations={OPERATIONS}", f"--keys={keys}")
+def use_keys(cluster: Cluster, keys: int) -> None:
+    result = cluster.bench(f"--operations={keys}", f"--keys={keys}", "--tasks=1024")
     assert not result["violations"] and not result["failures"], result
-    return float(result["operations_per_second"])
 
 
 def resident(cluster: Cluster) -> float:
     return float(statistics.mean(cluster.memory(node, "RssAnon") for node in cluster.processes)) / MIB
 
 
+def memory_for_a_million_keys() -> float:
+    with Cluster() as on, Cluster("--history=off") as off:
+        for cluster in on, off:
+            cluster.settle()
+            for _ in range(1_000_000 // FILLING_KEYS):
+                use_keys(cluster, FILLING_KEYS)
+        return resident(on) - resident(off)
+
+
 def run() -> None:
     ratios: dict[str, list[float]] = {case: [] for case in CASES}
-    extra: dict[str, list[float]] = {case: [] for case in CASES}
-    for block in range(paired.BLOCKS):
+    for _ in range(paired.BLOCKS):
         with Cluster() as on, Cluster("--history=off") as off:
             on.settle()
             off.settle()
+            use_keys(on, FILLING_KEYS)
             for case, keys in CASES.items():
-                rates = {cluster: rate(cluster, keys) for cluster in ((on, off) if block % 2 else (off, on))}
-                ratios[case].append(rates[on] / rates[off])
-                extra[case].append(resident(on) - resident(off))
-    rows = [
-        ["rate with the history, relative to without", *map(paired.summary, ratios.values())],
-        ["its resident memory on a node, MiB", *map(statistics.median, extra.values())],
-    ]
-    report.table("history", ["", *CASES], rows)
+                ratios[case].append(paired.relative_rate(on, off, f"--keys={keys}"))
+    rows: list[list[object]] = [[f"relative rate with {case}", paired.summary(ratios[case])] for case in CASES]
+    rows.append(["more memory on a node after a million keys, MiB", memory_for_a_million_keys()])
+    report.table("history", ["", "with the history, against without"], rows)

@@ -17,12 +17,12 @@ OPERATIONS = 8000
 T_VALUE = 2.365
 
 
-def relative_rate(tested: Cluster, reference: Cluster) -> float:
+def relative_rate(tested: Cluster, reference: Cluster, *flags: str) -> float:
     """Runs `ticketing bench` on both by turns. Compares total times, so that rare work such as a snapshot counts."""
     seconds = {tested: 0.0, reference: 0.0}
     for pair in range(PAIRS):
         for cluster in (tested, reference) if pair % 2 else (reference, tested):
-            result = cluster.bench(f"--operations={OPERATIONS}")
+            result = cluster.bench(f"--operations={OPERATIONS}", *flags)
             assert not result["violations"] and not result["failures"], result
             seconds[cluster] += result["operations"] / result["operations_per_second"]
     return seconds[reference] / seconds[tested]

@@ -23,7 +23,7 @@ impl Site {
     fn new() -> Self {
         let mut ports = Ports::with_default_offsets(1);
         Self {
-            dir: TempDir::new().unwrap(),
+            dir: TempDir::new().expect("a directory"),
             port: ports.next(),
             _ports: ports,
         }
@@ -71,7 +71,8 @@ impl Site {
 
     /// Starts a node in its folder, with its settings as they are.
     fn start(&self, number: u8) -> Process {
-        let settings = fs::read_to_string(self.folder(number).join("ticketing.env")).unwrap();
+        let settings = fs::read_to_string(self.folder(number).join("ticketing.env"));
+        let settings = settings.expect("init wrote the settings");
         let lines = settings.lines().filter(|line| !line.starts_with('#'));
         let mut command = binary();
         command
