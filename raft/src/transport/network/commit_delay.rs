@@ -1,17 +1,15 @@
-//! Tells a follower the commit index at most once in each [`COMMIT_DELAY`]. No client waits for it.
+//! Leaves out append requests that only carry the commit index, where the next one carries it too.
 //!
 //! openraft sends two requests for each batch: its entry, and then the news that it is committed.
-//! The second costs a follower half as much as the first. So it is held back for the delay, and
-//! dropped if another request comes in that time. Requests with entries repeat the previous commit
-//! index for as long, so that a busy follower applies several entries together.
+//! The second costs a follower half as much as the first, and no client waits for it. So it is held
+//! back for [`COMMIT_DELAY`], and dropped if another request comes in that time.
 //!
 //! # Why it is safe
 //!
-//! To Raft a dropped request is a lost message. It had no entries, so the next one follows the last
-//! that was sent. No answer is made up: openraft matches answers by the log id that they name, not
-//! by their count. An old commit index is still true, and the newest always follows: in the request
-//! that reports the commit of the last entry, or in a heartbeat. A follower applies the last entry
-//! up to the delay later, which makes a lease that much longer after a failover.
+//! To Raft a dropped request is a lost message. Each request has the newest commit index, and the
+//! dropped one had no entries, so the next one follows the last that was sent. No answer is made
+//! up: openraft matches answers by the log id that they name, not by their count. A follower
+//! applies an entry up to the delay later, which makes a lease that much longer after a failover.
 
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -23,7 +21,7 @@ use openraft::raft::AppendEntriesRequest;
 use support::timer::LazyTimer;
 use tokio::time::Instant;
 
-use crate::type_config::{LogId, TypeConfig};
+use crate::type_config::TypeConfig;
 
 /// The longest time for which a commit index is held back.
 const COMMIT_DELAY: Duration = Duration::from_millis(2);
@@ -35,8 +33,6 @@ pub(super) struct CommitDelay<S> {
     requests: Fuse<S>,
     /// The request that is held back, and when it is sent.
     held: Option<(Request, Instant)>,
-    /// The newest commit index that went with entries, and until when it is repeated.
-    repeated: Option<(Option<LogId>, Instant)>,
     timer: LazyTimer,
 }
 
@@ -45,18 +41,8 @@ impl<S: Stream> CommitDelay<S> {
         Self {
             requests: requests.fuse(),
             held: None,
-            repeated: None,
             timer: LazyTimer::new(),
         }
-    }
-
-    fn with_delayed_commit(&mut self, mut request: Request) -> Request {
-        let now = Instant::now();
-        match self.repeated {
-            Some((commit, until)) if now < until => request.leader_commit = commit,
-            _ => self.repeated = Some((request.leader_commit, now + COMMIT_DELAY)),
-        }
-        request
     }
 }
 
@@ -71,7 +57,7 @@ impl<S: Stream<Item = Request> + Unpin> Stream for CommitDelay<S> {
                     let due = due.unwrap_or_else(|| Instant::now() + COMMIT_DELAY);
                     self.held = Some((request, due));
                 }
-                Some(request) => return Poll::Ready(Some(self.with_delayed_commit(request))),
+                Some(request) => return Poll::Ready(Some(request)),
                 // A heartbeat is a stream of one request, so it never waits.
                 None => return Poll::Ready(held),
             }
@@ -116,19 +102,6 @@ mod tests {
         let mut sent = CommitDelay::new(stream::iter(requests).chain(stream::pending()));
         assert_eq!(next(&mut sent).await, Some((2, Duration::ZERO)));
         assert_eq!(next(&mut sent).await, Some((4, COMMIT_DELAY)));
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn entries_repeat_a_commit_index_for_the_delay_and_the_newest_follows() {
-        let requests = [1, 2, 3, 4].map(|commit| request(commit, 1));
-        let requests = stream::iter(requests).chain(stream::iter([request(5, 0)]));
-        let mut sent = CommitDelay::new(requests.chain(stream::pending()));
-        for commit in [1, 3] {
-            assert_eq!(next(&mut sent).await, Some((commit, Duration::ZERO)));
-            assert_eq!(next(&mut sent).await, Some((commit, Duration::ZERO)));
-            tokio::time::advance(COMMIT_DELAY).await;
-        }
-        assert_eq!(next(&mut sent).await, Some((5, COMMIT_DELAY)));
     }
 
     #[tokio::test(start_paused = true)]
