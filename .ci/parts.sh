@@ -318,7 +318,7 @@ part_real_kubernetes() {
 
 # The binary as it is shipped, under the end-to-end tests. It takes two optimised builds, so it runs only by name.
 part_release() {
-    conda_tool llvm-profdata llvm-tools=22.1.2 || true
+    conda_tool llvm-profdata-22 llvm-tools=22.1.2 || true
     run deploy/release/binary.sh "$target/dist/ticketing"
     run env SHIPPED_BINARY="$(realpath "$target/dist/ticketing")" cargo test --workspace --test it --locked
 }

@@ -12,7 +12,8 @@ target=${2:-$(rustc --print host-tuple)}
 
 llvm=$(rustc --version --verbose | sed -n 's/^LLVM version: \([0-9]*\).*/\1/p')
 PATH=$(rustc --print target-libdir)/../bin:$PATH
-if ! llvm-profdata --version 2>/dev/null | grep --quiet "LLVM version $llvm\."; then
+profdata=$(command -v "llvm-profdata-$llvm" || echo llvm-profdata)
+if ! "$profdata" --version 2>/dev/null | grep --quiet "LLVM version $llvm\."; then
     echo "no llvm-profdata of LLVM $llvm: run 'rustup component add llvm-tools', or install conda-forge's llvm-tools=$llvm" >&2
     exit 2
 fi
@@ -22,4 +23,4 @@ trap 'rm -rf "$work"' EXIT
 RUSTFLAGS="${RUSTFLAGS-} -Cprofile-generate" deploy/release/compile.sh "$work/ticketing" "$target"
 LLVM_PROFILE_FILE=$work/%p.profraw deploy/release/exercise.sh "$work/ticketing" 3
 mkdir -p "$(dirname "$file")"
-llvm-profdata merge --output "$file" "$work"/*.profraw
+"$profdata" merge --output "$file" "$work"/*.profraw
