@@ -5,7 +5,7 @@ use wire::{Acquire, Key, Lease, Owner, Release, Token, Wait};
 
 use super::consistency;
 use super::world::{ROOMY, World, opened};
-use crate::coordinator::{Event, Limits, SessionId};
+use crate::coordinator::{Effect, Event, Limits, SessionId};
 use crate::testscripts::claim;
 
 const SECOND: u64 = 1_000_000_000;
@@ -85,7 +85,9 @@ fn five_thousand_waits_end_at_once() {
     assert_eq!(world.handle(Event::Tick), []);
     world.take(512).expect("they wait for a batch");
     let effects = world.apply().expect("it was taken").effects;
-    assert_eq!(effects.len(), 5_000);
+    let is_wait = |effect: &Effect| matches!(effect, Effect::Waited(_));
+    let (waits, replies): (Vec<_>, Vec<_>) = effects.into_iter().partition(is_wait);
+    assert_eq!((replies.len(), waits.len()), (5_000, 5_000));
     assert_eq!(world.node().coordinator.gauges().waiters, 0);
 }
 

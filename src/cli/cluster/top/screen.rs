@@ -145,8 +145,9 @@ fn shortened(text: &str, width: usize) -> Line<'static> {
         };
         parts.scan(room, fit).count()
     };
-    let head = fitting(&mut parts.iter(), width / 2);
-    let tail = fitting(&mut parts.iter().rev(), width.saturating_sub(1) / 2);
+    let head_room = width * 3 / 5;
+    let head = fitting(&mut parts.iter(), head_room);
+    let tail = fitting(&mut parts.iter().rev(), width.saturating_sub(head_room + 1));
     let (head, tail) = (parts[..head].concat(), parts[parts.len() - tail..].concat());
     Line::from(format!("{head}…{tail}"))
 }
@@ -235,7 +236,7 @@ mod tests {
         let draw = |frame: &mut Frame<'_>| frame.render_widget(table(&panel, 80), frame.area());
         terminal.draw(draw).unwrap();
         let screen = terminal.backend().to_string();
-        for part in ["│jobs/在", "/7 ", "https://ci.ex…", "/runs/4711│"] {
+        for part in ["│jobs/在", "/7 ", "https://ci.exam", "…/runs/4711│"] {
             assert!(screen.contains(part), "{part}: {screen}");
         }
     }
