@@ -23,7 +23,7 @@ fn post(node: &Server, path: &str) -> Answer {
 fn change(leader: &Server, path: &str) {
     eventually("a change is begun", SETTLE, || {
         let answer = post(leader, path);
-        let passes = ["has not caught up", "another change"];
+        let passes = ["has not caught up", "another membership change"];
         if answer.status == 409 && passes.iter().any(|reason| answer.body.contains(reason)) {
             return None;
         }

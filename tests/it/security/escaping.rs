@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use crate::harness::http::get;
 use crate::harness::process::{binary, output};
-use crate::harness::{SETTLE, Server, eventually};
+use crate::harness::{Raw, SETTLE, Server, acquire, eventually};
 
 const HOSTILE: &str = "evil\u{1b}[2J\u{9b}\u{202e}\u{2066}\u{7f}";
 
@@ -51,7 +51,10 @@ fn impostor(status: u16, body: String) -> String {
 fn a_key_is_escaped_wherever_it_is_shown_and_json_keeps_its_meaning() {
     let server = Server::single(&[]);
     let (address, admin) = (&server.address, &server.admin);
+    // Only the wire protocol accepts such a key.
     shown(&["acquire", "--addrs", address, "--lease", "250", HOSTILE]);
+    let granted = Raw::connect(address).ask(acquire(HOSTILE, 0, 250, 1));
+    assert_eq!(granted.token(), 1);
     shown(&["locks", "--admin", admin]);
     shown(&["inspect", "--admin", admin, HOSTILE]);
     let json = shown(&["locks", "--admin", admin, "--json"]);
