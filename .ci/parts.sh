@@ -142,8 +142,10 @@ client() {
 part_python_client() {
     client python
     # Some of these need a newer Python than Debian's.
-    if conda_tool python3.13 python=3.13; then
-        run env -C clients/python python3.13 -B -m unittest tests.test_runtime
+    # By its path, because a version manager may have a shim of that name that only fails.
+    newer=$(realpath --canonicalize-missing "$target/tools/python3.13")
+    if [ -x "$newer/bin/python3.13" ] || obtain python3.13 from_conda "$newer" python=3.13; then
+        run env -C clients/python "$newer/bin/python3.13" -B -m unittest tests.test_runtime
     fi
 }
 
