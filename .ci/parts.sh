@@ -122,11 +122,9 @@ part_http_description() {
 
 # The recipes for nginx and HAProxy, with the real proxies.
 part_proxies() {
-    if run tests/proxies/unpack "$target/tools/proxies"; then
+    if obtain "nginx and HAProxy" run flock "$logs/apt.lock" tests/proxies/unpack "$target/tools/proxies"; then
         run env SERVER_BINARY="$server" PROXIES="$target/tools/proxies" python3 -B -m unittest discover --verbose \
             --start-directory tests/proxies
-    else
-        not_run "the test of the proxies needs Debian's packages of nginx and HAProxy"
     fi
 }
 
