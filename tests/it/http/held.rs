@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::{Caller, cluster, ok, prepare_cluster, problem, single};
 use crate::harness::process::released_version;
 use crate::harness::{SETTLE, eventually};
-use crate::recovery::run_until_done;
+use crate::recovery::{TOKEN, run_until_done};
 
 /// Returns the refusal of `body`, once it has all that this node can know. On a busy machine a
 /// lookup can time out, and a follower can lag.
@@ -83,6 +83,9 @@ fn through_a_follower_of_the_released_version_and_of_this_one() {
     let released = released_version();
     for node in &mut with.servers.nodes[..2] {
         node.set_binary(Some(&released));
+    }
+    for node in &mut with.servers.nodes {
+        node.set_variable("ADMIN_TOKEN", TOKEN);
     }
     with.servers.start_all();
     let lead = |cluster: &mut crate::harness::Cluster, node: usize| {

@@ -17,7 +17,7 @@ use crate::harness::http::try_get;
 use crate::harness::process::{binary, output};
 use crate::harness::{Cluster, Frame, SETTLE, Server, acquire, eventually, gate};
 
-const TOKEN: &str = "operator";
+pub(crate) const TOKEN: &str = "operator";
 
 /// The end of a subcommand.
 #[derive(Debug)]
