@@ -276,11 +276,11 @@ impl Dispatcher {
         }
     }
 
-    /// Returns once the client needs more connections soon: it has no majority of the nodes, and
+    /// Returns once the client needs more connections soon: it lacks the leader or a majority, and
     /// holds a grant or has a call in flight.
     pub(crate) async fn demanded(&self) {
         let mut changed = self.changed.subscribe();
-        while self.state().routes.is_majority_connected() {
+        while self.state().routes.is_well_connected() {
             // The sender lives as long as `self`.
             let _ = changed.changed().await;
         }

@@ -8,8 +8,8 @@
 //!
 //! Handles: a lease that runs out during such a pause. While the client holds a grant or has a call
 //! in flight, no pause is longer than [`PAUSE_IN_DEMAND_MAX`], and a new call ends a longer one.
-//! That waits while most nodes are connected, because they announce any new leader. Thousands of
-//! holders would otherwise flood a node that is down.
+//! That waits while the leader and most nodes are connected, because they announce any new leader.
+//! Thousands of holders would otherwise flood a node that is down.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -204,11 +204,13 @@ impl Routes {
         self.nodes.iter().any(KnownNode::is_connected)
     }
 
-    /// Returns true if most of the configured nodes are connected. One of them is in the quorum of
-    /// any new leader, and will announce it.
-    pub(crate) fn is_majority_connected(&self) -> bool {
+    /// Returns true if the leader and most of the configured nodes are connected. One of those is
+    /// in the quorum of any new leader, and will announce it.
+    pub(crate) fn is_well_connected(&self) -> bool {
         let configured = self.nodes[..self.configured].iter();
-        configured.filter(|node| node.is_connected()).count() > self.configured / 2
+        let connected = configured.filter(|node| node.is_connected()).count();
+        let leader = self.leader.map(|index| &self.nodes[index]);
+        leader.is_some_and(KnownNode::is_connected) && connected > self.configured / 2
     }
 
     /// Returns the error of a call whose time is over before a session could take it.

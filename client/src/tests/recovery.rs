@@ -85,6 +85,23 @@ async fn a_holder_hurries_to_a_dead_node_only_without_a_majority() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_holder_hurries_to_its_leader_although_it_has_a_majority() {
+    let network = Network::default();
+    let [mut first, mut second, mut third] = ["a:1", "b:1", "c:1"].map(|name| network.server(name));
+    let client = network.start(Client::builder().addresses(["a:1", "b:1", "c:1"]));
+    let mut leader = accept(&mut first).await;
+    let mut followers = [accept(&mut second).await, accept(&mut third).await];
+    followers[0].say(Reply::Leader("a:1".into())).await;
+    leader.say(Reply::Leader("a:1".into())).await;
+    let _ticket = hold(&client, &mut leader, |request| request).await;
+    drop((first, leader));
+    sleep(ms(7010)).await;
+    let started = Instant::now();
+    network.server("a:1").connection().await;
+    assert!(started.elapsed() <= ms(200), "{:?}", started.elapsed());
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_new_call_ends_the_long_pause_of_an_idle_client() {
     let network = Network::default();
     let client = network.server("a:1").client();
