@@ -18,6 +18,7 @@ use wire::{Key, Token};
 
 use super::admission::Gate;
 use super::waiters::{Place, Waiter, WaiterId, Waiters};
+use crate::ends::Ends;
 use crate::few::Few;
 use crate::identity::{DEFAULT_NAME, Requester};
 use crate::lock_table::{Applicant, Grant, Lock, Stamp, Sticky, Tenure, fits};
@@ -217,8 +218,7 @@ impl KeyState {
 pub(super) struct Keys {
     /// Looked up, never walked.
     states: HashMap<Key, KeyState>,
-    /// Every grant by the end of its lease.
-    ends: BTreeMap<(Stamp, Token), Key>,
+    ends: Ends,
     /// The gate for new keys and shared grants.
     gate: Gate,
 }
@@ -228,7 +228,7 @@ impl Keys {
     pub(super) fn new(active_keys_max: usize) -> Self {
         Self {
             states: HashMap::new(),
-            ends: BTreeMap::new(),
+            ends: Ends::default(),
             gate: Gate::new(active_keys_max),
         }
     }
@@ -283,8 +283,8 @@ impl Keys {
 
     /// Notes a grant whose token is the newest of `key`.
     pub(super) fn hold(&mut self, key: &Key, held: MirroredGrant) {
-        let end = (held.grant.deadline, held.grant.token);
-        self.ends.insert(end, key.clone());
+        self.ends
+            .insert(held.grant, key.clone(), held.tenure.is_some());
         self.enter(key, held.limit()).grants.push(held);
     }
 
@@ -299,9 +299,10 @@ impl Keys {
     pub(super) fn renew(&mut self, key: &Key, token: Token, deadline: Stamp) {
         if let Some(held) = self.grant_mut(key, token) {
             held.renewed = true;
-            let before = std::mem::replace(&mut held.grant.deadline, deadline);
-            self.ends.remove(&(before, token));
-            self.ends.insert((deadline, token), key.clone());
+            let (after, has_tenure) = (Grant { token, deadline }, held.tenure.is_some());
+            let before = std::mem::replace(&mut held.grant, after);
+            self.ends.remove(before);
+            self.ends.insert(after, key.clone(), has_tenure);
         }
     }
 
@@ -314,14 +315,14 @@ impl Keys {
         let state = self.states.get_mut(key)?;
         let held = state.grants.remove(is_named)?;
         state.leave(held.limit(), &mut self.gate);
-        self.ends.remove(&(held.grant.deadline, held.grant.token));
+        self.ends.remove(held.grant);
         Some(held)
     }
 
     /// Returns the first grant whose lease has expired at cluster time `now`.
     pub(super) fn first_expired(&self, now: Stamp) -> Option<(Key, Token)> {
-        let ((end, token), key) = self.ends.first_key_value()?;
-        (*end <= now).then(|| (key.clone(), *token))
+        let (grant, key) = self.ends.first()?;
+        (grant.deadline <= now).then(|| (key.clone(), grant.token))
     }
 
     /// Forgets `key` if there is nothing to know about it, and gives memory back after a crowd.
@@ -338,9 +339,7 @@ impl Keys {
 
     /// Returns the end of the first lease that ends after `stamp`.
     pub(super) fn first_end_after(&self, stamp: Stamp) -> Option<Stamp> {
-        let after = (stamp, Token::new(u64::MAX));
-        let mut later = self.ends.range(after..).map(|((end, _), _)| *end);
-        later.find(|end| *end > stamp)
+        self.ends.first_after(stamp)
     }
 
     /// The number of grants.

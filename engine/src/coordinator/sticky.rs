@@ -271,9 +271,10 @@ impl Serving {
         let before = self.keys.grant_mut(&key, token).cloned();
         if let Some(before) = &before {
             self.remove_tenure(&key, before);
-            self.keys.renew(&key, token, lock.grant.deadline);
             let held = self.keys.grant_mut(&key, token).expect("it was just found");
             (held.applicant, held.tenure) = (lock.applicant, lock.tenure);
+            self.keys.renew(&key, token, lock.grant.deadline);
+            let held = self.keys.grant_mut(&key, token).expect("it was just found");
             // A sticky grant that expires is no sign of a holder that has died.
             held.renewed = before.renewed && held.sticky().is_none();
             let held = held.clone();

@@ -1,21 +1,20 @@
 //! The grants of a lock table by key and by deadline, with their number and their hash. All changes
 //! go through here, so these always agree.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use wire::{Key, Token};
+use wire::Key;
 
-use super::command::{Held, Stamp};
+use super::command::{Grant, Held};
 use super::fingerprint::Fingerprint;
 use super::key_table::KeyTable;
+use crate::ends::Ends;
 
 /// See the module's documentation.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Grants {
     keys: KeyTable,
-    /// The key of every grant, by the time at which the grant ends.
-    ends: BTreeMap<(Stamp, Token), Key>,
+    ends: Ends,
     /// The number of grants that have a tenure.
     tenures: usize,
     fingerprint: Fingerprint,
@@ -41,9 +40,8 @@ impl Grants {
     }
 
     /// Returns the grant with the first deadline, and among those the smallest token.
-    pub(super) fn first_to_end(&self) -> Option<(Stamp, Token, &Key)> {
-        let ((deadline, token), key) = self.ends.first_key_value()?;
-        Some((*deadline, *token, key))
+    pub(super) fn first_to_end(&self) -> Option<(Grant, &Key)> {
+        self.ends.first()
     }
 
     /// Returns the grants of all keys that begin with `prefix`, in order of key and token.
@@ -55,7 +53,8 @@ impl Grants {
     pub(super) fn insert(&mut self, key: &Key, held: Held) {
         self.tenures += usize::from(held.tenure.is_some());
         self.fingerprint.add(key, &held);
-        self.ends.insert(end_of(&held), key.clone());
+        self.ends
+            .insert(held.grant, key.clone(), held.tenure.is_some());
         self.keys.push(key, held);
     }
 
@@ -64,7 +63,7 @@ impl Grants {
         let held = self.keys.remove(key, is_named)?;
         self.tenures -= usize::from(held.tenure.is_some());
         self.fingerprint.remove(key, &held);
-        self.ends.remove(&end_of(&held));
+        self.ends.remove(held.grant);
         Some(held)
     }
 
@@ -79,11 +78,11 @@ impl Grants {
         let held = grants.find(|held| is_named(held))?;
         self.fingerprint.remove(key, held);
         self.tenures -= usize::from(held.tenure.is_some());
-        let noted = self.ends.remove(&end_of(held));
+        let noted = self.ends.remove(held.grant);
         let result = change(held);
         // The key of the command would be one more allocation for each renewed grant.
         let noted = noted.expect("every grant has an end");
-        self.ends.insert(end_of(held), noted);
+        self.ends.insert(held.grant, noted, held.tenure.is_some());
         self.tenures += usize::from(held.tenure.is_some());
         self.fingerprint.add(key, held);
         Some(result)
@@ -91,7 +90,9 @@ impl Grants {
 
     /// Removes the claim of every grant.
     pub(super) fn forget_claims(&mut self) {
-        for ((_, token), key) in self.ends.clone() {
+        let all = self.with_prefix("");
+        let all = Vec::from_iter(all.map(|(key, held)| (key.clone(), held.grant.token)));
+        for (key, token) in all {
             let is_named = |held: &Held| held.grant.token == token;
             self.change(&key, is_named, |held| {
                 if held.claim().is_some() {
@@ -103,8 +104,4 @@ impl Grants {
             });
         }
     }
-}
-
-fn end_of(held: &Held) -> (Stamp, Token) {
-    (held.grant.deadline, held.grant.token)
 }

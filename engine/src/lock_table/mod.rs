@@ -178,7 +178,7 @@ impl LockTable {
 
     /// When the next lock ends by itself, if any is held; [`Stamp::NEVER`] if none has an end.
     pub fn next_deadline(&self) -> Option<Stamp> {
-        self.grants.first_to_end().map(|(deadline, ..)| deadline)
+        self.grants.first_to_end().map(|(grant, _)| grant.deadline)
     }
 
     /// Every lock that is held, in order of token.
@@ -246,7 +246,7 @@ impl LockTable {
     /// Ends every lock whose deadline cluster time has reached, in order of (deadline, token).
     fn end_due(&mut self) -> Vec<Lock> {
         let mut ended = Vec::new();
-        while let Some((deadline, token, key)) = self.grants.first_to_end()
+        while let Some((Grant { token, deadline }, key)) = self.grants.first_to_end()
             && deadline <= self.now
         {
             let key = key.clone();

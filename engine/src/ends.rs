@@ -1,0 +1,80 @@
+//! The keys of grants, in the order in which the grants end.
+//!
+//! Sticky grants are many and stay for days, while ordinary ones come and go. They have a tree
+//! each, so the former do not lengthen the search for the latter.
+
+use std::collections::BTreeMap;
+use std::ops::Bound;
+
+use wire::{Key, Token};
+
+use crate::lock_table::{Grant, Stamp};
+
+/// See the module's documentation.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Ends {
+    /// The ordinary grants, and those with a tenure.
+    trees: [BTreeMap<(Stamp, Token), Key>; 2],
+}
+
+impl Ends {
+    pub(crate) fn len(&self) -> usize {
+        self.trees.iter().map(BTreeMap::len).sum()
+    }
+
+    /// Adds a grant. `has_tenure` affects only the speed.
+    pub(crate) fn insert(&mut self, grant: Grant, key: Key, has_tenure: bool) {
+        self.trees[usize::from(has_tenure)].insert((grant.deadline, grant.token), key);
+    }
+
+    pub(crate) fn remove(&mut self, grant: Grant) -> Option<Key> {
+        let end = (grant.deadline, grant.token);
+        self.trees.iter_mut().find_map(|tree| tree.remove(&end))
+    }
+
+    /// Returns the grant with the first deadline, and among those the smallest token.
+    pub(crate) fn first(&self) -> Option<(Grant, &Key)> {
+        let firsts = self.trees.iter().filter_map(BTreeMap::first_key_value);
+        let (&(deadline, token), key) = firsts.min_by_key(|(end, _)| *end)?;
+        Some((Grant { token, deadline }, key))
+    }
+
+    /// Returns the first deadline that is later than `stamp`.
+    pub(crate) fn first_after(&self, stamp: Stamp) -> Option<Stamp> {
+        let last = (stamp, Token::new(u64::MAX));
+        let later = (Bound::Excluded(last), Bound::Unbounded);
+        let trees = self.trees.iter();
+        let firsts = trees.filter_map(|tree| tree.range(later).next());
+        firsts.map(|((deadline, _), _)| *deadline).min()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    #[test]
+    fn both_trees_together_act_like_one() {
+        let key: Key = "a".parse().unwrap();
+        let mut random = fastrand::Rng::with_seed(1);
+        let (mut ends, mut expected) = (Ends::default(), BTreeSet::new());
+        for _ in 0..2_000 {
+            let (deadline, token) = (Stamp(random.u64(..4)), Token::new(random.u64(1..3)));
+            let grant = Grant { token, deadline };
+            let was_there = expected.remove(&(deadline, token));
+            assert_eq!(ends.remove(grant).is_some(), was_there);
+            if random.bool() {
+                ends.insert(grant, key.clone(), random.bool());
+                expected.insert((deadline, token));
+            }
+            let first = ends.first().map(|(grant, _)| (grant.deadline, grant.token));
+            assert_eq!(first.as_ref(), expected.first());
+            assert_eq!(ends.len(), expected.len());
+            let mut deadlines = expected.iter().map(|(deadline, _)| *deadline);
+            let later = deadlines.find(|end| *end > deadline);
+            assert_eq!(ends.first_after(deadline), later);
+        }
+    }
+}
