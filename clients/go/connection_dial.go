@@ -94,7 +94,8 @@ func (c *connections) keepConnected(node *connector) {
 	}
 }
 
-// rest pauses before the next dial. It does so in steps, so a lease never runs out during a long pause.
+// rest pauses before the next dial. It does so in steps, so a lease never runs out during a long pause. A client
+// that is well connected does not hurry, because thousands of holders would flood a node that is down.
 func (c *connections) rest(node *connector, failures int, share float64) {
 	started, step := time.Now(), time.Duration(float64(pauseInUseMax)*(0.5+0.5*share))
 	for left := pause(failures, share); left > 0; left -= step {
@@ -102,9 +103,9 @@ func (c *connections) rest(node *connector, failures int, share float64) {
 			return
 		}
 		c.mu.Lock()
-		isInUse := c.uses > 0 || c.usedAt.After(started)
+		isUrgent := (c.uses > 0 || c.usedAt.After(started)) && !c.routes.isWellConnected()
 		c.mu.Unlock()
-		if isInUse {
+		if isUrgent {
 			return
 		}
 	}

@@ -73,6 +73,18 @@ func (r *routes) isConnected() bool {
 	return false
 }
 
+// isWellConnected reports whether the leader and most of the configured nodes are connected. One of those is in the
+// quorum of any new leader, and will announce it.
+func (r *routes) isWellConnected() bool {
+	connected := 0
+	for i := range r.nodes[:r.configured] {
+		if r.nodes[i].session != nil {
+			connected++
+		}
+	}
+	return r.leaderSession() != nil && connected > r.configured/2
+}
+
 func (r *routes) find(address string) int {
 	for i := range r.nodes {
 		if address != "" && r.nodes[i].address == address {

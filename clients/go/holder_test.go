@@ -161,6 +161,25 @@ func TestAHolderDialsWithoutLongPauses(t *testing.T) {
 	eventually(t, "it dials often", func() bool { return atomic.LoadInt32(&dials) > 45 })
 }
 
+func TestAHolderHurriesToADeadNodeOnlyWithoutTheLeaderOrAMajority(t *testing.T) {
+	t.Parallel()
+	for _, lost := range []int{0, 1} {
+		r, _ := connectedRoutes("a", "b", "c")
+		r.leaderAnnounced(1, "a", begin)
+		r.disconnected(2, false, begin)
+		c := &connections{routes: r, running: context.Background(), uses: 1}
+		started := time.Now()
+		c.rest(&connector{}, 4, 0)
+		if rested := time.Since(started); rested < pause(4, 0) {
+			t.Errorf("it hurried after %v", rested)
+		}
+		c.routes.disconnected(lost, false, begin)
+		if c.routes.isWellConnected() {
+			t.Errorf("it is well connected without node %d", lost)
+		}
+	}
+}
+
 // guarded is a script that accepts one auth token, which the test can change.
 func guarded(t *testing.T, token *atomic.Value) *script {
 	node := &script{t: t, requests: make(chan received, 1000)}

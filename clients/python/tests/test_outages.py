@@ -13,6 +13,7 @@ from ticketing._connection import connections, session
 
 from .server import CERTIFICATE, Server, until
 from .test_renewal import clock_at
+from .test_routes import connected
 from .test_runtime import in_thread
 
 
@@ -96,6 +97,22 @@ class Dials(unittest.IsolatedAsyncioTestCase):
                 await until(lambda: pauses[-1] > 0.2)
                 server.auth_token = None
                 await client.acquire("b", wait=60, retry=True)
+
+    async def test_a_holder_hurries_to_a_dead_node_only_without_the_leader_or_a_majority(self):
+        for lost in (0, 1):
+            steps = []
+            held = connections.Connections(mock.Mock(addresses=[]), mock.Mock(), is_in_demand=lambda: True)
+            routes = held._routes = connected()
+            routes.leader_announced(1, "a", 0.0)
+            routes.disconnected(2, False, 0.0)
+            connector = mock.Mock(dial_now=asyncio.Event(), rest=mock.AsyncMock(side_effect=steps.append))
+            await held._rest(connector, 3.0)
+            self.assertAlmostEqual(sum(steps), 3.0)
+            self.assertLessEqual(max(steps), 0.2)
+            steps.clear()
+            routes.disconnected(lost, False, 0.0)
+            await held._rest(connector, 3.0)
+            self.assertLessEqual(sum(steps), 0.2)
 
 
 class Rotation(unittest.IsolatedAsyncioTestCase):

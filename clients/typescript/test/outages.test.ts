@@ -176,11 +176,10 @@ test("a watch reports lost and regained contact", async () => {
   assert.deepEqual([contact, cluster.warnings.length], [[false, true, false], 2]);
 });
 
-test("a holder pauses briefly between dials, and a call ends the long pause of an idle client", async () => {
-  const { dispatcher, time } = new Cluster(1);
-  let isInDemand = true;
+/** Starts a connector whose dials all fail. Returns it with their times, and a function that lets time pass. */
+function dialInVain({ dispatcher, time }: Cluster, index: number, isInDemand: () => boolean) {
   const options = { authToken: "", tls: undefined };
-  const connector = new Connector(dispatcher, 0, options, time, QUIET.logger, () => isInDemand);
+  const connector = new Connector(dispatcher, index, options, time, QUIET.logger, isInDemand);
   const dials: number[] = [];
   const dial = async () => {
     dials.push(time.now());
@@ -191,6 +190,28 @@ test("a holder pauses briefly between dials, and a call ends the long pause of a
   const pass = async (ms: number) => {
     for (let passed = 0; passed < ms; passed += 1) await time.pass(1);
   };
+  return { connector, dials, pass };
+}
+
+test("a holder hurries to a dead node only without the leader or a majority", async () => {
+  for (const lost of [0, 1] as const) {
+    const cluster = new Cluster(3);
+    const peers = [cluster.connect(0), cluster.connect(1)] as const;
+    peers[1].say("L", [], "a:1");
+    const { connector, dials, pass } = dialInVain(cluster, 2, () => true);
+    await pass(5000);
+    const count = dials.length;
+    assert(count < 10, dials.join());
+    peers[lost].lose();
+    await pass(1050);
+    assert(dials.length >= count + 5, dials.join());
+    connector.stop();
+  }
+});
+
+test("a holder pauses briefly between dials, and a call ends the long pause of an idle client", async () => {
+  let isInDemand = true;
+  const { connector, dials, pass } = dialInVain(new Cluster(1), 0, () => isInDemand);
   await pass(5000);
   assert(dials.length > 20 && dials.every((at, index) => at - (dials[index - 1] ?? 0) <= 210), dials.join());
   isInDemand = false;

@@ -177,6 +177,10 @@ export class Dispatcher implements SessionEvents, Attempts {
     return [this.acquisitions, this.acquires, this.releases, this.queries].every(({ size }) => size === 0);
   }
 
+  isWellConnected(): boolean {
+    return this.routes.isWellConnected();
+  }
+
   /**
    * Ends the acquires, finishes the releases and withdrawals, and closes the connections. Returns a
    * promise of the end of that.

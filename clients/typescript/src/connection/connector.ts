@@ -5,6 +5,7 @@
  * keep it busy. So there is a random pause before each new dial, which grows with each dial that
  * fails. News that the node there leads ends a pause, as the node can serve now. The pause stays
  * short while the client holds a lock or has a call pending, so that no lease expires during it.
+ * A client that is well connected does not hurry: thousands of holders would flood a node that is down.
  */
 
 import { type Connection, Dial, type DialOptions } from "./dial.js";
@@ -138,12 +139,19 @@ export class Connector {
         this.pause = undefined;
         resolve();
       };
-      const firstMs = Math.min(ms, PAUSE_IN_DEMAND_MS_MAX * (0.5 + 0.5 * Math.random()));
-      const continueIfIdle = () => {
-        if (ms === firstMs || this.isInDemand()) end();
-        else this.pause = { timer: this.time.after(ms - firstMs, end), end, isIdle: true };
+      const stepMs = PAUSE_IN_DEMAND_MS_MAX * (0.5 + 0.5 * Math.random());
+      let leftMs = ms;
+      const step = () => {
+        this.pause = { timer: this.time.after(Math.min(leftMs, stepMs), afterStep), end, isIdle: false };
       };
-      this.pause = { timer: this.time.after(firstMs, continueIfIdle), end, isIdle: false };
+      const afterStep = () => {
+        leftMs -= stepMs;
+        if (leftMs <= 0) end();
+        else if (this.dispatcher.isWellConnected()) step();
+        else if (this.isInDemand()) end();
+        else this.pause = { timer: this.time.after(leftMs, end), end, isIdle: true };
+      };
+      step();
     });
   }
 }

@@ -130,6 +130,15 @@ export class Routes<S> {
     return index === undefined ? undefined : this.node(index).connected?.session;
   }
 
+  /**
+   * Returns whether the leader and most of the configured nodes are connected. One of those is in the
+   * quorum of any new leader, and will announce it.
+   */
+  isWellConnected(): boolean {
+    const connected = this.nodes.slice(0, this.configured).filter((node) => node.connected).length;
+    return this.leader !== undefined && this.leaderSession() !== undefined && connected > this.configured / 2;
+  }
+
   announcesItself(index: number): boolean {
     const announced = this.node(index).connected?.announced;
     return typeof announced === "object" && announced.leader === index;

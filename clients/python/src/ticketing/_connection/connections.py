@@ -259,16 +259,26 @@ class Connections:
             longest = min(PAUSE_MAX, PAUSE_FIRST * 2 ** min(max(0, failures - 1), 16))
             pause = random.uniform(longest / 2 if failures else 0.0, longest)
             failures += 1
-            # A call ends only the second part, so that many calls do not cause as many dials.
-            first_part = min(pause, random.uniform(PAUSE_IN_DEMAND_MAX / 2, PAUSE_IN_DEMAND_MAX))
-            await connector.rest(first_part)
-            if pause > first_part and not self._is_in_demand():
-                self._resting.add(connector)
-                await connector.rest(pause - first_part)
-                self._resting.discard(connector)
+            await self._rest(connector, pause)
             if isinstance(connector.failure, (AuthRefused, TlsError)):
                 self._reread()
             connector.dial_now.clear()
+
+    async def _rest(self, connector: _Connector, left: float) -> None:
+        """Pauses before a dial. A call does not end the first step, so that many calls do not cause as many dials.
+        A client that is well connected does not hurry, because thousands of holders would flood a node that is down."""
+        step = random.uniform(PAUSE_IN_DEMAND_MAX / 2, PAUSE_IN_DEMAND_MAX)
+        while True:
+            await connector.rest(min(left, step))
+            left -= step
+            if left <= 0 or connector.dial_now.is_set() or self._is_closed:
+                return
+            if not self._routes.is_well_connected():
+                break
+        if not self._is_in_demand():
+            self._resting.add(connector)
+            await connector.rest(left)
+            self._resting.discard(connector)
 
     async def _dial(self, index: int) -> Session:
         """Connects and authenticates. If that fails, the session has ended."""

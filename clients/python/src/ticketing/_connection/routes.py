@@ -94,6 +94,12 @@ class Routes(Generic[Session]):
     def is_connected(self) -> bool:
         return any(node.session is not None for node in self._nodes)
 
+    def is_well_connected(self) -> bool:
+        """Returns whether the leader and most of the configured nodes are connected. One of those is in the quorum of
+        any new leader, and will announce it."""
+        connected = sum(node.session is not None for node in self._nodes[: self._configured])
+        return self._leader is not None and self.leader() is not None and connected > self._configured // 2
+
     def leader(self) -> Session | None:
         """Returns the connection to the node that counts as the leader, if there is one."""
         index = self._served if self._leader is None else self._leader

@@ -132,7 +132,7 @@ final class Connector implements Runnable {
         try {
             for (long left = pauseMs(failures, random); left > 0; left -= step) {
                 if (dialNow.tryAcquire(Math.min(left, step), TimeUnit.MILLISECONDS)) break;
-                if (dispatcher.isInUse(started)) break;
+                if (dispatcher.isDialUrgent(started)) break;
             }
         } catch (InterruptedException impossible) {
             throw new IllegalStateException("this thread is never interrupted", impossible);

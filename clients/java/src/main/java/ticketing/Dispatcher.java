@@ -244,8 +244,12 @@ final class Dispatcher implements Backend, Session.Events {
         tickets += change;
     }
 
-    /** Returns whether a ticket is held, a call is pending, or one was made after this time. */
-    synchronized boolean isInUse(long since) {
+    /**
+     * Returns whether a dial is urgent: a ticket is held, a call is pending, or one was made after this time. It is
+     * not while the client is well connected, because thousands of holders would flood a node that is down.
+     */
+    synchronized boolean isDialUrgent(long since) {
+        if (routes.isWellConnected()) return false;
         return tickets > 0 || !acquires.isEmpty() || !queries.isEmpty() || submittedAt > since;
     }
 

@@ -150,6 +150,15 @@ final class Routes<S> {
         return other != NONE && other != index && (other < configured || index >= configured);
     }
 
+    /**
+     * Returns whether the leader and most of the configured nodes are connected. One of those is in the quorum of
+     * any new leader, and will announce it.
+     */
+    boolean isWellConnected() {
+        long connected = nodes.stream().limit(configured).filter(Node::isConnected).count();
+        return leader != NONE && nodes.get(leader).isConnected() && connected > configured / 2;
+    }
+
     /** Returns the open connections. */
     List<S> sessions() {
         return nodes.stream().filter(Node::isConnected).map(node -> node.session).toList();

@@ -38,6 +38,18 @@ public class DispatcherTest {
         }
     }
 
+    public void testAHolderHurriesToADeadNodeOnlyWithoutTheLeaderOrAMajority() {
+        for (int lost = 0; lost < 2; lost++) {
+            Cluster cluster = new Cluster(3);
+            List<Peer> peers = List.of(cluster.connect(0), cluster.connect(1));
+            peers.get(1).say('L', "a:1");
+            cluster.dispatcher.countTickets(1);
+            Check.equal(cluster.dispatcher.isDialUrgent(cluster.time.now()), false);
+            peers.get(lost).lose();
+            Check.equal(cluster.dispatcher.isDialUrgent(cluster.time.now()), true);
+        }
+    }
+
     public void testALateConnectionDoesNotStartTheWaitAnew() {
         Cluster cluster = new Cluster(1);
         cluster.ask("k", 5);
