@@ -5,7 +5,6 @@
 //! applied any more, or one follower would get none. [`panicked`] tells the owner of the thread,
 //! which stops the node.
 
-use std::cell::RefCell;
 use std::thread;
 use std::time::Duration;
 
@@ -14,28 +13,13 @@ use openraft::{AsyncRuntime, OptionalSend};
 use tokio::sync::watch;
 
 thread_local! {
-    /// True once a task of openraft has panicked on this thread. A node has threads of its own.
-    static PANICKED: RefCell<watch::Sender<bool>> = RefCell::default();
-}
-
-/// The flag for panics of one thread, which another thread of the same node can share.
-pub(crate) struct PanicFlag(watch::Sender<bool>);
-
-impl PanicFlag {
-    /// Returns the flag of the calling thread.
-    pub(crate) fn of_this_thread() -> Self {
-        Self(PANICKED.with_borrow(Clone::clone))
-    }
-
-    /// Makes this the flag of the calling thread.
-    pub(crate) fn adopt_thread(&self) {
-        PANICKED.set(self.0.clone());
-    }
+    /// True once a task of openraft has panicked on this thread. A node has a thread of its own.
+    static PANICKED: watch::Sender<bool> = watch::Sender::new(false);
 }
 
 /// Waits until a task of openraft has panicked on this thread.
 pub(crate) async fn panicked() {
-    let mut panicked = PANICKED.with_borrow(watch::Sender::subscribe);
+    let mut panicked = PANICKED.with(watch::Sender::subscribe);
     // An error means that the thread ends, and with it the caller.
     let _ = panicked.wait_for(|panicked| *panicked).await;
 }
@@ -51,7 +35,7 @@ impl Drop for PanicGuard {
     fn drop(&mut self) {
         if thread::panicking() {
             // An error means that the thread is ending.
-            let _ = PANICKED.try_with(|panicked| panicked.borrow().send_replace(true));
+            let _ = PANICKED.try_with(|panicked| panicked.send_replace(true));
         }
     }
 }

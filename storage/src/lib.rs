@@ -108,4 +108,4 @@ pub use migration::{Conversion, migrate};
 pub use scrub::StoredPart;
 pub use snapshots::{SnapshotStore, StoredSnapshot};
 pub use store::{Options, SEGMENT_BYTES, Storage};
-pub use wal::{DiskReserve, InlineWriter, LogMetrics, RecentSyncs, SPARE_SEGMENTS};
+pub use wal::{DiskReserve, LogMetrics, RecentSyncs, SPARE_SEGMENTS};

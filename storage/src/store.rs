@@ -30,9 +30,7 @@ use crate::metadata::{self, Metadata};
 use crate::raft_formats::LogTypes;
 use crate::scrub::StoredPart;
 use crate::snapshots::SnapshotStore;
-use crate::wal::{
-    DiskReserve, InlineWriter, LogMetrics, SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN, SPARE_SEGMENTS,
-};
+use crate::wal::{DiskReserve, LogMetrics, SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN, SPARE_SEGMENTS};
 use crate::{disk_blocks, format, set_aside};
 
 /// Default size of a segment.
@@ -163,11 +161,6 @@ impl Storage {
     /// this: it has no such threads.
     pub fn step(&self) {
         self.directory.step();
-    }
-
-    /// Lets one caller write the log on its own thread while the disk is fast.
-    pub fn inline_writer(&self) -> InlineWriter {
-        self.directory.wal.inline_writer()
     }
 
     /// Returns this node's id: random, drawn at the first start, and durable before `open`

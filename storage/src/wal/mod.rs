@@ -20,7 +20,6 @@
 //! | [`loaded_segment`], [`unused_files`], [`recovery`] | opens a log: torn or damaged? |
 //! | [`layout_1`] | reads the log of the first release, for its migration |
 //! | [`blocks`], [`queue`], [`recent_syncs`], [`writer`] | writes and syncs batches |
-//! | [`threads`] | which thread does that |
 
 mod blocks;
 mod disk_reserve;
@@ -37,7 +36,6 @@ mod segment;
 mod segment_pool;
 #[cfg(test)]
 mod simulation;
-mod threads;
 mod unused_files;
 mod watermark;
 mod writer;
@@ -58,7 +56,6 @@ use loaded_segment::{Beginning, LoadedSegment};
 use queue::WriteQueue;
 use segment::Segment;
 use segment_pool::SegmentPool;
-use threads::SharedWriter;
 use writer::{LiveSegments, Writer};
 
 pub use disk_reserve::{DiskReserve, SPARE_SEGMENTS};
@@ -68,7 +65,6 @@ pub use recent_syncs::RecentSyncs;
 pub(crate) use record::{NumberedVote, Op, SMALL_BYTES_MAX};
 pub(crate) use recovery::{create, is_used};
 pub(crate) use segment::{SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN};
-pub use threads::InlineWriter;
 pub(crate) use watermark::WatermarkFile;
 pub use writer::LogMetrics;
 
@@ -85,7 +81,8 @@ pub(crate) struct Wal {
     recovered: WalState,
     /// `None` in a simulation.
     thread: Option<JoinHandle<()>>,
-    writer: SharedWriter,
+    /// The writer of a simulation, until a write fails.
+    writer: Mutex<Option<Writer>>,
 }
 
 impl std::fmt::Debug for Wal {
@@ -156,13 +153,12 @@ impl Wal {
         if log.is_unpadded {
             writer.leave_unpadded_block()?;
         }
-        let writer = SharedWriter::new(writer);
-        let thread = if machine::is_simulated() {
-            None
+        let (thread, writer) = if machine::is_simulated() {
+            (None, Some(writer))
         } else {
-            let writer = writer.clone();
             let thread = std::thread::Builder::new().name("wal".to_owned());
-            Some(thread.spawn(move || writer.run()).map_err(threads_failed)?)
+            let thread = thread.spawn(move || writer.run());
+            (Some(thread.map_err(threads_failed)?), None)
         };
         Ok(Wal {
             store_id,
@@ -175,20 +171,14 @@ impl Wal {
             reserve,
             recovered,
             thread,
-            writer,
+            writer: Mutex::new(writer),
         })
     }
 
     /// Writes what is in the queue, in a simulation.
     pub(crate) fn step(&self) {
-        if self.thread.is_none() {
-            self.writer.step();
-        }
-    }
-
-    /// Returns the handle for the one caller that writes on its own thread.
-    pub(crate) fn inline_writer(&self) -> InlineWriter {
-        self.writer.inline()
+        let mut writer = self.writer.lock().unwrap_or_else(PoisonError::into_inner);
+        writer.take_if(|writer| !writer.step());
     }
 
     /// Returns the path of the log's directory, for messages.

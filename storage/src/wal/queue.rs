@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 use std::io;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::Notify;
@@ -60,10 +60,6 @@ pub(crate) struct WriteQueue {
     pending: Mutex<Pending>,
     /// Wakes the log's thread.
     filled: Condvar,
-    /// Wakes the inline writer.
-    filled_inline: Notify,
-    /// The last batch was written quickly.
-    is_fast: AtomicBool,
     drained: Notify,
     failure: Failure,
     reserve: Arc<DiskReserve>,
@@ -80,7 +76,6 @@ struct Pending {
     /// The newest committed log id, if it is not in the log yet. It does not wake the IO thread:
     /// see [`WriteQueue::set_committed`].
     committed: Option<Vec<u8>>,
-    has_inline_writer: bool,
     closed: bool,
 }
 
@@ -89,8 +84,6 @@ impl WriteQueue {
         WriteQueue {
             pending: Mutex::default(),
             filled: Condvar::new(),
-            filled_inline: Notify::new(),
-            is_fast: AtomicBool::new(false),
             drained: Notify::new(),
             failure,
             reserve,
@@ -114,29 +107,10 @@ impl WriteQueue {
         pending.submitted += request.ops.len() as u64;
         pending.requests.push_back(request);
         let submitted = pending.submitted;
-        let is_inline = pending.has_inline_writer && self.is_fast.load(Ordering::Relaxed);
         // Else the IO thread would wake up only to wait for the lock.
         drop(pending);
-        match is_inline {
-            true => self.filled_inline.notify_one(),
-            false => self.wake_log_thread(),
-        }
-        Ok(submitted)
-    }
-
-    /// Notes whether a caller offers to write on its own thread.
-    pub(crate) fn set_has_inline_writer(&self, has_one: bool) {
-        self.lock().has_inline_writer = has_one;
-    }
-
-    /// Notes whether the last batch was written quickly enough for the inline writer.
-    pub(crate) fn set_is_fast(&self, is_fast: bool) {
-        self.is_fast.store(is_fast, Ordering::Relaxed);
-    }
-
-    /// Has the log's thread look at the queue.
-    pub(crate) fn wake_log_thread(&self) {
         self.filled.notify_one();
+        Ok(submitted)
     }
 
     /// Blocks until there are requests, and returns true, or until the queue is closed and empty.
@@ -145,11 +119,6 @@ impl WriteQueue {
         let waited = self.filled.wait_while(self.lock(), is_idle);
         let pending = waited.unwrap_or_else(PoisonError::into_inner);
         !pending.requests.is_empty()
-    }
-
-    /// Waits until a request was left to the inline writer.
-    pub(crate) async fn wait_for_inline_requests(&self) {
-        self.filled_inline.notified().await;
     }
 
     /// Leaves the newest committed log id to be written with the next batch. Losing it loses

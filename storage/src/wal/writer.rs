@@ -8,7 +8,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use support::format_version::WrittenVersion;
 use support::metrics::{Counter, DurationHistogram};
@@ -24,10 +24,6 @@ use super::segment_pool::SegmentPool;
 use super::watermark::WatermarkFile;
 use crate::disk::Directory;
 use crate::error::Error;
-
-/// After a batch that took longer, the log's own thread writes the next one. With such a disk the
-/// caller gains more from working during the sync than from saving two wake-ups.
-const FAST_BATCH_MAX: Duration = Duration::from_millis(1);
 
 /// Metrics of an open log.
 #[derive(Debug, Default)]
@@ -77,16 +73,34 @@ pub(crate) struct Writer {
 }
 
 impl Writer {
+    /// Runs the log's thread until the queue is closed and empty, or a write fails.
+    pub(crate) fn run(mut self) {
+        // Even after a panic no caller may wait for ever, or believe that the store still works.
+        let _fail_on_panic = FailOnPanic(Arc::clone(&self.queue));
+        self.pool.prepare(self.segment.number + 1);
+        loop {
+            let is_last = !self.queue.wait_for_requests();
+            if !self.write_batch() || is_last {
+                return;
+            }
+        }
+    }
+
+    /// Stands for a turn of the log's threads in a simulation. Returns false if a write failed.
+    pub(crate) fn step(&mut self) -> bool {
+        self.pool.step();
+        !self.queue.has_requests() || self.write_batch()
+    }
+
     /// Writes the next batch, if there is one. Returns false if it could not be written. No further
     /// one may be then.
-    pub(crate) fn write_batch(&mut self) -> bool {
+    fn write_batch(&mut self) -> bool {
         let Some((batch, committed)) = self.queue.next_batch() else {
             return true;
         };
         let begun = Instant::now();
         let written = self.write(&batch, committed);
         self.metrics.appends.observe(begun.elapsed());
-        self.queue.set_is_fast(begun.elapsed() <= FAST_BATCH_MAX);
         match &written {
             Ok(()) => self.queue.complete(batch),
             Err(error) => self.queue.fail(batch, &error.to_string()),
@@ -291,5 +305,17 @@ impl Writer {
     fn failed(&self, action: &'static str, error: io::Error) -> Error {
         let name = segment::name(self.segment.number);
         Error::io(action, &self.directory.path(&name), error)
+    }
+}
+
+/// Refuses everything in the queue if the thread panics.
+struct FailOnPanic(Arc<WriteQueue>);
+
+impl Drop for FailOnPanic {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            self.0
+                .fail(Vec::new(), "the thread that writes the log panicked");
+        }
     }
 }

@@ -1,21 +1,16 @@
 //! The thread that a node runs on.
 
 use std::pin::pin;
-use std::sync::Arc;
 use std::thread;
 
 use engine::feed::Feed;
-use storage::InlineWriter;
 use support::machine;
-use tokio::runtime::{Builder, Runtime};
+use tokio::runtime::Builder;
 use tokio::sync::{mpsc, oneshot, watch};
-use tokio::task::JoinHandle;
 
 use super::assembly::{Assembled, Handles, assemble};
-use super::standby::{Threads, Work};
 use crate::node::config::Config;
 use crate::node::error::Error;
-use crate::runtime::PanicFlag;
 
 /// The thread of a node. Dropping this stops the node at once, as if its process were killed.
 pub(crate) struct NodeThread {
@@ -44,9 +39,25 @@ impl NodeThread {
                 stopped_sender.send_replace(true);
             });
         } else {
+            let run_on_thread = move || {
+                let runtime = match Builder::new_current_thread().enable_all().build() {
+                    Ok(runtime) => runtime,
+                    Err(error) => {
+                        let _ = ready.send(Err(Error::System(format!("no runtime: {error}"))));
+                        return;
+                    }
+                };
+                // After a panic, which the hook has reported, the node ends in the same way.
+                let _ = runtime.block_on(runtime.spawn(run(config, origin, stopping, ready)));
+                // Drops every task, and with them sockets and storage. A name that is still being
+                // resolved is not waited for, nor is a write: it keeps the data directory until it
+                // is done.
+                runtime.shutdown_background();
+                stopped_sender.send_replace(true);
+            };
             thread::Builder::new()
                 .name("raft".into())
-                .spawn(move || run_on_thread(config, origin, stopping, ready, stopped_sender))
+                .spawn(run_on_thread)
                 .map_err(|error| Error::System(format!("no thread: {error}")))?;
         }
         let (handles, feed) = started
@@ -60,66 +71,6 @@ impl NodeThread {
         self.stop.send_replace(true);
         // An error means that the thread is gone, and that is what is waited for.
         let _ = self.stopped.clone().wait_for(|stopped| *stopped).await;
-    }
-}
-
-/// A node's runtime, with the task that lasts as long as the node.
-struct NodeRuntime {
-    runtime: Runtime,
-    node: JoinHandle<()>,
-    log: Arc<InlineWriter>,
-    panic_flag: PanicFlag,
-    stopped: watch::Sender<bool>,
-}
-
-impl Work for NodeRuntime {
-    fn adopt_thread(&self) {
-        self.panic_flag.adopt_thread();
-    }
-
-    /// tokio polls this future only when no task is ready, or after 61 of them. So a leader sends a
-    /// batch to its followers before it writes it.
-    fn run_until_write(&mut self) -> bool {
-        self.runtime.block_on(async {
-            tokio::select! {
-                biased;
-                _ = &mut self.node => false,
-                () = self.log.wanted() => true,
-            }
-        })
-    }
-
-    fn finish(self) {
-        // Drops every task, and with them sockets and storage. A name that is still being resolved
-        // is not waited for, nor is a write: it keeps the data directory until it is done.
-        self.runtime.shutdown_background();
-        self.stopped.send_replace(true);
-    }
-}
-
-fn run_on_thread(
-    config: Config,
-    origin: u64,
-    stopping: watch::Receiver<bool>,
-    ready: oneshot::Sender<Started>,
-    stopped: watch::Sender<bool>,
-) {
-    let log = Arc::new(config.storage.inline_writer());
-    let writer = Arc::clone(&log);
-    let runtime = Builder::new_current_thread().enable_all().build();
-    let started = runtime.and_then(|runtime| {
-        let threads = Threads::start(move || writer.write())?;
-        Ok((runtime, threads))
-    });
-    match started {
-        Ok((runtime, threads)) => threads.take_turns(Some(NodeRuntime {
-            node: runtime.spawn(run(config, origin, stopping, ready)),
-            runtime,
-            log,
-            panic_flag: PanicFlag::of_this_thread(),
-            stopped,
-        })),
-        Err(error) => drop(ready.send(Err(Error::System(format!("no runtime: {error}"))))),
     }
 }
 
