@@ -9,12 +9,12 @@ from collections.abc import Sequence
 
 from .ticketing import Cluster
 
-BLOCKS = 8
+BLOCKS = 16
 PAIRS = 6
 OPERATIONS = 8000
 
 # The 97.5th percentile of Student's t with BLOCKS - 1 degrees of freedom.
-T_VALUE = 2.365
+T_VALUE = 2.131
 
 
 def relative_rate(tested: Cluster, reference: Cluster, *flags: str) -> float:
