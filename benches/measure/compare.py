@@ -9,7 +9,7 @@ from .others import Etcd, Redis, ZooKeeper
 from .processes import figures, program
 from .ticketing import HttpCluster, Single
 
-ROUNDS = 3
+ROUNDS = 7
 
 # Runs before the first round. Java compiles its code during them.
 WARM_UPS = {ZooKeeper: 30}
