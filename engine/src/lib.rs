@@ -161,7 +161,6 @@
 pub mod applier;
 pub mod consensus;
 pub mod coordinator;
-mod ends;
 pub mod feed;
 mod few;
 pub mod history;

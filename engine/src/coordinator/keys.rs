@@ -18,10 +18,9 @@ use wire::{Key, Token};
 
 use super::admission::Gate;
 use super::waiters::{Place, Waiter, WaiterId, Waiters};
-use crate::ends::Ends;
 use crate::few::Few;
 use crate::identity::{DEFAULT_NAME, Requester};
-use crate::lock_table::{Applicant, Grant, Lock, Stamp, Sticky, Tenure, fits};
+use crate::lock_table::{Applicant, Ends, Grant, Lock, Stamp, Sticky, Tenure, fits};
 
 /// A map with fewer places than this is never shrunk, in keys.
 const KEYS_KEPT: usize = 1024;

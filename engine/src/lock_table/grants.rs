@@ -6,9 +6,9 @@ use std::sync::Arc;
 use wire::Key;
 
 use super::command::{Grant, Held};
+use super::ends::Ends;
 use super::fingerprint::Fingerprint;
 use super::key_table::KeyTable;
-use crate::ends::Ends;
 
 /// See the module's documentation.
 #[derive(Clone, Debug, Default)]

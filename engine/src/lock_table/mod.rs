@@ -40,6 +40,7 @@
 mod applicant;
 mod command;
 mod endings;
+mod ends;
 mod fingerprint;
 mod grants;
 mod key_table;
@@ -67,6 +68,7 @@ pub use tenure::{Refusal, RunCommand, StickCommand, Sticky, Tenure};
 
 use command::Held;
 use endings::Endings;
+pub(crate) use ends::Ends;
 use grants::Grants;
 
 /// The last stamp to which cluster time moves: the longest lease still fits behind it.

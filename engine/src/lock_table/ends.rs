@@ -8,7 +8,7 @@ use std::ops::Bound;
 
 use wire::{Key, Token};
 
-use crate::lock_table::{Grant, Stamp};
+use super::command::{Grant, Stamp};
 
 /// See the module's documentation.
 #[derive(Clone, Debug, Default)]
