@@ -90,9 +90,11 @@ fn a_server_says_at_its_start_what_it_is() {
     let server = Server::single(&["--max-waiters", "12", "--auth-token", "the secret one"]);
     let log = server.log();
     let first = log.lines().next().expect("a line");
+    // Only an optimised binary knows its commit, and the test may be of another build.
+    let (_, version, _) = said(&run(&["--version"], &[]));
     let parts = [
         "starting",
-        ticketing::VERSION,
+        version.strip_prefix("ticketing ").expect("the name"),
         "mode=\"single\"",
         &format!("clients={}", server.address),
         &format!("admin={}", server.admin),

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use super::eventually;
+use super::{PATIENCE, eventually};
 
 /// Lines of a log that are shown when a test fails.
 const LAST_LINES: usize = 80;
@@ -185,9 +185,26 @@ impl Process {
         Pid::from_child(&self.child)
     }
 
-    /// Sends a signal.
+    /// Sends a signal. After SIGSTOP it waits for all threads, because one of them takes the signal
+    /// and stops the others. Until that one gets the CPU, a follower still acknowledges entries.
     pub(crate) fn signal(&self, signal: Signal) {
         kill_process(self.id(), signal).expect("the process is there");
+        if signal == Signal::STOP {
+            eventually("all threads stop", PATIENCE, || {
+                self.is_stopped().then_some(())
+            });
+        }
+    }
+
+    fn is_stopped(&self) -> bool {
+        let threads = fs::read_dir(format!("/proc/{}/task", self.pid()));
+        let threads = threads.into_iter().flatten().flatten();
+        // A thread may end meanwhile.
+        let mut stats = threads.flat_map(|thread| fs::read_to_string(thread.path().join("stat")));
+        stats.all(|stat| {
+            let (_, state) = stat.rsplit_once(") ").expect("it follows the name");
+            state.starts_with(['T', 't', 'Z'])
+        })
     }
 
     /// SIGKILL, and waits until it is gone.
