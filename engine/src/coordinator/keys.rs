@@ -287,19 +287,24 @@ impl Keys {
         self.enter(key, held.limit()).grants.push(held);
     }
 
-    /// Returns the grant of `key` with this token. Change its deadline only by
-    /// [`renew`](Self::renew).
+    /// Returns the grant of `key` with this token. Change its deadline or its tenure only by
+    /// [`amend`](Self::amend).
     pub(super) fn grant_mut(&mut self, key: &Key, token: Token) -> Option<&mut MirroredGrant> {
         let mut grants = self.states.get_mut(key)?.grants.iter_mut();
         grants.find(|held| held.grant.token == token)
     }
 
-    /// Notes the deadline of a grant that was renewed.
-    pub(super) fn renew(&mut self, key: &Key, token: Token, deadline: Stamp) {
+    /// Changes the grant of `key` with this token, if there is one, and its place among the ends.
+    pub(super) fn amend(
+        &mut self,
+        key: &Key,
+        token: Token,
+        change: impl FnOnce(&mut MirroredGrant),
+    ) {
         if let Some(held) = self.grant_mut(key, token) {
-            held.renewed = true;
-            let (after, has_tenure) = (Grant { token, deadline }, held.tenure.is_some());
-            let before = std::mem::replace(&mut held.grant, after);
+            let before = held.grant;
+            change(held);
+            let (after, has_tenure) = (held.grant, held.tenure.is_some());
             self.ends.remove(before);
             self.ends.insert(after, key.clone(), has_tenure);
         }

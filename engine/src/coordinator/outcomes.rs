@@ -138,7 +138,9 @@ impl Serving {
                 }
             }
             (RequestKind::Renew { session, renew, .. }, Outcome::Renewed(Some(deadline))) => {
-                self.keys.renew(&key, renew.token, deadline);
+                self.keys.amend(&key, renew.token, |held| {
+                    (held.grant.deadline, held.renewed) = (deadline, true);
+                });
                 self.metrics.renewed += 1;
                 let (owner, lease_ms) = (renew.owner, milliseconds(deadline.0 - stamp.0));
                 (

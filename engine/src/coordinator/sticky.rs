@@ -271,13 +271,11 @@ impl Serving {
         let before = self.keys.grant_mut(&key, token).cloned();
         if let Some(before) = &before {
             self.remove_tenure(&key, before);
-            let held = self.keys.grant_mut(&key, token).expect("it was just found");
-            (held.applicant, held.tenure) = (lock.applicant, lock.tenure);
-            self.keys.renew(&key, token, lock.grant.deadline);
-            let held = self.keys.grant_mut(&key, token).expect("it was just found");
+            let mut held = before.clone();
+            (held.grant, held.applicant, held.tenure) = (lock.grant, lock.applicant, lock.tenure);
             // A sticky grant that expires is no sign of a holder that has died.
-            held.renewed = before.renewed && held.sticky().is_none();
-            let held = held.clone();
+            held.renewed &= held.sticky().is_none();
+            self.keys.amend(&key, token, |old| old.clone_from(&held));
             self.add_tenure(&key, &held);
             if held.applicant.label() != before.applicant.label() {
                 self.holders_changed(&key);
