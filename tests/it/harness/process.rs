@@ -200,11 +200,8 @@ impl Process {
         let threads = fs::read_dir(format!("/proc/{}/task", self.pid()));
         let threads = threads.into_iter().flatten().flatten();
         // A thread may end meanwhile.
-        let mut stats = threads.flat_map(|thread| fs::read_to_string(thread.path().join("stat")));
-        stats.all(|stat| {
-            let (_, state) = stat.rsplit_once(") ").expect("it follows the name");
-            state.starts_with(['T', 't', 'Z'])
-        })
+        let mut states = threads.filter_map(|thread| state(&thread.path()));
+        states.all(|state| matches!(state, 'T' | 't' | 'Z'))
     }
 
     /// SIGKILL, and waits until it is gone.
@@ -274,13 +271,14 @@ pub(crate) fn show(name: &str, state: &str, log: &str) {
 
 /// True while a process with this id exists and is no zombie.
 pub(crate) fn is_alive(pid: u32) -> bool {
-    match fs::read_to_string(format!("/proc/{pid}/stat")) {
-        Ok(stat) => !stat
-            .rsplit(") ")
-            .next()
-            .is_some_and(|rest| rest.starts_with('Z')),
-        Err(_) => false,
-    }
+    state(Path::new(&format!("/proc/{pid}"))).is_some_and(|state| state != 'Z')
+}
+
+/// Returns the state of the process or thread with this folder in `/proc`, if it still exists.
+fn state(folder: &Path) -> Option<char> {
+    let stat = fs::read_to_string(folder.join("stat")).ok()?;
+    let (_name, rest) = stat.rsplit_once(") ")?;
+    rest.chars().next()
 }
 
 /// The processes that `parent` started and that are still there.
