@@ -57,6 +57,9 @@ part_build() {
     run cargo test --workspace --locked --no-run
     run tests/it/next_version/build
     optional "the history of the repository" tests/it/released_version/build
+    # All versions share the target folder. If one replaces a crate of another, each run compiles for minutes.
+    again=$(cargo test --workspace --locked --no-run 2>&1)
+    ! grep Compiling <<<"$again" || { echo "the builds of other versions have replaced these crates" && false; }
 }
 
 # The README's command. The part `build` has checked the lock file.
