@@ -26,6 +26,8 @@ clean_runs! {
     full_disks: "--seed=2 --faults=all-disks-full --workload=mutex",
     // A leader that had been suspended let two nodes of three give their data up.
     suspended_leader: "--seed=105 --faults=several-damaged,suspend --workload=mutex",
+    // A host lost its power while a canary was connecting from it.
+    power_cut_during_a_dial: "--seed=1962554607",
 }
 
 // Runs with mistakes of operators and with hangs. The names in comments are those of the patches in

@@ -592,6 +592,11 @@ impl NetworkState {
     pub(super) fn switch_off(&mut self, host: HostId) {
         self.kernels[host.0].is_on = false;
         self.ports.retain(|address, _| host_of(*address) != host);
+        // A canary outlives its host, and must not get a connection that the kernel has forgotten.
+        let dials = self.dials.extract_if(.., |_, dial| dial.host == host);
+        dials
+            .filter_map(|(_, dial)| dial.waker)
+            .for_each(Waker::wake);
         for connection in self.connections.values_mut() {
             for end in &mut connection.ends {
                 if end.host == host {
