@@ -90,7 +90,7 @@ part_tests_with_tools() {
     install faketime faketime
     run cargo test --workspace --tests --locked --no-fail-fast -- --ignored \
         --skip next_version --skip released_version --skip web_page --skip containers --skip on_xfs \
-        --skip child_that --skip write_fixture --skip record_release
+        --skip pinned:: --skip child_that --skip write_fixture --skip record_release
 }
 
 # The update of a running cluster. The next version is this one with a patch.
@@ -173,8 +173,9 @@ part_typescript_client() {
     client typescript
 }
 
+# The pinned seeds, and new ones.
 part_simulation() {
-    run cargo build --locked --profile simulation --package simulation
+    run cargo test --locked --profile simulation --package simulation -- --include-ignored
     run "$target/simulation/simulation" --brief --seeds "$seed..$((seed + 200))"
 }
 

@@ -1,12 +1,14 @@
-//! Some clusters live in virtual time with every run of the tests. The gate adds new seeds.
+//! Runs that every gate repeats. Without optimisation they take minutes, so `.ci/run simulation`
+//! runs them, and a plain `cargo test` does not.
 
-use std::process::{Command, Output};
+use crate::assert_clean;
 
 /// Makes a test of each run, so that they spread over all cores.
 macro_rules! clean_runs {
     ($($name:ident: $arguments:literal,)*) => {
         $(
             #[test]
+            #[ignore = "needs an optimised build"]
             fn $name() {
                 assert_clean($arguments);
             }
@@ -14,10 +16,8 @@ macro_rules! clean_runs {
     };
 }
 
-// Runs that take seconds. Those that showed a defect stay here.
+// Runs that showed a defect.
 clean_runs! {
-    faults_of_seed_16: "--seed=16",
-    faults_of_seed_17: "--seed=17",
     // An old copy passed after a short cut.
     old_copy: "--seed=11 --faults=old-copy --workload=expiry",
     // With snapshots written in place, one passed for another.
@@ -79,25 +79,4 @@ clean_runs! {
     rolling_restarts_delay_no_client: "--seed=1 --scenario=rolling-restarts",
     a_killed_holder_is_succeeded_in_time: "--seed=1 --scenario=killed-holder",
     a_stranded_leader_is_replaced_in_time: "--seed=1 --scenario=stranded-leader",
-}
-
-fn simulate(arguments: &[&str]) -> Output {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_simulation"));
-    let output = command.arg("--brief").args(arguments).output();
-    output.expect("the program was built with this test")
-}
-
-fn assert_clean(run: &str) {
-    let output = simulate(&run.split(' ').collect::<Vec<_>>());
-    let said = String::from_utf8_lossy(&output.stdout);
-    println!("{said}");
-    assert!(output.status.success(), "{run}: {said}");
-}
-
-#[test]
-fn a_seed_repeats_itself_to_the_byte() {
-    let run = || simulate(&["--seed", "7", "--trace"]).stdout;
-    let first = run();
-    assert!(first.len() > 10_000, "{}", String::from_utf8_lossy(&first));
-    assert!(run() == first, "two runs of one seed differ");
 }
