@@ -10,7 +10,7 @@
 //! - The official client never finds its token refused or the protocol broken: faults delay and end
 //!   connections, and change no byte.
 //! - In quiet times an answer comes within [`LATE_NS_MAX`] after the wait is over, or after the
-//!   call if there is none.
+//!   call if there is none. For the `not_upgraded` of HTTP, the wait is [`SWITCH_WAIT_NS`].
 //! - The official client ends a call in time whatever is broken: its wait bounds the whole call, an
 //!   immediate try takes at most 5 s, and so does a release. Only a machine that stands still
 //!   excuses it.
@@ -30,6 +30,9 @@ const SLEW_PER_MILLE: u64 = 1;
 /// How late an answer may be, in nanoseconds. Milliseconds are usual; this leaves room for a
 /// machine that is busy with other things.
 const LATE_NS_MAX: u64 = 2 * S;
+
+/// How long a node waits for the format switch that an HTTP request needs, in nanoseconds.
+const SWITCH_WAIT_NS: u64 = 2 * S;
 
 /// The longest time that the official client takes for an immediate try or a release, in
 /// nanoseconds.
@@ -91,12 +94,15 @@ fn too_late(
     quiet: &QuietPeriods<'_>,
     unstalled: &QuietPeriods<'_>,
 ) -> Option<String> {
-    let (wait, by) = match operation.call {
-        Call::Acquire { wait_s, by, .. } => (u64::from(wait_s) * S, by),
+    let by = operation.call.by();
+    let is_unsupported = operation.outcome == Outcome::Fail(Refusal::Unsupported);
+    let wait = match operation.call {
         Call::Renew {
             automatic: true, ..
         } => return None,
-        _ => (0, operation.call.by()),
+        _ if by == ClientKind::Http && is_unsupported => SWITCH_WAIT_NS,
+        Call::Acquire { wait_s, .. } => u64::from(wait_s) * S,
+        _ => 0,
     };
     // A call without an end is one that the end of the run cut short.
     let took = operation.ended.checked_sub(operation.called)?;
@@ -200,6 +206,18 @@ mod tests {
         assert_eq!(count(ended(2_500)), 0);
         assert_eq!(count(ended(20_000)), 1);
         assert_eq!(count(ended(20_000).stalled(19_000, 17_000)), 0);
+    }
+
+    #[test]
+    fn only_http_waits_for_the_format_switch() {
+        let refused =
+            |wait_s, ended, why| HistoryBuilder::default().refused("k", wait_s, 0, ended, why);
+        for wait_s in [0, 9] {
+            let ended = |ended| count(refused(wait_s, ended, Refusal::Unsupported).over_http());
+            assert_eq!([4_000, 4_001].map(ended), [0, 1]);
+        }
+        assert_eq!(count(refused(0, 2_001, Refusal::Unsupported)), 1);
+        assert_eq!(count(refused(0, 2_001, Refusal::TimedOut).over_http()), 1);
     }
 
     #[test]

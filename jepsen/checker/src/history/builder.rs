@@ -108,6 +108,14 @@ impl HistoryBuilder {
         self
     }
 
+    /// Has the acquire that was added last go over HTTP.
+    pub fn over_http(mut self) -> Self {
+        if let Call::Acquire { by, .. } = &mut self.last().call {
+            *by = ClientKind::Http;
+        }
+        self
+    }
+
     /// Puts the acquire that was added last under a claim.
     pub fn claimed(mut self, claim: u32, attempt: u8) -> Self {
         if let Call::Acquire { terms, .. } = &mut self.last().call {
