@@ -2,7 +2,7 @@
 
 import { TicketingError } from "./errors.js";
 import type { Grant } from "./lease/grant.js";
-import type { Logger } from "./api/settings.js";
+import type { Logger } from "./logger.js";
 
 /** One holder of a lock. */
 export interface Holder {

@@ -16,9 +16,10 @@ export type { StickyOptions } from "./call/sticky.js";
 export { Client, type ElectOptions, type Locker, type WatchOptions } from "./api/client.js";
 export { type ErrorCode, ForbiddenError, LockLostError, TicketingError } from "./errors.js";
 export type { Loss } from "./lease/grant.js";
+export type { Logger } from "./logger.js";
 export { MemoryClient } from "./api/memory.js";
 export type { AcquireOptions } from "./api/options.js";
-export { type ClientOptions, type Logger, type TlsOptions, optionsFromEnv } from "./api/settings.js";
+export { type ClientOptions, type TlsOptions, optionsFromEnv } from "./api/settings.js";
 export type { Leadership, Ticket, TicketSet } from "./api/ticket.js";
 
 // Deprecated names.

@@ -3,6 +3,7 @@
 import "./acquire-state.test.js";
 import "./client.test.js";
 import "./dispatcher.test.js";
+import "./imports.test.js";
 import "./level2.test.js";
 import "./memory.test.js";
 import "./outages.test.js";

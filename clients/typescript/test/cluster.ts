@@ -6,7 +6,7 @@
 import assert from "node:assert/strict";
 
 import type { AcquireRequest, Cancel, ReleaseOutcome } from "../src/backend.js";
-import type { Logger } from "../src/api/settings.js";
+import type { Logger } from "../src/logger.js";
 import { BaseClient } from "../src/api/client.js";
 import { Dispatcher } from "../src/call/dispatcher.js";
 import { TicketingError } from "../src/errors.js";

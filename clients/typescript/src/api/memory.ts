@@ -18,7 +18,8 @@ import { Claim } from "../call/claim.js";
 import { TicketingError, endedError, refusalError } from "../errors.js";
 import { Grant, type Loss } from "../lease/grant.js";
 import { TIMER_MS_MAX, checkNames } from "./options.js";
-import { type ClientOptions, DEFAULT_LOGGER, type Logger } from "./settings.js";
+import type { ClientOptions } from "./settings.js";
+import { DEFAULT_LOGGER, type Logger } from "../logger.js";
 import { type Timer, systemTime } from "../lease/time.js";
 
 /**

@@ -5,6 +5,7 @@ import { readFileSync, statSync } from "node:fs";
 import { resolve } from "node:path";
 import { createSecureContext } from "node:tls";
 
+import type { Logger } from "../logger.js";
 import { checkNames } from "./options.js";
 
 /** The maximum number of configured addresses. */
@@ -19,12 +20,6 @@ export interface TlsOptions {
   readonly ca?: string;
   readonly cert?: string;
   readonly key?: string;
-}
-
-/** Receives connections, their failures, lost locks and failed releases. `console`, pino and winston fit. */
-export interface Logger {
-  debug(message: string): void;
-  warn(message: string): void;
 }
 
 export interface ClientOptions {
@@ -54,9 +49,6 @@ export interface ClientOptions {
 export type Environment = Readonly<Record<string, string | undefined>>;
 
 const OPTIONS = ["addresses", "authToken", "tokenFile", "tls", "caFile", "followLeader", "logger"];
-
-/** Reports what a program should know even if it has no logger. */
-export const DEFAULT_LOGGER: Logger = { debug() {}, warn: (message) => process.emitWarning(message) };
 
 /** The token and the authorities with which the next dial is made. */
 export class Credentials {

@@ -19,7 +19,8 @@ import { Grant } from "../lease/grant.js";
 import { withdrawal } from "./queries.js";
 import { Routes, UNLISTED } from "../connection/routes.js";
 import { type Link, Session, type SessionEvents } from "../connection/session.js";
-import { type Logger, isAddress } from "../api/settings.js";
+import { isAddress } from "../api/settings.js";
+import type { Logger } from "../logger.js";
 import type { Time, Timer } from "../lease/time.js";
 
 /** The most acquires that can be under way. Servers take fewer of all their clients together. */

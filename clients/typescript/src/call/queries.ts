@@ -8,7 +8,7 @@ import type { Claim } from "./claim.js";
 import type { Grant } from "../lease/grant.js";
 import type { ClockReading } from "../lease/time.js";
 import { LEASE_SECONDS_MAX } from "../api/options.js";
-import type { Logger } from "../api/settings.js";
+import type { Logger } from "../logger.js";
 
 export function renewal(grant: Grant, answer: Answer<undefined>): Query {
   const { claim, key, token, leaseMs, marginMs } = grant;

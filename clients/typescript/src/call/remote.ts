@@ -16,7 +16,7 @@ import { TicketingError } from "../errors.js";
 import type { Grant } from "../lease/grant.js";
 import { elapsed } from "../lease/time.js";
 import { execution, poll, renewal } from "./queries.js";
-import type { Logger } from "../api/settings.js";
+import type { Logger } from "../logger.js";
 
 /** The maximum number of tickets that watch their key: a quarter of what a session may have. */
 export const TICKET_WATCHES_MAX = 256;

@@ -6,7 +6,8 @@ import type { Backend } from "../backend.js";
 import { Connector } from "./connector.js";
 import { Dispatcher } from "../call/dispatcher.js";
 import { Remote } from "../call/remote.js";
-import { type ClientOptions, Credentials, DEFAULT_LOGGER, type Logger, checkOptions } from "../api/settings.js";
+import { type ClientOptions, Credentials, checkOptions } from "../api/settings.js";
+import { DEFAULT_LOGGER, type Logger } from "../logger.js";
 import { systemTime } from "../lease/time.js";
 
 /** The maximum number of leaders' addresses that a client keeps beside the configured ones. */

@@ -12,7 +12,7 @@ import { type Connection, Dial, type DialOptions } from "./dial.js";
 import type { Dispatcher } from "../call/dispatcher.js";
 import { type DisconnectReason, isDistrust, isRefusal } from "../errors.js";
 import type { Session } from "./session.js";
-import type { Logger } from "../api/settings.js";
+import type { Logger } from "../logger.js";
 import type { Time, Timer } from "../lease/time.js";
 
 /** The longest pause after a connection that worked, and after the first dial that failed. */
