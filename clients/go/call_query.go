@@ -50,6 +50,18 @@ func withdrawalQuestion(claim *claim, token uint64) question {
 	}
 }
 
+func stepQuestion(s step) question {
+	q := question{
+		need: need{level: 3, isEnding: s.kind == stepFinish || s.kind == stepLookUp, isLasting: true}, key: s.key,
+		answerOp: 'S', patience: releaseAnswerTimeout,
+		frame: func(out []byte, owner uint64) []byte { return appendStep(out, owner, s) },
+	}
+	if s.kind.isOfRun() {
+		q.answerOp = 'U'
+	}
+	return q
+}
+
 // A query is a question that was sent on one session.
 type query struct {
 	question
@@ -265,7 +277,26 @@ func (c *connections) release(g grant, isLost bool) (ReleaseOutcome, error) {
 	return outcome, err
 }
 
+// releaseName looks the token up first. An 'x' without one would end whichever grant the name has when it arrives, which
+// can be long after its connection was closed.
 func (c *connections) releaseName(key, holder string, token uint64) (ReleaseOutcome, error) {
+	lookUp := stepQuestion(step{kind: stepLookUp, grant: grant{key: key}, name: holder})
+	found, err := c.ask(context.Background(), time.Now().Add(releaseTimeout), lookUp)
+	switch cause := refusalCause(found.detail); {
+	case err != nil:
+		// A look-up releases nothing, so the error is definitive even if the request was sent.
+		return 0, c.releaseFailed(key, err)
+	case found.op == 'S' && (token == 0 || token == found.second):
+		token = found.second
+	case found.op == 'S' || cause == causeEnded:
+		return NotCurrent, nil
+	case cause == causeHeldByName:
+		return 0, errHeldByName
+	case cause == causeForbidden:
+		// A server of release 0.2.0 wants the right to acquire for a look-up, so let it judge the release itself.
+	default:
+		return 0, c.releaseFailed(key, refusal(cause))
+	}
 	return c.end(question{
 		need: need{level: 3, isEnding: true, isLasting: true}, key: key, answerOp: 'd', patience: releaseAnswerTimeout,
 		frame: func(out []byte, owner uint64) []byte { return appendReleaseName(out, owner, token, key, holder) },
@@ -274,15 +305,7 @@ func (c *connections) releaseName(key, holder string, token uint64) (ReleaseOutc
 
 func (c *connections) step(ctx context.Context, deadline time.Time, s step) (stepAnswer, error) {
 	defer c.delayClose()()
-	q := question{
-		need: need{level: 3, isEnding: s.kind == stepFinish, isLasting: true}, key: s.key, answerOp: 'U',
-		patience: releaseAnswerTimeout,
-		frame:    func(out []byte, owner uint64) []byte { return appendStep(out, owner, s) },
-	}
-	if s.kind == stepStick {
-		q.answerOp = 'S'
-	}
-	answer, err := c.ask(ctx, deadline, q)
+	answer, err := c.ask(ctx, deadline, stepQuestion(s))
 	if err == nil && answer.op == 'b' {
 		if refusalCause(answer.detail) == causeEnded {
 			return stepAnswer{}, errEnded
@@ -321,8 +344,13 @@ func (c *connections) end(q question) (ReleaseOutcome, error) {
 	default:
 		return NotCurrent, nil
 	}
-	c.config.Logger.Warn("ticketing: a release failed; the lease will end the lock", "key", q.key, "error", err)
-	return 0, err
+	return 0, c.releaseFailed(q.key, err)
+}
+
+// releaseFailed logs err and returns it.
+func (c *connections) releaseFailed(key string, err error) error {
+	c.config.Logger.Warn("ticketing: a release failed; the lease will end the lock", "key", key, "error", err)
+	return err
 }
 
 func (c *connections) waitReady(ctx context.Context) error {

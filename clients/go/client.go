@@ -46,9 +46,11 @@ type backend interface {
 	// release and releaseToken take up to releaseTimeout. isLost is true if the lease may have ended.
 	release(g grant, isLost bool) (ReleaseOutcome, error)
 	releaseToken(key string, token uint64) (ReleaseOutcome, error)
-	// releaseName is the same for a sticky grant. Token 0 matches any.
+	// releaseName is the same for a sticky grant, but may take twice as long. Token 0 matches any. It fails with
+	// errHeldByName if the name holds the key under another identity.
 	releaseName(key, holder string, token uint64) (ReleaseOutcome, error)
-	// step tries until the deadline. It fails with errEnded if its grant is not current.
+	// step tries until the deadline. It fails with errEnded if its grant is not current, and a stepAcquire with
+	// errHeldByName if the name's grant is less strict.
 	step(ctx context.Context, deadline time.Time, s step) (stepAnswer, error)
 	// obstacle returns a fault in the settings that may explain a loss, or nil.
 	obstacle() error
@@ -68,6 +70,8 @@ type Client struct {
 	// log receives the warnings about locks and watches.
 	log             Logger
 	volatileWarning sync.Once
+	// stickyReleases has the releases by name in progress: a channel that is closed at the end, and its stickyName.
+	stickyReleases sync.Map
 }
 
 // New makes a client, which begins to connect.

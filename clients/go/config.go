@@ -24,7 +24,7 @@ type Config struct {
 	// Addresses are those of all nodes, each as host:port and spelled as in the cluster's own configuration. No
 	// other address is dialled unless the client follows the leader.
 	Addresses []string
-	// AuthToken is the secret that clients and servers share.
+	// AuthToken is the secret that clients and servers share. It is used byte for byte.
 	AuthToken []byte
 	// TLS turns TLS on, unless it is nil.
 	TLS *tls.Config
@@ -34,8 +34,8 @@ type Config struct {
 	// Logger receives all messages. If it is nil, warnings about lost, forgotten and nested locks and about watches go to
 	// the standard logger, and nothing is logged about connections.
 	Logger Logger
-	// TokenFile has the auth token in its first line that is not empty. It is read if AuthToken is empty, and
-	// again after each refusal.
+	// TokenFile has the auth token in its first line that is neither blank nor a comment. Surrounding whitespace and
+	// quotes are removed. It is read if AuthToken is empty, and again after each refusal.
 	TokenFile string
 	// CAFile has the trusted authorities as PEM. It turns TLS on, and is read again after a failed certificate check.
 	CAFile string
@@ -62,9 +62,9 @@ func (standardLogger) Warn(msg string, args ...any) {
 
 // ConfigFromEnv reads the variables that the command line reads: TICKETING_ADDRS, TICKETING_AUTH_TOKEN or
 // TICKETING_AUTH_TOKEN_FILE, TICKETING_CA and TICKETING_FOLLOW. An empty variable counts as not set. The default
-// addresses are those of `ticketing dev`.
+// addresses are those of `ticketing dev`. Values and files follow the rules of docs/reference/INPUT.md.
 func ConfigFromEnv() (Config, error) {
-	config := Config{Addresses: strings.Split(devAddresses, ","), AuthToken: []byte(os.Getenv("TICKETING_AUTH_TOKEN"))}
+	config := Config{Addresses: strings.Split(devAddresses, ","), AuthToken: parseToken(os.Getenv("TICKETING_AUTH_TOKEN"))}
 	for _, variable := range []struct {
 		name string
 		read func(value string) error
@@ -84,13 +84,13 @@ func ConfigFromEnv() (Config, error) {
 }
 
 func (c *Config) readAddresses(list string) error {
-	c.Addresses = nil
-	for _, address := range strings.Split(list, ",") {
-		address = strings.TrimSpace(address)
+	if c.Addresses = splitList(list); len(c.Addresses) == 0 {
+		return errors.New("it has no address")
+	}
+	for _, address := range c.Addresses {
 		if !isAddress(address) {
 			return errors.New("an address is host:port")
 		}
-		c.Addresses = append(c.Addresses, address)
 	}
 	return nil
 }
@@ -107,17 +107,15 @@ func (c *Config) readTokenFile() error {
 	if c.TokenFile == "" {
 		return nil
 	}
-	text, err := os.ReadFile(c.TokenFile)
+	file, err := os.ReadFile(c.TokenFile)
 	if err != nil {
 		return err
 	}
-	for _, line := range strings.Split(string(text), "\n") {
-		if token := strings.TrimSuffix(line, "\r"); token != "" {
-			c.AuthToken = []byte(token)
-			return nil
-		}
+	token, err := parseTokenFile(file)
+	if err == nil {
+		c.AuthToken = token
 	}
-	return errors.New("the file has no token")
+	return err
 }
 
 func (c *Config) readAuthorities(path string) error {
@@ -134,7 +132,7 @@ func (c *Config) readCAFile() error {
 		return err
 	}
 	authorities := x509.NewCertPool()
-	if !authorities.AppendCertsFromPEM(pem) {
+	if !authorities.AppendCertsFromPEM(normalisePEM(pem)) {
 		return errors.New("the file has no PEM certificate")
 	}
 	if c.TLS = c.TLS.Clone(); c.TLS == nil {
@@ -145,10 +143,10 @@ func (c *Config) readCAFile() error {
 }
 
 func (c *Config) readFollow(value string) error {
-	switch value {
-	case "true", "1", "yes":
+	switch strings.ToLower(cleanValue(value)) {
+	case "true", "1", "yes", "on":
 		c.FollowLeader = true
-	case "false", "0", "no":
+	case "false", "0", "no", "off":
 		c.NoFollow = true
 	default:
 		return errors.New("it must be true or false")

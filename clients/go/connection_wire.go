@@ -28,6 +28,8 @@ const (
 	stickyLeaseMax      = 366 * 24 * time.Hour
 	// helloKey is the key of the release that asks a node for its level.
 	helloKey = "\x00level2"
+	// specialFormToken marks an 's' as an acquire or a look-up.
+	specialFormToken = math.MaxUint64
 	// pingFrame shows a server at level 3 that the client is alive.
 	pingFrame = "p\n"
 )
@@ -93,13 +95,20 @@ func appendBody(out []byte, key string, words ...string) []byte {
 }
 
 func appendStep(out []byte, owner uint64, s step) []byte {
-	if s.kind == stepStick {
-		out = append(out, 's')
-	} else {
+	if s.kind.isOfRun() {
 		out = append(out, 'u', byte(s.kind))
+	} else {
+		out = append(out, 's')
 	}
 	var claim claimID
-	if s.claim != nil {
+	switch {
+	case s.kind == stepAcquire:
+		s.token = specialFormToken
+		binary.BigEndian.PutUint16(claim[len(claim)-2:], s.limit)
+	case s.kind == stepLookUp:
+		s.token, s.lasts = specialFormToken, time.Second
+		copy(claim[:], bytes.Repeat([]byte{0xff}, len(claim)))
+	case s.claim != nil:
 		claim = s.claim.id
 	}
 	// Forever becomes the highest number, which means no end.

@@ -12,9 +12,11 @@ var (
 	// ErrBusy: the server is at one of its limits. The lock was not acquired. With Retry, and from Holders, it
 	// is a *BusyError, which has the cause.
 	ErrBusy = errors.New("the server is busy")
-	// ErrForbidden: the identity may not make this request. It also matches ErrBusy.
+	// ErrForbidden: the identity may not make this request, or the name of a sticky acquire holds the key in a less
+	// strict mode. It also matches ErrBusy.
 	ErrForbidden error = &subError{
-		ErrBusy, "forbidden: the identity lacks a right for this key (sticky, for a lease or record above 250 s), or the lease exceeds its maximum hold"}
+		ErrBusy, "forbidden: the identity lacks a right for this key (sticky, for a lease or record above 250 s), or the " +
+			"lease exceeds its maximum hold, which for a name that holds the key counts from that name's grant"}
 	// ErrUnsupported: the call needs a protocol level that the leader does not offer. Nothing was sent.
 	ErrUnsupported = errors.New("the leader does not offer the protocol level that this call needs: 3 for sticky locks and Once, otherwise 2")
 	// ErrIndeterminate: the request may have reached a server, and its outcome is unknown.

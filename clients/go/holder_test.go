@@ -211,7 +211,7 @@ func TestARenewalAndALastingWaitSurviveTheRotationOfTheToken(t *testing.T) {
 	writeFile(t, file, "")
 	queued.say('E', "auth_failed")
 	eventually(t, "the token is refused", func() bool { return log.count(ErrAuth.Error()) > 0 })
-	writeFile(t, file, "new")
+	writeFile(t, file, "# rotated today\r\n'new' \r\nold\r\n")
 	queued = node.next('a')
 	queued.grant(8)
 	if err := await(t, waiting).err; err != nil {
@@ -251,7 +251,7 @@ func TestAClientWithTLSRereadsItsAuthoritiesAndFollowsUnlessItMustNot(t *testing
 		t.Fatalf("got %v", err)
 	}
 	trusted, _ := os.ReadFile("testdata/cert.pem")
-	writeFile(t, file, string(trusted))
+	writeFile(t, file, "\ufeff"+string(trusted))
 	go func() { (<-node.requests).grant(1) }()
 	eventually(t, "the leader grants the lock", func() bool {
 		_, err := client.Acquire(context.Background(), "k", options)
@@ -290,19 +290,6 @@ func TestTheLostSignalLeavesTimeToStop(t *testing.T) {
 		if age(ticket, (longLease-c.margin)/3); !errors.Is(ticket.Err(), ErrLockLost) || !isClosed(ticket.Done()) {
 			t.Errorf("%v: got %v", c, ticket.Err())
 		}
-	}
-}
-
-func TestABudgetAsLongAsTheMaximumHoldLeavesHalfOfItForWork(t *testing.T) {
-	node, client := scripted(t)
-	limited := renewing
-	limited.WorkBudget, limited.MaxHold = longLease/2, longLease/2
-	ticket := node.hold(client, limited)
-	if age(ticket, longLease/8); ticket.Err() != nil {
-		t.Error("it is lost too early")
-	}
-	if age(ticket, longLease/8); ticket.Err() != ErrMaxHold {
-		t.Errorf("got %v", ticket.Err())
 	}
 }
 

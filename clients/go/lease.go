@@ -14,6 +14,8 @@ type grant struct {
 	lease time.Duration
 	// margin is the time before the end of the lease at which the lock counts as lost.
 	margin time.Duration
+	// workBudget is the time for which a maximum hold lets the work run before the lost signal.
+	workBudget time.Duration
 	// since is surely not after the grant.
 	since reading
 	// claim is nil in memory, and from an old server.
@@ -54,6 +56,8 @@ type holding struct {
 	// maxHold is 0 without one. It counts from heldSince.
 	maxHold   time.Duration
 	heldSince reading
+	// workSince is the start of the work budget: the grant, or the last grant of a set.
+	workSince reading
 	check     *alarm
 	letGo     func()
 	// renewals is nil without automatic renewal, and ends with it. isRenewing is true while one is in flight.
@@ -84,13 +88,33 @@ func hold(c *Client, g grant) *holding {
 // scheduleCheck sets the ticket's one alarm, for its next renewal or its loss. The caller has mu.
 func (t *holding) scheduleCheck() {
 	if t.remaining() > 0 {
-		t.check.set(shorter(t.lostIn(), t.renewIfDue()))
+		t.check.set(shorter(t.lostIn(t.deadlineIn()), t.renewIfDue()))
 	}
 }
 
-// lostIn returns the time until the lost signal. The caller has mu.
-func (t *holding) lostIn() time.Duration {
-	return shorter(t.renewed.endsIn(), t.holdLeft()) - t.grant.margin
+// deadlineIn returns the time until the end of the lease or of the maximum hold. The caller has mu.
+func (t *holding) deadlineIn() time.Duration {
+	return shorter(t.renewed.endsIn(), t.holdLeft())
+}
+
+// lostIn returns the time until the lost signal, given that until the deadline. The caller has mu.
+func (t *holding) lostIn(deadlineIn time.Duration) time.Duration {
+	early := deadlineIn - t.grant.margin
+	if t.grant.margin == 0 || !t.isAtMaxHold() {
+		return early
+	}
+	// Nothing has failed at a maximum hold, so work that fits into its budget must be able to finish.
+	if budgetLeft := t.grant.workBudget - readClocks().since(t.workSince); budgetLeft > early {
+		return shorter(budgetLeft, deadlineIn)
+	}
+	return early
+}
+
+// restartBudget makes the work budget count from now.
+func (t *holding) restartBudget() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.workSince = readClocks()
 }
 
 // remaining also records a loss, so a renewal that is confirmed later cannot revive the lock. The caller has mu.
@@ -98,8 +122,8 @@ func (t *holding) remaining() time.Duration {
 	if isClosed(t.ended) {
 		return 0
 	}
-	if left := t.lostIn(); left > 0 {
-		return left + t.grant.margin
+	if left := t.deadlineIn(); t.lostIn(left) > 0 {
+		return left
 	}
 	if t.isAtMaxHold() {
 		t.end(ErrMaxHold)

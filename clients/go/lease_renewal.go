@@ -75,14 +75,16 @@ func (t *holding) holdLeft() time.Duration {
 
 // isAtMaxHold reports whether the lease reaches a maximum hold, so that renewals add nothing. The caller has mu.
 func (t *holding) isAtMaxHold() bool {
-	return t.isCapped || t.renewed.endsIn() >= t.holdLeft()
+	// This reads no clock, so the result cannot waver when the lease and the hold end at almost the same moment.
+	return t.isCapped || t.maxHold > 0 && t.renewed.since.since(t.heldSince)+t.grant.lease >= t.maxHold
 }
 
-// startRenewing starts automatic renewal. The maximum hold counts from now.
+// startRenewing starts automatic renewal. The maximum hold and the work budget count from now.
 func (t *holding) startRenewing(maxHold time.Duration) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.maxHold, t.heldSince = maxHold, readClocks()
+	now := readClocks()
+	t.maxHold, t.heldSince, t.workSince = maxHold, now, now
 	defer t.scheduleCheck()
 	if isClosed(t.ended) {
 		return

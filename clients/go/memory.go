@@ -209,9 +209,15 @@ func (t *memoryTable) step(ctx context.Context, _ time.Time, s step) (stepAnswer
 	key := t.key(s.key)
 	own, named := key.find(s.token), key.named(s.name)
 	switch {
-	case s.kind == stepStick && named != nil:
+	case !s.kind.isOfRun() && named != nil:
 		if own != nil {
 			t.remove(key, own)
+		}
+		// A renewal has no limit.
+		if isStricter := s.limit != 0 && s.limit < named.limit; isStricter && s.kind == stepAcquire {
+			return stepAnswer{}, errHeldByName
+		} else if isStricter {
+			return stepAnswer{}, errEnded
 		}
 		return t.stick(named, s), nil
 	case own == nil:

@@ -30,7 +30,9 @@ type Options struct {
 	Label string
 	// Renew renews the lease until the ticket is released or the client is closed.
 	Renew bool
-	// MaxHold, which needs Renew, is the time after the grant at which the lease ends. 0 is no maximum.
+	// MaxHold, which needs Renew, is the time after the grant at which the lease ends. 0 is no maximum. The lock counts as
+	// lost up to one WorkBudget earlier, but not before one WorkBudget has passed since the grant. The same goes for the
+	// identity's maximum hold.
 	MaxHold time.Duration
 	// Shared makes this a reader, which holds the key together with other readers.
 	Shared bool
@@ -59,7 +61,9 @@ type request struct {
 }
 
 func (r request) grant(token uint64, since reading) grant {
-	return grant{key: r.key, token: token, lease: r.lease, margin: r.margin, since: since, limit: r.limit}
+	return grant{
+		key: r.key, token: token, lease: r.lease, workBudget: r.workBudget, margin: r.margin, since: since, limit: r.limit,
+	}
 }
 
 func (o Options) check(key string) error {

@@ -142,6 +142,7 @@ func age(ticket *Ticket, duration time.Duration) {
 	ticket.mu.Lock()
 	defer ticket.mu.Unlock()
 	ticket.renewed.since, ticket.heldSince = ticket.renewed.since.add(-duration), ticket.heldSince.add(-duration)
+	ticket.workSince = ticket.workSince.add(-duration)
 	// As in a sleep of the machine, its timer does not notice.
 	alarms.mu.Lock()
 	defer alarms.mu.Unlock()

@@ -29,7 +29,7 @@ type StickyGrant struct {
 // A step is a request about a sticky grant or a run's record that is safe to repeat.
 type step struct {
 	kind stepKind
-	// grant has only the key if the step goes by name.
+	// grant has only the key if the step goes by name, and in a stepAcquire also the limit.
 	grant
 	// name is the holder's name, or the run's id.
 	name, label string
@@ -37,15 +37,22 @@ type step struct {
 	lasts time.Duration
 }
 
-// A stepKind above stepStick is the step's number in a 'u'.
+// A stepKind of a run is the step's number in a 'u'. The others are forms of 's'.
 type stepKind byte
 
 const (
+	// stepStick renews the name's grant, or converts a short one.
 	stepStick stepKind = iota
 	stepBegin
 	stepBeginAtMostOnce
 	stepFinish
+	// stepAcquire is a renewal that is refused unless the name's grant satisfies the acquire.
+	stepAcquire
+	// stepLookUp returns the token of the name's grant, and changes nothing.
+	stepLookUp
 )
+
+func (k stepKind) isOfRun() bool { return k >= stepBegin && k <= stepFinish }
 
 type stepAnswer struct {
 	StickyGrant
@@ -56,6 +63,10 @@ type stepAnswer struct {
 // AcquireSticky acquires key for the name holder. The lock outlives this process: options.Lease may be up to 366 days,
 // or Forever. If the name holds the key already, the call returns the same token, extends the lease if that makes it
 // longer, and replaces the label if options has one. Two processes that use the same name both hold the lock.
+//
+// If the name's grant is less strict than options, because it is shared or has more permits, the call fails with
+// ErrForbidden and changes nothing. So it does if the lease would outlast the identity's maximum hold, which counts from
+// the name's grant.
 //
 // It always retries. After ErrIndeterminate the name may hold the key: repeat the call, or call ReleaseSticky.
 func (c *Client) AcquireSticky(ctx context.Context, key, holder string, options Options) (StickyGrant, error) {
@@ -73,13 +84,21 @@ func (c *Client) AcquireSticky(ctx context.Context, key, holder string, options 
 	}
 	r := options.request(key)
 	r.holder, r.level, byName.label = holder, 3, options.Label
+	byName.kind, byName.limit = stepAcquire, r.limit
+	if err := c.awaitReleases(ctx, r.deadline, stickyName{key, holder}); err != nil {
+		return StickyGrant{}, err
+	}
 	for deadline, isLate := r.deadline, false; ; deadline, isLate = r.stepDeadline(), !time.Now().Before(r.deadline) {
-		if held, err := c.step(ctx, deadline, byName); err != errEnded {
+		if held, err := c.step(ctx, deadline, byName); err == errHeldByName {
+			return StickyGrant{}, &subError{ErrForbidden, fmt.Sprintf(
+				"%q already holds %q in a less strict mode (shared, or with more permits): release it first", holder, key)}
+		} else if err != errEnded {
 			return held.StickyGrant, err
 		} else if isLate {
 			return StickyGrant{}, ErrTimeout
 		}
 		convert := byName
+		convert.kind = stepStick
 		if convert.grant, err = c.acquireGrant(ctx, r); err == errHeldByName || err == ErrInsufficientLease {
 			continue
 		} else if err != nil {
@@ -121,19 +140,6 @@ func (c *Client) RenewSticky(ctx context.Context, key, holder string, lease time
 	}
 	held, err := c.step(ctx, deadline, byName)
 	return held.StickyGrant, err
-}
-
-// ReleaseSticky releases the name's lock. With a token other than 0 it releases only that grant, so a delayed call cannot
-// end a later one of the same name. It is tried like Release.
-func (c *Client) ReleaseSticky(ctx context.Context, key, holder string, token uint64) (ReleaseOutcome, error) {
-	if _, err := stickStep(key, holder, 0); err != nil {
-		return 0, err
-	}
-	if err := contextError(ctx); err != nil {
-		return 0, err
-	}
-	release := func() (ReleaseOutcome, error) { return c.backend.releaseName(key, holder, token) }
-	return startRelease(c.backend, false, release).wait(ctx)
 }
 
 // stickStep checks its arguments, and returns the step by name.

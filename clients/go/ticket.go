@@ -56,7 +56,7 @@ func (t *holding) Remaining() time.Duration {
 
 // Done returns a channel that is closed when the lock is lost: when the lease expires, on a clock that continues while
 // the machine sleeps, when a renewal is refused, or at the maximum hold. With Renew, it is closed one WorkBudget before
-// the lease expires. It stays open if the lock is released before.
+// the lease expires; see Options.MaxHold for the exception. It stays open if the lock is released before.
 func (t *holding) Done() <-chan struct{} { return t.lost }
 
 // Err returns nil unless the lock was lost, and then the reason, which matches ErrLockLost: ErrLeaseOver,

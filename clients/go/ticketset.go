@@ -35,7 +35,7 @@ type holdings struct {
 // LockAll acquires all keys, or none. It takes them in order of their bytes under one deadline, so callers that name
 // them in different orders cannot deadlock. It renews the earlier ones while it waits, so more than one key needs
 // protocol level 2. If one of those is lost meanwhile, it fails with the reason of the loss. MaxHold counts from
-// each key's own grant.
+// each key's own grant, and WorkBudget from the last one.
 func (c *Client) LockAll(ctx context.Context, keys []string, options Options) (*TicketSet, error) {
 	keys, err := sortedKeys(keys, options)
 	if err != nil {
@@ -101,6 +101,8 @@ func (s *TicketSet) acquire(ctx context.Context, client *Client, keys []string, 
 		}
 	}
 	for _, ticket := range s.tickets {
+		// The work begins only now, however long the earlier keys have been held.
+		ticket.restartBudget()
 		if !options.Renew {
 			ticket.stopRenewing()
 		}
