@@ -75,6 +75,8 @@ export interface Command {
   readonly token?: bigint;
   readonly claim?: Uint8Array;
   readonly step?: Step;
+  /** Makes an `s` an acquire with this limit, which the name's grant must satisfy. It replaces token and claim. */
+  readonly limit?: number;
 }
 
 /** Takes the result of a call. */
@@ -114,9 +116,12 @@ export interface Backend {
   poll(key: string, version: bigint, limits: PollLimits, answer: Answer<Holders>): Cancel;
   /** With `grant` it ends that grant only, even if another one has the same token. */
   release(key: string, token: bigint, answer: Answer<ReleaseOutcome>, grant?: Grant, timeoutMs?: number): void;
-  /** Extends the name's grant, or converts a short one. It fails with `lock_lost` if there is neither. */
+  /**
+   * Extends the name's grant, or converts a short one. It fails with `lock_lost` if there is neither, and with a
+   * `HeldByNameError` if the name's grant has a larger limit than the command.
+   */
   stick(command: Command, timeoutMs: number, answer: Answer<StickyGrant>): Cancel | void;
-  /** Releases the name's grant. */
+  /** Releases the name's grant. `timeoutMs` applies to each request that this takes. */
   unstick(command: Command, timeoutMs: number, answer: Answer<ReleaseOutcome>): void;
   /** Takes a step of a run, and answers with the label of its record if that precludes the work. */
   step(command: Command, timeoutMs: number, answer: Answer<string | undefined>): Cancel | void;

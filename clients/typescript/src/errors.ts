@@ -72,13 +72,21 @@ export class TicketingError extends Error {
 /** The lock was lost. Its code is `lock_lost`, or `lease_over` as the reason of a ticket's signal. */
 export class LockLostError extends TicketingError {}
 
-/** The client's identity may not do this, and a retry does not help. Its code is `busy`. */
+/**
+ * The client's identity may not do this, or the name of a sticky acquire holds the lock in a less strict mode. A
+ * retry does not help. Its code is `busy`.
+ */
 export class ForbiddenError extends TicketingError {
   constructor() {
     const detail = "the identity lacks the right or the prefix, or the lease exceeds its maximum hold";
     super("busy", detail, "forbidden");
     this.busyCause = "forbidden";
   }
+}
+
+/** Replaces the message of an error, also in its stack, which is what Node.js prints. */
+export function reworded<E extends Error>(error: E, message: string): E {
+  return Object.assign(error, { message, stack: error.stack?.replace(error.message, () => message) });
 }
 
 /** The name in an acquire holds the key already. No caller sees this. */

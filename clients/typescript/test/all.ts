@@ -1,10 +1,13 @@
 /** Runs all tests: `node dist/test/all.js`. */
 
 import "./acquire-state.test.js";
+import "./by-name.test.js";
 import "./client.test.js";
 import "./dispatcher.test.js";
 import "./imports.test.js";
+import "./input.test.js";
 import "./level2.test.js";
+import "./max-hold.test.js";
 import "./memory.test.js";
 import "./outages.test.js";
 import "./protocol.test.js";

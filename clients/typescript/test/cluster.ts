@@ -74,6 +74,9 @@ const LAYOUTS = {
   r: { lease: 1, owner: 8, token: 8, claim: 16 },
   w: { owner: 8, token: 8, claim: 16 },
   o: { wait: 1, owner: 8, version: 8 },
+  n: { wait: 1, lease: 1, owner: 8, limit: 2, claim: 16, attempt: 4 },
+  s: { lease: 4, owner: 8, token: 8, claim: 16 },
+  x: { owner: 8, token: 8 },
   p: {},
 };
 

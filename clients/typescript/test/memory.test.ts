@@ -8,8 +8,9 @@ import { setTimeout } from "node:timers";
 import { setFlagsFromString } from "node:v8";
 import { runInNewContext } from "node:vm";
 
-import { Client, type Locker, LockLostError, MemoryClient } from "../src/index.js";
+import { Client, ForbiddenError, type Locker, LockLostError, MemoryClient } from "../src/index.js";
 import { HELLO_KEY } from "../src/connection/frames.js";
+import { elapsed, systemTime } from "../src/lease/time.js";
 import { frame } from "./cluster.js";
 import { Service, until } from "./loopback.js";
 
@@ -198,7 +199,6 @@ both("bad options are named", async ({ client }) => {
   for (const [options, message] of [
     [{ waitMs: Infinity }, /without retry/],
     [{ waitMs: 2 ** 32, retry: true }, /waitMs/],
-    [{ renewal: true } as object, /unknown option "renewal"/],
     [{ maxHoldMs: 5 }, /needs renew/],
     [{ renew: true, maxHoldMs: 0 }, /maxHoldMs must/],
     [{ label: "a\nb" }, /a label/],
@@ -212,9 +212,40 @@ both("bad options are named", async ({ client }) => {
   for (const keys of [[], "ab", Array.from({ length: 17 }, (_, number) => `k${number}`)]) {
     await assert.rejects(client.lockAll(keys), { name: "RangeError", message: /keys/ });
   }
-  await assert.rejects(client.elect("k", "me", { lease: 5 } as object), /unknown option "lease"/);
-  await assert.rejects(client.watch("k", { abort: true } as object).next(), /unknown option "abort"/);
-  assert.throws(() => new Client({ addresses: ["127.0.0.1:1"], ...{ token: "" } }).close(), /unknown option "token"/);
+});
+
+function unknownOptionsIn(warnings: readonly string[]): string[] {
+  return warnings.flatMap((line) => /unknown option "(\w+)"/.exec(line)?.[1] ?? []);
+}
+
+both("an unknown option is ignored, with one warning for each name", async ({ client, warnings }) => {
+  const calls: Record<string, (key: string, options: object) => Promise<unknown>> = {
+    acquire: (key, options) => client.acquire(key, options).then((ticket) => ticket.release()),
+    tryAcquire: (key, options) => client.tryAcquire(key, options).then((ticket) => ticket?.release()),
+    withLock: (key, options) => client.withLock(key, options, () => {}),
+    lockAll: (key, options) => client.lockAll([key], options).then((tickets) => tickets.release()),
+    withLocks: (key, options) => client.withLocks([key], options, () => {}),
+    elect: (key, options) => client.elect(key, "me", options).then((leadership) => leadership.resign()),
+    watch: (key, options) => client.watch(key, options).next(),
+    watchLeader: (key, options) => client.watchLeader(key, options).next(),
+  };
+  for (const [name, call] of Object.entries(calls)) await call(name, { team: "billing", [name]: true });
+  assert.deepEqual(unknownOptionsIn(warnings), ["team", ...Object.keys(calls)]);
+  await assert.rejects(client.acquireSticky("k", "me", 60_000, { team: "" } as object), /unknown option "team"/);
+});
+
+test("a constructor warns of an unknown option", async () => {
+  const service = new Service(false);
+  const warnings: string[] = [];
+  const logger = { debug() {}, warn: (line: string) => warnings.push(line) };
+  const options = { addresses: [await service.listen()], logger, team: "billing" };
+  try {
+    await new Client(options).close();
+    await new MemoryClient(options).close();
+    assert.deepEqual(unknownOptionsIn(warnings), ["team", "addresses"]);
+  } finally {
+    service.close();
+  }
 });
 
 both("a ticket that does not watch learns of a forced release only when it asks", async (subject) => {
@@ -295,6 +326,15 @@ both("the maximum hold of a key includes the wait for the next", async ({ client
   await assert.rejects(call, { code: "lock_lost", message: /earlier key/ });
 });
 
+both("a maximum hold does not signal before the work budget has passed", async ({ client }) => {
+  const start = systemTime.read();
+  const ticket = await client.acquire("k", { leaseMs: 250_000, renew: true, workBudgetMs: 600, maxHoldMs: 800 });
+  await aborted(ticket.signal);
+  // A lower bound only, which a slow machine cannot break.
+  assert(elapsed(start, systemTime.read()) >= 550);
+  assert.equal(ticket.loss, "max_hold");
+});
+
 /** Lets the calls that have started reach the queue. */
 async function settle(client: Locker): Promise<void> {
   for (let round = 0; round < 4; round += 1) await client.holders("other");
@@ -327,6 +367,37 @@ both("racing acquires of one name take one permit", async ({ client }) => {
     await blocker.release();
     const [{ token }, second] = await racing;
     assert.deepEqual([second.token, await client.holders(key)], [token, [{ token, label: "" }]]);
+  }
+});
+
+both("a name cannot acquire in a stricter mode than it holds, and keeps its grant", async ({ client }) => {
+  for (const [key, held, stricter] of [
+    ["shared", { shared: true }, {}],
+    ["permits", { permits: 3 }, { permits: 2 }],
+  ] as const) {
+    const { token } = await client.acquireSticky(key, "me", 600_000, { ...held, label: "old" });
+    await assert.rejects(client.acquireSticky(key, "me", Infinity, { ...stricter, label: "new" }), ForbiddenError);
+    assert.deepEqual(await client.holders(key), [{ token, label: "old" }]);
+    for (const options of [held, { shared: true }]) {
+      const repeated = await client.acquireSticky(key, "me", 600_000, options);
+      assert(repeated.token === token && repeated.remainingMs <= 600_000);
+    }
+  }
+});
+
+both("a queued acquire is refused when its name gets the key in a less strict mode", async ({ client }) => {
+  // The exclusive one is still queued when the name gets the key, and the other one has a short grant by then.
+  for (const permits of [1, 2]) {
+    const key = `k${permits}`;
+    const blocker = await client.acquire(key);
+    const first = client.acquireSticky(key, "me", 600_000, { waitMs: 60_000, permits: 3 });
+    await settle(client);
+    const second = client.acquireSticky(key, "me", 600_000, { waitMs: 60_000, permits });
+    const refused = assert.rejects(second, ForbiddenError);
+    await settle(client);
+    await blocker.release();
+    await refused;
+    assert.deepEqual(await client.holders(key), [{ token: (await first).token, label: "" }]);
   }
 });
 

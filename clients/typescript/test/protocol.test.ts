@@ -8,7 +8,9 @@ import {
   ReplyDecoder,
   type WireReply,
   claimedFrame,
+  commandFrame,
   keyFault,
+  lookUpFrame,
   releaseFrame,
   renewFrame,
   watchFrame,
@@ -53,6 +55,16 @@ test("level 2 has the bytes that the protocol says", () => {
   assert.deepEqual(decode(...[...list].map((byte) => Buffer.from([byte]))), [
     { op: "h", owner: 10n, version: 0x33n, key: "job", holders },
   ]);
+});
+
+test("an acquire by name and a look-up have the bytes that the protocol says", () => {
+  assert.deepEqual(
+    [commandFrame(10n, { op: "s", key: "job", name: "h1", seconds: 7200, limit: 2 }), lookUpFrame(10n, "job", "h1")],
+    [
+      "73 00001c20 000000000000000a ffffffffffffffff 00000000000000000000000000000002 6a6f62 20 6831 0a",
+      "73 00000001 000000000000000a ffffffffffffffff ffffffffffffffffffffffffffffffff 6a6f62 20 6831 0a",
+    ].map((text) => Buffer.from(text.replaceAll(" ", ""), "hex")),
+  );
 });
 
 test("a header may hold newlines, frames come in pieces, and keep-alives are skipped", () => {

@@ -45,6 +45,7 @@ test("an empty file keeps the old value, and a value that overrides a file is ke
 test("a bad value names its variable", () => {
   for (const env of [
     { TICKETING_ADDRS: "http://a:1" },
+    { TICKETING_ADDRS: " , " },
     { TICKETING_FOLLOW: "maybe" },
     { TICKETING_CA: path("all.js") },
     { TICKETING_AUTH_TOKEN_FILE: path("missing") },

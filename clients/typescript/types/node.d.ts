@@ -136,9 +136,10 @@ declare module "node:tls" {
 }
 
 declare module "node:fs" {
-  export function readFileSync(path: string | URL, encoding: "utf8" | "latin1"): string;
+  export function readFileSync(path: string | URL, encoding: "utf8"): string;
+  export function readFileSync(path: string): Buffer;
   export function statSync(path: string): { isFile(): boolean };
-  export function writeFileSync(path: string, text: string): void;
+  export function writeFileSync(path: string, data: string | Uint8Array): void;
 }
 
 declare module "node:child_process" {

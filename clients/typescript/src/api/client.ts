@@ -16,7 +16,7 @@ import {
 } from "../backend.js";
 import { connect } from "../connection/connections.js";
 import { ForbiddenError, TicketingError } from "../errors.js";
-import { type AcquireOptions, checkKey, checkKeys, checkNames, checkTimeout, checkToken, plan } from "./options.js";
+import { type AcquireOptions, checkKey, checkKeys, checkTimeout, checkToken, plan, warnOfUnknown } from "./options.js";
 import { type ClientOptions, type Environment, optionsFromEnv } from "./settings.js";
 import { Leadership, Ticket, TicketSet } from "./ticket.js";
 import { type Time, systemTime } from "../lease/time.js";
@@ -41,8 +41,26 @@ export interface WatchOptions {
   readonly onContact?: (hasContact: boolean) => void;
 }
 
+// Programs implement this type, so its members are listed: a new call must not become a required one.
 /** Takes, releases and observes locks. `Client` and `MemoryClient` are lockers. */
-export type Locker = Omit<Pick<BaseClient, keyof BaseClient & string>, "waitReady" | "close">;
+export type Locker = Pick<
+  BaseClient,
+  | "acquire"
+  | "tryAcquire"
+  | "withLock"
+  | "lockAll"
+  | "withLocks"
+  | "once"
+  | "acquireSticky"
+  | "renewSticky"
+  | "releaseSticky"
+  | "elect"
+  | "holders"
+  | "leader"
+  | "watch"
+  | "watchLeader"
+  | "release"
+>;
 
 /** The calls of a client, on any backend. */
 export class BaseClient {
@@ -58,10 +76,11 @@ export class BaseClient {
    * Asks for the lock `key`: 1 to 128 bytes of UTF-8 without space and newline.
    *
    * Is rejected with a {@link TicketingError}, with the reason of `signal`, or with a `RangeError` if
-   * an argument is invalid.
+   * an argument is invalid. An unknown option is ignored, with one warning for each name.
    */
   async acquire(key: string, options: AcquireOptions = {}): Promise<Ticket> {
-    return acquire(Ticket, [checkKey(key)], plan(options, this.time.now()), this.backend, this.time);
+    const { backend, time } = this;
+    return acquire(Ticket, [checkKey(key)], plan(options, time.now(), backend.logger), backend, time);
   }
 
   /** Acquires the lock if it is free. Returns `undefined` if others hold it. */
@@ -98,7 +117,8 @@ export class BaseClient {
    * the keys. The options apply to each key.
    */
   async lockAll(keys: Iterable<string>, options: AcquireOptions = {}): Promise<TicketSet> {
-    return acquire(TicketSet, checkKeys(keys), plan(options, this.time.now()), this.backend, this.time);
+    const { backend, time } = this;
+    return acquire(TicketSet, checkKeys(keys), plan(options, time.now(), backend.logger), backend, time);
   }
 
   /** Like {@link withLock}, for the locks of {@link lockAll}. */
@@ -126,6 +146,9 @@ export class BaseClient {
    * Acquires a lock that belongs to the name `holder` and outlives this process. `leaseMs` is up to 366 days,
    * or `Infinity`. If the name holds the lock already, this extends the lease and returns the same token. It
    * retries within the wait. After `indeterminate` or an abort, repeat the call or release by name.
+   *
+   * It is rejected at once with a {@link ForbiddenError} if the name holds the lock in a less strict mode (shared,
+   * or with more permits), or if the lease would outlast the identity's maximum hold. The name keeps its lock.
    */
   async acquireSticky(key: string, holder: string, leaseMs: number, options: StickyOptions = {}): Promise<StickyGrant> {
     return acquireSticky(byName("s", key, holder, leaseMs), options, this.backend, this.time);
@@ -140,7 +163,11 @@ export class BaseClient {
     return promised((answer) => this.backend.stick(command, TIMEOUT_MS_DEFAULT, answer));
   }
 
-  /** Releases the lock of the name `holder`; with `token`, only that grant. This is tried for 5 s. */
+  /**
+   * Releases the lock of the name `holder`; with `token`, only that grant, so pass it if you have it. This looks
+   * up the name's grant and then releases it, and each step is tried for 5 s. After an error, repeat the release
+   * until it has an answer before you acquire under that name again.
+   */
   async releaseSticky(key: string, holder: string, token?: bigint): Promise<ReleaseOutcome> {
     if (token !== undefined && checkToken(token) === 0n) throw new RangeError("no grant has the token 0");
     const command = { ...byName("x", key, holder), token: token ?? 0n };
@@ -154,12 +181,15 @@ export class BaseClient {
    * the lease unless set, and at most half.
    */
   async elect(key: string, label: string, options: ElectOptions = {}): Promise<Leadership> {
+    const { backend, time } = this;
     const { leaseMs = ELECTION_LEASE_MS_DEFAULT } = options;
-    const workBudgetMs = Math.min(options.workBudgetMs ?? leaseMs / 3, leaseMs / 2);
+    const graceMs = options.workBudgetMs ?? leaseMs / 3;
+    const workBudgetMs = Math.min(graceMs, leaseMs / 2);
     const all = { ...options, leaseMs, workBudgetMs, label, waitMs: Infinity, retry: true, renew: true };
     for (;;) {
       try {
-        return await acquire(Leadership, [checkKey(key)], plan(all, this.time.now()), this.backend, this.time);
+        const planned = { ...plan(all, time.now(), backend.logger), graceMs };
+        return await acquire(Leadership, [checkKey(key)], planned, backend, time);
       } catch (error) {
         // The process may have been paused as the grant arrived.
         if (!(error instanceof TicketingError && error.code === "insufficient_lease")) throw error;
@@ -183,7 +213,7 @@ export class BaseClient {
    */
   async *watch(key: string, options: WatchOptions = {}): AsyncGenerator<Holder[], void> {
     checkKey(key);
-    checkNames(options, ["signal", "onContact"]);
+    warnOfUnknown(options, ["signal", "onContact"], this.backend.logger);
     const { signal, onContact } = options;
     const limits = { waitSeconds: WATCH_WAIT_SECONDS, contactMs: CONTACT_TIMEOUT_MS };
     const subject = `ticketing: the watch of ${JSON.stringify(key)}`;

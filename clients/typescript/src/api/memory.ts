@@ -17,7 +17,7 @@ import { BaseClient } from "./client.js";
 import { Claim } from "../call/claim.js";
 import { TicketingError, endedError, refusalError } from "../errors.js";
 import { Grant, type Loss } from "../lease/grant.js";
-import { TIMER_MS_MAX, checkNames } from "./options.js";
+import { TIMER_MS_MAX, warnOfUnknown } from "./options.js";
 import type { ClientOptions } from "./settings.js";
 import { DEFAULT_LOGGER, type Logger } from "../logger.js";
 import { type Timer, systemTime } from "../lease/time.js";
@@ -31,7 +31,7 @@ export class MemoryClient extends BaseClient {
   private readonly table: MemoryTable;
 
   constructor(options: Pick<ClientOptions, "logger"> = {}) {
-    checkNames(options, ["logger"]);
+    warnOfUnknown(options, ["logger"], options.logger);
     const table = new MemoryTable(options.logger ?? DEFAULT_LOGGER);
     super(table);
     this.table = table;
@@ -177,9 +177,15 @@ class MemoryTable implements Backend {
 
   stick(command: Command, _timeoutMs: number, answer: Answer<StickyGrant>): void {
     if (this.isClosed) return void refuseAsClosed(answer);
-    const { key, name, label, token } = command;
+    const { key, name, label, token, limit } = command;
     const lock = this.lock(key);
     const [named, short] = [lock.find(name), token ? lock.find(undefined, token) : undefined];
+    if (named && token) {
+      // Another call got the key for this name first. The acquire starts over, and is judged against that grant.
+      if (short) this.free(lock, [short]);
+      return answer(endedError());
+    }
+    if (named && limit !== undefined && limit < named.request.limit) return answer(refusalError("held_by_name"));
     const entry = named ?? short;
     if (!entry) return answer(endedError());
     const [seconds, leftMs] = [command.seconds === FOREVER ? Infinity : command.seconds, entry.lease.remainingMs()];
@@ -191,8 +197,7 @@ class MemoryTable implements Backend {
       entry.request = { ...entry.request, label };
       lock.changed();
     }
-    if (named && short) this.free(lock, [short]);
-    else this.serve(lock);
+    this.serve(lock);
     answer({ token: entry.lease.token, remainingMs: term.ms });
   }
 

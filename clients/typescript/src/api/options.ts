@@ -2,6 +2,7 @@
 
 import type { AcquireRequest } from "../backend.js";
 import { HOLDERS_MAX, WAIT_SECONDS_MAX, keyFault, labelFault } from "../connection/frames.js";
+import { DEFAULT_LOGGER, type Logger } from "../logger.js";
 
 export const LEASE_SECONDS_MAX = 250;
 
@@ -30,6 +31,7 @@ export interface AcquireOptions {
    * The time that the work needs: its longest pauses and its commit or rollback included. A grant with
    * less left of its lease is given back. It is 0 unless set. With `renew` it is the time that the work
    * needs to stop: the lock counts as lost that long, but at most half a lease, before its lease ends.
+   * It also does before a maximum hold, but not until the ticket has been held for this long.
    */
   readonly workBudgetMs?: number;
   /** Withdraws the request. If it was sent already, a grant that comes is given back. */
@@ -55,7 +57,23 @@ export interface AcquireOptions {
 
 const OPTIONS = "waitMs leaseMs workBudgetMs signal retry askAgain label renew maxHoldMs shared permits".split(" ");
 
-/** Throws a `RangeError` for an option that is not known. A misspelled `renew` would cost the lock. */
+/** The unknown options that each logger has been warned of. */
+const warned = new WeakMap<Logger, Set<string>>();
+
+/**
+ * Warns once of each option that is not known: a misspelled `renew` would cost the lock. This is for the calls
+ * to which released programs may pass objects with further fields.
+ */
+export function warnOfUnknown(options: object, known: readonly string[], logger: Logger | undefined): void {
+  const log = logger ?? DEFAULT_LOGGER;
+  for (const name of Object.keys(options)) {
+    if (known.includes(name) || warned.get(log)?.has(name)) continue;
+    warned.set(log, (warned.get(log) ?? new Set<string>()).add(name));
+    log.warn(`ticketing: ignoring the unknown option "${name}": the options are ${known.join(", ")}`);
+  }
+}
+
+/** Throws a `RangeError` for an option that is not known. */
 export function checkNames(options: object, known: readonly string[]): void {
   const unknown = Object.keys(options).find((name) => !known.includes(name));
   if (unknown !== undefined) throw new RangeError(`unknown option "${unknown}": the options are ${known.join(", ")}`);
@@ -65,13 +83,15 @@ export function checkNames(options: object, known: readonly string[]): void {
 export interface Plan {
   readonly request: Omit<AcquireRequest, "key">;
   readonly budgetMs: number;
+  /** The time for which the caller has the ticket before a maximum hold may signal ahead of its deadline. */
+  readonly graceMs: number;
   readonly maxHoldMs: number;
   readonly signal: AbortSignal | undefined;
 }
 
 /** Throws a `RangeError` for an invalid option. The wait starts at `now`. */
-export function plan(options: AcquireOptions, now: number): Plan {
-  checkNames(options, OPTIONS);
+export function plan(options: AcquireOptions, now: number, logger: Logger | undefined): Plan {
+  warnOfUnknown(options, OPTIONS, logger);
   const { waitMs = WAIT_MS_DEFAULT, leaseMs = LEASE_MS_DEFAULT, workBudgetMs: budgetMs = 0 } = options;
   const { askAgain = false, retry = askAgain, label = "", renew = false, maxHoldMs, signal } = options;
   const waitSeconds = checkWait(waitMs, retry);
@@ -93,7 +113,7 @@ export function plan(options: AcquireOptions, now: number): Plan {
     limit: checkLimit(options),
     renews: renew,
   };
-  return { request, budgetMs, maxHoldMs: maxHoldMs ?? Infinity, signal };
+  return { request, budgetMs, graceMs: budgetMs, maxHoldMs: maxHoldMs ?? Infinity, signal };
 }
 
 export function checkKey(key: string): string {

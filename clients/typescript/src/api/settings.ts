@@ -6,7 +6,8 @@ import { resolve } from "node:path";
 import { createSecureContext } from "node:tls";
 
 import type { Logger } from "../logger.js";
-import { checkNames } from "./options.js";
+import { clean, decodeText, firstSecret, parseBoolean, parseList } from "./input.js";
+import { warnOfUnknown } from "./options.js";
 
 /** The maximum number of configured addresses. */
 const ADDRESSES_MAX = 16;
@@ -28,9 +29,12 @@ export interface ClientOptions {
    * configuration. No other address is dialled without `followLeader`.
    */
   readonly addresses: readonly string[];
-  /** The secret that clients and servers share. It is empty unless set. */
+  /** The secret that clients and servers share, byte for byte. It is empty unless set. */
   readonly authToken?: string | Uint8Array;
-  /** A file with the token, which is read again after a refusal. An `authToken` that differs from it wins. */
+  /**
+   * A file with the token, which is read again after a refusal. As on the command line, the first secret counts,
+   * without comments, quotes and surrounding whitespace. An `authToken` that differs from it wins.
+   */
   readonly tokenFile?: string;
   /** Turns TLS on with the authorities in this PEM file, which is read again after a failed check. */
   readonly caFile?: string;
@@ -89,7 +93,7 @@ export class Credentials {
  * caller can catch it and the process ends.
  */
 export function checkOptions(options: ClientOptions): void {
-  checkNames(options, OPTIONS);
+  warnOfUnknown(options, OPTIONS, options.logger);
   const { addresses, authToken = "", tls } = options;
   const count = typeof addresses === "string" ? 0 : new Set(addresses).size;
   if (count < 1 || count > ADDRESSES_MAX) {
@@ -110,14 +114,15 @@ export function isAddress(address: string): boolean {
 /**
  * Reads the variables that the command line reads: `TICKETING_ADDRS`, `TICKETING_AUTH_TOKEN` or
  * `TICKETING_AUTH_TOKEN_FILE`, `TICKETING_CA` and `TICKETING_FOLLOW`. An empty variable counts as not
- * set. The default addresses are those of `ticketing dev`. A bad value throws a `RangeError`.
+ * set, and quotes and whitespace around a value other than a path are removed. The default addresses are
+ * those of `ticketing dev`. A bad value throws a `RangeError`.
  */
 export function optionsFromEnv(env: Environment = process.env): ClientOptions {
   const read = <T>(name: string, parse: (value: string) => T): T | undefined => {
     const value = env[name];
     return value ? naming(`${name} is ${JSON.stringify(value)}`, () => parse(value)) : undefined;
   };
-  const token = env.TICKETING_AUTH_TOKEN ?? "";
+  const token = clean(env.TICKETING_AUTH_TOKEN ?? "");
   const tokenInFile = read("TICKETING_AUTH_TOKEN_FILE", (path) => {
     if (token) throw new RangeError("TICKETING_AUTH_TOKEN is set too: give one of them");
     return readToken(path);
@@ -148,13 +153,9 @@ function checkTls(tls: TlsOptions): TlsOptions {
 }
 
 function parseAddresses(list: string): string[] {
-  return list.split(",").map((address) => checkAddress(address.trim()));
-}
-
-function parseBoolean(value: string): boolean {
-  if (["true", "1", "yes"].includes(value)) return true;
-  if (["false", "0", "no"].includes(value)) return false;
-  throw new RangeError("it must be true or false");
+  const addresses = parseList(list);
+  if (addresses.length === 0) throw new RangeError("it has no address");
+  return addresses.map(checkAddress);
 }
 
 /** Returns what `read` makes of a regular file, or nothing if that fails. A pipe can be read only once. */
@@ -171,18 +172,16 @@ function isEqual(one: string | Uint8Array, other: string | Uint8Array): boolean 
 }
 
 function readAuthorities(path: string): string {
-  const ca = readFileSync(path, "utf8");
+  const file = readFileSync(path);
+  // The text around the certificates may be in any encoding.
+  const ca = decodeText(file) ?? file.toString("utf8");
   if (ca === "") throw new RangeError("the file has no certificate");
   checkTls({ ca });
   return ca;
 }
 
-/** Returns the first line that is not empty. Latin-1 keeps every byte as it is. */
 function readToken(path: string): Uint8Array {
-  const lines = readFileSync(path, "latin1").split("\n");
-  const token = lines.map((line) => line.replace(/\r$/, "")).find((line) => line !== "");
-  if (token === undefined) throw new RangeError("the file has no token");
-  return Buffer.from(token, "latin1");
+  return firstSecret(readFileSync(path));
 }
 
 /** Runs `step`, and puts `subject` before the message of what it throws. */

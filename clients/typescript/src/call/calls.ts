@@ -82,6 +82,10 @@ export interface Query {
   readonly patienceMs?: number;
   /** True if it outlasts a refused token or certificate. */
   readonly isLasting: boolean;
+  /** True for a withdrawal or a step of a release. It outlasts any outage, and closing the client waits for it. */
+  readonly isRelease?: boolean;
+  /** True if it changes nothing, so that its outcome is never unknown. */
+  readonly isReadOnly?: boolean;
   /** It fails if no leader has had it for `ms`, or if the answer, due after `dueMs`, is that late. */
   readonly contact?: { readonly ms: number; readonly dueMs: number };
   frame(owner: bigint): Buffer;

@@ -126,7 +126,7 @@ export class Dispatcher implements SessionEvents, Attempts {
 
   /** Sends a query to one leader after another, until it is answered. `timeoutMs` may be infinite. */
   ask(query: Query, timeoutMs: number): Cancel {
-    if (this.isClosed || (this.isClosing && query.op !== "d")) {
+    if (this.isClosed || (this.isClosing && !query.isRelease)) {
       query.answer(new TicketingError("closed"));
       return () => {};
     }
@@ -134,15 +134,17 @@ export class Dispatcher implements SessionEvents, Attempts {
     this.queries.add(call);
     if (timeoutMs !== Infinity) {
       call.timer = this.time.after(timeoutMs, () => {
-        // A poll changes nothing, so its outcome is never unknown.
-        const isUnknown = call.session !== undefined && query.op !== "h";
+        const isUnknown = call.session !== undefined && !query.isReadOnly;
         this.queryAnswered(call, isUnknown ? new TicketingError("indeterminate") : this.unserved());
       });
     }
     call.searchStart = this.time.now();
     this.awaitContact(call, call.searchStart);
     this.submit(call);
-    return () => void this.endQuery(call);
+    return () => {
+      this.endQuery(call);
+      this.endIfIdle();
+    };
   }
 
   /** Releases a grant. */
@@ -193,7 +195,7 @@ export class Dispatcher implements SessionEvents, Attempts {
       // Calls that were abandoned earlier get less time now.
       for (const call of [...this.acquires]) this.abandonAttempt(call);
       for (const call of [...this.queries]) {
-        if (call.query.op !== "d") this.queryAnswered(call, new TicketingError("closed"));
+        if (!call.query.isRelease) this.queryAnswered(call, new TicketingError("closed"));
       }
       const timer = this.time.after(CLOSE_TIMEOUT_MS, () => this.endAll());
       void this.closed.then(() => timer.cancel());
@@ -262,6 +264,8 @@ export class Dispatcher implements SessionEvents, Attempts {
   queryAnswered(call: QueryCall, answer: QueryReply | TicketingError): void {
     const isUnanswered = answer instanceof TicketingError && call.session !== undefined;
     if (this.endQuery(call)) call.query.answer(answer, call.wasTried || isUnanswered);
+    // Last, so that a client that is closing waits for the release that follows a look-up.
+    this.endIfIdle();
   }
 
   unsupported(call: Call): void {
@@ -424,7 +428,7 @@ export class Dispatcher implements SessionEvents, Attempts {
     if (!this.wasAccepted) return false;
     if (call instanceof ReleaseCall) return call.token !== 0n;
     if (call instanceof AcquireCall) return call.request.retries && isDistrust(failure);
-    return call.query.op === "d" || (call.query.isLasting && isDistrust(failure));
+    return call.query.isRelease || (call.query.isLasting && isDistrust(failure));
   }
 
   /** Gives the queued calls to the node that leads, if there is one and it takes them. `added` is a new one. */
@@ -528,9 +532,7 @@ export class Dispatcher implements SessionEvents, Attempts {
   private endQuery(call: QueryCall): boolean {
     call.timer?.cancel();
     this.queryQueue.delete(call);
-    const wasInProgress = this.queries.delete(call);
-    this.endIfIdle();
-    return wasInProgress;
+    return this.queries.delete(call);
   }
 
   private endIfIdle(): void {

@@ -57,7 +57,7 @@ export async function once<T>(
   const record = recordOf(checkKey(key), options);
   const who = holds.label || cut(`${hostname()}:${process.pid}`, "");
   const waitMs = holds.waitMs ?? (perMs && perMs <= TIMER_MS_MAX ? perMs : Infinity);
-  const planned = plan({ ...holds, waitMs, label: who, renew: true, retry: true }, time.now());
+  const planned = plan({ ...holds, waitMs, label: who, renew: true, retry: true }, time.now(), backend.logger);
   const ticket = await acquire(Ticket, [key], { ...planned, request: { ...planned.request, level: 3 } }, backend, time);
   const grant = ticket[grantsOf][0] as Grant;
   const step = (step: Step, outcome?: string, signal?: AbortSignal) => {

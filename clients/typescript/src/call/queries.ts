@@ -1,9 +1,16 @@
-/** Renewals, withdrawals, polls and commands: their frames, and what their answers mean. */
+/** Renewals, withdrawals, polls, look-ups and commands: their frames, and what their answers mean. */
 
 import type { Answer, Command, Holders, PollLimits } from "../backend.js";
 import type { Query } from "./calls.js";
-import { ForbiddenError, TicketingError, endedError, refusalError } from "../errors.js";
-import { type QueryReply, commandFrame, renewFrame, watchFrame, withdrawFrame } from "../connection/frames.js";
+import { ForbiddenError, TicketingError, endedError, refusalError, reworded } from "../errors.js";
+import {
+  type QueryReply,
+  commandFrame,
+  lookUpFrame,
+  renewFrame,
+  watchFrame,
+  withdrawFrame,
+} from "../connection/frames.js";
 import type { Claim } from "./claim.js";
 import type { Grant } from "../lease/grant.js";
 import type { ClockReading } from "../lease/time.js";
@@ -33,6 +40,7 @@ export function withdrawal(claim: Claim, logger: Logger | undefined): Query {
     key,
     op: "d",
     isLasting: true,
+    isRelease: true,
     frame: (owner) => withdrawFrame(owner, 0n, claim.secret, key),
     answer(reply) {
       claim.isWithdrawing = false;
@@ -51,9 +59,38 @@ export function poll(key: string, version: bigint, limits: PollLimits, answer: A
     op: "h",
     waitMs: waitSeconds * 1000,
     isLasting: timeoutMs === undefined,
+    isReadOnly: true,
     ...(contactMs && { contact: { ms: contactMs, dueMs: version === 0n ? 0 : waitSeconds * 1000 } }),
     frame: (owner) => watchFrame(waitSeconds, owner, version, key),
     answer: (reply) => answer(errorOf(reply) ?? (reply as Holders)),
+  };
+}
+
+/** The first step of a release by name. It answers with the token to release, or with nothing if there is none. */
+export function lookUp(release: Command, logger: Logger | undefined, answer: Answer<bigint | undefined>): Query {
+  const { key, name, token = 0n } = release;
+  return {
+    key,
+    op: "S",
+    level: 3,
+    isLasting: true,
+    isRelease: true,
+    isReadOnly: true,
+    frame: (owner) => lookUpFrame(owner, key, name),
+    answer(reply) {
+      if (reply instanceof TicketingError) return answer(reply);
+      if (reply.op === "S") return answer(token === 0n || token === reply.token ? reply.token : undefined);
+      const cause = reply.op === "b" ? reply.cause : undefined;
+      // A server of release 0.2.0 demands the right "acquire" for a look-up, which a release does not need.
+      if (cause === "forbidden") return answer(token);
+      if (cause === "held_by_name") {
+        logger?.warn(
+          `ticketing: ${JSON.stringify(name)} holds ${JSON.stringify(key)} under another identity, so this release ` +
+            "did nothing: use that identity's token, or release it by force",
+        );
+      }
+      answer(cause === "ended" || cause === "held_by_name" ? undefined : refusalError(cause));
+    },
   };
 }
 
@@ -67,6 +104,7 @@ export function execution<Op extends Query["op"]>(command: Command, op: Op, answ
     op,
     level: 3,
     isLasting: true,
+    isRelease: command.op === "x",
     frame: (owner) => commandFrame(owner, command),
     replied(_, at) {
       sentAt = at;
@@ -76,13 +114,19 @@ export function execution<Op extends Query["op"]>(command: Command, op: Op, answ
         return answer(wasTried && reply.definitive ? new TicketingError("indeterminate", reply.message) : reply);
       }
       if (reply.op !== "b") return answer({ ...reply, sentAt, wasTried } as Executed<Op>);
-      const error = reply.cause === "ended" ? endedError() : refusalError(reply.cause);
-      if (error instanceof ForbiddenError && (command.seconds ?? 0) > LEASE_SECONDS_MAX) {
-        error.message += `; more than ${LEASE_SECONDS_MAX} s needs the right "sticky"`;
-      }
-      answer(error);
+      if (reply.cause === "forbidden") return answer(forbiddenError(command));
+      answer(reply.cause === "ended" ? endedError() : refusalError(reply.cause));
     },
   };
+}
+
+/** Returns an error that names all possible causes, because the server does not say which one applies. */
+function forbiddenError({ limit, seconds = 0 }: Command): ForbiddenError {
+  const error = new ForbiddenError();
+  const causes = [error.message];
+  if (limit !== undefined) causes.push("the lease may also outlast that hold, which counts from the name's grant");
+  if (seconds > LEASE_SECONDS_MAX) causes.push(`more than ${LEASE_SECONDS_MAX} s needs the right "sticky"`);
+  return reworded(error, causes.join("; "));
 }
 
 function errorOf(reply: QueryReply | TicketingError): TicketingError | undefined {

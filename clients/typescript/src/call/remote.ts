@@ -15,7 +15,7 @@ import type { Dispatcher } from "./dispatcher.js";
 import { TicketingError } from "../errors.js";
 import type { Grant } from "../lease/grant.js";
 import { elapsed } from "../lease/time.js";
-import { execution, poll, renewal } from "./queries.js";
+import { execution, lookUp, poll, renewal } from "./queries.js";
 import type { Logger } from "../logger.js";
 
 /** The maximum number of tickets that watch their key: a quarter of what a session may have. */
@@ -61,7 +61,17 @@ export class Remote implements Backend {
     return this.dispatcher.ask(query, timeoutMs);
   }
 
+  /** Looks up the token first. A frame without one could arrive late, and end a grant that the name got since. */
   unstick(command: Command, timeoutMs: number, answer: Answer<ReleaseOutcome>): void {
+    const query = lookUp(command, this.logger, (token) => {
+      if (token instanceof TicketingError) answer(token);
+      else if (token === undefined) answer("not_current");
+      else this.releaseByName({ ...command, token }, timeoutMs, answer);
+    });
+    this.dispatcher.ask(query, timeoutMs);
+  }
+
+  private releaseByName(command: Command, timeoutMs: number, answer: Answer<ReleaseOutcome>): void {
     const query = execution(command, "d", (reply) => {
       if (reply instanceof TicketingError) return answer(reply);
       answer(reply.isReleased ? "released" : reply.wasTried ? "over" : "not_current");

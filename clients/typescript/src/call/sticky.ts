@@ -9,7 +9,7 @@
 import { type AcquireOptions, IMMEDIATE_TIMEOUT_MS, checkKey, checkNames, plan, wholeSeconds } from "../api/options.js";
 import { type AcquireRequest, type Backend, type Command, type StickyGrant, promised } from "../backend.js";
 import { FOREVER, STICKY_SECONDS_MAX } from "../connection/frames.js";
-import { HeldByNameError, LockLostError, TicketingError } from "../errors.js";
+import { ForbiddenError, HeldByNameError, LockLostError, TicketingError, reworded } from "../errors.js";
 import type { Grant } from "../lease/grant.js";
 import type { Time } from "../lease/time.js";
 
@@ -34,7 +34,8 @@ export function byName(op: "s" | "x", key: string, name: string, leaseMs?: numbe
 export async function acquireSticky(named: Command, options: StickyOptions, backend: Backend, time: Time) {
   checkNames(options, ["waitMs", "label", "shared", "permits", "signal"]);
   if (!named.seconds) throw new RangeError("a sticky lock needs leaseMs: Infinity has no end");
-  const { request: checked, signal } = plan({ ...options, leaseMs: SHORT_LEASE_MS, retry: true }, time.now());
+  const shortOptions = { ...options, leaseMs: SHORT_LEASE_MS, retry: true };
+  const { request: checked, signal } = plan(shortOptions, time.now(), backend.logger);
   const command = { ...named, label: options.label };
   let request: AcquireRequest = { ...checked, key: named.key, holder: named.name, level: 3 };
   const stick = (each: Command, ms: number) => promised<StickyGrant>((done) => backend.stick(each, ms, done), signal);
@@ -45,6 +46,10 @@ export async function acquireSticky(named: Command, options: StickyOptions, back
     if (!(error instanceof TicketingError) || error.code !== "indeterminate") throw error;
     throw new TicketingError("indeterminate", "repeat the call, or release by name", error.message);
   };
+  const extend = (ms: number) =>
+    stick({ ...command, limit: request.limit }, ms).catch((error) => {
+      throw error instanceof HeldByNameError ? lessStrictError(named) : error;
+    });
   const convert = (short: Grant) => {
     const ms = Math.max(short.remainingMs(), IMMEDIATE_TIMEOUT_MS);
     return stick({ ...command, token: short.token, claim: short.claim.secret }, ms).catch((error) => {
@@ -53,7 +58,7 @@ export async function acquireSticky(named: Command, options: StickyOptions, back
     });
   };
   for (let leastMs = 0; ; leastMs = IMMEDIATE_TIMEOUT_MS) {
-    const held = await stick(command, Math.max(request.deadline - time.now(), leastMs)).catch(startOver);
+    const held = await extend(Math.max(request.deadline - time.now(), leastMs)).catch(startOver);
     if (held) return held;
     if (time.now() >= request.deadline) {
       if (request.isImmediate) throw new TicketingError("timeout");
@@ -63,4 +68,10 @@ export async function acquireSticky(named: Command, options: StickyOptions, back
     const converted = await short.then(convert).catch(startOver);
     if (converted) return converted;
   }
+}
+
+function lessStrictError({ key, name }: Command): ForbiddenError {
+  const holds = `${JSON.stringify(name)} already holds ${JSON.stringify(key)}`;
+  const message = `${holds} in a less strict mode (shared, or with more permits): release it first`;
+  return reworded(new ForbiddenError(), message);
 }

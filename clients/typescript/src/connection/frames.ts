@@ -15,6 +15,9 @@ export const STICKY_SECONDS_MAX = 366 * 86_400;
 export const FOREVER = 2 ** 32 - 1;
 const NO_END = 2n ** 64n - 1n;
 
+/** The token of an `s` that is an acquire or a look-up. No grant has it. */
+const BY_NAME = 2n ** 64n - 1n;
+
 /** The longest wait in a frame. */
 export const WAIT_SECONDS_MAX = 255;
 
@@ -163,17 +166,23 @@ export function watchFrame(wait: number, owner: bigint, version: bigint, key: st
 }
 
 export function commandFrame(owner: bigint, command: Command): Buffer {
-  const { op, key, name, label, step = 0, seconds = 0, token = 0n, claim = new Uint8Array(16) } = command;
+  const { op, key, name, label, limit, step = 0, seconds = 0, token = 0n, claim = new Uint8Array(16) } = command;
   const ownerAt = { x: 1, s: 5, u: 6 }[op];
   const body = label === undefined ? `${key} ${name}` : `${key} ${name} ${label}`;
   const frame = emptyFrame(op, op === "x" ? 16 : ownerAt + 31, body);
   frame.writeBigUInt64BE(owner, ownerAt);
-  frame.writeBigUInt64BE(token, ownerAt + 8);
+  frame.writeBigUInt64BE(limit === undefined ? token : BY_NAME, ownerAt + 8);
   if (op === "x") return frame;
   if (op === "u") frame[1] = step;
   frame.writeUInt32BE(seconds, ownerAt - 4);
   frame.set(claim, ownerAt + 16);
+  if (limit !== undefined) frame.writeUInt16BE(limit, ownerAt + 30);
   return frame;
+}
+
+/** Returns the frame that asks for the token of a name's grant. */
+export function lookUpFrame(owner: bigint, key: string, name: string): Buffer {
+  return commandFrame(owner, { op: "s", key, name, seconds: 1, token: BY_NAME, claim: new Uint8Array(16).fill(0xff) });
 }
 
 /** Returns a frame whose header is still to be filled. */

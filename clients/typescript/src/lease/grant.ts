@@ -43,6 +43,8 @@ export class Grant {
   limit = 1;
   /** The time before the deadline at which the lock counts as lost, so that the work has time to stop. */
   marginMs = 0;
+  /** One work budget from the start of the work. During it, the margin does not apply to a maximum hold. */
+  grace: Term | undefined;
   /** Returns what keeps renewals from a leader. */
   obstacle: (() => string) | undefined;
   /** Describes the loss, once there is one. */
@@ -63,13 +65,15 @@ export class Grant {
   /** Returns the time that is surely left of the lease; 0 once the lock is lost. */
   remainingMs(): number {
     const ms = Math.min(this.msLeftOf(this.term), this.msLeftOf(this.hold));
-    if (ms <= this.marginMs) this.lose(this.isExtendable() ? "expired" : "max_hold");
+    const isDue = ms <= 0 || (ms <= this.marginMs && this.graceLeftMs() <= 0);
+    if (isDue) this.lose(this.isExtendable() ? "expired" : "max_hold");
     return this.lostBy ? 0 : ms;
   }
 
   /** Returns the time until the lock is lost unless it is renewed. */
   untilLostMs(): number {
-    return Math.max(0, this.remainingMs() - this.marginMs);
+    const ms = this.remainingMs();
+    return Math.max(0, ms - this.marginMs, Math.min(ms, this.graceLeftMs()));
   }
 
   /** Ends the lease after this time from the first call at the latest, however it is renewed. */
@@ -79,7 +83,9 @@ export class Grant {
 
   /** Returns whether the lease ends before any maximum hold. */
   isExtendable(): boolean {
-    return !this.isLastTerm && this.msLeftOf(this.term) < this.msLeftOf(this.hold);
+    // One reading for both, or the answer could change back and forth while the two ends are close.
+    const now = this.time.read();
+    return !this.isLastTerm && this.msLeftOf(this.term, now) < this.msLeftOf(this.hold, now);
   }
 
   /** Returns the lease for a renewal. The last one is shorter, so that it ends with the maximum hold. */
@@ -125,7 +131,12 @@ export class Grant {
     this.report(this.explanation);
   }
 
-  private msLeftOf(term: Term | undefined): number {
-    return term ? term.ms - elapsed(term.since, this.time.read()) : Infinity;
+  /** A lease that could have been renewed gets no grace: its margin is what protects the work in an outage. */
+  private graceLeftMs(): number {
+    return this.grace && !this.isExtendable() ? this.msLeftOf(this.grace) : 0;
+  }
+
+  private msLeftOf(term: Term | undefined, now?: ClockReading): number {
+    return term ? term.ms - elapsed(term.since, now ?? this.time.read()) : Infinity;
   }
 }

@@ -40,11 +40,12 @@ export class Renewal {
     private readonly grant: Grant,
     private readonly time: Time,
     private readonly isWanted: () => boolean,
-    { budgetMs, maxHoldMs, request }: Plan,
+    { budgetMs, graceMs, maxHoldMs, request }: Plan,
   ) {
     grant.limitHold(maxHoldMs);
     // The other half is left for renewing.
     grant.marginMs = Math.min(budgetMs, grant.leaseMs / 2, maxHoldMs / 2);
+    grant.grace = { since: time.read(), ms: graceMs };
     this.schedule(0);
     if (request.limit === 1) this.watchTimer = time.after(WATCH_AFTER_MS, () => this.startWatch(), "background");
   }
