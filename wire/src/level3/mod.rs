@@ -12,6 +12,7 @@
 mod holders;
 mod reply;
 mod request;
+mod stick_form;
 mod sticky;
 #[cfg(test)]
 mod tests;
@@ -29,6 +30,7 @@ pub use crate::level2::{
 pub use holders::Holders;
 pub use reply::{Cause, Reply, decode_reply, encode_holders_head, encode_reply};
 pub use request::{Request, decode_request, encode_request};
+pub use stick_form::StickForm;
 pub use sticky::{Named, Run, Stick, Unstick};
 pub use types::{
     HOLDER_NAME_BYTES_MAX, HolderName, HolderNameError, RECORD_HOLDER, RunKey, RunKeyError,

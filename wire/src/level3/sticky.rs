@@ -22,7 +22,7 @@ pub struct Stick {
     pub lease: Option<StickyLease>,
     /// The client's number for this request; the reply repeats it.
     pub owner: Owner,
-    /// The short grant to convert; `None` in a request by name.
+    /// The short grant to convert; `None` in a renewal. See [`StickForm`](super::StickForm).
     pub short: Option<(Token, Claim)>,
     /// The lock's name.
     pub key: Key,

@@ -145,6 +145,13 @@ fn sticky_requests_have_the_bytes_of_the_specification() {
         label: Some(Label::default()),
         ..by_name.clone()
     };
+    let form = |seconds, form: StickForm| Stick {
+        lease: StickyLease::from_seconds(seconds).ok(),
+        short: form.short(),
+        ..by_name.clone()
+    };
+    let acquire_form = form(7200, StickForm::Acquire(acquire.limit));
+    let look_up = form(1, StickForm::LookUp);
     let unstick = Unstick {
         owner,
         token: Some(token),
@@ -168,6 +175,8 @@ fn sticky_requests_have_the_bytes_of_the_specification() {
         })),
         Request::Stick(by_name.into()),
         Request::Stick(convert.into()),
+        Request::Stick(acquire_form.into()),
+        Request::Stick(look_up.into()),
         Request::Unstick(unstick.into()),
         Request::Run(run.into()),
     ];
@@ -178,6 +187,10 @@ fn sticky_requests_have_the_bytes_of_the_specification() {
          6a6f62 20 6831 0a",
         "73 ffffffff 000000000000000a 0000000000000007 0102030405060708090a0b0c0d0e0f10 \
          6a6f62 20 6831 20 0a",
+        "73 00001c20 000000000000000a ffffffffffffffff 00000000000000000000000000000002 \
+         6a6f62 20 6831 0a",
+        "73 00000001 000000000000000a ffffffffffffffff ffffffffffffffffffffffffffffffff \
+         6a6f62 20 6831 0a",
         "78 000000000000000a 0000000000000007 6a6f62 20 6831 0a",
         "75 03 00015180 000000000000000a 0000000000000007 0102030405060708090a0b0c0d0e0f10 \
          6a6f62 20 3432 20 612062 0a",

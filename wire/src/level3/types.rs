@@ -15,8 +15,8 @@ pub const HOLDER_NAME_BYTES_MAX: usize = 64;
 /// The longest lease that has an end, in seconds: 366 days.
 pub const STICKY_SECONDS_MAX: u32 = 366 * 86_400;
 
-/// The maximum number of sticky grants, records and reservations together. Replicas apply this
-/// limit, so another value needs a new format version.
+/// The number of places that all sticky grants, records and reservations share. A cluster may have
+/// a reserve beyond them. Replicas apply this limit, so another value needs a new format version.
 pub const STICKY_GRANTS_MAX: usize = 16_384;
 
 /// The holder name under which the record of a run is kept.
