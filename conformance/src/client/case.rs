@@ -278,6 +278,10 @@ pub(super) enum Step {
     Sticky(&'static str, Task),
     /// Awaits the call's next `s`, `x` or `u`. It must be this one, at this node.
     Sends(&'static str, Frame, usize),
+    /// Awaits the first request of a release by name. A look-up gets this answer. A client may
+    /// skip the look-up: its `x` then gets `d 0` if this answer would have ended the release, and
+    /// is otherwise left to the next steps.
+    Finds(&'static str, Verdict),
     /// Answers the request that was awaited.
     Replies(&'static str, Verdict),
     /// The call has sent no `s`, `x` or `u`, and reported nothing, that no step has awaited.

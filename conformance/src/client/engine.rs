@@ -14,7 +14,7 @@ use super::nodes::Nodes;
 use super::outcomes;
 use super::report::Report;
 use super::service::Service;
-use super::sticky_words::Frame;
+use super::sticky_words::{Frame, Verdict};
 use super::timeline::Timeline;
 use super::watches::as_reported;
 
@@ -286,6 +286,20 @@ impl Engine {
         }
     }
 
+    /// Returns whether a release by name has sent its first request, and answers that if it is due.
+    fn finds(&mut self, name: &'static str, found: Verdict) -> Result<bool, Failure> {
+        let sticky = self.service.calls.get(name).sticky.as_ref();
+        let sticky = sticky.expect("it is a sticky call");
+        let verdict = match sticky.unanswered.map(|sent| sent.frame) {
+            None => return self.still_runs(name, "sent a look-up or an `x`"),
+            Some(Frame::LookUp) => found,
+            Some(_) if sticky.token_after(found).is_none() => Verdict::Unstuck(false),
+            Some(_) => return Ok(true),
+        };
+        self.service.answer_sticky(name, verdict, &mut self.out);
+        Ok(true)
+    }
+
     /// Returns whether that has happened which a step awaits.
     fn is_done(&mut self, step: &Step) -> Result<bool, Failure> {
         let now = self.out.now;
@@ -302,6 +316,7 @@ impl Engine {
                 is_asked || self.still_runs(call, &format!("asked node {node}"))?
             }
             Step::Sends(call, frame, node) => return self.sends(call, frame, node),
+            Step::Finds(call, verdict) => return self.finds(call, verdict),
             Step::Idle(call) => {
                 let call = calls.get(call);
                 check_silent(call, "it did not wait for the answer", now)?;

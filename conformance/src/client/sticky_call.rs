@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use wire::level3::{Claim, Label, Reply, Request, RunStep, StickyLease};
+use wire::level3::{Cause, Claim, Label, Limit, Reply, Request, RunStep, StickForm, StickyLease};
 use wire::{Key, Owner, Token};
 
 use super::event::{Failure, SessionId};
@@ -18,6 +18,8 @@ pub(super) struct StickyCall {
     pub(super) unanswered: Option<Sent>,
     /// The newest answer, and the request that it was for.
     answered: Option<(Sent, Verdict)>,
+    /// The answer to the look-up of a release, if it sent one.
+    found: Option<Verdict>,
     /// True once a begin was answered with "no record".
     is_due: bool,
 }
@@ -50,6 +52,7 @@ impl StickyCall {
             task,
             unanswered: None,
             answered: None,
+            found: None,
             is_due: false,
         }
     }
@@ -67,10 +70,11 @@ impl StickyCall {
         at: Duration,
     ) -> Result<Frame, Failure> {
         let (frame, owner) = self.check(request, held).ok_or_else(|| {
-            format!(
-                "the fields of its request do not match {:?}: {request:?}",
-                self.task
-            )
+            let found = self
+                .found
+                .map(|it| format!(" after its look-up got {it:?}"));
+            let (task, found) = (self.task, found.unwrap_or_default());
+            format!("the fields of its request do not match {task:?}{found}: {request:?}")
         })?;
         let is_repeat =
             |older: Sent| older.is_awaited && (older.frame, older.node) == (frame, node);
@@ -88,20 +92,33 @@ impl StickyCall {
     fn check(&self, request: &Request, held: Option<(Token, Claim)>) -> Option<(Frame, Owner)> {
         match (request, self.task) {
             (Request::Stick(stick), Task::Acquire { lease_s } | Task::Renew { lease_s }) => {
-                let without =
-                    matches!(self.task, Task::Acquire { .. }).then_some(StickyLease::FOREVER);
-                let lease = lease_s.map(sticky_lease).or(without);
-                let frame = stick.short.map_or(Frame::ByName, |_| Frame::Convert);
+                let is_acquire = matches!(self.task, Task::Acquire { .. });
+                let lease = lease_s.map(sticky_lease);
+                let lease = lease.or(is_acquire.then_some(StickyLease::FOREVER));
                 // No call has a label, so a request by name must leave the holder's as it is.
-                let is_right = (stick.holder.as_str(), stick.lease) == (HOLDER, lease)
-                    && stick
-                        .short
-                        .map_or(stick.label.is_none(), |short| Some(short) == held);
+                let keeps_label = stick.label.is_none();
+                let frame = match StickForm::of(stick.short) {
+                    StickForm::Renew if keeps_label => Frame::ByName,
+                    StickForm::Acquire(Limit::EXCLUSIVE) if keeps_label && is_acquire => {
+                        Frame::ByName
+                    }
+                    StickForm::Convert(..) if stick.short == held => Frame::Convert,
+                    _ => return None,
+                };
+                let is_right = (stick.holder.as_str(), stick.lease) == (HOLDER, lease);
                 is_right.then_some((frame, stick.owner))
             }
+            (Request::Stick(stick), Task::Release { .. }) => {
+                // A released server applies the lease and the label, as in a renewal.
+                let is_right = StickForm::of(stick.short) == StickForm::LookUp
+                    && (stick.holder.as_str(), stick.lease) == (HOLDER, Some(sticky_lease(1)))
+                    && stick.label.is_none();
+                is_right.then_some((Frame::LookUp, stick.owner))
+            }
             (Request::Unstick(unstick), Task::Release { token }) => {
+                let expected = self.found.map_or(Some(token), |it| self.token_after(it))?;
                 let sent = (unstick.holder.as_str(), unstick.token.map(Token::get));
-                (sent == (HOLDER, token)).then_some((Frame::Unstick, unstick.owner))
+                (sent == (HOLDER, expected)).then_some((Frame::Unstick, unstick.owner))
             }
             (Request::Run(run), Task::Once { fails, .. }) => {
                 let (frame, outcome) = match run.step {
@@ -118,12 +135,28 @@ impl StickyCall {
         }
     }
 
+    /// Returns the token field of the `x` that follows this answer to a look-up, or `None` if the
+    /// answer ends the release.
+    pub(super) fn token_after(&self, found: Verdict) -> Option<Option<u64>> {
+        let Task::Release { token: given } = self.task else {
+            unreachable!("only a release looks a token up");
+        };
+        match found {
+            Verdict::Holds { token, .. } if given.is_none_or(|it| it == token) => Some(Some(token)),
+            Verdict::Denied(Cause::Forbidden) => Some(given),
+            _ => None,
+        }
+    }
+
     /// Returns the newest request, and the reply to it.
     pub(super) fn answer(&mut self, verdict: Verdict, key: Key) -> (Sent, Reply) {
         let sent = self.unanswered.take();
         let sent = sent.expect("a case awaits a request before it answers");
         let (owner, durable) = (sent.owner, true);
         self.answered = Some((sent, verdict));
+        if sent.frame == Frame::LookUp {
+            self.found = Some(verdict);
+        }
         self.is_due |= verdict == Verdict::NoRecord;
         let reply = match verdict {
             Verdict::Holds { token, left_ms } => Reply::Sticky {

@@ -10,7 +10,7 @@ use super::case::Outcome::{
 use super::case::Role::{Dead, Follows, Leads, Single};
 use super::case::Server::Level2;
 use super::case::Step::{
-    Answer, AnswerHeld, Become, Cancel, Elect, Hold, Idle, Replies, Runs, Sends, Sticky,
+    Answer, AnswerHeld, Become, Cancel, Elect, Finds, Hold, Idle, Replies, Runs, Sends, Sticky,
 };
 use super::case::{Case, Op, Step};
 use super::level2::words::{asked, pause, releasing, says, withdrawing};
@@ -171,13 +171,48 @@ pub(super) const CASES: &[Case] = &[
             Replies("b", Denied(Ended)),
             says("b", &[Lost]),
             Sticky("c", Task::Release { token: None }),
+            Finds("c", holds(7)),
             Sends("c", Unstick, 1),
             Replies("c", Unstuck(true)),
             says("c", &[Released]),
             Sticky("d", Task::Release { token: Some(7) }),
+            Finds("d", holds(7)),
             Sends("d", Unstick, 1),
             Replies("d", Unstuck(false)),
             says("d", &[NotCurrent]),
+        ],
+    },
+    Case {
+        name: "3/sticky-release-finds-nothing",
+        duty: "A release by name leaves alone a grant with another token, or of another identity.",
+        nodes: &[Single],
+        steps: &[
+            Sticky("a", Task::Release { token: None }),
+            Finds("a", Denied(Ended)),
+            says("a", &[NotCurrent]),
+            Sticky("b", Task::Release { token: Some(7) }),
+            Finds("b", holds(9)),
+            says("b", &[NotCurrent]),
+            Sticky("c", Task::Release { token: None }),
+            Finds("c", Denied(HeldByName)),
+            says("c", &[NotCurrent]),
+        ],
+    },
+    Case {
+        name: "3/sticky-release-without-a-look-up",
+        duty: "A release by name needs only the right `release`, even if a look-up needs more.",
+        nodes: &[Single],
+        steps: &[
+            Sticky("a", Task::Release { token: None }),
+            Finds("a", Denied(Cause::Forbidden)),
+            Sends("a", Unstick, 1),
+            Replies("a", Unstuck(true)),
+            says("a", &[Released]),
+            Sticky("b", Task::Release { token: Some(7) }),
+            Finds("b", Denied(Cause::Forbidden)),
+            Sends("b", Unstick, 1),
+            Replies("b", Denied(Cause::Forbidden)),
+            says("b", &[Forbidden]),
         ],
     },
     Case {

@@ -42,10 +42,12 @@ pub(super) enum Task {
 /// A request that only these calls send.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Frame {
-    /// `s` without a token.
+    /// `s` as a renewal, or in the acquire form. An acquire may begin with either.
     ByName,
-    /// `s` with a token and a claim.
+    /// `s` with the token and the claim of a short grant.
     Convert,
+    /// `s` in the look-up form.
+    LookUp,
     /// `x`.
     Unstick,
     Begin,

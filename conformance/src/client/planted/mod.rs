@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use wire::level3::Level;
 
-use self::model::{Bug, Model};
+use self::model::{Bug, Forms, Model};
 use super::case::Case;
 use super::engine::{Engine, Progress};
 use super::{CASES, level2, level3, sticky_cases};
@@ -106,7 +106,13 @@ const PLANTED: &[(&str, Bug, &str)] = &[
     ("3/sticky-cancelled", Bug::NeverWithdraws, "Withdrawing"),
     ("3/sticky-cancelled", Bug::ConvertsAfterCancel, "should not have sent Convert"),
     ("3/sticky-after-a-failover", Bug::SendsOnce, "ended before it sent Convert"),
-    ("3/sticky-renewal-and-release", Bug::DropsToken, "do not match"),
+    ("3/sticky-repeated", Bug::AcquiresAsShared, "do not match"),
+    ("3/sticky-renewal-and-release", Bug::RenewsInAcquireForm, "do not match"),
+    ("3/sticky-renewal-and-release", Bug::LookUpExtends, "do not match"),
+    ("3/sticky-renewal-and-release", Bug::IgnoresFoundToken, "after its look-up"),
+    ("3/sticky-release-finds-nothing", Bug::DropsToken, "do not match"),
+    ("3/sticky-release-finds-nothing", Bug::ReleasesAfterEnded, "after its look-up"),
+    ("3/sticky-release-without-a-look-up", Bug::NeedsLookUp, "ended before it sent Unstick"),
     ("3/sticky-below-level-3", Bug::IgnoresMissingLevel, "bad_op at level 2"),
     ("3/once-runs", Bug::WorksBeforeBegin, "it did the work"),
     ("3/once-runs", Bug::ReleasesBeforeFinish, "released"),
@@ -120,6 +126,14 @@ const PLANTED: &[(&str, Bug, &str)] = &[
     ("3/once-not-recorded", Bug::IgnoresRefusal, "said Ran"),
 ];
 
+/// The bugs that only a client with look-ups can have.
+const IN_LOOK_UPS: [Bug; 4] = [
+    Bug::LookUpExtends,
+    Bug::IgnoresFoundToken,
+    Bug::ReleasesAfterEnded,
+    Bug::NeedsLookUp,
+];
+
 /// Returns the cases that levels 2 and 3 add.
 fn own_cases() -> impl Iterator<Item = &'static Case> {
     let level_3 = level3::CASES.iter().chain(sticky_cases::CASES);
@@ -127,10 +141,10 @@ fn own_cases() -> impl Iterator<Item = &'static Case> {
 }
 
 /// Plays a case to the model. Returns why it failed, with all that happened.
-fn play(case: &'static Case, bug: Option<Bug>) -> Result<(), (String, String)> {
+fn play(case: &'static Case, bug: Option<Bug>, forms: Forms) -> Result<(), (String, String)> {
     let addresses: Vec<_> = (1..=case.nodes.len()).map(|n| format!("n:{n}")).collect();
     let mut engine = Engine::new(case, &addresses);
-    let mut model = Model::new(bug, addresses.len());
+    let mut model = Model::new(bug, forms, addresses.len());
     let ended = (|| {
         while let Progress::Waiting(_) = engine.advance(model.now)? {
             model.now += TICK;
@@ -148,7 +162,7 @@ fn play(case: &'static Case, bug: Option<Bug>) -> Result<(), (String, String)> {
 fn the_model_passes_every_case() {
     let level_3 = CASES.iter().filter(|case| case.level() == Level::Three);
     for case in level2::CASES.into_iter().flatten().chain(level_3) {
-        if let Err((why, seen)) = play(case, None) {
+        if let Err((why, seen)) = play(case, None, Forms::All) {
             panic!("{}: {why}\n{seen}", case.name);
         }
     }
@@ -162,7 +176,12 @@ fn the_duties_of_level_3_do_not_apply_to_the_cases_of_level_2() {
         Bug::IgnoresOtherNodes,
     ] {
         for case in level2::CASES.into_iter().flatten() {
-            assert_eq!(play(case, Some(bug)), Ok(()), "{}, {bug:?}", case.name);
+            assert_eq!(
+                play(case, Some(bug), Forms::All),
+                Ok(()),
+                "{}, {bug:?}",
+                case.name
+            );
         }
     }
 }
@@ -176,7 +195,7 @@ fn every_case_finds_its_planted_bugs() {
         assert!(planted.peek().is_some(), "{} has no bug", case.name);
         for (name, bug, words) in planted {
             tried += 1;
-            match play(case, Some(*bug)) {
+            match play(case, Some(*bug), Forms::All) {
                 Err((why, _)) if why.contains(words) => {}
                 other => missed.push((name, bug, other.map_err(|(why, _)| why))),
             }
@@ -184,4 +203,17 @@ fn every_case_finds_its_planted_bugs() {
     }
     assert!(missed.is_empty(), "{missed:#?}");
     assert_eq!(tried, PLANTED.len());
+}
+
+#[test]
+fn a_client_without_the_newer_forms_passes_unless_it_has_a_bug() {
+    for case in sticky_cases::CASES {
+        let play = |bug| play(case, bug, Forms::RenewAndConvert).map_err(|(why, _)| why);
+        assert_eq!(play(None), Ok(()), "{}", case.name);
+        let planted = PLANTED.iter().filter(|row| row.0 == case.name);
+        for (name, bug, words) in planted.filter(|row| !IN_LOOK_UPS.contains(&row.1)) {
+            let why = play(Some(*bug)).err().unwrap_or_default();
+            assert!(why.contains(words), "{name}, {bug:?}: {why:?}");
+        }
+    }
 }

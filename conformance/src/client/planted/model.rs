@@ -83,12 +83,27 @@ pub(super) enum Bug {
     ConvertsAfterCancel,
     SendsOnce,
     DropsToken,
+    AcquiresAsShared,
+    RenewsInAcquireForm,
+    LookUpExtends,
+    IgnoresFoundToken,
+    ReleasesAfterEnded,
+    NeedsLookUp,
     WorksBeforeBegin,
     ReleasesBeforeFinish,
     IgnoresRecord,
     IgnoresAtMostOnce,
     NeverRecordsFailures,
     IgnoresRetryFailed,
+}
+
+/// The forms of `s` that the model sends. Both kinds of client conform.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Forms {
+    #[default]
+    All,
+    /// As in release 0.2.0: an acquire begins with a renewal, and a release with its `x`.
+    RenewAndConvert,
 }
 
 /// The pause before a retry or a new connection.
@@ -100,6 +115,7 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_millis(500);
 #[derive(Default)]
 pub(super) struct Model {
     pub(super) bug: Option<Bug>,
+    pub(super) forms: Forms,
     pub(super) now: Duration,
     node_count: usize,
     /// The source of all numbers: of sessions, owners and claims.
@@ -195,9 +211,10 @@ impl Call {
 }
 
 impl Model {
-    pub(super) fn new(bug: Option<Bug>, node_count: usize) -> Self {
+    pub(super) fn new(bug: Option<Bug>, forms: Forms, node_count: usize) -> Self {
         Self {
             bug,
+            forms,
             node_count,
             node: 1,
             ..Self::default()

@@ -5,11 +5,11 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use wire::level3::{
     self, Cause, Claim, Level, Limit, Named, Reply, Request, Run, RunKey, RunStep, Stick,
-    StickyLease, Unstick, Withdraw,
+    StickForm, StickyLease, Unstick, Withdraw,
 };
 use wire::{Key, Lease, Owner, Token, Wait};
 
-use super::model::{Bug, Model, Sent};
+use super::model::{Bug, Forms, Model, Sent};
 
 /// The request that a call sends next.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -17,6 +17,7 @@ enum Phase {
     ByName,
     Acquire,
     Convert,
+    LookUp,
     Unstick,
     Begin,
     Finish,
@@ -27,6 +28,8 @@ pub(super) struct Job {
     told: Value,
     key: Key,
     phase: Phase,
+    /// The form of its request by name.
+    form: StickForm,
     claim: Claim,
     token: Token,
     sent: Option<Sent>,
@@ -49,12 +52,15 @@ impl Job {
         let (key, claim, token) = (self.key.clone(), self.claim, self.token);
         let holder = || self.text("holder").parse().unwrap();
         match self.phase {
-            Phase::ByName | Phase::Convert => Request::Stick(Box::new(Stick {
+            Phase::ByName | Phase::Convert | Phase::LookUp => Request::Stick(Box::new(Stick {
                 lease: self
                     .seconds("lease_s")
                     .or(self.is("acquire_sticky").then_some(StickyLease::FOREVER)),
                 owner,
-                short: (self.phase == Phase::Convert).then_some((token, claim)),
+                short: match self.phase {
+                    Phase::Convert => Some((token, claim)),
+                    _ => self.form.short(),
+                },
                 key,
                 holder: holder(),
                 label: None,
@@ -111,6 +117,7 @@ impl Model {
         let phase = match told["do"].as_str().unwrap() {
             "acquire_sticky" if self.has(Bug::SkipsByName) => Phase::Acquire,
             "acquire_sticky" | "renew_sticky" => Phase::ByName,
+            "release_sticky" if self.forms == Forms::All => Phase::LookUp,
             "release_sticky" => Phase::Unstick,
             "once" => Phase::Acquire,
             _ => {
@@ -130,11 +137,20 @@ impl Model {
             told: told.clone(),
             key: told["key"].as_str().unwrap().parse().unwrap(),
             phase,
+            form: StickForm::Renew,
             claim: self.claim(),
             token: Token::new(0),
             sent: None,
         };
+        if phase == Phase::LookUp {
+            (job.form, job.told["lease_s"]) = (StickForm::LookUp, 1.into());
+        } else if job.is("acquire_sticky") && self.forms == Forms::All {
+            job.form = StickForm::Acquire(Limit::EXCLUSIVE);
+        }
         match self.bug {
+            Some(Bug::AcquiresAsShared) => job.form = StickForm::Acquire(Limit::SHARED),
+            Some(Bug::RenewsInAcquireForm) => job.form = StickForm::Acquire(Limit::EXCLUSIVE),
+            Some(Bug::LookUpExtends) if phase == Phase::LookUp => job.told["lease_s"] = 10.into(),
             Some(Bug::DropsToken) => job.told["token"] = Value::Null,
             Some(Bug::IgnoresAtMostOnce) => job.told["at_most_once"] = false.into(),
             Some(Bug::IgnoresRetryFailed) => job.told["retry_failed"] = false.into(),
@@ -182,6 +198,7 @@ impl Model {
             "ran"
         };
         match (reply, job.phase) {
+            (_, Phase::LookUp) => self.looked_up(job, reply),
             (Reply::Claimed { token, .. }, _) => {
                 job.token = *token;
                 job.phase = if job.is("once") {
@@ -243,6 +260,26 @@ impl Model {
             }
             (Reply::Refused { cause, .. }, phase) => self.refused(job, *cause, phase),
             _ => unreachable!("no case sends it"),
+        }
+    }
+
+    fn looked_up(&mut self, job: &mut Job, reply: &Reply) {
+        job.phase = Phase::Unstick;
+        match reply {
+            Reply::Sticky { token, .. }
+                if ["", &token.to_string()].contains(&job.text("token")) =>
+            {
+                if !self.has(Bug::IgnoresFoundToken) {
+                    job.told["token"] = token.to_string().into();
+                }
+            }
+            Reply::Refused { cause, .. } if *cause == Cause::Forbidden => {
+                if self.has(Bug::NeedsLookUp) {
+                    self.end(job, "forbidden", json!({}));
+                }
+            }
+            _ if self.has(Bug::ReleasesAfterEnded) => {}
+            _ => self.end(job, "not_current", json!({})),
         }
     }
 
