@@ -3,7 +3,7 @@
 use std::time::Duration;
 use std::{fmt, io};
 
-use wire::level3::{Cause, STICKY_GRANTS_MAX};
+use wire::level3::Cause;
 
 /// The reason why a call did not do what was asked.
 #[derive(Debug, thiserror::Error)]
@@ -19,14 +19,21 @@ pub enum Error {
     Busy,
     /// The cluster has as many sticky locks and records of runs as it can keep. This is a kind of
     /// busy that is not retried.
-    #[error("the server is busy: it has its limit of {STICKY_GRANTS_MAX} sticky locks and records")]
+    #[error("the server is busy: it has its limit of sticky locks and records")]
     StickyLimit,
-    /// The identity lacks the right or the prefix, or the lease exceeds its maximum hold. A sticky
-    /// lock or a record of more than 250 s needs the right `sticky`. An old server reports this as
-    /// [`Error::Busy`].
+    /// The name already holds the key as a sticky lock, in a less strict mode than this acquire
+    /// asks for. It keeps that lock unchanged.
     #[error(
-        "this identity lacks the right or the prefix, or the lease exceeds its maximum hold \
-         (more than 250 s needs the right `sticky`)"
+        "this name already holds the key in a less strict mode (shared, or with more permits): \
+         release it first"
+    )]
+    HeldByName,
+    /// The identity lacks the right or the prefix, or the lease would outlast its maximum hold.
+    /// That counts from the grant, also when a name repeats its acquire. A sticky lock or a record
+    /// of more than 250 s needs the right `sticky`. An old server reports this as [`Error::Busy`].
+    #[error(
+        "this identity lacks the right or the prefix, or the lease would outlast its maximum hold, \
+         which counts from the grant (more than 250 s needs the right `sticky`)"
     )]
     Forbidden,
     /// The leader is an [old server](crate#older-servers), which lacks renewal, shared locks,

@@ -4,6 +4,9 @@
 //! is withdrawn like any other, and only a caller that has received it converts it. Dropping the
 //! short grant releases it by its claim, which a converted grant no longer has. So that is safe
 //! whatever became of the convert.
+//!
+//! Handles: a release that reaches the server after its caller has given up and acquired again.
+//! A release first looks the token up, and then ends only the grant with that token.
 
 use std::fmt::Display;
 use std::pin::Pin;
@@ -12,12 +15,15 @@ use std::time::Duration;
 
 use tokio::sync::oneshot;
 use tokio::time::Instant;
-use wire::level3::{Cause, Level, Reply, Request, STICKY_SECONDS_MAX, Stick, StickyLease, Unstick};
+use wire::level3::{
+    Cause, HolderName, Level, Reply, Request, STICKY_SECONDS_MAX, Stick, StickForm, StickyLease,
+    Unstick,
+};
 use wire::{Key, Owner, Token};
 
 use crate::api::acquire::{check_key, invalid};
 use crate::call::carrier::Carrier as _;
-use crate::call::request::{RELEASE_TIMEOUT, Repeatable, StickyAnswer, whole_seconds};
+use crate::call::request::{Permit, RELEASE_TIMEOUT, Repeatable, StickyAnswer, whole_seconds};
 use crate::connection::dispatcher::Dispatcher;
 use crate::{Acquire, AcquireError, Client, Error, ReleaseOutcome, logging};
 
@@ -43,6 +49,8 @@ impl Client {
     /// or newline. The lock lasts for `lease`, which is 1 s to 366 days or [`FOREVER`], whatever
     /// becomes of this process. If the name holds the key already, the call returns the same token
     /// and never shortens the lease. So two processes that use one name both hold the lock.
+    /// A request that is stricter than the name's lock, exclusive after shared or with fewer
+    /// permits, fails with [`Error::HeldByName`]. A server of release 0.2.0 does not check that.
     ///
     /// The request always [retries](Acquire::retry), and takes a wait, a label and permits. It
     /// cannot be [renewed](Acquire::renew) automatically. After [`Error::Indeterminate`], or if the
@@ -106,12 +114,15 @@ impl Client {
         renewed.await?.ok_or(Error::LockLost)
     }
 
-    /// Releases the sticky lock of `holder`; with a `token`, only if it has that one. It is tried
-    /// for 5 s, and no longer once the future is dropped.
+    /// Releases the sticky lock of `holder`; with a `token`, only if it has that one. It looks
+    /// the token up and then releases that. Each step is tried for 5 s, and no longer once the
+    /// future is dropped.
     ///
     /// # Errors
     ///
-    /// Those of [`Acquire`]. The lock may still be held after each of them, so repeat the call.
+    /// Those of [`Acquire`]. The lock may still be held after each of them, and the request may
+    /// still arrive. So repeat the call until it has an answer before you acquire under this name
+    /// again.
     ///
     /// # Examples
     ///
@@ -127,29 +138,75 @@ impl Client {
         holder: &str,
         token: Option<Token>,
     ) -> Result<ReleaseOutcome, Error> {
+        let key = check_key(key).map_err(invalid)?;
+        let (outcome, is_foreign) = self.release_sticky_explained(&key, holder, token).await?;
+        if is_foreign {
+            logging::warn!(
+                "{holder:?} holds {:?} under another identity, so this release did nothing: \
+                 use that identity's token, or release it by force",
+                key.as_str()
+            );
+        }
+        Ok(outcome)
+    }
+
+    /// Does what [`release_sticky`](Self::release_sticky) does, but logs nothing. The flag is true
+    /// if the name holds the key under another identity. For the command line, and no part of the
+    /// public API.
+    #[doc(hidden)]
+    pub async fn release_sticky_explained(
+        &self,
+        key: impl TryInto<Key, Error: Display>,
+        holder: &str,
+        token: Option<Token>,
+    ) -> Result<(ReleaseOutcome, bool), Error> {
         if token == Some(Token::new(0)) {
             // In the frame, 0 stands for any token.
             return Err(invalid("no grant has the token 0"));
         }
         let key = check_key(key).map_err(invalid)?;
-        let request = Request::Unstick(Box::new(Unstick {
+        let holder: HolderName = holder.parse().map_err(invalid)?;
+        let (dispatcher, deadline) = (self.dispatcher(), Instant::now() + RELEASE_TIMEOUT);
+        // Closing waits for this place and admits no new request, so both are taken up front.
+        // Otherwise it would stop the release between its two steps.
+        let permit = Arc::new(dispatcher.limits.admit_renewal()?);
+        let _place = dispatcher.limits.admit_release(deadline).await?;
+        let look_up = Request::Stick(Box::new(Stick {
+            // A server of release 0.2.0 renews by this much, so it is the shortest lease.
+            lease: StickyLease::from_seconds(1).ok(),
+            owner: Owner::default(),
+            short: StickForm::LookUp.short(),
+            key: key.clone(),
+            holder: holder.clone(),
+            label: None,
+        }));
+        let found = send(dispatcher, key.clone(), look_up, deadline, permit.clone()).await;
+        let token = match found.map(|answer| answer.reply) {
+            Ok(Reply::Sticky { token: held, .. }) if token.is_none_or(|own| own == held) => {
+                Some(held)
+            }
+            Ok(_) => return Ok((ReleaseOutcome::NotCurrent, false)),
+            Err(failure) => match failure.error {
+                Error::HeldByName => return Ok((ReleaseOutcome::NotCurrent, true)),
+                // On a server of release 0.2.0 a look-up needs the right `acquire`.
+                Error::Forbidden => token,
+                error => return Err(error),
+            },
+        };
+        let unstick = Request::Unstick(Box::new(Unstick {
             owner: Owner::default(),
             token,
             key: key.clone(),
-            holder: holder.parse().map_err(invalid)?,
+            holder,
         }));
-        let answer = ask(
-            self.dispatcher(),
-            key,
-            request,
-            Instant::now() + RELEASE_TIMEOUT,
-        )
-        .await?;
-        Ok(match answer.reply {
+        let deadline = Instant::now() + RELEASE_TIMEOUT;
+        let answer = send(dispatcher, key, unstick, deadline, permit).await?;
+        let outcome = match answer.reply {
             Reply::Withdrawn { released: true, .. } => ReleaseOutcome::Released,
             _ if answer.is_repeat => ReleaseOutcome::Over,
             _ => ReleaseOutcome::NotCurrent,
-        })
+        };
+        Ok((outcome, false))
     }
 
     /// Returns true once a reply about a sticky lock or a run has shown that the server is in
@@ -172,7 +229,7 @@ impl Acquire<StickyGrant> {
     ///
     /// # Errors
     ///
-    /// Those of [`Acquire`], and [`Error::StickyLimit`].
+    /// Those of [`Acquire`], [`Error::HeldByName`] and [`Error::StickyLimit`].
     ///
     /// # Examples
     ///
@@ -193,7 +250,7 @@ impl Acquire<StickyGrant> {
         let by_name = Stick {
             lease: Some(lease),
             owner: Owner::default(),
-            short: None,
+            short: StickForm::Acquire(checked.terms.limit).short(),
             key: keys[0].clone(),
             holder: checked.terms.holder.clone().expect("it was made with one"),
             label: request.label.as_ref().map(|_| checked.terms.label.clone()),
@@ -249,7 +306,7 @@ async fn stick(
     Ok(Some(StickyGrant { token, remaining }))
 }
 
-/// Sends an `s`, `x` or `u` to whichever node leads. Every refusal but `ended` is an error.
+/// Sends an `s` or `u`, and warns once if the server would forget it in a restart.
 pub(super) async fn ask(
     dispatcher: &Dispatcher,
     key: Key,
@@ -257,6 +314,26 @@ pub(super) async fn ask(
     deadline: Instant,
 ) -> Result<StickyAnswer, AcquireError> {
     let permit = Arc::new(dispatcher.limits.admit_renewal()?);
+    let answer = send(dispatcher, key, request, deadline, permit).await?;
+    if let Reply::Sticky { durable: false, .. } | Reply::Run { durable: false, .. } = answer.reply {
+        dispatcher.volatile_warning.call_once(|| {
+            logging::warn!(
+                "a restart of this server forgets sticky locks and the records of runs; \
+                 a cluster of one node keeps them"
+            );
+        });
+    }
+    Ok(answer)
+}
+
+/// Sends an `s`, `x` or `u` to whichever node leads. Every refusal but `ended` is an error.
+async fn send(
+    dispatcher: &Dispatcher,
+    key: Key,
+    request: Request,
+    deadline: Instant,
+    permit: Arc<Permit>,
+) -> Result<StickyAnswer, AcquireError> {
     let (reply, answer) = oneshot::channel();
     dispatcher.submit_repeatable(key, Repeatable::Sticky { request, reply }, deadline, permit);
     let answer = dispatcher.receive(answer, deadline).await;
@@ -264,27 +341,19 @@ pub(super) async fn ask(
         obstacle: dispatcher.obstacle(),
         ..error.into()
     })?;
-    match answer.reply {
-        Reply::Refused { cause, .. } if cause != Cause::Ended => {
-            let error = match cause {
-                // The refusal of a repeat does not undo an earlier try.
-                _ if answer.is_repeat => Error::Indeterminate,
-                Cause::Forbidden => Error::Forbidden,
-                _ => Error::Busy,
-            };
-            return Err(AcquireError::new(error, Some(cause)));
-        }
-        Reply::Sticky { durable: false, .. } | Reply::Run { durable: false, .. } => {
-            dispatcher.volatile_warning.call_once(|| {
-                logging::warn!(
-                    "a restart of this server forgets sticky locks and the records of runs; \
-                     a cluster of one node keeps them"
-                );
-            });
-        }
-        _ => {}
-    }
-    Ok(answer)
+    let Reply::Refused { cause, .. } = answer.reply else {
+        return Ok(answer);
+    };
+    let error = match cause {
+        Cause::Ended => return Ok(answer),
+        // The name's grant is not the one that was asked for, whatever an earlier try did.
+        Cause::HeldByName => Error::HeldByName,
+        // The refusal of a repeat does not undo an earlier try.
+        _ if answer.is_repeat => Error::Indeterminate,
+        Cause::Forbidden => Error::Forbidden,
+        _ => Error::Busy,
+    };
+    Err(AcquireError::new(error, Some(cause)))
 }
 
 fn check_lease(lease: Duration) -> Result<StickyLease, Error> {

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tokio::time::Instant;
-use wire::level3::{Claim, Holders, Reply, Request, Version};
+use wire::level3::{Claim, Holders, Reply, Request, StickForm, Version};
 use wire::{Key, Lease, Owner, Token, Wait};
 
 use crate::Error;
@@ -262,9 +262,21 @@ impl RepeatableCall {
         }
     }
 
+    /// Returns whether an earlier try may have changed something. A watch or look-up only reads.
+    pub(crate) fn may_be_done(&self) -> bool {
+        match &self.request {
+            Repeatable::Watch { .. } => false,
+            Repeatable::Sticky {
+                request: Request::Stick(stick),
+                ..
+            } if StickForm::of(stick.short) == StickForm::LookUp => false,
+            _ => self.sent,
+        }
+    }
+
     /// Ends the call without an answer from a server.
     pub(crate) fn give_up(self, error: Error) {
-        let may_be_done = self.sent && !matches!(self.request, Repeatable::Watch { .. });
+        let may_be_done = self.may_be_done();
         self.request.fail(match may_be_done {
             true => Error::Indeterminate,
             false => error,

@@ -29,7 +29,9 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
 use tokio::sync::mpsc::unbounded_channel;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
-use wire::level3::{Cause, Decode, Holder, Level, Reply, Request, decode_request, encode_reply};
+use wire::level3::{
+    Cause, Decode, Holder, Level, Reply, Request, StickForm, decode_request, encode_reply,
+};
 use wire::{DIGEST_BYTES, NONCE_RANDOM_BYTES, Nonce};
 
 use self::table::LockTable;
@@ -149,7 +151,10 @@ impl Server {
                 input.drain(..length);
                 let acquire = match &request {
                     Request::Claim(acquire) => Some((acquire.owner, &acquire.key)),
-                    Request::Stick(stick) => stick.short.and(Some((stick.owner, &stick.key))),
+                    Request::Stick(stick) => match StickForm::of(stick.short) {
+                        StickForm::Convert(..) => Some((stick.owner, &stick.key)),
+                        _ => None,
+                    },
                     _ => None,
                 };
                 match acquire.and_then(|acquire| Some((self.next_fault()?, acquire))) {

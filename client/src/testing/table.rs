@@ -9,7 +9,7 @@ use tokio::sync::mpsc::UnboundedSender;
 use tokio::time::Instant;
 use wire::level3::{
     Acquire, Cause, Claim, Holder, HolderName, Holders, Label, Level, Limit, RECORD_HOLDER, Reply,
-    Request, Run, RunStep, Stick, StickyLease, Version, Watch,
+    Request, Run, RunStep, Stick, StickForm, StickyLease, Version, Watch,
 };
 use wire::{Key, Lease, Release, Token, Wait};
 
@@ -306,21 +306,17 @@ impl Lock {
 
     fn stick(&mut self, request: Stick, now: Instant) -> Reply {
         let (owner, key, holder) = (request.owner, request.key, request.holder);
-        let is_short = |grant: &Grant| {
-            request.short.is_some() && request.short == grant.claim.map(|own| (grant.token, own))
+        let form = StickForm::of(request.short);
+        let grant = match self.grant_for(&holder, form) {
+            Ok(grant) => grant,
+            Err(cause) => return Reply::Refused { owner, cause, key },
         };
-        if self.grants.iter().any(|grant| grant.is_held_by(&holder)) {
-            self.end(is_short);
-        }
-        let mut grants = self.grants.iter_mut();
-        let Some(grant) = grants.find(|grant| grant.is_held_by(&holder) || is_short(grant)) else {
-            let cause = Cause::Ended;
-            return Reply::Refused { owner, cause, key };
-        };
-        let lease = request.lease.or(grant.sticky.as_ref().map(|own| own.lease));
-        grant.extend(holder, lease.expect("a convert has a lease"), now);
-        if let Some(label) = request.label {
-            grant.label = label;
+        if form != StickForm::LookUp {
+            let lease = request.lease.or(grant.sticky.as_ref().map(|own| own.lease));
+            grant.extend(holder, lease.expect("a convert has a lease"), now);
+            if let Some(label) = request.label {
+                grant.label = label;
+            }
         }
         let left_ms = grant
             .until
@@ -332,6 +328,31 @@ impl Lock {
             durable: true,
             key,
         }
+    }
+
+    /// Returns the grant that an `s` applies to: the name's, or else the short one of a convert.
+    fn grant_for(&mut self, holder: &HolderName, form: StickForm) -> Result<&mut Grant, Cause> {
+        let is_short = |grant: &Grant| {
+            let claim = grant.claim;
+            claim.is_some_and(|claim| form == StickForm::Convert(grant.token, claim))
+        };
+        if let Some(held) = self.grants.iter().find(|grant| grant.is_held_by(holder)) {
+            // A short grant that has ended may have been exclusive.
+            let short = self.grants.iter().find(|grant| is_short(grant));
+            let short_limit = short.map_or(Limit::EXCLUSIVE, |grant| grant.limit);
+            match form {
+                StickForm::Acquire(limit) if limit < held.limit => return Err(Cause::HeldByName),
+                // The client withdraws the short grant, starts over, and then learns the cause.
+                StickForm::Convert(token, _) if token != held.token && short_limit < held.limit => {
+                    return Err(Cause::Ended);
+                }
+                // A name has only one permit.
+                _ => self.end(is_short),
+            };
+        }
+        let mut grants = self.grants.iter_mut();
+        let found = grants.find(|grant| grant.is_held_by(holder) || is_short(grant));
+        found.ok_or(Cause::Ended)
     }
 
     fn serve_queue(&mut self, last_token: &mut u64, now: Instant) {

@@ -97,6 +97,56 @@ async fn a_sticky_lock_ends_with_its_lease_and_a_record_is_forgotten() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_name_cannot_acquire_more_strictly_than_it_holds() {
+    let server = Server::new();
+    let client = server.client().unwrap();
+    let request = |lease| client.acquire_sticky("k", "me", lease);
+    let grant = request(ms(60_000)).permits(3).label("old").await.unwrap();
+    for permits in [1, 2] {
+        let stricter = request(FOREVER).permits(permits).label("new").await;
+        assert_error!(stricter.unwrap_err(), Error::HeldByName);
+    }
+    for permits in [3, 4] {
+        assert_eq!(request(ms(1000)).permits(permits).await.unwrap(), grant);
+    }
+    assert_eq!(server.holders("k")[0].label.as_str(), "old");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stricter_acquire_is_refused_if_its_name_gets_the_key_meanwhile() {
+    // With 1 permit it is still queued at the other's convert. With 2 it has a short grant.
+    for permits in [1, 2] {
+        let server = Server::new();
+        let client = server.client().unwrap();
+        let blocker = client.lock("k", ms(0)).await.unwrap();
+        let request = client.acquire_sticky("k", "me", FOREVER);
+        let shared = tokio::spawn(request.clone().shared().into_future());
+        sleep(ms(1)).await;
+        let stricter = tokio::spawn(request.permits(permits).into_future());
+        sleep(ms(1)).await;
+        drop(blocker);
+        let grant = shared.await.unwrap().unwrap();
+        assert_error!(stricter.await.unwrap().unwrap_err(), Error::HeldByName);
+        let holders = server.holders("k");
+        assert_eq!((holders.len(), holders[0].token), (1, grant.token));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_release_with_another_token_neither_extends_the_lock_nor_uses_up_a_fault() {
+    let server = Server::new();
+    let client = server.client().unwrap();
+    client.acquire_sticky("k", "me", ms(60_000)).await.unwrap();
+    server.fail_next(Fault::Busy);
+    sleep(ms(59_900)).await;
+    let released = client.release_sticky("k", "me", Some(Token::new(99))).await;
+    assert_eq!(released.unwrap(), ReleaseOutcome::NotCurrent);
+    sleep(ms(100)).await;
+    assert_eq!(server.holders("k"), []);
+    assert_error!(client.lock("k", ms(0)).await.unwrap_err(), Error::Busy);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_caller_waits_for_one_period_and_long_work_keeps_its_lock() {
     let client = Server::new().client().unwrap();
     let (once, started) = (Once::per(ms(600_000)), Instant::now());

@@ -1,6 +1,6 @@
 //! Sticky locks and runs against servers that are old, refuse, or fall silent.
 
-use wire::level3::{RunStep, Stick};
+use wire::level3::{Limit, RunStep, Stick, StickForm, Unstick};
 
 use super::level2::*;
 use super::*;
@@ -21,6 +21,14 @@ async fn connected3() -> (Server, Client, Peer) {
 
 fn acquire(client: &Client) -> JoinHandle<Result<StickyGrant, Error>> {
     tokio::spawn(client.acquire_sticky("k", "me", FOREVER).into_future())
+}
+
+fn release(
+    client: &Client,
+    token: Option<u64>,
+) -> JoinHandle<Result<(ReleaseOutcome, bool), Error>> {
+    let (client, token) = (client.clone(), token.map(Token::new));
+    tokio::spawn(async move { client.release_sticky_explained("k", "me", token).await })
 }
 
 async fn succeed(client: Client) -> Result<OnceOutcome<()>, Error> {
@@ -47,7 +55,7 @@ impl Peer {
     /// Refuses the request by name, and returns the acquire that follows.
     async fn named(&mut self) -> Attempt {
         let by_name = self.stick().await;
-        assert_eq!(by_name.short, None);
+        assert_eq!(by_name.short, StickForm::Acquire(Limit::EXCLUSIVE).short());
         self.refuse(by_name.owner, &by_name.key, Cause::Ended).await;
         match self.after_pings().await {
             Request::Named(named) => named.acquire,
@@ -74,6 +82,52 @@ impl Peer {
             key: stick.key,
         })
         .await;
+    }
+
+    /// Returns the next request, a look-up that changes as little as possible on an old server.
+    async fn look_up(&mut self) -> Stick {
+        let stick = self.stick().await;
+        assert_eq!(StickForm::of(stick.short), StickForm::LookUp);
+        assert_eq!(
+            (stick.lease.unwrap().seconds(), &stick.label),
+            (Some(1), &None)
+        );
+        stick
+    }
+
+    /// Answers a look-up with a token or a refusal, as a server in single mode.
+    async fn finds(&mut self, found: Result<u64, Cause>) {
+        let Stick { owner, key, .. } = self.look_up().await;
+        self.say2(match found {
+            Ok(token) => Reply2::Sticky {
+                owner,
+                token: Token::new(token),
+                left_ms: 1000,
+                durable: false,
+                key,
+            },
+            Err(cause) => Reply2::Refused { owner, cause, key },
+        })
+        .await;
+    }
+
+    /// Expects an `x` with this token, and answers it if `released` is given.
+    async fn unstick(&mut self, expected: Option<u64>, released: Option<bool>) {
+        let Request::Unstick(unstick) = self.after_pings().await else {
+            panic!("expected an `x`");
+        };
+        let Unstick {
+            owner, token, key, ..
+        } = *unstick;
+        assert_eq!(token, expected.map(Token::new));
+        if let Some(released) = released {
+            self.say2(Reply2::Withdrawn {
+                owner,
+                released,
+                key,
+            })
+            .await;
+        }
     }
 
     /// Expects this step of a run, and answers it if `recorded` is given.
@@ -189,27 +243,146 @@ async fn an_ordinary_limit_is_retried_and_the_sticky_limit_is_not() {
         .await;
     peer.expect_silence(2000).await;
     let error = call.await.unwrap().unwrap_err();
-    assert!(error.to_string().contains("16384 sticky locks"), "{error}");
+    assert!(
+        error.to_string().contains("limit of sticky locks"),
+        "{error}"
+    );
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_repeated_release_that_finds_nothing_is_over() {
     let (mut server, client, mut peer) = connected3().await;
-    let call = tokio::spawn(async move { client.release_sticky("k", "me", None).await });
-    peer.any_request().await;
+    let call = release(&client, None);
+    peer.finds(Ok(7)).await;
+    peer.unstick(Some(7), None).await;
     drop(peer);
     let mut peer = accept_at(&mut server, Level::Three).await;
-    let Request::Unstick(repeat) = peer.any_request().await else {
-        panic!("expected an `x`");
-    };
-    let (owner, key, released) = (repeat.owner, repeat.key, false);
-    peer.say2(Reply2::Withdrawn {
-        owner,
-        released,
-        key,
-    })
-    .await;
-    assert_eq!(call.await.unwrap().unwrap(), ReleaseOutcome::Over);
+    peer.unstick(Some(7), Some(false)).await;
+    assert_eq!(call.await.unwrap().unwrap(), (ReleaseOutcome::Over, false));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_acquire_names_its_limit_and_is_not_retried_after_a_refusal() {
+    for (cause, words) in [
+        (Cause::HeldByName, "less strict"),
+        (
+            Cause::Forbidden,
+            "maximum hold, which counts from the grant",
+        ),
+    ] {
+        let (_server, client, mut peer) = connected3().await;
+        let call = tokio::spawn(
+            client
+                .acquire_sticky("k", "me", FOREVER)
+                .permits(2)
+                .detailed(),
+        );
+        let stick = peer.stick().await;
+        assert_eq!(
+            StickForm::of(stick.short),
+            StickForm::Acquire(Limit::new(2).unwrap())
+        );
+        peer.refuse(stick.owner, &stick.key, cause).await;
+        peer.expect_silence(20_000).await;
+        let error = call.await.unwrap().unwrap_err().error;
+        assert!(
+            error.is_definitive() && error.to_string().contains(words),
+            "{error}"
+        );
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stricter_acquire_is_refused_definitively_after_a_lost_reply() {
+    let (mut server, client, mut peer) = connected3().await;
+    let call = acquire(&client);
+    peer.stick().await;
+    drop(peer);
+    let mut peer = accept_at(&mut server, Level::Three).await;
+    let repeat = peer.stick().await;
+    peer.refuse(repeat.owner, &repeat.key, Cause::HeldByName)
+        .await;
+    assert_error!(call.await.unwrap().unwrap_err(), Error::HeldByName);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_release_acts_on_the_answer_to_its_look_up() {
+    use ReleaseOutcome::{NotCurrent, Released};
+    // The caller's token, the answer, the token in the `x` if one follows, and the result.
+    for (given, found, sent, expected) in [
+        (None, Ok(7), Some(Some(7)), (Released, false)),
+        (Some(7), Ok(7), Some(Some(7)), (Released, false)),
+        (Some(6), Ok(7), None, (NotCurrent, false)),
+        (None, Err(Cause::Ended), None, (NotCurrent, false)),
+        (None, Err(Cause::HeldByName), None, (NotCurrent, true)),
+        (None, Err(Cause::Forbidden), Some(None), (Released, false)),
+        (
+            Some(6),
+            Err(Cause::Forbidden),
+            Some(Some(6)),
+            (Released, false),
+        ),
+    ] {
+        // A look-up changes nothing, so a lost reply to an earlier one makes no difference.
+        for is_repeat in [false, true] {
+            let (mut server, client, mut peer) = connected3().await;
+            let call = release(&client, given);
+            if is_repeat {
+                peer.look_up().await;
+                drop(peer);
+                peer = accept_at(&mut server, Level::Three).await;
+            }
+            peer.finds(found).await;
+            if let Some(token) = sent {
+                peer.unstick(token, Some(true)).await;
+            }
+            assert_eq!(
+                call.await.unwrap().unwrap(),
+                expected,
+                "{given:?} {found:?}"
+            );
+            peer.expect_silence(10_000).await;
+            assert!(!client.is_volatile());
+        }
+    }
+}
+
+/// Whichever frame is delayed, it is a look-up or names the token of the old grant.
+#[tokio::test(start_paused = true)]
+async fn a_release_that_gives_up_leaves_no_frame_that_could_end_a_later_grant() {
+    let (_server, client, mut peer) = connected3().await;
+    let call = release(&client, None);
+    peer.look_up().await;
+    assert_error!(call.await.unwrap().unwrap_err(), Error::NoLeader);
+    assert_eq!(peer.next2().await, None);
+
+    let (_server, client, mut peer) = connected3().await;
+    let (call, started) = (release(&client, None), Instant::now());
+    tokio::time::sleep(ms(4000)).await;
+    peer.finds(Ok(7)).await;
+    peer.unstick(Some(7), None).await;
+    assert_error!(call.await.unwrap().unwrap_err(), Error::Indeterminate);
+    assert_eq!(started.elapsed(), ms(9000), "each step has 5 s");
+    assert_eq!(peer.next2().await, None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn closing_finishes_a_release_and_cancelling_stops_it() {
+    let (_server, client, mut peer) = connected3().await;
+    let cancelled = release(&client, None);
+    let look_up = peer.look_up().await;
+    cancelled.abort();
+    peer.stuck(look_up, 1000).await;
+    peer.expect_silence(1000).await;
+
+    let call = release(&client, None);
+    let look_up = peer.look_up().await;
+    tokio::join!(client.close(), async {
+        peer.expect_silence(1000).await;
+        peer.stuck(look_up, 1000).await;
+        peer.unstick(Some(7), Some(true)).await;
+    });
+    assert_eq!(call.await.unwrap().unwrap().0, ReleaseOutcome::Released);
 }
 
 #[tokio::test(start_paused = true)]

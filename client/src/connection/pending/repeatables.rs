@@ -227,6 +227,7 @@ impl PendingRepeatables {
         let Some(call) = self.remove(owner).and_then(|entry| entry.call) else {
             return Ok(());
         };
+        let is_repeat = call.may_be_done();
         // A caller that is gone needs no answer.
         match (call.request, reply) {
             (Repeatable::Renew { reply, .. }, Reply::Renewed { lease_ms, .. }) => {
@@ -244,7 +245,7 @@ impl PendingRepeatables {
                 let _ = caller.send(Ok(StickyAnswer {
                     reply: reply.clone(),
                     since,
-                    is_repeat: call.sent,
+                    is_repeat,
                 }));
             }
             (request, Reply::Refused { cause, .. }) => {
