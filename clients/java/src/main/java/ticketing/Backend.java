@@ -37,7 +37,7 @@ interface Backend {
         return release(grant.key(), grant.token());
     }
 
-    /** Releases the sticky grant of a name. Token 0 matches any. */
+    /** Releases the sticky grant of a name. Token 0 matches the grant that the name has now. */
     CompletableFuture<ReleaseOutcome> releaseName(String key, String holder, long token);
 
     /**

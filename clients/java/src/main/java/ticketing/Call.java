@@ -150,6 +150,8 @@ abstract sealed class Call {
             RENEWAL(Reply.Renewed.class),
             /** A release by token and claim, or of all that a claim has. */
             WITHDRAWAL(Reply.Withdrawn.class),
+            /** The first step of a release by name, which changes nothing. */
+            NAME_LOOKUP(Reply.Stuck.class),
             NAME_RELEASE(Reply.Withdrawn.class),
             STICK(Reply.Stuck.class),
             BEGIN(Reply.Recorded.class),
@@ -218,7 +220,12 @@ abstract sealed class Call {
 
         /** Returns whether it is still sent while the client closes. */
         boolean isEnding() {
-            return mayEndGrant() || kind == Kind.RELEASE;
+            return mayEndGrant() || kind == Kind.RELEASE || kind == Kind.NAME_LOOKUP;
+        }
+
+        /** Returns whether its outcome is unknown if it was sent and has no answer. */
+        boolean mayChangeState() {
+            return mayEndGrant() || level() == 3 && kind != Kind.NAME_LOOKUP;
         }
 
         /** Returns whether it may end a grant. A ready check, which releases token 0, does not. */
@@ -231,7 +238,7 @@ abstract sealed class Call {
             return switch (kind) {
                 case RELEASE, CHECK -> 1;
                 case RENEWAL, WITHDRAWAL, LOOKUP, WATCH, TICKET_WATCH -> 2;
-                case NAME_RELEASE, STICK, BEGIN, FINISH -> 3;
+                case NAME_LOOKUP, NAME_RELEASE, STICK, BEGIN, FINISH -> 3;
             };
         }
 

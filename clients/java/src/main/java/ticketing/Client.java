@@ -56,7 +56,10 @@ public sealed class Client implements Locker, AutoCloseable permits MemoryClient
             return this;
         }
 
-        /** Reads the secret from the first line of a file that is not empty: now, and again after each refusal. */
+        /**
+         * Reads the first secret of a file: now, and again after each refusal. Like the command line, it skips comments
+         * and blank lines, and strips a byte order mark, surrounding whitespace and one pair of quotes.
+         */
         public Builder tokenFile(Path file) throws IOException {
             authToken(Credentials.readToken(file)).tokenFile = file;
             return this;
@@ -211,6 +214,9 @@ public sealed class Client implements Locker, AutoCloseable permits MemoryClient
      *
      * <p>It always retries. After {@code INDETERMINATE} or an interrupt the name may hold the key: repeat the call, or
      * release by name.
+     *
+     * @throws ForbiddenException also if the name holds the key in a less strict mode (shared, or with more permits), or
+     *     if the lease would outlast the identity's maximum hold. The name keeps its lock as it is
      */
     public StickyGrant acquireSticky(String key, String holder, Duration lease, AcquireOptions options)
             throws InterruptedException {
@@ -232,15 +238,24 @@ public sealed class Client implements Locker, AutoCloseable permits MemoryClient
     }
 
     /**
-     * Releases the name's lock if it has this token, so a delayed call cannot end a later grant of the same name. This is
-     * tried for 5 s.
+     * Releases the name's lock if it has this token. The call looks up the name's token, and then releases that grant, so
+     * a request that arrives late cannot end a later grant of the same name. Each of the two steps is tried for 5 s.
+     *
+     * <p>After an error or an interrupt, repeat the release until it has an answer before acquiring under that name again.
+     *
+     * @return {@code NOT_CURRENT} also if the name holds the key under another identity, which is logged as a warning
+     * @throws InterruptedException if the thread was interrupted; the release continues
      */
     public ReleaseOutcome releaseSticky(String key, String holder, long token) throws InterruptedException {
         Frames.checkName(key, holder);
         return Answers.await(backend.releaseName(key, holder, token));
     }
 
-    /** Releases the name's lock, whatever its token. */
+    /**
+     * Releases the name's lock, whatever its token. Prefer {@link #releaseSticky(String, String, long)} if you have the
+     * token. After an error or an interrupt, repeat the release until it has an answer before acquiring under that name
+     * again.
+     */
     public ReleaseOutcome releaseSticky(String key, String holder) throws InterruptedException {
         return releaseSticky(key, holder, 0);
     }

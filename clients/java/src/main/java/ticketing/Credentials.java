@@ -1,7 +1,6 @@
 package ticketing;
 
 import java.io.IOException;
-import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.security.GeneralSecurityException;
@@ -9,13 +8,8 @@ import javax.net.ssl.SSLContext;
 
 /** What a dial proves and trusts. {@code tls} is null for plain TCP, and a file is null if its value is fixed. */
 record Credentials(byte[] authToken, SSLContext tls, Path tokenFile, Path caFile) {
-    /** Returns the first line that is not empty. */
     static byte[] readToken(Path file) throws IOException {
-        // Latin-1 keeps every byte as it is.
-        for (String line : Files.readString(file, StandardCharsets.ISO_8859_1).split("\r?\n")) {
-            if (!line.isEmpty()) return line.getBytes(StandardCharsets.ISO_8859_1);
-        }
-        throw new IllegalArgumentException("the file has no token");
+        return Input.firstToken(Files.readAllBytes(file));
     }
 
     /** Reads the files again. One that is being replaced may be missing or empty; the old value then stays. */

@@ -13,6 +13,7 @@ import java.util.concurrent.CompletableFuture;
 import java.util.function.Function;
 import java.util.function.IntConsumer;
 import java.util.function.ObjLongConsumer;
+import java.util.stream.Stream;
 
 /**
  * Gives each call to the connection of the node that leads, or queues it until there is one.
@@ -49,6 +50,10 @@ final class Dispatcher implements Backend, Session.Events {
 
     private final Acquires acquires;
     private final Set<Call.Query> queries = new HashSet<>();
+
+    /** The releases by name in progress. Closing and the JVM's exit must not stop between their two queries. */
+    private final Set<CompletableFuture<?>> nameReleases = new HashSet<>();
+
     private final CompletableFuture<Void> closed = new CompletableFuture<>();
     private long nextOwner = 1;
     private Time.Timer routeTimer;
@@ -142,6 +147,24 @@ final class Dispatcher implements Backend, Session.Events {
 
     @Override
     public synchronized CompletableFuture<ReleaseOutcome> releaseName(String key, String holder, long token) {
+        CompletableFuture<ReleaseOutcome> outcome = new NameRelease(this, key, holder, token).start();
+        nameReleases.add(outcome);
+        return outcome.whenComplete(
+                (ended, failure) -> {
+                    nameReleases.remove(outcome);
+                    endIfIdle();
+                });
+    }
+
+    /** Returns the token of a name's grant. */
+    CompletableFuture<Long> lookUpName(String key, String holder) {
+        ObjLongConsumer<ByteBuffer> frame = (out, owner) -> Frames.putLookUpName(out, owner, key, holder);
+        Call.Query query = new Call.Query(Call.Query.Kind.NAME_LOOKUP, key, Session.RELEASE_ANSWER_TIMEOUT, frame);
+        return ask(query, RELEASE_TIMEOUT, result -> ((Reply.Stuck) result.answer()).token());
+    }
+
+    /** Ends a name's grant if it has this token, or with token 0 whichever grant the name has when the frame arrives. */
+    CompletableFuture<ReleaseOutcome> endNamedGrant(String key, String holder, long token) {
         ObjLongConsumer<ByteBuffer> frame = (out, owner) -> Frames.putReleaseName(out, owner, token, key, holder);
         Call.Query query = new Call.Query(Call.Query.Kind.NAME_RELEASE, key, Session.RELEASE_ANSWER_TIMEOUT, frame);
         return askToEnd(query, RELEASE_TIMEOUT);
@@ -187,10 +210,13 @@ final class Dispatcher implements Backend, Session.Events {
         outcome.whenComplete(
                 (ended, failure) -> {
                     releases--;
-                    if (failure == null || !query.mayEndGrant()) return;
-                    Threads.warn("releasing " + query.key + " failed; its lease will end it: " + failure.getMessage());
+                    if (failure != null && query.mayEndGrant()) warnOfFailedRelease(query.key, failure);
                 });
         return outcome;
+    }
+
+    static void warnOfFailedRelease(String key, Throwable failure) {
+        Threads.warn("releasing " + key + " failed; its lease will end it: " + failure.getMessage());
     }
 
     private static ReleaseOutcome outcomeOf(Call.Query query, Reply answer) {
@@ -236,7 +262,8 @@ final class Dispatcher implements Backend, Session.Events {
     /** Returns the end of the releases and withdrawals that are in progress. It has no failure. */
     synchronized CompletableFuture<?> releasesEnded() {
         var answers = queries.stream().filter(Call.Query::mayEndGrant).map(call -> call.answer);
-        return CompletableFuture.allOf(answers.toArray(CompletableFuture[]::new)).exceptionally(failure -> null);
+        var all = Stream.concat(answers, nameReleases.stream()).toArray(CompletableFuture<?>[]::new);
+        return CompletableFuture.allOf(all).exceptionally(failure -> null);
     }
 
     @Override
@@ -311,7 +338,7 @@ final class Dispatcher implements Backend, Session.Events {
     public void fail(Call call, TicketingException failure) {
         if (call instanceof Call.Acquire acquire) acquires.fail(acquire, failure);
         if (!(call instanceof Call.Query query)) return;
-        boolean isUnknown = (query.mayEndGrant() || query.level() == 3) && (query.wasTried || query.session != null);
+        boolean isUnknown = query.mayChangeState() && (query.wasTried || query.session != null);
         if (isUnknown) failure = new TicketingException(TicketingException.Reason.INDETERMINATE, failure.getMessage());
         query.answer.completeExceptionally(failure);
     }
@@ -446,7 +473,7 @@ final class Dispatcher implements Backend, Session.Events {
     }
 
     private void endIfIdle() {
-        if (isDraining && acquires.isEmpty() && queries.isEmpty()) endAll();
+        if (isDraining && acquires.isEmpty() && queries.isEmpty() && nameReleases.isEmpty()) endAll();
     }
 
     /** Ends all calls and connections. */

@@ -1,7 +1,6 @@
 package ticketing;
 
 import java.io.IOException;
-import java.nio.charset.StandardCharsets;
 import java.nio.file.Path;
 import java.security.GeneralSecurityException;
 import java.util.Arrays;
@@ -22,7 +21,8 @@ record Environment(Map<String, String> variables) {
                 "TICKETING_ADDRS",
                 DEV_ADDRESSES.split(","),
                 list -> {
-                    String[] addresses = Arrays.stream(list.split(",", -1)).map(String::strip).toArray(String[]::new);
+                    String[] addresses = Input.list(list);
+                    if (addresses.length == 0) throw new IllegalArgumentException("it has no address");
                     Arrays.stream(addresses).forEach(Connections::checkAddress);
                     return addresses;
                 });
@@ -32,7 +32,7 @@ record Environment(Map<String, String> variables) {
         String token = variables.getOrDefault("TICKETING_AUTH_TOKEN", "");
         return read(
                 "TICKETING_AUTH_TOKEN_FILE",
-                token.getBytes(StandardCharsets.UTF_8),
+                Input.token(token),
                 path -> {
                     if (!token.isEmpty()) {
                         throw new IllegalArgumentException("TICKETING_AUTH_TOKEN is set too: give one of them");
@@ -53,15 +53,7 @@ record Environment(Map<String, String> variables) {
 
     /** Returns null if it is not set. */
     Boolean followsLeader() {
-        return read(
-                "TICKETING_FOLLOW",
-                null,
-                value ->
-                        switch (value) {
-                            case "true", "1", "yes" -> true;
-                            case "false", "0", "no" -> false;
-                            default -> throw new IllegalArgumentException("it must be true or false");
-                        });
+        return read("TICKETING_FOLLOW", null, Input::isOn);
     }
 
     private <T> T read(String name, T otherwise, Parser<T> parser) {

@@ -28,6 +28,9 @@ final class Frames {
 
     static final byte NEWLINE = '\n';
 
+    /** Eight bytes of ff. As the token of an {@code s}, it marks an acquire or a look-up. */
+    private static final long ALL_ONES = -1;
+
     private Frames() {}
 
     /** The bytes are malformed, whatever follows. */
@@ -106,9 +109,17 @@ final class Frames {
         if (step.kind() == Step.Kind.STICK) out.put((byte) 's');
         else out.put((byte) 'u').put((byte) step.kind().ordinal());
         out.putInt((int) step.seconds()).putLong(owner);
-        if (step.grant() == null) Claim.NONE.put(out.putLong(0));
+        // An acquire has its limit at the end of the claim's 16 bytes.
+        if (step.limit() > 0) out.putLong(ALL_ONES).putLong(0).putLong(step.limit());
+        else if (step.grant() == null) Claim.NONE.put(out.putLong(0));
         else step.grant().claim().put(out.putLong(step.grant().token()));
         putBody(out, step.key(), step.name(), step.label());
+    }
+
+    /** Appends the frame that asks for the token of a name's grant. */
+    static void putLookUpName(ByteBuffer out, long owner, String key, String holder) {
+        out.put((byte) 's').putInt(1).putLong(owner).putLong(ALL_ONES).putLong(ALL_ONES).putLong(ALL_ONES);
+        putBody(out, key, holder);
     }
 
     static void putReleaseName(ByteBuffer out, long owner, long token, String key, String holder) {
@@ -183,6 +194,7 @@ final class Frames {
                     case 'e' -> body.getBytes(StandardCharsets.UTF_8).length <= LABEL_BYTES_MAX;
                     case 'h' -> isKey(body) && in.getChar(header + 16) <= HOLDERS_MAX;
                     case 'A', 'g' -> isKey(body) && in.getLong(header) != 0;
+                    case 'S' -> isKey(body) && in.getLong(header + 8) != 0;
                     case 'U' -> isKey(body.split(" ", 2)[0]);
                     default -> isKey(body);
                 };

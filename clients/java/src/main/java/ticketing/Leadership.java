@@ -39,7 +39,7 @@ public final class Leadership implements AutoCloseable {
         return ticket.release();
     }
 
-    /** Resigns in the background, and throws after a loss: see {@link Ticket#close}. */
+    /** Resigns in the background, and throws after a loss that the program has not seen: see {@link Ticket#close}. */
     @Override
     public void close() {
         ticket.close();

@@ -47,6 +47,9 @@ final class Lease {
 
     private ClockReading heldSince;
 
+    /** The ns after {@code heldSince} at which the first work budget has passed. */
+    private long firstBudgetEnd;
+
     /** The renewals that have no answer. */
     private final Set<CompletableFuture<?>> renewals = new HashSet<>();
 
@@ -146,9 +149,12 @@ final class Lease {
     long left() {
         if (isEnded) return 0;
         ClockReading now = backend.time().read();
-        long lostIn = Math.min(grant.remaining(now), holdLeft(now)) - grant.margin();
+        long left = Math.min(grant.remaining(now), holdLeft(now));
+        long lostIn = left - grant.margin();
+        // The grant promised time for one work budget, so the margin before a maximum hold must not cut into that.
+        if (isAtMaxHold(now)) lostIn = Math.min(left, Math.max(lostIn, firstBudgetEnd - now.since(heldSince)));
         lostAt = now.awake() + lostIn;
-        if (lostIn > 0) return lostIn + grant.margin();
+        if (lostIn > 0) return left;
         expire();
         return 0;
     }
@@ -158,10 +164,16 @@ final class Lease {
         if (isEnded) return;
         maxHold = options.maxHold().toNanos();
         heldSince = backend.time().read();
+        startWork(options);
         checkLease();
         if (isEnded) return;
         renewer = new Renewer(this, backend, grant.lease());
         renewer.start(options.limit() == 1);
+    }
+
+    /** Counts the first work budget from now. */
+    void startWork(AcquireOptions options) {
+        firstBudgetEnd = backend.time().read().since(heldSince) + options.workBudget().toNanos();
     }
 
     void stopRenewing() {

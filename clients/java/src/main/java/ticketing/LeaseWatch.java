@@ -3,6 +3,7 @@ package ticketing;
 /** Interrupts the thread that made it when a lease is over, unless the work under it has ended before. */
 final class LeaseWatch {
     private final Thread worker = Thread.currentThread();
+    private final LossReport report;
     private boolean isEnded;
     private boolean hasInterrupted;
 
@@ -22,12 +23,14 @@ final class LeaseWatch {
     }
 
     LeaseWatch(Ticket ticket) {
+        report = ticket.report;
         // In the timer's own thread: no pool, however busy, delays the interrupt.
         ticket.lease.loss.thenRun(this::interrupt);
     }
 
     private synchronized void interrupt() {
         if (isEnded) return;
+        report.markSeen();
         hasInterrupted = true;
         worker.interrupt();
     }

@@ -139,6 +139,14 @@ final class MemoryTable implements Backend {
         Held own = step.grant() == null ? null : key.holders.get(step.grant().token());
         Held named = step.kind() == Step.Kind.STICK ? key.named(step.name()) : null;
         if (own == null && named == null) return CompletableFuture.failedFuture(Cause.ENDED.exception());
+        if (named != null && own == null && step.limit() > 0 && step.limit() < named.limit) {
+            return CompletableFuture.failedFuture(Cause.HELD_BY_NAME.exception());
+        }
+        if (named != null && own != null && own.limit < named.limit) {
+            // The name got the key in a less strict mode meanwhile. The acquire starts over, and is refused then.
+            free(key, own.grant.token());
+            return CompletableFuture.failedFuture(Cause.ENDED.exception());
+        }
         if (step.kind() == Step.Kind.STICK) {
             StickyGrant held = stick(named == null ? own : named, step.name(), step);
             if (named != null && own != null) free(key, own.grant.token());

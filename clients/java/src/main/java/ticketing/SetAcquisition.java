@@ -76,8 +76,14 @@ final class SetAcquisition extends Pending<TicketSet> {
         if (!options.renew()) held.forEach(ticket -> ticket.lease.stopRenewing());
         TicketSet set = new TicketSet(backend, held);
         // An earlier lease may be a third used. If its renewal fails, the lease is insufficient.
-        if (isUsable(set)) answer.complete(set);
-        else set.startRenewal().whenComplete((remaining, failure) -> answer.complete(set));
+        if (isUsable(set)) deliver(set);
+        else set.startRenewal().whenComplete((remaining, failure) -> deliver(set));
+    }
+
+    private void deliver(TicketSet set) {
+        // The work starts only now, also under the keys that were granted earlier.
+        held.forEach(ticket -> ticket.lease.startWork(options));
+        answer.complete(set);
     }
 
     private void fail(Throwable failure) {

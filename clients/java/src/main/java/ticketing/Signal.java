@@ -3,6 +3,9 @@ package ticketing;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.ExecutionException;
+import java.util.concurrent.TimeUnit;
+import java.util.concurrent.TimeoutException;
 
 /**
  * Hands users futures of one event. Each user may cancel or complete its own, so they cannot all share one. But a
@@ -10,8 +13,81 @@ import java.util.concurrent.CompletableFuture;
  */
 final class Signal<T> {
     private final CompletableFuture<T> event;
-    private final List<CompletableFuture<T>> futures = new ArrayList<>();
+    private final List<UserFuture<T>> futures = new ArrayList<>();
     private int pruneAt;
+    private boolean isRaised;
+    private boolean wasTakenAfterEvent;
+
+    /**
+     * A future that notes whether the program has seen its result. {@link CompletableFuture#anyOf} reads a result
+     * without calling any method. So the result counts as seen, unless the program has only checked for it too early.
+     */
+    private static final class UserFuture<T> extends CompletableFuture<T> {
+        /** True after a poll or a wait, until the program takes this future again or chains a stage to it. */
+        private volatile boolean wasChecked;
+
+        private volatile boolean wasRead;
+
+        boolean isPending() {
+            return !super.isDone();
+        }
+
+        boolean wasSeen() {
+            return wasRead || !wasChecked || getNumberOfDependents() > 0;
+        }
+
+        void deliver(T value) {
+            if (getNumberOfDependents() > 0) wasRead = true;
+            complete(value);
+        }
+
+        @Override
+        public boolean isDone() {
+            wasChecked = true;
+            return !isPending() && read(true);
+        }
+
+        @Override
+        public T getNow(T valueIfAbsent) {
+            return isDone() ? join() : valueIfAbsent;
+        }
+
+        @Override
+        public T join() {
+            return read(super.join());
+        }
+
+        @Override
+        public T get() throws InterruptedException, ExecutionException {
+            wasChecked = true;
+            return read(super.get());
+        }
+
+        @Override
+        public T get(long timeout, TimeUnit unit) throws InterruptedException, ExecutionException, TimeoutException {
+            wasChecked = true;
+            return read(super.get(timeout, unit));
+        }
+
+        /** Every stage that is chained to this future starts here. */
+        @Override
+        public <U> CompletableFuture<U> newIncompleteFuture() {
+            wasChecked = false;
+            return super.newIncompleteFuture();
+        }
+
+        /** A stage that is chained to another future and to this one starts here. */
+        @Override
+        public CompletableFuture<T> toCompletableFuture() {
+            wasChecked = false;
+            return this;
+        }
+
+        private <R> R read(R result) {
+            wasRead = true;
+            return result;
+        }
+    }
 
     Signal(CompletableFuture<T> event) {
         this.event = event;
@@ -19,20 +95,37 @@ final class Signal<T> {
     }
 
     synchronized CompletableFuture<T> future() {
-        if (event.isDone()) return event.copy();
-        CompletableFuture<T> newest = futures.isEmpty() ? null : futures.get(futures.size() - 1);
-        if (newest != null && !newest.isDone() && newest.getNumberOfDependents() == 0) return newest;
+        if (event.isDone()) {
+            wasTakenAfterEvent = true;
+            return event.copy();
+        }
+        UserFuture<T> newest = futures.isEmpty() ? null : futures.get(futures.size() - 1);
+        if (newest != null && newest.isPending() && newest.getNumberOfDependents() == 0) {
+            newest.wasChecked = false;
+            return newest;
+        }
         if (futures.size() > pruneAt) {
-            futures.removeIf(CompletableFuture::isDone);
+            prune();
             pruneAt = 2 * futures.size();
         }
-        newest = new CompletableFuture<>();
+        newest = new UserFuture<>();
         futures.add(newest);
         return newest;
     }
 
+    /** Returns whether the event has happened, and has reached the program through one of these futures. */
+    synchronized boolean wasSeen() {
+        return wasTakenAfterEvent || isRaised && futures.stream().anyMatch(UserFuture::wasSeen);
+    }
+
     private synchronized void raise(T value) {
-        for (CompletableFuture<T> future : futures) Threads.LEASES.execute(() -> future.complete(value));
-        futures.clear();
+        prune();
+        isRaised = true;
+        for (UserFuture<T> future : futures) Threads.LEASES.execute(() -> future.deliver(value));
+    }
+
+    /** Drops the futures that their users have cancelled or completed. */
+    private void prune() {
+        futures.removeIf(future -> !future.isPending());
     }
 }

@@ -5,9 +5,9 @@ import java.time.Duration;
 /**
  * A request about a sticky grant or a run's record that is safe to repeat. {@code name} is the holder's name, or the
  * run's id. {@code seconds} is the lease of the sticky grant or record; 0 is the grant's own. {@code grant} is null if
- * the step goes by name.
+ * the step goes by name. {@code limit} is 0 unless the step begins an acquire, which the name's grant must satisfy.
  */
-record Step(Kind kind, String key, String name, String label, long seconds, Grant grant) {
+record Step(Kind kind, String key, String name, String label, long seconds, Grant grant, int limit) {
     /** The seconds of a lease without an end. */
     static final long ENDLESS = 0xFFFF_FFFFL;
 
@@ -23,6 +23,10 @@ record Step(Kind kind, String key, String name, String label, long seconds, Gran
 
     /** {@code held} answers a {@code STICK}. {@code record} is the label of a run's record, or null without one. */
     record Result(StickyGrant held, String record) {}
+
+    Step(Kind kind, String key, String name, String label, long seconds, Grant grant) {
+        this(kind, key, name, label, seconds, grant, 0);
+    }
 
     /** Returns a sticky lease in seconds, rounded up. */
     static long seconds(String what, Duration lease) {

@@ -19,12 +19,12 @@ final class Sticky {
         if (options.renew() || !options.workBudget().isZero()) {
             throw new IllegalArgumentException("a sticky lock takes neither renewal nor a work budget");
         }
-        Step byName = byName(key, holder, options.label(), lease);
+        Step byName = byName(key, holder, options.label(), lease, options.limit());
         Time time = backend.time();
         AcquireOptions brief = options.withLease(SHORT_LEASE).withRetry();
         Call.AcquireRequest request = Call.AcquireRequest.starting(key, brief, time.now()).atLevel3(holder);
         for (long timeout = request.deadline() - time.now(); ; timeout = stepTimeout(request, time)) {
-            Step.Result held = await(backend, byName, timeout);
+            Step.Result held = reacquire(backend, byName, timeout);
             if (held != null) return held.held();
             if (time.now() >= request.deadline()) throw new TicketingException(TicketingException.Reason.TIMEOUT);
             held = convert(backend, request, byName);
@@ -34,7 +34,7 @@ final class Sticky {
 
     /** {@code lease} is null for the grant's own. */
     static StickyGrant renew(Backend backend, String key, String holder, Duration lease) throws InterruptedException {
-        Step.Result held = await(backend, byName(key, holder, "", lease), Backend.RELEASE_TIMEOUT);
+        Step.Result held = await(backend, byName(key, holder, "", lease, 0), Backend.RELEASE_TIMEOUT);
         if (held != null) return held.held();
         throw new LockLostException(TicketingException.Reason.LEASE_OVER, key, holder + " does not hold it");
     }
@@ -52,6 +52,20 @@ final class Sticky {
             synchronized (backend) {
                 answer.cancel(false);
             }
+        }
+    }
+
+    /** Extends the name's grant if that satisfies the acquire. Returns null if the name does not hold the key. */
+    private static Step.Result reacquire(Backend backend, Step byName, long timeout) throws InterruptedException {
+        try {
+            return await(backend, byName, timeout);
+        } catch (ForbiddenException forbidden) {
+            throw new ForbiddenException(Cause.FORBIDDEN.description
+                    + ", or would outlast the identity's maximum hold, which counts from the name's grant");
+        } catch (TicketingException failure) {
+            if (failure.refusal != Cause.HELD_BY_NAME) throw failure;
+            throw new ForbiddenException("\"" + byName.name() + "\" already holds \"" + byName.key()
+                    + "\" in a less strict mode (shared, or with more permits): release it first");
         }
     }
 
@@ -82,10 +96,10 @@ final class Sticky {
         return Math.max(request.deadline() - time.now(), Backend.RELEASE_TIMEOUT);
     }
 
-    private static Step byName(String key, String holder, String label, Duration lease) {
+    private static Step byName(String key, String holder, String label, Duration lease, int limit) {
         Frames.checkName(key, holder);
         boolean isEndless = lease != null && lease.compareTo(AcquireOptions.FOREVER) >= 0;
         long seconds = isEndless ? Step.ENDLESS : lease == null ? 0 : Step.seconds("a sticky lease with an end", lease);
-        return new Step(Step.Kind.STICK, key, holder, label, seconds, null);
+        return new Step(Step.Kind.STICK, key, holder, label, seconds, null, limit);
     }
 }

@@ -13,9 +13,12 @@ public final class Ticket implements AutoCloseable {
     /** Timers refer only to this, so a ticket that the program has dropped can be collected. */
     final Lease lease;
 
+    final LossReport report;
+
     /** This needs the backend's lock. */
     Ticket(Grant grant, Backend backend) {
         lease = new Lease(grant, backend);
+        report = new LossReport(lease.lost, lease.over);
         CLEANER.register(this, lease::warnIfHeld);
     }
 
@@ -38,19 +41,19 @@ public final class Ticket implements AutoCloseable {
      * hold, and is zero once the lock is lost or a release has started.
      */
     public Duration remaining() {
-        return lease.remaining();
+        return report.remaining(lease.remaining());
     }
 
     /** Returns whether the lock is lost. It reads the clock and allocates nothing, so a loop may call it. */
     public boolean isLost() {
-        return lease.isLost();
+        return report.isLost(lease.isLost());
     }
 
     /**
      * Returns a future that is completed, with the reason, when the lock is lost: when the lease expires by the
      * client's own clock, a renewal is refused, or the maximum hold is reached. With automatic renewal that is one work
-     * budget before the lease expires. After a sleep of the machine it is noticed within a second. After a release it
-     * is not completed any more.
+     * budget before the lease expires, but a maximum hold leaves at least one work budget after the grant. After a sleep
+     * of the machine it is noticed within a second. After a release it is not completed any more.
      */
     public CompletableFuture<Loss> lost() {
         lease.isLost();
@@ -73,12 +76,12 @@ public final class Ticket implements AutoCloseable {
      *     other reason the lease is as it was
      */
     public Duration renew() throws InterruptedException {
-        return Answers.await(lease.startRenewal());
+        return report.await(lease.startRenewal());
     }
 
     /** Renews the lease as {@link #renew} does, without waiting. */
     public CompletableFuture<Duration> renewAsync() {
-        return Answers.apart(lease.startRenewal(), Threads.ANSWERS);
+        return report.async(lease.startRenewal());
     }
 
     /**
@@ -100,18 +103,25 @@ public final class Ticket implements AutoCloseable {
     /**
      * Releases the lock in the background, unless that was done already. The exit of the JVM waits for it.
      *
-     * @throws LockLostException if this call releases it, and it is known to be lost
+     * <p>It reports a loss only to a program that has not seen it. The program has seen it if {@link #isLost} returned
+     * true, {@link #remaining} returned zero, a renewal failed with it, or {@code withLock} interrupted the work for it.
+     * A future from {@link #lost} or {@link #leaseOver} counts too, unless it was cancelled, or only checked before the loss.
+     *
+     * @throws LockLostException if this call releases the lock, and it is known to be lost, and the program has not seen that
      */
     @Override
     public void close() {
-        close(List.of(this));
+        close(List.of(this), report);
     }
 
-    static void close(List<Ticket> tickets) {
+    static void close(List<Ticket> tickets, LossReport report) {
+        // This comes first, because the program cannot have seen a loss that only the release notices.
+        boolean wasSeen = report.wasSeen();
         List<Ticket> open = tickets.stream().filter(ticket -> ticket.lease.released == null).toList();
         open.stream().map(Ticket::startRelease).toList().forEach(Answers::beforeExit);
+        if (wasSeen) return;
         for (Ticket ticket : open) {
-            if (ticket.isLost()) throw ticket.lease.lossException(TicketingException.Reason.LOCK_LOST);
+            if (ticket.lease.isLost()) throw ticket.lease.lossException(TicketingException.Reason.LOCK_LOST);
         }
     }
 

@@ -16,6 +16,7 @@ public final class TicketSet implements AutoCloseable {
     private final Backend backend;
     final List<Ticket> tickets;
     private final Signal<Loss> lost;
+    private final LossReport report;
 
     /** This needs the backend's lock. */
     TicketSet(Backend backend, List<Ticket> tickets) {
@@ -24,6 +25,7 @@ public final class TicketSet implements AutoCloseable {
         List<Lease> leases = tickets.stream().map(ticket -> ticket.lease).toList();
         CompletableFuture<Loss> loss = new CompletableFuture<>();
         lost = new Signal<>(loss);
+        report = new LossReport(lost);
         loss.thenRun(() -> leases.forEach(Lease::stopRenewing));
         for (Lease lease : leases) lease.owner = loss::complete;
     }
@@ -37,31 +39,28 @@ public final class TicketSet implements AutoCloseable {
 
     /** Returns the time for which all locks are surely still held. */
     public Duration remaining() {
-        return tickets.stream().map(Ticket::remaining).min(Comparator.naturalOrder()).orElseThrow();
+        return report.remaining(shortestRemaining());
     }
 
     /** Returns whether any lock is lost, see {@link Ticket#isLost}. */
     public boolean isLost() {
-        for (int index = 0; index < tickets.size(); index++) {
-            if (tickets.get(index).isLost()) return true;
-        }
-        return false;
+        return report.isLost(isAnyLost());
     }
 
     /** Returns a future that is completed when any lock is lost, see {@link Ticket#lost}. */
     public CompletableFuture<Loss> lost() {
-        isLost();
+        isAnyLost();
         return lost.future();
     }
 
     /** Renews each lock, see {@link Ticket#renew}. */
     public Duration renew() throws InterruptedException {
-        return Answers.await(startRenewal());
+        return report.await(startRenewal());
     }
 
     /** Renews the locks as {@link #renew} does, without waiting. */
     public CompletableFuture<Duration> renewAsync() {
-        return Answers.apart(startRenewal(), Threads.ANSWERS);
+        return report.async(startRenewal());
     }
 
     /** Releases all locks, see {@link Ticket#release}. {@code RELEASED} means that each was held until then. */
@@ -74,10 +73,10 @@ public final class TicketSet implements AutoCloseable {
         return Answers.apart(Answers.beforeExit(startRelease()), Threads.ANSWERS);
     }
 
-    /** Releases the locks in the background, and throws after a loss: see {@link Ticket#close}. */
+    /** Releases the locks in the background, and throws after a loss that the program has not seen: see {@link Ticket#close}. */
     @Override
     public void close() {
-        Ticket.close(tickets);
+        Ticket.close(tickets, report);
     }
 
     @Override
@@ -88,7 +87,18 @@ public final class TicketSet implements AutoCloseable {
     CompletableFuture<Duration> startRenewal() {
         CompletableFuture<?>[] renewals =
                 tickets.stream().map(ticket -> ticket.lease.startRenewal()).toArray(CompletableFuture[]::new);
-        return CompletableFuture.allOf(renewals).thenApply(renewed -> remaining());
+        return CompletableFuture.allOf(renewals).thenApply(renewed -> shortestRemaining());
+    }
+
+    private Duration shortestRemaining() {
+        return tickets.stream().map(ticket -> ticket.lease.remaining()).min(Comparator.naturalOrder()).orElseThrow();
+    }
+
+    private boolean isAnyLost() {
+        for (int index = 0; index < tickets.size(); index++) {
+            if (tickets.get(index).lease.isLost()) return true;
+        }
+        return false;
     }
 
     private CompletableFuture<ReleaseOutcome> startRelease() {
@@ -96,7 +106,7 @@ public final class TicketSet implements AutoCloseable {
         synchronized (backend) {
             for (Ticket ticket : tickets) worst = worst.thenCombine(ticket.startRelease(), TicketSet::worse);
         }
-        return isLost() ? worst.handle((outcome, failure) -> ReleaseOutcome.NOT_CURRENT) : worst;
+        return isAnyLost() ? worst.handle((outcome, failure) -> ReleaseOutcome.NOT_CURRENT) : worst;
     }
 
     private static ReleaseOutcome worse(ReleaseOutcome one, ReleaseOutcome other) {

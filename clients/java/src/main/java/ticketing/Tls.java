@@ -1,5 +1,6 @@
 package ticketing;
 
+import java.io.ByteArrayInputStream;
 import java.io.IOException;
 import java.io.InputStream;
 import java.nio.file.Files;
@@ -18,14 +19,13 @@ import javax.net.ssl.TrustManagerFactory;
 public final class Tls {
     private Tls() {}
 
-    /** Trusts the certificate authorities in this PEM file, and no others. */
+    /** Trusts the certificate authorities in this PEM file, and no others. It may be UTF-8 or UTF-16. */
     public static SSLContext trust(Path pemFile) throws IOException, GeneralSecurityException {
         KeyStore trusted = KeyStore.getInstance(KeyStore.getDefaultType());
         trusted.load(null, null);
-        try (InputStream pem = Files.newInputStream(pemFile)) {
-            for (Certificate authority : CertificateFactory.getInstance("X.509").generateCertificates(pem)) {
-                trusted.setCertificateEntry("authority-" + trusted.size(), authority);
-            }
+        InputStream pem = new ByteArrayInputStream(Input.toUtf8(Files.readAllBytes(pemFile)));
+        for (Certificate authority : CertificateFactory.getInstance("X.509").generateCertificates(pem)) {
+            trusted.setCertificateEntry("authority-" + trusted.size(), authority);
         }
         if (trusted.size() == 0) throw new CertificateException("the file has no PEM certificate");
         TrustManagerFactory trust =

@@ -163,7 +163,8 @@ public class MemoryTest {
                 Check.thrown(LockLostException.class, () -> {
                     try (Ticket ticket = client.acquire("scoped", LONG.withRenew())) {
                         forceRelease(client, "scoped");
-                        ticket.lost().get();
+                        // The program does not see this future.
+                        ticket.lease.loss.get();
                     }
                 });
                 client.holders("scoped");

@@ -79,6 +79,11 @@ final class Peer implements Link {
         send(Request.reply2('k', renewal.key(), 4, leaseMs, renewal.owner()));
     }
 
+    /** Answers an {@code s} with the name's grant, which has no end, as a server in single mode does. */
+    void stuck(long token, Request request) {
+        send(Request.reply2('S', request.key(), 1, 0, request.owner(), token, -1));
+    }
+
     void withdrawn(Request withdrawal) {
         send(Request.reply2('d', withdrawal.key(), 1, 0, withdrawal.owner()));
     }

@@ -69,12 +69,63 @@ public class RenewalTest {
         checkLostAfter(20_000, candidacy.answer.join().ticket);
     }
 
-    public void testABudgetAsLongAsTheMaximumHoldLeavesHalfOfItForWork() {
-        Ticket ticket = hold(READER.withRenew(Duration.ofSeconds(10)).withWorkBudget(Duration.ofSeconds(10)));
-        cluster.time.passMs(4999);
-        Check.that(!ticket.isLost(), "it is lost too early");
-        cluster.time.passMs(1);
-        Check.equal(ticket.lost().getNow(null), Loss.MAX_HOLD);
+    public void testTheCallersMaximumHoldLeavesOneBudgetForWork() {
+        // The lease, the maximum hold, the budget, and the time of the signal.
+        int[][] cases = {{30, 8, 6, 6}, {30, 10, 10, 10}, {8, 8, 6, 6}, {10, 12, 10, 10}, {30, 8, 3, 5}, {8, 20, 6, 16}};
+        for (int[] seconds : cases) {
+            RenewalTest test = new RenewalTest();
+            Ticket ticket = test.hold(budgeted(seconds[0], seconds[2]).withRenew(Duration.ofSeconds(seconds[1])));
+            test.checkRenewedUntilMaxHold(seconds[3] * 1000, Integer.MAX_VALUE, ticket.lease.loss);
+        }
+    }
+
+    public void testTheIdentitysMaximumHoldLeavesOneBudgetForWork() {
+        // The lease, the identity's maximum hold, the budget, and the time of the signal.
+        for (int[] seconds : new int[][] {{8, 8, 6, 6}, {8, 9, 8, 8}, {8, 20, 6, 16}}) {
+            RenewalTest test = new RenewalTest();
+            Ticket ticket = test.hold(budgeted(seconds[0], seconds[2]));
+            test.checkRenewedUntilMaxHold(seconds[3] * 1000, seconds[1] * 1000, ticket.lease.loss);
+        }
+    }
+
+    public void testTheBudgetOfSeveralKeysCountsFromTheLastGrant() {
+        AcquireOptions options = budgeted(30, 6).withRenew(Duration.ofSeconds(8));
+        SetAcquisition acquisition = new SetAcquisition(cluster.dispatcher, List.of("a", "b"), options);
+        leader.grant(7, leader.next('a'));
+        Request second = leader.next('a');
+        cluster.time.passMs(1500);
+        leader.grant(8, second, 1500);
+        checkRenewedUntilMaxHold(6000, Integer.MAX_VALUE, acquisition.answer.join().tickets.get(0).lease.loss);
+    }
+
+    public void testTheBudgetNeverDelaysTheSignalBeyondTheDeadline() {
+        // The lease counts from before the request, so it ends 7 s after a grant that took 1 s to arrive.
+        var request = Call.AcquireRequest.starting("k", budgeted(8, 8), cluster.time.now());
+        Acquisition acquisition = new Acquisition(cluster.dispatcher, request);
+        Request sent = leader.next('a');
+        cluster.time.passMs(1000);
+        leader.grant(7, sent);
+        checkRenewedUntilMaxHold(7000, 6900, acquisition.answer.join().lease.loss);
+    }
+
+    public void testALeaseThatEndsBeforeTheMaximumHoldKeepsItsMargin() {
+        checkLostAfter(4000, hold(budgeted(8, 6).withRenew(Duration.ofSeconds(9))));
+    }
+
+    private static AcquireOptions budgeted(int leaseSeconds, int budgetSeconds) {
+        return READER.withLease(Duration.ofSeconds(leaseSeconds)).withWorkBudget(Duration.ofSeconds(budgetSeconds));
+    }
+
+    /** Confirms every renewal, as far as the identity's maximum hold allows, and expects the signal after {@code ms}. */
+    private void checkRenewedUntilMaxHold(int ms, int identityMaxMs, CompletableFuture<Loss> loss) {
+        for (int passed = 0; passed < ms; passed++) {
+            for (Request renewal : leader.take()) {
+                leader.renewed(renewal, Math.min(renewal.lease() * 1000, identityMaxMs - passed));
+            }
+            Check.that(!loss.isDone(), "it is lost after " + passed + " of " + ms + " ms");
+            cluster.time.passMs(1);
+        }
+        Check.equal(loss.getNow(null), Loss.MAX_HOLD);
     }
 
     private void checkLostAfter(long ms, Ticket ticket) {

@@ -17,6 +17,7 @@ record Request(
         int attempt,
         String label) {
     static int headerBytes(int op) {
+        if (op == 'x') return 16;
         return Map.of('A', 10, 'R', 8, 'a', 32, 'r', 33, 'w', 32, 'o', 17, 'p', 0, 'n', 32, 's', 36, 'u', 37).get((char) op);
     }
 
@@ -28,7 +29,7 @@ record Request(
         if (op == 'u') in.get();
         if (isAmong(op, "su")) lease = in.getInt();
         long owner = isAmong(op, "Rp") ? 0 : in.getLong();
-        long token = isAmong(op, "Rrwosu") ? in.getLong() : 0;
+        long token = isAmong(op, "Rrwosux") ? in.getLong() : 0;
         int limit = isAmong(op, "an") ? in.getShort() : 0;
         String claim = isAmong(op, "anrwsu") ? in.getLong() + "/" + in.getLong() : "";
         int attempt = isAmong(op, "an") ? in.getInt() : 0;

@@ -21,6 +21,9 @@ public final class RunTests {
                     ClientTest.class,
                     MemoryTest.class,
                     StickyTest.class,
+                    NameReleaseTest.class,
+                    CloseTest.class,
+                    InputTest.class,
                     RuntimeTest.class);
 
     private RunTests() {}

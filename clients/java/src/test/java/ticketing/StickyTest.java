@@ -99,6 +99,48 @@ public class StickyTest {
         });
     }
 
+    public void testAnAcquireThatIsStricterThanTheNamesGrantIsRefused() throws Exception {
+        onBoth(client -> {
+            long token = client.acquireSticky("k", "h", HOURS, LONG.withPermits(3).withLabel("old")).token();
+            for (AcquireOptions stricter : List.of(LONG, LONG.withPermits(2))) {
+                checkRefused(() -> client.acquireSticky("k", "h", AcquireOptions.FOREVER, stricter.withLabel("new")));
+            }
+            for (AcquireOptions satisfied : List.of(LONG.withPermits(3), LONG.withShared())) {
+                StickyGrant held = client.acquireSticky("k", "h", HOURS, satisfied);
+                Check.that(held.token() == token && held.remaining().isPresent(), held.toString());
+            }
+            Check.equal(client.holders("k"), List.of(new Holder(token, "old")));
+        });
+    }
+
+    public void testAQueuedAcquireIsRefusedIfItsNameGetsALessStrictGrant() throws Exception {
+        onBoth(client -> {
+            Ticket blocker = client.acquire("k", LONG);
+            Started<StickyGrant> shared = sticky(client, LONG.withShared()).waitingIn("convert");
+            Started<StickyGrant> exclusive = sticky(client, LONG).waitingIn("convert");
+            blocker.release();
+            checkRefused(exclusive::get);
+            Check.equal(client.holders("k"), List.of(new Holder(shared.get().token(), "")));
+        });
+    }
+
+    public void testInMemoryAConversionDoesNotReturnALessStrictGrant() throws Exception {
+        MemoryTable table = new MemoryTable();
+        try (Client client = new Client(table)) {
+            Ticket strict = client.acquire("k", LONG.withPermits(2));
+            long token = client.acquireSticky("k", "h", HOURS, LONG.withShared()).token();
+            Step convert = new Step(Step.Kind.STICK, "k", "h", "new", 60, strict.lease.grant);
+            Check.equal(Sticky.await(table, convert, 0), null);
+            Check.equal(client.holders("k"), List.of(new Holder(token, "")));
+        }
+    }
+
+    private static void checkRefused(Check.Step acquire) {
+        ForbiddenException refusal = Check.thrown(ForbiddenException.class, acquire);
+        String message = refusal.getMessage();
+        Check.that(refusal.isDefinitive() && message.contains("\"h\" already holds \"k\" in a less strict mode"), message);
+    }
+
     public void testAnInterruptedWaitLeavesNothingHeld() throws Exception {
         onBoth(client -> {
             Ticket blocker = client.acquire("k", LONG);
@@ -248,6 +290,24 @@ public class StickyTest {
             });
             Check.thrown(UnsupportedException.class, started::get);
         }
+    }
+
+    public void testAnAcquireByNameSendsItsLimitAndIsNotRetriedAfterARefusal() throws Exception {
+        Node node = new Node(3);
+        Started<StickyGrant> call = sticky(node.client, LONG.withPermits(258));
+        node.answer('s', node::reconnect);
+        Request acquire = node.answer('s', request -> node.peer.deny(request, Cause.HELD_BY_NAME));
+        Check.equal(List.of(acquire.token(), acquire.claim(), acquire.lease()), List.of(-1L, "0/258", 7200));
+        checkRefused(call::get);
+
+        call = sticky(node.client, LONG);
+        node.answer('s', request -> node.peer.deny(request, Cause.FORBIDDEN));
+        String message = Check.thrown(ForbiddenException.class, call::get).getMessage();
+        Check.that(message.contains("counts from the name's grant"), message);
+
+        Started.of(() -> node.client.renewSticky("k", "h"));
+        Request renewal = node.answer('s', request -> node.peer.stuck(7, request));
+        Check.equal(List.of(renewal.token(), renewal.claim()), List.of(0L, "0/0"));
     }
 
     public void testAConversionIsRepeatedAndWithdrawnIfItFails() throws Exception {

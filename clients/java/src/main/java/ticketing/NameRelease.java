@@ -1,0 +1,51 @@
+package ticketing;
+
+import java.util.concurrent.CompletableFuture;
+
+/**
+ * A release by name: it looks up the name's token, and then releases the grant with that token. All methods need the
+ * dispatcher's lock.
+ *
+ * <p>It handles a frame that reaches the server after its call has failed, as when the kernel retransmits it from a
+ * closed socket. By then the name may have a later grant, which a release without a token would end.
+ */
+final class NameRelease {
+    private final Dispatcher dispatcher;
+    private final String key;
+    private final String holder;
+
+    /** The token that the caller gave, or 0. */
+    private final long expected;
+
+    NameRelease(Dispatcher dispatcher, String key, String holder, long expected) {
+        this.dispatcher = dispatcher;
+        this.key = key;
+        this.holder = holder;
+        this.expected = expected;
+    }
+
+    CompletableFuture<ReleaseOutcome> start() {
+        return dispatcher.lookUpName(key, holder)
+                .handle((token, failure) -> failure == null ? found(token) : notFound(failure))
+                .thenCompose(outcome -> outcome);
+    }
+
+    private CompletableFuture<ReleaseOutcome> found(long token) {
+        if (expected != 0 && token != expected) return CompletableFuture.completedFuture(ReleaseOutcome.NOT_CURRENT);
+        return dispatcher.endNamedGrant(key, holder, token);
+    }
+
+    private CompletableFuture<ReleaseOutcome> notFound(Throwable failure) {
+        // A server of release 0.2.0 requires the right to acquire for a look-up, but not for the release.
+        if (failure instanceof ForbiddenException) return dispatcher.endNamedGrant(key, holder, expected);
+        Cause refusal = failure instanceof TicketingException exception ? exception.refusal : null;
+        if (refusal == Cause.HELD_BY_NAME) {
+            Threads.warn("\"" + holder + "\" holds \"" + key + "\" under another identity, so this release did nothing:"
+                    + " use that identity's token, or release it by force");
+        } else if (refusal != Cause.ENDED) {
+            Dispatcher.warnOfFailedRelease(key, failure);
+            return CompletableFuture.failedFuture(failure);
+        }
+        return CompletableFuture.completedFuture(ReleaseOutcome.NOT_CURRENT);
+    }
+}

@@ -1,0 +1,137 @@
+package ticketing;
+
+import java.util.List;
+import java.util.concurrent.CompletableFuture;
+
+/** The two steps of a release by name, against a scripted server in memory. */
+public class NameReleaseTest {
+    private final Cluster cluster = new Cluster(1, 3);
+    private Peer peer = cluster.connect(0);
+
+    private CompletableFuture<ReleaseOutcome> release(long token) {
+        return cluster.dispatcher.releaseName("k", "h", token);
+    }
+
+    private Request lookUp() {
+        Request request = peer.next('s');
+        Check.equal(List.of(request.lease(), request.token(), request.claim(), request.label()), List.of(1, -1L, "-1/-1", "h"));
+        return request;
+    }
+
+    private Request releaseOf(long token) {
+        Request request = peer.next('x');
+        Check.equal(List.of(request.token(), request.label()), List.of(token, "h"));
+        return request;
+    }
+
+    private void reconnect() {
+        peer.lose();
+        peer = cluster.connect(0);
+    }
+
+    private static void awaitAll(Log log) throws Exception {
+        Threads.warn("the end");
+        log.await("the end");
+    }
+
+    public void testAReleaseByNameSendsTheTokenThatItLookedUp() throws Exception {
+        // Earlier tests may have left warnings in the log's queue.
+        try (Log log = new Log()) {
+            awaitAll(log);
+        }
+        try (Log log = new Log()) {
+            for (long given : List.of(0L, 7L)) {
+                CompletableFuture<ReleaseOutcome> outcome = release(given);
+                peer.stuck(7, lookUp());
+                peer.released(releaseOf(7));
+                Check.equal(Cluster.answerOf(outcome), ReleaseOutcome.RELEASED);
+            }
+            awaitAll(log);
+            Check.equal(log.count("single mode"), 0L);
+        }
+    }
+
+    public void testNothingIsReleasedUnlessTheNameHasTheGrant() throws Exception {
+        try (Log log = new Log()) {
+            CompletableFuture<ReleaseOutcome> otherToken = release(6);
+            peer.stuck(7, lookUp());
+            CompletableFuture<ReleaseOutcome> notHeld = release(0);
+            peer.deny(lookUp(), Cause.ENDED);
+            CompletableFuture<ReleaseOutcome> otherIdentity = release(0);
+            peer.deny(lookUp(), Cause.HELD_BY_NAME);
+            Check.equal(peer.take(), List.of());
+            for (var outcome : List.of(otherToken, notHeld, otherIdentity)) {
+                Check.equal(Cluster.answerOf(outcome), ReleaseOutcome.NOT_CURRENT);
+            }
+            awaitAll(log);
+            Check.equal(log.count("\"h\" holds \"k\" under another identity"), 1L);
+        }
+    }
+
+    public void testAfterAForbiddenLookUpTheReleaseIsSentAsItWasGiven() {
+        for (long given : List.of(0L, 7L)) {
+            CompletableFuture<ReleaseOutcome> outcome = release(given);
+            peer.deny(lookUp(), Cause.FORBIDDEN);
+            peer.released(releaseOf(given));
+            Check.equal(Cluster.answerOf(outcome), ReleaseOutcome.RELEASED);
+        }
+    }
+
+    public void testALookUpWithoutAnAnswerHasReleasedNothing() {
+        CompletableFuture<ReleaseOutcome> outcome = release(0);
+        lookUp();
+        peer.lose();
+        cluster.time.passMs(5000);
+        Check.equal(Cluster.answerOf(outcome), TicketingException.Reason.NOT_CONNECTED);
+        Check.equal(cluster.connect(0).take(), List.of());
+    }
+
+    public void testNoFrameOfAnAbandonedReleaseCanEndALaterGrant() {
+        CompletableFuture<ReleaseOutcome> abandoned = release(0);
+        peer.stuck(7, lookUp());
+        // However late these arrive, they name the old grant.
+        releaseOf(7);
+        reconnect();
+        releaseOf(7);
+        peer.lose();
+        cluster.time.passMs(5000);
+        Check.equal(Cluster.answerOf(abandoned), TicketingException.Reason.INDETERMINATE);
+
+        peer = cluster.connect(0);
+        abandoned = release(0);
+        cluster.time.passMs(4000);
+        lookUp();
+        reconnect();
+        Request late = lookUp();
+        cluster.time.passMs(1000);
+        Check.that(abandoned.isCompletedExceptionally(), "the call has failed");
+        peer.stuck(8, late);
+        Check.equal(peer.take(), List.of(), "the late answer has the token of a later grant");
+    }
+
+    public void testEachStepOfAReleaseByNameHasItsOwnTime() {
+        peer.lose();
+        CompletableFuture<ReleaseOutcome> outcome = release(0);
+        cluster.time.passMs(4999);
+        peer = cluster.connect(0);
+        peer.stuck(7, lookUp());
+        releaseOf(7);
+        peer.lose();
+        cluster.time.passMs(4999);
+        peer = cluster.connect(0);
+        peer.withdrawn(releaseOf(7));
+        Check.equal(Cluster.answerOf(outcome), ReleaseOutcome.OVER);
+    }
+
+    public void testClosingAndTheExitWaitForBothStepsOfAReleaseByName() {
+        CompletableFuture<ReleaseOutcome> outcome = release(0);
+        CompletableFuture<?> exit = cluster.dispatcher.releasesEnded();
+        CompletableFuture<?> closed = cluster.dispatcher.close();
+        peer.stuck(7, lookUp());
+        Request release = releaseOf(7);
+        Check.that(!exit.isDone() && !closed.isDone(), "both wait");
+        peer.released(release);
+        Check.that(exit.isDone() && closed.isDone(), "both have ended");
+        Check.equal(Cluster.answerOf(outcome), ReleaseOutcome.RELEASED);
+    }
+}
