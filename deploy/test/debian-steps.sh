@@ -46,7 +46,7 @@ dpkg --install /root/2.deb
 await_ready
 wait
 grep 'every counter is exact' /root/load
-get /v1/status | grep '"format_version_read": *4'
+get /v1/status | grep '"format_version_read": *5'
 [ "$(property MainPID)" != "$first" ]
 ticketing release kept "$token"
 

@@ -82,10 +82,16 @@ impl Applier {
         Stamp(self.table.now().0.saturating_add(passed))
     }
 
-    /// Applies a batch that was proposed in `term` and had come by `now`. Returns its outcomes, and
-    /// the epoch that it belongs to if the coordinator is to hear of it.
-    pub fn apply(&mut self, now: u64, term: u64, batch: &Batch) -> (Applied, Option<LeaderEpoch>) {
-        let applied = self.table.apply(batch);
+    /// Applies a batch that was proposed in `term` and format `version`, and had come by `now`.
+    /// Returns its outcomes, and the epoch that it belongs to if the coordinator is to receive it.
+    pub fn apply(
+        &mut self,
+        now: u64,
+        term: u64,
+        version: u8,
+        batch: &Batch,
+    ) -> (Applied, Option<LeaderEpoch>) {
+        let applied = self.table.apply_in(version, batch);
         if batch.stamp == self.table.now() {
             self.moved_at = now;
         }
@@ -124,6 +130,7 @@ impl Applier {
             origin,
             now: self.table.now(),
             moved_at: self.moved_at,
+            quarantine_end: self.table.quarantine_end(),
             // Set above at the latest.
             active_keys_max: self.table.active_keys_max().unwrap_or(active_keys_max),
             held: self.table.held(),

@@ -4,7 +4,7 @@
 //! Nothing above this seam knows which of the two it has.
 
 use crate::feed::{Feed, LeaderEpoch, Status};
-use crate::lock_table::{Batch, Listing, Summary};
+use crate::lock_table::{Batch, Census, Listing, Summary};
 
 /// Applies batches in one order, and says what came of them. It has one owner, which sleeps in
 /// [`news`](Self::news). No other function blocks.
@@ -37,6 +37,9 @@ pub trait Consensus: Send + 'static {
         prefix: String,
         count_max: usize,
     ) -> impl Future<Output = Option<Listing>> + Send + 'static;
+
+    /// Sums up the sticky grants and records. `None` when consensus has stopped.
+    fn census(&self) -> impl Future<Output = Option<Census>> + Send + 'static;
 
     /// The lock table at `now`, in numbers.
     fn summary(&self, now: u64) -> Summary;

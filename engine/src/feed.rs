@@ -62,6 +62,8 @@ pub struct Activation {
     /// stamp `now`. Cluster time of the new leader is `now` plus what has passed since then: never
     /// ahead of real time, so no lease ends early.
     pub moved_at: u64,
+    /// The stamp before which nothing is granted.
+    pub quarantine_end: Stamp,
     /// The replicated cap on active keys.
     pub active_keys_max: u32,
     /// Every lock that is held, in order of token.

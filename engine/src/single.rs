@@ -13,7 +13,7 @@ use wire::level3::Level;
 use crate::consensus::Consensus;
 use crate::feed::{Activation, Feed, LeaderEpoch, Leadership, Status};
 use crate::history::{AppliedBatch, Recorder, Timing};
-use crate::lock_table::{ACTIVE_KEYS_MAX, Batch, Listing, LockTable, Stamp, Summary};
+use crate::lock_table::{ACTIVE_KEYS_MAX, Batch, Census, Listing, LockTable, Stamp, Summary};
 
 /// The only epoch.
 const EPOCH: LeaderEpoch = LeaderEpoch(1);
@@ -40,6 +40,7 @@ impl SingleNode {
             origin: ORIGIN,
             now: Stamp(0),
             moved_at: now,
+            quarantine_end: Stamp(0),
             active_keys_max: ACTIVE_KEYS_MAX,
             held: Vec::new(),
         };
@@ -107,6 +108,10 @@ impl Consensus for SingleNode {
     ) -> impl Future<Output = Option<Listing>> + Send + 'static {
         let listing = self.table.list(&prefix, count_max, self.cluster_time(now));
         ready(Some(listing))
+    }
+
+    fn census(&self) -> impl Future<Output = Option<Census>> + Send + 'static {
+        ready(Some(self.table.census()))
     }
 
     fn summary(&self, now: u64) -> Summary {

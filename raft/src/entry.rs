@@ -54,12 +54,17 @@ impl EntryContent {
     pub fn decode(payload: &Payload) -> Result<Self, codec::Error> {
         let (version, body) = FORMAT.split(&payload.0)?;
         let entry: Self = match version {
-            1..=3 => FORMAT.decode_body(body)?,
+            1..=4 => FORMAT.decode_body(body)?,
             _ => return Err(FORMAT.unknown(version)),
         };
         let is_valid = entry.is_in(version);
         let newer = || FORMAT.damaged("it has a command of a newer version");
         is_valid.then_some(entry).ok_or_else(newer)
+    }
+
+    /// Returns the format version in which an entry was written.
+    pub(crate) fn version(payload: &Payload) -> Result<u8, codec::Error> {
+        FORMAT.split(&payload.0).map(|(version, _)| version)
     }
 
     /// Returns true if format version `version` can express it.
@@ -253,7 +258,7 @@ mod tests {
         let error = EntryContent::decode(&Payload(bytes.into())).unwrap_err();
         assert_eq!(
             error.to_string(),
-            "a log entry has format version 9, and this build reads up to 3: \
+            "a log entry has format version 9, and this build reads up to 4: \
              start the newer build again"
         );
     }

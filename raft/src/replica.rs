@@ -3,7 +3,7 @@
 use std::future::pending;
 use std::sync::Arc;
 
-use engine::lock_table::{Batch, Listing, Summary};
+use engine::lock_table::{Batch, Census, Listing, Summary};
 use engine::{Consensus, Feed, LeaderEpoch, Leadership};
 use tokio::sync::{mpsc, watch};
 
@@ -93,6 +93,11 @@ impl Consensus for Replica {
     ) -> impl Future<Output = Option<Listing>> + Send + 'static {
         let node = Arc::clone(&self.node);
         async move { node.locks(prefix, count_max).await }
+    }
+
+    fn census(&self) -> impl Future<Output = Option<Census>> + Send + 'static {
+        let node = Arc::clone(&self.node);
+        async move { node.census().await }
     }
 
     fn summary(&self, _now: u64) -> Summary {

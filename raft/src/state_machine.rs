@@ -149,6 +149,11 @@ impl StateMachine {
         self.applier.table().list(prefix, count_max, now)
     }
 
+    /// See [`LockTable::census`].
+    pub(crate) fn census(&self) -> engine::lock_table::Census {
+        self.applier.table().census()
+    }
+
     /// Returns the time until the quarantine ends; zero if there is none.
     pub(crate) fn quarantine_left(&self) -> Duration {
         Duration::from_nanos(self.applier.quarantine_left(self.clock.now()))
@@ -185,8 +190,9 @@ impl StateMachine {
         let entry = EntryContent::decode(payload).map_err(|error| failed(&error))?;
         match entry {
             EntryContent::Batch(batch) => {
+                let version = EntryContent::version(payload).map_err(|error| failed(&error))?;
                 let now = self.clock.now();
-                let (applied, epoch) = self.applier.apply(now, term, &batch);
+                let (applied, epoch) = self.applier.apply(now, term, version, &batch);
                 if let Some(recording) = &self.recording {
                     let recorded = AppliedBatch {
                         timing: recording.timing(log_id, epoch.is_some()),

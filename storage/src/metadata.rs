@@ -391,7 +391,7 @@ fn decode(bytes: &[u8; FILE_BYTES]) -> Result<Option<(u8, Metadata)>, UnknownVer
         return Ok(None);
     }
     let metadata: Option<Metadata> = match version {
-        1..=3 => codec::decode(body, METADATA_BYTES_MAX).ok(),
+        1..=4 => codec::decode(body, METADATA_BYTES_MAX).ok(),
         _ => return Err(UnknownVersion(version)),
     };
     Ok(metadata.map(|metadata| (version, metadata)))
@@ -419,7 +419,7 @@ mod tests {
         file.write_at(0, &bytes).unwrap();
         let line = open().unwrap_err().to_string();
         let expected = "/sim/record.1: the metadata has format version 9, and this build reads up \
-                        to 3: start the newer build again";
+                        to 4: start the newer build again";
         assert_eq!(line, expected);
     }
 }

@@ -133,7 +133,7 @@ impl Serving {
         let identity = &waiter.requester.identity;
         let allowed = identity.check_acquire(waiter.key.as_str(), waiter.lease);
         allowed.map_err(Refusal::Denied)?;
-        self.check_name(waiter).map_err(Refusal::Other)?;
+        self.check_name(waiter, step.now).map_err(Refusal::Other)?;
         // Releases and renewals go on: the log can still take them.
         if disk_low {
             return Err(Refusal::Other(Cause::DiskFull));

@@ -53,6 +53,7 @@
 //! | `acquires` or `lane`, then `batches`, `outcomes` | the three steps of a request through `serving` |
 //! | `replacements` | when a repeated claim may pass the queue |
 //! | `sticky` | requests about sticky grants and runs, and their outcomes |
+//! | `names` | what a name's grant means for an acquire or a release under that name |
 //! | `watches`, `watch_table`, `holder_lists` | requests that wait for a change of holders |
 //! | `leader` | the address that sessions are told |
 //!
@@ -70,6 +71,7 @@ mod keys;
 mod lane;
 mod leader;
 mod metrics;
+mod names;
 mod outcomes;
 mod queue_lengths;
 mod quotas;

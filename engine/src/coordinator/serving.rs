@@ -7,7 +7,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use wire::level3::{Claim, Renew, Withdraw};
+use wire::level3::{Cause, Claim, HolderName, Renew, Reply, Withdraw};
 use wire::{Key, Owner, Token};
 
 use super::admission::{Admission, CountedAs, Limits};
@@ -16,6 +16,7 @@ use super::event::SessionId;
 use super::holder_lists::HolderLists;
 use super::keys::{Keys, MirroredGrant};
 use super::metrics::{ClosedGates, CoordinatorGauges, CoordinatorMetrics};
+use super::names::Demand;
 use super::queue_lengths::QueueLengths;
 use super::quotas::{Charge, Quotas};
 use super::sessions::Sessions;
@@ -23,7 +24,7 @@ use super::waiters::{Waiter, WaiterId, Waiters};
 use super::watch_table::Watches;
 use crate::feed::{Activation, LeaderEpoch};
 use crate::identity::Identity;
-use crate::lock_table::Command;
+use crate::lock_table::{Command, Stamp};
 
 /// A queue of pending requests with fewer places than this is never shrunk.
 const PENDING_KEPT: usize = 1024;
@@ -117,9 +118,24 @@ pub(super) struct StickyRequest {
     pub(super) identity: Arc<Identity>,
     pub(super) owner: Owner,
     pub(super) command: Command,
+    pub(super) purpose: Purpose,
+}
+
+/// What decides the reply to a [`StickyRequest`], besides the outcome of its command.
+#[derive(Clone, Debug)]
+pub(super) enum Purpose {
+    /// Nothing: a renewal, a release or a step of a run.
+    Plain,
+    Acquire(Demand),
+    LookUp(HolderName),
 }
 
 impl StickyRequest {
+    pub(super) fn refusal(&self, cause: Cause) -> Reply {
+        let (owner, key) = (self.owner, self.command.key().clone());
+        Reply::Refused { owner, cause, key }
+    }
+
     /// Returns the grant that this request keeps unsettled.
     pub(super) fn unsettles(&self) -> Option<Token> {
         match &self.command {
@@ -174,6 +190,8 @@ pub(super) struct Serving {
     /// False in single mode.
     pub(super) durable: bool,
     pub(super) clock: ClusterClock,
+    /// Only an activation sets a quarantine, so this is the table's.
+    pub(super) quarantine_end: Stamp,
     /// In order of arrival. Bounded by the keys that have a record (one turn each), the grants (one
     /// own release each) and the release lane.
     pub(super) pending: VecDeque<TableRequest>,
@@ -208,6 +226,7 @@ impl Serving {
             sticky: StickyCounts::default(),
             durable,
             clock: ClusterClock::new(activation.now, activation.moved_at),
+            quarantine_end: activation.quarantine_end,
             pending: VecDeque::new(),
             in_flight: VecDeque::new(),
             releases: 0,

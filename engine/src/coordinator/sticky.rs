@@ -18,43 +18,41 @@
 use std::sync::Arc;
 
 use wire::level3::{
-    Cause, Claim, HolderName, Label, Limit, Reply, Run, STICKY_GRANTS_MAX, Stick, StickyLease,
-    Unstick,
+    Cause, Claim, Label, Limit, Reply, Run, Stick, StickForm, StickyLease, Unstick,
 };
 use wire::{Key, Owner, Token};
 
 use super::event::SessionId;
 use super::keys::MirroredGrant;
 use super::lane::{NO_TOKEN, is_allowed, refuse};
-use super::outcomes::{Answer, NANOS_PER_MILLISECOND};
+use super::names::Demand;
+use super::outcomes::Answer;
 use super::quotas::Charge;
-use super::serving::{RequestKind, Serving, StickyRequest, TableRequest};
+use super::serving::{Purpose, RequestKind, Serving, StickyRequest, TableRequest};
 use super::step::Step;
 use super::waiters::Waiter;
 use crate::identity::{Denial, Requester, Right};
 use crate::lock_table::{
-    Change, Command, Lock, Outcome, Refusal, RunCommand, Stamp, StickCommand, Sticky, Tenure,
+    Change, Command, Lock, Outcome, PLACES_MAX, Refusal, RunCommand, Stamp, StickCommand, Sticky,
+    Tenure,
 };
 
 impl Serving {
     /// Checks that the grant of an acquire with a holder name could become sticky.
-    pub(super) fn check_name(&self, waiter: &Waiter) -> Result<(), Cause> {
+    pub(super) fn check_name(&self, waiter: &Waiter, now: u64) -> Result<(), Cause> {
         let Some(holder) = &waiter.holder else {
             return Ok(());
         };
-        if self
-            .terms_of(&waiter.key, holder, waiter.applicant.identity())
-            .is_some()
-        {
-            Err(Cause::HeldByName)
-        } else if self.sticky.places >= STICKY_GRANTS_MAX {
-            Err(Cause::StickyLimit)
-        } else {
-            Ok(())
+        match self.grant_of_name(&waiter.key, holder, waiter.applicant.identity()) {
+            // A client that is sent back to its name would only return here.
+            Some(_) if self.clock.at(now) < self.quarantine_end => Err(Cause::Quarantine),
+            Some(_) => Err(Cause::HeldByName),
+            None if self.sticky.places >= PLACES_MAX => Err(Cause::StickyLimit),
+            None => Ok(()),
         }
     }
 
-    /// Takes in an extension or a conversion of a session that may ask.
+    /// Handles an `s` in any of its forms.
     pub(super) fn stick(&mut self, id: SessionId, stick: Stick, step: &mut Step) {
         let Stick {
             lease,
@@ -64,24 +62,54 @@ impl Serving {
             holder,
             label,
         } = stick;
+        let (limit, short) = match StickForm::of(short) {
+            StickForm::LookUp if is_allowed(id, Right::Release, &key, step) => {
+                return self.submit(id, owner, no_change(key), Purpose::LookUp(holder), step);
+            }
+            StickForm::LookUp => return refuse(id, owner, Cause::Forbidden, key, step),
+            StickForm::Renew => (None, None),
+            StickForm::Acquire(limit) => (Some(limit), None),
+            StickForm::Convert(token, claim) => {
+                // A short grant that has ended took its limit along, so assume the strictest.
+                let held = self.grants(&key).find(|held| held.has_claim(Some(claim)));
+                let limit = held.map_or(Limit::EXCLUSIVE, MirroredGrant::limit);
+                (Some(limit), Some((token, claim)))
+            }
+        };
         let identity = Arc::clone(&requester(id, step).identity);
         // A right that was withdrawn also stops the renewals of a long lease.
-        let own = self.terms_of(&key, &holder, &identity.name);
+        let own = self.grant_of_name(&key, &holder, &identity.name);
+        let own = own.and_then(MirroredGrant::sticky);
         let is_long = lease.is_none() && own.is_some_and(|own| own.lease.is_long());
         if !may_hold(id, &key, lease, step) || is_long && !is_allowed(id, Right::Sticky, &key, step)
         {
             return refuse(id, owner, Cause::Forbidden, key, step);
         }
-        let command = Command::Stick(Box::new(StickCommand {
-            short: short.filter(|(token, claim)| self.unsettle(&key, *token, *claim)),
-            key,
-            holder,
-            identity: identity.name.to_string(),
+        let demand = limit.zip(lease).map(|(limit, lease)| Demand {
+            holder: holder.clone(),
+            limit,
             lease,
-            label,
-            hold_seconds_max: identity.hold_seconds_max,
-        }));
-        self.submit(id, owner, command, step);
+            short: short.map(|(token, _)| token),
+        });
+        let now = self.clock.at(step.now);
+        let is_in_vain = |demand| self.objection(&key, demand, &identity, now).is_some();
+        // An acquire that will be refused must not extend the grant or replace its label. A
+        // conversion still has its short grant to release.
+        let command = if short.is_none() && demand.as_ref().is_some_and(is_in_vain) {
+            no_change(key)
+        } else {
+            Command::Stick(Box::new(StickCommand {
+                short: short.filter(|(token, claim)| self.unsettle(&key, *token, *claim)),
+                key,
+                holder,
+                identity: identity.name.to_string(),
+                lease,
+                label,
+                hold_seconds_max: identity.hold_seconds_max,
+            }))
+        };
+        let purpose = demand.map_or(Purpose::Plain, Purpose::Acquire);
+        self.submit(id, owner, command, purpose, step);
     }
 
     /// Takes in a release by name of a session that may ask.
@@ -97,7 +125,8 @@ impl Serving {
             return refuse(id, owner, Cause::Forbidden, key, step);
         }
         let holder = Box::new((holder, requester(id, step).identity.name.to_string()));
-        self.submit(id, owner, Command::Unstick { key, token, holder }, step);
+        let command = Command::Unstick { key, token, holder };
+        self.submit(id, owner, command, Purpose::Plain, step);
     }
 
     /// Takes in a step of a run of a session that may ask.
@@ -130,21 +159,14 @@ impl Serving {
             label: run.label,
             hold_seconds_max: identity.hold_seconds_max,
         }));
-        self.submit(id, run.owner, command, step);
+        self.submit(id, run.owner, command, Purpose::Plain, step);
     }
 
-    fn grants(&self, key: &Key) -> impl Iterator<Item = &MirroredGrant> {
+    pub(super) fn grants(&self, key: &Key) -> impl Iterator<Item = &MirroredGrant> {
         self.keys
             .get(key)
             .into_iter()
             .flat_map(|state| state.grants.iter())
-    }
-
-    /// Returns the terms under which `holder` holds `key`, if it does.
-    fn terms_of(&self, key: &Key, holder: &HolderName, identity: &str) -> Option<&Sticky> {
-        self.grants(key)
-            .find(|held| held.belongs_to(holder, identity))?
-            .sticky()
     }
 
     /// Marks a grant as unsettled. Returns false if the mirror does not have it.
@@ -154,7 +176,14 @@ impl Serving {
         held.map(|held| held.unsettled += 1).is_some()
     }
 
-    fn submit(&mut self, session: SessionId, owner: Owner, command: Command, step: &mut Step) {
+    fn submit(
+        &mut self,
+        session: SessionId,
+        owner: Owner,
+        command: Command,
+        purpose: Purpose,
+        step: &mut Step,
+    ) {
         let key = command.key().clone();
         let identity = Arc::clone(&requester(session, step).identity);
         let kind = RequestKind::Sticky(Box::new(StickyRequest {
@@ -162,6 +191,7 @@ impl Serving {
             identity,
             owner,
             command,
+            purpose,
         }));
         self.enter_lane(session, TableRequest { key, kind }, step);
     }
@@ -213,43 +243,31 @@ impl Serving {
                     Refusal::StickyLimit => Cause::StickyLimit,
                     Refusal::Blocked => Cause::Limit,
                 };
-                (
-                    Reply::Refused {
-                        owner,
-                        cause,
-                        key: key.clone(),
-                    },
-                    None,
-                )
+                (request.refusal(cause), None)
             }
+            // After a command that changes nothing, an acquire starts over unless it is refused.
+            Outcome::NotCurrent { .. } => (request.refusal(Cause::Ended), None),
             outcome => unreachable!("{outcome:?} is no outcome of {request:?}"),
         };
         self.metrics.claims_released += u64::from(released.is_some());
         // Also without a release: a repeated claim may have waited for this outcome.
         self.end_grant(&key, released, step);
-        reply
+        match &request.purpose {
+            Purpose::Plain => reply,
+            Purpose::Acquire(demand) => {
+                let objection = self.objection(&key, demand, &request.identity, now);
+                objection.map_or(reply, |cause| request.refusal(cause))
+            }
+            Purpose::LookUp(holder) => self.look_up(&key, holder, request, now),
+        }
     }
 
     fn reply_to(&self, request: &StickyRequest, change: &Change, now: Stamp) -> Reply {
-        let (owner, durable, key) = (request.owner, self.durable, request.command.key().clone());
         if let Command::Stick(_) = request.command {
-            let grant = change
-                .sticky
-                .as_ref()
-                .expect("the name holds the key")
-                .grant;
-            let left_ms = match grant.deadline {
-                Stamp::NEVER => Reply::NO_END,
-                deadline => (deadline.0 - now.0) / NANOS_PER_MILLISECOND,
-            };
-            return Reply::Sticky {
-                owner,
-                token: grant.token,
-                left_ms,
-                durable,
-                key,
-            };
+            let held = change.sticky.as_ref().expect("the name holds the key");
+            return self.held_reply(request, held.grant, now);
         }
+        let (owner, durable, key) = (request.owner, self.durable, request.command.key().clone());
         let record = change
             .sticky
             .as_ref()
@@ -352,6 +370,12 @@ impl Serving {
             self.sticky.endless_with_waiters -= usize::from(state.endless == 0 && state.queued > 0);
         }
     }
+}
+
+/// Returns a command that only shows that this node still leads.
+fn no_change(key: Key) -> Command {
+    let (token, next) = (NO_TOKEN, None);
+    Command::Release { key, token, next }
 }
 
 fn requester(id: SessionId, step: &Step) -> Arc<Requester> {

@@ -22,7 +22,7 @@ impl Ends {
         self.trees.iter().map(BTreeMap::len).sum()
     }
 
-    /// Adds a grant. `has_tenure` affects only the speed.
+    /// Adds a grant.
     pub(crate) fn insert(&mut self, grant: Grant, key: Key, has_tenure: bool) {
         self.trees[usize::from(has_tenure)].insert((grant.deadline, grant.token), key);
     }
@@ -37,6 +37,11 @@ impl Ends {
         let firsts = self.trees.iter().filter_map(BTreeMap::first_key_value);
         let (&(deadline, token), key) = firsts.min_by_key(|(end, _)| *end)?;
         Some((Grant { token, deadline }, key))
+    }
+
+    /// Returns the tokens and keys of the grants that have a tenure.
+    pub(crate) fn tenured(&self) -> impl Iterator<Item = (Token, &Key)> {
+        self.trees[1].iter().map(|((_, token), key)| (*token, key))
     }
 
     /// Returns the first deadline that is later than `stamp`.

@@ -49,6 +49,15 @@ impl Grants {
         self.keys.with_prefix(prefix)
     }
 
+    /// Returns the grants that have a tenure, in order of deadline.
+    pub(super) fn tenured(&self) -> impl Iterator<Item = (&Key, &Held)> {
+        self.ends.tenured().filter_map(|(token, key)| {
+            let holders = self.of(key);
+            let at = holders.binary_search_by_key(&token, |held| held.grant.token);
+            Some((key, &holders[at.ok()?]))
+        })
+    }
+
     /// Adds a grant whose token is greater than all others of its key.
     pub(super) fn insert(&mut self, key: &Key, held: Held) {
         self.tenures += usize::from(held.tenure.is_some());

@@ -38,12 +38,14 @@
 //! alone.
 
 mod applicant;
+mod census;
 mod command;
 mod endings;
 mod ends;
 mod fingerprint;
 mod grants;
 mod key_table;
+mod places;
 mod snapshot;
 mod sticky;
 mod tenure;
@@ -52,17 +54,20 @@ mod tests;
 
 use std::sync::Arc;
 
+use support::format_version::VERSION_MAX;
 use wire::level3::Claim;
 use wire::{Key, LEASE_SECONDS_MAX, Lease, Token};
 
 pub use applicant::Applicant;
 pub(crate) use applicant::fits;
+pub use census::{Census, PlaceUser};
 pub use command::{
     Applied, Attempt, Batch, Change, Command, Grant, Listed, Listing, Lock, Outcome, Stamp,
     Summary, TokenFloor,
 };
 pub use endings::{End, Ending};
 pub(crate) use fingerprint::{chain, text_hash};
+pub use places::PLACES_MAX;
 pub use snapshot::{Image, format_version};
 pub use tenure::{Refusal, RunCommand, StickCommand, Sticky, Tenure};
 
@@ -136,8 +141,13 @@ impl LockTable {
     }
 
     /// Moves the clock to the batch's stamp, ends every lock that is due, then carries out the
-    /// commands in order.
+    /// commands in order, by the rules of the newest format version.
     pub fn apply(&mut self, batch: &Batch) -> Applied {
+        self.apply_in(VERSION_MAX, batch)
+    }
+
+    /// Applies a batch by the rules of the format version of its log entry, as every build does.
+    pub(crate) fn apply_in(&mut self, version: u8, batch: &Batch) -> Applied {
         let dated = batch.stamp <= STAMP_MAX;
         if dated {
             self.now = self.now.max(batch.stamp);
@@ -147,7 +157,7 @@ impl LockTable {
         let outcomes = batch
             .commands
             .iter()
-            .map(|command| self.carry_out(command, dated))
+            .map(|command| self.carry_out(command, version, dated))
             .collect();
         Applied {
             origin: batch.origin,
@@ -259,7 +269,7 @@ impl LockTable {
     }
 
     /// One command. `dated`: the batch's stamp is one that leases can be counted from.
-    fn carry_out(&mut self, command: &Command, dated: bool) -> Outcome {
+    fn carry_out(&mut self, command: &Command, version: u8, dated: bool) -> Outcome {
         match command {
             Command::Acquire { key, lease } => {
                 Outcome::Acquired(self.attempt(key, *lease, &Applicant::unrecorded(), None, dated))
@@ -310,8 +320,8 @@ impl LockTable {
                 Outcome::Withdrawn(self.unstick(key, *token, &holder.0, &holder.1))
             }
             Command::Stick(_) | Command::Run(_) if !dated => Outcome::Changed(Err(Refusal::Ended)),
-            Command::Stick(stick) => Outcome::Changed(self.stick(stick).map(Box::new)),
-            Command::Run(run) => Outcome::Changed(self.run(run).map(Box::new)),
+            Command::Stick(stick) => Outcome::Changed(self.stick(stick, version).map(Box::new)),
+            Command::Run(run) => Outcome::Changed(self.run(run, version).map(Box::new)),
         }
     }
 

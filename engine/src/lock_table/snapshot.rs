@@ -6,7 +6,8 @@
 //! checking everything that is true of each table (`check`), so that a decoded table is one that
 //! `apply` could have made. The order of deadlines and the state hash are not written: they follow
 //! from the locks. Version 2 may list a key several times, and adds each grant's holder.
-//! Version 3 appends the tenures, so an ordinary grant takes no more room than before.
+//! Version 3 appends the tenures, so an ordinary grant takes no more room than before. Version 4
+//! may have more of them.
 //!
 //! Taking an [`Image`] costs one reference count per lock and is done between two entries; encoding
 //! it takes longer and needs the table no more.
@@ -15,7 +16,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use wire::level3::STICKY_GRANTS_MAX;
 use wire::{Key, Lease, Token};
 
 use super::applicant::Applicant;
@@ -24,7 +24,7 @@ use super::endings::Endings;
 use super::grants::Grants;
 use super::sticky::end_of;
 use super::tenure::Tenure;
-use super::{LockTable, STAMP_MAX};
+use super::{LockTable, STAMP_MAX, places};
 use support::codec::{self, Format};
 
 const FORMAT: Format = Format { what: "a snapshot" };
@@ -167,9 +167,12 @@ impl LockTable {
                     tenures: Vec::new(),
                 }
             }
-            3 => FORMAT.decode_body(body)?,
+            3 | 4 => FORMAT.decode_body(body)?,
             _ => return Err(FORMAT.unknown(version)),
         };
+        if image.tenures.len() > places::for_lock(version) {
+            return Err(FORMAT.damaged("it has too many sticky grants"));
+        }
         check(&image).map_err(|why| FORMAT.damaged(why))?;
         Ok(image.into())
     }
@@ -212,9 +215,6 @@ fn check(
     let is_held = |(token, _): &(Token, _)| tokens.binary_search(token).is_ok();
     if !tenures.is_sorted_by(|(a, _), (b, _)| a < b) || !tenures.iter().all(is_held) {
         return Err("a tenure has no grant of its own");
-    }
-    if tenures.len() > STICKY_GRANTS_MAX {
-        return Err("it has too many sticky grants");
     }
     let sticky = |lock: &HeldKey| {
         let at = tenures.binary_search_by_key(&lock.token, |(token, _)| *token);

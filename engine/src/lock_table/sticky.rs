@@ -14,19 +14,17 @@
 //! - **Only the holder of the job's key writes a record.** Every step is fenced by token and claim.
 //!   The record and the release are one step, so the next runner cannot come between them.
 //! - **A run that has begun has room for its record.** The finish replaces the job's grant with the
-//!   record: one grant for one, and one of the [`STICKY_GRANTS_MAX`] places for one.
+//!   record: one grant for one, and one of the [`places`] for one.
 
 use std::sync::Arc;
 
-use wire::level3::{
-    Claim, HolderName, Label, Limit, RECORD_HOLDER, RunStep, STICKY_GRANTS_MAX, StickyLease,
-};
+use wire::level3::{Claim, HolderName, Label, Limit, RECORD_HOLDER, RunStep, StickyLease};
 use wire::{Key, Lease, Token};
 
 use super::command::{Change, Grant, Held, Lock, Stamp};
 use super::endings::End;
 use super::tenure::{Refusal, RunCommand, StickCommand, Sticky, Tenure};
-use super::{Applicant, LockTable, hold_end};
+use super::{Applicant, LockTable, hold_end, places};
 
 impl Held {
     pub(super) fn sticky(&self) -> Option<&Sticky> {
@@ -70,7 +68,7 @@ pub(super) fn end_of(lease: StickyLease, now: Stamp) -> Stamp {
 }
 
 impl LockTable {
-    pub(super) fn stick(&mut self, command: &StickCommand) -> Result<Change, Refusal> {
+    pub(super) fn stick(&mut self, command: &StickCommand, version: u8) -> Result<Change, Refusal> {
         let StickCommand {
             key,
             holder,
@@ -88,7 +86,10 @@ impl LockTable {
             .find(|held| held.belongs_to(holder, identity));
         let held = named.or_else(|| holders.iter().find(|held| is_short(held)));
         let held = held.ok_or(Refusal::Ended)?;
-        self.check_places(usize::from(held.tenure.is_none()))?;
+        self.check_places(
+            usize::from(held.tenure.is_none()),
+            places::for_lock(version),
+        )?;
         let lease = command.lease.or(held.sticky().map(|sticky| sticky.lease));
         let terms = Sticky {
             holder: holder.clone(),
@@ -125,7 +126,7 @@ impl LockTable {
         })
     }
 
-    pub(super) fn run(&mut self, run: &RunCommand) -> Result<Change, Refusal> {
+    pub(super) fn run(&mut self, run: &RunCommand, version: u8) -> Result<Change, Refusal> {
         let is_runner = |held: &Held| held.is_claimed((run.token, run.claim), &run.identity);
         let runner = self.grants.of(&run.job).iter().find(|held| is_runner(held));
         let record = self
@@ -149,7 +150,7 @@ impl LockTable {
         if record.is_some() && !is_finish && !is_repeat {
             return Ok(change);
         }
-        self.check_room(run, runner, record.is_some())?;
+        self.check_room(run, runner, record.is_some(), version)?;
         if is_finish {
             change.released = self.end(&run.job, End::Finished, is_runner);
         } else {
@@ -166,13 +167,20 @@ impl LockTable {
     }
 
     /// Checks that the step has room for what it adds, and a begin also for its finish.
-    fn check_room(&self, run: &RunCommand, runner: &Held, has_record: bool) -> Result<(), Refusal> {
-        let places = match run.step {
+    fn check_room(
+        &self,
+        run: &RunCommand,
+        runner: &Held,
+        has_record: bool,
+        version: u8,
+    ) -> Result<(), Refusal> {
+        let needed = match run.step {
             RunStep::Begin => 1,
             RunStep::BeginAtMostOnce => 1 + usize::from(!has_record),
             RunStep::Finish => usize::from(!has_record),
         };
-        self.check_places(places.saturating_sub(usize::from(runner.tenure.is_some())))?;
+        let more = needed.saturating_sub(usize::from(runner.tenure.is_some()));
+        self.check_places(more, places::for_run(version, &run.job, &self.grants))?;
         let is_full = run.step == RunStep::BeginAtMostOnce
             && self
                 .active_keys_max
@@ -184,8 +192,9 @@ impl LockTable {
             .ok_or(Refusal::Blocked)
     }
 
-    fn check_places(&self, more: usize) -> Result<(), Refusal> {
-        let has_room = self.grants.tenures() + more <= STICKY_GRANTS_MAX;
+    fn check_places(&self, more: usize, places_max: usize) -> Result<(), Refusal> {
+        // Others may have filled the reserve beyond this command's limit since it took its place.
+        let has_room = more == 0 || self.grants.tenures() + more <= places_max;
         has_room.then_some(()).ok_or(Refusal::StickyLimit)
     }
 

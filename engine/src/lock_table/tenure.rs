@@ -95,7 +95,7 @@ pub struct RunCommand {
 pub enum Refusal {
     /// The name does not hold the key, and the grant in the command is not current.
     Ended,
-    /// All [`STICKY_GRANTS_MAX`](wire::level3::STICKY_GRANTS_MAX) places are taken.
+    /// All places that the command may fill are taken.
     StickyLimit,
     /// The record cannot be granted: its key is held as a lock, or there is no key or token left.
     Blocked,

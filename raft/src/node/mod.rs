@@ -65,7 +65,7 @@ pub use operator::relay::RELAYED_BYTES_MAX;
 pub use operator::requests::OperatorRefusal;
 pub use peers::control::RelayedRequest;
 pub use shared::leader_history::LeaderChange;
-pub use shared::notices::{Notice, Topic};
+pub use shared::notices::{Notice, Notices, Topic};
 
 use bootstrap::initial_members;
 use leadership::tunnels;
@@ -218,6 +218,14 @@ impl Node {
             Box::pin(std::future::ready(machine.list(&prefix, count_max)))
         });
         listing.await.ok()
+    }
+
+    /// Sums up the sticky grants and records; `None` when Raft has stopped.
+    pub(crate) async fn census(&self) -> Option<engine::lock_table::Census> {
+        let raft = &self.handles.raft;
+        let census =
+            raft.with_state_machine(|machine| Box::pin(std::future::ready(machine.census())));
+        census.await.ok()
     }
 
     /// Transfers the lead to the voter `to`, or without it to the one that is most up to date.

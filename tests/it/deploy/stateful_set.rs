@@ -40,7 +40,7 @@ fn pods_are_updated_to_the_next_version_under_load() {
         set.image = Some(next_version());
         update_one_after_the_other(&mut set, &clients);
         eventually("all run the next version", SETTLE, || {
-            set.versions_read().filter(|read| *read == [4; PODS])
+            set.versions_read().filter(|read| *read == [5; PODS])
         });
         clients.finish();
         set.finish();

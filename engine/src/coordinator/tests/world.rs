@@ -420,7 +420,7 @@ impl World {
         node.applied += 1;
         let (batch, event) = match content {
             EntryContent::Batch(batch) => {
-                let (applied, epoch) = node.applier.apply(now, term, &batch);
+                let (applied, epoch) = node.applier.apply(now, term, VERSION_MAX, &batch);
                 node.is_mirrored &= epoch.is_some();
                 let event = epoch.map(|epoch| Event::Applied {
                     epoch,

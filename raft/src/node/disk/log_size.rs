@@ -20,11 +20,11 @@
 use std::time::Duration;
 
 use engine::identity::NAME_BYTES_MAX;
-use engine::lock_table::ACTIVE_KEYS_MAX;
+use engine::lock_table::{ACTIVE_KEYS_MAX, PLACES_MAX};
 use openraft::async_runtime::watch::WatchReceiver;
 use storage::Storage;
 use wire::KEY_BYTES_MAX;
-use wire::level3::{LABEL_BYTES_MAX, STICKY_GRANTS_MAX};
+use wire::level3::LABEL_BYTES_MAX;
 
 use crate::state_machine::RaftHandle;
 use crate::transport::PeerNetwork;
@@ -45,7 +45,7 @@ const LOG_BYTES_MAX: u64 = 96 << 20;
 /// takes some numbers besides. The largest tenure is a reservation, which names a second key.
 pub const SNAPSHOT_BYTES_MAX: u64 = ACTIVE_KEYS_MAX as u64
     * (KEY_BYTES_MAX + LABEL_BYTES_MAX + NAME_BYTES_MAX + 66) as u64
-    + (STICKY_GRANTS_MAX * (KEY_BYTES_MAX + 20)) as u64
+    + (PLACES_MAX * (KEY_BYTES_MAX + 20)) as u64
     + 64;
 
 /// Most that a data directory takes: the log at its greatest length and what is written to it
@@ -224,29 +224,31 @@ mod tests {
             commands,
         };
         table.apply(&batch_of((0..ACTIVE_KEYS_MAX).map(begin).collect()));
-        assert_eq!(table.summary().sticky_grants, STICKY_GRANTS_MAX);
+        // Sticky locks fill the rest of the reserve, with names of the greatest length.
+        let holder = "x".repeat(wire::level3::HOLDER_NAME_BYTES_MAX);
+        let stick = |number: u32| {
+            Command::Stick(Box::new(StickCommand {
+                key: name(number).parse().unwrap(),
+                holder: holder.parse().unwrap(),
+                identity: applicant.identity().to_owned(),
+                lease: Some(1.try_into().unwrap()),
+                short: Some((wire::Token::new(u64::from(number) + 1), longest.claim)),
+                label: Some(longest.label.clone()),
+                hold_seconds_max: Some(1),
+            }))
+        };
+        table.apply(&batch_of((0..ACTIVE_KEYS_MAX).rev().map(stick).collect()));
+        assert_eq!(table.summary().sticky_grants, PLACES_MAX);
         let bytes = table.image().encode(VERSION_MAX).len() as u64;
         assert!(bytes <= SNAPSHOT_BYTES_MAX && bytes > SNAPSHOT_BYTES_MAX * 9 / 10);
 
-        let stick = Command::Stick(Box::new(StickCommand {
-            key: name(0).parse().unwrap(),
-            holder: "x"
-                .repeat(wire::level3::HOLDER_NAME_BYTES_MAX)
-                .parse()
-                .unwrap(),
-            identity: applicant.identity().to_owned(),
-            lease: Some(1.try_into().unwrap()),
-            short: Some((wire::Token::new(1), longest.claim)),
-            label: Some(longest.label.clone()),
-            hold_seconds_max: Some(1),
-        }));
         // The driver's batches have at most 512 commands. Those of version 3 count twice, but one
         // may take the last place.
         for commands in [
             (0..512).map(acquire).collect(),
             (0..511).map(acquire).chain([begin(0)]).collect(),
             vec![begin(0); 256],
-            vec![stick; 256],
+            vec![stick(0); 256],
         ] {
             let batch = crate::EntryContent::Batch(batch_of(commands));
             assert!(batch.encode(VERSION_MAX).0.len() <= crate::node::BATCH_BYTES_MAX);

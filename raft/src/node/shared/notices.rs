@@ -21,10 +21,15 @@ pub enum Topic {
     OtherCluster,
     /// This node has work and makes no progress.
     Stalled,
+    /// Most places for sticky locks and records are taken.
+    StickyPlaces,
+    /// Sticky locks belong to an identity that no longer exists.
+    OrphanedLocks,
 }
 
 impl Topic {
-    const ALL: [Self; 6] = [
+    /// The topics that a node of a cluster sets by itself. The server sets the others.
+    const OF_NODE: [Self; 6] = [
         Self::Quarantine,
         Self::Replacement,
         Self::Versions,
@@ -47,6 +52,8 @@ impl Topic {
             Self::Damage => "damage",
             Self::OtherCluster => "other_cluster",
             Self::Stalled => "stalled",
+            Self::StickyPlaces => "sticky_places",
+            Self::OrphanedLocks => "orphaned_locks",
         }
     }
 }
@@ -58,42 +65,61 @@ pub struct Notice {
     pub topic: Topic,
     /// A description for people, while the condition holds.
     pub text: Option<String>,
+    /// The end of the description, which names keys. Only those who may list all keys see it.
+    pub keys: String,
     /// The number of times that it began since the process started.
     pub count: u64,
 }
 
-/// The condition of each topic, with its current description.
-pub(crate) struct Notices(Mutex<[(Condition, Option<String>); Topic::ALL.len()]>);
+/// The condition of each of some topics, with its current description.
+pub struct Notices(Mutex<Vec<(Condition, Notice)>>);
 
 impl Default for Notices {
     fn default() -> Self {
-        // The task that sets a notice is certain of it, so one observation is enough.
-        Self(Mutex::new(Topic::ALL.map(|_| (Condition::new(1, 1), None))))
+        Self::of(&Topic::OF_NODE)
     }
 }
 
 impl Notices {
+    /// Returns the notices of these topics, none of which holds.
+    pub fn of(topics: &[Topic]) -> Self {
+        let clear = |&topic| {
+            let notice = Notice {
+                topic,
+                text: None,
+                keys: String::new(),
+                count: 0,
+            };
+            // The task that sets a notice is certain of it, so one observation is enough.
+            (Condition::new(1, 1), notice)
+        };
+        Self(Mutex::new(topics.iter().map(clear).collect()))
+    }
+
     /// Sets the description of a condition; `None` if it does not hold.
     pub(crate) fn set(&self, topic: Topic, text: Option<String>) {
+        self.set_with_keys(topic, text.map(|text| (text, String::new())));
+    }
+
+    /// Sets the [`text`](Notice::text) and the [`keys`](Notice::keys) of one of its topics.
+    pub fn set_with_keys(&self, topic: Topic, description: Option<(String, String)>) {
         let mut notices = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let (condition, current) = &mut notices[topic as usize];
-        *current = text;
-        let text = current.as_deref().unwrap_or_default();
-        match condition.observe(current.is_some()) {
-            Some(Transition::Began) => tracing::warn!(topic = topic.name(), "notice: {text}"),
+        let found = notices.iter_mut().find(|(_, notice)| notice.topic == topic);
+        let (condition, notice) = found.expect("it is one of its topics");
+        let (text, keys) = description.unzip();
+        (notice.text, notice.keys) = (text, keys.unwrap_or_default());
+        let (text, keys) = (notice.text.as_deref().unwrap_or_default(), &notice.keys);
+        match condition.observe(notice.text.is_some()) {
+            Some(Transition::Began) => tracing::warn!(topic = topic.name(), "notice: {text}{keys}"),
             Some(Transition::Ended) => tracing::info!(topic = topic.name(), "the notice is over"),
             None => {}
         }
+        notice.count = condition.count();
     }
 
-    pub(crate) fn all(&self) -> Vec<Notice> {
+    /// Returns the state of each topic.
+    pub fn all(&self) -> Vec<Notice> {
         let notices = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let topics = Topic::ALL.into_iter().zip(notices.iter());
-        let notices = topics.map(|(topic, (condition, text))| Notice {
-            topic,
-            text: text.clone(),
-            count: condition.count(),
-        });
-        notices.collect()
+        notices.iter().map(|(_, notice)| notice.clone()).collect()
     }
 }

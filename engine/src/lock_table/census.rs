@@ -1,0 +1,94 @@
+//! Who has the sticky places, for the notices to operators. No decision depends on it.
+
+use std::collections::BTreeMap;
+
+use wire::Key;
+
+use super::LockTable;
+use super::tenure::Tenure;
+
+/// The sticky grants, records and reservations of a table, summed up.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Census {
+    /// The number of places that are taken.
+    pub places: usize,
+    /// The one that takes the most.
+    pub largest: Option<PlaceUser>,
+    /// By identity: the number of its sticky locks without the records, and the key of one.
+    pub locks: BTreeMap<String, (usize, Key)>,
+}
+
+/// The places that one identity has taken under similar keys.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PlaceUser {
+    /// The identity's name.
+    pub identity: String,
+    /// What its keys begin with.
+    pub prefix: String,
+    /// The number of its places.
+    pub places: usize,
+}
+
+impl LockTable {
+    /// Sums up the grants that take a place. The ordinary ones cost nothing.
+    pub fn census(&self) -> Census {
+        let mut users: BTreeMap<(&str, &str), usize> = BTreeMap::new();
+        let mut locks: BTreeMap<&str, (usize, &Key)> = BTreeMap::new();
+        for (key, held) in self.grants.tenured() {
+            let (identity, tenure) = (held.applicant.identity(), held.tenure.as_deref());
+            let placed = match tenure {
+                Some(Tenure::Reserving(record)) => record,
+                _ => key,
+            };
+            *users.entry((identity, stem(placed.as_str()))).or_default() += 1;
+            if held.sticky().is_some_and(|sticky| !sticky.is_record()) {
+                locks.entry(identity).or_insert((0, key)).0 += 1;
+            }
+        }
+        let largest = users.into_iter().max_by_key(|(_, places)| *places);
+        let owned = |(identity, (count, key)): (&str, (usize, &Key))| {
+            (identity.to_owned(), (count, key.clone()))
+        };
+        Census {
+            places: self.grants.tenures(),
+            largest: largest.map(|((identity, prefix), places)| PlaceUser {
+                identity: identity.to_owned(),
+                prefix: prefix.to_owned(),
+                places,
+            }),
+            locks: locks.into_iter().map(owned).collect(),
+        }
+    }
+}
+
+/// Returns the part of a key that one program's keys are likely to share: up to the id of a run, or
+/// up to the word that has the first digit.
+fn stem(key: &str) -> &str {
+    let job = key.split_inclusive('@').next().unwrap_or(key);
+    match job.split_once(|c: char| c.is_ascii_digit()) {
+        // An id such as `ab12` begins with letters. A first word such as `s3` is no id.
+        Some((head, _)) => match head.trim_end_matches(char::is_alphabetic) {
+            "" => job,
+            stem => stem,
+        },
+        None => job,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn keys_are_grouped_by_what_precedes_their_ids() {
+        for (key, expected) in [
+            ("orders@8812", "orders@"),
+            ("order-8812@paid", "order-"),
+            ("pay/order/ab12cd@paid", "pay/order/"),
+            ("s3-sync@20815", "s3-sync@"),
+            ("deploy/production", "deploy/production"),
+        ] {
+            assert_eq!(stem(key), expected);
+        }
+    }
+}
