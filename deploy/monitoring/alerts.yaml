@@ -128,13 +128,21 @@ spec:
             summary: A node has found a damaged file
             description: Have the disk of {{ $labels.pod }}{{ $labels.instance }} checked.
         - alert: TicketingNotice
-          expr: max by (namespace, job, topic) (ticketing_notice) == 1
+          expr: max by (namespace, job, topic) (ticketing_notice{topic!="sticky_places"}) == 1
           for: 1m
           labels:
             severity: warning
           annotations:
             summary: The cluster has a notice for its operator
             description: The topic is {{ $labels.topic }}; "ticketing status" says what to do.
+        - alert: TicketingStickyPlacesLow
+          expr: max by (namespace, job) (ticketing_notice{topic="sticky_places"}) == 1
+          for: 1m
+          labels:
+            severity: warning
+          annotations:
+            summary: Sticky locks and records take over 80 % of their places
+            description: Runs of the largest user will be refused; "ticketing status" names it.
         - alert: TicketingDiskSlow
           expr: >-
             histogram_quantile(0.99, sum by (namespace, job, instance, pod, le)

@@ -197,6 +197,24 @@ tests:
               summary: The cluster has a notice for its operator
               description: The topic is versions; "ticketing status" says what to do.
 
+  - name: records fill their places, which every node reports
+    interval: 30s
+    input_series:
+      - series: ticketing_notice{namespace="n", job="j", pod="ticketing-0", topic="sticky_places"}
+        values: 0x4 1x20
+      - series: ticketing_notice{namespace="n", job="j", pod="ticketing-1", topic="sticky_places"}
+        values: 0x4 1x20
+    alert_rule_test:
+      - {eval_time: 2m, alertname: TicketingStickyPlacesLow, exp_alerts: []}
+      - {eval_time: 5m, alertname: TicketingNotice, exp_alerts: []}
+      - eval_time: 5m
+        alertname: TicketingStickyPlacesLow
+        exp_alerts:
+          - exp_labels: {severity: warning, namespace: n, job: j}
+            exp_annotations:
+              summary: Sticky locks and records take over 80 % of their places
+              description: Runs of the largest user will be refused; "ticketing status" names it.
+
   - name: a node diverges and stops before it is scraped
     interval: 30s
     input_series:

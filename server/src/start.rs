@@ -202,6 +202,7 @@ pub async fn serve(
     };
     let mut server = server.map_err(Error::Runtime)?;
     let mut http = Http::start(http_port, &server, node.clone());
+    let notices = Arc::new(crate::conditions::notices());
     let mut admin = match admin_listener {
         Some(listener) => Some(start_admin(
             listener,
@@ -210,6 +211,7 @@ pub async fn serve(
             &http,
             node.clone(),
             files,
+            Arc::clone(&notices),
         )?),
         None => None,
     };
@@ -219,8 +221,8 @@ pub async fn serve(
     tracing::info!(address = %server.local_addr(), mode, "serving clients");
     let cluster = config.cluster.as_ref();
     let election_timeout = cluster.map(|c| Duration::from_millis(c.election_timeout_ms));
-    let driver = server.view().driver().clone();
-    let conditions = crate::conditions::log(driver, node.clone().zip(election_timeout));
+    let timed_node = node.clone().zip(election_timeout);
+    let conditions = crate::conditions::log(server.view().clone(), timed_node, notices);
     tokio::select! {
         never = conditions => match never {},
         signal = stop_signal => tracing::info!(signal, "stopping"),
@@ -382,6 +384,7 @@ fn start_admin(
     http: &Http,
     node: Option<Arc<Node>>,
     files: Reloadable<ReloadStatus>,
+    notices: Arc<raft::node::Notices>,
 ) -> Result<Admin, Error> {
     let address = listener.local_addr().map_err(Error::Runtime)?;
     let own = config.cluster.as_ref().map(|c| c.own.client.clone());
@@ -394,6 +397,7 @@ fn start_admin(
         tokens: settings.tokens,
         hosts: settings.hosts,
         files,
+        notices,
         node,
         server: server.view().clone(),
         http: http.metrics(),

@@ -167,6 +167,29 @@ class Proxies(unittest.TestCase):
             self.assertEqual(status, 409, body)
         self.assertEqual(call(self.proxy, "/v1/release", handle)[0], 200)
 
+    def check_late_release(self, name, index):
+        """A release by name that a frozen node reads late must not end the name's next grant."""
+        self.start_proxy(name, block("reference/HTTP.md", "Proxies", index))
+        named = {"key": "staging", "holder": "run"}
+        frozen, healthy, _ = sorted(self.ports, key=lambda port: self.metric(port, "ticketing_active"))
+        await_that("the proxy serves", lambda: call(self.proxy, "/v1/release", named)[0] == 410)
+        self.nodes[frozen].send_signal(signal.SIGSTOP)
+        # A proxy takes the nodes in turn, so one of these goes to the frozen node, and no further.
+        releases = [send(self.proxy, "/v1/release", named) for _ in self.ports]
+        self.assertIn(504, [receive(release)[0] for release in releases])
+        status, grant = call(healthy + 3000, "/v1/acquire", {**named, "lease": "forever", "wait": 30})
+        self.assertEqual(status, 200, grant)
+        self.nodes[frozen].send_signal(signal.SIGCONT)
+        self.await_ready()
+        for _ in range(4):
+            self.assertEqual(call(frozen + 3000, "/v1/renew", named), (200, grant))
+
+    def test_nginx_recipe_sends_a_release_once(self):
+        self.check_late_release("nginx", 0)
+
+    def test_haproxy_recipe_sends_a_release_once(self):
+        self.check_late_release("haproxy", 1)
+
     def test_nginx_by_default_drops_all_nodes_after_long_waits(self):
         self.assertEqual(self.long_waits(NGINX_DEFAULTS), ([504] * 3, 502))
 

@@ -50,7 +50,7 @@ pub(super) fn readiness(report: &NodeReport) -> Vec<Check> {
             Check::new("consensus", raft.responds, consensus),
             member(raft),
             disk(raft),
-            granting(raft),
+            granting(report),
             leader(raft, active),
             caught_up(raft),
         ]);
@@ -85,8 +85,8 @@ fn member(raft: &RaftReport) -> Check {
     Check::new("member", overview.is_voter, note)
 }
 
-fn granting(raft: &RaftReport) -> Check {
-    let notices = raft.notices.iter();
+fn granting(report: &NodeReport) -> Check {
+    let notices = report.notices.iter();
     let obstacles = notices.filter(|notice| notice.topic.prevents_grants());
     // The last one: the quarantine comes first, and is the only one that ends by itself.
     match obstacles
@@ -213,8 +213,8 @@ mod tests {
                 responds: true,
                 overview,
                 metrics: metrics(),
-                notices: Vec::new(),
             }),
+            notices: Vec::new(),
             address: "a:1".to_owned(),
             connections: 0,
             connections_max: 1,
@@ -265,11 +265,12 @@ mod tests {
     #[test]
     fn a_node_that_can_grant_nothing_is_not_ready() {
         let with = |topic| {
-            failing(|_, raft| {
+            failing(|report, _| {
                 let text = Some("why".to_owned());
-                raft.notices.push(Notice {
+                report.notices.push(Notice {
                     topic,
                     text,
+                    keys: String::new(),
                     count: 1,
                 });
             })
@@ -277,7 +278,13 @@ mod tests {
         for topic in [Topic::Quarantine, Topic::OtherCluster, Topic::Stalled] {
             assert_eq!(with(topic), ["granting"]);
         }
-        for topic in [Topic::Replacement, Topic::Versions, Topic::Damage] {
+        for topic in [
+            Topic::Replacement,
+            Topic::Versions,
+            Topic::Damage,
+            Topic::StickyPlaces,
+            Topic::OrphanedLocks,
+        ] {
             assert_eq!(with(topic), [""; 0]);
         }
     }

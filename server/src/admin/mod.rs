@@ -49,6 +49,7 @@ use std::sync::Arc;
 use std::{io, thread};
 
 use raft::Node;
+use raft::node::Notices;
 use support::reloadable::Reloadable;
 use tokio::sync::oneshot;
 
@@ -77,6 +78,8 @@ pub struct Config {
     pub hosts: Vec<String>,
     /// The state of the files with secrets and certificates.
     pub files: Reloadable<ReloadStatus>,
+    /// The notices that the server sets, in both modes.
+    pub notices: Arc<Notices>,
     /// The node; `None` in single mode.
     pub node: Option<Arc<Node>>,
     /// The server for clients.
@@ -96,6 +99,7 @@ pub async fn is_ready(server: ServerView, node: Option<Arc<Node>>) -> bool {
         address: String::new(),
         slots: listener::slots(),
         files: ReloadStatus::default().into(),
+        notices: Notices::of(&[]).into(),
     };
     health::is_ready(&health::readiness(&view.report().await))
 }
@@ -119,6 +123,7 @@ impl Admin {
             address: config.address,
             slots: listener::slots(),
             files: config.files,
+            notices: config.notices,
         });
         let samples = Arc::new(Samples::default());
         let slots = view.slots.clone();

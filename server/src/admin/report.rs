@@ -9,7 +9,7 @@ use std::time::Duration;
 use engine::coordinator::Inspection;
 use engine::lock_table::{Listed, Listing, Lock, Stamp, Summary};
 use raft::Node;
-use raft::node::{Metrics, Notice, Overview};
+use raft::node::{Metrics, Notice, Notices, Overview};
 use support::admission::ConnectionSlots;
 use support::reloadable::Reloadable;
 use tokio::time::{sleep, timeout};
@@ -48,6 +48,8 @@ pub(super) struct NodeView {
     pub(super) slots: ConnectionSlots,
     /// The state of the files with secrets and certificates.
     pub(super) files: Reloadable<ReloadStatus>,
+    /// The notices that the server sets, in both modes.
+    pub(super) notices: Arc<Notices>,
 }
 
 /// The state of this node at one moment.
@@ -56,6 +58,8 @@ pub(super) struct NodeReport {
     pub(super) driver: Option<DriverReport>,
     /// `None` in single mode.
     pub(super) raft: Option<RaftReport>,
+    /// The notices of the node, if there is one, and of the server.
+    pub(super) notices: Vec<Notice>,
     /// This node's client address.
     pub(super) address: String,
     /// Open client connections.
@@ -76,7 +80,6 @@ pub(super) struct RaftReport {
     pub(super) responds: bool,
     pub(super) overview: Overview,
     pub(super) metrics: Metrics,
-    pub(super) notices: Vec<Notice>,
 }
 
 impl NodeReport {
@@ -99,9 +102,11 @@ impl NodeView {
     pub(super) async fn report(&self) -> NodeReport {
         let driver = timeout(ANSWER_TIMEOUT, self.server.driver().report());
         let (driver, raft) = tokio::join!(driver, self.raft_report());
+        let of_node = self.node.iter().flat_map(|node| node.notices());
         NodeReport {
             driver: driver.ok().flatten(),
             raft,
+            notices: of_node.chain(self.notices.all()).collect(),
             address: self.address.clone(),
             connections: self.server.connections(),
             connections_max: self.server.connections_max(),
@@ -118,7 +123,6 @@ impl NodeView {
             responds: responds.unwrap_or(false),
             overview: node.overview(),
             metrics: node.metrics(),
-            notices: node.notices(),
         })
     }
 

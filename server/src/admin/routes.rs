@@ -10,6 +10,7 @@ use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{any, get, post};
 use axum::{Extension, Router};
+use engine::identity::Right;
 use engine::lock_table::Lock;
 use raft::Node;
 use raft::node::OperatorRefusal;
@@ -150,8 +151,11 @@ async fn metrics_page(State(endpoint): EndpointState) -> Response {
     ([(header::CONTENT_TYPE, kind)], text).into_response()
 }
 
-async fn v1_status(State(endpoint): EndpointState, _: Authorized<ReadStatus>) -> Response {
-    json(&status::status(&endpoint.view.report().await))
+async fn v1_status(State(endpoint): EndpointState, reader: Authorized<ReadStatus>) -> Response {
+    let may_list = reader
+        .identity
+        .is_none_or(|identity| identity.check(Right::Read, "").is_ok());
+    json(&status::status(&endpoint.view.report().await, may_list))
 }
 
 async fn to_leader(

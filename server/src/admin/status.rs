@@ -6,14 +6,17 @@ use super::api::{MemberKind, MemberStatus, Mode, NodeRole, NodeStatus};
 use super::health;
 use super::report::NodeReport;
 
-/// Makes the answer of a report.
-pub(super) fn status(report: &NodeReport) -> NodeStatus {
+/// Makes the answer of a report. Its notices name keys only if the reader `may_list` all keys.
+pub(super) fn status(report: &NodeReport, may_list: bool) -> NodeStatus {
     let overview = report.raft.as_ref().map(|raft| &raft.overview);
     let driver = report.driver.as_ref();
     let active = report.active();
     let table = report.table();
     let progress = overview.map(|overview| &overview.progress);
-    let notices = report.raft.iter().flat_map(|raft| &raft.notices);
+    let notices = report.notices.iter().filter_map(|notice| {
+        let keys = if may_list { notice.keys.as_str() } else { "" };
+        Some((notice.topic.name().to_owned(), notice.text.clone()? + keys))
+    });
     NodeStatus {
         version: env!("CARGO_PKG_VERSION").to_owned(),
         commit: Some(env!("TICKETING_COMMIT").to_owned()).filter(|commit| !commit.is_empty()),
@@ -28,9 +31,7 @@ pub(super) fn status(report: &NodeReport) -> NodeStatus {
         role: overview.map(role),
         active,
         ready: health::is_ready(&health::readiness(report)),
-        notices: notices
-            .filter_map(|notice| Some((notice.topic.name().to_owned(), notice.text.clone()?)))
-            .collect(),
+        notices: notices.collect(),
         term: overview.map(|overview| overview.term),
         leader: overview.and_then(|overview| known_leader(overview, active)),
         members: overview.map(|overview| overview.members.iter().map(member).collect()),

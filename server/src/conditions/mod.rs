@@ -1,31 +1,39 @@
 //! Conditions that are found by polling: one warning when one begins, and one when it ends.
 //!
 //! A task polls the node once a second, through the same reports as the admin endpoint, so no
-//! request pays for it. `cluster` and `gates` define the conditions, and docs/reference/LOGS.md
-//! tells operators what to do about each.
+//! request pays for it. `cluster`, `gates` and `sticky` define the conditions, and
+//! docs/reference/LOGS.md tells operators what to do about each.
 //!
-//! Each is a [`support::condition::Condition`], as are the [notices](raft::node::Notice). Those are
-//! set by the task that finds them instead, because some begin and end between two polls.
+//! Each is a [`support::condition::Condition`], as are the [notices](raft::node::Notice). Those of
+//! a node are set by the task that finds them, because some begin and end between two polls.
 
 mod cluster;
 mod gates;
 mod interval;
+mod sticky;
 
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
 use raft::Node;
+use raft::node::Notices;
 use tokio::time::{sleep, timeout};
 
-use crate::driver::Queries;
+use crate::sessions::ServerView;
 use cluster::ClusterWarnings;
 use gates::GateWarnings;
 use interval::POLL_INTERVAL;
+pub(crate) use sticky::notices;
 
-/// Logs the warnings until the future is dropped. A node of a cluster comes with its election
-/// timeout.
-pub(crate) async fn log(driver: Queries, node: Option<(Arc<Node>, Duration)>) -> Infallible {
+/// Logs the warnings and sets `notices` until the future is dropped. A node of a cluster comes with
+/// its election timeout.
+pub(crate) async fn log(
+    server: ServerView,
+    node: Option<(Arc<Node>, Duration)>,
+    notices: Arc<Notices>,
+) -> Infallible {
+    let (driver, mut polls_to_skip) = (server.driver(), 0);
     let mut cluster = node.map(|(node, timeout)| (node, ClusterWarnings::new(timeout)));
     let mut gates = GateWarnings::new();
     loop {
@@ -33,8 +41,14 @@ pub(crate) async fn log(driver: Queries, node: Option<(Arc<Node>, Duration)>) ->
         if let Some((node, cluster)) = &mut cluster {
             cluster.look(&node.overview(), &node.metrics().log_syncs);
         }
-        if let Ok(Some(report)) = timeout(POLL_INTERVAL, driver.report()).await {
-            gates.look(&report.gauges, report.coordinator.busy);
+        let Ok(Some(report)) = timeout(POLL_INTERVAL, driver.report()).await else {
+            continue;
+        };
+        gates.look(&report.gauges, report.coordinator.busy);
+        if polls_to_skip > 0 {
+            polls_to_skip -= 1;
+        } else if let Ok(Some(census)) = timeout(POLL_INTERVAL, driver.census()).await {
+            polls_to_skip = sticky::check(&census, &server.identities().get(), &notices);
         }
     }
 }

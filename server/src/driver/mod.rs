@@ -335,16 +335,9 @@ impl<C: Consensus> Driver<C> {
             Query::Locks {
                 prefix,
                 count_max,
-                mut answer,
-            } => {
-                let listing = self.consensus.list(now, prefix, count_max);
-                tokio::spawn(async move {
-                    tokio::select! {
-                        listing = listing => drop(answer.send(listing)),
-                        () = answer.closed() => {}
-                    }
-                });
-            }
+                answer,
+            } => queries::answer_later(answer, self.consensus.list(now, prefix, count_max)),
+            Query::Census(answer) => queries::answer_later(answer, self.consensus.census()),
             Query::Release { key, token, answer } => {
                 self.handle(now, Event::ForcedRelease { key, token });
                 let _ = answer.send(());

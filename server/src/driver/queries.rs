@@ -7,7 +7,7 @@
 //! driver works.
 
 use engine::coordinator::{CoordinatorGauges, CoordinatorMetrics, Inspection};
-use engine::lock_table::{Listing, Lock, Summary};
+use engine::lock_table::{Census, Listing, Lock, Summary};
 use tokio::sync::{mpsc, oneshot};
 use wire::level3::Level;
 use wire::{Key, Token};
@@ -68,6 +68,7 @@ pub(super) enum Query {
         count_max: usize,
         answer: oneshot::Sender<Option<Listing>>,
     },
+    Census(oneshot::Sender<Option<Census>>),
     Release {
         key: Key,
         token: Token,
@@ -107,6 +108,11 @@ impl Queries {
         self.ask(query).await.flatten()
     }
 
+    /// Sums up the sticky grants and records.
+    pub(crate) async fn census(&self) -> Option<Census> {
+        self.ask(Query::Census).await.flatten()
+    }
+
     /// Has the coordinator release the grant `token` of `key`, if this node serves. The answer
     /// comes when that has begun; the listing of locks shows when it is done.
     pub async fn release(&self, key: Key, token: Token) -> Option<()> {
@@ -119,4 +125,17 @@ impl Queries {
         self.0.send(query(answer)).await.ok()?;
         answered.await.ok()
     }
+}
+
+/// Sends an answer that consensus is still working on, without holding up the driver.
+pub(super) fn answer_later<T: Send + 'static>(
+    mut answer: oneshot::Sender<T>,
+    value: impl Future<Output = T> + Send + 'static,
+) {
+    tokio::spawn(async move {
+        tokio::select! {
+            value = value => drop(answer.send(value)),
+            () = answer.closed() => {}
+        }
+    });
 }

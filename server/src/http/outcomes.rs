@@ -52,8 +52,14 @@ fn refusal(cause: Cause) -> Problem {
             Code::Superseded,
             "a higher attempt under this claim has taken this request's place",
         ),
-        Cause::HeldByName => (Code::Repeated, "this holder name already holds the key"),
-        Cause::StickyLimit => (Code::Limit, "the limit of 16,384 sticky locks is reached"),
+        Cause::HeldByName => (
+            Code::HeldByName,
+            "this holder already holds the key with a greater `limit`: release it first",
+        ),
+        Cause::StickyLimit => (
+            Code::Limit,
+            "the limit on sticky locks and records is reached",
+        ),
         Cause::Ended => (Code::Ended, ENDED),
     };
     code.because(detail)

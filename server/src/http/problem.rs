@@ -36,6 +36,7 @@ codes! {
     MethodNotAllowed = "method_not_allowed", METHOD_NOT_ALLOWED;
     RequestTimeout = "request_timeout", REQUEST_TIMEOUT;
     Held = "held", CONFLICT;
+    HeldByName = "held_by_name", CONFLICT;
     Repeated = "repeated", CONFLICT;
     Superseded = "superseded", CONFLICT;
     Ended = "ended", GONE;

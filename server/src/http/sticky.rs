@@ -1,12 +1,17 @@
 //! The routes for a lock that belongs to a holder name, and outlives its caller.
 //!
-//! The node acquires as a client of protocol level 3 does. It asks whether the name holds the key,
-//! waits for a short grant if it does not, and converts that grant.
+//! The node acquires as a client of protocol level 3 does. It asks whether the name holds the key
+//! on the caller's terms, waits for a short grant if it does not hold it, and converts that grant.
 //!
 //! Fault handled: *a caller that leaves, or a node that dies, while the request is queued.* Only a
 //! short grant is ever queued for, and only the request's own future converts it. So a caller that
 //! has left gets no long lease. A short grant that is not converted is withdrawn by its claim. That
 //! cannot end a converted grant, which has no claim, and which a repeated request may be using.
+//!
+//! Fault handled: *a paused node that reads a release long after its caller gave up,* released
+//! elsewhere and acquired again. A release first looks up its token, and that round trip lets the
+//! connection notice the hang-up and drop the request. A pause after the look-up leaves a release
+//! with the old token.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +19,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 use wire::level3::{
-    Acquire, Cause, HolderName, Label, Named, Reply, Request, STICKY_SECONDS_MAX, Stick,
+    Acquire, Cause, HolderName, Label, Named, Reply, Request, STICKY_SECONDS_MAX, Stick, StickForm,
     StickyLease, Unstick, Withdraw,
 };
 use wire::{Key, LEASE_SECONDS_MAX, Lease, Token};
@@ -34,6 +39,9 @@ const ROUNDS_MAX: usize = 16;
 
 const NOT_HELD: &str = "this holder does not hold the key: it was released, or its lease expired";
 
+const OTHER_IDENTITY: &str = "this holder holds the key under another identity, so nothing was \
+                              released: use that identity's token, or release it by force";
+
 const UNKNOWN: &str = "the lock may have been granted: repeat the request, or release by name";
 
 /// Serves an acquire that has a `holder`.
@@ -49,8 +57,13 @@ pub(super) async fn acquire(
     let by_name = by_name(fields, Some(lease))?;
     let (wait, limit, started) = (fields.wait()?, fields.limit()?, Instant::now());
     let wait_left = || wait_after(wait, started.elapsed());
+    let in_form = |form: StickForm| {
+        let mut request = by_name.clone();
+        request.short = form.short();
+        Request::Stick(request)
+    };
     for _ in 0..ROUNDS_MAX {
-        let (delay, request) = (started.elapsed(), Request::Stick(by_name.clone()));
+        let (delay, request) = (started.elapsed(), in_form(StickForm::Acquire(limit)));
         match gateway.call_within(caller, request, wait_left()).await {
             outcome if is_refused(&outcome, Cause::Ended) => {}
             outcome => return acquired(outcome, delay),
@@ -91,10 +104,8 @@ pub(super) async fn acquire(
             caller,
             withdrawal: Some(withdrawal()),
         };
-        let mut convert = by_name.clone();
-        convert.short = Some((token, claim));
-        let delay = started.elapsed();
-        let outcome = gateway.call(caller, Request::Stick(convert)).await;
+        let (delay, convert) = (started.elapsed(), in_form(StickForm::Convert(token, claim)));
+        let outcome = gateway.call(caller, convert).await;
         if matches!(outcome, Ok(Reply::Sticky { .. })) {
             short.withdrawal = None;
         }
@@ -121,19 +132,35 @@ pub(super) async fn release(
     caller: &Caller,
     fields: &Fields,
 ) -> Result<Value, Problem> {
-    let token = fields.text("token", parse_token)?;
+    let given = fields.text("token", parse_token)?;
+    let mut look_up = by_name(fields, StickyLease::from_seconds(1).ok())?;
+    look_up.short = StickForm::LookUp.short();
+    let (key, holder) = (look_up.key.clone(), look_up.holder.clone());
+    let not_held = || {
+        Code::Ended.because(match given {
+            Some(_) => "this holder does not hold the key with this token",
+            None => NOT_HELD,
+        })
+    };
+    let token = match gateway.call(caller, Request::Stick(look_up)).await {
+        Ok(Reply::Sticky { token, .. }) => given.or(Some(token)),
+        outcome if is_refused(&outcome, Cause::Ended) => return Err(not_held()),
+        outcome if is_refused(&outcome, Cause::HeldByName) => {
+            return Err(Code::Ended.because(OTHER_IDENTITY));
+        }
+        // A leader of release 0.2.0 asks for the right to acquire.
+        outcome if is_refused(&outcome, Cause::Forbidden) => given,
+        other => return Err(problem(other)),
+    };
     let request = Request::Unstick(Box::new(Unstick {
         owner: OWNER,
         token,
-        key: fields.required("key", str::parse::<Key>)?,
-        holder: fields.required("holder", str::parse::<HolderName>)?,
+        key,
+        holder,
     }));
     match gateway.call(caller, request).await {
         Ok(Reply::Withdrawn { released: true, .. }) => Ok(json!({ "released": true })),
-        Ok(Reply::Withdrawn { .. }) => Err(Code::Ended.because(match token {
-            Some(_) => "this holder does not hold the key with this token",
-            None => NOT_HELD,
-        })),
+        Ok(Reply::Withdrawn { .. }) => Err(not_held()),
         other => Err(problem(other)),
     }
 }
@@ -218,7 +245,7 @@ fn problem(outcome: Result<Reply, Failure>) -> Problem {
         Err(Failure::NotUpgraded) => outcomes::not_upgraded(3).and(". `holder` needs that version"),
         _ if is_refused(&outcome, Cause::Ended) => Code::Ended.because(NOT_HELD),
         _ if is_refused(&outcome, Cause::Forbidden) => outcomes::problem(outcome).and(&format!(
-            ". A lease above {LEASE_SECONDS_MAX} s needs the right `sticky`"
+            ", which counts from the holder's grant. A lease above {LEASE_SECONDS_MAX} s needs the right `sticky`"
         )),
         _ => outcomes::problem(outcome),
     }

@@ -112,6 +112,14 @@ impl Identities {
         }
     }
 
+    /// Returns true if a client can have the identity with this name.
+    pub(crate) fn has_name(&self, name: &str) -> bool {
+        match &self.source {
+            IdentitySource::Default(identity) => *identity.name == *name,
+            IdentitySource::File { by_token, .. } => by_token.iter().any(|one| *one.name == *name),
+        }
+    }
+
     /// Returns the identity of a session that has proven `token`, perhaps before a reload. `None`
     /// if the file does not have it any more; without a file a session outlives its token.
     pub fn of_session(&self, token: &AuthToken) -> Option<&Arc<Identity>> {

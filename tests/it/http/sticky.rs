@@ -7,7 +7,7 @@ use super::{
     CLAIM, Caller, await_metric, await_waiters, cluster, ok, prepare_cluster, problem, single,
     token, waiting,
 };
-use crate::harness::process::released_version;
+use crate::harness::process::level_2_version;
 use crate::harness::{SETTLE, Server, eventually};
 
 const TOKEN: &str = "the-token-of-payments";
@@ -19,6 +19,7 @@ const CASES: &[fn(&str, &Server, &str)] = &[
     a_caller_that_has_left_the_queue_holds_nothing,
     queued_requests_of_one_name_get_one_token,
     names_share_permits,
+    a_stricter_acquire_is_refused,
 ];
 
 fn run_cases(api: &str, leader: &Server, prefix: &str) {
@@ -192,7 +193,7 @@ fn a_long_lease_needs_the_right_sticky() {
 }
 
 #[test]
-fn the_limit_is_named_and_a_refused_conversion_frees_the_key() {
+fn a_full_table_is_reported_and_a_refused_conversion_frees_the_key() {
     let with = single(&[]);
     let (mut caller, mut waiter) = (with.caller(0), with.caller(0));
     let grant = caller.hold("k");
@@ -202,21 +203,87 @@ fn the_limit_is_named_and_a_refused_conversion_frees_the_key() {
         for thread in 0..64 {
             let mut caller = with.caller(0);
             scope.spawn(move || {
-                for number in 0..256 {
-                    ok(caller.post("acquire", forever(&format!("{thread}/{number}"), "me")));
+                for number in 0..304 {
+                    let key = format!("order-{thread}/{number}");
+                    ok(caller.post("acquire", forever(&key, "me")));
                 }
             });
         }
     });
-    await_metric(&with.servers, "ticketing_sticky_grants", 16_384);
+    await_metric(&with.servers, "ticketing_sticky_grants", 19_456);
     let mut caller = with.caller(0);
     let detail = problem(caller.post("acquire", forever("next", "me")), 429, "limit");
-    assert!(detail.contains("16,384"), "{detail}");
-    ok(caller.post("acquire", forever("0/0", "me")));
+    assert!(detail.contains("sticky locks and records"), "{detail}");
+    ok(caller.post("acquire", forever("order-0/0", "me")));
     ok(caller.release(&grant));
     assert_eq!(problem(waiter.answer(), 429, "limit"), detail);
     await_metric(&with.servers, "ticketing_withdrawals_total", 1);
     caller.hold("k");
+    await_metric(
+        &with.servers,
+        "ticketing_notice{topic=\"sticky_places\"}",
+        1,
+    );
+    let largest = r#"as the identity "default", under the prefix "order-""#;
+    with.servers.logs(&["WARN", "notice: ", largest]);
+}
+
+fn a_stricter_acquire_is_refused(api: &str, _: &Server, key: &str) {
+    let mut caller = Caller::connect(api);
+    let with_limit = |limit: u16| json!({"key": key, "holder": "me", "lease": 250, "limit": limit});
+    let grant = ok(caller.post("acquire", with_limit(3)));
+    for stricter in [1, 2] {
+        problem(
+            caller.post("acquire", with_limit(stricter)),
+            409,
+            "held_by_name",
+        );
+    }
+    assert_eq!(
+        token(&ok(caller.post("acquire", with_limit(4)))),
+        token(&grant)
+    );
+}
+
+#[test]
+fn a_release_whose_caller_has_hung_up_does_not_end_a_later_grant() {
+    let (with, leader, [follower, _]) = cluster();
+    let nodes = &with.servers.nodes;
+    let mut holder = with.caller(leader);
+    for _ in 0..4 {
+        // Through the follower, so that its connection and its tunnel are ready.
+        let mut gone = with.caller(follower);
+        ok(gone.post("acquire", forever("k", "me")));
+        nodes[follower].pause();
+        gone.send("release", named("k", "me"));
+        drop(gone);
+        ok(holder.post("release", named("k", "me")));
+        let grant = ok(holder.post("acquire", forever("k", "me")));
+        nodes[follower].resume();
+        // Each takes a commit, as does each of the two steps of the late release.
+        for _ in 0..4 {
+            assert_eq!(
+                ok(with.caller(follower).post("renew", named("k", "me"))),
+                grant
+            );
+        }
+    }
+}
+
+#[test]
+fn a_release_names_a_namesake_under_another_identity() {
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("identities");
+    let other = "prefixes = [\"\"]\n[[identity]]\nname = \"reader\"\n\
+                 tokens = [\"the-token-of-the-reader\"]\nprefixes = [\"\"]\n\
+                 rights = [\"release\", \"read\"]";
+    write_identity(&file, TOKEN, other);
+    let with = single(&["--identities-file", file.to_str().unwrap()]);
+    let body = json!({"key": "k", "holder": "me", "lease": 250});
+    ok(with.caller(0).with_token(TOKEN).post("acquire", body));
+    let mut reader = with.caller(0).with_token("the-token-of-the-reader");
+    let detail = problem(reader.post("release", named("k", "me")), 410, "ended");
+    assert!(detail.contains("another identity"), "{detail}");
 }
 
 #[test]
@@ -255,7 +322,7 @@ fn invalid_fields_are_named() {
 fn below_level_3_a_holder_is_refused_and_other_requests_keep_their_places() {
     let mut with = prepare_cluster();
     for node in &mut with.servers.nodes {
-        node.set_binary(Some(&released_version()));
+        node.set_binary(Some(&level_2_version()));
     }
     with.servers.start_all();
     let leader = with.servers.settle();

@@ -71,6 +71,7 @@ pub(super) fn page(
     if let Some(raft) = &report.raft {
         node::add(&mut page, raft, report.active());
     }
+    node::add_notices(&mut page, &report.notices);
     if report.raft.is_some() || report.driver.is_some() {
         node::add_locks(&mut page, &report.table());
     }

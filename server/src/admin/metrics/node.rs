@@ -25,7 +25,6 @@ pub(super) fn add(page: &mut Page, raft: &RaftReport, active: bool) {
     let overview = &raft.overview;
     leadership(page, overview, active);
     members(page, overview);
-    notices(page, &raft.notices);
     log(page, overview, &raft.metrics);
     peers(page, &raft.metrics);
     snapshots(page, overview, &raft.metrics);
@@ -66,7 +65,8 @@ fn leadership(page: &mut Page, overview: &Overview, active: bool) {
     );
 }
 
-fn notices(page: &mut Page, notices: &[Notice]) {
+/// Adds the metrics of the notices, some of which both modes have.
+pub(super) fn add_notices(page: &mut Page, notices: &[Notice]) {
     page.labelled_gauge(
         "ticketing_notice",
         "1 while the status has a notice of this topic.",

@@ -24,7 +24,7 @@ pub(super) async fn top(view: &NodeView, samples: &Samples) -> Option<Top> {
     );
     // The other tables are worth showing when Raft does not answer.
     let held = held.map(|(listing, inspections)| locks(listing, &inspections).locks);
-    let (keys, status) = (keys?, status::status(&report));
+    let (keys, status) = (keys?, status::status(&report, true));
     let window = samples.window(Sample::of(&report)?);
     let changes = view.node.as_ref().map(|node| node.leader_history());
     Some(Top {

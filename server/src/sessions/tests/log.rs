@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::future::ready;
 use std::sync::Mutex;
 
-use engine::lock_table::{Batch, Listing, LockTable, Stamp, Summary};
+use engine::lock_table::{Batch, Census, Listing, LockTable, Stamp, Summary};
 use engine::{Activation, Feed, LeaderEpoch, Leadership, Status};
 use tokio::sync::{Notify, mpsc};
 
@@ -61,6 +61,10 @@ impl Consensus for TestConsensus {
         _prefix: String,
         _count_max: usize,
     ) -> impl Future<Output = Option<Listing>> + Send + 'static {
+        ready(None)
+    }
+
+    fn census(&self) -> impl Future<Output = Option<Census>> + Send + 'static {
         ready(None)
     }
 
@@ -122,6 +126,7 @@ impl TestLog {
             epoch: LeaderEpoch(epoch),
             origin: ORIGIN,
             now: Stamp(0),
+            quarantine_end: Default::default(),
             moved_at: 0,
             active_keys_max: 1000,
             held: self.table.held(),
