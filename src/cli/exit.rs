@@ -57,7 +57,7 @@ pub const CODES: [(u8, &str); 12] = [
     ),
     (
         EXIT_AUTH,
-        "the auth token or admin token was rejected, or the identity has no access to this lock",
+        "the auth token or admin token was rejected, or the identity or holder name may not have this lock",
     ),
     (
         EXIT_NOT_CURRENT,
@@ -78,7 +78,7 @@ pub(super) fn error_code(error: &Error) -> u8 {
         Error::Timeout | Error::Busy | Error::StickyLimit | Error::InsufficientLease { .. } => {
             EXIT_NOT_ACQUIRED
         }
-        Error::Auth | Error::Forbidden => EXIT_AUTH,
+        Error::Auth | Error::Forbidden | Error::HeldByName => EXIT_AUTH,
         Error::InvalidInput(_) | Error::UnsupportedDuration { .. } => EXIT_USAGE,
         _ => EXIT_UNAVAILABLE,
     }

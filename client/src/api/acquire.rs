@@ -73,6 +73,8 @@ pub(super) struct LockRequest {
     pub(super) label: Option<String>,
     /// The name of a sticky lock's holder.
     pub(super) holder: Option<String>,
+    /// True if the label is only for a new sticky grant.
+    pub(super) keeps_label: bool,
     /// The lowest level that the server must have, whatever the options are.
     pub(super) level: Level,
     permits: usize,
@@ -117,6 +119,7 @@ impl<Held> Acquire<Held> {
             on_retry: OnRetry::default(),
             label: None,
             holder: None,
+            keeps_label: false,
             level: Level::One,
             permits: 1,
             renew: false,

@@ -225,6 +225,13 @@ impl Client {
 }
 
 impl Acquire<StickyGrant> {
+    /// Gives the label only to a new grant. The command line's default label needs this.
+    #[doc(hidden)]
+    pub fn keep_label(mut self) -> Self {
+        self.request.keeps_label = true;
+        self
+    }
+
     /// Sends the request, as awaiting it does, but an error comes with its causes.
     ///
     /// # Errors
@@ -253,7 +260,9 @@ impl Acquire<StickyGrant> {
             short: StickForm::Acquire(checked.terms.limit).short(),
             key: keys[0].clone(),
             holder: checked.terms.holder.clone().expect("it was made with one"),
-            label: request.label.as_ref().map(|_| checked.terms.label.clone()),
+            // A conversion without a label keeps that of the short grant.
+            label: (request.label.is_some() && !request.keeps_label)
+                .then(|| checked.terms.label.clone()),
         };
         let mut deadline = checked.deadline;
         // Each round waits for a grant, so the deadline of that wait ends the loop.

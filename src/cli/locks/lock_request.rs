@@ -33,6 +33,10 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) const STICKY_RIGHT_HINT: &str =
     "more than 250 s needs the right `sticky`, and must be within the identity's maximum hold";
 
+/// Another reason for `forbidden`, whatever the lease is.
+const HOLD_HINT: &str =
+    "the lease would outlast its maximum hold, which counts from the holder's first acquire";
+
 /// Gets the cause of each busy reply that is retried.
 type BusySender = watch::Sender<Option<BusyCause>>;
 
@@ -195,16 +199,11 @@ impl LockRequest<'_> {
         let (key, lease) = (&self.keys[0], self.flags.lease());
         self.wait_for(signals, async |busy_cause| {
             let wait = self.reach_server().await?;
+            let mut request = self.client.acquire_sticky(key, holder, lease);
             // The default label must not replace one that an earlier call has given.
             if self.flags.common.label.is_none() {
-                match self.client.renew_sticky(key, holder, Some(lease)).await {
-                    Err(error @ Error::Unsupported) => return Err(error.into()),
-                    // The acquire retries, or reports the same error with its cause.
-                    Err(_) => {}
-                    Ok(grant) => return Ok(grant),
-                }
+                request = request.keep_label();
             }
-            let request = self.client.acquire_sticky(key, holder, lease);
             self.with_flags(request, wait, busy_cause).detailed().await
         })
         .await
@@ -358,8 +357,9 @@ impl LockRequest<'_> {
             (Error::Busy, Some(cause)) => format!(": {cause}"),
             (Error::Busy, None) => ", or this identity may not have it".to_owned(),
             (Error::Forbidden, _) if self.flags.lease() > SHORT_LEASE_MAX => {
-                format!(": {STICKY_RIGHT_HINT}")
+                format!(": {STICKY_RIGHT_HINT}, which counts from the holder's first acquire")
             }
+            (Error::Forbidden, _) => format!(", or {HOLD_HINT}"),
             (Error::InsufficientLease { .. }, _)
                 if self.max_hold.is_some() && self.keys.len() > 1 =>
             {
@@ -367,7 +367,12 @@ impl LockRequest<'_> {
             }
             _ => String::new(),
         };
-        if code == EXIT_NOT_ACQUIRED || matches!(error, Error::Forbidden | Error::Unsupported) {
+        if code == EXIT_NOT_ACQUIRED
+            || matches!(
+                error,
+                Error::Forbidden | Error::HeldByName | Error::Unsupported
+            )
+        {
             let verb = if self.keys.len() > 1 { "were" } else { "was" };
             let subject = self.subject();
             CliError::new(

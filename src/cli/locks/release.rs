@@ -52,14 +52,21 @@ pub fn run(args: &ReleaseArgs) -> Result<(), CliError> {
 async fn release_sticky(args: &ReleaseArgs, holder: &str) -> Result<(), CliError> {
     let (client, key) = (args.connect.client()?, &args.key);
     let token = args.token.map(Token::new);
-    match client.release_sticky(key, holder, token).await {
-        Ok(ReleaseOutcome::Released) => Ok(()),
-        Ok(ReleaseOutcome::NotCurrent) => {
+    match client.release_sticky_explained(key, holder, token).await {
+        Ok((ReleaseOutcome::Released, _)) => Ok(()),
+        Ok((ReleaseOutcome::NotCurrent, true)) => Err(CliError::new(
+            EXIT_NOT_CURRENT,
+            format!(
+                "{holder:?} holds {key:?} under another identity, so nothing was released: use \
+                 that identity's token, or `ticketing release --force`"
+            ),
+        )),
+        Ok((ReleaseOutcome::NotCurrent, false)) => {
             let under = token.map_or(String::new(), |token| format!(" under token {token}"));
             let message = format!("{holder:?} does not hold {key:?}{under}");
             Err(CliError::new(EXIT_NOT_CURRENT, message))
         }
-        Ok(ReleaseOutcome::Over) => Err(CliError::unavailable(format!(
+        Ok((ReleaseOutcome::Over, _)) => Err(CliError::unavailable(format!(
             "{holder:?} no longer holds {key:?}, but a reply was lost, so it is unknown since when"
         ))),
         Err(error) => Err(diagnose(&args.connect, &client, &error)

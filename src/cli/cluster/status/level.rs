@@ -1,4 +1,4 @@
-//! The lines about the protocol level, and about what keeps an upgraded cluster from the next one.
+//! The lines about the protocol level, and about what delays the next format version.
 
 use crate::admin::{MemberStatus, NodeStatus, SILENT_MS};
 
@@ -6,10 +6,11 @@ use crate::admin::{MemberStatus, NodeStatus, SILENT_MS};
 pub(super) fn lines(serving: &NodeStatus) -> Vec<String> {
     // Older servers do not report a level.
     let level = serving.protocol_level.unwrap_or(1);
-    // What the next level adds, and the format version that it needs.
+    // What the next format version adds, and its number.
     let (missing, format) = match level {
         1 => ("renewals, labels, watches or shared locks", 2),
         2 => ("sticky locks or `once`", 3),
+        _ if serving.format_version_written == Some(3) => ("reserve for sticky locks", 4),
         _ => return vec![format!("protocol level {level}")],
     };
     let members = serving.members.iter().flatten();
@@ -20,7 +21,7 @@ pub(super) fn lines(serving: &NodeStatus) -> Vec<String> {
     }
     if reasons.is_empty() {
         reasons = vec![
-            "all members are upgraded, and a rollback is still possible. The next level".into(),
+            "all members are upgraded, and a rollback is still possible. The next format".into(),
             "starts after CLUSTER_DOWNGRADE_MINUTES, counted anew at each change of leader".into(),
         ];
     }
