@@ -5,7 +5,7 @@ use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use super::names::on_own_machine;
+use crate::harness::own_machine::on_own_machine;
 use crate::recovery::{await_ready, grant, prepare};
 
 /// Each lookup waits for the first server for longer than a dial may take.
@@ -16,7 +16,7 @@ const RESOLV_CONF: &str = "nameserver 127.0.0.2\nnameserver 127.0.0.3\noptions t
 fn silent_name_servers_stop_neither_a_start_nor_a_failover() {
     const TEST: &str =
         "deploy::name_servers::silent_name_servers_stop_neither_a_start_nor_a_failover";
-    on_own_machine(TEST, &[], |_| {
+    on_own_machine(TEST, || {
         let mut cluster = prepare(3, &[]);
         for (name, text) in [
             ("resolv.conf", RESOLV_CONF),

@@ -10,6 +10,7 @@ pub(crate) mod holder;
 pub(crate) mod http;
 pub(crate) mod loop_disk;
 pub(crate) mod metrics;
+pub(crate) mod own_machine;
 pub(crate) mod process;
 pub(crate) mod raw;
 

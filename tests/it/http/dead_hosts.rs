@@ -12,8 +12,8 @@ use serde_json::json;
 use socket2::{Domain, Socket, Type};
 
 use super::{Caller, await_waiters, cluster, ok, single, token, waiting};
-use crate::deploy::names::on_own_machine;
 use crate::harness::claims::{Claiming, Session};
+use crate::harness::own_machine::on_own_machine;
 use crate::harness::{Raw, SETTLE, acquire};
 
 const HOST: &str = "127.9.0.1";
@@ -25,7 +25,7 @@ fn nft(commands: &str) {
 
 /// Runs the test `name` where packets from and to the addresses in the set `cut` are dropped.
 fn with_packet_filter(name: &str, body: impl FnOnce()) {
-    on_own_machine(&format!("http::dead_hosts::{name}"), &[], |_| {
+    on_own_machine(&format!("http::dead_hosts::{name}"), || {
         nft(
             "add table net; add set net cut { type ipv4_addr; flags timeout; }; \
              add chain net input { type filter hook input priority 0; }; \
