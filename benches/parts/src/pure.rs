@@ -10,7 +10,7 @@ use engine::{Consensus, Feed, SingleNode};
 use wire::{Acquire, Decode, Key, Lease, Owner, Release, Reply, Request, Token, Wait, level3};
 
 /// The operations of one round.
-pub const OPERATIONS: u64 = 64;
+const OPERATIONS: u64 = 64;
 
 /// Does one round of the work of a part.
 type Round = Box<dyn FnMut()>;
