@@ -11,6 +11,7 @@ mod grants;
 mod lease_end;
 mod lock;
 mod messages;
+mod names;
 mod once;
 mod operate;
 mod outages;

@@ -78,6 +78,13 @@ pub(crate) fn renew_by_name(key: &str, holder: &str) -> Vec<u8> {
     frame(&[b"s", &[0; 36]], &format!("{key} {holder}"))
 }
 
+/// An `s` frame that makes a grant sticky, without an end.
+pub(crate) fn convert(key: &str, holder: &str, number: u64, token: u64) -> Vec<u8> {
+    let (owner, token) = (number.to_be_bytes(), token.to_be_bytes());
+    let header = [b"s", &[0xff; 4][..], &owner, &token, &claim(number)];
+    frame(&header, &format!("{key} {holder}"))
+}
+
 /// An `x` frame without a token.
 pub(crate) fn release_by_name(key: &str, holder: &str) -> Vec<u8> {
     frame(&[b"x", &[0; 16]], &format!("{key} {holder}"))

@@ -34,6 +34,11 @@ pub(crate) fn next_version() -> PathBuf {
 
 /// The path of the server of the last release.
 pub(crate) fn released_version() -> PathBuf {
+    built_from("bae2010")
+}
+
+/// The path of the server of the last release that has only levels 1 and 2.
+pub(crate) fn level_2_version() -> PathBuf {
     built_from("f291808")
 }
 

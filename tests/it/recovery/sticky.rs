@@ -47,7 +47,7 @@ fn they_survive_a_restart_of_all_nodes_and_a_restore_brings_back_those_of_the_ba
 }
 
 #[test]
-fn a_recovered_sticky_lock_is_renewed_and_released_during_the_quarantine() {
+fn a_recovered_sticky_lock_is_renewed_and_released_but_not_acquired_during_the_quarantine() {
     let mut cluster = prepare(1, &[]);
     let without_data = run_on(&cluster, 0, &["recover", "--tokens-from=1"]).output;
     assert!(without_data.contains(LOST) && !without_data.contains("are kept"));
@@ -61,6 +61,15 @@ fn a_recovered_sticky_lock_is_renewed_and_released_during_the_quarantine() {
     assert_eq!(run_on(&cluster, 0, &["recover", "--yes"]).code, 0);
     cluster.start_all();
     assert_eq!(holder.token_of("freeze", "ops"), Some(token));
+    let acquire = [
+        "acquire", "--holder", "ops", "--wait", "1", "freeze", "--addrs",
+    ];
+    let refused = run(
+        &cluster,
+        &[&acquire[..], &[&cluster.nodes[0].address]].concat(),
+    );
+    assert_eq!(refused.code, 75, "{}", refused.output);
+    assert!(refused.output.contains("recovered"), "{}", refused.output);
     holder.release_as("freeze", "ops").expect("a leader");
     assert_eq!(holder.token_of("freeze", "ops"), None);
     await_not_ready(&cluster.nodes[0], "until the leases");

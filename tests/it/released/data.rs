@@ -5,6 +5,7 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
+use client::Token;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -25,6 +26,10 @@ const LEASE_SECONDS: u8 = 250;
 /// The key that readers share, since the release that has level 2.
 const READ_KEY: &str = "read";
 
+/// The holder name of the sticky locks, and the key of the runs, since the release with level 3.
+const HOLDER: &str = "ops";
+const JOB: &str = "job";
+
 /// The content of a stored data directory.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct State {
@@ -37,6 +42,12 @@ pub(super) struct State {
     /// The tokens of the holders of [`READ_KEY`], by label. A label is the number of its claim.
     #[serde(default)]
     readers: BTreeMap<u64, u64>,
+    /// The tokens of the sticky locks of [`HOLDER`], by key.
+    #[serde(default)]
+    sticky: BTreeMap<String, u64>,
+    /// The ids of the recorded runs of [`JOB`].
+    #[serde(default)]
+    runs: Vec<String>,
 }
 
 impl State {
@@ -92,8 +103,16 @@ fn ask(session: &mut Raw, request: Vec<u8>) -> Frame {
 
 /// Checks that the node holds exactly the locks of `state`, and releases them.
 fn assert_holds(node: &Server, session: &mut Raw, state: &State) {
-    let grants = state.locks.len() + state.readers.len();
+    let grants = state.locks.len() + state.readers.len() + state.sticky.len() + state.runs.len();
     assert_eq!(status(node)["active_keys"], grants);
+    let holder = Holder::connect(std::slice::from_ref(node));
+    for (key, token) in &state.sticky {
+        assert_eq!(holder.token_of(key, HOLDER).map(Token::get), Some(*token));
+        holder.release_as(key, HOLDER).expect("the node serves");
+    }
+    for id in &state.runs {
+        assert!(!holder.try_run(JOB, id).expect("the node serves"), "{id}");
+    }
     if !state.readers.is_empty() {
         let mut watcher = Session::connect(&node.address);
         assert_eq!(watcher.ask(watch(READ_KEY, 1, 0, 0)).op, 'h');
@@ -138,7 +157,8 @@ fn the_data_directory_of_each_release_opens_whole() {
         }
         assert_holds(node, &mut session, &state);
         let token = ask(&mut session, acquire("new", 0, 1, 1)).token();
-        assert_eq!(token, state.tokens_granted + 1);
+        // Each run that was skipped has taken its job's key.
+        assert_eq!(token, state.tokens_granted + state.runs.len() as u64 + 1);
     }
 }
 
@@ -210,7 +230,17 @@ pub(super) fn record(binary: &Path, folder: &Path) {
         assert_eq!(session.ask(renew(READ_KEY, claim, token)).op, 'k');
         readers.insert(claim, token);
     };
+    // Likewise a sticky lock and a record for each.
+    let (mut sticky, mut runs) = (BTreeMap::new(), Vec::new());
+    let mut keep = |node: &Server, name: &str| {
+        let holder = Holder::connect(std::slice::from_ref(node));
+        let token = holder.try_hold_as(name, HOLDER).expect("it is free");
+        sticky.insert(name.to_owned(), token.get());
+        assert!(holder.try_run(JOB, name).expect("the node serves"));
+        runs.push(name.to_owned());
+    };
     read(node, 1);
+    keep(node, "snapshot");
     (1..=60).for_each(|number| grant(&mut session, number));
     eventually("the log is purged behind a snapshot", SETTLE, || {
         status(node)["purged_index"].as_u64()
@@ -219,6 +249,7 @@ pub(super) fn record(binary: &Path, folder: &Path) {
     node.kill();
     let mut session = start(node);
     read(node, 2);
+    keep(node, "tail");
     (61..=68).for_each(|number| grant(&mut session, number));
 
     let status = status(node);
@@ -232,6 +263,8 @@ pub(super) fn record(binary: &Path, folder: &Path) {
         tokens_granted: number("tokens_granted"),
         locks,
         readers,
+        sticky,
+        runs,
     };
     let json = serde_json::to_string_pretty(&state).expect("plain data");
     fs::write(folder.join("state.json"), json + "\n").expect("it can be written");

@@ -1,7 +1,9 @@
-//! Lists the replies to the frames of level 2, as facts of the [`surface`](super::surface).
+//! Lists the replies to the frames of levels 2 and 3, as facts of the [`surface`](super::surface).
 
 use super::surface::Facts;
-use crate::harness::claims::{Claiming, Session, renew, watch, withdraw};
+use crate::harness::claims::{
+    Claiming, Session, begin_run, convert, release_by_name, renew, renew_by_name, watch, withdraw,
+};
 use crate::harness::{acquire, release};
 
 /// Plays to a new server that allows one waiter for a key.
@@ -44,6 +46,19 @@ pub(super) fn probe(address: &str, facts: &mut Facts) {
         ("permit", permit(9).bytes(), 1),
         ("second permit", permit(10).bytes(), 1),
         ("third permit", permit(11).bytes(), 1),
+        ("renewal of no name", renew_by_name("pool", "me"), 1),
+        ("conversion", convert("pool", "me", 9, 5), 1),
+        ("repeated conversion", convert("pool", "me", 9, 5), 1),
+        (
+            "conversion of an ended grant",
+            convert("job", "me", 1, 1),
+            1,
+        ),
+        ("renewal by name", renew_by_name("pool", "me"), 1),
+        ("release by name", release_by_name("pool", "me"), 1),
+        ("repeated release by name", release_by_name("pool", "me"), 1),
+        ("begin of a run", begin_run("pool", 10, 6), 1),
+        ("begin without the grant", begin_run("pool", 9, 5), 1),
     ];
     let mut session = Session::connect(address);
     for (name, request, replies) in steps {

@@ -1,4 +1,4 @@
-//! A program against the Rust API of each release still compiles, and runs against today's server.
+//! Programs against the Rust API of each release still compile, and run against today's server.
 
 /// Declares the test of the program in this file.
 macro_rules! program {
@@ -18,3 +18,8 @@ program!(unreleased, "program.rs");
 program!(commit_bf08901, "fixtures/bf08901/program.rs");
 program!(commit_5f3f836, "fixtures/5f3f836/program.rs");
 program!(commit_f291808, "fixtures/f291808/program.rs");
+program!(
+    commit_f291808_maximum_hold,
+    "fixtures/f291808/maximum_hold.rs"
+);
+program!(commit_bae2010, "fixtures/bae2010/program.rs");

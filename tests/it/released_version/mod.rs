@@ -9,7 +9,7 @@ use client::Error;
 
 use crate::harness::clients::Clients;
 use crate::harness::holder::Holder;
-use crate::harness::process::{level_1_version, released_version};
+use crate::harness::process::{level_1_version, level_2_version, released_version};
 use crate::harness::{Cluster, Frame, SETTLE, Server, acquire, eventually, release};
 use crate::recovery::{
     assert_held, await_ready, await_status, grant, kill_all, prepare, run_until_done,
@@ -22,6 +22,40 @@ const SNAPSHOT_ENTRIES: u64 = 50;
 #[ignore = "needs the released version"]
 fn a_cluster_is_upgraded_and_rolled_back_under_load_without_losing_a_lock() {
     let released = released_version();
+    let mut cluster = start_released(&released);
+    let holder = Holder::connect(&cluster.nodes);
+    let ticket = holder.try_hold("renewed").unwrap();
+    let token = holder.try_hold_as("freeze", "ops").unwrap();
+    assert!(holder.try_run("job", "1").unwrap());
+    let assert_all_is_kept = || {
+        assert!(holder.renew(&ticket));
+        // Both builds answer both new forms of `s`.
+        assert_eq!(holder.try_hold_as("freeze", "ops").unwrap(), token);
+        holder.try_hold_as("step", "ops").unwrap();
+        holder.release_as("step", "ops").unwrap();
+        assert!(!holder.try_run("job", "1").unwrap());
+    };
+    upgrade_and_roll_back(&mut cluster, &released, assert_all_is_kept);
+
+    for index in 0..3 {
+        await_status(&cluster, "runs an older version");
+        cluster.nodes[index].set_variable("CLUSTER_DOWNGRADE_MINUTES", "0");
+        restart_with(&mut cluster.nodes[index], None);
+    }
+    for node in &cluster.nodes {
+        eventually("the switch to format version 4", SETTLE, || {
+            (status(node)["format_version_written"] == 4).then_some(())
+        });
+    }
+    kill_all(&mut cluster);
+    cluster.start_all();
+    assert_all_is_kept();
+}
+
+#[test]
+#[ignore = "needs the released version"]
+fn a_cluster_of_level_2_is_upgraded_and_rolled_back_too() {
+    let released = level_2_version();
     let mut cluster = start_released(&released);
     let holder = Holder::connect(&cluster.nodes);
     let ticket = holder.try_hold("renewed").unwrap();
@@ -44,7 +78,7 @@ fn assert_level_3_is_refused(holder: &Holder) {
 #[test]
 #[ignore = "needs the released version"]
 fn an_upgraded_cluster_offers_level_3_after_the_switch_and_can_no_longer_roll_back() {
-    let released = released_version();
+    let released = level_2_version();
     let mut cluster = start_released(&released);
     let (clients, holder) = (start_clients(&cluster), Holder::connect(&cluster.nodes));
     let ticket = holder.try_hold("renewed").unwrap();
@@ -68,7 +102,7 @@ fn an_upgraded_cluster_offers_level_3_after_the_switch_and_can_no_longer_roll_ba
     assert!(holder.try_run("job", "1").expect("a leader"));
     clients.check("after the switch");
     eventually("a follower has switched", SETTLE, || {
-        (status(&cluster.nodes[1])["format_version_written"] == 3).then_some(())
+        (status(&cluster.nodes[1])["format_version_written"] == 4).then_some(())
     });
 
     kill_all(&mut cluster);
@@ -77,7 +111,7 @@ fn an_upgraded_cluster_offers_level_3_after_the_switch_and_can_no_longer_roll_ba
     node.spawn();
     eventually("the released build refuses the data", SETTLE, || {
         node.log()
-            .find("has format version 3, and this build reads up to 2")
+            .find("has format version 4, and this build reads up to 2")
     });
     node.kill();
     node.set_binary(None);
@@ -142,8 +176,8 @@ fn upgrade_and_roll_back(cluster: &mut Cluster, released: &Path, after_each_step
 #[ignore = "needs the released version"]
 fn empty_nodes_of_both_builds_form_one_cluster() {
     // The first node initiates the bootstrap, so each build has both roles once.
-    let cases =
-        [released_version(), level_1_version()].map(|old| [(old.clone(), 0..1), (old, 1..3)]);
+    let cases = [released_version(), level_2_version(), level_1_version()]
+        .map(|old| [(old.clone(), 0..1), (old, 1..3)]);
     for (released, released_nodes) in cases.concat() {
         let mut cluster = prepare(3, &[]);
         for node in &mut cluster.nodes[released_nodes] {
@@ -185,7 +219,7 @@ fn an_upgraded_cluster_offers_level_2_after_the_switch_to_clients_that_stay_conn
     // The leader keeps its connections, and announces the switch on them.
     restart_with(&mut cluster.nodes[2], None);
     let ticket = eventually("level 2", SETTLE, || holder.try_hold("job").ok());
-    assert_eq!(status(&cluster.nodes[1])["format_version_written"], 3);
+    assert_eq!(status(&cluster.nodes[1])["format_version_written"], 4);
     kill_all(&mut cluster);
     cluster.start_all();
     assert!(holder.renew(&ticket));
@@ -291,7 +325,7 @@ fn replace(cluster: &mut Cluster, index: usize) {
 #[ignore = "needs the released version"]
 fn sticky_calls_are_unsupported_by_the_released_server() {
     let mut cluster = prepare(1, &[]);
-    cluster.nodes[0].set_binary(Some(&released_version()));
+    cluster.nodes[0].set_binary(Some(&level_2_version()));
     cluster.start_all();
     await_ready(&cluster.nodes[0]);
     let builder = client::Client::builder().addresses([&cluster.nodes[0].address]);
