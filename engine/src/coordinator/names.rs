@@ -20,7 +20,7 @@ use wire::{Key, Token};
 
 use super::keys::MirroredGrant;
 use super::outcomes::NANOS_PER_MILLISECOND;
-use super::serving::{Serving, StickyRequest};
+use super::serving::{Purpose, RequestKind, Serving, StickyRequest};
 use crate::identity::{Identity, Right};
 use crate::lock_table::{Grant, Stamp, hold_end};
 
@@ -74,6 +74,27 @@ impl Serving {
         };
         // Released clients expect no other refusal of a convert. They start over, as all do.
         Some(demand.short.map_or(cause, |_| Cause::Ended))
+    }
+
+    /// Returns true if an unanswered convert may give the name a grant whose limit is too large.
+    pub(super) fn is_outrun(&self, key: &Key, demand: &Demand, identity: &Identity) -> bool {
+        let is_laxer = |held: &&MirroredGrant| held.unsettled > 0 && demand.limit < held.limit();
+        let mut laxer = self.grants(key).filter(is_laxer);
+        // Such grants are rare, so the requests are seldom searched.
+        laxer.any(|held| {
+            let in_flight = self.in_flight.iter().flat_map(|batch| &batch.requests);
+            in_flight.chain(&self.pending).any(|request| {
+                let RequestKind::Sticky(request) = &request.kind else {
+                    return false;
+                };
+                let Purpose::Acquire(convert) = &request.purpose else {
+                    return false;
+                };
+                convert.short == Some(held.grant.token)
+                    && convert.holder == demand.holder
+                    && request.identity.name == identity.name
+            })
+        })
     }
 
     /// Answers a look-up at cluster time `now`.

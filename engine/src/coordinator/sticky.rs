@@ -92,10 +92,23 @@ impl Serving {
             short: short.map(|(token, _)| token),
         });
         let now = self.clock.at(step.now);
-        let is_in_vain = |demand| self.objection(&key, demand, &identity, now).is_some();
-        // An acquire that will be refused must not extend the grant or replace its label. A
-        // conversion still has its short grant to release.
-        let command = if short.is_none() && demand.as_ref().is_some_and(is_in_vain) {
+        let is_in_vain = |demand| {
+            self.objection(&key, demand, &identity, now).is_some()
+                || self.is_outrun(&key, demand, &identity)
+        };
+        // An acquire that will be refused must not extend the grant or replace its label.
+        let command = if demand.as_ref().is_some_and(is_in_vain) {
+            // A convert still releases its short grant, unless that is another identity's.
+            let is_own = |(token, claim): &(Token, Claim)| {
+                self.grants(&key).any(|held| {
+                    held.grant.token == *token
+                        && held.has_claim(Some(*claim))
+                        && held.applicant.identity() == &*identity.name
+                })
+            };
+            if let Some((token, claim)) = short.filter(is_own) {
+                self.release_without_session(&key, token, RequestKind::GiveBack { token, claim });
+            }
             no_change(key)
         } else {
             Command::Stick(Box::new(StickCommand {
