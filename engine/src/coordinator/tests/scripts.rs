@@ -10,6 +10,7 @@
 //!   `activate`: it wins one and applies the log until it serves
 //! - `leader own|unknown|ADDRESS`, `revoke [EPOCH]`, `disk low|roomy`: what a status says
 //! - `stop`, `restart`; `install`: the node gets the snapshot of the one that is ahead of all
+//! - `restore floor=N quarantine=S`: the node restarts from a backup of its table
 //! - `open SESSION..`, `ended SESSION [last=REASON]`, `close SESSION..`
 //! - `acquire SESSION KEY [wait=S] [lease=S] [owner=N] [late=S]`, which was read so long ago;
 //!   `release SESSION KEY token=N`
@@ -21,9 +22,11 @@
 //! - sticky grants: `acquire` with `holder=NAME`; `stick SESSION KEY holder=NAME
 //!   [seconds=S|forever]
 //!   [token=N claim=N] [label=TEXT]`; `unstick SESSION KEY holder=NAME [token=N]`;
+//!   `acquire_by_name SESSION KEY holder=NAME seconds=S [limit=N] [label=TEXT]`;
+//!   `look_up SESSION KEY holder=NAME seconds=S`;
 //!   `begin|begin_once|finish SESSION KEY id=ID token=N claim=N [seconds=S] [label=TEXT]`; `sticky`
-//! - `identity SESSION [name=NAME] [only=acquire] [max_keys=N] [max_hold=S]`: limits what a session
-//!   may do
+//! - `identity SESSION [name=NAME] [only=acquire|release] [max_keys=N] [max_hold=S]`: limits what a
+//!   session may do
 //! - `undelivered KEY token=N`, `force KEY token=N`
 //! - `take [max=N]`: a batch goes into the log; `apply`: the oldest is applied; `commit`: both,
 //!   until nothing is left; `lose N`: the newest ones never commit
@@ -35,11 +38,11 @@ use std::collections::BTreeMap;
 use std::error::Error;
 use std::fmt::Write as _;
 
-use crate::lock_table::{Batch, Command, STAMP_MAX, Stamp};
+use crate::lock_table::{Batch, Command, STAMP_MAX, Stamp, TokenFloor};
 use crate::{LeaderEpoch, Leadership};
 use goldenscript::{ArgumentConsumer, Context, Runner};
 use wire::level3::{self, Limit, Reason, Renew, Reply, Request, Version, Watch, Withdraw};
-use wire::level3::{Named, Run, RunKey, RunStep, Stick, StickyLease, Unstick};
+use wire::level3::{Named, Run, RunKey, RunStep, Stick, StickForm, StickyLease, Unstick};
 use wire::{Acquire, Key, Lease, Owner, Release, Token, Wait};
 
 use super::world::{IDENTITY, ROOMY, World, opened, requester};
@@ -82,7 +85,7 @@ impl Script {
     fn event(&self, name: &str, args: &mut ArgumentConsumer<'_>) -> Outcome<Option<Event>> {
         Ok(Some(match name {
             "acquire" | "release" | "renew" | "withdraw" | "watch" | "stick" | "unstick"
-            | "begin" | "begin_once" | "finish" => {
+            | "acquire_by_name" | "look_up" | "begin" | "begin_once" | "finish" => {
                 let session = session(args)?;
                 Event::Request {
                     session,
@@ -94,8 +97,11 @@ impl Script {
                 let session = session(args)?;
                 let mut identity =
                     Identity::unrestricted(args.take_key("name").unwrap_or(IDENTITY));
-                if args.take_key("only") == Some("acquire") {
-                    identity.rights = vec![Right::Acquire];
+                match args.take_key("only") {
+                    Some("acquire") => identity.rights = vec![Right::Acquire],
+                    Some("release") => identity.rights = vec![Right::Release],
+                    Some(other) => return Err(format!("no such right: {other}").into()),
+                    None => {}
                 }
                 let keys_max = number(args, "max_keys", usize::MAX)?;
                 identity.quota = Some(Quota {
@@ -150,10 +156,14 @@ impl Script {
         };
         let unnamed = "a holder is missing";
         Ok(match (name, claim) {
-            ("stick", claim) => Request::Stick(Box::new(Stick {
+            ("stick" | "acquire_by_name" | "look_up", claim) => Request::Stick(Box::new(Stick {
                 lease: seconds,
                 owner,
-                short: claim.map(|claim| (token, claim)),
+                short: match name {
+                    "stick" => claim.map(|claim| (token, claim)),
+                    "look_up" => StickForm::LookUp.short(),
+                    _ => StickForm::Acquire(Limit::new(number(args, "limit", 1)?)?).short(),
+                },
                 key,
                 holder: holder.ok_or(unnamed)?,
                 label,
@@ -397,6 +407,13 @@ impl Runner for Script {
             }
             "restart" => {
                 self.0.restart();
+                String::new()
+            }
+            "restore" => {
+                self.0.restore(TokenFloor {
+                    token: number(&mut args, "floor", 0)?,
+                    quarantine_seconds: number(&mut args, "quarantine", 0)?,
+                });
                 String::new()
             }
             "install" => {

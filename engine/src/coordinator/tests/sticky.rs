@@ -1,14 +1,14 @@
 //! Sticky grants over weeks of virtual time, at their limit, and after a restore.
 
 use wire::level3::{
-    Acquire, Cause, Label, Limit, Named, Reply, Request, Run, RunKey, RunStep, STICKY_GRANTS_MAX,
-    Stick, StickyLease, Unstick,
+    Acquire, Cause, Label, Limit, Named, Reply, Request, Run, RunKey, RunStep, Stick, StickyLease,
+    Unstick,
 };
 use wire::{Lease, Owner, Token, Wait};
 
 use super::world::{IDENTITY, NODES, ROOMY, World, opened};
 use crate::coordinator::{Effect, Event, SessionId};
-use crate::lock_table::{Batch, Command, LockTable, Outcome, TokenFloor};
+use crate::lock_table::{Batch, Command, LockTable, Outcome, PLACES_MAX, TokenFloor};
 use crate::testscripts::claim;
 
 const SECOND: u64 = 1_000_000_000;
@@ -144,6 +144,11 @@ fn acquire(key: &str) -> Acquire {
     }
 }
 
+fn named(key: &str) -> Request {
+    let (acquire, holder) = (acquire(key), "host".parse().unwrap());
+    Request::Named(Box::new(Named { acquire, holder }))
+}
+
 fn seconds(seconds: u64) -> StickyLease {
     StickyLease::from_seconds(seconds).unwrap()
 }
@@ -226,7 +231,7 @@ fn a_lock_without_an_end_outlives_restarts_and_needs_no_stamps() {
 }
 
 #[test]
-fn at_the_limit_the_next_is_refused_and_a_run_that_has_begun_finishes() {
+fn at_the_end_of_the_reserve_the_next_is_refused_and_a_run_that_has_begun_finishes() {
     let mut cluster = Cluster::new();
     let (begun, once, late) = (
         cluster.short("begun"),
@@ -238,7 +243,7 @@ fn at_the_limit_the_next_is_refused_and_a_run_that_has_begun_finishes() {
         cause(cluster.run(RunStep::BeginAtMostOnce, "once", once)),
         None
     );
-    for number in 3..STICKY_GRANTS_MAX {
+    for number in 3..PLACES_MAX {
         cluster.hold(&number.to_string(), seconds(600));
     }
     // Its record is released and the place taken, so the run at most once has only its reservation.
@@ -253,17 +258,15 @@ fn at_the_limit_the_next_is_refused_and_a_run_that_has_begun_finishes() {
         cause(cluster.run(RunStep::BeginAtMostOnce, "late", late)),
         Some(Cause::StickyLimit)
     );
-    cluster.hold("last", seconds(600));
-    assert_eq!(cluster.table().summary().sticky_grants, 16_384);
+    assert_eq!(cause(cluster.send(named("last"))), None);
+    let last = Token::new(cluster.table().tokens_granted());
+    assert_eq!(cause(cluster.stick("last", Some(last), seconds(600))), None);
+    assert_eq!(cluster.table().summary().sticky_grants, 19_456);
 
     // A new leader counts them from a snapshot.
     cluster.restart_all(0);
-    let named = Named {
-        acquire: acquire("next"),
-        holder: "host".parse().unwrap(),
-    };
     for refused in [
-        cluster.send(Request::Named(named.into())),
+        cluster.send(named("next")),
         cluster.stick("late", Some(late), seconds(600)),
         cluster.run(RunStep::Begin, "late", late),
         cluster.run(RunStep::Finish, "late", late),
@@ -275,7 +278,7 @@ fn at_the_limit_the_next_is_refused_and_a_run_that_has_begun_finishes() {
     assert_eq!(cause(cluster.run(RunStep::Begin, "begun", begun)), None);
     assert_eq!(cause(cluster.run(RunStep::Finish, "begun", begun)), None);
     assert_eq!(cause(cluster.run(RunStep::Finish, "once", once)), None);
-    assert_eq!(cluster.table().summary().sticky_grants, 16_384);
+    assert_eq!(cluster.table().summary().sticky_grants, 19_456);
 }
 
 #[test]

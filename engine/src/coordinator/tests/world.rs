@@ -18,7 +18,7 @@ use wire::{Acquire, Release, Wait};
 
 use crate::applier::Applier;
 use crate::identity::{Identity, Quota, Requester};
-use crate::lock_table::{Applied, Batch, LockTable, Stamp};
+use crate::lock_table::{Applied, Batch, LockTable, Stamp, TokenFloor};
 use crate::testscripts::{claim_number, time};
 use crate::{LeaderEpoch, Leadership, Status};
 
@@ -485,6 +485,13 @@ impl World {
             epoch: LeaderEpoch(0),
             status: Status::default(),
         };
+    }
+
+    /// This process starts as the only member of a cluster that was restored from its table.
+    pub(super) fn restore(&mut self, floor: TokenFloor) {
+        self.restart();
+        let now = self.clock();
+        self.node_mut().applier.raise(now, floor);
     }
 
     /// This node gets the snapshot of the one that has applied most, if that is another one. A
