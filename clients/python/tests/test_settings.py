@@ -1,13 +1,17 @@
 """The environment variables of the command line."""
 
+import os
 import ssl
 import tempfile
 import unittest
 from pathlib import Path
+from urllib.parse import unquote_to_bytes
 
 from ticketing._api.settings import DEV_ADDRESSES, Settings, from_environment
 
 from .server import CERTIFICATE
+
+EXAMPLES = Path(__file__).resolve().parents[2] / "input-examples.txt"
 
 
 class Environment(unittest.TestCase):
@@ -59,6 +63,7 @@ class Environment(unittest.TestCase):
     def test_a_bad_value_names_its_variable(self):
         for bad in (
             {"TICKETING_ADDRS": "http://a:1"},
+            {"TICKETING_ADDRS": " , "},
             {"TICKETING_FOLLOW": "maybe"},
             {"TICKETING_CA": __file__},
             {"TICKETING_AUTH_TOKEN_FILE": f"{__file__}.missing"},
@@ -66,3 +71,72 @@ class Environment(unittest.TestCase):
         ):
             with self.assertRaisesRegex(ValueError, next(iter(bad))):
                 from_environment(bad)
+
+
+class Input(unittest.TestCase):
+    def setUp(self):
+        folder = tempfile.TemporaryDirectory()
+        self.addCleanup(folder.cleanup)
+        self.file = Path(folder.name, "file")
+
+    def read(self, kind, value):
+        """Returns what a client makes of an input, or None after an error."""
+        self.file.write_bytes(value)
+        text = os.fsdecode(value)
+        variable, text, result = {
+            "token-file": ("AUTH_TOKEN_FILE", str(self.file), lambda settings: settings.credentials.auth_token),
+            "token": ("AUTH_TOKEN", text, lambda settings: settings.credentials.auth_token),
+            "addresses": ("ADDRS", text, lambda settings: ",".join(settings.addresses).encode()),
+            "switch": ("FOLLOW", text, lambda settings: str(settings.follows_leader).lower().encode()),
+        }[kind]
+        try:
+            return result(Settings(**from_environment({f"TICKETING_{variable}": text})))
+        except ValueError:
+            return None
+
+    def reread(self, content):
+        self.file.write_bytes(b"old")
+        settings = Settings(["a:1"], token_file=self.file)
+        self.file.write_bytes(content)
+        settings.reread()
+        return settings.credentials.auth_token
+
+    def test_the_shared_examples(self):
+        examples = [line.split(" ", 3) for line in EXAMPLES.read_text().splitlines() if line and line[0] != "#"]
+        self.assertEqual({kind for kind, *_ in examples}, {"token-file", "token", "addresses", "switch"})
+        for kind, written, result, description in examples:
+            with self.subTest(f"{kind}: {description}"):
+                value, expected = unquote_to_bytes(written), None if result == "-" else unquote_to_bytes(result)
+                self.assertEqual(self.read(kind, value), expected)
+                if kind == "token-file":
+                    self.assertEqual(self.reread(value), expected or b"old")
+
+    def test_a_token_that_released_clients_accept_is_not_refused(self):
+        for kind, value, expected in (
+            ("token-file", b"#Secret\n", b"#Secret"),
+            ("token-file", b"#Secret\n#Older\n", b"#Secret"),
+            ("token-file", b"secret\n\x1b[32m# c\x1b[0m\n", b"secret"),
+            ("token", b" ", b" "),
+            ("token", b"\xff ", b"\xff "),
+        ):
+            self.assertEqual(self.read(kind, value), expected)
+
+    def test_a_token_in_code_is_taken_byte_for_byte(self):
+        self.assertEqual(Settings(["a:1"], ' "a" ').credentials.auth_token, b' "a" ')
+
+    def test_a_ca_file_may_have_any_usual_encoding(self):
+        def authorities(content):
+            self.file.write_bytes(content)
+            return Settings(["a:1"], ca_file=self.file).credentials.tls.cert_store_stats()["x509"]
+
+        text = f"# ge\xe4ndert\n{CERTIFICATE.read_text()}"
+        for encoding in ("utf-8", "utf-8-sig", "utf-16"):
+            for ending in ("\n", "\r\n", "\r"):
+                with self.subTest(encoding=encoding, ending=ending):
+                    self.assertEqual(authorities(text.replace("\n", ending).encode(encoding)), 1)
+        self.assertEqual(authorities(CERTIFICATE.read_text().encode("utf-16-be")), 1)
+        self.assertEqual(authorities(text.encode("latin-1")), 1)
+        self.assertEqual(authorities(text.replace(" CERTIFICATE", " TRUSTED CERTIFICATE").encode()), 1)
+        # None of these may fall back on the system's authorities.
+        for content in (b"", "".encode("utf-16"), "\xe4".encode("utf-16"), "no PEM".encode("utf-16")):
+            self.assertRaisesRegex(ValueError, "ca_file", authorities, content)

@@ -10,15 +10,13 @@ from pathlib import Path
 from typing import Any, NamedTuple, Union
 
 from .._connection import wire
+from . import inputs
 
 #: The maximum number of configured addresses.
 ADDRESSES_MAX = 16
 
 #: The addresses of ``ticketing dev``.
 DEV_ADDRESSES = "127.0.0.1:5225,127.0.0.1:5226,127.0.0.1:5227"
-
-_BOOLEANS = {"true": True, "1": True, "yes": True, "false": False, "0": False, "no": False}
-
 
 File = Union[str, "os.PathLike[str]", None]
 
@@ -106,17 +104,17 @@ def is_address(address: str) -> bool:
 def from_environment(environ: Mapping[str, str] | None) -> dict[str, Any]:
     """Returns a client's arguments from the variables of the command line. An empty variable counts as not set."""
     environ = os.environ if environ is None else environ
-    addresses = [address.strip() for address in (environ.get("TICKETING_ADDRS") or DEV_ADDRESSES).split(",")]
-    if not all(map(is_address, addresses)):
+    addresses = inputs.entries(environ.get("TICKETING_ADDRS") or DEV_ADDRESSES)
+    if not addresses or not all(map(is_address, addresses)):
         raise ValueError(f"TICKETING_ADDRS is {environ['TICKETING_ADDRS']!r}: an address is host:port")
     follow = environ.get("TICKETING_FOLLOW")
-    if follow and follow not in _BOOLEANS:
+    if follow and inputs.switch(follow) is None:
         raise ValueError(f"TICKETING_FOLLOW is {follow!r}: it must be true or false")
-    token = os.fsencode(environ.get("TICKETING_AUTH_TOKEN", ""))
+    token = inputs.token(os.fsencode(environ.get("TICKETING_AUTH_TOKEN", "")))
     if token and environ.get("TICKETING_AUTH_TOKEN_FILE"):
         raise ValueError("TICKETING_AUTH_TOKEN and TICKETING_AUTH_TOKEN_FILE are both set: give one of them")
     arguments: dict[str, Any] = {"addresses": addresses, "auth_token": token, "tls": None}
-    arguments["follow_leader"] = _BOOLEANS.get(follow or "")
+    arguments["follow_leader"] = inputs.switch(follow or "")
     for variable, file, value, read in (
         ("TICKETING_AUTH_TOKEN_FILE", "token_file", "auth_token", _token_in),
         ("TICKETING_CA", "ca_file", "tls", _authorities_in),
@@ -136,12 +134,17 @@ def _read(name: str, path: str | os.PathLike[str], read: Callable[[str], Any]) -
 
 
 def _token_in(path: str) -> bytes:
-    lines = Path(path).read_bytes().split(b"\n")
-    first = next(filter(None, (line.removesuffix(b"\r") for line in lines)), None)
-    if first is None:
-        raise ValueError("the file has no token")
-    return first
+    return inputs.first_token(Path(path).read_bytes())
 
 
 def _authorities_in(path: str) -> ssl.SSLContext:
+    """Leaves the file to OpenSSL unless its encoding needs converting: from a file, OpenSSL reads more kinds of PEM
+    than from text. A pipe can be read only once, so it is never converted."""
+    content = Path(path).read_bytes() if os.path.isfile(path) else b""
+    text = inputs.decode(content) or ""
+    pem = text.encode("ascii", errors="ignore").decode()
+    # Empty text would make the context trust the system's authorities.
+    if pem and text.encode() != content.replace(b"\r\n", b"\n"):
+        with contextlib.suppress(ssl.SSLError):
+            return ssl.create_default_context(cadata=pem)
     return ssl.create_default_context(cafile=path)
