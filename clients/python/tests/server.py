@@ -8,6 +8,7 @@ import struct
 from pathlib import Path
 
 HEADER_BYTES = {ord("A"): 10, ord("R"): 8, ord("a"): 32, ord("r"): 33, ord("w"): 32, ord("o"): 17, ord("p"): 0}
+HEADER_BYTES |= {ord("s"): 36, ord("x"): 16}
 
 #: The certificate of the server with TLS. It is its own authority.
 CERTIFICATE = Path(__file__).with_name("cert.pem")

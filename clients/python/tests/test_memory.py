@@ -16,6 +16,7 @@ import ticketing
 import ticketing.blocking
 from ticketing.testing import BlockingMemoryClient, MemoryClient
 
+from .proxy import DelayingProxy
 from .server import Server, until
 
 RELEASED = ticketing.ReleaseOutcome.RELEASED
@@ -132,6 +133,29 @@ class Cases:
                 await client.acquire("a", wait=1)
             self.assertIn("holds 'a' itself", log.output[0])
 
+    async def test_a_nested_read_lock_behind_a_writer_is_named(self):
+        async with await self.client() as client, client.lock("a", lease=250, shared=True):
+            # An inner lock that has ended must not hide the outer one.
+            await (await client.acquire("a", shared=True)).release()
+            writer = asyncio.ensure_future(client.acquire("a", wait=None, retry=True))
+            await self.settle(client)
+            with self.assertRaisesRegex(ticketing.LockTimeout, "others"):
+                await asyncio.ensure_future(client.acquire("a", wait=0, shared=True))
+            with self.assertRaisesRegex(ticketing.LockTimeout, "holds 'a' itself.*behind any writer"):
+                await client.acquire("a", wait=0, shared=True)
+            with self.assertLogs("ticketing", "WARNING") as log, self.assertRaises(ticketing.Error):
+                await client.acquire("a", wait=2, shared=True)
+            self.assertRegex(log.output[0], "nested acquire waits.*behind any writer")
+            writer.cancel()
+
+    async def test_a_caller_that_holds_the_key_is_named_in_every_kind_of_timeout(self):
+        permit = {"lease": 250, "permits": 2}
+        async with await self.client() as client, client.lock("a", **permit), client.lock("a", **permit):
+            with self.assertRaisesRegex(ticketing.LockTimeout, "holds 'a' itself.*further permit"):
+                await client.acquire("a", wait=0, **permit)
+            with self.assertRaisesRegex(ticketing.LockTimeout, "holds 'a' itself"):
+                await client.acquire_sticky("a", "me", 60, wait=0)
+
     async def test_a_ticket_that_is_collected_without_a_release_is_logged(self):
         async with await self.client() as client:
             with self.assertLogs("ticketing", "WARNING") as log:
@@ -178,6 +202,34 @@ class Cases:
             self.assertIs(await client.release_sticky("a", "me", token), RELEASED)
             with self.assertRaises(ticketing.LockLost):
                 await client.renew_sticky("a", "me")
+
+    async def test_a_sticky_acquire_that_is_stricter_than_the_names_grant_changes_nothing(self):
+        modes = [{"shared": True}, {"permits": 3}, {"permits": 2}, {}]
+        async with await self.client() as client:
+            for held, mode in enumerate(modes):
+                key = f"k{held}"
+                token, _ = await client.acquire_sticky(key, "me", 600, label="first", **mode)
+                for looser in modes[: held + 1]:
+                    self.assertEqual((await client.acquire_sticky(key, "me", 600, **looser)).token, token)
+                for stricter in modes[held + 1 :]:
+                    with self.assertRaisesRegex(ticketing.Forbidden, f"'me' already holds '{key}' in a less strict"):
+                        await client.acquire_sticky(key, "me", 7200, wait=None, label="second", **stricter)
+                self.assertEqual(await client.holders(key), [(token, "first")])
+                self.assertLessEqual((await client.renew_sticky(key, "me")).remaining, 600)
+
+    async def test_a_queued_sticky_acquire_is_refused_if_its_name_gets_a_less_strict_grant(self):
+        async with await self.client() as client:
+            # The second call is still queued when the first converts, or has a short grant of its own by then.
+            for key, mode in (("a", {}), ("b", {"permits": 2})):
+                blocker = await client.acquire(key)
+                reader = asyncio.ensure_future(client.acquire_sticky(key, "me", 600, wait=60, shared=True))
+                await self.settle(client)
+                stricter = asyncio.ensure_future(client.acquire_sticky(key, "me", 600, wait=60, **mode))
+                await self.settle(client)
+                await blocker.release()
+                with self.assertRaisesRegex(ticketing.Forbidden, "less strict"):
+                    await stricter
+                self.assertEqual(await client.holders(key), [((await reader).token, "")])
 
     async def test_racing_acquires_of_one_name_take_one_permit(self):
         async with await self.client() as client:
@@ -332,6 +384,7 @@ class AtAServer(Cases, unittest.IsolatedAsyncioTestCase):
         quiet = {"stdout": subprocess.DEVNULL, "stderr": subprocess.DEVNULL}
         self.server = await asyncio.create_subprocess_exec(*command, env={"AUTH_TOKEN": "secret", **settings}, **quiet)
         self.addAsyncCleanup(self.kill)
+        self.port = int(port)
         client = ticketing.Client([f"127.0.0.1:{port}"], auth_token="secret")
         await client.wait_ready(60)
         return client
@@ -342,6 +395,18 @@ class AtAServer(Cases, unittest.IsolatedAsyncioTestCase):
                 await client.acquire_sticky("a", "me", 60)
                 await client.once("job", id="1")(succeed)()
             self.assertEqual(["one-node cluster" in line for line in log.output], [True])
+
+    async def test_a_release_that_arrives_after_a_new_acquire_does_not_end_the_new_grant(self):
+        async with await self.client() as client, DelayingProxy(self.port) as proxy:
+            await client.acquire_sticky("a", "me", 600)
+            async with ticketing.Client([proxy.address], auth_token="secret") as delayed:
+                abandoned = asyncio.ensure_future(delayed.release_sticky("a", "me"))
+                await until(lambda: proxy.held)
+                abandoned.cancel()
+                self.assertIs(await client.release_sticky("a", "me"), RELEASED)
+                token, _ = await client.acquire_sticky("a", "me", 600)
+                await proxy.deliver()
+            self.assertEqual(await client.holders("a"), [(token, "")])
 
     async def kill(self):
         if self.server.returncode is None:
@@ -386,6 +451,20 @@ class InMemory(Cases, unittest.IsolatedAsyncioTestCase):
     async def acquire_without_an_answer(self, client, key):
         client.fail_next("indeterminate")
         await client.acquire(key)
+
+    async def test_a_conversion_is_refused_if_the_name_has_got_a_less_strict_grant(self):
+        async with MemoryClient() as client:
+            stick = client._table.stick
+
+            async def convert_late(command, deadline):
+                if command.token == 1:
+                    await client.acquire_sticky("a", "me", 600, shared=True)
+                return await stick(command, deadline)
+
+            client._table.stick = convert_late
+            with self.assertRaisesRegex(ticketing.Forbidden, "less strict"):
+                await client.acquire_sticky("a", "me", 600, permits=2)
+            self.assertEqual(await client.holders("a"), [(2, "")])
 
     async def test_an_expired_lease_cancels_the_block(self):
         async with MemoryClient() as client:

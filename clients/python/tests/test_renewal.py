@@ -3,7 +3,9 @@
 import asyncio
 import contextlib
 import threading
+import time
 import unittest
+from operator import methodcaller
 from unittest import mock
 
 import ticketing
@@ -15,7 +17,7 @@ from ticketing._lease.grant import Grant
 from ticketing.testing import MemoryClient
 
 from .server import Server, until
-from .test_runtime import finish, in_thread, start
+from .test_runtime import PATIENCE, finish, in_thread, start
 
 
 @contextlib.contextmanager
@@ -74,6 +76,85 @@ class Leases(unittest.TestCase):
         asyncio.run(check(lambda client: client.acquire("a", lease=240, work_budget=239, renew=True), 120))
         asyncio.run(check(lambda client: client.acquire("a", lease=240, work_budget=3), 240))
         asyncio.run(check(lambda client: client.elect("a", "me", lease=240), 160))
+
+    def test_a_maximum_hold_leaves_the_work_one_budget_within_the_deadline(self):
+        async def check(take, lost_at, renewed_for=None):
+            with clock_at(0.0) as now:
+                async with MemoryClient() as client:
+                    ticket = await take(client)
+                    if renewed_for is not None:
+                        # A server cuts this renewal short at the identity's maximum hold.
+                        now.return_value = 10.0
+                        ticket._grants[0].extend((10.0, 10.0), 80, renewed_for)
+                    now.return_value = lost_at - 0.01
+                    self.assertIsNone(ticket.loss)
+                    self.assertAlmostEqual(ticket._until_lost(), 0.01)
+                    now.return_value = lost_at
+                    self.assertIs(ticket.loss, ticketing.Loss.MAX_HOLD)
+
+        for budget, max_hold, lost_at in ((60, 80, 60), (60, 200, 140), (30, 80, 50), (60, 50, 50), (0, 80, 80)):
+            options = {"lease": 240, "work_budget": budget, "renew": True, "max_hold": max_hold}
+            with self.subTest(**options):
+                asyncio.run(check(methodcaller("acquire", "a", **options), lost_at))
+        asyncio.run(check(methodcaller("acquire_all", ["a", "b"], **options | {"work_budget": 60}), 60))
+        asyncio.run(check(methodcaller("acquire", "a", lease=80, work_budget=60, renew=True), 60, renewed_for=70))
+        asyncio.run(check(methodcaller("elect", "a", "me", lease=80, work_budget=60), 60, renewed_for=70))
+
+    def test_the_budget_of_several_keys_begins_with_the_last_grant(self):
+        async def check():
+            async with MemoryClient() as client:
+                blocker = await client.acquire("b", lease=240)
+                options = {"wait": 240, "lease": 240, "work_budget": 60, "renew": True, "max_hold": 80}
+                call = asyncio.ensure_future(client.acquire_all(["a", "b"], **options))
+                await asyncio.sleep(0)
+                now.return_value = 15.0
+                await blocker.release()
+                tickets = await call
+                now.return_value = 74.0
+                self.assertEqual((tickets.loss, tickets.remaining()), (None, 6))
+                now.return_value = 75.0
+                self.assertIs(tickets.loss, ticketing.Loss.MAX_HOLD)
+
+        with clock_at(0.0) as now:
+            asyncio.run(check())
+
+
+class BlockedLoops(unittest.TestCase):
+    """The clock of the leases moves in steps, and waits for the standby thread after each."""
+
+    def block(self, now, ticket, steps):
+        """Lets three eighths of a lease of 1 s pass in each step, unless the lock is lost."""
+        for _ in range(steps):
+            now.return_value += 0.375
+            give_up_at = time.monotonic() + PATIENCE
+            while 0 < ticket.remaining() < 1:
+                self.assertLess(time.monotonic(), give_up_at)
+                time.sleep(0.01)
+
+    def test_an_election_ends_after_three_leases_without_a_turn(self):
+        async def lead():
+            async with MemoryClient() as client, await client.elect("a", "me", lease=1) as leadership:
+                for _ in range(2):
+                    await asyncio.sleep(0.01)
+                    self.block(now, leadership, 7)
+                    self.assertIsNone(leadership.loss)
+                self.block(now, leadership, 4)
+                self.assertIs(leadership.loss, ticketing.Loss.EXPIRED)
+                await asyncio.Event().wait()
+
+        cause = "event loop did not run for 3 leases"
+        with clock_at(0.0) as now, self.assertLogs("ticketing", "WARNING") as log:
+            self.assertRaisesRegex(ticketing.LeaseOver, cause, asyncio.run, lead())
+        self.assertRegex("".join(log.output), f"lost 'a'.*{cause}")
+
+    def test_an_ordinary_lock_outlasts_that(self):
+        async def hold():
+            async with MemoryClient() as client, client.lock("a", lease=1, work_budget=1 / 3, renew=True) as ticket:
+                self.block(now, ticket, 12)
+                self.assertIsNone(ticket.loss)
+
+        with clock_at(0.0) as now:
+            asyncio.run(hold())
 
 
 class Renewal(unittest.IsolatedAsyncioTestCase):

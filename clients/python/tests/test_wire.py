@@ -53,6 +53,13 @@ class Frames(unittest.TestCase):
         ):
             self.assertEqual(frame, bytes.fromhex(documented))
 
+    def test_the_requests_by_name_are_encoded_as_documented(self):
+        for command, documented in (
+            (_wire.Command("s", b"job", b"h1", 7200).as_acquire(2), f"00001c20 {10:016x} {'ff' * 8} {2:032x}"),
+            (_wire.look_up(b"job", b"h1"), f"00000001 {10:016x} {'ff' * 24}"),
+        ):
+            self.assertEqual(command.encode(10), bytes.fromhex(f"73 {documented} 6a6f62 20 6831 0a"))
+
     def test_a_list_of_holders_is_decoded_when_all_of_it_is_there(self):
         head = bytearray.fromhex("68 000000000000000a 0000000000000033 0002 6a6f62 0a")
         frames = head + bytes.fromhex("65 0000000000000007 612062 0a  65 0000000000000008 0a")

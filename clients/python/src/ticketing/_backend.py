@@ -73,7 +73,12 @@ class Backend(Protocol):
         ends that grant only, even if another one has the same token."""
 
     async def stick(self, command: Command, deadline: float) -> StickyGrant:
-        """Extends the name's grant, or converts a short one. It raises :class:`LockLost` if there is neither."""
+        """Extends the name's grant, or converts a short one. It raises :class:`LockLost` if there is neither, and
+        :class:`HeldByName` if the command is an acquire that is stricter than the name's grant."""
+
+    async def look_up(self, key: bytes, name: bytes, deadline: float) -> int | None:
+        """Returns the token of the name's grant, if it has one. It raises :class:`HeldByName` if another identity
+        holds the key under that name. Every error is definitive."""
 
     async def unstick(self, command: Command, deadline: float) -> ReleaseOutcome:
         """Releases the name's grant."""

@@ -23,13 +23,14 @@ class Busy(Error):
 
 
 class Forbidden(Busy):
-    """The client's identity may not do this, or the lease exceeds its maximum hold. A retry does not help."""
+    """The client's identity may not do this, the lease exceeds its maximum hold, or the name in a sticky acquire holds
+    the key in a less strict mode. A retry does not help."""
 
     cause = "forbidden"
 
 
 class HeldByName(Error):
-    """The name in an acquire holds the key already. No caller sees this."""
+    """The name holds the key already, in a way that precludes the request. No caller sees this."""
 
 
 class Unsupported(Error):

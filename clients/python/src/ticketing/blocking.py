@@ -215,7 +215,9 @@ class Client:
         return self._runner.run(lambda: self._client.renew_sticky(key, holder, lease))
 
     def release_sticky(self, key: str, holder: str, token: int | None = None) -> ReleaseOutcome:
-        """Releases the lock of the name ``holder``; with ``token``, only that grant. It is tried for 5 s."""
+        """Releases the lock of the name ``holder``; with ``token``, only that grant. After an error, repeat the
+        release until it has an answer before you acquire under that name again, see
+        :meth:`ticketing.Client.release_sticky`."""
         return self._runner.run(lambda: self._client.release_sticky(key, holder, token))
 
     def acquire_all(

@@ -20,7 +20,7 @@ from ._backend import Holder, ReleaseOutcome, State, StickyGrant
 from ._call.claim import Claim
 from ._call.request import Request
 from ._connection.queries import refusal
-from ._connection.wire import FOREVER, Cause, Command, Step
+from ._connection.wire import BY_NAME_TOKEN, FOREVER, Cause, Command, Step
 from ._errors import Closed, Error, HeldByName, Indeterminate, LockLost, LockTimeout
 from ._lease import clock
 from ._lease.grant import Grant, Loss
@@ -174,8 +174,13 @@ class _Table:
         key = command.key
         named = self._find(key, command.name)
         short = self._find(key, b"", command.token) if command.token else None
+        if named and command.token == BY_NAME_TOKEN and int.from_bytes(command.claim, "big") < named.request.limit:
+            raise HeldByName
         if named and short:
             self._free(key, command.token)
+            # Another call has given the name a grant that is not strict enough for this one.
+            if short.request.limit < named.request.limit:
+                raise LockLost("the lock is no longer held")
         old = named or short
         if old is None:
             raise LockLost("the lock is no longer held")
@@ -186,6 +191,10 @@ class _Table:
         self._held[key][self._held[key].index(old)] = _Entry(old.grant, lease, request, command.name)
         self._notify()
         return StickyGrant(lease.token, None if lease.lease_s == FOREVER else lease.remaining())
+
+    async def look_up(self, key: bytes, name: bytes, deadline: float) -> int | None:
+        named = self._find(key, name)
+        return named.grant.token if named else None
 
     async def unstick(self, command: Command, deadline: float) -> ReleaseOutcome:
         named = self._find(command.key, command.name, command.token)

@@ -8,8 +8,8 @@ import weakref
 from collections.abc import Callable
 
 from .._backend import Backend
+from .._call.nesting import Nesting
 from .._errors import Closed
-from .._lease.grant import Grant
 from .._lease.standby import Standby
 from .._runner import INHERITED
 
@@ -24,8 +24,7 @@ class Binding:
         self._bound: tuple[asyncio.AbstractEventLoop, Backend] | None = None
         #: None if the event loop is the client's own, which the application cannot block.
         self.standby: Standby | None = Standby(create_backend)
-        #: The newest grant of each key and caller, to recognise a nested acquire.
-        self.held: weakref.WeakValueDictionary[tuple[bytes, object], Grant] = weakref.WeakValueDictionary()
+        self.nesting = Nesting()
         self.is_closed = False
         _BINDINGS.add(self)
 
@@ -43,6 +42,11 @@ class Binding:
             backend.abandon()
         self._bound = loop, self._create_backend()
         return self._bound[1]
+
+    def loop(self) -> asyncio.AbstractEventLoop:
+        """Returns the event loop in which the client was last used. Any thread may call this after the first use."""
+        assert self._bound is not None
+        return self._bound[0]
 
     async def drain(self) -> None:
         if self._bound is not None:

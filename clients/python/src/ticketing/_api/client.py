@@ -99,7 +99,7 @@ class Client:
 
         :class:`Options` lists the further arguments. With ``retry`` the wait may be longer, or None for no limit. With
         ``renew`` the work budget is the time that the work needs to stop: the lock counts as lost that long, but at
-        most half a lease, before its lease ends.
+        most half a lease, before its lease ends. A maximum hold is not signalled until one work budget has passed.
 
         Cancelling the call withdraws the request. A grant that comes all the same is given back.
         """
@@ -226,12 +226,17 @@ class Client:
         permits: int | None = None,
     ) -> StickyGrant:
         """Acquires a lock that belongs to the name ``holder`` and outlives this process. ``lease`` is up to 366 days,
-        or ``math.inf``. If the name holds the lock already, this extends the lease and returns the same token. It
-        retries within ``wait``. After :class:`Indeterminate` or a cancellation, repeat the call or release by name."""
+        or ``math.inf``. If the name holds the lock already, this extends the lease and returns the same token.
+        :class:`Forbidden` is raised instead if it holds the lock in a less strict mode (shared, or with more permits),
+        or if the lease would outlast the identity's maximum hold.
+
+        It retries within ``wait``. After :class:`Indeterminate` or a cancellation, repeat the call or release by name.
+        """
         options = Options(label=label or "", shared=shared, permits=permits, retry=True)
         request = _request.check(asyncio.get_running_loop().time(), wait, _sticky.SHORT_LEASE, 0, options)
         command = _sticky.by_name("s", key, holder, lease)._replace(label=None if label is None else request.label)
-        return await _sticky.acquire(self._binding.backend(), command, request)
+        with self._binding.nesting.waiting(command.key, request):
+            return await _sticky.acquire(self._binding.backend(), command, request)
 
     async def renew_sticky(self, key: str, holder: str, lease: float | None = None) -> StickyGrant:
         """Extends the lock of the name ``holder`` to ``lease`` from now, or to its own lease. It never shortens it.
@@ -240,11 +245,16 @@ class Client:
         return await self._binding.backend().stick(_sticky.by_name("s", key, holder, lease), deadline)
 
     async def release_sticky(self, key: str, holder: str, token: int | None = None) -> ReleaseOutcome:
-        """Releases the lock of the name ``holder``; with ``token``, only that grant. It is tried for 5 s."""
+        """Releases the lock of the name ``holder``; with ``token``, only that grant. It looks the name's token up
+        and then releases that grant, and each step is tried for 5 s.
+
+        After an error or a cancellation, repeat the release until it has an answer before you acquire under that name
+        again. Otherwise the acquire may return the old grant, which the first release can still end.
+        """
         if token == 0:
             raise ValueError("no grant has the token 0")
         command = _sticky.by_name("x", key, holder)._replace(token=0 if token is None else _request.check_token(token))
-        return await self._binding.backend().unstick(command, asyncio.get_running_loop().time() + _request.TRY_TIMEOUT)
+        return await _sticky.release(self._binding.backend(), command)
 
     async def acquire_all(
         self,
@@ -279,12 +289,12 @@ class Client:
     async def elect(self, key: str, label: str, *, lease: float = 10.0, work_budget: float | None = None) -> Leadership:
         """Waits, without a limit and across failovers, until this caller leads. ``label`` tells the others who that
         is, for example by an address. If the leader dies, the next candidate takes over within ``lease``.
-        Leadership counts as lost ``work_budget`` before the lease ends: a third of the lease unless set."""
+        Leadership counts as lost ``work_budget`` before the lease ends: a third of the lease unless set.
+        It is also lost once the event loop has not run for three leases, so that a leader that hangs is replaced."""
         name = _request.check_key(key)
         options = Options(label=label, renew=True, retry=True)
         budget = lease / 3 if work_budget is None else work_budget
         request = _request.check(asyncio.get_running_loop().time(), None, lease, budget, options)
-        request = request._replace(work_budget=request.margin)
         while True:
             # The process may have been paused as the grant arrived.
             with contextlib.suppress(InsufficientLease):

@@ -18,6 +18,7 @@ from .._call.request import Request
 from .._errors import Closed, Error, LeaseOver, LockLost
 from .._lease.grant import Grant, Loss
 from .._lease.renewal import Renewal
+from .._lease.watchdog import Watchdog
 from .binding import Binding
 
 if TYPE_CHECKING:
@@ -69,7 +70,7 @@ class Hold:
 
     async def lost(self) -> Loss | None:
         """Waits until the lock is lost, and returns the reason. Returns None if it is released before. A renewed lock
-        is lost one work budget before its lease ends."""
+        is lost one work budget before its lease ends. A maximum hold first leaves the work one whole budget."""
         await self._wait_while(self._until_lost_or_released)
         return self.loss
 
@@ -153,15 +154,26 @@ class Hold:
         for grant in self._grants:
             grant.in_use.append(None)
 
-    def _start_renewing(self, request: Request) -> None:
-        reference, backend = weakref.ref(self), self._binding.backend()
+    @staticmethod
+    def _needed(request: Request) -> float:
+        """Returns the seconds that must be left of the lease when the grant arrives."""
+        return max(request.work_budget, 0)
+
+    def _renewal_check(self) -> Callable[[], bool]:
+        """Returns a function that reports whether the locks are still to be renewed. It keeps no ticket alive."""
+        reference = weakref.ref(self)
 
         def is_wanted() -> bool:
             hold = reference()
             return hold is not None and bool(hold._renewals) and not hold.loss and not hold._binding.is_closed
 
+        return is_wanted
+
+    def _start_renewing(self, request: Request) -> None:
+        is_wanted, backend = self._renewal_check(), self._binding.backend()
         for grant in self._grants:
             grant.limit_hold(request.max_hold)
+            grant.start_work(request.work_budget)
             grant.margin = request.margin
             self._renewals.append(Renewal(lambda: backend, grant, is_wanted))
             if request.limit == 1:
@@ -264,6 +276,16 @@ class Leadership(Ticket):
         self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
         await self._block.__aexit__(kind, error, traceback)
+
+    @staticmethod
+    def _needed(request: Request) -> float:
+        # A candidate retries without a limit, so it must not need more than a fresh lease has left.
+        return max(request.margin, 0)
+
+    def _start_renewing(self, request: Request) -> None:
+        super()._start_renewing(request)
+        if self._binding.standby is not None:
+            self._binding.standby.start(Watchdog(self._grants[0], self._renewal_check(), self._binding.loop))
 
 
 async def _combine(releases: list[asyncio.Future[ReleaseOutcome]]) -> ReleaseOutcome:

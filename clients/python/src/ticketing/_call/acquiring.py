@@ -4,62 +4,45 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import logging
-import weakref
 from typing import TypeVar
 
 from .._api.binding import Binding
 from .._api.ticket import Hold
-from .._errors import Error, InsufficientLease, LockLost, LockTimeout
+from .._errors import Error, InsufficientLease, LockLost
 from .._lease.grant import Grant
-from .._runner import CALLER
 from .request import TRY_TIMEOUT, Request
 
 AnyHold = TypeVar("AnyHold", bound=Hold)
-
-_NESTED = "this thread or task holds %r itself"
-
-_log = logging.getLogger("ticketing")
 
 
 async def acquire(kind: type[AnyHold], binding: Binding, keys: list[bytes], request: Request) -> AnyHold:
     """Acquires the keys in their order, under one deadline."""
     source = binding.backend()
-    caller = CALLER.get(None) or weakref.ref(asyncio.current_task())
     grants: list[Grant] = []
-
-    def is_nested(key: bytes) -> bool:
-        own = binding.held.get((key, caller))
-        return own is not None and min(own.limit, request.limit) == 1 and not own.loss() and bool(own.in_use)
-
     with source.acquiring():
         try:
             for key in keys:
-                # It is not refused, because another task may release the ticket.
-                if not request.is_immediate and is_nested(key):
-                    _log.warning(f"a nested acquire waits: {_NESTED}", key.decode())
                 # The earlier keys need a leader that can renew them.
                 each = request if key == keys[-1] else request._replace(renew=True)
-                grant = await (_acquire_next(binding, grants, key, each) if grants else source.acquire(key, each))
+                with binding.nesting.waiting(key, request):
+                    grant = await (_acquire_next(binding, grants, key, each) if grants else source.acquire(key, each))
                 grant.limit = request.limit
                 grants.append(grant)
             hold = kind(binding, grants)
             if len(grants) > 1 and hold.remaining() < request.work_budget:
                 with contextlib.suppress(Error):
                     await hold.renew()
-            if hold.remaining() <= max(request.work_budget, 0):
+            if hold.remaining() <= kind._needed(request):
                 raise InsufficientLease("too little was left of the lease when the grant came")
             hold._deliver()
             if request.renew:
                 hold._start_renewing(request)
             for grant in grants:
-                binding.held[grant.key, caller] = grant
+                binding.nesting.add(grant)
             return hold
-        except (Exception, asyncio.CancelledError) as error:
+        except (Exception, asyncio.CancelledError):
             for grant in grants:
                 _give_back(grant)
-            if isinstance(error, LockTimeout) and is_nested(key):
-                raise LockTimeout(f"the wait is over: {_NESTED % key.decode()}") from None
             raise
 
 

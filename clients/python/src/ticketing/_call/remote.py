@@ -319,6 +319,19 @@ class Remote:
         _, token, left_ms, _ = reply.numbers
         return StickyGrant(token, None if left_ms == wire.NO_END else max(0, left_ms / 1000 - clock.passed(sent_at)))
 
+    async def look_up(self, key: bytes, name: bytes, deadline: float) -> int | None:
+        command = wire.look_up(key, name)
+        try:
+            reply = await self._ask(lambda at: at.queries.command(command), deadline, level=3, is_lasting=True)
+        except Indeterminate:
+            # A look-up releases nothing, whether or not it has arrived.
+            raise self._connections.no_leader() from None
+        if reply.op != "b":
+            return reply.numbers[1]
+        if reply.numbers[1] == wire.Cause.ENDED:
+            return None
+        raise refusal(reply.numbers[1])
+
     async def unstick(self, command: wire.Command, deadline: float) -> ReleaseOutcome:
         reply, _, was_sent = await self._command(command, deadline)
         if reply.numbers[1]:

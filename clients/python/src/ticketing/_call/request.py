@@ -23,7 +23,8 @@ class Options(TypedDict, total=False):
     label: str
     #: Renews the lease in the background until the ticket is released or garbage collected.
     renew: bool
-    #: Seconds after which a renewed lock is lost, to bound a holder that hangs.
+    #: Seconds after which a renewed lock is lost, to bound a holder that hangs. The signal comes up to one work budget
+    #: earlier, but not before the work has had one whole budget.
     max_hold: float | None
     #: Shares the lock with other callers that set this, as readers do.
     shared: bool

@@ -2,21 +2,27 @@
 
 A caller may die while it waits. So it waits for an ordinary grant with a short lease, and converts that once it has
 it. The conversion removes the claim, so a withdrawal is always safe: it ends the short grant or nothing.
+
+A release may reach the server long after its caller has given up, repeated it and acquired again. So it looks the
+name's token up first, and releases that grant alone.
 """
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
+import logging
 import math
 
-from .._backend import Backend, StickyGrant
+from .._backend import Backend, ReleaseOutcome, StickyGrant
 from .._connection import wire
-from .._errors import HeldByName, Indeterminate, LockLost, LockTimeout
+from .._errors import Forbidden, HeldByName, Indeterminate, LockLost, LockTimeout
 from .request import TRY_TIMEOUT, Request, check_key
 
 #: Seconds of the grant that is converted.
 SHORT_LEASE = 10
+
+_log = logging.getLogger("ticketing")
 
 
 def by_name(op: str, key: str, holder: str, lease: float | None = None) -> wire.Command:
@@ -45,7 +51,7 @@ async def _acquire(backend: Backend, command: wire.Command, request: Request) ->
     now, deadline = asyncio.get_running_loop().time, request.deadline
     while True:
         with contextlib.suppress(LockLost):
-            return await backend.stick(command, deadline)
+            return await _reacquire(backend, command.as_acquire(request.limit), deadline)
         if now() >= request.deadline:
             if request.is_immediate:
                 raise LockTimeout("others held the lock until the wait was over")
@@ -60,3 +66,36 @@ async def _acquire(backend: Backend, command: wire.Command, request: Request) ->
                     short.claim.abandon()
                 raise
         deadline = max(request.deadline, now() + TRY_TIMEOUT)
+
+
+async def _reacquire(backend: Backend, command: wire.Command, deadline: float) -> StickyGrant:
+    """Returns the grant that the name has already, if it satisfies the acquire."""
+    try:
+        return await backend.stick(command, deadline)
+    except HeldByName:
+        name, key = command.name.decode(), command.key.decode()
+        mode = "a less strict mode (shared, or with more permits)"
+        raise Forbidden(f"{name!r} already holds {key!r} in {mode}: release it first") from None
+    except Forbidden as error:
+        hold = "the identity's maximum hold, which counts from the name's grant"
+        raise Forbidden(f"{error}; or the name holds the key, and the lease would outlast {hold}") from None
+
+
+async def release(backend: Backend, command: wire.Command) -> ReleaseOutcome:
+    now = asyncio.get_running_loop().time
+    try:
+        token = await backend.look_up(command.key, command.name, now() + TRY_TIMEOUT)
+    except HeldByName:
+        _log.warning(
+            "%r holds %r under another identity, so this release did nothing: "
+            "use that identity's token, or release it by force",
+            command.name.decode(),
+            command.key.decode(),
+        )
+        return ReleaseOutcome.NOT_CURRENT
+    except Forbidden:
+        # A server of release 0.2.0 refuses the look-up of an identity that may release but not acquire.
+        token = command.token
+    if token is None or command.token not in (0, token):
+        return ReleaseOutcome.NOT_CURRENT
+    return await backend.unstick(command._replace(token=token), now() + TRY_TIMEOUT)

@@ -24,6 +24,9 @@ STICKY_SECONDS_MAX = 366 * 86_400
 FOREVER = 2**32 - 1
 NO_END = 2**64 - 1
 
+#: The token of an ``s`` that acquires by name or looks a token up.
+BY_NAME_TOKEN = 2**64 - 1
+
 #: A release of token 0 with this key asks for the server's level.
 HELLO_KEY = b"\0level2"
 
@@ -83,6 +86,10 @@ class Command(NamedTuple):
     claim: bytes = bytes(CLAIM_BYTES)
     step: Step = Step.BEGIN
 
+    def as_acquire(self, limit: int) -> Command:
+        """Returns this ``s`` in the form that the server refuses unless the name's grant satisfies the acquire."""
+        return self._replace(token=BY_NAME_TOKEN, claim=limit.to_bytes(CLAIM_BYTES, "big"))
+
     def encode(self, owner: int) -> bytes:
         header = struct.pack(">QQ", owner, self.token)
         if self.op != "x":
@@ -105,6 +112,11 @@ class Reply(NamedTuple):
     body: bytes
     #: The tokens and labels that follow an ``h``.
     holders: tuple[tuple[int, str], ...] = ()
+
+
+def look_up(key: bytes, name: bytes) -> Command:
+    """Returns the ``s`` that asks for the token of a name's grant."""
+    return Command("s", key, name, seconds=1, token=BY_NAME_TOKEN, claim=b"\xff" * CLAIM_BYTES)
 
 
 def encode_release(token: int, key: bytes) -> bytes:

@@ -21,7 +21,7 @@ _log = logging.getLogger("ticketing")
 class Loss(enum.Enum):
     """The reason why a lock was lost."""
 
-    #: The lease ended without a renewal that was answered in time.
+    #: The lease ended without a renewal that was answered in time, or a leader's event loop hung.
     EXPIRED = "the lease expired"
     #: The server refused a renewal, for example because the lock was released by force.
     REFUSED = "the server refused to renew the lease"
@@ -54,6 +54,8 @@ class Grant:
         self._term = since, waited + lease_s
         #: The caller's maximum hold, in the same form.
         self._hold = since, math.inf
+        #: The work's first budget, in the same form. No maximum hold is signalled during it.
+        self._first_budget = since, 0.0
         #: True once the server has cut a renewal short at the identity's maximum hold.
         self._is_last_term = False
         self._loss: Loss | None = None
@@ -61,18 +63,22 @@ class Grant:
     def remaining(self) -> float:
         """Returns the seconds that are surely left of the lease, within the maximum hold; 0 once it is lost."""
         left = min(_left(self._term), _left(self._hold))
-        if left <= self.margin:
+        if left <= self.margin and self._until_signal(left) <= 0:
             self._lose(Loss.EXPIRED if self.is_extendable() else Loss.MAX_HOLD)
         return left if self._loss is None else 0.0
 
     def until_lost(self) -> float:
         """Returns the seconds until the lock is lost unless it is renewed."""
-        return max(0.0, self.remaining() - self.margin)
+        return max(0.0, self._until_signal(self.remaining()))
 
     def limit_hold(self, seconds: float) -> None:
         """Ends the lease after this time from the first call at the latest, however it is renewed."""
         if self._hold[1] == math.inf:
             self._hold = clock.now(), seconds
+
+    def start_work(self, budget: float) -> None:
+        """Notes that the work begins now. Unless the deadline comes first, a maximum hold leaves it ``budget``."""
+        self._first_budget = clock.now(), budget
 
     def is_extendable(self) -> bool:
         """Returns whether the lease ends before any maximum hold."""
@@ -91,9 +97,9 @@ class Grant:
             self._is_last_term |= granted < requested_s
             self._term = max(self._term, (since, min(granted, requested_s)), key=_left)
 
-    def end(self, loss: Loss) -> None:
-        """Ends the lease now."""
-        self._lose(self.loss() or loss)
+    def end(self, loss: Loss, explanation: str = "") -> None:
+        """Ends the lease now. ``explanation`` replaces the usual description of the loss."""
+        self._lose(self.loss() or loss, explanation)
         self.wake()
 
     def wake(self) -> None:
@@ -108,10 +114,17 @@ class Grant:
             self.in_use.pop()
             _log.warning("lost %r with token %d: %s", self.key.decode(), self.token, text)
 
-    def _lose(self, loss: Loss) -> None:
+    def _until_signal(self, left: float) -> float:
+        """Returns the seconds until the lost signal, when ``left`` seconds remain until the deadline."""
+        if self.is_extendable():
+            return left - self.margin
+        # The deadline is a maximum hold, which is no fault: work that fits into its budget must be able to finish.
+        return min(left, max(left - self.margin, _left(self._first_budget)))
+
+    def _lose(self, loss: Loss, explanation: str = "") -> None:
         if self._loss is None:
             obstacle = self.obstacle() if loss is Loss.EXPIRED else ""
-            self.explanation = f"{loss.value}: {obstacle}" if obstacle else loss.value
+            self.explanation = explanation or (f"{loss.value}: {obstacle}" if obstacle else loss.value)
             self._loss = loss
             self.report(self.explanation)
 

@@ -16,6 +16,7 @@ from .._backend import Backend
 from .._runner import Runner
 from .grant import Grant
 from .renewal import Renewal
+from .watchdog import Watchdog
 
 #: Seconds for which new grants are collected before the thread takes them. Most are released by then.
 COLLECT_FOR = 0.05
@@ -45,6 +46,11 @@ class Standby:
             # Some versions of Python start no thread once the main thread has returned.
             with contextlib.suppress(RuntimeError):
                 _RUNNER.submit(lambda: asyncio.get_running_loop().call_later(COLLECT_FOR, self._take_new))
+
+    def start(self, watchdog: Watchdog) -> None:
+        """Runs a watchdog in the thread. If that cannot start, it renews nothing either."""
+        with contextlib.suppress(RuntimeError):
+            _RUNNER.submit(watchdog.check)
 
     def close(self) -> None:
         """Closes the connections in the background. No grant may be wanted any more."""
