@@ -279,13 +279,16 @@ func (c *connections) release(g grant, isLost bool) (ReleaseOutcome, error) {
 
 // releaseName looks the token up first. An 'x' without one would end whichever grant the name has when it arrives, which
 // can be long after its connection was closed.
-func (c *connections) releaseName(key, holder string, token uint64) (ReleaseOutcome, error) {
+func (c *connections) releaseName(ctx context.Context, key, holder string, token uint64) (ReleaseOutcome, error) {
 	lookUp := stepQuestion(step{kind: stepLookUp, grant: grant{key: key}, name: holder})
 	found, err := c.ask(context.Background(), time.Now().Add(releaseTimeout), lookUp)
 	switch cause := refusalCause(found.detail); {
 	case err != nil:
 		// A look-up releases nothing, so the error is definitive even if the request was sent.
 		return 0, c.releaseFailed(key, err)
+	case token == 0 && ctx.Err() != nil:
+		// The caller has left, and may have released and acquired elsewhere since. So this may be a later grant.
+		return 0, ctx.Err()
 	case found.op == 'S' && (token == 0 || token == found.second):
 		token = found.second
 	case found.op == 'S' || cause == causeEnded:

@@ -48,7 +48,7 @@ type backend interface {
 	releaseToken(key string, token uint64) (ReleaseOutcome, error)
 	// releaseName is the same for a sticky grant, but may take twice as long. Token 0 matches any. It fails with
 	// errHeldByName if the name holds the key under another identity.
-	releaseName(key, holder string, token uint64) (ReleaseOutcome, error)
+	releaseName(ctx context.Context, key, holder string, token uint64) (ReleaseOutcome, error)
 	// step tries until the deadline. It fails with errEnded if its grant is not current, and a stepAcquire with
 	// errHeldByName if the name's grant is less strict.
 	step(ctx context.Context, deadline time.Time, s step) (stepAnswer, error)

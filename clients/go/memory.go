@@ -265,7 +265,7 @@ func (t *memoryTable) stick(holder *memoryHolder, s step) stepAnswer {
 	return stepAnswer{StickyGrant: StickyGrant{holder.token, holder.remaining()}}
 }
 
-func (t *memoryTable) releaseName(key, name string, token uint64) (ReleaseOutcome, error) {
+func (t *memoryTable) releaseName(_ context.Context, key, name string, token uint64) (ReleaseOutcome, error) {
 	t.mu.Lock()
 	// No grant has token 0.
 	held := uint64(0)

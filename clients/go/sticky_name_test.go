@@ -173,7 +173,7 @@ func TestAReleaseThatArrivesLateNamesTheOldGrant(t *testing.T) {
 func TestAnAcquireWaitsForAReleaseThatContinuesInTheBackground(t *testing.T) {
 	node, client := atLevel3(t)
 	ctx, cancel := context.WithCancel(background)
-	release := startStickyRelease(ctx, client, 0)
+	release := startStickyRelease(ctx, client, 7)
 	lookUp := node.next('s')
 	cancel()
 	expectError(t, await(t, release).err, ErrIndeterminate)
@@ -182,6 +182,20 @@ func TestAnAcquireWaitsForAReleaseThatContinuesInTheBackground(t *testing.T) {
 	acquire := startSticky(background, client, forHours)
 	lookUp.holds(7)
 	node.next('x').unstuck(1)
+	node.next('s').holds(8)
+	expect(t, await(t, acquire).value.Token, 8)
+}
+
+func TestAReleaseWithoutATokenEndsWithItsCallerWhileItLooksUp(t *testing.T) {
+	node, client := atLevel3(t)
+	ctx, cancel := context.WithCancel(background)
+	release := startStickyRelease(ctx, client, 0)
+	lookUp := node.next('s')
+	cancel()
+	expectError(t, await(t, release).err, ErrIndeterminate)
+	// Another process has released the name's grant and acquired again.
+	lookUp.holds(8)
+	acquire := startSticky(background, client, forHours)
 	node.next('s').holds(8)
 	expect(t, await(t, acquire).value.Token, 8)
 }

@@ -12,6 +12,7 @@ type stickyName struct{ key, holder string }
 // ReleaseSticky releases the name's lock. With a token other than 0 it releases only that grant, so pass the token if you
 // have it. It looks the grant up and then releases it by its token, so a request that the network delays cannot end a
 // later grant. Each of the two steps is tried like Release: for 5 s, in the background if ctx ends earlier.
+// Without a token, nothing is released if ctx ends before the grant is found.
 //
 // After an error, repeat the release until it has an answer before you acquire under that name again.
 func (c *Client) ReleaseSticky(ctx context.Context, key, holder string, token uint64) (ReleaseOutcome, error) {
@@ -26,7 +27,7 @@ func (c *Client) ReleaseSticky(ctx context.Context, key, holder string, token ui
 	return startRelease(c.backend, false, func() (ReleaseOutcome, error) {
 		defer close(done)
 		defer c.stickyReleases.Delete(done)
-		outcome, err := c.backend.releaseName(key, holder, token)
+		outcome, err := c.backend.releaseName(ctx, key, holder, token)
 		if err != errHeldByName {
 			return outcome, err
 		}
