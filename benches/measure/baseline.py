@@ -3,8 +3,10 @@
 import socket
 import statistics
 
+from servers import Servers
+
 from . import report
-from .processes import Servers, figures, program
+from .processes import cpu_seconds, figures, program
 from .ticketing import Cluster
 
 ROUNDS = 10
@@ -36,10 +38,10 @@ class Baseline(Servers):
 
 def measure(servers: Servers, flags: list[str]) -> tuple[float, float]:
     """Returns the operations a second, and the servers' microseconds of CPU for each."""
-    address, before = servers.address(), servers.cpu_seconds()
+    address, before = servers.address(), cpu_seconds(servers)
     result = figures(program("ticketing"), "bench", "--json", "--seconds=1", f"--addrs={address}", *flags)
     assert not result["violations"] and not result["failures"], result
-    return result["operations_per_second"], 1e6 * (servers.cpu_seconds() - before) / result["operations"]
+    return result["operations_per_second"], 1e6 * (cpu_seconds(servers) - before) / result["operations"]
 
 
 def run() -> None:

@@ -5,7 +5,9 @@ import os
 import subprocess
 import sys
 
-from .processes import ROOT, TARGET, Servers, program
+from servers import ROOT, TARGET, Servers
+
+from .processes import program
 
 SOURCES = ROOT / "benches/callers"
 PYTHON = [sys.executable, "-B", str(SOURCES / "caller.py")]

@@ -4,9 +4,10 @@ import json
 import statistics
 import subprocess
 
+from servers import PATIENCE, Servers
+
 from . import callers, report
 from .others import Redis
-from .processes import PATIENCE, Servers
 from .ticketing import Cluster
 
 ROUNDS = 2

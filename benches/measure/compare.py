@@ -6,8 +6,8 @@ import statistics
 
 from . import report
 from .others import Etcd, Redis, ZooKeeper
-from .processes import figures, program
-from .ticketing import HttpCluster, Single
+from .processes import cpu_seconds, figures, program
+from .ticketing import Cluster, Single
 
 ROUNDS = 7
 
@@ -34,9 +34,9 @@ HTTP_CASES = [case for case, (connections, _, _) in CASES.items() if connections
 
 
 def drive(servers, client, address, case):
-    before = servers.cpu_seconds()
+    before = cpu_seconds(servers)
     result = figures(program("load"), client, address, *CASES[case])
-    cpu = 1e6 * (servers.cpu_seconds() - before) / result["operations"]
+    cpu = 1e6 * (cpu_seconds(servers) - before) / result["operations"]
     return {**result, "rate": result["operations"] / result["seconds"], "cpu": cpu}
 
 
@@ -53,7 +53,7 @@ def measure_http(cluster, place, case):
 def run():
     program("load")
     services = {
-        CLUSTER: HttpCluster(),
+        CLUSTER: Cluster(http=True),
         ETCD: Etcd(3),
         ZOOKEEPER: ZooKeeper(3),
         DURABLE: Redis("--appendonly", "yes", "--appendfsync", "always"),

@@ -8,9 +8,11 @@ import re
 import subprocess
 from pathlib import Path
 
+from servers import Servers
+
 from . import report
 from .baseline import Baseline
-from .processes import Servers, figures, program
+from .processes import figures, program
 from .ticketing import Cluster
 
 COMMITS = 4000

@@ -7,9 +7,11 @@ import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 
+from servers import Servers
+
 from . import report
 from .others import Etcd
-from .processes import Servers, program
+from .processes import cpu_seconds, memory, program
 from .ticketing import Cluster
 
 CLIENTS = 8000
@@ -74,10 +76,10 @@ def crowd(servers: Servers) -> Iterator[Callable[[], int]]:
 
 def cost(servers: Servers) -> dict[str, object]:
     """Measures two periods of renewal."""
-    began, before = time.monotonic(), servers.cpu_seconds()
+    began, before = time.monotonic(), cpu_seconds(servers)
     time.sleep(2 * LEASE_SECONDS / 3)
-    share = (servers.cpu_seconds() - before) / (time.monotonic() - began)
-    resident = [servers.memory(index, "VmRSS") / MIB for index in servers.indexes]
+    share = (cpu_seconds(servers) - before) / (time.monotonic() - began)
+    resident = [memory(servers, index, "VmRSS") / MIB for index in servers.indexes]
     return {"CPU of all nodes, % of a core": 100 * share, "memory of the largest node, MiB": max(resident)}
 
 

@@ -10,11 +10,13 @@ import urllib.request
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 
+from servers import PATIENCE, Servers
+
 from . import callers, report
 from .holders import LOCKS, Holders
 from .others import Etcd
-from .processes import PATIENCE, Servers, program
-from .ticketing import Cluster, HttpCluster, Session
+from .processes import program
+from .ticketing import Cluster, Session
 
 FAULTS = 10
 
@@ -100,7 +102,7 @@ def crash_under_load(cluster: Cluster) -> list[float]:
 def run() -> None:
     callers.commands()
     times = {}
-    with HttpCluster() as cluster, Etcd(3) as etcd:
+    with Cluster(http=True) as cluster, Etcd(3) as etcd:
         cluster.settle()
 
         def take_turns(is_silent: bool) -> list[tuple[float, ...]]:

@@ -5,8 +5,10 @@ import statistics
 import subprocess
 import time
 
+from servers import PATIENCE, await_that
+
 from . import report
-from .processes import PATIENCE, await_that, program
+from .processes import program
 from .ticketing import HIGH_LIMITS, KEYS_MAX, Cluster, Session, await_grant
 
 REPEATS = 3

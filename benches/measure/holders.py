@@ -9,9 +9,11 @@ import urllib.request
 from concurrent.futures import Future, ThreadPoolExecutor
 from typing import Self
 
+from servers import PATIENCE
+
 from . import callers
-from .processes import PATIENCE, program
-from .ticketing import HttpCluster
+from .processes import program
+from .ticketing import Cluster
 
 # As in benches/callers. The locks are spread over one period of renewal, so a fault meets each phase.
 LOCKS = 8
@@ -51,7 +53,7 @@ def hold_over_http(ports: list[int], number: int, stop: threading.Event) -> bool
 class Holders:
     """Holds the locks for a `with` block."""
 
-    def __init__(self, cluster: HttpCluster) -> None:
+    def __init__(self, cluster: Cluster) -> None:
         self.cluster = cluster
         self.stop = threading.Event()
         self.threads = ThreadPoolExecutor(LOCKS)

@@ -3,8 +3,10 @@
 import re
 import subprocess
 
+from servers import TARGET
+
 from . import report
-from .processes import TARGET, program
+from .processes import program
 
 ROUNDS = 200
 OPERATIONS_PER_ROUND = 64

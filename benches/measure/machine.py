@@ -6,9 +6,11 @@ import re
 import subprocess
 from pathlib import Path
 
+from servers import ROOT, TARGET
+
 from . import probes, report
 from .others import ZOOKEEPER_JAR
-from .processes import ROOT, TARGET, program
+from .processes import program
 
 
 def output(*command: str | Path) -> str:

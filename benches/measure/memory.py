@@ -4,8 +4,10 @@ import contextlib
 import ssl
 import subprocess
 
+from servers import await_that
+
 from . import report
-from .processes import await_that
+from .processes import memory
 from .ticketing import HIGH_LIMITS, KEYS_MAX, Cluster, Session
 
 CONNECTIONS, WAITERS = 8190, 16_384
@@ -16,13 +18,13 @@ MIB = 2**20
 def fill(cluster, key_bytes, tls):
     leader = cluster.settle()
     follower = (leader + 1) % 3
-    column = {"an idle node, MiB": cluster.memory(leader, "VmRSS") / MIB}
+    column = {"an idle node, MiB": memory(cluster, leader, "VmRSS") / MIB}
 
     @contextlib.contextmanager
     def growth(what, count, node=leader):
-        before = cluster.memory(node, "RssAnon")
+        before = memory(cluster, node, "RssAnon")
         yield
-        column[f"{what}, bytes"] = (cluster.memory(node, "RssAnon") - before) / count
+        column[f"{what}, bytes"] = (memory(cluster, node, "RssAnon") - before) / count
 
     with growth("an idle connection", CONNECTIONS):
         sessions = [Session(cluster.ports[leader], key_bytes, tls).probe() for _ in range(CONNECTIONS)]
@@ -35,8 +37,8 @@ def fill(cluster, key_bytes, tls):
     # The peak comes with a snapshot.
     while not cluster.metric(leader, "snapshot_index"):
         cluster.bench("--seconds=1", *([f"--ca={cluster.folder}/cert"] if tls else []))
-    column["peak of the leader, with load and a snapshot, MiB"] = cluster.memory(leader, "VmHWM") / MIB
-    column["peak of a follower, which has only the locks, MiB"] = cluster.memory(follower, "VmHWM") / MIB
+    column["peak of the leader, with load and a snapshot, MiB"] = memory(cluster, leader, "VmHWM") / MIB
+    column["peak of a follower, which has only the locks, MiB"] = memory(cluster, follower, "VmHWM") / MIB
     return column
 
 

@@ -3,7 +3,7 @@
 import socket
 import urllib.request
 
-from .processes import Servers, free_ports
+from servers import Servers, free_ports
 
 ZOOKEEPER_JAR = "/usr/share/java/zookeeper.jar"
 

@@ -8,7 +8,7 @@ import subprocess
 import tempfile
 import time
 
-from .processes import TARGET
+from servers import TARGET
 
 REPEATS = 1000
 WRITE_BYTES = 512

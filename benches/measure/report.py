@@ -2,7 +2,7 @@
 
 import re
 
-from .processes import ROOT
+from servers import ROOT
 
 PAGES = ["README.md", "docs/reference/PERFORMANCE.md", "docs/operations/CAPACITY.md"]
 

@@ -2,12 +2,13 @@
 
 import base64
 import hashlib
-import re
 import socket
 import struct
-import urllib.request
 
-from .processes import PATIENCE, Servers, await_that, figures, free_ports, program
+import servers
+from servers import PATIENCE, await_that
+
+from .processes import cpu_seconds, figures, program
 
 # With these, 8,192 connections and 16,384 waiters get in.
 HIGH_LIMITS = ["--max-connections=8192", "--max-waiters=16384", "--max-total-waiters=65536"]
@@ -22,64 +23,29 @@ WINDOW = 200
 FIXED_BYTES = {b"A": 16, b"T": 8, b"B": 8, b"R": 8, b"N": 8}
 
 
-class Single(Servers):
-    """One server without a log."""
+class Single(servers.Single):
+    """One server without a log, as it is shipped."""
 
     clients = ["ticketing"]
 
-    def __init__(self, *flags, count=1):
-        super().__init__(count)
-        self.flags, self.admin_ports = flags, free_ports(count)
+    def binary(self):
+        return program("ticketing")
 
-    def command(self, index):
-        ports = [f"--port={self.ports[index]}", f"--admin-bind=127.0.0.1:{self.admin_ports[index]}"]
-        return [program("ticketing"), "serve", *ports, *self.flags]
 
-    def leads(self, index):
-        return self.metric(index, "active")
-
-    def metric(self, index, name):
-        with urllib.request.urlopen(f"http://127.0.0.1:{self.admin_ports[index]}/metrics", timeout=PATIENCE) as page:
-            found = re.search(f"^ticketing_{name} (.*)", page.read().decode(), re.MULTILINE)
-            return float(found[1]) if found else 0
-
-    def await_all(self, name, value):
-        await_that(f"{name} is {value}", lambda: all(self.metric(index, name) == value for index in self.processes))
+class Cluster(servers.Cluster, Single):
+    """Nodes as they are shipped."""
 
     def bench(self, *flags):
         """Returns the figures of `ticketing bench`, and as "cpu" the servers' microseconds for an operation."""
-        address, before = self.address(), self.cpu_seconds()
+        address, before = self.address(), cpu_seconds(self)
         result = figures(program("ticketing"), "bench", "--json", f"--addrs={address}", *flags)
-        return {**result, "cpu": 1e6 * (self.cpu_seconds() - before) / result["operations"]}
-
-
-class Cluster(Single):
-    """Nodes with default settings but for the flags. They dial each other at `peer_host`."""
-
-    def __init__(self, *flags, count=3, peer_host="127.0.0.1"):
-        super().__init__(*flags, count=count)
-        self.peers = ",".join(f"127.0.0.1:{port}={peer_host}:{peer}" for port, peer in zip(self.ports, self.peer_ports))
-
-    def command(self, index):
-        own = [f"--cluster-self=127.0.0.1:{self.ports[index]}", f"--data-dir={index}"]
-        return [*super().command(index), f"--cluster-peers={self.peers}", *own]
+        return {**result, "cpu": 1e6 * (cpu_seconds(self) - before) / result["operations"]}
 
     def settle(self):
         """Waits until all nodes are ready and have written their spare segments. Returns the leader."""
         self.await_all("ready", 1)
         self.await_all("log_reserve_missing_bytes", 0)
         return self.leader()
-
-
-class HttpCluster(Cluster):
-    """Three nodes that serve the HTTP API too."""
-
-    def __init__(self) -> None:
-        super().__init__()
-        self.http_ports = free_ports(3)
-
-    def command(self, index: int) -> list[str]:
-        return [*super().command(index), f"--http-bind=127.0.0.1:{self.http_ports[index]}"]
 
 
 class Session:

@@ -1,24 +1,19 @@
-"""Reads code from the documents, and starts what it runs against.
+"""Reads code from the documents, and starts what it runs against."""
 
-The server is target/debug/ticketing, or what SERVER_BINARY names.
-"""
-
-import contextlib
 import os
 import re
 import shutil
-import socket
 import subprocess
+import sys
 import tempfile
-import time
 import unittest
 from pathlib import Path
 
-ROOT = Path(__file__).resolve().parents[2]
-BINARY = Path(os.environ.get("SERVER_BINARY", ROOT / "target/debug/ticketing")).resolve()
+sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "kit"))
+from servers import BINARY, PATIENCE, ROOT, Cluster, Single, await_that, free_port, listens, running
 
-# Seconds for everything that has to happen: the machine may be busy.
-PATIENCE = 180
+# The tests import these from here, because only this module knows where they are.
+__all__ = ["BINARY", "PATIENCE", "ROOT", "Cluster", "await_that", "free_port", "listens", "running"]
 
 
 def block(page, heading, index: int = 0):
@@ -33,16 +28,6 @@ def require(what: str, found: object) -> None:
         raise (AssertionError if os.environ.get("CI") else unittest.SkipTest)(f"{what} is not installed")
 
 
-def await_that(what, condition):
-    """Waits until the condition returns something, and returns that."""
-    until = time.monotonic() + PATIENCE
-    while not (result := condition()):
-        if time.monotonic() > until:
-            raise AssertionError(f"this did not happen within {PATIENCE} s: {what}")
-        time.sleep(0.1)
-    return result
-
-
 def run(*command, **options):
     return subprocess.run(command, capture_output=True, text=True, timeout=PATIENCE, **options)
 
@@ -54,38 +39,15 @@ def said(*command, **options):
     return ended.stdout.strip()
 
 
-@contextlib.contextmanager
-def running(*command, **options):
-    """Runs a process until the block ends. Its output is dropped unless the options say otherwise."""
-    options = {"stdout": subprocess.DEVNULL, "stderr": subprocess.DEVNULL, **options}
-    with subprocess.Popen(command, text=True, **options) as process:
-        try:
-            yield process
-        finally:
-            process.terminate()
-
-
-def free_port():
-    with socket.create_server(("127.0.0.1", 0)) as listener:
-        return listener.getsockname()[1]
-
-
-def listens(port):
-    with socket.socket() as probe:
-        return probe.connect_ex(("127.0.0.1", port)) == 0
-
-
 class ServerTest(unittest.TestCase):
     """A test with a single server and a folder of its own."""
 
     def setUp(self):
         self.folder = Path(self.enterContext(tempfile.TemporaryDirectory()))
-        port = free_port()
-        self.enterContext(running(BINARY, "serve", f"--port={port}", "--admin-bind=off", env={}))
-        await_that("the server listens", lambda: listens(port))
+        server = self.enterContext(Single())
         self.environment = {
             "PATH": f"{self.folder}:{BINARY.parent}:/usr/bin:/bin",
-            "TICKETING_ADDRS": f"127.0.0.1:{port}",
+            "TICKETING_ADDRS": server.addresses[0],
         }
 
     def start_postgresql(self) -> list[str]:

@@ -8,15 +8,13 @@ import json
 import os
 import re
 import shutil
-import signal
 import socket
 import sys
-import tempfile
 import unittest
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "documents"))
-from harness import BINARY, PATIENCE, await_that, block, free_port, listens, running
+from harness import PATIENCE, Cluster, await_that, block, free_port, listens, running
 
 UNPACKED = Path(os.environ.get("PROXIES", "/")).resolve()
 LIBRARIES = [*UNPACKED.glob("usr/lib/*-linux-gnu"), UNPACKED / "usr/lib"]
@@ -57,48 +55,19 @@ def call(port, path, body=None):
     return receive(send(port, path, body))
 
 
-def unused_ports():
-    """Returns a client port whose peer, admin and HTTP ports are unused too, below those that the kernel hands out."""
-    while True:
-        port = 10_000 + free_port() % 10_000
-        if not any(listens(port + offset) for offset in (0, 1000, 2000, 3000)):
-            return port
-
-
 class Proxies(unittest.TestCase):
     def setUp(self):
-        self.folder = Path(self.enterContext(tempfile.TemporaryDirectory()))
-        self.ports = set()
-        while len({port % 1000 for port in self.ports}) < 3:
-            self.ports = {unused_ports() for _ in range(3)}
-        self.nodes = {port: self.start_node(port) for port in self.ports}
+        self.cluster = self.enterContext(Cluster(http=True))
+        self.folder, self.ports = self.cluster.folder, self.cluster.http_ports
         self.await_ready()
 
-    def start_node(self, port):
-        flags = {
-            "port": port,
-            "cluster-self": f"127.0.0.1:{port}",
-            "cluster-peers": ",".join(f"127.0.0.1:{peer}" for peer in sorted(self.ports)),
-            "data-dir": self.folder / str(port),
-            "http-bind": f"127.0.0.1:{port + 3000}",
-            "admin-bind": f"127.0.0.1:{port + 2000}",
-        }
-        flags["data-dir"].mkdir()
-        arguments = [f"--{name}={value}" for name, value in flags.items()]
-        process = self.enterContext(running(BINARY, "serve", "--bind=127.0.0.1", *arguments, env={}))
-        self.addCleanup(process.kill)
-        return process
-
     def await_ready(self):
-        def is_ready(port):
-            return listens(port + 3000) and call(port + 3000, "/readyz")[0] == 200
-
-        await_that("all nodes are ready", lambda: all(map(is_ready, self.ports)))
+        await_that("all nodes are ready", lambda: all(call(port, "/readyz")[0] == 200 for port in self.ports))
 
     def start_proxy(self, name, text):
         self.proxy = free_port()
         for number, port in enumerate(self.ports, 1):
-            text = text.replace(f"10.0.0.{number}:8225", f"127.0.0.1:{port + 3000}")
+            text = text.replace(f"10.0.0.{number}:8225", f"127.0.0.1:{port}")
         text, count = re.subn(r"(listen |bind ):?8225", rf"\g<1>127.0.0.1:{self.proxy}", text)
         self.assertEqual((count, "10.0.0." in text), (1, False))
         file = self.folder / f"{name}.conf"
@@ -116,11 +85,8 @@ class Proxies(unittest.TestCase):
         await_that(f"{name} listens", lambda: process.poll() is not None or listens(self.proxy))
         self.assertIsNone(process.poll(), f"{name} refuses its configuration")
 
-    def metric(self, port, name):
-        return float(re.search(rf"^{name} (\S+)$", call(port + 2000, "/metrics")[1], re.MULTILINE)[1])
-
     def waiters(self):
-        return sum(self.metric(port, "ticketing_waiters") for port in self.ports)
+        return sum(self.cluster.metric(node, "waiters") for node in self.cluster.indexes)
 
     def hold(self, key):
         def attempt():
@@ -154,14 +120,15 @@ class Proxies(unittest.TestCase):
         await_that("the caller has left the queue", lambda: self.waiters() == 0)
 
         # Only the next node can answer for one that is frozen or dead. A proxy takes the nodes in turn.
-        for fault in (signal.SIGSTOP, signal.SIGKILL):
+        for fault in (self.cluster.pause, self.cluster.kill):
             self.await_ready()
             for _ in self.ports:
                 await_that("the proxy serves", lambda: call(self.proxy, "/v1/renew", handle)[0] == 200)
-            port = max(self.ports, key=lambda port: "this node leads" in call(port + 2000, "/readyz?verbose")[1])
-            self.nodes[port].send_signal(fault)
+            leader = self.cluster.leader()
+            fault(leader)
             self.assertEqual([call(self.proxy, "/v1/renew", handle)[0] for _ in range(4)], [200] * 4, fault)
-            self.nodes[port].send_signal(signal.SIGCONT)
+            if leader in self.cluster.paused:
+                self.cluster.resume(leader)
         for _ in self.ports:
             status, body = call(self.proxy, "/v1/acquire", {"key": "left"})
             self.assertEqual(status, 409, body)
@@ -171,18 +138,21 @@ class Proxies(unittest.TestCase):
         """A release by name that a frozen node reads late must not end the name's next grant."""
         self.start_proxy(name, block("reference/HTTP.md", "Proxies", index))
         named = {"key": "staging", "holder": "run"}
-        frozen, healthy, _ = sorted(self.ports, key=lambda port: self.metric(port, "ticketing_active"))
+        leader = self.cluster.leader()
+        frozen = (leader + 1) % 3
         await_that("the proxy serves", lambda: call(self.proxy, "/v1/release", named)[0] == 410)
-        self.nodes[frozen].send_signal(signal.SIGSTOP)
+        # A follower that has no tunnel to the leader yet sees the close before it can relay the request.
+        await_that("the follower relays", lambda: call(self.ports[frozen], "/v1/release", named)[0] == 410)
+        self.cluster.pause(frozen)
         # A proxy takes the nodes in turn, so one of these goes to the frozen node, and no further.
         releases = [send(self.proxy, "/v1/release", named) for _ in self.ports]
         self.assertIn(504, [receive(release)[0] for release in releases])
-        status, grant = call(healthy + 3000, "/v1/acquire", {**named, "lease": "forever", "wait": 30})
+        status, grant = call(self.ports[leader], "/v1/acquire", {**named, "lease": "forever", "wait": 30})
         self.assertEqual(status, 200, grant)
-        self.nodes[frozen].send_signal(signal.SIGCONT)
+        self.cluster.resume(frozen)
         self.await_ready()
         for _ in range(4):
-            self.assertEqual(call(frozen + 3000, "/v1/renew", named), (200, grant))
+            self.assertEqual(call(self.ports[frozen], "/v1/renew", named), (200, grant))
 
     def test_nginx_recipe_sends_a_release_once(self):
         self.check_late_release("nginx", 0)
