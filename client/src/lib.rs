@@ -96,6 +96,7 @@
 
 mod clock;
 mod error;
+mod input;
 mod logging;
 
 mod legacy;

@@ -45,11 +45,11 @@ pub struct Client(pub(crate) DispatcherHandle);
 #[derive(Clone, Debug)]
 #[must_use]
 pub struct ClientBuilder {
-    addresses: Vec<String>,
+    pub(super) addresses: Vec<String>,
     pub(super) auth_token: CredentialSetting<Vec<u8>>,
     #[cfg(feature = "tls")]
     pub(super) tls: CredentialSetting<Tls>,
-    follow_leader: Option<bool>,
+    pub(super) follow_leader: Option<bool>,
     pub(crate) legacy: LegacySettings,
     acquires_max: usize,
 }
@@ -108,9 +108,10 @@ impl ClientBuilder {
         self
     }
 
-    /// Takes the auth token from the first line of this file. It is read by [`build`](Self::build),
-    /// and again whenever a server refuses the token, so a rotation costs no lock. A file that is
-    /// unreadable or empty then leaves the old token in use.
+    /// Takes the first auth token in this file, as the command line does: blank lines, comments,
+    /// and whitespace or quotes around the token are ignored. The file is read by
+    /// [`build`](Self::build), and again whenever a server refuses the token, so a rotation costs
+    /// no lock. A file that is unreadable or has no token then leaves the old token in use.
     ///
     /// # Examples
     ///

@@ -2,14 +2,15 @@
 
 use std::ffi::OsString;
 
-use crate::connection::credentials::{file_source, read_token, trim};
-use crate::{Client, ClientBuilder, Error};
+use crate::connection::credentials::{file_source, read_token};
+use crate::{Client, ClientBuilder, Error, input};
 
 /// Where `ticketing dev` listens.
 const DEV_ADDRESSES: &str = "127.0.0.1:5225,127.0.0.1:5226,127.0.0.1:5227";
 
 impl ClientBuilder {
     /// Returns settings from the same variables as the command line. An empty one counts as unset.
+    /// Whitespace and one pair of quotes around a value are ignored.
     ///
     /// | variable | meaning |
     /// |---|---|
@@ -39,16 +40,19 @@ impl ClientBuilder {
 fn from_variables(lookup: impl Fn(&str) -> Option<OsString>) -> Result<ClientBuilder, Error> {
     let variable = |name: &str| match lookup(name).map(OsString::into_string) {
         None => Ok(None),
-        Some(Ok(value)) => Ok(Some(trim(&value).to_owned()).filter(|value| !value.is_empty())),
+        Some(Ok(value)) => {
+            Ok(Some(input::clean(&value).to_owned()).filter(|value| !value.is_empty()))
+        }
         Some(Err(_)) => Err(invalid(name, "it is not UTF-8")),
     };
     let list = variable("TICKETING_ADDRS")?;
     let list = list.as_deref().unwrap_or(DEV_ADDRESSES);
-    let addresses = list.split(|c: char| c == ',' || c == ';' || c.is_whitespace());
-    let mut builder = Client::builder().addresses(addresses.filter(|entry| !entry.is_empty()));
+    let mut builder = Client::builder().addresses(input::list(list));
 
     let (direct, file) = ("TICKETING_AUTH_TOKEN", "TICKETING_AUTH_TOKEN_FILE");
-    match (variable(direct)?, variable(file)?) {
+    // Unlike the other values, a token need not be text.
+    let token = lookup(direct).map(|value| input::clean_token(value.as_encoded_bytes()).to_vec());
+    match (token.filter(|token| !token.is_empty()), variable(file)?) {
         (Some(_), Some(_)) => return Err(invalid(file, format!("{direct} is set, too"))),
         (Some(token), None) => builder = builder.token(token),
         (None, Some(path)) => {
@@ -88,6 +92,9 @@ fn invalid(name: &str, fault: impl std::fmt::Display) -> Error {
 
 #[cfg(test)]
 mod tests {
+    use std::ffi::OsStr;
+    use std::path::Path;
+
     use super::*;
 
     fn settings(variables: &[(&str, &str)]) -> Result<String, String> {
@@ -112,7 +119,87 @@ mod tests {
         ]);
         let read = read.unwrap();
         assert!(read.contains(r#"["a:1", "b:2"]"#) && read.contains("follow_leader: Some(true)"));
-        assert_eq!(trim("\u{feff}secret \r\n"), "secret");
+    }
+
+    fn percent_decoded(text: &str) -> Vec<u8> {
+        let mut parts = text.split('%');
+        let mut bytes = Vec::from(parts.next().unwrap());
+        for part in parts {
+            bytes.push(u8::from_str_radix(&part[..2], 16).unwrap());
+            bytes.extend(&part.as_bytes()[2..]);
+        }
+        bytes
+    }
+
+    fn with_variable(name: &str, value: impl AsRef<OsStr>) -> Option<ClientBuilder> {
+        from_variables(|asked| (asked == name).then(|| value.as_ref().into())).ok()
+    }
+
+    /// Returns the token of a file, which its first read and a later one must agree on.
+    fn token_of_file(contents: &[u8]) -> Option<Vec<u8>> {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let setting = || Some(with_variable("TICKETING_AUTH_TOKEN_FILE", file.path())?.auth_token);
+        std::fs::write(&file, "old").unwrap();
+        let reread = setting().unwrap().source.unwrap();
+        std::fs::write(&file, contents).unwrap();
+        let token = setting().and_then(|setting| setting.value);
+        assert_eq!(reread(), token);
+        token
+    }
+
+    /// Returns what the client makes of a shared example, or `None` for an error.
+    fn read_example(kind: &str, input: &[u8]) -> Option<Vec<u8>> {
+        let with = |name| with_variable(name, String::from_utf8(input.to_vec()).unwrap());
+        Some(match kind {
+            "token-file" => token_of_file(input)?,
+            "token" => with("TICKETING_AUTH_TOKEN")?.auth_token.value?,
+            "addresses" => with("TICKETING_ADDRS")?.addresses.join(",").into(),
+            "switch" => with("TICKETING_FOLLOW")?.follow_leader?.to_string().into(),
+            _ => panic!("unknown kind {kind:?}"),
+        })
+    }
+
+    #[test]
+    fn the_examples_that_all_clients_share_are_read_alike() {
+        let folder = Path::new(env!("CARGO_MANIFEST_DIR"));
+        // Only the published package has this file, and it lacks the examples.
+        if folder.join("Cargo.toml.orig").exists() {
+            return;
+        }
+        let examples = std::fs::read_to_string(folder.join("../clients/input-examples.txt"));
+        let examples = examples.unwrap();
+        let lines: Vec<_> = examples
+            .lines()
+            .filter(|line| !line.starts_with('#'))
+            .collect();
+        assert!(!lines.is_empty());
+        let is_misread = |line: &&str| {
+            let fields: Vec<_> = line.split(' ').collect();
+            let expected = (fields[2] != "-").then(|| percent_decoded(fields[2]));
+            read_example(fields[0], &percent_decoded(fields[1])) != expected
+        };
+        let misread: Vec<_> = lines.into_iter().filter(is_misread).collect();
+        assert!(misread.is_empty(), "{misread:#?}");
+    }
+
+    #[test]
+    fn token_files_that_released_clients_accept_still_work() {
+        for (contents, token) in [
+            ("#Secret\n", "#Secret"),
+            ("#Old\n#New\n", "#Old"),
+            ("secret\n\u{1b}[0m\n", "secret"),
+        ] {
+            assert_eq!(token_of_file(contents.as_bytes()), Some(token.into()));
+        }
+    }
+
+    #[cfg(unix)]
+    #[test]
+    fn a_token_that_is_not_text_is_taken_byte_for_byte() {
+        use std::os::unix::ffi::OsStrExt as _;
+
+        let builder = with_variable("TICKETING_AUTH_TOKEN", OsStr::from_bytes(b"\xff "));
+        assert_eq!(builder.unwrap().auth_token.value.unwrap(), b"\xff ");
     }
 
     #[test]

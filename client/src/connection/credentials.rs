@@ -8,6 +8,8 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use crate::input;
+
 /// Returns the current value of a credential, or `None` to keep the old one.
 pub(crate) type Source<T> = Arc<dyn Fn() -> Option<T> + Send + Sync>;
 
@@ -97,17 +99,8 @@ impl<T: Clone> Credential<T> {
     }
 }
 
-/// Reads the auth token from the first line of a file that is not blank.
+/// Reads the first auth token in a file.
 pub(crate) fn read_token(path: &Path) -> Result<Vec<u8>, String> {
-    let text = std::fs::read_to_string(path).map_err(|error| format!("{path:?}: {error}"))?;
-    let line = text.lines().map(trim).find(|line| !line.is_empty());
-    line.map(Vec::from)
-        .ok_or_else(|| format!("{path:?} is empty"))
-}
-
-/// Removes what editors and env files leave around a value: blanks, a BOM and a pair of quotes.
-pub(crate) fn trim(value: &str) -> &str {
-    let value = value.trim_matches(|c: char| c.is_whitespace() || c == '\u{feff}');
-    let unquote = |quote| value.strip_prefix(quote)?.strip_suffix(quote);
-    unquote('"').or_else(|| unquote('\'')).unwrap_or(value)
+    let contents = std::fs::read(path).map_err(|error| format!("{path:?}: {error}"))?;
+    input::first_token(&contents).map_err(|fault| format!("{path:?}: {fault}"))
 }

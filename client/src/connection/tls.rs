@@ -13,7 +13,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-use crate::Error;
+use crate::{Error, input};
 
 /// The settings of TLS. Each server must prove itself by a certificate of an authority in them.
 #[derive(Clone)]
@@ -46,7 +46,7 @@ impl Tls {
         Self::from_roots(roots, "on this system")
     }
 
-    /// Trusts the certificate authorities in this PEM text.
+    /// Trusts the certificate authorities in this PEM text, which may be UTF-8 or UTF-16.
     ///
     /// # Errors
     ///
@@ -149,9 +149,10 @@ impl fmt::Debug for Tls {
 /// The parser skips a section whose marker does not start its line, which is the case after a BOM,
 /// in indented text, and where two files were joined without a newline.
 fn markers_on_own_lines(pem: &[u8]) -> String {
-    let text = String::from_utf8_lossy(pem).replace("-----BEGIN ", "\n-----BEGIN ");
-    let blank = |c: char| c.is_whitespace() || c == '\u{feff}';
-    let lines: Vec<_> = text.lines().map(|line| line.trim_matches(blank)).collect();
+    // The text between the sections may be in any encoding.
+    let text = input::decode(pem).unwrap_or_else(|| String::from_utf8_lossy(pem).into());
+    let text = text.replace("-----BEGIN ", "\n-----BEGIN ");
+    let lines: Vec<_> = text.split(['\r', '\n']).map(input::trim).collect();
     lines.join("\n")
 }
 

@@ -135,6 +135,27 @@ async fn the_ca_file_is_reread_and_a_client_with_tls_follows_the_leader() {
 }
 
 #[test]
+fn a_ca_file_may_be_utf_16_and_have_any_line_endings() {
+    let (file, (_, pem)) = (tempfile::NamedTempFile::new().unwrap(), acceptor());
+    for (mark, line_end) in [("", "\r"), ("\u{feff}", "\r\n"), ("\u{feff}", "\r\r\n")] {
+        let text = format!("{mark}{}", pem.replace('\n', line_end));
+        let utf16 = |bytes: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(bytes).collect();
+        let latin1 = [b"f\xfcr", line_end.as_bytes(), text.as_bytes()].concat();
+        let utf8 = text.clone().into_bytes();
+        for bytes in [
+            utf8,
+            latin1,
+            utf16(u16::to_le_bytes),
+            utf16(u16::to_be_bytes),
+        ] {
+            std::fs::write(&file, &bytes).unwrap();
+            let read = Tls::from_pem_file(&file);
+            assert!(read.is_ok(), "{read:?}: {}", bytes.escape_ascii());
+        }
+    }
+}
+
+#[test]
 fn text_that_holds_no_authority_is_refused() {
     for text in [
         "",
