@@ -292,9 +292,12 @@ impl<Held> Acquire<Held> {
         self
     }
 
-    /// Renews as [`renew`](Self::renew) does, but the lock ends this long after it was acquired,
-    /// and is reported as lost a [`notice`](Self::notice) earlier. This bounds a holder that is
-    /// alive but stuck. With several keys it counts from the first grant.
+    /// Renews as [`renew`](Self::renew) does, but the lock ends this long after it was acquired.
+    /// This bounds a holder that is alive but stuck. With several keys it counts from the first
+    /// grant.
+    ///
+    /// The lock is reported as lost a [`notice`](Self::notice) before that end, but not until the
+    /// caller has had it for one work budget. The same applies to the identity's maximum hold.
     ///
     /// # Examples
     ///
@@ -315,6 +318,7 @@ impl<Held> Acquire<Held> {
     /// Sets how long before the end of its lease the ticket counts as [lost](Ticket::lost): the
     /// holder's time to stop. It must be shorter than the lease. With automatic renewal it is the
     /// budget unless set, but at most half of the lease or of the maximum hold. Otherwise it is 0.
+    /// At a [maximum hold](Self::max_hold), the first work budget takes precedence over it.
     ///
     /// # Examples
     ///
@@ -601,7 +605,7 @@ impl LockRequest {
     /// Sets the lost signal and the renewals of a ticket that the caller is about to get.
     fn hand_over(&self, ticket: &mut Ticket, checked: &CheckedAcquire) {
         if self.renew || self.loss_policy.is_some() {
-            ticket.set_loss_policy(self.loss_policy(checked));
+            ticket.set_loss_policy(self.loss_policy(checked), self.budget);
         }
         match self.renew {
             true => self.keep_renewed(ticket, checked),

@@ -79,8 +79,8 @@ impl Ticket {
         self.held.limit_hold(max_hold);
     }
 
-    pub(crate) fn set_loss_policy(&self, policy: LossPolicy) {
-        self.held.set_policy(policy);
+    pub(crate) fn set_loss_policy(&self, policy: LossPolicy, budget: Duration) {
+        self.held.set_policy(policy, budget);
     }
 
     /// Stops using the lease. Returns whether it was lost before.

@@ -6,6 +6,7 @@
 //!
 //! Handles: a holder that learns of the loss when the next one has already begun. The lease counts
 //! as lost a [notice](LossPolicy::Notice) before its deadline, which is the holder's time to stop.
+//! A maximum hold is no failure, so its signal also waits for the holder's first work budget.
 
 use std::fmt;
 use std::pin::pin;
@@ -84,6 +85,8 @@ struct LeaseState {
     /// The caller's maximum hold.
     hold: Option<LeaseValidity>,
     policy: LossPolicy,
+    /// One work budget, counted from when the caller got the ticket.
+    budget: Option<LeaseValidity>,
     /// True if the server will not extend the lease any further.
     is_capped: bool,
     renewals: u64,
@@ -105,9 +108,27 @@ impl LeaseState {
     /// Returns the time until the lease counts as lost, unless it is renewed.
     fn until_loss(&self) -> Duration {
         match self.policy {
-            LossPolicy::Notice(notice) => self.remaining().saturating_sub(notice),
+            LossPolicy::Notice(notice) => {
+                let remaining = self.remaining();
+                // At a maximum hold nothing has failed, so work within its budget may finish.
+                let budget = self.budget.filter(|_| self.is_final());
+                let budget_left = budget.map_or(Duration::ZERO, |budget| budget.remaining());
+                remaining
+                    .saturating_sub(notice)
+                    .max(budget_left.min(remaining))
+            }
             LossPolicy::UntilRefused if self.loss.is_some() || self.is_final() => self.remaining(),
             LossPolicy::UntilRefused => self.hold.map_or(LONG_TIME, |hold| hold.remaining()),
+        }
+    }
+
+    /// Returns a time span of this `length` that begins now.
+    fn starting_now(&self, length: Duration) -> LeaseValidity {
+        let clock = self.validity.clock;
+        LeaseValidity {
+            since: clock.now(),
+            length,
+            clock,
         }
     }
 
@@ -125,6 +146,7 @@ impl HeldLease {
                 validity: grant.validity,
                 hold: None,
                 policy: LossPolicy::Notice(Duration::ZERO),
+                budget: None,
                 holding: Some(dispatcher.holdings.add(&grant.key, limit)),
                 is_capped: false,
                 renewals: 0,
@@ -160,8 +182,12 @@ impl HeldLease {
         self.state().policy.notice()
     }
 
-    pub(crate) fn set_policy(&self, policy: LossPolicy) {
-        self.change(|state| state.policy = policy);
+    /// Sets the policy of a holder whose work `budget` begins now.
+    pub(crate) fn set_policy(&self, policy: LossPolicy, budget: Duration) {
+        self.change(|state| {
+            state.policy = policy;
+            state.budget = Some(state.starting_now(budget));
+        });
     }
 
     /// Notes that the ticket is released, dropped or detached. Returns whether it was lost before.
@@ -176,14 +202,7 @@ impl HeldLease {
 
     /// Ends the lease after `length` from now at the latest.
     pub(crate) fn limit_hold(&self, length: Duration) {
-        self.change(|state| {
-            let clock = state.validity.clock;
-            state.hold = Some(LeaseValidity {
-                since: clock.now(),
-                length,
-                clock,
-            });
-        });
+        self.change(|state| state.hold = Some(state.starting_now(length)));
     }
 
     /// Returns the lease to ask for: `full`, or less if the maximum hold ends before that.

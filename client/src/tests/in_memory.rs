@@ -41,6 +41,15 @@ async fn leases_expire_unless_renewed_and_a_long_wait_keeps_its_place() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn work_within_its_budget_finishes_under_a_maximum_hold() {
+    let client = Server::new().client().unwrap();
+    let one = client.lock("k", ms(6000)).max_hold(ms(8000));
+    one.run(async |_| sleep(ms(5999)).await).await.unwrap();
+    let all = client.lock_all(["a", "b"], ms(6000)).max_hold(ms(8000));
+    all.run(async |_| sleep(ms(5999)).await).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
 async fn readers_share_a_key_but_do_not_pass_a_writer() {
     let client = Server::new().client().unwrap();
     let reader = || client.try_lock("k", ms(0)).shared();

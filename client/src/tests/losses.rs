@@ -9,10 +9,9 @@ use crate::{Loss, ReleaseOutcome};
 #[tokio::test(start_paused = true)]
 async fn the_lost_signal_comes_one_budget_early_but_at_most_half_a_lease() {
     type Set = fn(Acquire) -> Acquire;
-    let cases: [(u64, Set, u64); 6] = [
+    let cases: [(u64, Set, u64); 5] = [
         (3000, Acquire::renew, 27_000),
         (29_000, Acquire::renew, 15_000),
-        (10_000, |request| request.max_hold(ms(10_000)), 5000),
         (3000, |request| request.renew().notice(ms(0)), 30_000),
         (3000, |request| request.notice(ms(1000)), 29_000),
         (3000, |request| request, 30_000),
@@ -27,6 +26,82 @@ async fn the_lost_signal_comes_one_budget_early_but_at_most_half_a_lease() {
         ticket.lost().await;
         assert_eq!((started.elapsed(), ticket.is_lost()), (ms(lost_ms), true));
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_maximum_hold_signals_after_one_budget_at_the_earliest() {
+    type Set = fn(Acquire) -> Acquire;
+    let cases: [(u64, Set, u64, Loss); 6] = [
+        (6000, |request| request, 6000, Loss::MaxHold),
+        (8000, |request| request, 8000, Loss::MaxHold),
+        (1000, |request| request, 7000, Loss::MaxHold),
+        (
+            5000,
+            |request| request.notice(ms(7000)),
+            5000,
+            Loss::MaxHold,
+        ),
+        (6000, Acquire::renew_until_refused, 8000, Loss::MaxHold),
+        // No renewal is answered, so the lease ends before the hold, and keeps its margin.
+        (6000, |request| request.lease(ms(7000)), 3500, Loss::Expired),
+    ];
+    for (budget_ms, set, lost_ms, loss) in cases {
+        let (_server, client, mut peer) = connected2().await;
+        let limited = move |request: Acquire| set(request.max_hold(ms(8000)));
+        let (started, call) = (Instant::now(), ask_with(&client, "k", budget_ms, limited));
+        let attempt = peer.attempt().await;
+        peer.grant_attempt(7, &attempt).await;
+        let ticket = outcome(call).await.unwrap();
+        assert_eq!(
+            (ticket.lost().await, started.elapsed()),
+            (loss, ms(lost_ms))
+        );
+    }
+}
+
+/// Grants a lease of 8 s, and answers its renewal as if that were the identity's maximum hold.
+async fn grant_for_8_s_only(peer: &mut Peer) {
+    let attempt = peer.attempt().await;
+    peer.grant_attempt(7, &attempt).await;
+    let (until, renew) = (Instant::now() + ms(8000), peer.renewal().await);
+    let left = until - Instant::now();
+    peer.renewed_for(&renew, left.as_millis() as u32).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_identitys_maximum_hold_leaves_one_budget_to_a_holder_and_to_a_leader() {
+    for is_election in [false, true] {
+        let (_server, client, mut peer) = connected2().await;
+        let (started, lease, budget) = (Instant::now(), ms(8000), ms(6000));
+        let lost = async {
+            if is_election {
+                let leadership = client.elect("k", "", lease, budget).await.unwrap();
+                leadership.lost().await;
+                leadership.loss()
+            } else {
+                let ticket = client.lock("k", budget).lease(lease).renew().await.unwrap();
+                Some(ticket.lost().await)
+            }
+        };
+        let (loss, ()) = tokio::join!(lost, grant_for_8_s_only(&mut peer));
+        assert_eq!((loss, started.elapsed()), (Some(Loss::MaxHold), budget));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_budget_of_several_keys_counts_from_the_last_grant() {
+    let (_server, client, mut peer) = connected2().await;
+    let started = Instant::now();
+    let request = client.lock_all(["a", "b"], ms(6000)).max_hold(ms(8000));
+    let (tickets, ()) = tokio::join!(request, async {
+        for (token, waited_ms) in [(7, 0), (8, 900)] {
+            let attempt = peer.attempt().await;
+            sleep(ms(waited_ms)).await;
+            peer.grant_attempt(token, &attempt).await;
+        }
+    });
+    assert_eq!(tickets.unwrap().lost().await, Loss::MaxHold);
+    assert_eq!(started.elapsed(), ms(6900));
 }
 
 #[tokio::test(start_paused = true)]
