@@ -9,6 +9,8 @@
 //! value. They name a line but never quote it: the file may hold secrets.
 
 pub mod duration;
+#[cfg(test)]
+mod examples;
 pub mod key;
 pub mod pem;
 pub mod secrets;

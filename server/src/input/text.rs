@@ -47,7 +47,8 @@ fn decode_utf16(bytes: &[u8]) -> Option<String> {
         let units: Vec<u16> = pairs.iter().copied().map(unit).collect();
         let has_mark = u32::from(*units.first()?) == u32::from(BYTE_ORDER_MARK);
         let is_ascii = units.iter().all(|unit| (1..0x80).contains(unit));
-        (has_mark || is_ascii).then(|| String::from_utf16(&units).ok())?
+        // UTF-32 begins with the same mark, and has zero units.
+        (has_mark && !units.contains(&0) || is_ascii).then(|| String::from_utf16(&units).ok())?
     })
 }
 
