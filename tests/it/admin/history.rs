@@ -132,7 +132,7 @@ fn ended_grants_are_logged_whatever_the_log_level() {
     cluster.nodes[0].set_variable("RUST_LOG", "error");
     cluster.start_all();
     for key in ["other", "job/1"] {
-        let token = cluster.ask(&acquire(key, 0, 250, 1)).token();
+        let token = cluster.hold(key);
         cluster.ask(&release(key, token));
     }
     cluster.nodes[0].logs(&["a grant ended", "job/1"]);

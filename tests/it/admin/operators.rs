@@ -73,7 +73,7 @@ fn decided(cluster: &Cluster, nodes: &[usize], ask: &[u8]) -> Frame {
 #[test]
 fn a_lead_that_its_heir_does_not_take_is_taken_up_again_and_no_lock_is_lost() {
     let mut cluster = start();
-    let held = cluster.ask(&acquire("held", 0, 250, 1)).token();
+    let held = cluster.hold("held");
     // Both followers are stopped, so the chosen one is, and was heard from a moment ago.
     eventually("a transfer to a stopped node", SETTLE, || {
         let leader = cluster.settle();
@@ -104,7 +104,7 @@ fn a_lead_that_its_heir_does_not_take_is_taken_up_again_and_no_lock_is_lost() {
 #[test]
 fn a_lead_is_not_given_up_when_nobody_is_there_to_take_it() {
     let mut cluster = start();
-    let held = cluster.ask(&acquire("held", 0, 250, 1)).token();
+    let held = cluster.hold("held");
     let leader = cluster.settle();
     let others = cluster.others(leader);
     for &other in &others {
@@ -144,7 +144,7 @@ fn a_lead_is_not_given_up_when_nobody_is_there_to_take_it() {
 #[test]
 fn a_member_is_taken_out_and_another_one_gets_its_vote() {
     let mut cluster = start();
-    let held = cluster.ask(&acquire("held", 0, 250, 1)).token();
+    let held = cluster.hold("held");
     let leader = cluster.settle();
     let leaving = cluster.others(leader)[0];
     let id = node_id(&cluster.nodes[leaving]);

@@ -38,8 +38,8 @@ const ALL: [usize; 3] = [0, 1, 2];
 #[test]
 fn a_lock_is_inspected_and_released_without_its_token() {
     let mut cluster = start();
-    let token = cluster.ask(&acquire("job", 0, 250, 1)).token();
-    cluster.ask(&acquire("job/2", 0, 250, 1)).token();
+    let token = cluster.hold("job");
+    cluster.hold("job/2");
     let (code, shown, _) = operate(&cluster, &ALL, &["inspect", "job"]);
     let held = format!("\"job\" is held under token {token}: ");
     assert!(code == 0 && shown.starts_with(&held), "{shown}");
@@ -100,7 +100,7 @@ fn a_lock_is_inspected_and_released_without_its_token() {
 #[test]
 fn a_lock_that_was_freed_by_an_operator_goes_to_the_one_who_waits() {
     let mut cluster = start();
-    let token = cluster.ask(&acquire("job", 0, 250, 1)).token();
+    let token = cluster.hold("job");
     let waits = lock(
         &addresses_of(&cluster),
         &["--wait", "200", "job", "--", "echo", "mine"],

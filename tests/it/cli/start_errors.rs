@@ -7,7 +7,7 @@ use std::process::Output;
 use crate::harness::certificates::{Authority, TlsFiles};
 use crate::harness::ports::Ports;
 use crate::harness::process::{binary, output};
-use crate::harness::{Cluster, Frame, PATIENCE, SETTLE, acquire, gate, release};
+use crate::harness::{Cluster, Frame, PATIENCE, SETTLE, gate, release};
 
 /// The command line is wrong.
 const USAGE: i32 = 64;
@@ -381,7 +381,7 @@ fn a_data_directory_in_use_is_refused() {
 #[test]
 fn data_that_this_program_does_not_know_or_cannot_trust_is_refused_and_left_alone() {
     let mut cluster = Cluster::start(1);
-    let token = cluster.ask(&acquire("k", 0, 250, 1)).token();
+    let token = cluster.hold("k");
     cluster.nodes[0].kill();
     let data = cluster.nodes[0].data_dir().to_owned();
 

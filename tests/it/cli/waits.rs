@@ -5,14 +5,16 @@ use tempfile::TempDir;
 use super::{Running, addresses_of, client, code, lock};
 use crate::harness::http::get;
 use crate::harness::process::output;
-use crate::harness::{Cluster, Frame, SETTLE, Server, acquire, eventually, release};
+use crate::harness::{Cluster, Frame, SETTLE, Server, eventually, release};
 
-/// Waits until so many wait for `job` at the leader.
-fn queued(cluster: &Cluster, leader: usize, waiters: usize) {
+/// Waits until so many wait for `job` at the leader, and returns it. On a busy machine that need
+/// not be the node that led a moment ago.
+fn queued(cluster: &mut Cluster, waiters: usize) -> usize {
     eventually("the waiters", SETTLE, || {
+        let leader = cluster.leader();
         let list = get(&cluster.nodes[leader].admin, "/v1/locks?prefix=job").json();
-        (list["locks"][0]["waiters"] == waiters).then_some(())
-    });
+        (list["locks"][0]["waiters"] == waiters).then_some(leader)
+    })
 }
 
 #[test]
@@ -64,15 +66,14 @@ fn a_follower_is_enough_with_follow() {
 #[test]
 fn a_wait_goes_on_when_the_leader_is_killed_unless_told_otherwise() {
     let mut cluster = Cluster::start(3);
-    let leader = cluster.settle();
     let addresses = addresses_of(&cluster);
-    let token = cluster.ask(&acquire("job", 0, 250, 1)).token();
+    let token = cluster.hold("job");
     let waits = |flags: &[&str]| {
         let rest = [&["--wait", "100"], flags, &["job", "--", "echo", "mine"]].concat();
         Running::start(lock(&addresses, &rest))
     };
     let (mut once, mut again) = (waits(&["--once"]), waits(&[]));
-    queued(&cluster, leader, 2);
+    let leader = queued(&mut cluster, 2);
     cluster.nodes[leader].kill();
     assert_eq!(once.code(), code::NO_SERVER);
     let released = Frame::released(token, "job");
@@ -86,12 +87,11 @@ fn a_wait_goes_on_when_the_leader_is_killed_unless_told_otherwise() {
 #[test]
 fn a_wait_for_others_is_told_as_such_though_the_leader_changed_in_it() {
     let mut cluster = Cluster::start(3);
-    let leader = cluster.settle();
-    cluster.ask(&acquire("job", 0, 250, 1)).token();
+    cluster.hold("job");
     // Long enough for the next leader to be found on a busy machine.
     let rest = ["--wait", "15", "job", "--", "true"];
     let mut waiting = Running::start(lock(&addresses_of(&cluster), &rest));
-    queued(&cluster, leader, 1);
+    let leader = queued(&mut cluster, 1);
     assert!(cluster.nodes[leader].stop().success());
     assert_eq!(waiting.code(), code::NOT_ACQUIRED);
 }

@@ -4,7 +4,7 @@
 use std::fs;
 use std::time::Duration;
 
-use crate::harness::{Cluster, acquire};
+use crate::harness::Cluster;
 
 use super::wiped::copy;
 
@@ -23,7 +23,7 @@ fn a_snapshot_of_a_running_follower_is_refused_and_its_newest_data_is_taken() {
 
     // Without the other follower, the one that was copied acknowledges the grant.
     cluster.nodes[other].kill();
-    let first = cluster.ask(&acquire("held", 0, 250, 1)).token();
+    let first = cluster.hold("held");
     cluster.nodes[other].start();
     cluster.settle();
     cluster.nodes[copied].kill();
@@ -36,7 +36,7 @@ fn a_snapshot_of_a_running_follower_is_refused_and_its_newest_data_is_taken() {
     let status = cluster.nodes[copied].wait(FOUND_OUT);
     let log = cluster.nodes[copied].log();
     assert!(!status.success() && log.contains("is an old copy"), "{log}");
-    let next = cluster.ask(&acquire("after", 0, 250, 1)).token();
+    let next = cluster.hold("after");
     assert_eq!(next, first + 1);
 
     // As the line says, the newest directory is as good as before.
@@ -45,6 +45,6 @@ fn a_snapshot_of_a_running_follower_is_refused_and_its_newest_data_is_taken() {
     cluster.nodes[copied].start();
     cluster.settle();
     cluster.nodes[other].kill();
-    let last = cluster.ask(&acquire("last", 0, 250, 1)).token();
+    let last = cluster.hold("last");
     assert_eq!(last, next + 1);
 }

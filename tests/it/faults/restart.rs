@@ -71,7 +71,7 @@ fn the_cluster_secret_is_changed_one_node_after_another() {
     write("the old secret\n");
     let path = file.to_str().expect("a plain path");
     let mut cluster = Cluster::start_with(3, &["--cluster-secret-file", path]);
-    let held = cluster.ask(&acquire("held", 0, 250, 1)).token();
+    let held = cluster.hold("held");
     for lines in ["the new secret\nthe old secret\n", "the new secret\n"] {
         write(lines);
         for index in 0..3 {
@@ -125,7 +125,7 @@ fn a_node_that_restarts_at_once_comes_up() {
     let mut cluster = Cluster::start(3);
     let leader = cluster.settle();
     let follower = cluster.others(leader)[0];
-    let held = cluster.ask(&acquire("held", 0, 250, 1)).token();
+    let held = cluster.hold("held");
     // Its sessions keep their sides of the connections open over all of it.
     let _open: Vec<_> = (0..20).map(|_| cluster.session(follower)).collect();
     for round in 0..3 {
@@ -211,7 +211,7 @@ fn take_until_refused(
 #[test]
 fn a_single_node_cluster_serves_and_keeps_its_locks() {
     let mut cluster = Cluster::start(1);
-    let token = cluster.ask(&acquire("k", 0, 250, 1)).token();
+    let token = cluster.hold("k");
     for round in 0..3 {
         if round == 1 {
             assert_eq!(cluster.nodes[0].stop().code(), Some(0));

@@ -59,8 +59,8 @@ fn a_wiped_node_becomes_a_voter_again_while_the_cluster_serves_and_its_old_id_ne
     let leader = cluster.settle();
     let wiped = cluster.others(leader)[0];
     let third = cluster.others(leader)[1];
-    let held = cluster.ask(&acquire("held", 0, 250, 1)).token();
-    let lost = cluster.ask(&acquire("released", 0, 250, 1)).token();
+    let held = cluster.hold("held");
+    let lost = cluster.hold("released");
 
     cluster.nodes[wiped].kill();
     let kept = cluster.dir().join("kept");
@@ -71,7 +71,7 @@ fn a_wiped_node_becomes_a_voter_again_while_the_cluster_serves_and_its_old_id_ne
         cluster.ask(&release("released", lost)),
         Frame::released(lost, "released")
     );
-    let mut greatest = cluster.ask(&acquire("later", 0, 250, 1)).token();
+    let mut greatest = cluster.hold("later");
     cluster.nodes[wiped].spawn();
 
     // The cluster serves all the time while the newcomer waits for the old id's silence.

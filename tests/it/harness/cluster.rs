@@ -9,9 +9,10 @@ use rustix::process::Signal;
 use tempfile::TempDir;
 
 use super::gate::{self, Gate};
+use super::http::get;
 use super::ports::Ports;
 use super::process::{self, Process, binary, clean};
-use super::raw::{Frame, Raw, Received};
+use super::raw::{Frame, Raw, Received, acquire};
 use super::{PATIENCE, SETTLE, eventually};
 
 /// How long one node may take to say whom it follows, while all are being asked in turn.
@@ -394,15 +395,34 @@ impl Cluster {
 
     /// Likewise, within a time. A request whose answer was lost is sent again: it must bear that.
     pub(crate) fn ask_within(&mut self, request: &[u8], within: Duration) -> Frame {
-        let deadline = Instant::now() + within;
+        self.ask_and_count(request, within).0
+    }
+
+    /// Acquires a free key for the longest lease, and returns the token.
+    pub(crate) fn hold(&mut self, key: &str) -> u64 {
+        match self.ask_and_count(&acquire(key, 0, 250, 1), SETTLE) {
+            // A leader that lost its quorum for a moment has granted the first try in silence.
+            (Frame::WaitOver { .. }, 2..) => eventually("the grant is listed", SETTLE, || {
+                let leader = self.leader();
+                let path = format!("/v1/locks?prefix={key}");
+                get(&self.nodes[leader].admin, &path).json()["locks"][0]["token"].as_u64()
+            }),
+            (answer, _) => answer.token(),
+        }
+    }
+
+    /// Returns the answer to `request`, and how many times it was sent.
+    fn ask_and_count(&mut self, request: &[u8], within: Duration) -> (Frame, usize) {
+        let (deadline, mut sent) = (Instant::now() + within, 0);
         eventually("a node that answers", within, || {
             let leader = self.look_for_leader()?;
             let mut session = Raw::try_connect(&self.nodes[leader].address, b"").ok()?;
             session.try_send(request).ok()?;
+            sent += 1;
             let left = deadline.saturating_duration_since(Instant::now());
             match session.receive_reply(left) {
                 Received::Frame(Frame::Moved(_) | Frame::Error(_)) => None,
-                Received::Frame(frame) => Some(frame),
+                Received::Frame(frame) => Some((frame, sent)),
                 _ => None,
             }
         })

@@ -68,8 +68,7 @@ fn a_recovered_sticky_lock_is_renewed_and_released_but_not_acquired_during_the_q
         &cluster,
         &[&acquire[..], &[&cluster.nodes[0].address]].concat(),
     );
-    assert_eq!(refused.code, 75, "{}", refused.output);
-    assert!(refused.output.contains("recovered"), "{}", refused.output);
+    refused.assert_refused(75, "it is in quarantine");
     holder.release_as("freeze", "ops").expect("a leader");
     assert_eq!(holder.token_of("freeze", "ops"), None);
     await_not_ready(&cluster.nodes[0], "until the leases");
