@@ -6,15 +6,15 @@ help: ## list the tasks
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-18s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 dev: ## run a local three-node cluster
-	cargo run -- dev $(ARGS)
+	cargo ticketing dev $(ARGS)
 
 test: ## run the Rust tests; ARGS=NAME picks some
-	cargo test --workspace $(ARGS)
+	cargo test $(ARGS)
 
 fast: ## run the checks that start no server
 	.ci/run fast
 
-gate: ## run the whole gate; ARGS='PART...' picks parts
+gate: ## run the gate; ARGS=full runs the full one, ARGS='PART...' picks parts
 	.ci/run $(ARGS)
 
 lint: ## lint new Python, Go, TypeScript and shell files

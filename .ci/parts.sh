@@ -44,39 +44,46 @@ part_documentation() {
     run env RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps --locked
 }
 
-part_first_command() {
-    run cargo run --locked -- --version
-}
-
 part_build() {
-    # The tests under faults break system calls, and make a network of their own.
-    install strace strace
-    install ip iproute2
     install openssl openssl
     install python3 python3 || true
-    run cargo test --workspace --locked --no-run
+    run cargo --locked ticketing --version
+    run cargo test --locked --no-run
+    # A feature that only one of the README's two commands turns on would compile the server twice.
+    [ "$(server_library build --example ticketing)" = "$(server_library test --no-run)" ] ||
+        { echo "\`cargo ticketing\` and \`cargo test\` do not share their build" && false; }
+}
+
+# server_library ARGUMENT...: prints the file of the server's crate that this cargo command uses.
+server_library() {
+    cargo "$@" --message-format json 2>/dev/null | grep --only-matching 'libticketing_server-[0-9a-f]*\.rlib' ||
+        echo "none for $*"
+}
+
+# The next version and the released ones, for the parts that update a cluster.
+part_other_versions() {
     run tests/it/next_version/build
     optional "the history of the repository" tests/it/released_version/build
     # All versions share the target folder. If one replaces a crate of another, each run compiles for minutes.
-    again=$(cargo test --workspace --locked --no-run 2>&1)
+    again=$(cargo test --locked --no-run 2>&1)
     ! grep Compiling <<<"$again" || { echo "the builds of other versions have replaced these crates" && false; }
 }
 
 # The README's command. The part `build` has checked the lock file.
 part_tests() {
-    run cargo test --workspace
+    run cargo test
 }
 
 # require_tests NAME: fails if no ignored end-to-end test has that name, which cargo would count as a success.
 require_tests() {
-    cargo test --quiet --workspace --test it --locked -- --ignored --list "$@" | grep ': test$' >/dev/null ||
+    cargo test --quiet --test it --locked -- --ignored --list "$@" | grep ': test$' >/dev/null ||
         { echo "no ignored end-to-end test matches $*" && false; }
 }
 
 # end_to_end NAME: runs end-to-end tests that need more than Rust, and are left out by default.
 end_to_end() {
     require_tests "$@"
-    run cargo test --workspace --test it --locked -- --ignored "$@"
+    run cargo test --test it --locked -- --ignored "$@"
 }
 
 # All tests that are ignored by default, except for those of other parts and those that are only helpers.
@@ -88,13 +95,14 @@ part_tests_with_tools() {
     install ip iproute2
     install nft nftables
     install faketime faketime
-    run cargo test --workspace --tests --locked --no-fail-fast -- --ignored \
+    run cargo test --tests --locked --no-fail-fast -- --ignored \
         --skip next_version --skip released_version --skip web_page --skip containers --skip on_xfs \
-        --skip pinned:: --skip child_that --skip write_fixture --skip record_release
+        --skip child_that --skip write_fixture --skip record_release
 }
 
 # The update of a running cluster. The next version is this one with a patch.
 part_next_version() {
+    run tests/it/next_version/build
     end_to_end next_version
     run "$target/debug/simulation-next" --brief --seeds "$seed..$((seed + 3))" --faults update,kill
 }
@@ -173,10 +181,17 @@ part_typescript_client() {
     client typescript
 }
 
-# The pinned seeds, and new ones.
+# The pinned seeds, and those that follow from the gate's.
 part_simulation() {
-    run cargo test --locked --profile simulation --package simulation -- --include-ignored
-    run "$target/simulation/simulation" --brief --seeds "$seed..$((seed + 200))"
+    count=60
+    [ "$seed" = 1 ] || count=400
+    run nice cargo test --locked --profile simulation --package simulation -- --include-ignored
+    run nice "$target/simulation/simulation" --brief --seeds "$seed..$((seed + count))"
+}
+
+# Some of the planted bugs, which the day decides. All have their turn within two weeks.
+part_planted_bugs() {
+    run jepsen/bugs/run --turn $(($(date +%s) / 86400)) 8
 }
 
 part_fuzzing() {
@@ -193,19 +208,29 @@ has_namespaces() {
     [ "$(id -u)" = 0 ] && unshare --net --mount --pid --fork true 2>/dev/null
 }
 
-# Five minutes of faults against one cluster, and the history judged. The seed decides which faults.
-# Some nodes may run the next version, which an earlier part has built.
-part_faults() {
+# under_faults ARGUMENT...: runs faults against one cluster, and judges the history.
+under_faults() {
     if ! has_namespaces; then
         not_run "the tests under faults need root and namespaces"
         return
     fi
+    install ip iproute2
     install iptables iptables
     install mkfs.xfs xfsprogs
-    install faketime faketime
     install mkfs.ext4 e2fsprogs
-    until_conclusive "$seed" '^  invalid: ' \
-        "$target/debug/jepsen" run --suite ci --minutes 5 --shared-machine --out "$target/jepsen"
+    until_conclusive "$seed" '^  invalid: ' "$target/debug/jepsen" run --shared-machine --out "$target/jepsen" "$@"
+}
+
+# The faults are named, so that the run does not depend on which tools and builds the machine has.
+part_short_faults() {
+    under_faults --minutes 2 --nodes 3 --faults kill,pause-short,partition-alone
+}
+
+# The seed decides which faults. Some nodes may run the next version, which an earlier part has built.
+part_faults() {
+    install strace strace
+    install faketime faketime
+    under_faults --minutes 5
 }
 
 # Power cuts of whole clusters. Exit code 1: something was lost, or a node refused to start.
@@ -214,9 +239,10 @@ part_power_cuts() {
         not_run "the power cuts need root and namespaces"
         return
     fi
+    install ip iproute2
     install mkfs.xfs xfsprogs
     install mkfs.ext4 e2fsprogs
-    until_conclusive 1 '^| all | | | [1-9]' \
+    until_conclusive "$seed" '^| all | | | [1-9]' \
         "$target/debug/jepsen" power --minutes 2 --tables small --snapshots often --out "$target/jepsen"
 }
 
@@ -228,7 +254,7 @@ part_loop_mounts() {
     fi
     install mkfs.xfs xfsprogs
     require_tests on_xfs
-    run unshare --mount cargo test --workspace --test it --locked -- --ignored on_xfs
+    run unshare --mount cargo test --test it --locked -- --ignored on_xfs
 }
 
 # The image is the real one but for its binary, which is the one that the other parts test.
@@ -313,21 +339,21 @@ part_alerts() {
     fi
 }
 
-# The manifests and the chart on a real Kubernetes. It takes minutes, so it runs only by name, after `build`.
+# The manifests and the chart on a real Kubernetes.
 part_real_kubernetes() {
     install containerd containerd
     conda_tool kubelet kubernetes-server=1.34.3 kubernetes-client=1.34.3 kubernetes-helm=4 etcd cni-plugins
     optional "root, containerd and runc" deploy/test/real-kubernetes/run "$server" "$target/tools/kubelet"
 }
 
-# The binary as it is shipped, under the end-to-end tests. It takes two optimised builds, so it runs only by name.
+# The binary as it is shipped, under the end-to-end tests.
 part_release() {
     conda_tool llvm-profdata-22 llvm-tools=22.1.2 || true
     run deploy/release/binary.sh "$target/dist/ticketing"
-    run env SHIPPED_BINARY="$(realpath "$target/dist/ticketing")" cargo test --workspace --test it --locked
+    run env SHIPPED_BINARY="$(realpath "$target/dist/ticketing")" cargo test --test it --locked
 }
 
-# A type check of the binary for macOS. It compiles every dependency once more, so it runs only by name.
+# A type check of the binary for macOS.
 part_macos() {
     optional "rustup or micromamba" tests/macos/check
 }

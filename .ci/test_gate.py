@@ -38,7 +38,6 @@ class Gate(unittest.TestCase):
     def setUp(self):
         self.root = Path(self.enterContext(tempfile.TemporaryDirectory()))
         shutil.copytree(HERE, self.root / ".ci")
-        self.program("git", "echo 12345678")
         self.program("apt-get", "exit 100")
         self.program("micromamba", "exit 1")
 
@@ -91,6 +90,24 @@ class Gate(unittest.TestCase):
         self.assertEqual(faults("echo '  invalid: no fault hit a leader'; exit 2"), (0, ["7", "8"]))
         self.assertEqual(faults("echo '  invalid: no fault hit a leader'; exit $((9 - $2))"), (1, ["7", "8"]))
         self.assertEqual(faults("exit 2"), (1, ["7", "8", "9"]))
+
+    def schedule(self, *arguments, **variables):
+        """Runs a gate whose parts only note their seeds. Returns the seed of each part that ran, and the output."""
+        parts = re.findall(r"^part_(\w+)\(\)", (HERE / "parts.sh").read_text(), re.MULTILINE)
+        stubs = (f'part_{part}() {{ echo "ran {part} $seed $PROPTEST_RNG_SEED"; }}\n' for part in parts)
+        (self.root / ".ci/parts.sh").write_text("".join(stubs))
+        environment = {"PATH": os.environ["PATH"], **variables}
+        output = subprocess.check_output([self.root / ".ci/run", *arguments], env=environment, text=True)
+        return dict(re.findall(r"^ran (\w+) (\d+) \2$", output, re.MULTILINE)), output
+
+    def test_the_gate_has_a_fixed_seed_and_the_full_one_adds_to_it_with_a_new_seed(self):
+        (quick, _), (full, output) = self.schedule(), self.schedule("full")
+        self.assertEqual(set(quick.values()), {"1"})
+        self.assertLess(quick.keys(), full.keys())
+        [seed] = set(full.values())
+        self.assertIn(f"GATE_SEED={seed} .ci/run", output)
+        self.assertNotEqual(self.schedule("full")[0], full)
+        self.assertEqual(self.schedule("simulation", GATE_SEED=seed)[0], {"simulation": seed})
 
 
 class Parts(unittest.TestCase):

@@ -4,6 +4,9 @@ on:
   push:
     branches: [main]
   pull_request:
+  schedule:
+    - cron: "17 2 * * *"
+  workflow_dispatch:
 
 permissions:
   contents: read
@@ -11,11 +14,14 @@ permissions:
 jobs:
   gate:
     runs-on: ubuntu-24.04
-    timeout-minutes: 90
+    timeout-minutes: 300
+    env:
+      # The full gate runs nightly, and on request.
+      GATE: ${{ contains(fromJSON('["schedule", "workflow_dispatch"]'), github.event_name) && 'full' || '' }}
     steps:
       - uses: actions/checkout@v4
         with:
-          # The gate builds the released commits, and lints only files added since.
+          # The full gate builds the released commits, and both lint only files added since.
           fetch-depth: 0
           persist-credentials: false
       # The gate installs everything else itself.
@@ -23,4 +29,4 @@ jobs:
         with:
           init-shell: none
       # As root, because the fault tests need namespaces and loop mounts.
-      - run: sudo --preserve-env env CI=true "PATH=$PATH:$HOME/micromamba-bin" .ci/run
+      - run: sudo --preserve-env env CI=true "PATH=$PATH:$HOME/micromamba-bin" .ci/run ${GATE:+"$GATE"}

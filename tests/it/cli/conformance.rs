@@ -16,7 +16,7 @@ fn adapter() -> PathBuf {
     let folder = folder.expect("the binary is in the folder of its profile");
     let mut cargo = Command::new(env!("CARGO"));
     cargo
-        .args(["build", "--locked", "--quiet", "--workspace"])
+        .args(["build", "--locked", "--quiet"])
         .args(["--example", "conformance", "--target-dir"])
         .arg(folder.parent().expect("that is in the target folder"))
         .current_dir(env!("CARGO_MANIFEST_DIR"));

@@ -18,7 +18,7 @@ const ADMIN_TOKEN: &str = "operator";
 /// The two names of the program in the documents; both are the binary under test.
 const PRELUDE: &str = r#"
 ticketing() { "$BINARY" "$@"; }
-cargo() { while [ "$1" != -- ]; do shift; done; shift; "$BINARY" "$@"; }
+cargo() { while [ "$1" != ticketing ]; do shift; done; shift; "$BINARY" "$@"; }
 "#;
 
 /// Pairs each path from the root of the repository with the text of its file.
@@ -76,7 +76,7 @@ enum Word {
 const EXAMPLES: &[(&str, &str, Trial)] = &[
     (
         "README.md",
-        "cargo run -- dev",
+        "cargo ticketing dev",
         Trial::Elsewhere("cli::dev"),
     ),
     (
@@ -90,7 +90,7 @@ const EXAMPLES: &[(&str, &str, Trial)] = &[
     ),
     (
         "README.md",
-        "cargo run -- lock --lease 60 demo",
+        "cargo ticketing lock --lease 60 demo",
         Trial::Run {
             replaced: &[
                 (
@@ -105,7 +105,7 @@ const EXAMPLES: &[(&str, &str, Trial)] = &[
     ),
     (
         "README.md",
-        "cargo test --workspace",
+        "cargo test",
         Trial::Elsewhere("the gate itself"),
     ),
     (
@@ -144,10 +144,10 @@ const EXAMPLES: &[(&str, &str, Trial)] = &[
     ),
     (
         "docs/reference/CLI.md",
-        "ticketing acquire --holder",
+        "token=$(ticketing acquire --holder",
         Trial::Run {
             replaced: &[],
-            says: "lease-seconds 7200",
+            says: "remaining-seconds 7",
             takes: Some("deploy"),
         },
     ),
@@ -162,7 +162,7 @@ const EXAMPLES: &[(&str, &str, Trial)] = &[
     ),
     (
         "docs/reference/CLI.md",
-        "token=$(ticketing acquire",
+        "token=$(ticketing acquire --lease",
         Trial::Run {
             replaced: &[],
             says: "the work, with token ",
@@ -255,12 +255,12 @@ const EXAMPLES: &[(&str, &str, Trial)] = &[
     ),
     (
         "docs/reference/HTTP.md",
-        "api=http://127.0.0.1:8225\ngrant",
+        "api=http://127.0.0.1:8225\ngrant=$(curl -fsS $api/v1/acquire -d '{\"key\": \"nightly",
         Trial::Elsewhere("http::locks"),
     ),
     (
         "docs/reference/HTTP.md",
-        "api=http://127.0.0.1:8225\ncurl",
+        "api=http://127.0.0.1:8225\ngrant=$(curl -fsS $api/v1/acquire -d '{\"key\": \"maint",
         Trial::Elsewhere("http::locks"),
     ),
     (
