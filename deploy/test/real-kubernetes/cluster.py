@@ -10,6 +10,7 @@ from shell import attempt, get, run, until
 
 MANIFESTS = Path(__file__).resolve().parents[2] / "kubernetes"
 SECRETS = "/etc/ticketing/secrets"
+ADMIN = ["--admin=127.0.0.1:7225", f"--admin-token-file={SECRETS}/admin-token"]
 
 
 def shared_overlay(resource: str = "base") -> Path:
@@ -55,17 +56,31 @@ def ticketing(pod: str, *arguments: str) -> subprocess.CompletedProcess[str]:
     return attempt("kubectl", "exec", pod, "--", "/usr/local/bin/ticketing", *arguments)
 
 
+def status(pod: int) -> Any:
+    return json.loads(ticketing(f"ticketing-{pod}", "status", "--json", *ADMIN).stdout)["nodes"][0]["status"]
+
+
+def leader() -> int:
+    return [address(pod) for pod in range(3)].index(status(0)["leader"])
+
+
+def freeze(pod: int) -> None:
+    """Stops a server, so that it cannot shut down in order when its pod is deleted."""
+    container = pods()[f"ticketing-{pod}"]["status"]["containerStatuses"][0]["containerID"]
+    run("ctr", "--namespace=k8s.io", "tasks", "kill", "--signal=SIGSTOP", container.removeprefix("containerd://"))
+
+
 def give_vote(pod: int) -> None:
-    add = ["members", "add", address(pod), "--yes", "--admin=127.0.0.1:7225", f"--admin-token-file={SECRETS}/admin-token"]
+    other, add = f"ticketing-{(pod + 1) % 3}", ["members", "add", address(pod), "--yes", *ADMIN]
 
     def has_vote() -> bool:
         # Until an empty node has joined, the address means the voter that it replaces, and nothing changes.
-        return ticketing("ticketing-1", *add).returncode == 0 and is_ready(pods().get(f"ticketing-{pod}"))
+        return ticketing(other, *add).returncode == 0 and is_ready(pods().get(f"ticketing-{pod}"))
 
     until(f"pod {pod} has its vote", has_vote)
 
 
-def lose_volume(pod: int) -> None:
+def lose_volume(pod: int, *deletion: str) -> None:
     run("kubectl", "delete", "persistentvolumeclaim", f"data-ticketing-{pod}", "--wait=false")
-    run("kubectl", "delete", "pod", f"ticketing-{pod}")
+    run("kubectl", "delete", "pod", f"ticketing-{pod}", *deletion)
     await_ready(2)

@@ -3,6 +3,7 @@
 Not real: a stand-in serves the names, services have no addresses, and network policies are not enforced.
 """
 
+import ipaddress
 import json
 import os
 import subprocess
@@ -10,7 +11,7 @@ from pathlib import Path
 
 import image
 from name_server import DOMAIN, NameServer
-from shell import attempt, create, run, until
+from shell import attempt, create, get, run, until
 
 NODE = "machine"
 ADDRESS = "10.52.25.1"
@@ -120,6 +121,15 @@ def start(server: Path, tools: Path) -> None:
     }))
     until("the node has registered", lambda: attempt("kubectl", "get", "node", NODE).returncode == 0)
     run("kubectl", "taint", "node", NODE, "node.kubernetes.io/not-ready-")
+
+
+def place(pod: str, address: str) -> None:
+    """Starts a pod that waits for a machine, under an address that is free."""
+    # The plug-in hands out the next free address after this one.
+    Path("/var/lib/cni/networks/pods/last_reserved_ip.0").write_text(str(ipaddress.ip_address(address) - 1))
+    create("Binding", {"name": pod}, target={"kind": "Node", "name": NODE})
+    until(f"{pod} has an address", lambda: get(f"pod/{pod}")["status"].get("podIP"))
+    assert get(f"pod/{pod}")["status"]["podIP"] == address
 
 
 def add_volume() -> None:

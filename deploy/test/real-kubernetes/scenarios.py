@@ -8,16 +8,21 @@ from collections.abc import Callable
 from pathlib import Path
 
 import control_plane
+import outages
 import scheduling
 import updates
 from cluster import (
+    ADMIN,
     MANIFESTS,
     SECRETS,
     address,
     await_ready,
+    freeze,
     give_vote,
+    leader,
     lose_volume,
     shared_overlay,
+    status,
     ticketing,
 )
 from shell import attempt, create, get, run, until
@@ -26,6 +31,9 @@ HELD_EXIT_CODE = 75
 
 # Prints the token of each grant, and ends at the first failure.
 LOAD = "while ticketing lock --wait 30 --lease 5 load -- sh -c 'echo $TICKETING_TOKEN'; do sleep 0.5; done"
+
+# The same for outages, during which calls may fail.
+PERSISTENT_LOAD = "while :; do ticketing lock --wait 30 --lease 5 load -- sh -c 'echo $TICKETING_TOKEN'; sleep 0.5; done"
 
 # Prints its token, and holds the lock until SIGTERM. `lock` exits with 0 only if it could still release that token.
 LEASE_SECONDS = 20
@@ -65,7 +73,7 @@ def tokens_of(pod: str) -> list[int]:
 
 
 def check_load() -> None:
-    """No acquire of the client has failed, each had a greater token, and another one follows."""
+    """The client still runs, each of its grants had a greater token, and another one follows."""
     before = len(tokens_of("client"))
     until("the client gets another lock", lambda: len(tokens_of("client")) > before)
     tokens = tokens_of("client")
@@ -76,8 +84,7 @@ def check_holder() -> None:
     """The holder's command still runs, under the token that the cluster knows."""
     again = ticketing("client", "lock", "--wait=0", "renewed", "--", "sleep", "0")
     assert again.returncode == HELD_EXIT_CODE, again
-    inspected = ticketing("ticketing-1", "inspect", "--json", "renewed", "--admin=127.0.0.1:7225",
-                          f"--admin-token-file={SECRETS}/admin-token")
+    inspected = ticketing("ticketing-1", "inspect", "--json", "renewed", *ADMIN)
     assert inspected.returncode == 0, inspected
     lock = json.loads(inspected.stdout)
     assert [lock.get("token")] == tokens_of("holder"), lock
@@ -102,18 +109,44 @@ def one_lock_survives(changes: list[Callable[[], None]]) -> None:
     assert get("pod/holder")["status"]["phase"] == "Succeeded", run("kubectl", "logs", "holder")
 
 
+def a_lease_outlasts(*faults: Callable[[], None]) -> None:
+    """No one can renew during an outage, so a lock with a long lease is held through each."""
+    run("kubectl", "delete", "pod", "client")
+    start_client("client", PERSISTENT_LOAD)
+    for fault in faults:
+        began = time.monotonic()
+        check_load()
+        granted = ticketing("client", "acquire", "--lease=250", "--output=token", "held")
+        assert granted.returncode == 0, granted
+        fault()
+        check_load()
+        again = ticketing("client", "lock", "--wait=0", "held", "--", "sleep", "0")
+        assert again.returncode == HELD_EXIT_CODE, again
+        released = ticketing("client", "release", "held", granted.stdout.strip())
+        assert released.returncode == 0, released
+        print(f"{fault.__name__}: {time.monotonic() - began:.0f} s")
+
+
+def check_liveness() -> None:
+    """No server has answered a liveness probe with an error, whatever happened to the others."""
+    events = run("kubectl", "events")
+    assert "Liveness probe failed: HTTP probe failed" not in events, events
+
+
 def deleted_leader() -> None:
-    status = ticketing("ticketing-0", "status", "--json", "--admin=127.0.0.1:7225",
-                       f"--admin-token-file={SECRETS}/admin-token")
-    leader = json.loads(status.stdout)["nodes"][0]["status"]["leader"]
-    run("kubectl", "delete", "pod", leader.split(".")[0])
+    run("kubectl", "delete", "pod", f"ticketing-{leader()}")
     await_ready(3)
 
 
 def lost_volume() -> None:
-    lose_volume(2)
+    """The leader crashes and loses its volume. Its successor is a voter when it is ready."""
+    pod = leader()
+    freeze(pod)
+    lose_volume(pod, "--grace-period=1")
     control_plane.add_volume()
-    give_vote(2)
+    give_vote(pod)
+    kinds = {member["node_id"]: member["kind"] for member in status(leader())["members"]}
+    assert kinds[status(pod)["node_id"]] == "voter", kinds
     await_ready(3)
 
 
@@ -140,6 +173,8 @@ def main() -> None:
         scheduling.check()
         operate(install_base, [deleted_leader, lost_volume, updates.mistyped_command, updates.mistyped_image,
                                updates.broken_first_pod, updates.partition_left_behind, updates.while_a_pod_is_down])
+        a_lease_outlasts(outages.lost_quorum, outages.swapped_addresses)
+        check_liveness()
         run("kubectl", "delete", "namespace", "ticketing")
         operate(updates.repair_a_chart_that_never_started, [updates.helm_alone, updates.scale_to_five])
     except BaseException:
