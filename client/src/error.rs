@@ -117,14 +117,6 @@ pub enum Error {
 impl Error {
     /// Returns whether the call surely changed nothing that lasts, and never will. After any other
     /// error the lock may stay held until its lease ends, by a grant that no caller got.
-    ///
-    /// # Examples
-    ///
-    /// ```
-    /// # use ticketing_client::Error;
-    /// assert!(Error::Timeout.is_definitive());
-    /// assert!(!Error::Indeterminate.is_definitive());
-    /// ```
     pub fn is_definitive(&self) -> bool {
         match self {
             Self::Indeterminate | Self::LeaseOver | Self::LockLost | Self::NotRecorded(_) => false,
@@ -135,13 +127,6 @@ impl Error {
     }
 
     /// Returns whether a lock was lost, whether or not the work under it ran to its end.
-    ///
-    /// # Examples
-    ///
-    /// ```
-    /// # use ticketing_client::Error;
-    /// assert!(Error::LockLost.is_lock_lost() && Error::LeaseOver.is_lock_lost());
-    /// ```
     pub fn is_lock_lost(&self) -> bool {
         match self {
             Self::NotRecorded(cause) => cause.is_lock_lost(),

@@ -135,34 +135,12 @@ impl<Held> Acquire<Held> {
     /// Sets the time limit of the whole call, connecting and queueing included: 0 to 255 s,
     /// fractions of a second rounded up. 0 is one immediate try, whose answer may take 5 s. With
     /// [`retry`](Self::retry) it may be longer, and the call keeps its place in the queue.
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use std::time::Duration;
-    /// # use ticketing_client::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// let request = client.lock("order-1", Duration::from_secs(10));
-    /// let ticket = request.wait(Duration::from_secs(60)).await?;
-    /// # Ok(()) }
-    /// ```
     pub fn wait(mut self, wait: Duration) -> Self {
         self.request.wait = wait;
         self
     }
 
     /// Sets how long the grant lasts without a renewal: 1 to 250 s, fractions rounded up.
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use std::time::Duration;
-    /// # use ticketing_client::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// let request = client.lock("order-1", Duration::from_secs(10));
-    /// let ticket = request.lease(Duration::from_secs(15)).await?;
-    /// # Ok(()) }
-    /// ```
     pub fn lease(mut self, lease: Duration) -> Self {
         self.request.lease = lease;
         self
@@ -174,17 +152,6 @@ impl<Held> Acquire<Held> {
     /// change of leader, its answer that the wait is over comes after the call's own end, which is
     /// then [`Error::Indeterminate`]. With this the call ends with that answer, or with a grant
     /// that comes before it.
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use std::time::Duration;
-    /// # use ticketing_client::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// let request = client.lock("order-1", Duration::from_secs(10));
-    /// let ticket = request.await_answer().await?;
-    /// # Ok(()) }
-    /// ```
     pub fn await_answer(mut self) -> Self {
         self.request.await_answer = true;
         self
@@ -198,17 +165,6 @@ impl<Held> Acquire<Held> {
     /// There are never two holders by this. If the lost request was granted, the new one replaces
     /// that grant, so the key does not stay blocked. An [old server](crate#older-servers) cannot do
     /// that.
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use std::time::Duration;
-    /// # use ticketing_client::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// let request = client.lock("order-1", Duration::from_secs(10));
-    /// let ticket = request.retry().await?;
-    /// # Ok(()) }
-    /// ```
     pub fn retry(mut self) -> Self {
         self.request.retries = true;
         self
@@ -216,17 +172,6 @@ impl<Held> Acquire<Held> {
 
     /// Retries as [`retry`](Self::retry) does, and calls `listener` with the error of each attempt
     /// that got no reply or found the server busy.
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use std::time::Duration;
-    /// # use ticketing_client::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// let request = client.lock("order-1", Duration::from_secs(10));
-    /// let ticket = request.on_retry(|error| eprintln!("retrying: {error}")).await?;
-    /// # Ok(()) }
-    /// ```
     pub fn on_retry(mut self, listener: impl Fn(&AcquireError) + Send + Sync + 'static) -> Self {
         self.request.on_retry = OnRetry(Some(Arc::new(listener)));
         self.retry()
@@ -234,17 +179,6 @@ impl<Held> Acquire<Held> {
 
     /// Waits without a time limit, through failovers and outages. This implies
     /// [`retry`](Self::retry).
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use std::time::Duration;
-    /// # use ticketing_client::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// let request = client.lock("order-1", Duration::from_secs(10));
-    /// let ticket = request.wait_forever().await?;
-    /// # Ok(()) }
-    /// ```
     pub fn wait_forever(mut self) -> Self {
         self.request.wait = LONG_TIME;
         self.retry()
@@ -252,17 +186,6 @@ impl<Held> Acquire<Held> {
 
     /// Describes the holder to operators and watchers, in up to 128 bytes without a newline: a host
     /// and process, or an address. An old server does not get it.
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use std::time::Duration;
-    /// # use ticketing_client::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// let request = client.lock("order-1", Duration::from_secs(10));
-    /// let ticket = request.label("worker-3").await?;
-    /// # Ok(()) }
-    /// ```
     pub fn label(mut self, label: impl Into<String>) -> Self {
         self.request.label = Some(label.into());
         self
@@ -283,8 +206,14 @@ impl<Held> Acquire<Held> {
     /// # use std::time::Duration;
     /// # use ticketing_client::*;
     /// # async fn example(client: Client) -> Result<(), Error> {
-    /// let request = client.lock("order-1", Duration::from_secs(10));
-    /// let ticket = request.renew().await?;
+    /// # let import = async {};
+    /// let ticket = client.lock("import", Duration::from_secs(10)).renew().await?;
+    /// tokio::select! {
+    ///     biased;
+    ///     loss = ticket.lost() => eprintln!("the import is cancelled: {loss}"),
+    ///     () = import => {}
+    /// }
+    /// ticket.release().await?;
     /// # Ok(()) }
     /// ```
     pub fn renew(mut self) -> Self {
@@ -298,17 +227,6 @@ impl<Held> Acquire<Held> {
     ///
     /// The lock is reported as lost a [`notice`](Self::notice) before that end, but not until the
     /// caller has had it for one work budget. The same applies to the identity's maximum hold.
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use std::time::Duration;
-    /// # use ticketing_client::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// let request = client.lock("order-1", Duration::from_secs(10));
-    /// let ticket = request.max_hold(Duration::from_secs(3600)).await?;
-    /// # Ok(()) }
-    /// ```
     pub fn max_hold(mut self, max_hold: Duration) -> Self {
         self.request.max_hold = Some(max_hold);
         self.request.renew = true;
@@ -319,17 +237,6 @@ impl<Held> Acquire<Held> {
     /// holder's time to stop. It must be shorter than the lease. With automatic renewal it is the
     /// budget unless set, but at most half of the lease or of the maximum hold. Otherwise it is 0.
     /// At a [maximum hold](Self::max_hold), the first work budget takes precedence over it.
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use std::time::Duration;
-    /// # use ticketing_client::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// let request = client.lock("order-1", Duration::from_secs(10));
-    /// let ticket = request.renew().notice(Duration::from_secs(2)).await?;
-    /// # Ok(()) }
-    /// ```
     pub fn notice(mut self, notice: Duration) -> Self {
         self.request.loss_policy = Some(LossPolicy::Notice(notice));
         self
@@ -341,17 +248,6 @@ impl<Held> Acquire<Held> {
     /// This is for work that cannot be stopped. A cluster that was down may still have the grant,
     /// and a renewal then keeps the next holder out. **The lock protects nothing while
     /// [`Ticket::remaining`] is zero.** It becomes positive again with a successful renewal.
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use std::time::Duration;
-    /// # use ticketing_client::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// let request = client.lock("order-1", Duration::from_secs(10));
-    /// let ticket = request.renew_until_refused().await?;
-    /// # Ok(()) }
-    /// ```
     pub fn renew_until_refused(mut self) -> Self {
         self.request.loss_policy = Some(LossPolicy::UntilRefused);
         self.renew()
@@ -359,17 +255,6 @@ impl<Held> Acquire<Held> {
 
     /// Asks for a read lock: up to 1,024 readers hold the key together, but never beside an
     /// exclusive holder. The queue is first in, first out, so readers cannot starve a writer.
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use std::time::Duration;
-    /// # use ticketing_client::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// let request = client.lock("order-1", Duration::from_secs(10));
-    /// let ticket = request.shared().await?;
-    /// # Ok(()) }
-    /// ```
     pub fn shared(mut self) -> Self {
         self.request.permits = HOLDERS_MAX.into();
         self
@@ -378,17 +263,6 @@ impl<Held> Acquire<Held> {
     /// Asks for one of `permits` places on the key: 1 to 1,024. Each holder has its own token and
     /// lease, and waiters are served in order. If holders name different numbers, the smallest one
     /// counts.
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use std::time::Duration;
-    /// # use ticketing_client::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// let request = client.lock("order-1", Duration::from_secs(10));
-    /// let ticket = request.permits(4).await?;
-    /// # Ok(()) }
-    /// ```
     pub fn permits(mut self, permits: usize) -> Self {
         self.request.permits = permits;
         self
@@ -401,19 +275,6 @@ impl Acquire {
     /// # Errors
     ///
     /// Those of [`Acquire`].
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use std::time::Duration;
-    /// # use ticketing_client::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// let request = client.lock("order-1", Duration::from_secs(10));
-    /// if let Err(error) = request.detailed().await {
-    ///     eprintln!("{error}; busy because of {:?}", error.busy_cause);
-    /// }
-    /// # Ok(()) }
-    /// ```
     pub async fn detailed(self) -> Result<Ticket, AcquireError> {
         self.request.send().await
     }
@@ -433,17 +294,6 @@ impl Acquire {
     ///   damage.
     ///
     /// A release that fails after work within the lease is no error: the lease ends the grant.
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use std::time::Duration;
-    /// # use ticketing_client::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// let request = client.lock("order-1", Duration::from_secs(10));
-    /// let receipt = request.run(async |ticket| format!("paid under {}", ticket.token())).await?;
-    /// # Ok(()) }
-    /// ```
     pub async fn run<T>(self, work: impl AsyncFnOnce(&Ticket) -> T) -> Result<T, Error> {
         let ticket = self.request.send().await?;
         let over = ticket.lease_over();
@@ -462,19 +312,6 @@ impl Acquire<TicketSet> {
     /// # Errors
     ///
     /// Those of [`Acquire`].
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use std::time::Duration;
-    /// # use ticketing_client::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// let request = client.lock_all(["account-1", "account-2"], Duration::from_secs(10));
-    /// if let Err(error) = request.detailed().await {
-    ///     eprintln!("{error}; busy because of {:?}", error.busy_cause);
-    /// }
-    /// # Ok(()) }
-    /// ```
     pub async fn detailed(self) -> Result<TicketSet, AcquireError> {
         self.request.send_all().await
     }
@@ -485,17 +322,6 @@ impl Acquire<TicketSet> {
     /// # Errors
     ///
     /// Those of [`Acquire::run`].
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use std::time::Duration;
-    /// # use ticketing_client::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// let request = client.lock_all(["account-1", "account-2"], Duration::from_secs(10));
-    /// request.run(async |tickets| println!("moving money under {tickets:?}")).await?;
-    /// # Ok(()) }
-    /// ```
     pub async fn run<T>(self, work: impl AsyncFnOnce(&TicketSet) -> T) -> Result<T, Error> {
         let tickets = self.request.send_all().await?;
         let done = tokio::select! {

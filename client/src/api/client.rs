@@ -58,15 +58,6 @@ impl ClientBuilder {
     /// Sets the addresses of the nodes: 1 to [`ADDRESSES_MAX`], each as `host:port` and spelled as
     /// in the cluster's own configuration. No other address is dialled without
     /// [`follow_leader`](Self::follow_leader). A name is resolved again for each dial.
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use ticketing_client::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// let client = Client::builder().addresses(["lock-1:5225", "lock-2:5225"]).build()?;
-    /// # Ok(()) }
-    /// ```
     pub fn addresses(mut self, addresses: impl IntoIterator<Item = impl Into<String>>) -> Self {
         self.addresses = addresses.into_iter().map(Into::into).collect();
         self
@@ -79,30 +70,12 @@ impl ClientBuilder {
     /// The nodes then decide where the client connects and answers a challenge for its auth token.
     /// Without TLS, so can an attacker on the path to a node. With TLS, the server there must have
     /// a certificate for that address.
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use ticketing_client::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// let client = Client::builder().addresses(["lock-1:5225"]).follow_leader(true).build()?;
-    /// # Ok(()) }
-    /// ```
     pub fn follow_leader(mut self, follow: bool) -> Self {
         self.follow_leader = Some(follow);
         self
     }
 
     /// Sets the auth token. It is empty unless set.
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use ticketing_client::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// let builder = Client::builder().token(std::fs::read_to_string("auth-token")?.trim());
-    /// # Ok(()) }
-    /// ```
     pub fn token(mut self, token: impl Into<Vec<u8>>) -> Self {
         self.auth_token = CredentialSetting::of(Some(token.into()));
         self
@@ -112,15 +85,6 @@ impl ClientBuilder {
     /// and whitespace or quotes around the token are ignored. The file is read by
     /// [`build`](Self::build), and again whenever a server refuses the token, so a rotation costs
     /// no lock. A file that is unreadable or has no token then leaves the old token in use.
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use ticketing_client::*;
-    /// # async fn example() -> Result<(), Error> {
-    /// let builder = Client::builder().token_file("/run/secrets/ticketing-token");
-    /// # Ok(()) }
-    /// ```
     pub fn token_file(mut self, path: impl Into<PathBuf>) -> Self {
         self.auth_token.file = Some(path.into());
         self
@@ -129,15 +93,6 @@ impl ClientBuilder {
     /// Calls `source` for a new auth token whenever a server refuses the old one, and for the first
     /// one unless [`token`](Self::token) was called before. `None` keeps the old token. It runs in
     /// the client's runtime, so it must not block for long.
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use ticketing_client::*;
-    /// # async fn example() -> Result<(), Error> {
-    /// let builder = Client::builder().token_source(|| std::fs::read("raw-token").ok());
-    /// # Ok(()) }
-    /// ```
     pub fn token_source(
         mut self,
         source: impl Fn() -> Option<Vec<u8>> + Send + Sync + 'static,
@@ -148,15 +103,6 @@ impl ClientBuilder {
     }
 
     /// Connects with TLS. Connections are plain TCP unless set.
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use ticketing_client::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// let builder = Client::builder().tls(Tls::from_pem_file("ca.pem")?);
-    /// # Ok(()) }
-    /// ```
     #[cfg(feature = "tls")]
     pub fn tls(mut self, tls: Tls) -> Self {
         self.tls = CredentialSetting::of(Some(tls));
@@ -165,15 +111,6 @@ impl ClientBuilder {
 
     /// Connects with TLS, and trusts the certificate authorities in this PEM file. Like a
     /// [`token_file`](Self::token_file), it is read again whenever a certificate fails the check.
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use ticketing_client::*;
-    /// # async fn example() -> Result<(), Error> {
-    /// let builder = Client::builder().ca_file("ca.pem");
-    /// # Ok(()) }
-    /// ```
     #[cfg(feature = "tls")]
     pub fn ca_file(mut self, path: impl Into<PathBuf>) -> Self {
         self.tls.file = Some(path.into());
@@ -182,15 +119,6 @@ impl ClientBuilder {
 
     /// Connects with TLS, and does for its settings what [`token_source`](Self::token_source) does
     /// for the auth token.
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use ticketing_client::*;
-    /// # async fn example() -> Result<(), Error> {
-    /// let builder = Client::builder().tls_source(|| Tls::from_pem_file("ca.pem").ok());
-    /// # Ok(()) }
-    /// ```
     #[cfg(feature = "tls")]
     pub fn tls_source(mut self, source: impl Fn() -> Option<Tls> + Send + Sync + 'static) -> Self {
         self.tls.source = Some(Arc::new(source));
@@ -200,15 +128,6 @@ impl ClientBuilder {
 
     /// Sets the number of acquires that may be under way at once: 1 to 16,384. It is 1,024 unless
     /// set. Further ones wait for a place, within their own time limit.
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use ticketing_client::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// let builder = Client::builder().acquires_max(4096);
-    /// # Ok(()) }
-    /// ```
     pub fn acquires_max(mut self, acquires: usize) -> Self {
         self.acquires_max = acquires;
         self
@@ -225,15 +144,6 @@ impl ClientBuilder {
     ///
     /// [`Error::InvalidInput`]: an address is not valid, there are none or too many, the limit is
     /// out of its range, a file cannot be used, or this is called outside of a tokio runtime.
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use ticketing_client::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// let client = Client::builder().addresses(["127.0.0.1:5225"]).build()?;
-    /// # Ok(()) }
-    /// ```
     pub fn build(self) -> Result<Client, Error> {
         let transport = Transport::Tcp;
         #[cfg(feature = "tls")]
@@ -318,15 +228,6 @@ impl ClientBuilder {
 
 impl Client {
     /// Returns the settings of a new client.
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use ticketing_client::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// let client = Client::builder().addresses(["127.0.0.1:5225"]).build()?;
-    /// # Ok(()) }
-    /// ```
     pub fn builder() -> ClientBuilder {
         ClientBuilder {
             addresses: Vec::new(),
@@ -414,17 +315,6 @@ impl Client {
     /// # Errors
     ///
     /// Those of [`Acquire::run`].
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use std::time::Duration;
-    /// # use ticketing_client::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// let migrate = async |ticket: &Ticket| println!("migrating under {}", ticket.token());
-    /// client.with_lock("migration", Duration::from_secs(10), migrate).await?;
-    /// # Ok(()) }
-    /// ```
     pub async fn with_lock<T>(
         &self,
         key: impl TryInto<Key, Error: Display>,
@@ -485,17 +375,6 @@ impl Client {
     /// # Errors
     ///
     /// Those of [`holders`](Self::holders).
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use ticketing_client::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// if let Some(leader) = client.leader("scheduler").await? {
-    ///     println!("the scheduler is at {}", leader.label);
-    /// }
-    /// # Ok(()) }
-    /// ```
     pub async fn leader(
         &self,
         key: impl TryInto<Key, Error: Display>,
@@ -504,16 +383,6 @@ impl Client {
     }
 
     /// Follows the leaders of the election for `key`.
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use ticketing_client::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// let mut leaders = client.leaders("scheduler");
-    /// println!("{:?} leads", leaders.next().await?);
-    /// # Ok(()) }
-    /// ```
     pub fn leaders(&self, key: impl TryInto<Key, Error: Display>) -> Leaders {
         Leaders(self.watch(key))
     }
@@ -525,17 +394,6 @@ impl Client {
     ///
     /// Those of [`Watch::next`], and [`Error::Busy`], [`Error::NotConnected`], [`Error::NoLeader`],
     /// [`Error::ClientCapacity`], [`Error::UnknownReason`].
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use ticketing_client::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// for holder in client.holders("order-1").await? {
-    ///     println!("{:?} holds it under token {}", holder.label, holder.token);
-    /// }
-    /// # Ok(()) }
-    /// ```
     pub async fn holders(
         &self,
         key: impl TryInto<Key, Error: Display>,
@@ -545,16 +403,6 @@ impl Client {
     }
 
     /// Follows the holders of `key`. This needs the right `read`.
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use ticketing_client::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// let mut watch = client.watch("order-1");
-    /// println!("held by {:?}", watch.next().await?);
-    /// # Ok(()) }
-    /// ```
     pub fn watch(&self, key: impl TryInto<Key, Error: Display>) -> Watch {
         Watch::new(self.0.clone(), check_key(key))
     }
@@ -566,16 +414,6 @@ impl Client {
     ///
     /// Those of [`Ticket::renew`], and [`Error::InvalidInput`] or [`Error::UnsupportedDuration`]
     /// for an invalid argument.
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use std::time::Duration;
-    /// # use ticketing_client::*;
-    /// # async fn example(client: Client, token: Token, claim: Claim) -> Result<(), Error> {
-    /// let remaining = client.renew("order-1", token, claim, Duration::from_secs(30)).await?;
-    /// # Ok(()) }
-    /// ```
     pub async fn renew(
         &self,
         key: impl TryInto<Key, Error: Display>,
@@ -604,17 +442,6 @@ impl Client {
     ///
     /// Those of [`Ticket::release`], and [`Error::InvalidInput`] if `key` is not valid, and
     /// [`Error::ClientCapacity`] if 16,384 others were under way all the time.
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use ticketing_client::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// if client.release("order-1", Token::new(42)).await? == ReleaseOutcome::NotCurrent {
-    ///     println!("that grant had ended before");
-    /// }
-    /// # Ok(()) }
-    /// ```
     pub async fn release(
         &self,
         key: impl TryInto<Key, Error: Display>,
@@ -629,15 +456,6 @@ impl Client {
     /// # Errors
     ///
     /// Those of [`release`](Self::release), and [`Error::Unsupported`].
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use ticketing_client::*;
-    /// # async fn example(client: Client, token: Token, claim: Claim) -> Result<(), Error> {
-    /// let outcome = client.release_claimed("order-1", token, claim).await?;
-    /// # Ok(()) }
-    /// ```
     pub async fn release_claimed(
         &self,
         key: impl TryInto<Key, Error: Display>,
@@ -670,16 +488,6 @@ impl Client {
     ///   [`Error::UnknownReason`].
     /// - At once, as waiting does not help: [`Error::Auth`], [`Error::Protocol`],
     ///   [`Error::Closed`].
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use std::time::Duration;
-    /// # use ticketing_client::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// client.wait_ready(Duration::from_secs(5)).await?;
-    /// # Ok(()) }
-    /// ```
     pub async fn wait_ready(&self, timeout: Duration) -> Result<(), Error> {
         let now = Instant::now();
         let deadline = now.checked_add(timeout).unwrap_or(now + LONG_TIME);
@@ -687,15 +495,6 @@ impl Client {
     }
 
     /// Returns whether any server is connected at the moment.
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use ticketing_client::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// let health = if client.is_connected() { "ok" } else { "no lock server" };
-    /// # Ok(()) }
-    /// ```
     pub fn is_connected(&self) -> bool {
         self.dispatcher().is_connected()
     }
@@ -704,34 +503,12 @@ impl Client {
     /// newer news, and it is not among the client's addresses. Calls fail until another node
     /// leads. Build the client with this address, too, or with [`ClientBuilder::follow_leader`];
     /// with that, an address that stays here can't be reached.
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use ticketing_client::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// if let Some(address) = client.unlisted_leader() {
-    ///     eprintln!("add {address} to the addresses");
-    /// }
-    /// # Ok(()) }
-    /// ```
     pub fn unlisted_leader(&self) -> Option<String> {
         self.dispatcher().unlisted_leader()
     }
 
     /// Returns why calls do not reach the leader at the moment, if it is something that an operator
     /// can fix. This explains an error, or a lock that could not be renewed.
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use ticketing_client::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// if let Some(obstacle) = client.obstacle() {
-    ///     eprintln!("{obstacle}");
-    /// }
-    /// # Ok(()) }
-    /// ```
     pub fn obstacle(&self) -> Option<Obstacle> {
         self.dispatcher().obstacle()
     }
@@ -742,15 +519,6 @@ impl Client {
     /// [`Error::Indeterminate`]. Releases and withdrawals are finished, over new connections if
     /// necessary. Then the connections are closed. Renewals stop, so locks that are still held end
     /// with their leases.
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use ticketing_client::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// client.close().await;
-    /// # Ok(()) }
-    /// ```
     pub async fn close(&self) {
         self.dispatcher().close();
         self.dispatcher().tasks_ended().await;

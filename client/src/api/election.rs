@@ -56,68 +56,23 @@ impl Leadership {
     }
 
     /// Returns the fencing token, which is greater than those of all earlier leaders.
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use ticketing_client::*;
-    /// # async fn example(leadership: Leadership) -> Result<(), Error> {
-    /// println!("leading under token {}", leadership.token());
-    /// # Ok(()) }
-    /// ```
     pub fn token(&self) -> Token {
         self.ticket.token()
     }
 
     /// Returns whether the leader must stop: no more than the notice is left of its lease, or a
     /// renewal was refused. Once true, it stays true.
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use ticketing_client::*;
-    /// # async fn example(leadership: Leadership) -> Result<(), Error> {
-    /// while !leadership.is_lost() {
-    ///     // One step of the work, which takes less than the notice.
-    /// }
-    /// # Ok(()) }
-    /// ```
     pub fn is_lost(&self) -> bool {
         self.loss().is_some()
     }
 
     /// Returns why the leader must stop, or `None` while it leads.
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use ticketing_client::*;
-    /// # async fn example(leadership: Leadership) -> Result<(), Error> {
-    /// if let Some(loss) = leadership.loss() {
-    ///     eprintln!("stepping down: {loss}");
-    /// }
-    /// # Ok(()) }
-    /// ```
     pub fn loss(&self) -> Option<Loss> {
         self.ticket.loss()
     }
 
     /// Returns a future that ends when [`is_lost`](Self::is_lost) becomes true. It needs no server
     /// for that. Otherwise it is like [`Ticket::lease_over`].
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use ticketing_client::*;
-    /// # async fn example(leadership: Leadership) -> Result<(), Error> {
-    /// # let lead = async {};
-    /// tokio::select! {
-    ///     biased;
-    ///     () = leadership.lost() => eprintln!("stepping down"),
-    ///     () = lead => {}
-    /// }
-    /// # Ok(()) }
-    /// ```
     pub fn lost(&self) -> impl Future<Output = ()> + Send + use<> {
         self.ticket.lease_over()
     }
@@ -127,15 +82,6 @@ impl Leadership {
     /// # Errors
     ///
     /// Those of [`Ticket::release`].
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use ticketing_client::*;
-    /// # async fn example(leadership: Leadership) -> Result<(), Error> {
-    /// leadership.resign().await?;
-    /// # Ok(()) }
-    /// ```
     pub async fn resign(self) -> Result<ReleaseOutcome, Error> {
         self.ticket.release().await
     }
@@ -149,15 +95,6 @@ pub struct Leaders(pub(crate) Watch);
 
 impl Leaders {
     /// See [`Watch::on_contact`].
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use ticketing_client::*;
-    /// # async fn example(leaders: Leaders) -> Result<(), Error> {
-    /// let leaders = leaders.on_contact(|is_live| eprintln!("in contact: {is_live}"));
-    /// # Ok(()) }
-    /// ```
     pub fn on_contact(mut self, listener: impl FnMut(bool) + Send + Sync + 'static) -> Self {
         self.0 = self.0.on_contact(listener);
         self

@@ -23,15 +23,6 @@ impl ClientBuilder {
     /// # Errors
     ///
     /// [`Error::InvalidInput`], which names the variable.
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use ticketing_client::*;
-    /// # async fn example() -> Result<(), Error> {
-    /// let client = ClientBuilder::from_env()?.build()?;
-    /// # Ok(()) }
-    /// ```
     pub fn from_env() -> Result<Self, Error> {
         from_variables(|name| std::env::var_os(name))
     }

@@ -97,15 +97,6 @@ impl Ticket {
     ///
     /// Those of [`Once::record_key`] and [`renew`](Self::renew), [`Error::StickyLimit`], and
     /// [`Error::Busy`]: the identity has no room for another key, or `key@id` is held as a lock.
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use ticketing_client::*;
-    /// # async fn example(mut ticket: Ticket) -> Result<(), Error> {
-    /// let is_due = ticket.begin_run(Once::id("v2")).await?.is_none();
-    /// # Ok(()) }
-    /// ```
     pub async fn begin_run(&mut self, once: Once) -> Result<Option<Label>, Error> {
         let run = once.check(self.key().clone())?;
         self.begin(run, once.at_most_once).await
@@ -118,15 +109,6 @@ impl Ticket {
     /// # Errors
     ///
     /// [`Error::NotRecorded`]. The lock is released in the background.
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use ticketing_client::*;
-    /// # async fn example(ticket: Ticket) -> Result<(), Error> {
-    /// ticket.finish_run("exit 3").await?;
-    /// # Ok(()) }
-    /// ```
     pub async fn finish_run(mut self, outcome: &str) -> Result<(), Error> {
         // The finish ends the grant, which the renewals would report as a loss.
         self.retire();

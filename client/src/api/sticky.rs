@@ -64,7 +64,9 @@ impl Client {
     /// # use ticketing_client::*;
     /// # async fn example(client: Client) -> Result<(), Error> {
     /// let request = client.acquire_sticky("reboot", "host-7", Duration::from_secs(7200));
-    /// println!("rebooting under {}", request.permits(2).wait_forever().await?.token);
+    /// let grant = request.permits(2).wait_forever().await?;
+    /// // Later, in this process or another:
+    /// client.release_sticky("reboot", "host-7", Some(grant.token)).await?;
     /// # Ok(()) }
     /// ```
     pub fn acquire_sticky(
@@ -87,15 +89,6 @@ impl Client {
     /// # Errors
     ///
     /// [`Error::LockLost`] if the name does not hold the key, and those of [`Acquire`].
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use ticketing_client::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// println!("{:?} left", client.renew_sticky("reboot", "host-7", None).await?.remaining);
-    /// # Ok(()) }
-    /// ```
     pub async fn renew_sticky(
         &self,
         key: impl TryInto<Key, Error: Display>,
@@ -123,15 +116,6 @@ impl Client {
     /// Those of [`Acquire`]. The lock may still be held after each of them, and the request may
     /// still arrive. So repeat the call until it has an answer before you acquire under this name
     /// again.
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use ticketing_client::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// println!("{:?}", client.release_sticky("reboot", "host-7", None).await?);
-    /// # Ok(()) }
-    /// ```
     pub async fn release_sticky(
         &self,
         key: impl TryInto<Key, Error: Display>,
@@ -211,14 +195,6 @@ impl Client {
 
     /// Returns true once a reply about a sticky lock or a run has shown that the server is in
     /// single mode, where a restart forgets both.
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # fn example(client: ticketing_client::Client) {
-    /// assert!(!client.is_volatile(), "this program needs a cluster");
-    /// # }
-    /// ```
     pub fn is_volatile(&self) -> bool {
         self.dispatcher().volatile_warning.is_completed()
     }
@@ -237,15 +213,6 @@ impl Acquire<StickyGrant> {
     /// # Errors
     ///
     /// Those of [`Acquire`], [`Error::HeldByName`] and [`Error::StickyLimit`].
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # async fn example(client: ticketing_client::Client) {
-    /// let request = client.acquire_sticky("deploy", "freeze", ticketing_client::FOREVER);
-    /// println!("{:?}", request.detailed().await);
-    /// # }
-    /// ```
     pub async fn detailed(self) -> Result<StickyGrant, AcquireError> {
         let mut request = self.request;
         if request.renew {

@@ -107,30 +107,12 @@ impl Ticket {
     }
 
     /// Returns the lock's name.
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use ticketing_client::*;
-    /// # async fn example(ticket: Ticket) -> Result<(), Error> {
-    /// println!("holding {}", ticket.key());
-    /// # Ok(()) }
-    /// ```
     pub fn key(&self) -> &Key {
         &self.grant.key
     }
 
     /// Returns the fencing token. Pass it with each write to what the lock protects. The receiver
     /// must refuse a token that is less than one it has seen (see [`fencing`](crate::fencing)).
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use ticketing_client::*;
-    /// # async fn example(ticket: Ticket) -> Result<(), Error> {
-    /// let fence: u64 = ticket.token().get();
-    /// # Ok(()) }
-    /// ```
     pub fn token(&self) -> Token {
         self.grant.token
     }
@@ -138,18 +120,6 @@ impl Ticket {
     /// Returns the time for which the lock is surely still held. It is counted from before the
     /// server granted or last renewed it, on a clock that goes on while the machine sleeps. It is
     /// zero once the lock is [lost](Self::lost).
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use std::time::Duration;
-    /// # use ticketing_client::*;
-    /// # async fn example(ticket: Ticket) -> Result<(), Error> {
-    /// while ticket.remaining() > Duration::from_secs(2) {
-    ///     // One step of the work, which takes less than 2 s.
-    /// }
-    /// # Ok(()) }
-    /// ```
     pub fn remaining(&self) -> Duration {
         self.held.remaining()
     }
@@ -157,16 +127,6 @@ impl Ticket {
     /// Returns the time until which the lock is surely held, as far as is known now. Do not keep
     /// it, but call this again: an [`Instant`](std::time::Instant) stops while the machine sleeps,
     /// and the lease does not.
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use ticketing_client::*;
-    /// # async fn example(ticket: Ticket) -> Result<(), Error> {
-    /// # let query = async {};
-    /// let answer = tokio::time::timeout_at(ticket.valid_until().into(), query).await;
-    /// # Ok(()) }
-    /// ```
     pub fn valid_until(&self) -> std::time::Instant {
         std::time::Instant::now() + self.remaining()
     }
@@ -177,20 +137,6 @@ impl Ticket {
     /// After a sleep of the machine the end is noticed within a second of waking. The future does
     /// not borrow the ticket, and a release does not end it. It ends at once if no timer is left:
     /// that is so outside of tokio when the client's runtime has ended.
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use ticketing_client::*;
-    /// # async fn example(ticket: Ticket) -> Result<(), Error> {
-    /// # let work = async {};
-    /// tokio::select! {
-    ///     biased;
-    ///     () = ticket.lease_over() => eprintln!("the work is cancelled"),
-    ///     () = work => {}
-    /// }
-    /// # Ok(()) }
-    /// ```
     pub fn lease_over(&self) -> impl Future<Output = ()> + Send + use<> {
         let lost = self.lost();
         async move {
@@ -202,53 +148,17 @@ impl Ticket {
     /// renewals and needs no server to end. A loss is permanent, even if a late renewal succeeds.
     ///
     /// With automatic renewal it ends a [notice](crate::Acquire::notice) before the lease does.
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use ticketing_client::*;
-    /// # async fn example(ticket: Ticket) -> Result<(), Error> {
-    /// # let work = async {};
-    /// tokio::select! {
-    ///     biased;
-    ///     loss = ticket.lost() => eprintln!("the work is cancelled: {loss}"),
-    ///     () = work => {}
-    /// }
-    /// # Ok(()) }
-    /// ```
     pub fn lost(&self) -> impl Future<Output = Loss> + Send + use<> {
         let (held, home) = (self.held.clone(), self.dispatcher.settings.runtime.clone());
         async move { held.lost(&home).await }
     }
 
     /// Returns why the lock was lost, or `None` while it is held.
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use ticketing_client::*;
-    /// # async fn example(ticket: Ticket) -> Result<(), Error> {
-    /// if let Some(loss) = ticket.loss() {
-    ///     eprintln!("stopping: {loss}");
-    /// }
-    /// # Ok(()) }
-    /// ```
     pub fn loss(&self) -> Option<Loss> {
         self.held.loss()
     }
 
     /// Returns whether the lock is lost. This reads the clock, and is cheap enough for any loop.
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use ticketing_client::*;
-    /// # async fn example(ticket: Ticket) -> Result<(), Error> {
-    /// while !ticket.is_lost() {
-    ///     // One step of the work, which takes less than the budget.
-    /// }
-    /// # Ok(()) }
-    /// ```
     pub fn is_lost(&self) -> bool {
         self.loss().is_some()
     }
@@ -283,16 +193,6 @@ impl Ticket {
 
     /// Returns a future that ends at the first successful renewal after this call, and never if
     /// there is none. Use it to pass each new deadline on, for example to a watchdog.
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use ticketing_client::*;
-    /// # async fn example(ticket: Ticket) -> Result<(), Error> {
-    /// ticket.renewed().await;
-    /// println!("held for {:?} more", ticket.remaining());
-    /// # Ok(()) }
-    /// ```
     pub fn renewed(&self) -> impl Future<Output = ()> + Send + use<> {
         let (held, renewals) = (self.held.clone(), self.held.renewals());
         async move { held.renewed_after(renewals).await }
@@ -301,15 +201,6 @@ impl Ticket {
     /// Returns the secret with which another process can renew this grant
     /// ([`Client::renew`](crate::Client::renew)), or `None` if an old server granted it.
     /// Keep it out of logs and command lines.
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use ticketing_client::*;
-    /// # async fn example(ticket: Ticket) -> Result<(), Error> {
-    /// let secret: Option<[u8; 16]> = ticket.claim().map(Claim::to_bytes);
-    /// # Ok(()) }
-    /// ```
     pub fn claim(&self) -> Option<Claim> {
         self.grant.claim
     }
@@ -326,17 +217,6 @@ impl Ticket {
     /// - [`Error::NotConnected`], [`Error::NoLeader`], [`Error::Auth`], [`Error::Protocol`],
     ///   [`Error::UnknownReason`]: the release was not sent.
     /// - [`Error::Closed`]: the client was closed.
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use ticketing_client::*;
-    /// # async fn example(ticket: Ticket) -> Result<(), Error> {
-    /// if ticket.release().await? == ReleaseOutcome::NotCurrent {
-    ///     eprintln!("the lock was lost before its release");
-    /// }
-    /// # Ok(()) }
-    /// ```
     pub async fn release(mut self) -> Result<ReleaseOutcome, Error> {
         if !self.retire() {
             return self.send_release().await;
@@ -369,15 +249,6 @@ impl Ticket {
     /// Leaves the lock held and returns its token. The lock ends when the token is released
     /// ([`Client::release_claimed`](crate::Client::release_claimed)), or with its lease: renewals
     /// stop.
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use ticketing_client::*;
-    /// # async fn example(ticket: Ticket) -> Result<(), Error> {
-    /// println!("ticketing release order-1 {}", ticket.detach());
-    /// # Ok(()) }
-    /// ```
     pub fn detach(mut self) -> Token {
         self.grant.disarm();
         self.grant.token

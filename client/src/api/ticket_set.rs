@@ -33,106 +33,37 @@ impl TicketSet {
     }
 
     /// Returns the tickets, in the order of their keys.
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use ticketing_client::*;
-    /// # async fn example(tickets: TicketSet) -> Result<(), Error> {
-    /// for ticket in tickets.iter() {
-    ///     println!("{} under {}", ticket.key(), ticket.token());
-    /// }
-    /// # Ok(()) }
-    /// ```
     pub fn iter(&self) -> impl Iterator<Item = &Ticket> {
         self.0.iter()
     }
 
     /// Returns the fencing token of `key`, if it is one of these.
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use ticketing_client::*;
-    /// # async fn example(tickets: TicketSet) -> Result<(), Error> {
-    /// let fence = tickets.token("account-1");
-    /// # Ok(()) }
-    /// ```
     pub fn token(&self, key: &str) -> Option<Token> {
         let ticket = self.iter().find(|ticket| ticket.key().as_str() == key);
         ticket.map(Ticket::token)
     }
 
     /// Returns the time for which all locks are surely still held.
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use ticketing_client::*;
-    /// # async fn example(tickets: TicketSet) -> Result<(), Error> {
-    /// println!("{:?} left", tickets.remaining());
-    /// # Ok(()) }
-    /// ```
     pub fn remaining(&self) -> Duration {
         self.iter().map(Ticket::remaining).min().unwrap_or_default()
     }
 
     /// Returns what is left of the [maximum hold](crate::Acquire::max_hold), if one was set.
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use ticketing_client::*;
-    /// # async fn example(tickets: TicketSet) -> Result<(), Error> {
-    /// println!("at most {:?} more", tickets.hold_remaining());
-    /// # Ok(()) }
-    /// ```
     pub fn hold_remaining(&self) -> Option<Duration> {
         self.iter().filter_map(Ticket::hold_remaining).min()
     }
 
     /// Returns why a lock was lost, or `None` while all are held.
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use ticketing_client::*;
-    /// # async fn example(tickets: TicketSet) -> Result<(), Error> {
-    /// while tickets.loss().is_none() {
-    ///     // One step of the work.
-    /// }
-    /// # Ok(()) }
-    /// ```
     pub fn loss(&self) -> Option<Loss> {
         self.iter().find_map(Ticket::loss)
     }
 
     /// Returns whether any of the locks is lost.
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use ticketing_client::*;
-    /// # async fn example(tickets: TicketSet) -> Result<(), Error> {
-    /// while !tickets.is_lost() {
-    ///     // One step of the work.
-    /// }
-    /// # Ok(()) }
-    /// ```
     pub fn is_lost(&self) -> bool {
         self.loss().is_some()
     }
 
     /// Returns a future that ends when any of the locks is lost, see [`Ticket::lost`].
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use ticketing_client::*;
-    /// # async fn example(tickets: TicketSet) -> Result<(), Error> {
-    /// eprintln!("stopping: {}", tickets.lost().await);
-    /// # Ok(()) }
-    /// ```
     pub fn lost(&self) -> impl Future<Output = Loss> + Send + use<> {
         Self::first_loss(&self.0)
     }
@@ -142,15 +73,6 @@ impl TicketSet {
     /// # Errors
     ///
     /// Those of [`Ticket::renew`].
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use ticketing_client::*;
-    /// # async fn example(tickets: TicketSet) -> Result<(), Error> {
-    /// let remaining = tickets.renew().await?;
-    /// # Ok(()) }
-    /// ```
     pub async fn renew(&self) -> Result<Duration, Error> {
         for renewed in all(self.iter().map(Ticket::renew).map(Box::pin).collect()).await {
             renewed?;
@@ -159,16 +81,6 @@ impl TicketSet {
     }
 
     /// Returns a future that ends when any of the locks is renewed, see [`Ticket::renewed`].
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use ticketing_client::*;
-    /// # async fn example(tickets: TicketSet) -> Result<(), Error> {
-    /// tickets.renewed().await;
-    /// println!("held for {:?} more", tickets.remaining());
-    /// # Ok(()) }
-    /// ```
     pub fn renewed(&self) -> impl Future<Output = ()> + Send + use<> {
         first(self.iter().map(Ticket::renewed).map(Box::pin).collect())
     }
@@ -179,15 +91,6 @@ impl TicketSet {
     /// # Errors
     ///
     /// Those of [`Ticket::release`].
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use ticketing_client::*;
-    /// # async fn example(tickets: TicketSet) -> Result<(), Error> {
-    /// let outcome = tickets.release().await?;
-    /// # Ok(()) }
-    /// ```
     pub async fn release(self) -> Result<ReleaseOutcome, Error> {
         let releases = self.0.into_iter().map(Ticket::release).map(Box::pin);
         let weight = |outcome: &Result<ReleaseOutcome, Error>| match outcome {
@@ -201,17 +104,6 @@ impl TicketSet {
     }
 
     /// Leaves the locks held and returns their tokens, see [`Ticket::detach`].
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use ticketing_client::*;
-    /// # async fn example(tickets: TicketSet) -> Result<(), Error> {
-    /// for (key, token) in tickets.detach() {
-    ///     println!("ticketing release {key} {token}");
-    /// }
-    /// # Ok(()) }
-    /// ```
     pub fn detach(self) -> Vec<(Key, Token)> {
         let detach = |ticket: Ticket| (ticket.key().clone(), ticket.detach());
         self.0.into_iter().map(detach).collect()

@@ -35,16 +35,6 @@ impl Watch {
     /// Calls `listener` from within [`next`](Self::next): with `false` when the watch has lost
     /// contact, so that its last result may be out of date, and with `true` when it has regained
     /// it. Contact is lost after 2 s without a leader, or when an answer is overdue.
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use ticketing_client::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// let watch = client.watch("order-1");
-    /// let watch = watch.on_contact(|is_live| eprintln!("in contact: {is_live}"));
-    /// # Ok(()) }
-    /// ```
     pub fn on_contact(mut self, listener: impl FnMut(bool) + Send + Sync + 'static) -> Self {
         self.contact.listener = Some(Box::new(listener));
         self
@@ -58,16 +48,6 @@ impl Watch {
     ///
     /// [`Error::InvalidInput`], [`Error::Unsupported`], [`Error::Forbidden`], [`Error::Protocol`],
     /// [`Error::Closed`], and [`Error::Auth`] if no node has ever accepted the client.
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use ticketing_client::*;
-    /// # async fn example(mut watch: Watch) -> Result<(), Error> {
-    /// while !watch.next().await?.is_empty() {}
-    /// println!("the key is free");
-    /// # Ok(()) }
-    /// ```
     pub async fn next(&mut self) -> Result<Vec<Holder>, Error> {
         match &mut self.poller {
             Ok(poller) => poller.next(&self.dispatcher, Some(&mut self.contact)).await,

@@ -28,221 +28,78 @@ impl<Held> Clone for Acquire<Held> {
 
 impl<Held> Acquire<Held> {
     /// See [`crate::Acquire::wait`].
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use std::time::Duration;
-    /// # use ticketing_client::{Error, ReleaseOutcome, Token, blocking::*};
-    /// # fn example(client: Client) -> Result<(), Error> {
-    /// let request = client.lock("order-1", Duration::from_secs(10));
-    /// let ticket = request.wait(Duration::from_secs(60)).acquire()?;
-    /// # Ok(()) }
-    /// ```
     pub fn wait(mut self, wait: Duration) -> Self {
         self.request = self.request.wait(wait);
         self
     }
 
     /// See [`crate::Acquire::lease`].
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use std::time::Duration;
-    /// # use ticketing_client::{Error, ReleaseOutcome, Token, blocking::*};
-    /// # fn example(client: Client) -> Result<(), Error> {
-    /// let request = client.lock("order-1", Duration::from_secs(10));
-    /// let ticket = request.lease(Duration::from_secs(15)).acquire()?;
-    /// # Ok(()) }
-    /// ```
     pub fn lease(mut self, lease: Duration) -> Self {
         self.request = self.request.lease(lease);
         self
     }
 
     /// See [`crate::Acquire::await_answer`].
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use std::time::Duration;
-    /// # use ticketing_client::{Error, ReleaseOutcome, Token, blocking::*};
-    /// # fn example(client: Client) -> Result<(), Error> {
-    /// let request = client.lock("order-1", Duration::from_secs(10));
-    /// let ticket = request.await_answer().acquire()?;
-    /// # Ok(()) }
-    /// ```
     pub fn await_answer(mut self) -> Self {
         self.request = self.request.await_answer();
         self
     }
 
     /// See [`crate::Acquire::retry`].
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use std::time::Duration;
-    /// # use ticketing_client::{Error, blocking::*};
-    /// # fn example(client: Client) -> Result<(), Error> {
-    /// let request = client.lock("order-1", Duration::from_secs(10));
-    /// let ticket = request.retry().acquire()?;
-    /// # Ok(()) }
-    /// ```
     pub fn retry(mut self) -> Self {
         self.request = self.request.retry();
         self
     }
 
     /// See [`crate::Acquire::on_retry`].
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use std::time::Duration;
-    /// # use ticketing_client::{Error, blocking::*};
-    /// # fn example(client: Client) -> Result<(), Error> {
-    /// let request = client.lock("order-1", Duration::from_secs(10));
-    /// let ticket = request.on_retry(|error| eprintln!("retrying: {error}")).acquire()?;
-    /// # Ok(()) }
-    /// ```
     pub fn on_retry(mut self, listener: impl Fn(&AcquireError) + Send + Sync + 'static) -> Self {
         self.request = self.request.on_retry(listener);
         self
     }
 
     /// See [`crate::Acquire::notice`].
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use std::time::Duration;
-    /// # use ticketing_client::{Error, blocking::*};
-    /// # fn example(client: Client) -> Result<(), Error> {
-    /// let request = client.lock("order-1", Duration::from_secs(10));
-    /// let ticket = request.notice(Duration::from_secs(2)).acquire()?;
-    /// # Ok(()) }
-    /// ```
     pub fn notice(mut self, notice: Duration) -> Self {
         self.request = self.request.notice(notice);
         self
     }
 
     /// See [`crate::Acquire::renew_until_refused`].
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use std::time::Duration;
-    /// # use ticketing_client::{Error, blocking::*};
-    /// # fn example(client: Client) -> Result<(), Error> {
-    /// let request = client.lock("order-1", Duration::from_secs(10));
-    /// let ticket = request.renew_until_refused().acquire()?;
-    /// # Ok(()) }
-    /// ```
     pub fn renew_until_refused(mut self) -> Self {
         self.request = self.request.renew_until_refused();
         self
     }
 
     /// See [`crate::Acquire::wait_forever`].
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use std::time::Duration;
-    /// # use ticketing_client::{Error, blocking::*};
-    /// # fn example(client: Client) -> Result<(), Error> {
-    /// let request = client.lock("order-1", Duration::from_secs(10));
-    /// let ticket = request.wait_forever().acquire()?;
-    /// # Ok(()) }
-    /// ```
     pub fn wait_forever(mut self) -> Self {
         self.request = self.request.wait_forever();
         self
     }
 
     /// See [`crate::Acquire::label`].
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use std::time::Duration;
-    /// # use ticketing_client::{Error, blocking::*};
-    /// # fn example(client: Client) -> Result<(), Error> {
-    /// let request = client.lock("order-1", Duration::from_secs(10));
-    /// let ticket = request.label("worker-3").acquire()?;
-    /// # Ok(()) }
-    /// ```
     pub fn label(mut self, label: impl Into<String>) -> Self {
         self.request = self.request.label(label);
         self
     }
 
     /// See [`crate::Acquire::renew`].
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use std::time::Duration;
-    /// # use ticketing_client::{Error, blocking::*};
-    /// # fn example(client: Client) -> Result<(), Error> {
-    /// let request = client.lock("order-1", Duration::from_secs(10));
-    /// let ticket = request.renew().acquire()?;
-    /// # Ok(()) }
-    /// ```
     pub fn renew(mut self) -> Self {
         self.request = self.request.renew();
         self
     }
 
     /// See [`crate::Acquire::max_hold`].
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use std::time::Duration;
-    /// # use ticketing_client::{Error, blocking::*};
-    /// # fn example(client: Client) -> Result<(), Error> {
-    /// let request = client.lock("order-1", Duration::from_secs(10));
-    /// let ticket = request.max_hold(Duration::from_secs(3600)).acquire()?;
-    /// # Ok(()) }
-    /// ```
     pub fn max_hold(mut self, max_hold: Duration) -> Self {
         self.request = self.request.max_hold(max_hold);
         self
     }
 
     /// See [`crate::Acquire::shared`].
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use std::time::Duration;
-    /// # use ticketing_client::{Error, blocking::*};
-    /// # fn example(client: Client) -> Result<(), Error> {
-    /// let request = client.lock("order-1", Duration::from_secs(10));
-    /// let ticket = request.shared().acquire()?;
-    /// # Ok(()) }
-    /// ```
     pub fn shared(mut self) -> Self {
         self.request = self.request.shared();
         self
     }
 
     /// See [`crate::Acquire::permits`].
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use std::time::Duration;
-    /// # use ticketing_client::{Error, blocking::*};
-    /// # fn example(client: Client) -> Result<(), Error> {
-    /// let request = client.lock("order-1", Duration::from_secs(10));
-    /// let ticket = request.permits(4).acquire()?;
-    /// # Ok(()) }
-    /// ```
     pub fn permits(mut self, permits: usize) -> Self {
         self.request = self.request.permits(permits);
         self
@@ -255,19 +112,6 @@ impl Acquire {
     /// # Errors
     ///
     /// Those of [`crate::Acquire`].
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use std::time::Duration;
-    /// # use ticketing_client::{Error, blocking::*};
-    /// # fn example(client: Client) -> Result<(), Error> {
-    /// let request = client.lock("order-1", Duration::from_secs(10));
-    /// if let Err(error) = request.detailed() {
-    ///     eprintln!("{error}; busy because of {:?}", error.busy_cause);
-    /// }
-    /// # Ok(()) }
-    /// ```
     pub fn detailed(self) -> Result<Ticket, AcquireError> {
         Ok(Ticket {
             ticket: self.runtime.wait(self.request.detailed())??,
@@ -280,17 +124,6 @@ impl Acquire {
     /// # Errors
     ///
     /// Those of [`crate::Acquire`].
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use std::time::Duration;
-    /// # use ticketing_client::{Error, ReleaseOutcome, Token, blocking::*};
-    /// # fn example(client: Client) -> Result<(), Error> {
-    /// let request = client.lock("order-1", Duration::from_secs(10));
-    /// let ticket = request.acquire()?;
-    /// # Ok(()) }
-    /// ```
     pub fn acquire(self) -> Result<Ticket, Error> {
         Ok(Ticket {
             ticket: self.runtime.run(self.request.into_future())?,
@@ -304,17 +137,6 @@ impl Acquire {
     /// # Errors
     ///
     /// Those of [`crate::Acquire::run`], except [`Error::LeaseOver`].
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use std::time::Duration;
-    /// # use ticketing_client::{Error, ReleaseOutcome, Token, blocking::*};
-    /// # fn example(client: Client) -> Result<(), Error> {
-    /// let request = client.lock("order-1", Duration::from_secs(10));
-    /// let receipt = request.run(|ticket| format!("paid under {}", ticket.token()))?;
-    /// # Ok(()) }
-    /// ```
     pub fn run<T>(self, work: impl FnOnce(&Ticket) -> T) -> Result<T, Error> {
         let held = self.acquire()?;
         let done = work(&held);
@@ -329,19 +151,6 @@ impl Acquire<crate::TicketSet> {
     /// # Errors
     ///
     /// Those of [`crate::Acquire`].
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use std::time::Duration;
-    /// # use ticketing_client::{Error, blocking::*};
-    /// # fn example(client: Client) -> Result<(), Error> {
-    /// let request = client.lock_all(["account-1", "account-2"], Duration::from_secs(10));
-    /// if let Err(error) = request.detailed() {
-    ///     eprintln!("{error}; busy because of {:?}", error.busy_cause);
-    /// }
-    /// # Ok(()) }
-    /// ```
     pub fn detailed(self) -> Result<TicketSet, AcquireError> {
         Ok(TicketSet {
             tickets: self.runtime.wait(self.request.detailed())??,
@@ -354,17 +163,6 @@ impl Acquire<crate::TicketSet> {
     /// # Errors
     ///
     /// Those of [`crate::Acquire`].
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use std::time::Duration;
-    /// # use ticketing_client::{Error, blocking::*};
-    /// # fn example(client: Client) -> Result<(), Error> {
-    /// let request = client.lock_all(["account-1", "account-2"], Duration::from_secs(10));
-    /// let tickets = request.acquire()?;
-    /// # Ok(()) }
-    /// ```
     pub fn acquire(self) -> Result<TicketSet, Error> {
         Ok(TicketSet {
             tickets: self.runtime.run(self.request.into_future())?,
@@ -377,17 +175,6 @@ impl Acquire<crate::TicketSet> {
     /// # Errors
     ///
     /// Those of [`Acquire::run`].
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use std::time::Duration;
-    /// # use ticketing_client::{Error, blocking::*};
-    /// # fn example(client: Client) -> Result<(), Error> {
-    /// let request = client.lock_all(["account-1", "account-2"], Duration::from_secs(10));
-    /// request.run(|tickets| println!("moving money under {tickets:?}"))?;
-    /// # Ok(()) }
-    /// ```
     pub fn run<T>(self, work: impl FnOnce(&TicketSet) -> T) -> Result<T, Error> {
         let held = self.acquire()?;
         let done = work(&held);

@@ -42,15 +42,6 @@ impl Leadership {
     /// # Errors
     ///
     /// Those of the asynchronous function.
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use ticketing_client::{Error, ReleaseOutcome, Token, blocking::*};
-    /// # fn example(leadership: Leadership) -> Result<(), Error> {
-    /// leadership.resign()?;
-    /// # Ok(()) }
-    /// ```
     pub fn resign(self) -> Result<ReleaseOutcome, Error> {
         self.runtime.run(self.leadership.resign())
     }
@@ -74,15 +65,6 @@ pub struct Leaders {
 
 impl Leaders {
     /// See [`crate::Watch::on_contact`].
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use ticketing_client::{Error, blocking::*};
-    /// # fn example(leaders: Leaders) -> Result<(), Error> {
-    /// let leaders = leaders.on_contact(|is_live| eprintln!("in contact: {is_live}"));
-    /// # Ok(()) }
-    /// ```
     pub fn on_contact(mut self, listener: impl FnMut(bool) + Send + Sync + 'static) -> Self {
         self.leaders = self.leaders.on_contact(listener);
         self
@@ -93,15 +75,6 @@ impl Leaders {
     /// # Errors
     ///
     /// Those of the asynchronous function.
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use ticketing_client::{Error, blocking::*};
-    /// # fn example(mut leaders: Leaders) -> Result<(), Error> {
-    /// println!("{:?}", leaders.next()?);
-    /// # Ok(()) }
-    /// ```
     #[allow(
         clippy::should_implement_trait,
         reason = "it never ends, and an error is no item"

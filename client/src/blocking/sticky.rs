@@ -12,15 +12,6 @@ use crate::{
 
 impl Client {
     /// Returns a request for a sticky lock, see [`crate::Client::acquire_sticky`].
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use ticketing_client::{Error, FOREVER, Once, blocking::*};
-    /// # fn example(client: Client) -> Result<(), Error> {
-    /// let request = client.acquire_sticky("deploy", "freeze", FOREVER);
-    /// # Ok(()) }
-    /// ```
     pub fn acquire_sticky(
         &self,
         key: impl TryInto<Key, Error: Display>,
@@ -38,15 +29,6 @@ impl Client {
     /// # Errors
     ///
     /// Those of [`crate::Client::renew_sticky`].
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use ticketing_client::{Error, FOREVER, Once, blocking::*};
-    /// # fn example(client: Client) -> Result<(), Error> {
-    /// let grant = client.renew_sticky("reboot", "host-7", None)?;
-    /// # Ok(()) }
-    /// ```
     pub fn renew_sticky(
         &self,
         key: impl TryInto<Key, Error: Display>,
@@ -62,15 +44,6 @@ impl Client {
     /// # Errors
     ///
     /// Those of [`crate::Client::release_sticky`].
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use ticketing_client::{Error, FOREVER, Once, blocking::*};
-    /// # fn example(client: Client) -> Result<(), Error> {
-    /// let outcome = client.release_sticky("reboot", "host-7", None)?;
-    /// # Ok(()) }
-    /// ```
     pub fn release_sticky(
         &self,
         key: impl TryInto<Key, Error: Display>,
@@ -87,15 +60,6 @@ impl Client {
     /// # Errors
     ///
     /// Those of [`crate::Client::once`].
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use ticketing_client::{Error, FOREVER, Once, blocking::*};
-    /// # fn example(client: Client) -> Result<(), Error> {
-    /// client.once("migrate", Once::id("v2"), |ticket| Ok::<_, Error>(ticket.token()))?;
-    /// # Ok(()) }
-    /// ```
     pub fn once<T, E: From<Error>>(
         &self,
         key: impl TryInto<Key, Error: Display>,
@@ -120,15 +84,6 @@ impl Acquire<StickyGrant> {
     /// # Errors
     ///
     /// Those of [`crate::Acquire`].
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use ticketing_client::{Error, FOREVER, Once, blocking::*};
-    /// # fn example(client: Client) -> Result<(), Error> {
-    /// let grant = client.acquire_sticky("deploy", "freeze", FOREVER).acquire()?;
-    /// # Ok(()) }
-    /// ```
     pub fn acquire(self) -> Result<StickyGrant, Error> {
         Ok(self.detailed()?)
     }
@@ -138,15 +93,6 @@ impl Acquire<StickyGrant> {
     /// # Errors
     ///
     /// Those of [`crate::Acquire`].
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use ticketing_client::{Error, FOREVER, Once, blocking::*};
-    /// # fn example(client: Client) -> Result<(), Error> {
-    /// let grant = client.acquire_sticky("deploy", "freeze", FOREVER).detailed()?;
-    /// # Ok(()) }
-    /// ```
     pub fn detailed(self) -> Result<StickyGrant, AcquireError> {
         self.runtime.wait(self.request.detailed())?
     }
@@ -158,15 +104,6 @@ impl Ticket {
     /// # Errors
     ///
     /// Those of [`crate::Ticket::begin_run`].
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use ticketing_client::{Error, FOREVER, Once, blocking::*};
-    /// # fn example(mut ticket: Ticket) -> Result<(), Error> {
-    /// let is_due = ticket.begin_run(Once::id("v2"))?.is_none();
-    /// # Ok(()) }
-    /// ```
     pub fn begin_run(&mut self, once: Once) -> Result<Option<Label>, Error> {
         self.runtime.run(self.ticket.begin_run(once))
     }
@@ -176,15 +113,6 @@ impl Ticket {
     /// # Errors
     ///
     /// Those of [`crate::Ticket::finish_run`].
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use ticketing_client::{Error, FOREVER, Once, blocking::*};
-    /// # fn example(ticket: Ticket) -> Result<(), Error> {
-    /// ticket.finish_run("ok")?;
-    /// # Ok(()) }
-    /// ```
     pub fn finish_run(self, outcome: &str) -> Result<(), Error> {
         self.runtime.run(self.ticket.finish_run(outcome))
     }

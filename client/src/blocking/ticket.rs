@@ -23,17 +23,6 @@ impl Ticket {
     /// # Errors
     ///
     /// [`Error::InvalidInput`] if this is called by asynchronous code.
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use ticketing_client::{Error, ReleaseOutcome, Token, blocking::*};
-    /// # fn example(ticket: Ticket) -> Result<(), Error> {
-    /// # let mut worker = std::process::Command::new("work").spawn()?;
-    /// ticket.lease_over()?;
-    /// worker.kill()?;
-    /// # Ok(()) }
-    /// ```
     pub fn lease_over(&self) -> Result<(), Error> {
         self.runtime.wait(self.ticket.lease_over())
     }
@@ -43,15 +32,6 @@ impl Ticket {
     /// # Errors
     ///
     /// [`Error::InvalidInput`] if this is called by asynchronous code.
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use ticketing_client::{Error, blocking::*};
-    /// # fn example(ticket: Ticket) -> Result<(), Error> {
-    /// eprintln!("stopping: {}", ticket.lost()?);
-    /// # Ok(()) }
-    /// ```
     pub fn lost(&self) -> Result<Loss, Error> {
         self.runtime.wait(self.ticket.lost())
     }
@@ -61,15 +41,6 @@ impl Ticket {
     /// # Errors
     ///
     /// Those of the asynchronous function.
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use ticketing_client::{Error, blocking::*};
-    /// # fn example(ticket: Ticket) -> Result<(), Error> {
-    /// let remaining = ticket.renew()?;
-    /// # Ok(()) }
-    /// ```
     pub fn renew(&self) -> Result<Duration, Error> {
         self.runtime.run(self.ticket.renew())
     }
@@ -80,15 +51,6 @@ impl Ticket {
     ///
     /// [`Error::LockLost`] if a lock is lost first, and [`Error::InvalidInput`] if this is called
     /// by asynchronous code.
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use ticketing_client::{Error, blocking::*};
-    /// # fn example(ticket: Ticket) -> Result<(), Error> {
-    /// ticket.renewed()?;
-    /// # Ok(()) }
-    /// ```
     pub fn renewed(&self) -> Result<(), Error> {
         self.runtime
             .run(unless_lost(self.ticket.renewed(), self.ticket.lost()))
@@ -99,31 +61,11 @@ impl Ticket {
     /// # Errors
     ///
     /// Those of the asynchronous function.
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use ticketing_client::{Error, ReleaseOutcome, Token, blocking::*};
-    /// # fn example(ticket: Ticket) -> Result<(), Error> {
-    /// if ticket.release()? == ReleaseOutcome::NotCurrent {
-    ///     eprintln!("the lock was lost before its release");
-    /// }
-    /// # Ok(()) }
-    /// ```
     pub fn release(self) -> Result<ReleaseOutcome, Error> {
         self.runtime.run(self.ticket.release())
     }
 
     /// See [`crate::Ticket::detach`].
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use ticketing_client::{Error, ReleaseOutcome, Token, blocking::*};
-    /// # fn example(ticket: Ticket) -> Result<(), Error> {
-    /// println!("ticketing release order-1 {}", ticket.detach());
-    /// # Ok(()) }
-    /// ```
     pub fn detach(self) -> Token {
         self.ticket.detach()
     }

@@ -24,15 +24,6 @@ impl TicketSet {
     /// # Errors
     ///
     /// [`Error::InvalidInput`] if this is called by asynchronous code.
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use ticketing_client::{Error, blocking::*};
-    /// # fn example(tickets: TicketSet) -> Result<(), Error> {
-    /// eprintln!("stopping: {}", tickets.lost()?);
-    /// # Ok(()) }
-    /// ```
     pub fn lost(&self) -> Result<Loss, Error> {
         self.runtime.wait(self.tickets.lost())
     }
@@ -42,15 +33,6 @@ impl TicketSet {
     /// # Errors
     ///
     /// Those of the asynchronous function.
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use ticketing_client::{Error, blocking::*};
-    /// # fn example(tickets: TicketSet) -> Result<(), Error> {
-    /// let remaining = tickets.renew()?;
-    /// # Ok(()) }
-    /// ```
     pub fn renew(&self) -> Result<Duration, Error> {
         self.runtime.run(self.tickets.renew())
     }
@@ -61,15 +43,6 @@ impl TicketSet {
     ///
     /// [`Error::LockLost`] if a lock is lost first, and [`Error::InvalidInput`] if this is called
     /// by asynchronous code.
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use ticketing_client::{Error, blocking::*};
-    /// # fn example(tickets: TicketSet) -> Result<(), Error> {
-    /// tickets.renewed()?;
-    /// # Ok(()) }
-    /// ```
     pub fn renewed(&self) -> Result<(), Error> {
         self.runtime
             .run(unless_lost(self.tickets.renewed(), self.tickets.lost()))
@@ -80,29 +53,11 @@ impl TicketSet {
     /// # Errors
     ///
     /// Those of the asynchronous function.
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use ticketing_client::{Error, blocking::*};
-    /// # fn example(tickets: TicketSet) -> Result<(), Error> {
-    /// let outcome = tickets.release()?;
-    /// # Ok(()) }
-    /// ```
     pub fn release(self) -> Result<ReleaseOutcome, Error> {
         self.runtime.run(self.tickets.release())
     }
 
     /// See [`crate::TicketSet::detach`].
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use ticketing_client::{Error, blocking::*};
-    /// # fn example(tickets: TicketSet) -> Result<(), Error> {
-    /// let tokens = tickets.detach();
-    /// # Ok(()) }
-    /// ```
     pub fn detach(self) -> Vec<(Key, Token)> {
         self.tickets.detach()
     }

@@ -17,15 +17,6 @@ pub struct Watch {
 
 impl Watch {
     /// See [`crate::Watch::on_contact`].
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use ticketing_client::{Error, blocking::*};
-    /// # fn example(watch: Watch) -> Result<(), Error> {
-    /// let watch = watch.on_contact(|is_live| eprintln!("in contact: {is_live}"));
-    /// # Ok(()) }
-    /// ```
     pub fn on_contact(mut self, listener: impl FnMut(bool) + Send + Sync + 'static) -> Self {
         self.watch = self.watch.on_contact(listener);
         self
@@ -36,15 +27,6 @@ impl Watch {
     /// # Errors
     ///
     /// Those of the asynchronous function.
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use ticketing_client::{Error, blocking::*};
-    /// # fn example(mut watch: Watch) -> Result<(), Error> {
-    /// println!("{:?}", watch.next()?);
-    /// # Ok(()) }
-    /// ```
     #[allow(
         clippy::should_implement_trait,
         reason = "it never ends, and an error is no item"

@@ -29,15 +29,6 @@ impl Tls {
     /// # Errors
     ///
     /// [`Error::InvalidInput`] if the system has none.
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use ticketing_client::*;
-    /// # fn example() -> Result<(), Error> {
-    /// let builder = Client::builder().tls(Tls::system_roots()?);
-    /// # Ok(()) }
-    /// ```
     #[cfg(feature = "system-roots")]
     pub fn system_roots() -> Result<Self, Error> {
         let mut roots = RootCertStore::empty();
@@ -51,15 +42,6 @@ impl Tls {
     /// # Errors
     ///
     /// [`Error::InvalidInput`] if the text contains no certificate, or something invalid.
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use ticketing_client::*;
-    /// # fn example() -> Result<(), Error> {
-    /// let tls = Tls::from_pem(std::env::var("LOCK_CA_PEM").unwrap_or_default())?;
-    /// # Ok(()) }
-    /// ```
     pub fn from_pem(pem: impl AsRef<[u8]>) -> Result<Self, Error> {
         let mut roots = RootCertStore::empty();
         let pem = markers_on_own_lines(pem.as_ref());
@@ -93,15 +75,6 @@ impl Tls {
     /// # Errors
     ///
     /// Those of [`Tls::from_pem`], and [`Error::Io`] if the file cannot be read.
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use ticketing_client::*;
-    /// # fn example() -> Result<(), Error> {
-    /// let builder = Client::builder().tls(Tls::from_pem_file("ca.pem")?);
-    /// # Ok(()) }
-    /// ```
     pub fn from_pem_file(path: impl AsRef<Path>) -> Result<Self, Error> {
         Self::from_pem(std::fs::read(path)?)
     }

@@ -10,15 +10,6 @@ impl ClientBuilder {
     /// grant. Without it, a lease counts from the sending of the acquire, so a long wait can use it
     /// up. Probing is safe only with servers that answer in the order in which they decide, as
     /// those of this project do.
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use ticketing_client::*;
-    /// # async fn example(client: Client) -> Result<(), Error> {
-    /// let builder = Client::builder().probing(false);
-    /// # Ok(()) }
-    /// ```
     pub fn probing(mut self, probing: bool) -> Self {
         self.legacy.probing = probing;
         self

@@ -149,7 +149,7 @@ async fn a_watch_reports_an_outage_and_an_overdue_answer_but_no_short_gap() {
 
 #[cfg(feature = "tracing")]
 #[tokio::test(start_paused = true)]
-async fn a_loss_and_a_nested_acquire_are_logged_once_and_a_release_in_time_is_not() {
+async fn a_loss_a_nested_acquire_and_a_name_of_another_identity_are_logged_once() {
     // For all threads, because a subscriber for one can miss events that another thread met first.
     let log = tempfile::NamedTempFile::new().unwrap();
     let subscriber = tracing_subscriber::fmt().with_writer(log.reopen().unwrap());
@@ -172,6 +172,19 @@ async fn a_loss_and_a_nested_acquire_are_logged_once_and_a_release_in_time_is_no
     lost.await;
     assert!(tickets[0].is_lost() && tickets[0].is_lost());
     drop(tickets);
+
+    let (_server, client, mut peer) = connected2().await;
+    peer.say2(Reply2::Level(Level::Three)).await;
+    peer.expect_silence(1).await;
+    let (released, ()) = tokio::join!(client.release_sticky("log-foreign", "me", None), async {
+        let Request::Stick(look_up) = peer.any_request().await else {
+            panic!("expected a look-up");
+        };
+        peer.refuse(look_up.owner, &look_up.key, Cause::HeldByName)
+            .await;
+    });
+    assert_eq!(released.unwrap(), crate::ReleaseOutcome::NotCurrent);
+
     let log = std::fs::read_to_string(log.path()).unwrap();
     let count = |text, key| {
         log.lines()
@@ -182,4 +195,5 @@ async fn a_loss_and_a_nested_acquire_are_logged_once_and_a_release_in_time_is_no
     assert_eq!(count("lock lost", "log-checked"), 1, "{log}");
     assert_eq!(count("lock lost", "log-unchecked"), 1, "{log}");
     assert_eq!(count("holds itself", "log-unchecked"), 1, "{log}");
+    assert_eq!(count("another identity", "log-foreign"), 1, "{log}");
 }

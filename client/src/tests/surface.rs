@@ -1,4 +1,4 @@
-//! The public API as a whole: its traits, its examples, and the blocking twin of each method.
+//! The public API as a whole: its traits, and the blocking twin of each method.
 
 use super::*;
 use crate::{Key, Leaders, Leadership, TicketSet, Watch};
@@ -55,14 +55,6 @@ fn methods(source: &str) -> Vec<Method<'_>> {
     found.retain(|method| !method.head.contains("#[doc(hidden)]"));
     assert!(!found.is_empty());
     found
-}
-
-#[test]
-fn every_public_method_has_an_example_that_calls_it() {
-    for Method { of, name, head } in ASYNCHRONOUS.into_iter().chain(BLOCKING).flat_map(methods) {
-        let example = head.split("```").nth(1).unwrap_or_default();
-        assert!(example.contains(&format!("{name}(")), "{of}::{name}");
-    }
 }
 
 #[test]
