@@ -1,16 +1,27 @@
 //! Proves the cases of levels 2 and 3: a model client passes each, and fails it with a planted bug.
 //!
-//! Time is simulated, so all of them together take a moment.
+//! Time is simulated, so all of them together take a moment. Planting the same bugs in a real
+//! client would cost a build and a run in real time for each.
+
+// Each group uses only those above it.
+
+mod bug;
+mod sent;
+
+mod job;
 
 mod model;
-mod replies;
+
 mod sticky;
+
+mod replies;
 
 use std::time::Duration;
 
 use wire::level3::Level;
 
-use self::model::{Bug, Forms, Model};
+use self::bug::Bug;
+use self::model::{Forms, Model};
 use super::case::Case;
 use super::engine::{Engine, Progress};
 use super::{CASES, level2, level3, sticky_cases};

@@ -1,4 +1,4 @@
-//! A small client of level 3 as plain data, with switches for bugs. This half has its state, its
+//! A small client of level 3 as plain data, with switches for bugs. This file has its state, its
 //! instructions and its requests.
 
 use std::collections::BTreeMap;
@@ -10,92 +10,10 @@ use wire::level3::{
 };
 use wire::{Key, Lease, Owner, Release, Token, Wait};
 
-use super::sticky::Job;
-use crate::client::event::{Action, Event, SessionId};
-
-/// A mistake that the model can make.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Bug {
-    SendsBeforeLevel,
-    NeverClaims,
-    WantsExactlyLevel2,
-    IgnoresMissingLevel,
-    GreetsFollowersInALoop,
-    KeepsFirstLevel,
-    AsksFollowersLevel,
-    ReusesClaim,
-    DropsLabel,
-    SendsInvalidOptions,
-    IgnoresWaited,
-    CountsFromReply,
-    ForbiddenAsBusy,
-    NeverWithdraws,
-    ClosesOnStaleReply,
-    WithdrawsOnce,
-    RepeatsRefusedWithdrawal,
-    RepeatsAttempt,
-    ChangesClaim,
-    WithdrawsAfterTicket,
-    RestartsWait,
-    UsesOlderGrant,
-    ReleasesOlderGrant,
-    NeverRetries,
-    RetriesWithoutPause,
-    RetriesForbidden,
-    TruncatesWait,
-    ExtendsWhenSent,
-    RenewalCountsFromReply,
-    IgnoresRefusal,
-    Revives,
-    IgnoresShortLease,
-    RenewsAfterRelease,
-    RenewsOnce,
-    RenewsLate,
-    TrustsConnection,
-    IgnoresMaxHold,
-    SpinsOnShortLease,
-    IgnoresWatch,
-    TrustsWatch,
-    EndsUnchangedWatch,
-    DropsHolders,
-    WatchesOneLeader,
-    SortsByUtf16,
-    KeepsEarlierKeys,
-    LetsEarlierKeysExpire,
-    NeverPings,
-    PingsOnce,
-    PingsWhileIdle,
-    PingsAtLevel2,
-    WantsExactlyLevel3,
-    SilentAsBusy,
-    PausesAfterSilent,
-    SilentTurnsOnRetries,
-    ReleasesByToken,
-    ReleasesByClaimAlone,
-    IgnoresReleaseAnswer,
-    HidesLoss,
-    ReleasesLostToken,
-    IgnoresOtherNodes,
-    BacksOff,
-    ReturnsShortGrant,
-    SkipsByName,
-    NeverStartsOver,
-    ConvertsAfterCancel,
-    SendsOnce,
-    DropsToken,
-    AcquiresAsShared,
-    RenewsInAcquireForm,
-    LookUpExtends,
-    IgnoresFoundToken,
-    ReleasesAfterEnded,
-    NeedsLookUp,
-    WorksBeforeBegin,
-    ReleasesBeforeFinish,
-    IgnoresRecord,
-    IgnoresAtMostOnce,
-    NeverRecordsFailures,
-    IgnoresRetryFailed,
-}
+use super::bug::Bug;
+use super::job::Job;
+use super::sent::Sent;
+use crate::client::event::{Event, SessionId};
 
 /// The forms of `s` that the model sends. Both kinds of client conform.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -148,14 +66,6 @@ pub(super) struct Link {
     pub(super) is_follower: bool,
     pub(super) level: Option<Level>,
     pinged_at: Option<Duration>,
-}
-
-/// A request without an answer.
-#[derive(Clone, Copy)]
-pub(super) struct Sent {
-    pub(super) session: SessionId,
-    pub(super) owner: Owner,
-    pub(super) at: Duration,
 }
 
 pub(super) struct Call {
@@ -225,27 +135,6 @@ impl Model {
         self.bug == Some(bug)
     }
 
-    /// Takes what the kit did since the last step, and returns what the client does.
-    pub(super) fn step(&mut self, actions: Vec<Action>) -> Vec<Event> {
-        for action in actions {
-            match action {
-                Action::Write { session, pieces } => self.read(session, &pieces.concat()),
-                Action::Close(session) => self.close(session, false),
-                Action::Tell(line) => self.obey(serde_json::from_str(&line).unwrap()),
-                Action::CloseInput => {
-                    let (success, status) = (true, String::new());
-                    return vec![Event::Exited { success, status }];
-                }
-            }
-        }
-        self.connect();
-        self.each_call(Self::drive);
-        self.drive_jobs();
-        self.send_background();
-        self.keep_pinging();
-        std::mem::take(&mut self.events)
-    }
-
     pub(super) fn each_call(&mut self, mut work: impl FnMut(&mut Self, &mut Call)) {
         let mut calls = std::mem::take(&mut self.calls);
         calls.values_mut().for_each(|call| work(self, call));
@@ -272,10 +161,7 @@ impl Model {
         Claim::new(u128::from(number).to_be_bytes()).unwrap()
     }
 
-    fn obey(&mut self, told: Value) {
-        if self.obey_sticky(&told) {
-            return;
-        }
+    pub(super) fn obey(&mut self, told: Value) {
         let name = told["call"].as_str().unwrap().to_owned();
         let what = told["do"].as_str().unwrap().to_owned();
         let Some(mut call) = self.calls.remove(&name) else {
@@ -365,7 +251,7 @@ impl Model {
         session
     }
 
-    fn connect(&mut self) {
+    pub(super) fn connect(&mut self) {
         if self.has(Bug::GreetsFollowersInALoop) && self.now.as_millis().is_multiple_of(700) {
             self.open(2);
         }
@@ -457,7 +343,7 @@ impl Model {
         }
     }
 
-    fn keep_pinging(&mut self) {
+    pub(super) fn keep_pinging(&mut self) {
         let mut locks = self.calls.values().flat_map(|call| &call.locks);
         let is_waiting = locks.any(|lock| lock.token.is_none() && lock.sent.is_some());
         if is_waiting || self.has(Bug::PingsWhileIdle) {
@@ -515,7 +401,7 @@ impl Model {
         }
     }
 
-    fn drive(&mut self, call: &mut Call) {
+    pub(super) fn drive(&mut self, call: &mut Call) {
         if call.has_ended {
             return;
         }
@@ -635,7 +521,7 @@ impl Model {
     }
 
     /// Sends the releases, withdrawals and watches that the current connection has not got yet.
-    fn send_background(&mut self) {
+    pub(super) fn send_background(&mut self) {
         let Some(level) = self.level() else { return };
         for (request, sent_on) in std::mem::take(&mut self.chores) {
             let is_dropped = self.has(Bug::WithdrawsOnce) && sent_on.is_some();

@@ -1,4 +1,4 @@
-//! The other half of the model client: what it does with the bytes that nodes send.
+//! The model client's main loop, and what it does with the bytes that nodes send.
 
 use std::time::Duration;
 
@@ -6,12 +6,40 @@ use serde_json::json;
 use wire::level3::{Cause, Decode, Level, Reply, Request, decode_reply, encode_request};
 use wire::{AuthToken, Owner, Token, decode_challenge, digest};
 
-use super::model::{Bug, Call, Model, PAUSE, Sent, Watch};
-use crate::client::event::{Event, SessionId};
+use super::bug::Bug;
+use super::model::{Call, Model, PAUSE, Watch};
+use super::sent::Sent;
+use crate::client::event::{Action, Event, SessionId};
 use crate::client::nodes::AUTH_TOKEN;
 
 impl Model {
-    pub(super) fn read(&mut self, session: SessionId, bytes: &[u8]) {
+    /// Takes what the kit did since the last step, and returns what the client does.
+    pub(super) fn step(&mut self, actions: Vec<Action>) -> Vec<Event> {
+        for action in actions {
+            match action {
+                Action::Write { session, pieces } => self.read(session, &pieces.concat()),
+                Action::Close(session) => self.close(session, false),
+                Action::Tell(line) => {
+                    let told = serde_json::from_str(&line).unwrap();
+                    if !self.obey_sticky(&told) {
+                        self.obey(told);
+                    }
+                }
+                Action::CloseInput => {
+                    let (success, status) = (true, String::new());
+                    return vec![Event::Exited { success, status }];
+                }
+            }
+        }
+        self.connect();
+        self.each_call(Self::drive);
+        self.drive_jobs();
+        self.send_background();
+        self.keep_pinging();
+        std::mem::take(&mut self.events)
+    }
+
+    fn read(&mut self, session: SessionId, bytes: &[u8]) {
         let bytes = match (self.bug, bytes) {
             (Some(Bug::WantsExactlyLevel2), b"H\x03\n") => b"H\x01\n",
             (Some(Bug::WantsExactlyLevel3), b"H\x04\n") => b"H\x02\n",

@@ -3,113 +3,13 @@
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use wire::level3::{
-    self, Cause, Claim, Level, Limit, Named, Reply, Request, Run, RunKey, RunStep, Stick,
-    StickForm, StickyLease, Unstick, Withdraw,
-};
-use wire::{Key, Lease, Owner, Token, Wait};
+use wire::level3::{Cause, Level, Limit, Reply, Request, StickForm, Withdraw};
+use wire::{Owner, Token};
 
-use super::model::{Bug, Forms, Model, Sent};
-
-/// The request that a call sends next.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Phase {
-    ByName,
-    Acquire,
-    Convert,
-    LookUp,
-    Unstick,
-    Begin,
-    Finish,
-    Done,
-}
-
-pub(super) struct Job {
-    told: Value,
-    key: Key,
-    phase: Phase,
-    /// The form of its request by name.
-    form: StickForm,
-    claim: Claim,
-    token: Token,
-    sent: Option<Sent>,
-}
-
-impl Job {
-    fn is(&self, what: &str) -> bool {
-        self.told["do"] == what
-    }
-
-    fn text(&self, field: &str) -> &str {
-        self.told[field].as_str().unwrap_or_default()
-    }
-
-    fn seconds(&self, field: &str) -> Option<StickyLease> {
-        StickyLease::from_seconds(self.told[field].as_u64()?).ok()
-    }
-
-    fn request(&self, owner: Owner) -> Request {
-        let (key, claim, token) = (self.key.clone(), self.claim, self.token);
-        let holder = || self.text("holder").parse().unwrap();
-        match self.phase {
-            Phase::ByName | Phase::Convert | Phase::LookUp => Request::Stick(Box::new(Stick {
-                lease: self
-                    .seconds("lease_s")
-                    .or(self.is("acquire_sticky").then_some(StickyLease::FOREVER)),
-                owner,
-                short: match self.phase {
-                    Phase::Convert => Some((token, claim)),
-                    _ => self.form.short(),
-                },
-                key,
-                holder: holder(),
-                label: None,
-            })),
-            Phase::Acquire => {
-                let acquire = level3::Acquire {
-                    wait: Wait(60),
-                    lease: Lease::from_seconds(10).unwrap(),
-                    owner,
-                    limit: Limit::EXCLUSIVE,
-                    claim,
-                    attempt: 1,
-                    key,
-                    label: self.text("label").parse().unwrap(),
-                };
-                match self.is("once") {
-                    true => Request::Claim(acquire),
-                    false => Request::Named(Box::new(Named {
-                        acquire,
-                        holder: holder(),
-                    })),
-                }
-            }
-            Phase::Unstick => Request::Unstick(Box::new(Unstick {
-                owner,
-                token: self.text("token").parse().ok().map(Token::new),
-                key,
-                holder: holder(),
-            })),
-            _ => {
-                let (step, outcome) = match self.phase {
-                    Phase::Finish if self.told["fail"] == true => (RunStep::Finish, "failed"),
-                    Phase::Finish => (RunStep::Finish, "ok"),
-                    _ if self.told["at_most_once"] == true => (RunStep::BeginAtMostOnce, "started"),
-                    _ => (RunStep::Begin, "started"),
-                };
-                Request::Run(Box::new(Run {
-                    step,
-                    remember: self.seconds("remember_s").unwrap(),
-                    owner,
-                    token,
-                    claim,
-                    key: RunKey::new(key, self.text("id")).unwrap(),
-                    label: format!("{} {outcome}", self.text("label")).parse().unwrap(),
-                }))
-            }
-        }
-    }
-}
+use super::bug::Bug;
+use super::job::{Job, Phase};
+use super::model::{Forms, Model};
+use super::sent::Sent;
 
 impl Model {
     /// Takes an instruction if it is for a sticky call or a run.
