@@ -55,7 +55,7 @@ impl Deref for Leadership {
     }
 }
 
-/// See [`crate::Leaders`]. [`Client::close`] in another thread ends a wait.
+/// See [`crate::Leaders`]. [`Client::close`](super::Client::close) in another thread ends a wait.
 #[derive(Debug)]
 #[must_use = "nothing is sent before `next` is called"]
 pub struct Leaders {

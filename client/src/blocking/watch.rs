@@ -7,7 +7,7 @@ use wire::level3::Holder;
 use super::runtime::SharedRuntime;
 use crate::Error;
 
-/// See [`crate::Watch`]. [`Client::close`] in another thread ends a wait.
+/// See [`crate::Watch`]. [`Client::close`](super::Client::close) in another thread ends a wait.
 #[derive(Debug)]
 #[must_use = "nothing is sent before `next` is called"]
 pub struct Watch {
