@@ -7,12 +7,13 @@
 //!
 //! Grants and renewals are never taken out: no key may have too many holders and no token may be
 //! granted twice, whichever cluster granted them. Few keys have a lost holder, so any grant is a
-//! violation while one of them could still exist, and so is any renewal of an inherited grant.
+//! violation while one of them could still exist, and so is any renewal of an inherited grant. So
+//! is an acquire by name that returns an inherited sticky lock.
 
 use std::ops::Range;
 
 use checker::Violation;
-use checker::history::{Answer, Call, History, MS, Outcome, Refusal, UnknownReason};
+use checker::history::{Answer, Call, History, MS, Outcome, Refusal, StickyStep, UnknownReason};
 
 /// A time in which a cluster's lock table was not the one that clients had seen.
 pub(crate) struct LostState {
@@ -42,6 +43,33 @@ impl LostState {
                 "token {} was granted {ms} ms before the old leases had expired",
                 early.token
             ),
+        })
+    }
+
+    /// Returns the first acquire on a key with sticky locks that the quarantine should have
+    /// refused. It needs the events that [`excuse`](Self::excuse) removes.
+    pub(crate) fn early_sticky_grant(&self, history: &History) -> Option<Violation> {
+        history.sticky.iter().find_map(|(at, event)| {
+            let StickyStep::Held {
+                called,
+                token,
+                limit: Some(_),
+                ..
+            } = event.step
+            else {
+                return None;
+            };
+            let is_from_new_cluster = token > self.token_max || called > self.renewals_end;
+            (is_from_new_cluster && *at < self.quarantine_end).then(|| Violation {
+                checker: "quarantine".to_owned(),
+                key: Some(event.key.to_string()),
+                at: *at,
+                ops: Vec::new(),
+                text: format!(
+                    "an acquire returned token {token} {} ms before the old leases had expired",
+                    (self.quarantine_end - at) / MS
+                ),
+            })
         })
     }
 

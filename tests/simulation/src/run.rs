@@ -203,10 +203,15 @@ pub(crate) fn run(settings: &Settings, repeat: String) -> Report {
         .collect();
     history.info.faults = kinds.into_iter().cloned().collect();
     let lost_states = std::mem::take(&mut life.cluster.borrow_mut().lost_states);
+    let early_sticky_grants: Vec<_> = lost_states
+        .iter()
+        .filter_map(|lost| lost.early_sticky_grant(&history))
+        .collect();
     for lost in &lost_states {
         lost.excuse(&mut history);
     }
     let mut verdict = Verdict::new(&history);
+    verdict.violations.extend(early_sticky_grants);
     for lost in &lost_states {
         verdict.violations.extend(lost.early_grant(&history));
         verdict.violations.extend(lost.inherited_renewal(&history));

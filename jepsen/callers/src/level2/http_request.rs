@@ -20,7 +20,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(6);
 const RESPONSE_BYTES_MAX: u64 = 64 << 10;
 
 /// A connection on which nothing was sent yet.
-pub(super) struct HttpConnection {
+pub(crate) struct HttpConnection {
     stream: Connection,
     /// The header fields that every request has.
     fields: String,
@@ -28,7 +28,7 @@ pub(super) struct HttpConnection {
 
 impl HttpConnection {
     /// Connects to the node with this client address.
-    pub(super) async fn open(dialer: &dyn Dialer, node: &str) -> io::Result<Self> {
+    pub(crate) async fn open(dialer: &dyn Dialer, node: &str) -> io::Result<Self> {
         let host = node.rsplit_once(':').map_or(node, |(host, _)| host);
         let address = format!("{host}:{HTTP_PORT}");
         let stream = timeout(CONNECT_TIMEOUT, dialer.connect_http(&address)).await??;
@@ -43,7 +43,7 @@ impl HttpConnection {
 
     /// Sends a request such as `POST /v1/renew`. Returns the body of a success, or the outcome that
     /// a failure stands for.
-    pub(super) async fn send(
+    pub(crate) async fn send(
         mut self,
         request: &str,
         body: &str,
@@ -84,6 +84,7 @@ fn parse(response: &[u8]) -> Option<Result<Value, Outcome>> {
         "limit" | "quarantine" | "disk_full" => Outcome::Fail(Refusal::Busy),
         "repeated" => Outcome::Fail(Refusal::Repeated),
         "superseded" => Outcome::Fail(Refusal::Superseded),
+        "held_by_name" => Outcome::Fail(Refusal::HeldByName),
         "no_leader" => Outcome::Fail(Refusal::NoLeader),
         "not_upgraded" => Outcome::Fail(Refusal::Unsupported),
         "request_timeout" => Outcome::Fail(Refusal::Unsent),

@@ -24,6 +24,7 @@ use crate::witness;
 use crate::worker::{Clients, Worker};
 use habits::Habits;
 
+pub(crate) use http_request::HttpConnection;
 pub use visit::{Visit, Waiters};
 
 /// The official clients of [`holders`].

@@ -1,11 +1,18 @@
-//! A key with sticky locks never has more holders than permits, a name never has two tokens at
-//! once, and a sticky lock never ends early. The second covers both a repeat that returns another
-//! token and a name that gets two permits.
+//! What callers were told about a key with sticky locks is true:
+//!
+//! - The key never has more holders than the smallest limit that any of them was promised.
+//! - A name never has two tokens at once. That covers both a repeat that returns another token and
+//!   a name that gets two permits.
+//! - A sticky lock never ends early, and does not outlive the answer to its release.
+//! - An acquire is refused for its name's grant only if it is stricter than that grant.
 //!
 //! A grant surely belongs to its name from its first answer until the latest end that was promised
-//! for it, or until a release that can end it is about to be sent. Sound, because a lease counts
-//! from before its request, and an extension proves that the grant had lasted until then. A release
-//! without a token may be delayed for any time, so it cuts all later grants of its name short too.
+//! for it, or until a release that can end it is called. Sound, because a lease counts from before
+//! its request, and an extension proves that the grant had lasted until then. A grant never changes
+//! its limit, so what one acquire was promised holds for all of its life.
+//!
+//! A release without a token can end any grant of its name until it, or a repeat of it, has an
+//! answer. It cannot end a later one, however late its frames arrive.
 
 use std::collections::BTreeMap;
 
@@ -15,9 +22,14 @@ use crate::history::{History, StickyEvent, StickyStep};
 /// The time in which a grant surely held its key.
 struct Hold<'a> {
     holder: &'a str,
+    /// The smallest that an acquire was promised; `u16::MAX` if only renewals saw the grant.
     limit: u16,
     from: u64,
     until: u64,
+    /// The latest end that was promised. A release can bring `until` forward from it.
+    promised: u64,
+    /// When a release that covers the grant first had an answer.
+    released: u64,
 }
 
 pub(super) fn check(history: &History) -> Vec<Violation> {
@@ -28,46 +40,78 @@ pub(super) fn check(history: &History) -> Vec<Violation> {
     let mut violations = Vec::new();
     for (key, events) in keys {
         let holds = holds(&events);
-        let found = conflicts(&holds)
-            .into_iter()
-            .chain(early_ends(&events, &holds));
+        let wrong_answers = events
+            .iter()
+            .filter_map(|(at, event)| Some((*at, wrong_answer(*at, event, &holds)?)));
+        let found = conflicts(&holds).into_iter().chain(wrong_answers);
         violations.extend(found.map(|(at, text)| Violation::of_events(key, at, text)));
     }
     violations
 }
 
+/// The time from the first call of a release until it or a repeat has an answer.
+#[derive(Clone, Copy)]
+struct Release {
+    called: u64,
+    answered: u64,
+}
+
+/// Returns the releases of one key by their names and tokens, in the order of their calls.
+fn releases<'a>(
+    events: &[&'a (u64, StickyEvent)],
+) -> BTreeMap<(&'a str, Option<u64>), Vec<Release>> {
+    let mut releases: BTreeMap<_, Vec<Release>> = BTreeMap::new();
+    for (at, event) in events {
+        let (StickyStep::Releasing { token } | StickyStep::Released { token }) = event.step else {
+            continue;
+        };
+        let earlier = releases.entry((event.holder.as_str(), token)).or_default();
+        let open = earlier.last_mut().filter(|last| last.answered == u64::MAX);
+        match (event.step, open) {
+            (StickyStep::Releasing { .. }, None) => earlier.push(Release {
+                called: *at,
+                answered: u64::MAX,
+            }),
+            (StickyStep::Released { .. }, Some(open)) => open.answered = *at,
+            _ => {}
+        }
+    }
+    releases
+}
+
 /// Returns the grants of one key by their tokens.
 fn holds<'a>(events: &[&'a (u64, StickyEvent)]) -> BTreeMap<u64, Hold<'a>> {
     let mut holds = BTreeMap::new();
-    let mut releases = BTreeMap::new();
     for (at, event) in events {
-        let holder = event.holder.as_str();
-        match event.step {
-            StickyStep::Held {
-                token,
+        if let StickyStep::Held {
+            token,
+            until,
+            limit,
+            ..
+        } = event.step
+        {
+            let hold = holds.entry(token).or_insert(Hold {
+                holder: event.holder.as_str(),
+                limit: u16::MAX,
+                from: *at,
                 until,
-                limit,
-            } => {
-                let hold = holds.entry(token).or_insert(Hold {
-                    holder,
-                    limit,
-                    from: *at,
-                    until,
-                });
-                hold.until = hold.until.max(until);
-            }
-            StickyStep::Releasing { token } => {
-                releases.entry((holder, token)).or_insert(*at);
-            }
-            StickyStep::Lost { .. } => {}
+                promised: until,
+                released: u64::MAX,
+            });
+            hold.promised = hold.promised.max(until);
+            hold.until = hold.promised;
+            hold.limit = hold.limit.min(limit.unwrap_or(u16::MAX));
         }
     }
+    let releases = releases(events);
     for (token, hold) in &mut holds {
-        let released = [Some(*token), None].map(|token| releases.get(&(hold.holder, token)));
-        hold.until = released
-            .into_iter()
-            .flatten()
-            .fold(hold.until, |end, at| end.min(*at));
+        let of = |token| releases.get(&(hold.holder, token)).into_iter().flatten();
+        let by_token = of(Some(*token)).next();
+        let by_name = of(None).find(|release| release.answered > hold.from);
+        for release in by_token.into_iter().chain(by_name) {
+            hold.until = hold.until.min(release.called);
+            hold.released = hold.released.min(release.answered);
+        }
     }
     holds
 }
@@ -78,9 +122,10 @@ fn conflicts(holds: &BTreeMap<u64, Hold<'_>>) -> Vec<(u64, String)> {
     let mut beside: Vec<(u64, &Hold<'_>)> = Vec::new();
     for (token, hold) in holds {
         beside.retain(|(_, earlier)| earlier.until > hold.from);
-        if beside.len() >= hold.limit.into() {
+        let limits = beside.iter().map(|(_, earlier)| earlier.limit);
+        let limit = limits.fold(hold.limit, u16::min);
+        if beside.len() >= limit.into() {
             let tokens = Vec::from_iter(beside.iter().map(|(token, _)| token));
-            let limit = hold.limit;
             let text =
                 format!("token {token} was granted beside {tokens:?}, at a limit of {limit}");
             found.push((hold.from, text));
@@ -99,37 +144,49 @@ fn conflicts(holds: &BTreeMap<u64, Hold<'_>>) -> Vec<(u64, String)> {
     found
 }
 
-fn early_ends(
-    events: &[&(u64, StickyEvent)],
-    holds: &BTreeMap<u64, Hold<'_>>,
-) -> Vec<(u64, String)> {
-    let early_end = |(at, event): &&(u64, StickyEvent)| {
-        let StickyStep::Lost { called } = event.step else {
-            return None;
-        };
-        let (token, hold) = holds.iter().find(|(_, hold)| {
-            hold.from < called && *at < hold.until && *hold.holder == event.holder
-        })?;
-        let (holder, early) = (hold.holder, ms(hold.until - at));
-        Some((
-            *at,
-            format!("token {token} of {holder} ended at least {early} early"),
-        ))
+/// Describes the answer that a caller got `at` that time, if the key's grants contradict it.
+fn wrong_answer(at: u64, event: &StickyEvent, holds: &BTreeMap<u64, Hold<'_>>) -> Option<String> {
+    let holder = event.holder.as_str();
+    let held_since = |called| {
+        let mut holds = holds.iter();
+        holds.find(|(_, hold)| hold.from < called && at < hold.until && hold.holder == holder)
     };
-    events.iter().filter_map(early_end).collect()
+    match event.step {
+        StickyStep::Lost { called } => {
+            let (token, hold) = held_since(called)?;
+            let early = ms(hold.promised - at);
+            Some(format!(
+                "token {token} of {holder} ended at least {early} early"
+            ))
+        }
+        StickyStep::Refused { called, limit } => {
+            let (token, _) = held_since(called).filter(|(_, hold)| hold.limit <= limit)?;
+            Some(format!(
+                "{holder} was refused a limit of {limit}, which its token {token} satisfies"
+            ))
+        }
+        StickyStep::Held { called, token, .. } => (holds[&token].released < called)
+            .then(|| format!("{holder} still has token {token} after its release")),
+        StickyStep::Releasing { .. } | StickyStep::Released { .. } => None,
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::StickyStep::{Lost, Releasing};
+    use super::StickyStep::{Lost, Refused, Released, Releasing};
     use super::*;
 
-    fn held(token: u64, until: u64) -> StickyStep {
+    fn told(called: u64, token: u64, until: u64, limit: Option<u16>) -> StickyStep {
         StickyStep::Held {
+            called,
             token,
             until,
-            limit: 2,
+            limit,
         }
+    }
+
+    fn held(token: u64, until: u64) -> StickyStep {
+        told(0, token, until, Some(2))
     }
 
     /// Counts the violations if these events follow a grant to `a` that lasts from 10 to 100.
@@ -158,11 +215,53 @@ mod tests {
     }
 
     #[test]
+    fn the_smallest_limit_that_any_holder_was_promised_counts() {
+        let second = (20, "b", held(2, 500));
+        for (holder, token) in [("a", 1), ("b", 2)] {
+            for (limit, violations) in [(Some(1), 1), (Some(3), 0), (None, 0)] {
+                let repeat = (30, holder, told(25, token, 100, limit));
+                assert_eq!(count(&[second, repeat]), violations);
+            }
+        }
+    }
+
+    #[test]
+    fn only_a_stricter_acquire_is_refused_for_its_name() {
+        for (called, limit, violations) in [(20, 1, 0), (20, 2, 1), (20, 3, 1), (5, 2, 0)] {
+            assert_eq!(count(&[(50, "a", Refused { called, limit })]), violations);
+        }
+    }
+
+    #[test]
     fn a_name_has_one_token_until_a_release_that_can_end_it() {
         assert_eq!(count(&[(20, "a", held(1, 90))]), 0);
         for (token, violations) in [(Some(7), 1), (Some(1), 0), (None, 0)] {
             let events = [(20, "a", Releasing { token }), (30, "a", held(2, 90))];
             assert_eq!(count(&events), violations);
+        }
+    }
+
+    #[test]
+    fn a_release_ends_no_grant_that_follows_the_answer_to_its_repeat() {
+        let abandoned = (20, "a", Releasing { token: None });
+        let repeated = (30, "a", Releasing { token: None });
+        let answered = (35, "a", Released { token: None });
+        let (again, lost) = ((40, "a", held(2, 200)), (60, "a", Lost { called: 50 }));
+        assert_eq!(count(&[abandoned, repeated, answered, again, lost]), 1);
+        assert_eq!(count(&[abandoned, repeated, again, lost]), 0);
+        let next = (45, "a", Releasing { token: None });
+        assert_eq!(count(&[abandoned, answered, again, next, lost]), 0);
+    }
+
+    #[test]
+    fn a_grant_does_not_outlive_the_answer_to_its_release() {
+        for token in [Some(1), None] {
+            let (call, answer) = (Releasing { token }, Released { token });
+            for (called, violations) in [(25, 0), (35, 1)] {
+                let renewed = (40, "a", told(called, 1, 200, None));
+                let events = [(20, "a", call), (30, "a", answer), renewed];
+                assert_eq!(count(&events), violations);
+            }
         }
     }
 

@@ -11,7 +11,7 @@
 use std::collections::BTreeMap;
 
 use super::fencing::lost_updates;
-use crate::history::{History, OnceStep};
+use crate::history::{History, OnceStep, StickyEvent, StickyStep};
 
 /// Fewer grants than this show nothing.
 const GRANTS_MIN: usize = 50;
@@ -47,13 +47,17 @@ pub(crate) fn problems(history: &History) -> Vec<String> {
 fn level3(history: &History, problems: &mut Vec<String>) {
     let has = |workload| history.info.workloads.iter().any(|name| name == workload);
     let mut sticky = history.sticky.iter();
-    if has("sticky") && sticky.all(|(_, event)| event.holder.is_empty()) {
+    if has("sticky") && !sticky.any(|(_, event)| is_sticky_grant(event)) {
         problems.push("no sticky lock was granted".into());
     }
     let mut steps = history.once.iter().map(|(_, event)| event.step);
     if has("once") && !steps.any(|step| matches!(step, OnceStep::Recorded { .. })) {
         problems.push("no run of a job was recorded".into());
     }
+}
+
+fn is_sticky_grant(event: &StickyEvent) -> bool {
+    !event.holder.is_empty() && matches!(event.step, StickyStep::Held { .. })
 }
 
 fn faults(history: &History, problems: &mut Vec<String>) {

@@ -287,6 +287,8 @@ pub enum Refusal {
     Repeated,
     /// `b superseded`.
     Superseded,
+    /// `b held_by_name`.
+    HeldByName,
     /// It needs level 2, which the node did not offer.
     Unsupported,
     /// `M`.

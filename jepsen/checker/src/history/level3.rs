@@ -23,12 +23,23 @@ pub struct StickyEvent {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum StickyStep {
-    /// An acquire or a renewal has promised the lock `until` then. The key has `limit` permits.
-    Held { token: u64, until: u64, limit: u16 },
+    /// An acquire or a renewal that was `called` then has promised the lock `until` then. An
+    /// acquire has also promised that the key has at most `limit` holders.
+    Held {
+        called: u64,
+        token: u64,
+        until: u64,
+        limit: Option<u16>,
+    },
+    /// An acquire that was `called` then found that the name has a grant with a greater `limit`.
+    Refused { called: u64, limit: u16 },
     /// A renewal that was `called` then found that the name does not hold the key.
     Lost { called: u64 },
-    /// A release is about to be sent. Without a token it ends any grant of the name.
+    /// A release is about to be called. Without a token it ends whichever grant the name has.
     Releasing { token: Option<u64> },
+    /// A release has an answer, so its grant has ended. A caller that gives no token must be the
+    /// only one with its name, and make one call at a time.
+    Released { token: Option<u64> },
 }
 
 /// Something that a caller did or learned about the run of one period.

@@ -20,6 +20,10 @@ use crate::context::{HostId, now_ms};
 /// from one to the other.
 const RETRY_MS: Range<u64> = 200..1600;
 
+/// The same after the process has closed its end. Nothing waits for these packets, so they can
+/// arrive long after an outage, and behind what the process has sent on its next connection.
+const CLOSED_RETRY_MS: Range<u64> = 200..6400;
+
 /// The same for the first packet of a connection.
 const DIAL_RETRY_MS: Range<u64> = 1000..4000;
 
@@ -270,7 +274,12 @@ impl NetworkState {
                 break;
             };
             if *due <= now_ms() && !is_open {
-                sender.retry_ms = (sender.retry_ms * 2).clamp(RETRY_MS.start, RETRY_MS.end);
+                let pauses = if sender.is_open {
+                    RETRY_MS
+                } else {
+                    CLOSED_RETRY_MS
+                };
+                sender.retry_ms = (sender.retry_ms * 2).clamp(pauses.start, pauses.end);
                 *due = now_ms() + sender.retry_ms;
             }
             if *due > now_ms() {

@@ -66,6 +66,8 @@ clean_runs! {
 // Sticky locks, and jobs that run once.
 clean_runs! {
     sticky_locks: "--seed=2 --faults=kill,power --workload=sticky",
+    // `acquire-in-quarantine`
+    sticky_locks_in_quarantine: "--seed=2 --faults=restore,recover --workload=sticky",
     jobs: "--seed=2 --faults=kill,power --workload=once",
     a_hundred_periods: "--seed=2 --faults=kill,power --periods=100",
     a_hundred_periods_on_five_nodes: "--seed=4 --faults=kill,power,deposed-leader --periods=100",
