@@ -57,7 +57,7 @@ pub const CODES: [(u8, &str); 12] = [
     ),
     (
         EXIT_AUTH,
-        "the auth token or admin token was rejected, or the identity or holder name may not have this lock",
+        "the auth token or admin token was rejected, or the identity has no access to this lock",
     ),
     (
         EXIT_NOT_CURRENT,

@@ -1,4 +1,4 @@
-//! What a name's grant means for an acquire or a release under that name.
+//! Judges a name's grant for an acquire or a release under that name.
 //!
 //! The lock table extends whichever grant the name has. That is right for a renewal, but an acquire
 //! promises more. Handles:
@@ -15,24 +15,14 @@
 //! exact. So a deposed leader decides nothing, and neither does a grant that changed on the way. A
 //! request that must change nothing sends a release of no token through the log.
 
-use wire::level3::{Cause, HolderName, Limit, Reply, StickyLease};
-use wire::{Key, Token};
+use wire::Key;
+use wire::level3::{Cause, HolderName, Reply};
 
 use super::keys::MirroredGrant;
 use super::outcomes::NANOS_PER_MILLISECOND;
-use super::serving::{Purpose, RequestKind, Serving, StickyRequest};
+use super::serving::{Demand, Purpose, RequestKind, Serving, StickyRequest};
 use crate::identity::{Identity, Right};
 use crate::lock_table::{Grant, Stamp, hold_end};
-
-/// The terms that an acquire asks of the grant of its name.
-#[derive(Clone, Debug)]
-pub(super) struct Demand {
-    pub(super) holder: HolderName,
-    pub(super) limit: Limit,
-    pub(super) lease: StickyLease,
-    /// The short grant, if the request converts one.
-    pub(super) short: Option<Token>,
-}
 
 impl Serving {
     /// Returns the sticky grant that `holder` has of `key` within `identity`.

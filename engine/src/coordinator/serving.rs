@@ -7,7 +7,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use wire::level3::{Cause, Claim, HolderName, Renew, Reply, Withdraw};
+use wire::level3::{Cause, Claim, HolderName, Limit, Renew, Reply, StickyLease, Withdraw};
 use wire::{Key, Owner, Token};
 
 use super::admission::{Admission, CountedAs, Limits};
@@ -16,7 +16,6 @@ use super::event::SessionId;
 use super::holder_lists::HolderLists;
 use super::keys::{Keys, MirroredGrant};
 use super::metrics::{ClosedGates, CoordinatorGauges, CoordinatorMetrics};
-use super::names::Demand;
 use super::queue_lengths::QueueLengths;
 use super::quotas::{Charge, Quotas};
 use super::sessions::Sessions;
@@ -121,7 +120,17 @@ pub(super) struct StickyRequest {
     pub(super) purpose: Purpose,
 }
 
-/// What decides the reply to a [`StickyRequest`], besides the outcome of its command.
+/// The terms that an acquire asks of the grant of its name.
+#[derive(Clone, Debug)]
+pub(super) struct Demand {
+    pub(super) holder: HolderName,
+    pub(super) limit: Limit,
+    pub(super) lease: StickyLease,
+    /// The short grant, if the request converts one.
+    pub(super) short: Option<Token>,
+}
+
+/// The purpose of a [`StickyRequest`], which decides its reply together with the outcome.
 #[derive(Clone, Debug)]
 pub(super) enum Purpose {
     /// Nothing: a renewal, a release or a step of a run.

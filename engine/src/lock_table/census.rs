@@ -1,4 +1,4 @@
-//! Who has the sticky places, for the notices to operators. No decision depends on it.
+//! Counts the users of the sticky places, for notices. No decision depends on it.
 
 use std::collections::BTreeMap;
 
@@ -23,7 +23,7 @@ pub struct Census {
 pub struct PlaceUser {
     /// The identity's name.
     pub identity: String,
-    /// What its keys begin with.
+    /// The common beginning of its keys.
     pub prefix: String,
     /// The number of its places.
     pub places: usize,

@@ -245,7 +245,8 @@ fn problem(outcome: Result<Reply, Failure>) -> Problem {
         Err(Failure::NotUpgraded) => outcomes::not_upgraded(3).and(". `holder` needs that version"),
         _ if is_refused(&outcome, Cause::Ended) => Code::Ended.because(NOT_HELD),
         _ if is_refused(&outcome, Cause::Forbidden) => outcomes::problem(outcome).and(&format!(
-            ", which counts from the holder's grant. A lease above {LEASE_SECONDS_MAX} s needs the right `sticky`"
+            ", which counts from the holder's grant. \
+             A lease above {LEASE_SECONDS_MAX} s needs the right `sticky`"
         )),
         _ => outcomes::problem(outcome),
     }

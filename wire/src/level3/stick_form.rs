@@ -6,12 +6,12 @@
 use crate::Token;
 use crate::level2::{CLAIM_BYTES, Claim, Limit};
 
-/// Marks the forms that name no short grant. A token floor is at most 2^62, so no cluster gets here.
+/// Marks the forms that name no short grant. A token floor is at most 2^62, far below this.
 const MARK: Token = Token::new(u64::MAX);
 
 const LOOK_UP: u128 = u128::MAX;
 
-/// What a [`Stick`](super::Stick) asks for.
+/// The meaning of a [`Stick`](super::Stick).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StickForm {
     /// Extends the name's grant, as far as its maximum hold allows.

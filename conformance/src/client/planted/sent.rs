@@ -1,4 +1,4 @@
-//! What the model client remembers of a request.
+//! Covers what the model client remembers of a request.
 
 use std::time::Duration;
 
