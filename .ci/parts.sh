@@ -69,9 +69,9 @@ part_other_versions() {
     ! grep Compiling <<<"$again" || { echo "the builds of other versions have replaced these crates" && false; }
 }
 
-# The README's command. The part `build` has checked the lock file.
+# The README's command, and one failure does not hide the next. The part `build` has checked the lock file.
 part_tests() {
-    run cargo test
+    run cargo test --no-fail-fast
 }
 
 # require_tests NAME: fails if no ignored end-to-end test has that name, which cargo would count as a success.

@@ -344,6 +344,11 @@ const EXAMPLES: &[(&str, &str, Trial)] = &[
         Trial::Elsewhere("the gate runs jepsen"),
     ),
     (
+        "docs/internals/TESTING.md",
+        "jepsen/bugs/run --simulated",
+        Trial::Elsewhere("the full gate plays the planted bugs"),
+    ),
+    (
         "deploy/README.md",
         "ticketing init lock1",
         Trial::Elsewhere("security::init"),
