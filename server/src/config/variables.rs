@@ -31,6 +31,7 @@ const OTHER_VARIABLES: &[&str] = &[
     "TICKETING_KEYS",
     "TICKETING_TOKENS",
     "TICKETING_HELD",
+    "TICKETING_RUN",
     "TICKETING_LEASE_SECONDS",
     // Cargo gives it to what it runs.
     "TICKETING_BUILD",
