@@ -1,4 +1,4 @@
-//! Covers what callers were told about a key with sticky locks is true:
+//! Checks that what callers were told about a key with sticky locks is true:
 //!
 //! - The key never has more holders than the smallest limit that any of them was promised.
 //! - A name never has two tokens at once. That covers both a repeat that returns another token and
