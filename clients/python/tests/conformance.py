@@ -110,8 +110,11 @@ def report_sticky(call, result):
 
 def once(client, instruction):
     """Returns the decorator of either kind of client."""
-    fields = ("id", "remember_s", "wait_s", "label", "at_most_once", "retry_failed")
+    fields = ["id", "label", "at_most_once", "retry_failed"]
+    fields += ["per_s", "remember_s", "wait_s", "lease_s", "work_budget_s", "max_hold_s"]
     options = {field.removesuffix("_s"): instruction[field] for field in fields if field in instruction}
+    if "at_ms" in instruction:
+        options["at"] = instruction["at_ms"] / 1000
     return client.once(instruction["key"], on_skip=lambda label: {"outcome": "skipped", "label": label}, **options)
 
 
@@ -123,7 +126,18 @@ def work(instruction):
 
 
 async def work_in_loop(instruction):
-    return work(instruction)
+    result = work(instruction)
+    if instruction.get("until_stopped"):
+        with contextlib.suppress(asyncio.CancelledError):
+            await asyncio.Event().wait()
+    return result
+
+
+def work_in_thread(instruction):
+    result = work(instruction)
+    if instruction.get("until_stopped"):
+        ticketing.blocking.current_ticket().wait_lost()
+    return result
 
 
 async def follow(client, instruction, tickets):
@@ -193,7 +207,7 @@ def follow_blocking(client, instruction, tickets):
         elif verb.endswith("_sticky"):
             report_sticky(call, call_sticky(client, instruction))
         elif verb == "once":
-            report(call, **once(client, instruction)(work)(instruction))
+            report(call, **once(client, instruction)(work_in_thread)(instruction))
         elif verb == "watch":
             for holders in client.watch(instruction["key"]):
                 report_holders(call, holders)

@@ -11,6 +11,7 @@ import subprocess
 import unittest
 import unittest.mock
 from concurrent.futures import ThreadPoolExecutor
+from datetime import datetime
 
 import ticketing
 import ticketing.blocking
@@ -180,10 +181,17 @@ class Cases:
                 await self.acquire_without_an_answer(client, "a")
             self.assertFalse(caught.exception.is_definitive)
 
-    async def test_the_maximum_hold_of_a_key_includes_the_wait_for_the_next(self):
-        async with await self.client() as client, client.lock("b", lease=250):
-            with self.assertRaisesRegex(ticketing.LockLost, "earlier key.*maximum hold"):
-                await client.acquire_all(["a", "b"], wait=20, renew=True, max_hold=0.05)
+    async def test_a_key_that_reaches_its_maximum_hold_in_the_wait_for_the_next_is_given_back_and_retaken(self):
+        options = {"lease": 250, "renew": True, "max_hold": 0.5}
+        async with await self.client() as client:
+            blocker = await client.acquire("b", lease=250)
+            with self.assertRaises(ticketing.LockTimeout):
+                await client.acquire_all(["A", "b"], wait=1, **options)
+            call = asyncio.ensure_future(client.acquire_all(["a", "b"], wait=60, **options))
+            await self.settle(client)
+            async with client.lock("a", wait=60) as between:
+                await blocker.release()
+            self.assertGreater((await call).tokens["a"], between.token)
 
     async def test_a_sticky_lock_is_repeated_renewed_and_released_by_its_name(self):
         async with await self.client() as client:
@@ -271,7 +279,7 @@ class Cases:
     async def test_a_period_is_an_id(self):
         async with await self.client() as client:
             job = client.once("job", per=3600)(succeed)
-            for now, result in ((7200, "done"), (10_799.9, None), (10_800, "done")):
+            for now, result in ((7200, "done"), (10_794.9, None), (10_795, "done"), (10_800, None)):
                 with unittest.mock.patch("time.time", return_value=now):
                     self.assertEqual(await job(), result)
             self.assertEqual((await client.leader("job@2")).label, f"{socket.gethostname()}:{os.getpid()} ok")
@@ -330,6 +338,12 @@ class Cases:
                 ({"per": 1.5}, "per must"),
                 ({"per": 1, "remember": math.inf}, "remember must"),
                 ({"per": 1, "at_most_once": True, "retry_failed": True}, "exclude"),
+                ({"per": 1, "at": datetime.fromisoformat("2027-01-01")}, "at needs a time zone"),
+                ({"per": 1, "at": "2027-01-01"}, "at is a datetime"),
+                ({"per": 1, "at": math.nan}, "at must"),
+                ({"per": 1, "work_budget": -1}, "work_budget must"),
+                ({"per": 1, "work_budget": 31}, "work budget"),
+                ({"per": 1, "max_hold": 0}, "max_hold must"),
                 ({"every": 1}, "'every'"),
             ):
                 with self.assertRaisesRegex((ValueError, TypeError), words):

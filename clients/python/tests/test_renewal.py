@@ -100,7 +100,7 @@ class Leases(unittest.TestCase):
         asyncio.run(check(methodcaller("acquire", "a", lease=80, work_budget=60, renew=True), 60, renewed_for=70))
         asyncio.run(check(methodcaller("elect", "a", "me", lease=80, work_budget=60), 60, renewed_for=70))
 
-    def test_the_budget_of_several_keys_begins_with_the_last_grant(self):
+    def test_the_budget_and_the_maximum_hold_of_several_keys_begin_with_the_last_grant(self):
         async def check():
             async with MemoryClient() as client:
                 blocker = await client.acquire("b", lease=240)
@@ -111,9 +111,22 @@ class Leases(unittest.TestCase):
                 await blocker.release()
                 tickets = await call
                 now.return_value = 74.0
-                self.assertEqual((tickets.loss, tickets.remaining()), (None, 6))
+                self.assertEqual((tickets.loss, tickets.remaining()), (None, 21))
                 now.return_value = 75.0
                 self.assertIs(tickets.loss, ticketing.Loss.MAX_HOLD)
+
+        with clock_at(0.0) as now:
+            asyncio.run(check())
+
+    def test_a_key_close_to_its_maximum_hold_is_renewed_at_the_last_grant(self):
+        async def check():
+            async with MemoryClient() as client:
+                blocker = await client.acquire("b", lease=240)
+                call = asyncio.ensure_future(client.acquire_all(["a", "b"], wait=60, lease=80, renew=True, max_hold=80))
+                await asyncio.sleep(0)
+                now.return_value = 79.0
+                await blocker.release()
+                self.assertEqual((await call).remaining(), 80)
 
         with clock_at(0.0) as now:
             asyncio.run(check())

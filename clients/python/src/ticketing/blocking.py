@@ -20,14 +20,16 @@ import functools
 import inspect
 import os
 import ssl
-from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping
+from collections.abc import Callable, Coroutine, Generator, Iterable, Iterator, Mapping
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 from ._api import client as _client
 from ._api import settings as _settings
 from ._api import ticket as _ticket
 from ._backend import Holder, ReleaseOutcome, StickyGrant
-from ._call.once import Job, OnceOptions, Recorded
+from ._call.deferred import check_result
+from ._call.job import Job, OnceOptions
+from ._call.once import Recorded, Run
 from ._call.request import Options
 from ._errors import Closed, LockLost, LockTimeout, NotRecorded
 from ._lease.grant import Loss
@@ -148,7 +150,7 @@ class Client:
                 with self.lock(name, wait=wait, lease=lease, work_budget=work_budget, **options) as ticket:
                     outer = _CURRENT_TICKET.set(ticket)
                     try:
-                        return function(*args, **kwargs)
+                        return check_result(function, function(*args, **kwargs))
                     finally:
                         _CURRENT_TICKET.reset(outer)
 
@@ -160,7 +162,8 @@ class Client:
         self, key: str | Callable[..., str], **options: Unpack[OnceOptions]
     ) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
         """Returns a decorator for a job that one caller runs in each period or for each id, see
-        :meth:`ticketing.Client.once`. A run that ``KeyboardInterrupt`` or ``SystemExit`` ends is not recorded."""
+        :meth:`ticketing.Client.once`. A run that ``KeyboardInterrupt`` or ``SystemExit`` ends is not recorded.
+        Nothing interrupts work that has lost its lock or reached ``max_hold``: see :attr:`Ticket.loss`."""
         job = Job(key, options)
 
         def decorate(function: Callable[..., Any]) -> Callable[..., Any]:
@@ -168,18 +171,18 @@ class Client:
 
             @functools.wraps(function)
             def run_once(*args: Any, **kwargs: Any) -> Any:
-                run = job.run_of(*args, **kwargs)
+                run = Run(job, job.run_of(*args, **kwargs))
 
                 def finish(has_failed: bool) -> None:
                     held = cast(_ticket.Ticket, ticket._ticket)
                     try:
-                        self._runner.run(lambda: job.finish(held, run, has_failed=has_failed))
+                        self._runner.run(lambda: run.finish(held, has_failed=has_failed))
                     except Closed as error:
                         raise NotRecorded(str(error)) from error
 
-                with contextlib.ExitStack() as stack:
+                with run.reporting(), contextlib.ExitStack() as stack:
                     try:
-                        ticket = stack.enter_context(self._hold(Ticket, lambda: job.begin(self._client._binding, run)))
+                        ticket = stack.enter_context(self._hold(Ticket, lambda: run.begin(self._client._binding)))
                     except Recorded as record:
                         return job.on_skip(*record.args)
                     stack.callback(_CURRENT_TICKET.reset, _CURRENT_TICKET.set(ticket))
@@ -188,6 +191,7 @@ class Client:
                     except Exception:
                         finish(has_failed=True)
                         raise
+                    check_result(function, value, is_job=True)
                     finish(has_failed=False)
                     return value
 
@@ -300,10 +304,14 @@ class Client:
             call.undo(_give_back)
             raise
 
-    @contextlib.contextmanager
     def _hold(
         self, wrap: Callable[[Runner, AsyncHold], BlockingHold], start: Callable[[], Coroutine[Any, Any, AsyncHold]]
-    ) -> Iterator[BlockingHold]:
+    ) -> _Block[BlockingHold]:
+        return _Block(self._holding, (wrap, start), {})
+
+    def _holding(
+        self, wrap: Callable[[Runner, AsyncHold], BlockingHold], start: Callable[[], Coroutine[Any, Any, AsyncHold]]
+    ) -> Generator[BlockingHold, None, None]:
         call = Call(self._runner, start)
         process = os.getpid()
         ticket = None
@@ -320,6 +328,17 @@ class Client:
             raise
         if not was_held:
             raise ticket._lock_lost()
+
+
+class _Block(contextlib._GeneratorContextManager[BlockingHold]):
+    """What ``contextmanager`` returns. That is a decorator too, so it needs the check of :meth:`Client.locked`."""
+
+    def __call__(self, function: Function) -> Function:
+        @functools.wraps(function)
+        def run_checked(*args: Any, **kwargs: Any) -> Any:
+            return check_result(function, function(*args, **kwargs))
+
+        return cast(Function, super().__call__(run_checked))
 
 
 class _Hold:

@@ -2,7 +2,9 @@
 
 import asyncio
 import contextlib
+import importlib.metadata
 import os
+import re
 import signal
 import socket
 import ssl
@@ -97,6 +99,51 @@ def test_one_of_three_workers_runs_each_job_and_takes_over_from_a_killed_one(sta
         time.sleep(0.05)
     assert sorted(calls.read_text().splitlines()) == expected
     assert (tmp_path / "killed").exists()
+
+
+def lines_when(file, condition):
+    """Returns the lines of a file once they meet the condition."""
+    file.touch()
+    until = time.monotonic() + PATIENCE
+    while not condition(lines := file.read_text().splitlines()):
+        assert time.monotonic() < until, f"{file.name} has only {lines}"
+        time.sleep(0.05)
+    return lines
+
+
+def work_off_a_backlog(start, folder, hold="max_hold=600"):
+    """Runs the README's recipe, with seconds for hours. Two schedulers fill the queue before a worker starts.
+    Returns the period of each task."""
+    readme = importlib.metadata.metadata("ticketing-client").get_payload()
+    [recipe] = [code for code in re.findall(r"```python\n(.*?)```", readme, re.DOTALL) if "Celery" in code]
+    changes = {"crontab(minute=0)": "1", "per=3600": "per=1", "delay=60": "delay=1", "max_hold=600": hold}
+    for old, new in changes.items():
+        assert old in recipe
+        recipe = recipe.replace(old, new)
+    (folder / "recipe.py").write_text(recipe)
+    schedulers = [start(f"celery --app celery_backlog beat --schedule {name}") for name in "ab"]
+    lines_when(folder / "sent", lambda sent: 3 <= len(set(sent)) < len(sent))
+    (folder / "enough").touch()
+    assert [scheduler.wait(PATIENCE) for scheduler in schedulers] == [0, 0]
+    sent = (folder / "sent").read_text().splitlines()
+    start("celery --app celery_backlog worker --concurrency 2 --without-mingle --without-gossip --without-heartbeat")
+    return sent
+
+
+def test_the_celery_recipe_runs_each_period_of_a_backlog_once(start, tmp_path):
+    sent = work_off_a_backlog(start, tmp_path)
+    lines_when(tmp_path / "succeeded", lambda succeeded: len(succeeded) == len(sent))
+    assert sorted((tmp_path / "ran").read_text().split()) == sorted(set(sent))
+
+
+def test_a_hung_task_blocks_neither_celerys_pool_nor_its_job(start, tmp_path):
+    (tmp_path / "hang").touch()
+    sent = work_off_a_backlog(start, tmp_path, "max_hold=12, lease=12")
+    sent.remove(*lines_when(tmp_path / "hung", bool))
+    lines_when(tmp_path / "succeeded", lambda succeeded: len(succeeded) == len(sent))
+    assert sorted((tmp_path / "ran").read_text().split()) == sorted(set(sent))
+    # The other tasks gave their process back while the hung one held the key.
+    assert (tmp_path / "retried").exists()
 
 
 def test_two_clients_and_django_work_under_gevent(start):

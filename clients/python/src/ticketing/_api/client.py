@@ -17,7 +17,10 @@ from .._backend import WATCH_WAIT, Holder, ReleaseOutcome, StickyGrant
 from .._call import acquiring as _acquiring
 from .._call import request as _request
 from .._call import sticky as _sticky
-from .._call.once import Job, OnceOptions, Recorded
+from .._call.cancellation import Cancellation
+from .._call.deferred import check_result
+from .._call.job import Job, OnceOptions
+from .._call.once import Recorded, Run
 from .._call.remote import Remote
 from .._call.request import Options
 from .._errors import Busy, Forbidden, InsufficientLease, LockTimeout, NoLeader
@@ -168,7 +171,7 @@ class Client:
                 async with self.lock(name, wait=wait, lease=lease, work_budget=work_budget, **options) as ticket:
                     outer = _CURRENT_TICKET.set(ticket)
                     try:
-                        return await function(*args, **kwargs)
+                        return check_result(function, await function(*args, **kwargs))
                     finally:
                         _CURRENT_TICKET.reset(outer)
 
@@ -185,6 +188,7 @@ class Client:
 
         A run that raises an ``Exception`` is recorded too, unless ``retry_failed`` is set. :class:`NotRecorded` means
         that the work was done and may run again, as it may if the runner dies just before the record is written.
+        Once the caller has cancelled the task, nothing is recorded, and work that returns ends in ``CancelledError``.
         """
         job = Job(key, options)
 
@@ -193,22 +197,25 @@ class Client:
 
             @functools.wraps(function)
             async def run_once(*args: Any, **kwargs: Any) -> Any:
-                run = job.run_of(*args, **kwargs)
-                try:
-                    ticket = await job.begin(self._binding, run)
-                except Recorded as record:
-                    return job.on_skip(*record.args)
-                async with holding(ticket):
-                    outer = _CURRENT_TICKET.set(ticket)
+                run = Run(job, job.run_of(*args, **kwargs))
+                with run.reporting():
                     try:
-                        value = await function(*args, **kwargs)
-                    except Exception:
-                        await job.finish(ticket, run, has_failed=True)
-                        raise
-                    finally:
-                        _CURRENT_TICKET.reset(outer)
-                    await job.finish(ticket, run, has_failed=False)
-                    return value
+                        ticket = await run.begin(self._binding)
+                    except Recorded as record:
+                        return job.on_skip(*record.args)
+                    async with holding(ticket):
+                        outer, cancellation = _CURRENT_TICKET.set(ticket), Cancellation()
+                        try:
+                            value = await cancellation.watch(function(*args, **kwargs))
+                        except Exception:
+                            if cancellation.error is None:
+                                await run.finish(ticket, has_failed=True)
+                            raise
+                        finally:
+                            _CURRENT_TICKET.reset(outer)
+                        check_result(function, value, is_job=True)
+                        await run.finish(ticket, has_failed=False)
+                        return value
 
             return run_once
 
@@ -266,7 +273,10 @@ class Client:
         **options: Unpack[Options],
     ) -> TicketSet:
         """Acquires up to 16 locks within one wait, or none. Callers cannot deadlock, in whatever order they name the
-        keys. The options are those of :meth:`acquire`, and apply to each key."""
+        keys. The options are those of :meth:`acquire`, and apply to each key.
+
+        ``max_hold`` counts from the last grant. If a key is held that long during the wait for the next, the call gives
+        its keys back and starts over."""
         names = _request.check_keys(keys)
         request = _request.check(asyncio.get_running_loop().time(), wait, lease, work_budget, options)
         return await _acquiring.acquire(TicketSet, self._binding, names, request)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import contextvars
 import functools
 import logging
 import os
@@ -304,12 +305,14 @@ async def holding(ticket: Hold) -> AsyncIterator[None]:
     block = asyncio.current_task()
     assert block is not None
     is_expired = False
+    # An enclosing `once` tells its work's own cancellations from the caller's by their context.
+    context = contextvars.copy_context()
 
     def cancel_block() -> None:
         nonlocal is_expired
         if ticket._release is None:
             is_expired = True
-            block.cancel()
+            context.run(block.cancel)
 
     stop_watching = ticket._call_after(ticket._until_lost_or_released, cancel_block)
     try:

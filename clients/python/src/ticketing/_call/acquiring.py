@@ -1,22 +1,39 @@
-"""Turns the grants for one or more keys into a ticket, or gives all of them back."""
+"""Turns the grants for one or more keys into a ticket, or gives all of them back.
+
+The caller's maximum hold bounds the wait for a later key, and then begins anew for the work. So a long wait neither
+blocks the earlier keys for good nor takes time from the work.
+"""
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
+import math
 from typing import TypeVar
 
 from .._api.binding import Binding
 from .._api.ticket import Hold
-from .._errors import Error, InsufficientLease, LockLost
-from .._lease.grant import Grant
+from .._errors import Error, InsufficientLease, LockLost, LockTimeout
+from .._lease.grant import Grant, Loss
 from .request import TRY_TIMEOUT, Request
 
 AnyHold = TypeVar("AnyHold", bound=Hold)
 
 
+class _HeldTooLong(Exception):
+    """An earlier key has reached the maximum hold during the wait for the next one."""
+
+
 async def acquire(kind: type[AnyHold], binding: Binding, keys: list[bytes], request: Request) -> AnyHold:
     """Acquires the keys in their order, under one deadline."""
+    while True:
+        with contextlib.suppress(_HeldTooLong):
+            return await _acquire(kind, binding, keys, request)
+        if request.is_immediate or asyncio.get_running_loop().time() >= request.deadline:
+            raise LockTimeout("others held the lock until the wait was over")
+
+
+async def _acquire(kind: type[AnyHold], binding: Binding, keys: list[bytes], request: Request) -> AnyHold:
     source = binding.backend()
     grants: list[Grant] = []
     with source.acquiring():
@@ -29,9 +46,8 @@ async def acquire(kind: type[AnyHold], binding: Binding, keys: list[bytes], requ
                 grant.limit = request.limit
                 grants.append(grant)
             hold = kind(binding, grants)
-            if len(grants) > 1 and hold.remaining() < request.work_budget:
-                with contextlib.suppress(Error):
-                    await hold.renew()
+            if len(grants) > 1:
+                await _refresh(hold, request)
             if hold.remaining() <= kind._needed(request):
                 raise InsufficientLease("too little was left of the lease when the grant came")
             hold._deliver()
@@ -44,6 +60,17 @@ async def acquire(kind: type[AnyHold], binding: Binding, keys: list[bytes], requ
             for grant in grants:
                 _give_back(grant)
             raise
+
+
+async def _refresh(hold: Hold, request: Request) -> None:
+    """Restores the time that the earlier keys have spent waiting for the last one."""
+    for grant in hold._grants:
+        grant.lift_hold()
+    # The maximum hold may have shortened their last renewal.
+    is_overdue = request.max_hold < math.inf and hold.remaining() < request.lease_s * 2 / 3
+    if is_overdue or hold.remaining() < request.work_budget:
+        with contextlib.suppress(Error):
+            await hold.renew()
 
 
 def _give_back(grant: Grant) -> None:
@@ -69,7 +96,10 @@ async def _acquire_next(binding: Binding, grants: list[Grant], key: bytes, reque
 
     try:
         await asyncio.wait([acquiring, lost], return_when=asyncio.FIRST_COMPLETED)
-        if earlier.loss is not None:
+        loss = earlier.loss
+        if loss is Loss.MAX_HOLD and request.max_hold < math.inf:
+            raise _HeldTooLong
+        if loss is not None:
             raise LockLost(earlier._explain("an earlier key was lost while waiting for the next one"))
         return acquiring.result()
     except (Exception, asyncio.CancelledError):

@@ -1,4 +1,4 @@
-"""A job that one of its callers runs, and whose record makes the others skip it.
+"""One call of a job that one of its callers runs, and whose record makes the others skip it.
 
 The runner holds the job's key under a renewed lease, so the next caller takes over if it dies. The record is written
 in the step that releases the key, so no caller finds the key free and a finished run unrecorded.
@@ -7,101 +7,80 @@ in the step that releases the key, so no caller finds the key free and a finishe
 from __future__ import annotations
 
 import asyncio
-import math
+import contextlib
+import logging
 import os
-import socket
-import time
-from collections.abc import Callable
-from typing import Any, TypedDict
+import shlex
+from collections.abc import Iterator
 
 from .._api.binding import Binding
 from .._api.ticket import Ticket
-from .._backend import ReleaseOutcome
+from .._backend import Backend, ReleaseOutcome
 from .._connection import wire
-from .._errors import Error, LockLost, NotRecorded
+from .._errors import Closed, Error, InsufficientLease, LockLost, LockTimeout, NotRecorded
+from .._lease import clock
 from . import acquiring
-from . import request as _request
+from .job import Job, cut_label
 
-#: Seconds for which a run is remembered unless set: at least this for a period, and this for an id.
-REMEMBER_PERIOD_MIN = 300
-REMEMBER_ID = 86_400
+#: Seconds beyond the lease for which the record is tried. After a failover the cluster may still have the grant.
+FINISH_GRACE = 5.0
 
+#: Seconds between a waiting call's checks for a leader, and for each check. So an outage is logged within 30 s.
+LEADER_CHECK_PAUSE = 5.0
+LEADER_CHECK_TIMEOUT = 25.0
 
-class OnceOptions(TypedDict, total=False):
-    """The keyword arguments of ``once``. Either ``per`` or ``id`` is needed."""
+#: The number of times that a call queues again because its grant arrived with less than the work budget left.
+LATE_GRANTS_MAX = 2
 
-    #: The job runs in each period of this many whole seconds, counted from 1970 in UTC.
-    per: int
-    #: Names the run, such as a release. It may be a function of the call's arguments.
-    id: str | Callable[..., str]
-    #: Seconds for which the record lasts: two periods and at least five minutes, or a day for ``id``.
-    remember: float
-    #: Records the run before it starts, so nobody takes over from a runner that dies.
-    at_most_once: bool
-    #: Leaves a run that raises to the next caller.
-    retry_failed: bool
-    #: Seconds to wait for another runner: one period, or no limit (None) for ``id``.
-    wait: float | None
-    #: The renewed lease on the job's key, within which another caller takes over: 30 s.
-    lease: float
-    #: Names the runner in the record: the host name and the process id.
-    label: str
-    #: Gets the record's label if the run is skipped. The call returns its result.
-    on_skip: Callable[[str], Any]
+_log = logging.getLogger("ticketing")
 
 
 class Recorded(Exception):
     """The run has a record already. The argument is its label."""
 
 
-class Job:
-    """The checked options of ``once``."""
+class Run:
+    """The steps of one call. ``command`` comes from :meth:`Job.run_of`."""
 
-    def __init__(self, key: str | Callable[..., str], options: OnceOptions) -> None:
-        _request.check_names(options, OnceOptions.__optional_keys__)
-        per = options.get("per")
-        if (per is None) == (options.get("id") is None):
-            raise ValueError("once needs either per or id")
-        if per is not None and not (per >= 1 and per % 1 == 0):
-            raise ValueError(f"per must be a whole number of seconds, at least 1, not {per}")
-        if options.get("at_most_once") and options.get("retry_failed"):
-            raise ValueError("at_most_once and retry_failed exclude each other")
-        default = min(max(2 * per, REMEMBER_PERIOD_MIN), wire.STICKY_SECONDS_MAX) if per else REMEMBER_ID
-        self._remember = options.get("remember", default)
-        if not 0 < self._remember <= wire.STICKY_SECONDS_MAX:
-            raise ValueError(f"remember must be 1 to {wire.STICKY_SECONDS_MAX} seconds, not {self._remember}")
-        held = _request.Options(label=options.get("label", ""), renew=True, retry=True)
-        #: Its deadline counts from 0.
-        self._request = _request.check(0, options.get("wait", per), options.get("lease", 30), 0, held)
-        self._key, self._options = key, options
-        self.on_skip: Callable[[str], Any] = options.get("on_skip", lambda _: None)
+    def __init__(self, job: Job, command: wire.Command) -> None:
+        self._job, self._command = job, command
+        self._called_at = clock.now()
+        self._record_key = (command.key + b"@" + command.name).decode()
+        #: True from the begin until the outcome is recorded.
+        self._is_open = False
 
-    def run_of(self, /, *args: Any, **kwargs: Any) -> wire.Command:
-        """Returns the run that a call with these arguments belongs to now. Its label names the runner."""
-        per = self._options.get("per")
-        named = self._key, str(int(time.time() // per)) if per else self._options["id"]
-        key, run = (each(*args, **kwargs) if callable(each) else each for each in named)
-        if not isinstance(run, str):
-            raise TypeError(f"an id is a str, not {type(run).__name__}")
-        name = _request.check_key(key)
-        if not 0 < len(run.encode()) < wire.KEY_BYTES_MAX - len(name) or set(run) & set(" \r\n@"):
-            limit = f"key@id has at most {wire.KEY_BYTES_MAX} bytes"
-            raise ValueError(f"an id is not empty and has no space, line end or @, and {limit}: {run!r}")
-        who = self._request.label or _cut(f"{socket.gethostname()}:{os.getpid()}".encode(errors="replace"), b"")
-        return wire.Command("u", name, run.encode(), math.ceil(self._remember), who)
-
-    async def begin(self, binding: Binding, run: wire.Command) -> Ticket:
-        """Returns the ticket under which the work is to run, or raises :class:`Recorded`."""
-        deadline = asyncio.get_running_loop().time() + self._request.deadline
-        request = self._request._replace(deadline=deadline, label=run.label or b"", level=3)
-        ticket = await acquiring.acquire(Ticket, binding, [run.key], request)
+    @contextlib.contextmanager
+    def reporting(self) -> Iterator[None]:
+        """Surrounds the call, and warns if the run began and its outcome was not recorded."""
+        process = os.getpid()
         try:
-            if self._options.get("at_most_once"):
-                label = await _step(ticket, run, wire.Step.BEGIN_AT_MOST_ONCE, b" started")
-            else:
-                label = await _step(ticket, run._replace(label=None), wire.Step.BEGIN, b"")
+            yield
+        finally:
+            if self._is_open and os.getpid() == process:
+                if self._job.at_most_once:
+                    _log.warning("the run %r stays recorded as started; %s", self._record_key, self._how_to_repeat())
+                else:
+                    _log.warning("the run %r ended without a record, and may be repeated", self._record_key)
+
+    async def begin(self, binding: Binding) -> Ticket:
+        """Returns the ticket under which the work is to run, or raises :class:`Recorded`."""
+        ticket = await self._acquire(binding)
+        try:
+            # An overdue call will not work, so it must not write that it has started.
+            writes = self._job.at_most_once and not self._is_overdue()
+            step, outcome = (wire.Step.BEGIN_AT_MOST_ONCE, b" started") if writes else (wire.Step.BEGIN, None)
+            label = await self._step(ticket, step, outcome)
             if label is not None:
+                level = logging.INFO if label.endswith(" ok") else logging.WARNING
+                _log.log(level, "skipped %r, recorded as %r; %s", self._record_key, label, self._how_to_repeat())
                 raise Recorded(label)
+            if self._is_overdue():
+                self._is_open = writes
+                raise LockTimeout(
+                    f"the call waited longer than a record lasts (remember={self._command.seconds}), so another caller "
+                    f"may have run {self._record_key!r}: make remember longer than the wait"
+                )
+            self._is_open = True
             if ticket.loss:
                 raise LockLost(ticket._explain("the lock was lost before the work began"))
             return ticket
@@ -112,30 +91,63 @@ class Job:
                 await ticket._finish()
             raise
 
-    async def finish(self, ticket: Ticket, run: wire.Command, *, has_failed: bool) -> None:
+    async def finish(self, ticket: Ticket, *, has_failed: bool) -> None:
         """Records work that ended by itself. The record takes the place of the ticket's release."""
-        if ticket.loss or os.getpid() != ticket._process or (has_failed and self._options.get("retry_failed")):
+        if ticket.loss or os.getpid() != ticket._process or (has_failed and self._job.retry_failed):
             return
         if ticket._release is not None:
             raise NotRecorded("the work released its ticket")
 
         async def record() -> ReleaseOutcome:
             try:
-                await _step(ticket, run, wire.Step.FINISH, b" failed" if has_failed else b" ok")
+                await self._step(ticket, wire.Step.FINISH, b" failed" if has_failed else b" ok", FINISH_GRACE)
             except Error as error:
                 if not ticket._binding.is_closed:
                     await asyncio.wait([ticket._release_all()])
                 raise NotRecorded(str(error)) from error
+            self._is_open = False
             return ReleaseOutcome.RELEASED
 
         await asyncio.shield(ticket._release_once(lambda: asyncio.ensure_future(record())))
 
+    async def _acquire(self, binding: Binding) -> Ticket:
+        now, keys = asyncio.get_running_loop().time, [self._command.key]
+        deadline = now() + self._job.request.deadline
+        request = self._job.request._replace(deadline=deadline, label=self._command.label or b"", level=3)
+        checking = asyncio.ensure_future(self._warn_without_leader(binding.backend(), deadline))
+        try:
+            for _ in range(LATE_GRANTS_MAX):
+                try:
+                    return await acquiring.acquire(Ticket, binding, keys, request)
+                except InsufficientLease:
+                    # The process may have been paused as the grant arrived.
+                    if request.is_immediate or now() >= deadline:
+                        raise
+            return await acquiring.acquire(Ticket, binding, keys, request)
+        finally:
+            checking.cancel()
 
-async def _step(ticket: Ticket, run: wire.Command, step: wire.Step, outcome: bytes) -> str | None:
-    label, claim = run.label and _cut(run.label, outcome), ticket._grants[0].claim.secret
-    command = run._replace(step=step, label=label, token=ticket.token, claim=claim)
-    return await ticket._binding.backend().step(command, asyncio.get_running_loop().time() + ticket._lease_left())
+    async def _warn_without_leader(self, backend: Backend, deadline: float) -> None:
+        """A queued acquire gets no reply, so only a request of its own tells a long run from an outage."""
+        try:
+            # A call that ends sooner reports the outage in its error.
+            while deadline - asyncio.get_running_loop().time() > LEADER_CHECK_PAUSE + LEADER_CHECK_TIMEOUT:
+                await asyncio.sleep(LEADER_CHECK_PAUSE)
+                await backend.wait_ready(LEADER_CHECK_TIMEOUT)
+        except Error as error:
+            if not isinstance(error, Closed):
+                _log.warning("the run %r is still waiting for a leader: %s", self._record_key, error)
 
+    async def _step(self, ticket: Ticket, step: wire.Step, outcome: bytes | None, grace: float = 0) -> str | None:
+        label, claim = outcome and cut_label(self._command.label or b"", outcome), ticket._grants[0].claim.secret
+        command = self._command._replace(step=step, label=label, token=ticket.token, claim=claim)
+        deadline = asyncio.get_running_loop().time() + ticket._lease_left() + grace
+        return await ticket._binding.backend().step(command, deadline)
 
-def _cut(who: bytes, outcome: bytes) -> bytes:
-    return who[: wire.LABEL_BYTES_MAX - len(outcome)].decode(errors="ignore").encode() + outcome
+    def _is_overdue(self) -> bool:
+        """Returns whether a record that was written since the call began may have expired."""
+        return clock.passed(self._called_at) >= self._command.seconds
+
+    def _how_to_repeat(self) -> str:
+        names = shlex.join([self._command.name.decode(), self._command.key.decode()])
+        return f"to run it again, first run: ticketing once --forget --id {names}"

@@ -22,7 +22,7 @@ _CAUSES: dict[int, str] = {
     wire.Cause.LIMIT: "a limit or the identity's quota is reached",
     wire.Cause.QUARANTINE: "the cluster was recovered and is in quarantine until earlier leases have expired",
     wire.Cause.DISK_FULL: "the leader's disk is full",
-    wire.Cause.STICKY_LIMIT: "the limit of 16,384 sticky locks and records of runs is reached",
+    wire.Cause.STICKY_LIMIT: "the limit of sticky locks and records of runs is reached: see `ticketing status`",
 }
 
 

@@ -76,6 +76,10 @@ class Grant:
         if self._hold[1] == math.inf:
             self._hold = clock.now(), seconds
 
+    def lift_hold(self) -> None:
+        """Removes the caller's maximum hold. The lease still ends with its term, and a loss stays final."""
+        self._hold = clock.now(), math.inf
+
     def start_work(self, budget: float) -> None:
         """Notes that the work begins now. Unless the deadline comes first, a maximum hold leaves it ``budget``."""
         self._first_budget = clock.now(), budget
