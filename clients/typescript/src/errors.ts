@@ -3,7 +3,7 @@
 const MEANINGS = {
   /**
    * The wait is over and the lock was not acquired, because others held it. A server that leads said
-   * so, or had the request in its queue.
+   * so, or had the request in its queue. In `once`, also: the call waited longer than a record lasts.
    */
   timeout: { definitive: true, message: "the wait is over" },
   /** The server is at one of its limits, or it is a {@link ForbiddenError}. The lock was not acquired. */
@@ -112,7 +112,7 @@ const BUSY = {
   limit: "a limit or the identity's quota is reached",
   quarantine: "the cluster is in quarantine until earlier leases have expired",
   disk_full: "the leader's disk is full",
-  sticky_limit: "the limit of 16,384 sticky locks and records of runs is reached",
+  sticky_limit: "the limit of sticky locks and records of runs is reached: see `ticketing status`",
 };
 
 /** Returns the error for a refusal. */

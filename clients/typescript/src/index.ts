@@ -11,7 +11,8 @@
  */
 
 export type { Holder, ReleaseOutcome, StickyGrant } from "./backend.js";
-export type { OnceOptions, OnceOutcome } from "./call/once.js";
+export type { OnceOptions } from "./call/job.js";
+export type { OnceOutcome } from "./call/once.js";
 export type { StickyOptions } from "./call/sticky.js";
 export { Client, type ElectOptions, type Locker, type WatchOptions } from "./api/client.js";
 export { type ErrorCode, ForbiddenError, LockLostError, TicketingError } from "./errors.js";

@@ -9,6 +9,7 @@ import "./input.test.js";
 import "./level2.test.js";
 import "./max-hold.test.js";
 import "./memory.test.js";
+import "./once.test.js";
 import "./outages.test.js";
 import "./protocol.test.js";
 import "./random.test.js";

@@ -63,6 +63,7 @@ export interface Request {
   /** In hex digits. */
   readonly claim: string;
   readonly attempt: number;
+  readonly step: number;
   readonly version: bigint;
 }
 
@@ -77,6 +78,7 @@ const LAYOUTS = {
   n: { wait: 1, lease: 1, owner: 8, limit: 2, claim: 16, attempt: 4 },
   s: { lease: 4, owner: 8, token: 8, claim: 16 },
   x: { owner: 8, token: 8 },
+  u: { step: 1, lease: 4, owner: 8, token: 8, claim: 16 },
   p: {},
 };
 
@@ -105,6 +107,7 @@ export function requestsIn(bytes: Buffer): Request[] {
       token: field("token"),
       claim: hex["claim"] ?? "",
       attempt: Number(field("attempt")),
+      step: Number(field("step")),
       version: field("version"),
     });
     start = end + 1;
@@ -157,9 +160,9 @@ export class Peer implements Link {
     return this.requests.splice(0);
   }
 
-  /** Returns the only request that came. */
+  /** Returns the only request that came, apart from heartbeats. */
   next(op: Request["op"]): Request {
-    const [request, ...others] = this.take();
+    const [request, ...others] = this.take().filter((each) => each.op !== "p" || op === "p");
     assert(request?.op === op, `${op} was expected, not ${JSON.stringify(request?.key)}`);
     assert.equal(others.length, 0);
     return request;

@@ -7,6 +7,7 @@ import {
   Client,
   ForbiddenError,
   LockLostError,
+  type OnceOptions,
   type StickyGrant,
   type TicketSet,
   type ReleaseOutcome,
@@ -26,11 +27,15 @@ interface Instruction {
   readonly key: string;
   readonly keys: string[];
   readonly token: string;
-  readonly wait_s: number | null;
+  readonly wait_s?: number | null;
   readonly lease_s?: number | null;
   readonly holder: string;
-  readonly id: string;
-  readonly remember_s: number;
+  readonly id?: string;
+  readonly per_s?: number;
+  readonly at_ms?: number;
+  readonly remember_s?: number;
+  readonly work_budget_s?: number;
+  readonly until_stopped?: boolean;
   readonly at_most_once?: boolean;
   readonly retry_failed?: boolean;
   readonly fail?: boolean;
@@ -89,6 +94,26 @@ function optionsOf(instruction: Instruction, signal: AbortSignal): AcquireOption
   };
 }
 
+/** Leaves out what the instruction does, so that the library's defaults apply. */
+function onceOptionsOf(instruction: Instruction, signal: AbortSignal): OnceOptions {
+  const ms = (seconds: number | null | undefined) => (seconds === undefined ? seconds : msOf(seconds));
+  const options = {
+    id: instruction.id,
+    perMs: ms(instruction.per_s),
+    at: instruction.at_ms,
+    rememberMs: ms(instruction.remember_s),
+    waitMs: ms(instruction.wait_s),
+    leaseMs: ms(instruction.lease_s),
+    workBudgetMs: ms(instruction.work_budget_s),
+    maxHoldMs: ms(instruction.max_hold_s),
+    atMostOnce: instruction.at_most_once,
+    retryFailed: instruction.retry_failed,
+    label: instruction.label,
+    signal,
+  };
+  return Object.fromEntries(Object.entries(options).filter(([, value]) => value !== undefined));
+}
+
 function remaining(call: string): object {
   return { remaining_ms: Math.floor(tickets.get(call)!.remainingMs()) };
 }
@@ -135,10 +160,13 @@ async function follow(instruction: Instruction, signal: AbortSignal): Promise<vo
     case "release_sticky":
       return reportRelease(call, await broker.releaseSticky(key, holder, token ? BigInt(token) : undefined));
     case "once": {
-      const { id, remember_s, at_most_once: atMostOnce = false, retry_failed: retryFailed = false } = instruction;
-      const options = { ...waiting, id, rememberMs: msOf(remember_s), atMostOnce, retryFailed };
-      const outcome = await broker.once(key, options, () => {
+      const outcome = await broker.once(key, onceOptionsOf(instruction, signal), async (ticket) => {
         report(call, "working");
+        if (instruction.until_stopped) {
+          await new Promise((stop) => {
+            for (const each of [signal, ticket.signal]) each.addEventListener("abort", stop);
+          });
+        }
         if (instruction.fail) throw WORK_FAILED;
       });
       return outcome.ran ? report(call, "ran") : report(call, "skipped", { label: outcome.label });

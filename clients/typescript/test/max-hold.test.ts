@@ -58,6 +58,7 @@ const CASES: [string, Call, Script, number][] = [
   ["the identity's waits for one budget", one(8000, 6000), { holdMs: 8000 }, 6000],
   ["the identity's keeps its margin if it is long", one(8000, 2000), { holdMs: 20_000 }, 18_000],
   ["the budget of several keys counts from the last grant", several, { lateMs: 1000 }, 7000],
+  ["so does their maximum hold", several, { lateMs: 7000 }, 13_000],
   ["an election gets its whole budget", election, { holdMs: 8000 }, 6000],
 ];
 

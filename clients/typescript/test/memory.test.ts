@@ -320,10 +320,14 @@ both("an unknown outcome is not definitive", async ({ acquireWithoutAnswer }) =>
   await assert.rejects(acquireWithoutAnswer("k"), { code: "indeterminate", definitive: false });
 });
 
-both("the maximum hold of a key includes the wait for the next", async ({ client }) => {
-  await client.acquire("b", { leaseMs: 250_000 });
-  const call = client.lockAll(["a", "b"], { waitMs: 20_000, renew: true, maxHoldMs: 50 });
-  await assert.rejects(call, { code: "lock_lost", message: /earlier key/ });
+both("a key that reaches its maximum hold in the wait for the next is given back and retaken", async ({ client }) => {
+  const blocker = await client.acquire("b", { leaseMs: 250_000 });
+  const options = { waitMs: 60_000, leaseMs: 250_000, renew: true, maxHoldMs: 500 };
+  await assert.rejects(client.lockAll(["A", "b"], { ...options, waitMs: 1000 }), { code: "timeout" });
+  const call = client.lockAll(["a", "b"], options);
+  const between = await client.acquire("a", { waitMs: 60_000 });
+  await Promise.all([blocker.release(), between.release()]);
+  assert(((await call).tokens.get("a") ?? 0n) > between.token);
 });
 
 both("a maximum hold does not signal before the work budget has passed", async ({ client }) => {
@@ -434,13 +438,13 @@ both("a period is an id", async ({ client }) => {
 
 both("a waiter takes over from a lost or aborted runner, unless at most once", async ({ client, forceRelease }) => {
   for (const atMostOnce of [false, true]) {
-    for (const id of ["lost", "aborted"]) {
+    for (const id of ["lost", "aborted", "returned"]) {
       const [key, options, aborting] = [`k${atMostOnce}`, { id, label: "me", atMostOnce }, new AbortController()];
       let hasStarted = false;
       const runner = client.once(key, { ...options, signal: aborting.signal }, async ({ signal }) => {
         hasStarted = true;
         await aborted(id === "lost" ? signal : aborting.signal);
-        aborting.signal.throwIfAborted();
+        if (id === "aborted") aborting.signal.throwIfAborted();
       });
       const ended = assert.rejects(runner, id === "lost" ? LockLostError : { name: "AbortError" });
       await until(() => hasStarted);
@@ -478,6 +482,10 @@ both("bad names, ids and durations are named", async ({ client }) => {
     [{ perMs: 1500 }, /perMs must/],
     [{ perMs: 1000, rememberMs: Infinity }, /rememberMs must/],
     [{ perMs: 1000, atMostOnce: true, retryFailed: true }, /exclude/],
+    [{ perMs: 1000, at: new Date("soon") }, /at must/],
+    [{ perMs: 1000, at: "2027-01-01" } as object, /at must.*string/],
+    [{ perMs: 1000, workBudgetMs: 31_000 }, /workBudgetMs must/],
+    [{ perMs: 1000, maxHoldMs: 0 }, /maxHoldMs must/],
     [{ per: 1 } as object, /unknown option "per"/],
   ] as const) {
     await assert.rejects(client.once("job", options, () => {}), { name: "RangeError", message });

@@ -1,7 +1,8 @@
 /** The client of one server or cluster: its settings are checked here, and its calls begin here. */
 
 import { acquire, holding } from "../call/acquiring.js";
-import { type OnceOptions, type OnceOutcome, once } from "../call/once.js";
+import type { OnceOptions } from "../call/job.js";
+import { type OnceOutcome, once } from "../call/once.js";
 import { type StickyOptions, acquireSticky, byName } from "../call/sticky.js";
 import {
   type Backend,
@@ -16,7 +17,16 @@ import {
 } from "../backend.js";
 import { connect } from "../connection/connections.js";
 import { ForbiddenError, TicketingError } from "../errors.js";
-import { type AcquireOptions, checkKey, checkKeys, checkTimeout, checkToken, plan, warnOfUnknown } from "./options.js";
+import {
+  type AcquireOptions,
+  checkKey,
+  checkKeys,
+  checkTimeout,
+  checkToken,
+  checkWork,
+  plan,
+  warnOfUnknown,
+} from "./options.js";
 import { type ClientOptions, type Environment, optionsFromEnv } from "./settings.js";
 import { Leadership, Ticket, TicketSet } from "./ticket.js";
 import { type Time, systemTime } from "../lease/time.js";
@@ -109,12 +119,14 @@ export class BaseClient {
     options: AcquireOptions,
     work: (ticket: Ticket) => T | Promise<T>,
   ): Promise<T> {
+    checkWork(work);
     return holding(await this.acquire(key, options), work);
   }
 
   /**
    * Acquires up to 16 locks within one wait, or none. Callers cannot deadlock, in whatever order they name
-   * the keys. The options apply to each key.
+   * the keys. The options apply to each key. `maxHoldMs` counts from the last grant. If a key is held that long
+   * during the wait for the next, the call gives its keys back and starts over.
    */
   async lockAll(keys: Iterable<string>, options: AcquireOptions = {}): Promise<TicketSet> {
     const { backend, time } = this;
@@ -127,6 +139,7 @@ export class BaseClient {
     options: AcquireOptions,
     work: (tickets: TicketSet) => T | Promise<T>,
   ): Promise<T> {
+    checkWork(work);
     return holding(await this.lockAll(keys, options), work);
   }
 
@@ -134,9 +147,9 @@ export class BaseClient {
    * Does `work` at one of the callers in each period `perMs`, or for each `id`. The others wait, take over if the
    * runner dies or loses its lock, and otherwise skip it. The work runs as in {@link withLock}.
    *
-   * Work that throws is recorded too, unless `retryFailed` is set or `options.signal` is aborted. The error
-   * `not_recorded` means that the work was done and may run again, as it may if the runner dies just before
-   * the record is written.
+   * Work that throws is recorded too, unless `retryFailed` is set. Once `options.signal` is aborted, nothing is
+   * recorded, and if the work returns, the call is rejected with the signal's reason. The error `not_recorded` means
+   * that the work was done and may run again, as it may if the runner dies just before the record is written.
    */
   once<T>(key: string, options: OnceOptions, work: (ticket: Ticket) => T | Promise<T>): Promise<OnceOutcome<T>> {
     return once(key, options, work, this.backend, this.time);

@@ -17,7 +17,7 @@ import { BaseClient } from "./client.js";
 import { Claim } from "../call/claim.js";
 import { TicketingError, endedError, refusalError } from "../errors.js";
 import { Grant, type Loss } from "../lease/grant.js";
-import { TIMER_MS_MAX, warnOfUnknown } from "./options.js";
+import { warnOfUnknown } from "./options.js";
 import type { ClientOptions } from "./settings.js";
 import { DEFAULT_LOGGER, type Logger } from "../logger.js";
 import { type Timer, systemTime } from "../lease/time.js";
@@ -124,7 +124,7 @@ class MemoryTable implements Backend {
       return () => {};
     }
     const lock = this.lock(request.key);
-    const waitMs = Math.min(request.deadline - systemTime.now(), TIMER_MS_MAX);
+    const waitMs = request.deadline - systemTime.now();
     const leave = (error?: TicketingError) => {
       if (!lock.waiters.delete(waiter)) return;
       waiter.timer.cancel();
@@ -156,7 +156,7 @@ class MemoryTable implements Backend {
       return () => {};
     }
     // Like a connection, the timer keeps the process running while the poll waits.
-    const timer = systemTime.after(TIMER_MS_MAX, () => {});
+    const timer = systemTime.after(Infinity, () => {});
     const poll: Answer<Holders> = (state) => {
       timer.cancel();
       answer(state);
@@ -293,7 +293,7 @@ class MemoryTable implements Backend {
   }
 
   private expireInTime(lock: Lock, entry: Entry): void {
-    const ms = Math.min(entry.lease.remainingMs(), TIMER_MS_MAX);
+    const ms = entry.lease.remainingMs();
     if (ms === 0) return this.free(lock, [entry], "expired");
     entry.timer = systemTime.after(ms, () => this.expireInTime(lock, entry), "background");
   }

@@ -2,6 +2,7 @@
 
 import type { AcquireRequest } from "../backend.js";
 import { HOLDERS_MAX, WAIT_SECONDS_MAX, keyFault, labelFault } from "../connection/frames.js";
+import { TIMER_MS_MAX } from "../lease/time.js";
 import { DEFAULT_LOGGER, type Logger } from "../logger.js";
 
 export const LEASE_SECONDS_MAX = 250;
@@ -14,9 +15,6 @@ const KEYS_MAX = 16;
 
 /** The time limit of an immediate try, which the server answers at once. */
 export const IMMEDIATE_TIMEOUT_MS = 5000;
-
-/** The longest delay of a timer in Node.js. */
-export const TIMER_MS_MAX = 2 ** 31 - 1;
 
 export interface AcquireOptions {
   /**
@@ -130,6 +128,12 @@ export function checkKeys(keys: Iterable<string>): string[] {
   }
   // Strings compare by UTF-16, which orders some characters differently.
   return distinct.sort((one, other) => Buffer.compare(Buffer.from(one), Buffer.from(other)));
+}
+
+/** Refuses a generator function, because calling it runs none of its body. */
+export function checkWork(work: unknown): void {
+  if (!Object.prototype.toString.call(work).endsWith("GeneratorFunction]")) return;
+  throw new RangeError("the work is a generator function, whose body would run after the lock is released");
 }
 
 export function checkToken(token: bigint): bigint {

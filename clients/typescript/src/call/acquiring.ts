@@ -7,7 +7,7 @@ import { LockLostError, TicketingError } from "../errors.js";
 import type { Grant } from "../lease/grant.js";
 import { IMMEDIATE_TIMEOUT_MS, type Plan } from "../api/options.js";
 import { Hold, deliver as markDelivered, grantsOf, startRenewing, stopRenewing } from "../api/ticket.js";
-import type { Time } from "../lease/time.js";
+import type { Time, Timer } from "../lease/time.js";
 
 const EARLIER_LOST = "an earlier key was lost while waiting for the next one";
 
@@ -42,19 +42,30 @@ export function acquire<H extends Hold>(
     /** Renews the grants so far while the next key is awaited. */
     let earlier: Hold | undefined;
     let cancel: Cancel | undefined;
+    /** The maximum hold bounds the wait for later keys, and then begins anew for the work. */
+    let holdTimer: Timer | undefined;
     let isEnded = false;
 
     const end = () => {
       isEnded = true;
+      holdTimer?.cancel();
       signal?.removeEventListener("abort", abort);
       earlier?.[stopRenewing]();
     };
-    const fail = (error: unknown) => {
-      if (isEnded) return;
+    const giveUp = () => {
       end();
       for (const grant of grants) grant.giveBack();
       cancel?.();
+    };
+    const fail = (error: unknown) => {
+      if (isEnded) return;
+      giveUp();
       reject(error);
+    };
+    const startOver = async () => {
+      giveUp();
+      if (request.isImmediate || time.now() >= request.deadline) throw new TicketingError("timeout");
+      return acquire(kind, keys, plan, backend, time);
     };
     const abort = () => fail(signal?.reason);
     const earlierLost = () => fail(new LockLostError("lock_lost", undefined, EARLIER_LOST));
@@ -82,7 +93,8 @@ export function acquire<H extends Hold>(
         const hold = new Hold([...grants], backend, time);
         earlier = hold;
         if (hold.loss) return earlierLost();
-        hold[startRenewing]({ ...plan, budgetMs: 0 });
+        hold[startRenewing]({ ...plan, budgetMs: 0, maxHoldMs: Infinity });
+        if (plan.maxHoldMs < Infinity) holdTimer ??= time.after(plan.maxHoldMs, () => resolve(startOver()));
         hold.signal.addEventListener("abort", earlierLost);
         // The last grant may have come in the second by which its wait was rounded up.
         const now = time.now();

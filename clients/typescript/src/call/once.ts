@@ -5,44 +5,29 @@
  * is written in the step that releases the key, so no caller finds the key free and a finished run unrecorded.
  */
 
-import { hostname } from "node:os";
-
-import { type AcquireOptions, TIMER_MS_MAX, checkKey, checkNames, plan, wholeSeconds } from "../api/options.js";
+import { type Plan, checkKey, checkWork } from "../api/options.js";
 import { Ticket, grantsOf, releaseBy } from "../api/ticket.js";
-import { type Backend, type Command, Step, promised } from "../backend.js";
-import { LABEL_BYTES_MAX, STICKY_SECONDS_MAX, keyFault } from "../connection/frames.js";
+import { type Backend, type Cancel, LEADER_CHECK_KEY, Step, promised } from "../backend.js";
 import { LockLostError, TicketingError } from "../errors.js";
 import type { Grant } from "../lease/grant.js";
-import type { Time } from "../lease/time.js";
+import { type Time, type Timer, elapsed } from "../lease/time.js";
 import { acquire, holding } from "./acquiring.js";
+import { type OnceOptions, type RunRecord, cut, planRun } from "./job.js";
 
-/** The time for which a run is remembered unless set: at least this for a period, and this for an id. */
-const REMEMBER_PERIOD_MS_MIN = 300_000;
-const REMEMBER_ID_MS = 86_400_000;
+/** The time beyond the lease for which the record is tried. After a failover the cluster may still have the grant. */
+const FINISH_GRACE_MS = 5000;
 
-/**
- * Either `perMs` or `id` is needed. `waitMs` is one period unless set, and has no limit for `id`. `leaseMs` is
- * the time within which another caller takes over. `label` names the runner, by default as host and process id.
- */
-export interface OnceOptions extends Pick<AcquireOptions, "waitMs" | "leaseMs" | "label" | "signal"> {
-  /** The job runs in each period of this length: whole seconds, counted from 1970 in UTC. */
-  readonly perMs?: number;
-  /** Names the run, such as a release. */
-  readonly id?: string;
-  /** The time for which the record lasts: two periods and at least five minutes, or a day for `id`. */
-  readonly rememberMs?: number;
-  /** Records the run before it starts, so nobody takes over from a runner that dies. */
-  readonly atMostOnce?: boolean;
-  /** Leaves a run that throws to the next caller. */
-  readonly retryFailed?: boolean;
-}
+/** The time between a waiting call's checks for a leader, and for each check. So an outage is logged within 30 s. */
+const LEADER_CHECK_PAUSE_MS = 5000;
+const LEADER_CHECK_TIMEOUT_MS = 25_000;
+
+/** The number of times that a call queues again because its grant arrived with less than the work budget left. */
+const LATE_GRANTS_MAX = 2;
 
 /** The value of the work, or the label of the record that says who ran it and how it ended. */
 export type OnceOutcome<T> =
   | { readonly ran: true; readonly value: T }
   | { readonly ran: false; readonly label: string };
-
-const OPTIONS = "perMs id rememberMs atMostOnce retryFailed waitMs leaseMs label signal".split(" ");
 
 export async function once<T>(
   key: string,
@@ -51,19 +36,22 @@ export async function once<T>(
   backend: Backend,
   time: Time,
 ): Promise<OnceOutcome<T>> {
-  checkNames(options, OPTIONS);
-  const { perMs, id, rememberMs, atMostOnce, retryFailed, ...holds } = options;
-  if (atMostOnce && retryFailed) throw new RangeError("atMostOnce and retryFailed exclude each other");
-  const record = recordOf(checkKey(key), options);
-  const who = holds.label || cut(`${hostname()}:${process.pid}`, "");
-  const waitMs = holds.waitMs ?? (perMs && perMs <= TIMER_MS_MAX ? perMs : Infinity);
-  const planned = plan({ ...holds, waitMs, label: who, renew: true, retry: true }, time.now(), backend.logger);
-  const ticket = await acquire(Ticket, [key], { ...planned, request: { ...planned.request, level: 3 } }, backend, time);
+  checkWork(work);
+  const [calledAt, { logger }, { atMostOnce, retryFailed, signal }] = [time.read(), backend, options];
+  const [record, planned] = planRun(checkKey(key), options, time.now(), logger);
+  const stopChecking = warnWithoutLeader(record, planned.request.deadline, backend, time);
+  const ticket = await acquireJob(key, planned, backend, time).finally(stopChecking);
   const grant = ticket[grantsOf][0] as Grant;
+  /** True from the begin until the outcome is recorded. */
+  let isOpen = false;
+
+  /** Returns whether a record that was written since the call began may have expired. */
+  const isOverdue = () => elapsed(calledAt, time.read()) >= record.seconds * 1000;
   const step = (step: Step, outcome?: string, signal?: AbortSignal) => {
-    const command = { ...record, step, label: outcome && cut(who, outcome), token: grant.token };
-    const withClaim = { ...command, claim: grant.claim.secret };
-    return promised<string | undefined>((answer) => backend.step(withClaim, grant.remainingMs(), answer), signal);
+    const label = outcome && cut(planned.request.label, outcome);
+    const command = { ...record, step, label, token: grant.token, claim: grant.claim.secret };
+    const timeoutMs = grant.remainingMs() + (step === Step.Finish ? FINISH_GRACE_MS : 0);
+    return promised<string | undefined>((answer) => backend.step(command, timeoutMs, answer), signal);
   };
   /** The record takes the place of the ticket's release. */
   const finish = async (outcome: string, workError?: unknown) => {
@@ -74,6 +62,7 @@ export async function once<T>(
     await ticket[releaseBy](async () => {
       try {
         await step(Step.Finish, outcome);
+        isOpen = false;
         return "released";
       } catch (error) {
         await new Promise((resolve) => backend.release(key, grant.token, resolve, grant));
@@ -84,48 +73,88 @@ export async function once<T>(
   };
 
   try {
-    const label = await (atMostOnce
-      ? step(Step.BeginAtMostOnce, " started", holds.signal)
-      : step(Step.Begin, undefined, holds.signal));
+    // An overdue call will not work, so it must not write that it has started.
+    const writes = Boolean(atMostOnce) && !isOverdue();
+    const label = await (writes ? step(Step.BeginAtMostOnce, " started", signal) : step(Step.Begin, undefined, signal));
     if (label !== undefined) {
-      await ticket.release().catch(() => {});
+      const skipped = `ticketing: skipped ${nameOf(record)}, recorded as ${JSON.stringify(label)}`;
+      logger?.[label.endsWith(" ok") ? "debug" : "warn"](`${skipped}; ${howToRepeat(record)}`);
       return { ran: false, label };
     }
-    if (ticket.loss) throw new LockLostError("lock_lost", grant.explanation, "the lock was lost before the work began");
-  } catch (error) {
-    await ticket.release().catch(() => {});
-    throw error;
-  }
-  return holding(ticket, async () => {
-    let value: T;
-    try {
-      value = await work(ticket);
-    } catch (error) {
-      if (!retryFailed && !holds.signal?.aborted) await finish(" failed", error);
-      throw error;
+    if (isOverdue()) {
+      isOpen = writes;
+      throw overdueError(record);
     }
-    await finish(" ok");
-    return { ran: true, value };
-  });
-}
-
-/** Returns the run that a call belongs to now. */
-function recordOf(key: string, { perMs, id, rememberMs }: OnceOptions): Command {
-  if ((perMs === undefined) === (id === undefined)) throw new RangeError("once needs either perMs or id");
-  if (perMs !== undefined && !(perMs > 0 && perMs % 1000 === 0)) {
-    throw new RangeError(`perMs must be a positive whole number of seconds, not ${perMs}`);
+    isOpen = true;
+    if (ticket.loss) throw new LockLostError("lock_lost", grant.explanation, "the lock was lost before the work began");
+    signal?.throwIfAborted();
+    return await holding(ticket, async () => {
+      let value: T;
+      try {
+        value = await work(ticket);
+      } catch (error) {
+        if (!retryFailed && !signal?.aborted) await finish(" failed", error);
+        throw error;
+      }
+      // Work that notices the signal may return before it is done.
+      signal?.throwIfAborted();
+      await finish(" ok");
+      return { ran: true, value };
+    });
+  } finally {
+    await ticket.release().catch(() => {});
+    const run = `ticketing: the run ${nameOf(record)}`;
+    if (isOpen && atMostOnce) logger?.warn(`${run} stays recorded as started; ${howToRepeat(record)}`);
+    else if (isOpen) logger?.warn(`${run} ended without a record, and may be repeated`);
   }
-  const name = perMs ? String(Math.floor(Date.now() / perMs)) : id;
-  if (typeof name !== "string" || !/^[^@]+$/.test(name)) throw new RangeError(`an id is text without @, not "${name}"`);
-  const fault = keyFault(`${key}@${name}`);
-  if (fault) throw new RangeError(`an id is part of the key "${key}@${name}": ${fault}`);
-  const usualMs = perMs ? Math.max(2 * perMs, REMEMBER_PERIOD_MS_MIN) : REMEMBER_ID_MS;
-  const ms = rememberMs ?? Math.min(usualMs, STICKY_SECONDS_MAX * 1000);
-  return { op: "u", key, name, seconds: wholeSeconds("rememberMs", ms, 1, STICKY_SECONDS_MAX) };
 }
 
-/** Returns a label of the first characters of `who` and all of `outcome`. */
-function cut(who: string, outcome: string): string {
-  const { read } = new TextEncoder().encodeInto(who, new Uint8Array(LABEL_BYTES_MAX - outcome.length));
-  return who.slice(0, read) + outcome;
+async function acquireJob(key: string, planned: Plan, backend: Backend, time: Time): Promise<Ticket> {
+  const { isImmediate, deadline } = planned.request;
+  for (let lateGrants = 0; ; lateGrants += 1) {
+    try {
+      return await acquire(Ticket, [key], planned, backend, time);
+    } catch (error) {
+      // The process may have been paused as the grant arrived.
+      const isLate = error instanceof TicketingError && error.code === "insufficient_lease";
+      if (!isLate || lateGrants === LATE_GRANTS_MAX || isImmediate || time.now() >= deadline) throw error;
+    }
+  }
+}
+
+/** A queued acquire gets no reply, so only a request of its own tells a long run from an outage. */
+function warnWithoutLeader(record: RunRecord, deadline: number, backend: Backend, time: Time): Cancel {
+  let timer: Timer | undefined;
+  let isStopped = false;
+  const schedule = () => {
+    // A call that ends sooner reports the outage in its error.
+    if (deadline - time.now() <= LEADER_CHECK_PAUSE_MS + LEADER_CHECK_TIMEOUT_MS) return;
+    const check = () => backend.release(LEADER_CHECK_KEY, 0n, checked, undefined, LEADER_CHECK_TIMEOUT_MS);
+    timer = time.after(LEADER_CHECK_PAUSE_MS, check, "background");
+  };
+  const checked = (answer: unknown) => {
+    if (isStopped) return;
+    if (!(answer instanceof TicketingError)) return schedule();
+    backend.logger?.warn(`ticketing: the run ${nameOf(record)} is still waiting for a leader: ${answer.message}`);
+  };
+  schedule();
+  return () => {
+    isStopped = true;
+    timer?.cancel();
+  };
+}
+
+function overdueError(record: RunRecord): TicketingError {
+  const waited = `the call waited longer than a record lasts (rememberMs: ${record.seconds * 1000})`;
+  const message = `${waited}, so another caller may have run ${nameOf(record)}`;
+  return new TicketingError("timeout", "make rememberMs longer than the wait", message);
+}
+
+function nameOf({ key, name }: RunRecord): string {
+  return JSON.stringify(`${key}@${name}`);
+}
+
+function howToRepeat({ key, name }: RunRecord): string {
+  const quoted = (word: string) => (/^[\w%+=:,./@-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`);
+  return `to run it again, first run: ticketing once --forget --id ${quoted(name)} ${quoted(key)}`;
 }

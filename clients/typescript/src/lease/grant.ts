@@ -76,9 +76,9 @@ export class Grant {
     return Math.max(0, ms - this.marginMs, Math.min(ms, this.graceLeftMs()));
   }
 
-  /** Ends the lease after this time from the first call at the latest, however it is renewed. */
+  /** Ends the lease after this time from now at the latest, however it is renewed. */
   limitHold(ms: number): void {
-    if (ms !== Infinity) this.hold ??= { since: this.time.read(), ms };
+    if (ms !== Infinity) this.hold = { since: this.time.read(), ms };
   }
 
   /** Returns whether the lease ends before any maximum hold. */

@@ -8,10 +8,13 @@
  */
 
 import { uptime } from "node:os";
-import { clearTimeout, setTimeout } from "node:timers";
+import { type Timeout, clearTimeout, setTimeout } from "node:timers";
 
 /** The precision of the second clock, the age of its reading included. A shorter sleep is none. */
 const PRECISION_MS = 11;
+
+/** The longest delay of a timer in Node.js. */
+export const TIMER_MS_MAX = 2 ** 31 - 1;
 
 /** A reading of both clocks, in ms. */
 export interface ClockReading {
@@ -51,8 +54,14 @@ export const systemTime: Time = {
     return { awake, always: newest.always };
   },
   after(ms, callback, background) {
-    const timer = setTimeout(callback, Math.ceil(ms));
-    if (background) timer.unref();
+    let timer: Timeout;
+    const start = (leftMs: number) => {
+      // Node.js would fire a longer timer at once.
+      const next = leftMs > TIMER_MS_MAX ? () => start(leftMs - TIMER_MS_MAX) : callback;
+      timer = setTimeout(next, Math.min(leftMs, TIMER_MS_MAX));
+      if (background) timer.unref();
+    };
+    start(Math.ceil(ms));
     return { cancel: () => clearTimeout(timer) };
   },
 };

@@ -1,0 +1,147 @@
+/** How a run is named, how long its steps may take, and what is logged. */
+
+import assert from "node:assert/strict";
+import test from "node:test";
+
+import { MemoryClient, type OnceOptions, type Ticket } from "../src/index.js";
+import { systemTime } from "../src/lease/time.js";
+import { Cluster } from "./cluster.js";
+
+const DAY_MS = 86_400_000;
+
+const nothing = () => {};
+const turn = () => new Promise<void>((resolve) => systemTime.after(5, resolve));
+
+test("an early call belongs to the next period, and `at` is exact", async () => {
+  const { now } = Date;
+  for (const [nowMs, options, id] of [
+    [3_594_999, { perMs: 3_600_000 }, 0],
+    [3_595_000, { perMs: 3_600_000 }, 1],
+    [18_999, { perMs: 10_000 }, 1],
+    [19_000, { perMs: 10_000 }, 2],
+    [DAY_MS, { perMs: 10_000, at: 0 }, 0],
+    [DAY_MS, { perMs: 10_000, at: new Date(19_999) }, 1],
+    [DAY_MS, { id: "7", at: 0 }, 7],
+  ] as const) {
+    const client = new MemoryClient();
+    Date.now = () => nowMs;
+    const call = client.once("k", options, nothing);
+    Date.now = now;
+    await call;
+    assert(await client.leader(`k@${id}`), JSON.stringify(options));
+  }
+});
+
+/** Starts a call at a scripted server, which grants the key after `waitedMs`, finds no record, and falls silent. */
+async function begin(options: OnceOptions, work: (ticket: Ticket) => unknown, waitedMs = 0) {
+  const cluster = new Cluster(1, 3);
+  const peer = cluster.connect(0);
+  const call = cluster.client.once("k", { id: "1", ...options }, work).catch((error) => error);
+  const acquire = peer.next("a");
+  cluster.time.pass(waitedMs);
+  peer.take();
+  peer.grant(1n, acquire, waitedMs);
+  await turn();
+  const { owner, step } = peer.next("u");
+  peer.say("U", [owner, "0001"], "k");
+  await turn();
+  return { cluster, peer, call, step };
+}
+
+test("a call that outwaits the record fails, and writes nothing", async () => {
+  for (const atMostOnce of [false, true]) {
+    const { cluster, peer, call, step } = await begin({ rememberMs: 1000, atMostOnce }, () => assert.fail(), 1000);
+    peer.withdraw(peer.next("w"), true);
+    const { code, message } = await call;
+    assert.deepEqual([step, code, /rememberMs: 1000/.test(message), cluster.warnings], [1, "timeout", true, []]);
+  }
+});
+
+test("the work learns of a loss one budget early", async () => {
+  for (const [options, ms] of [[{}, 20_000], [{ workBudgetMs: 0 }, 30_000], [{ maxHoldMs: 6000 }, 3000]] as const) {
+    let lostAt: number | undefined;
+    const note = () => {
+      lostAt = cluster.time.now();
+    };
+    const { cluster } = await begin(options, ({ signal }) => new Promise(() => signal.addEventListener("abort", note)));
+    cluster.time.pass(60_000);
+    assert.equal(lostAt, ms);
+  }
+});
+
+test("the record is tried for the rest of the lease and 5 s", async () => {
+  const { cluster, peer, call } = await begin({}, nothing);
+  peer.lose();
+  cluster.time.pass(34_900);
+  const next = cluster.connect(0);
+  next.say("U", [next.next("u").owner, "0101"], "k me ok");
+  assert((await call).ran);
+});
+
+test("a call whose grant arrives late queues again", async () => {
+  const cluster = new Cluster(1, 3);
+  const peer = cluster.connect(0);
+  void cluster.client.once("k", { id: "1", leaseMs: 1000 }, nothing);
+  const acquire = peer.next("a");
+  cluster.time.pass(700);
+  peer.grant(1n, acquire);
+  await turn();
+  assert.equal(peer.take().at(-1)?.op, "a");
+});
+
+test("a wait for a leader is logged once, and lasts a period of any length", async () => {
+  const { client, dispatcher, time, warnings } = new Cluster(1, 3);
+  dispatcher.unreachable(0, { kind: "lost", detail: "ECONNREFUSED" });
+  const call = client.once("k", { perMs: 30 * DAY_MS }, nothing);
+  for (const [ms, count] of [[29_999, 0], [1, 1], [30 * DAY_MS - 30_000, 1]] as const) {
+    time.pass(ms);
+    assert.equal(warnings.filter((line) => /waiting for a leader.*ECONNREFUSED/.test(line)).length, count);
+  }
+  await assert.rejects(call, { code: "not_connected" });
+});
+
+test("a wait for a holder is not logged", () => {
+  const cluster = new Cluster(1, 3);
+  const peer = cluster.connect(0);
+  void cluster.client.once("k", { id: "1" }, nothing);
+  while (cluster.time.now() < 100_000) {
+    for (const request of peer.take()) if (request.op === "R") peer.answer("N", request);
+    cluster.time.pass(100);
+  }
+  assert.deepEqual(cluster.warnings, []);
+});
+
+test("a wait beyond the longest timer of Node.js does not end at once", async () => {
+  const client = new MemoryClient();
+  const holder = await client.acquire("k");
+  const call = client.once("k", { perMs: 30 * DAY_MS }, nothing);
+  await turn();
+  await holder.release();
+  assert((await call).ran);
+});
+
+test("skips and runs without a record are logged", async () => {
+  const fail = () => assert.fail();
+  for (const [work, options, expected] of [
+    [nothing, { id: "a;b" }, /^debug.*skipped "k@a;b".*"me ok".*ticketing once --forget --id 'a;b' k$/],
+    [fail, { id: "1" }, /^warn.*skipped "k@1".*"me failed"/],
+    [fail, { id: "1", retryFailed: true }, /^warn.*"k@1".*may be repeated/],
+    [(ticket: Ticket) => ticket.release(), { id: "1", atMostOnce: true }, /^warn.*stays recorded as started.*--forget/],
+    [nothing, { perMs: 367 * DAY_MS }, /^warn.*ends before its period/],
+  ] as const) {
+    const lines: string[] = [];
+    const log = (level: string) => (line: string) => lines.push(`${level} ${line}`);
+    const client = new MemoryClient({ logger: { debug: log("debug"), warn: log("warn") } });
+    await Promise.allSettled([1, 2].map(() => client.once<unknown>("k", { ...options, label: "me" }, work)));
+    assert(lines.some((line) => expected.test(line)), lines.join("\n"));
+  }
+});
+
+test("a generator function is refused as work", async () => {
+  const client = new MemoryClient();
+  for (const work of [function* () {}, async function* () {}]) {
+    await assert.rejects(client.once<unknown>("k", { id: "1" }, work), /generator/);
+    await assert.rejects(client.withLock<unknown>("k", {}, work), /generator/);
+    await assert.rejects(client.withLocks<unknown>(["k"], {}, work), /generator/);
+  }
+});
