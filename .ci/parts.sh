@@ -97,7 +97,7 @@ part_tests_with_tools() {
     install faketime faketime
     run cargo test --tests --locked --no-fail-fast -- --ignored \
         --skip next_version --skip released_version --skip web_page --skip containers --skip on_xfs \
-        --skip child_that --skip write_fixture --skip record_release
+        --skip child_that --skip write_fixture --skip record_release --skip prometheus_scrapes
 }
 
 # The update of a running cluster. The next version is this one with a patch.
@@ -335,10 +335,13 @@ part_kubernetes() {
     fi
 }
 
-# The alerts, against made-up days. No service is started where there is no init system.
+# The alerts, against made-up days, and a real Prometheus on a cluster from `init`.
+# No service is started where there is no init system.
 part_alerts() {
     if install promtool prometheus; then
         run deploy/test/alerts.sh
+        install prometheus prometheus
+        end_to_end prometheus_scrapes
     else
         not_run "the test of the alerts needs promtool"
     fi

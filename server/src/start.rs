@@ -203,16 +203,23 @@ pub async fn serve(
     let mut server = server.map_err(Error::Runtime)?;
     let mut http = Http::start(http_port, &server, node.clone());
     let notices = Arc::new(crate::conditions::notices());
-    let mut admin = match admin_listener {
-        Some(listener) => Some(start_admin(
-            listener,
-            &config,
-            &server,
-            &http,
-            node.clone(),
-            files,
-            Arc::clone(&notices),
-        )?),
+    let file_notices = Arc::default();
+    let own = config.cluster.as_ref().map(|c| c.own.client.clone());
+    let own = own.unwrap_or_else(|| server.local_addr().to_string());
+    let mut admin = match admin_listener.zip(config.admin.clone()) {
+        Some((listener, settings)) => Some(start_admin(admin::Config {
+            listener: listener.into_std().map_err(Error::Runtime)?,
+            tls: config.tls.clone().filter(|_| settings.tls),
+            tokens: settings.tokens,
+            hosts: settings.hosts,
+            files: files.clone(),
+            notices: Arc::clone(&notices),
+            file_notices: Arc::clone(&file_notices),
+            node: node.clone(),
+            server: server.view().clone(),
+            http: http.metrics(),
+            address: own.clone(),
+        })?),
         None => None,
     };
     host.started(server.view(), node.as_ref());
@@ -222,9 +229,12 @@ pub async fn serve(
     let cluster = config.cluster.as_ref();
     let election_timeout = cluster.map(|c| Duration::from_millis(c.election_timeout_ms));
     let timed_node = node.clone().zip(election_timeout);
-    let conditions = crate::conditions::log(server.view().clone(), timed_node, notices);
+    let view = server.view().clone();
+    let of_node = crate::conditions::log(view.clone(), timed_node, notices);
+    let of_files = crate::conditions::watch_files(own, view, node.clone(), files, file_notices);
+    let conditions = async { tokio::join!(of_node, of_files) };
     tokio::select! {
-        never = conditions => match never {},
+        (never, _) = conditions => match never {},
         signal = stop_signal => tracing::info!(signal, "stopping"),
         error = failure(node.as_deref()) => return Err(error.into()),
         () = server.failed() => return Err(Error::Server),
@@ -377,33 +387,9 @@ async fn start_node(
     Ok((node, replica))
 }
 
-fn start_admin(
-    listener: TcpListener,
-    config: &Config,
-    server: &Server,
-    http: &Http,
-    node: Option<Arc<Node>>,
-    files: Reloadable<ReloadStatus>,
-    notices: Arc<raft::node::Notices>,
-) -> Result<Admin, Error> {
-    let address = listener.local_addr().map_err(Error::Runtime)?;
-    let own = config.cluster.as_ref().map(|c| c.own.client.clone());
-    let settings = config
-        .admin
-        .clone()
-        .expect("it has a listener, so it is on");
-    let admin = Admin::start(admin::Config {
-        listener: listener.into_std().map_err(Error::Runtime)?,
-        tokens: settings.tokens,
-        hosts: settings.hosts,
-        files,
-        notices,
-        node,
-        server: server.view().clone(),
-        http: http.metrics(),
-        address: own.unwrap_or_else(|| server.local_addr().to_string()),
-    })
-    .map_err(Error::Runtime)?;
+fn start_admin(config: admin::Config) -> Result<Admin, Error> {
+    let address = config.listener.local_addr().map_err(Error::Runtime)?;
+    let admin = Admin::start(config).map_err(Error::Runtime)?;
     tracing::info!(%address, "serving the admin endpoint");
     Ok(admin)
 }

@@ -12,9 +12,11 @@ use hyper::body::Bytes;
 use hyper::{Method, Request, StatusCode, header};
 use hyper_util::rt::TokioIo;
 use serde::de::DeserializeOwned;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
+use super::admin_tls::{AdminTls, HTTPS};
 use super::environment::{file, secret, variable};
 use super::error::CliError;
 use super::exit::{EXIT_AUTH, EXIT_FAILURE, EXIT_UNAVAILABLE};
@@ -49,7 +51,7 @@ const CHANGE_TIMEOUT: Duration = Duration::from_secs(12);
 /// The arguments that the subcommands for operators share.
 #[derive(clap::Args, Clone, Debug)]
 pub(super) struct AdminArgs {
-    /// The nodes' admin addresses [env TICKETING_ADMIN_ADDRS, default
+    /// The nodes' admin addresses, with https:// for TLS [env TICKETING_ADMIN_ADDRS, default
     /// 127.0.0.1:7225,127.0.0.1:7226,127.0.0.1:7227]
     #[arg(long, value_name = "HOST:PORT,...", value_delimiter = ',')]
     admin: Vec<String>,
@@ -57,6 +59,9 @@ pub(super) struct AdminArgs {
     /// itself in env TICKETING_ADMIN_TOKEN]
     #[arg(long, value_name = "FILE")]
     admin_token_file: Option<PathBuf>,
+    /// CA certificates (PEM) for admin addresses with https:// [env TICKETING_CA]
+    #[arg(long, value_name = "FILE")]
+    admin_ca: Option<PathBuf>,
     /// Timeout for each node: milliseconds, or a duration up to 60s
     #[arg(long, value_name = "MS", default_value_t = TIMEOUT_MS_DEFAULT,
           value_parser = counter(Unit::Milliseconds, 1..=60_000))]
@@ -68,6 +73,7 @@ pub(super) struct AdminArgs {
 /// A client of some nodes' endpoints.
 pub(super) struct AdminClient {
     addresses: Vec<String>,
+    tls: AdminTls,
     token: Option<String>,
     timeout: Duration,
 }
@@ -80,11 +86,18 @@ impl AdminArgs {
 
     /// Returns the client, or one line about the argument that is wrong.
     pub(super) fn client(&self) -> Result<AdminClient, CliError> {
+        let addresses = self.addresses()?;
         Ok(AdminClient {
-            addresses: self.addresses()?,
+            tls: AdminTls::new(&addresses, self.admin_ca.as_ref())?,
+            addresses,
             token: self.token()?,
             timeout: Duration::from_millis(self.timeout_ms),
         })
+    }
+
+    /// Returns true if no addresses are given, so that those of `ticketing dev` are tried.
+    pub(super) fn has_default_addresses(&self) -> bool {
+        self.admin.is_empty() && variable(ADDRESSES_VARIABLE).is_none()
     }
 
     fn addresses(&self) -> Result<Vec<String>, CliError> {
@@ -138,6 +151,7 @@ impl AdminClient {
         let args = AdminArgs {
             admin: Vec::new(),
             admin_token_file: None,
+            admin_ca: None,
             timeout_ms: TIMEOUT_MS_DEFAULT,
             format: FormatArgs::default(),
         };
@@ -155,9 +169,9 @@ impl AdminClient {
             .iter()
             .map(|address| {
                 let (address, token) = (address.clone(), self.token.clone());
-                let (path, timeout) = (path.to_owned(), self.timeout);
+                let (path, timeout, tls) = (path.to_owned(), self.timeout, self.tls.clone());
                 tokio::spawn(async move {
-                    let answer = get(&address, &path, token.as_deref(), timeout).await;
+                    let answer = get(&address, &tls, &path, token.as_deref(), timeout).await;
                     (address, answer.and_then(decode))
                 })
             })
@@ -172,14 +186,14 @@ impl AdminClient {
     /// Has one node change something, and returns its answer, whatever it is.
     pub(super) async fn change(&self, address: &str, path: &str) -> Result<HttpAnswer, CliError> {
         let (token, time) = (self.token.as_deref(), self.timeout.max(CHANGE_TIMEOUT));
-        let answer = request(Method::POST, address, path, token, time).await;
+        let answer = request(Method::POST, address, &self.tls, path, token, time).await;
         answer.map_err(|error| CliError::unavailable(error).context(address))
     }
 
     /// Asks one node for a large answer, and returns it, whatever it is.
     pub(super) async fn download(&self, address: &str, path: &str) -> Result<HttpAnswer, CliError> {
         let (token, time) = (self.token.as_deref(), self.timeout.max(CHANGE_TIMEOUT));
-        let answer = get(address, path, token, time).await;
+        let answer = get(address, &self.tls, path, token, time).await;
         answer.map_err(|error| CliError::unavailable(error).context(address))
     }
 
@@ -189,7 +203,14 @@ impl AdminClient {
         address: &str,
         path: &str,
     ) -> Result<T, String> {
-        let answer = get(address, path, self.token.as_deref(), self.timeout).await;
+        let answer = get(
+            address,
+            &self.tls,
+            path,
+            self.token.as_deref(),
+            self.timeout,
+        )
+        .await;
         answer.and_then(decode)
     }
 }
@@ -242,21 +263,23 @@ impl HttpAnswer {
 /// sentence.
 pub(super) async fn get(
     address: &str,
+    tls: &AdminTls,
     path: &str,
     token: Option<&str>,
     time: Duration,
 ) -> Result<HttpAnswer, String> {
-    request(Method::GET, address, path, token, time).await
+    request(Method::GET, address, tls, path, token, time).await
 }
 
 async fn request(
     method: Method,
     address: &str,
+    tls: &AdminTls,
     path: &str,
     token: Option<&str>,
     time: Duration,
 ) -> Result<HttpAnswer, String> {
-    match timeout(time, exchange(method, address, path, token)).await {
+    match timeout(time, exchange(method, address, tls, path, token)).await {
         Ok(answer) => answer,
         Err(_) => Err(format!("no response within {time:?}")),
     }
@@ -265,15 +288,15 @@ async fn request(
 async fn exchange(
     method: Method,
     address: &str,
+    tls: &AdminTls,
     path: &str,
     token: Option<&str>,
 ) -> Result<HttpAnswer, String> {
+    let secure = address.strip_prefix(HTTPS);
+    let address = secure.unwrap_or(address);
     // An address may end with the beginning of its paths.
     let (address, prefix) = address.split_at(address.find('/').unwrap_or(address.len()));
     let stream = TcpStream::connect(address).await.map_err(text)?;
-    let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream))
-        .await
-        .map_err(text)?;
     let mut request = Request::builder()
         .method(method)
         .uri(format!("{prefix}{path}"))
@@ -282,6 +305,19 @@ async fn exchange(
         request = request.header(header::AUTHORIZATION, format!("Bearer {token}"));
     }
     let request = request.body(Empty::<Bytes>::new()).map_err(text)?;
+    match secure {
+        Some(_) => send(tls.connect(address, stream).await?, request).await,
+        None => send(stream, request).await,
+    }
+}
+
+async fn send(
+    stream: impl AsyncRead + AsyncWrite + Unpin,
+    request: Request<Empty<Bytes>>,
+) -> Result<HttpAnswer, String> {
+    let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream))
+        .await
+        .map_err(text)?;
     let answer = async {
         let answer = sender.send_request(request).await.map_err(refused)?;
         let status = answer.status();

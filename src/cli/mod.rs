@@ -12,6 +12,7 @@
 mod output;
 
 mod admin_client;
+mod admin_tls;
 mod answering_nodes;
 mod change;
 pub mod cluster;

@@ -10,7 +10,7 @@
 //! clients with the token; health and metrics contain none. Tokens are compared in constant time.
 //!
 //! A request that another node has relayed is on loopback only if its client is, too: see
-//! [`relay`](super::relay).
+//! [`relay`](super::relay). With `ADMIN_TLS`, the [`channel`](super::channel) decides.
 //!
 //! The admin token allows everything. The token of a named identity can stand in its place, and
 //! allows what the identity's rights and prefixes do. The one auth token of clients allows nothing.
@@ -34,8 +34,8 @@ pub(super) struct ClientAddress(pub(super) SocketAddr);
 /// The beginning of the header field that carries the token.
 const SCHEME: &str = "Bearer ";
 
-/// The header field that marks a relayed request of a client beyond loopback. It only takes the
-/// loopback exemption away, so a client gains nothing by sending it.
+/// The header field that marks a request over TLS, or a relayed one of a client beyond loopback. It
+/// only takes the loopback exemption away, so a client gains nothing by sending it.
 pub(super) const REMOTE_CLIENT: &str = "ticketing-remote-client";
 
 /// A permission that a request needs.

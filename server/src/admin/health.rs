@@ -215,6 +215,7 @@ mod tests {
                 metrics: metrics(),
             }),
             notices: Vec::new(),
+            file_notices: Vec::new(),
             address: "a:1".to_owned(),
             connections: 0,
             connections_max: 1,

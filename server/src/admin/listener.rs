@@ -32,15 +32,17 @@ use hyper_util::rt::TokioIo;
 use hyper_util::service::TowerToHyperService;
 use support::accept::Acceptor;
 use support::admission::{ConnectionSlot, ConnectionSlots, SlotLimits};
-use support::net::TcpStream;
+use support::reloadable::Reloadable;
 use tokio::net::TcpListener;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::yield_now;
 use tokio::time::timeout;
 
 use super::access::ClientAddress;
+use super::channel::Channel;
 use super::{responses, routes};
-use crate::http::request_head::{self, HEAD_BYTES_MAX, HEAD_FIELDS_MAX};
+use crate::http::request_head::{HEAD_BYTES_MAX, HEAD_FIELDS_MAX};
+use crate::sessions::Socket;
 
 /// Most requests that are answered at the same time.
 const ANSWERS_MAX: usize = 128;
@@ -51,7 +53,7 @@ const OTHER_ANSWERS_MAX: usize = 64;
 /// Least number of slots for connections whose request has not arrived.
 const HEADS_MIN: usize = 512;
 
-/// How long the head of a request may take to arrive.
+/// How long the head of a request may take to arrive, or a TLS handshake to complete.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long a connection may take in all.
@@ -67,7 +69,12 @@ pub(super) fn slots() -> ConnectionSlots {
 }
 
 /// Serves `routes` until the future is dropped.
-pub(super) async fn serve(listener: TcpListener, slots: ConnectionSlots, routes: Router) {
+pub(super) async fn serve(
+    listener: TcpListener,
+    tls: Option<Reloadable<rustls::ServerConfig>>,
+    slots: ConnectionSlots,
+    routes: Router,
+) {
     let other_answers = Arc::new(Semaphore::new(OTHER_ANSWERS_MAX));
     let mut acceptor = Acceptor::new(listener, "admin connections");
     loop {
@@ -80,19 +87,21 @@ pub(super) async fn serve(listener: TcpListener, slots: ConnectionSlots, routes:
             other_answers: Arc::clone(&other_answers),
             other_answer: None,
         };
-        let routes = routes.clone();
+        let (routes, tls) = (routes.clone(), tls.clone());
         tokio::spawn(async move {
             let answered = std::pin::pin!(async move {
-                if let TcpStream::System(socket) = &stream {
-                    timeout(HEAD_TIMEOUT, request_head::arrived(socket))
-                        .await
-                        .ok()?
-                        .ok()?;
-                }
+                let opened = timeout(HEAD_TIMEOUT, Channel::open(stream, client.ip(), tls));
+                let (channel, stream) = opened.await.ok()?.ok()?;
                 // In a box, so that the task is small until then.
-                Box::pin(answer(stream, ClientAddress(client), permits, routes))
-                    .await
-                    .ok()
+                Box::pin(answer(
+                    stream,
+                    channel,
+                    ClientAddress(client),
+                    permits,
+                    routes,
+                ))
+                .await
+                .ok()
             });
             // An error concerns this client only: it was too slow, or did not speak HTTP.
             let answered = eviction.run_until_evicted(answered);
@@ -127,7 +136,8 @@ impl ConnectionPermits {
 
 /// Answers the one request of a connection.
 async fn answer(
-    stream: TcpStream,
+    stream: Box<dyn Socket>,
+    channel: Channel,
     client: ClientAddress,
     permits: ConnectionPermits,
     routes: Router,
@@ -140,11 +150,15 @@ async fn answer(
             .lock()
             .expect("nothing panics while it holds this lock")
             .acquire(request.uri());
-        let answer = permitted.then(|| routes.call(request));
+        let answer = match channel.admit(&mut request) {
+            Ok(()) if permitted => Ok(routes.call(request)),
+            Ok(()) => Err(responses::busy()),
+            Err(denied) => Err(responses::deny(denied)),
+        };
         async {
             match answer {
-                Some(answer) => answer.await,
-                None => Ok::<Response, Infallible>(responses::busy()),
+                Ok(answer) => answer.await,
+                Err(refusal) => Ok::<Response, Infallible>(refusal),
             }
         }
     });

@@ -24,12 +24,14 @@
 //! Liveness asks one thing only: does the coordinator's task answer? Nothing about the cluster
 //! makes it fail, because restarting a node would not mend that.
 //!
-//! Left out on purpose: TLS (bind it to loopback, or to a network that only probes and scrapers
-//! reach), and anything that changes settings.
+//! Left out on purpose: anything that changes settings.
 
 mod access;
 mod api;
 mod authorized;
+mod blocking_age;
+mod channel;
+mod file_exchange;
 mod health;
 mod history;
 mod hosts;
@@ -53,6 +55,7 @@ use raft::node::Notices;
 use support::reloadable::Reloadable;
 use tokio::sync::oneshot;
 
+pub use crate::conditions::files::CERTIFICATE_EXPIRED;
 pub use crate::history::{ContendedKey, Contention, KeyHistory, Moment, PastGrant};
 pub use api::{
     LEADER_PREFIX, LOCKS_DEFAULT, LOCKS_MAX, ListedClient, ListedLock, ListedSticky, ListedTerms,
@@ -60,6 +63,7 @@ pub use api::{
     Top, Transferred,
 };
 
+use crate::conditions::files::FileNotices;
 use crate::config::Secret;
 use crate::http::HttpMetrics;
 use crate::reload::ReloadStatus;
@@ -72,6 +76,8 @@ use top::Samples;
 pub struct Config {
     /// The bound port.
     pub listener: TcpListener,
+    /// The certificate, if it serves HTTPS.
+    pub tls: Option<Reloadable<rustls::ServerConfig>>,
     /// The bearer tokens that are valid, if there are any.
     pub tokens: Reloadable<Vec<Secret>>,
     /// The host names that it answers to, besides `localhost`.
@@ -80,6 +86,8 @@ pub struct Config {
     pub files: Reloadable<ReloadStatus>,
     /// The notices that the server sets, in both modes.
     pub notices: Arc<Notices>,
+    /// The notices about certificates and identities files.
+    pub(crate) file_notices: Arc<FileNotices>,
     /// The node; `None` in single mode.
     pub node: Option<Arc<Node>>,
     /// The server for clients.
@@ -100,6 +108,7 @@ pub async fn is_ready(server: ServerView, node: Option<Arc<Node>>) -> bool {
         slots: listener::slots(),
         files: ReloadStatus::default().into(),
         notices: Notices::of(&[]).into(),
+        file_notices: Arc::default(),
     };
     health::is_ready(&health::readiness(&view.report().await))
 }
@@ -114,7 +123,8 @@ impl Admin {
     /// Starts the endpoint, in a thread of its own.
     pub fn start(config: Config) -> io::Result<Self> {
         config.listener.set_nonblocking(true)?;
-        let loopback = config.listener.local_addr()?.ip().is_loopback();
+        // With TLS, `channel` takes the exemption away from all clients beyond loopback.
+        let loopback = config.tls.is_some() || config.listener.local_addr()?.ip().is_loopback();
         let relayed = config.node.as_ref().and_then(|node| node.relayed());
         let view = Arc::new(NodeView {
             node: config.node,
@@ -124,6 +134,7 @@ impl Admin {
             slots: listener::slots(),
             files: config.files,
             notices: config.notices,
+            file_notices: config.file_notices,
         });
         let samples = Arc::new(Samples::default());
         let slots = view.slots.clone();
@@ -145,11 +156,13 @@ impl Admin {
         let (serving, ended) = oneshot::channel();
         let serve = async move {
             let _serving = serving;
-            if let Some(requests) = relayed {
-                tokio::spawn(relay::serve(requests, routes.clone()));
+            if let Some((requests, node)) = relayed.zip(view.node.clone()) {
+                let of_peers = file_exchange::route(Arc::clone(&view.file_notices));
+                tokio::spawn(relay::serve(requests, routes.clone().merge(of_peers)));
+                tokio::spawn(file_exchange::run(node, Arc::clone(&view.file_notices)));
             }
             tokio::select! {
-                () = listener::serve(listener, slots, routes) => {}
+                () = listener::serve(listener, config.tls, slots, routes) => {}
                 never = samples.collect(&view) => match never {},
                 // Resolves with an error when the `Admin` is dropped.
                 _ = stopped => {}

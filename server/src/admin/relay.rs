@@ -87,8 +87,23 @@ pub(super) async fn ask(node: &Node, client: SocketAddr, head: &Parts) -> Result
             .get(header::AUTHORIZATION)
             .map(|value| value.as_bytes().to_vec()),
     };
+    send(node, &request).await
+}
+
+/// Sends a request of this node itself to the leader. It has no token and no loopback exemption.
+pub(super) async fn post(node: &Node, path: String) -> Result<Response, String> {
+    let request = PassedRequest {
+        client: ([0, 0, 0, 0], 0).into(),
+        method: "POST".to_owned(),
+        path,
+        authorization: None,
+    };
+    send(node, &request).await
+}
+
+async fn send(node: &Node, request: &PassedRequest) -> Result<Response, String> {
     let answer = node
-        .relay(codec::encode(&request).expect("plain data always encodes"))
+        .relay(codec::encode(request).expect("plain data always encodes"))
         .await?;
     response(&answer).ok_or_else(|| "invalid response from the leader".to_owned())
 }

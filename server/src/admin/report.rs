@@ -16,6 +16,7 @@ use tokio::time::{sleep, timeout};
 use wire::level3::HOLDERS_MAX;
 use wire::{Key, Token};
 
+use crate::conditions::files::{FileNotice, FileNotices};
 use crate::driver::{DriverReport, KeyUsage};
 use crate::http::HttpMetrics;
 use crate::reload::ReloadStatus;
@@ -23,7 +24,7 @@ use crate::sessions::ServerView;
 
 /// How long the coordinator's task and the core of Raft may take to answer. Probes of health
 /// usually wait for a second, and must get an answer within it.
-const ANSWER_TIMEOUT: Duration = Duration::from_millis(800);
+pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_millis(800);
 
 /// How long the coordinator's task may take before the process counts as dead. It is longer,
 /// because a machine that is merely starved is no reason to kill the process.
@@ -50,6 +51,8 @@ pub(super) struct NodeView {
     pub(super) files: Reloadable<ReloadStatus>,
     /// The notices that the server sets, in both modes.
     pub(super) notices: Arc<Notices>,
+    /// The notices about certificates and identities files.
+    pub(super) file_notices: Arc<FileNotices>,
 }
 
 /// The state of this node at one moment.
@@ -60,6 +63,8 @@ pub(super) struct NodeReport {
     pub(super) raft: Option<RaftReport>,
     /// The notices of the node, if there is one, and of the server.
     pub(super) notices: Vec<Notice>,
+    /// The notices about certificates and identities files, with their topics.
+    pub(super) file_notices: Vec<(&'static str, FileNotice)>,
     /// This node's client address.
     pub(super) address: String,
     /// Open client connections.
@@ -107,6 +112,7 @@ impl NodeView {
             driver: driver.ok().flatten(),
             raft,
             notices: of_node.chain(self.notices.all()).collect(),
+            file_notices: self.file_notices.all(),
             address: self.address.clone(),
             connections: self.server.connections(),
             connections_max: self.server.connections_max(),

@@ -28,7 +28,7 @@ use super::relay::{self, Relayed};
 use super::report::NodeView;
 use super::responses::{busy, deny, json, no_listing, refuse, sentence};
 use super::top::{self, Samples, web_page};
-use super::{history, hosts, locks, metrics, status};
+use super::{blocking_age, history, hosts, locks, metrics, status};
 
 /// The state that the handlers share.
 struct Endpoint {
@@ -144,9 +144,10 @@ fn check_line(check: &Check) -> String {
 }
 
 async fn metrics_page(State(endpoint): EndpointState) -> Response {
-    let report = endpoint.view.report().await;
-    let files = endpoint.view.files.get();
-    let text = metrics::page(&report, &endpoint.view.server, &endpoint.view.http, &files);
+    let view = &endpoint.view;
+    let report = view.report().await;
+    let age = blocking_age::find(view, &report).await;
+    let text = metrics::page(&report, &view.server, &view.http, &view.files.get(), age);
     let kind = HeaderValue::from_static(metrics::CONTENT_TYPE);
     ([(header::CONTENT_TYPE, kind)], text).into_response()
 }

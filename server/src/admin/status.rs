@@ -17,6 +17,9 @@ pub(super) fn status(report: &NodeReport, may_list: bool) -> NodeStatus {
         let keys = if may_list { notice.keys.as_str() } else { "" };
         Some((notice.topic.name().to_owned(), notice.text.clone()? + keys))
     });
+    let of_files = report.file_notices.iter();
+    let of_files =
+        of_files.filter_map(|(topic, notice)| Some(((*topic).to_owned(), notice.text.clone()?)));
     NodeStatus {
         version: env!("CARGO_PKG_VERSION").to_owned(),
         commit: Some(env!("TICKETING_COMMIT").to_owned()).filter(|commit| !commit.is_empty()),
@@ -31,7 +34,7 @@ pub(super) fn status(report: &NodeReport, may_list: bool) -> NodeStatus {
         role: overview.map(role),
         active,
         ready: health::is_ready(&health::readiness(report)),
-        notices: notices.collect(),
+        notices: notices.chain(of_files).collect(),
         term: overview.map(|overview| overview.term),
         leader: overview.and_then(|overview| known_leader(overview, active)),
         members: overview.map(|overview| overview.members.iter().map(member).collect()),

@@ -1,30 +1,62 @@
 //! Conditions that are found by polling: one warning when one begins, and one when it ends.
 //!
 //! A task polls the node once a second, through the same reports as the admin endpoint, so no
-//! request pays for it. `cluster`, `gates` and `sticky` define the conditions, and
+//! request pays for it. `cluster`, `files`, `gates` and `sticky` define the conditions, and
 //! docs/reference/LOGS.md tells operators what to do about each.
 //!
-//! Each is a [`support::condition::Condition`], as are the [notices](raft::node::Notice). Those of
+//! Most are a [`support::condition::Condition`], as are the [notices](raft::node::Notice). Those of
 //! a node are set by the task that finds them, because some begin and end between two polls.
 
 mod cluster;
+pub(crate) mod files;
 mod gates;
 mod interval;
 mod sticky;
 
 use std::convert::Infallible;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use raft::Node;
 use raft::node::Notices;
+use support::reloadable::Reloadable;
 use tokio::time::{sleep, timeout};
 
+use crate::reload::ReloadStatus;
 use crate::sessions::ServerView;
 use cluster::ClusterWarnings;
+use files::{FileNotices, NodeFiles};
 use gates::GateWarnings;
 use interval::POLL_INTERVAL;
 pub(crate) use sticky::notices;
+
+/// Keeps `notices` up to date until the future is dropped. `address` is this node's client address.
+pub(crate) async fn watch_files(
+    address: String,
+    server: ServerView,
+    node: Option<Arc<Node>>,
+    files: Reloadable<ReloadStatus>,
+    notices: Arc<FileNotices>,
+) -> Infallible {
+    loop {
+        let own = NodeFiles::new(
+            &address,
+            server.identities().get().hash(),
+            &files.get().certificates,
+        );
+        let members = node
+            .as_ref()
+            .map(|node| node.overview().members)
+            .unwrap_or_default();
+        let members = Vec::from_iter(members.into_iter().map(|member| member.peer.client));
+        notices.poll(
+            own,
+            members,
+            UNIX_EPOCH.elapsed().unwrap_or_default().as_secs(),
+        );
+        sleep(POLL_INTERVAL).await;
+    }
+}
 
 /// Logs the warnings and sets `notices` until the future is dropped. A node of a cluster comes with
 /// its election timeout.

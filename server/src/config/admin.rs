@@ -8,7 +8,8 @@ use support::secret::Secret;
 use super::peers::{PeerAddress, parse_peers};
 use super::reader::{ConfigError, Reader, SECRET_BYTES_MIN, shortest};
 use super::settings::{
-    ADMIN_BIND, ADMIN_HOSTS, ADMIN_TOKEN, ADMIN_TOKEN_FILE, CLUSTER_PEERS, PORT,
+    ADMIN_BIND, ADMIN_HOSTS, ADMIN_TLS, ADMIN_TOKEN, ADMIN_TOKEN_FILE, CLUSTER_PEERS, PORT,
+    TLS_CERT,
 };
 use crate::input::value;
 
@@ -28,6 +29,8 @@ pub struct Admin {
     pub tokens: Reloadable<Vec<Secret>>,
     /// The host names that it answers to, besides `localhost`.
     pub hosts: Vec<String>,
+    /// True if it serves HTTPS, with the certificate for clients.
+    pub tls: bool,
 }
 
 /// Returns the default admin address beside this client port; `None` when its port would be none.
@@ -56,8 +59,13 @@ pub(super) fn admin(reader: &Reader<'_>, client_port: u16) -> Result<Option<Admi
             reader.refuse(PORT, allowed)
         })?,
     };
+    let tls = reader.switch(ADMIN_TLS)?;
+    if tls && reader.given(TLS_CERT).is_none() {
+        return Err(reader.refuse(ADMIN_TLS, "it needs --tls-cert and --tls-key"));
+    }
     Ok(Some(Admin {
         address,
+        tls,
         tokens: reader.reloadable(&[ADMIN_TOKEN_FILE], move |reader| tokens(reader, address))?,
         hosts: hosts(reader)?,
     }))
@@ -139,6 +147,12 @@ mod tests {
         );
         assert!(resolve(&[("admin-bind", "127.0.0.1:7225"), ("ADMIN_TOKEN", "short")]).is_ok());
         assert!(resolve(&[("admin-bind", "[::]:7225")]).is_ok());
+    }
+
+    #[test]
+    fn https_needs_a_certificate() {
+        let line = "ADMIN_TLS is \"true\": it needs --tls-cert and --tls-key";
+        refused(&[("ADMIN_TLS", "true")], line);
     }
 
     #[test]

@@ -96,6 +96,9 @@ impl fmt::Display for Config {
             write!(f, ", the HTTP API at {}", http.address)?;
         }
         match &self.admin {
+            Some(admin) if admin.tls => {
+                write!(f, ", the admin endpoint at {} with TLS", admin.address)
+            }
             Some(admin) => write!(f, ", the admin endpoint at {}", admin.address),
             None => write!(f, ", no admin endpoint"),
         }

@@ -15,6 +15,14 @@ use super::settings::Setting;
 use crate::input::pem::{PemCertificate, PemFile};
 use crate::reload::CertificateEnd;
 
+/// The advice for a node's certificate that expires.
+pub const RENEW_CERTIFICATE: &str =
+    "renew it (if `init` made it, run `ticketing init --renew` and follow its steps)";
+
+/// The advice for a CA that expires.
+pub(crate) const RENEW_AUTHORITY: &str =
+    "replace the CA (if `init` made it, run `ticketing init --renew-ca` and follow its steps)";
+
 /// A server's own certificate with its issuers, and its key.
 pub(super) struct OwnCertificate {
     pub(super) chain: Vec<CertificateDer<'static>>,
@@ -53,7 +61,7 @@ pub(super) fn own_certificate(
 ) -> Result<OwnCertificate, ConfigError> {
     let chain = certificates(reader, chain_setting)?;
     if let Some(expiry) = chain.iter().find_map(Certificate::expiry) {
-        return Err(reader.refuse(chain_setting, expiry));
+        return Err(reader.refuse(chain_setting, format_args!("{expiry}: {RENEW_CERTIFICATE}")));
     }
     let path = reader.secret_path(key_setting)?.unwrap_or_default();
     let key = PemFile::read(&path).and_then(|file| file.private_key());
@@ -78,7 +86,8 @@ pub(super) fn authorities(
         }
     }
     if valid.is_empty() {
-        return Err(reader.refuse(setting, expired.join("; ")));
+        let expired = expired.join("; ");
+        return Err(reader.refuse(setting, format_args!("{expired}: {RENEW_AUTHORITY}")));
     }
     for expiry in &expired {
         reader.warn(
@@ -108,17 +117,15 @@ fn certificates(reader: &Reader<'_>, setting: &Setting) -> Result<Vec<Certificat
     certificates.into_iter().map(parse).collect()
 }
 
-/// Notes when the first of these certificates expires, for the metric.
+/// Notes when these certificates expire, for the metric and the notices.
 fn in_use(
     reader: &Reader<'_>,
     setting: &Setting,
     certificates: Vec<Certificate>,
 ) -> Vec<CertificateDer<'static>> {
-    let (flag, first) = (
-        setting.flag,
-        certificates.iter().map(|one| one.fields.end).min(),
-    );
-    let end = first.map(|at| CertificateEnd { flag, at });
+    let (flag, ends) = (setting.flag, certificates.iter().map(|one| one.fields.end));
+    let range = ends.clone().min().zip(ends.max());
+    let end = range.map(|(at, last)| CertificateEnd { flag, at, last });
     reader.certificates.borrow_mut().extend(end);
     certificates.into_iter().map(|one| one.der).collect()
 }

@@ -160,6 +160,9 @@ settings! {
     ADMIN_BIND = "admin-bind", "ADMIN_BIND", Text("IP:PORT|off"), "",
         "Address of the admin endpoint (health, status, metrics over HTTP); \
          default 127.0.0.1 with the client port + 2000";
+    ADMIN_TLS = "admin-tls", "ADMIN_TLS", Switch, "false",
+        "Serve the admin endpoint over HTTPS, with --tls-cert. Plain HTTP remains for health \
+         checks, and for clients on loopback, which read without a token";
     ADMIN_HOSTS = "admin-hosts", "ADMIN_HOSTS", Text("LIST"), "",
         "Host names of the admin endpoint and of an HTTP API without tokens, comma separated, \
          besides localhost, IP addresses and those in --cluster-peers";

@@ -32,6 +32,8 @@ pub struct CertificateEnd {
     pub flag: &'static str,
     /// The end, by the wall clock.
     pub at: SystemTime,
+    /// The last end in the same file.
+    pub last: SystemTime,
 }
 
 /// A value that was made of files.

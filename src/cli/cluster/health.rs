@@ -12,6 +12,7 @@ use clap::Args;
 use serde_json::json;
 
 use crate::cli::admin_client;
+use crate::cli::admin_tls::AdminTls;
 use crate::cli::error::CliError;
 use crate::cli::exit::EXIT_FAILURE;
 use crate::cli::format::FormatArgs;
@@ -55,8 +56,9 @@ pub fn run(args: &HealthArgs) -> Result<(), CliError> {
         "/readyz?verbose"
     };
     let timeout = Duration::from_millis(args.timeout_ms);
+    let tls = AdminTls::new(std::slice::from_ref(&address), None)?;
     block_on(async {
-        let answer = admin_client::get(&address, path, None, timeout).await;
+        let answer = admin_client::get(&address, &tls, path, None, timeout).await;
         let answer = answer.map_err(|error| {
             CliError::failure(format!("the admin endpoint at {address}: {error}"))
         })?;

@@ -1,13 +1,55 @@
 //! Sticky locks and the records of runs, as the operators' commands show them.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use client::{Error, FOREVER, Once};
 use serde_json::{Value, json};
 
 use super::holders::{blocking_client, operate};
 use crate::harness::http::get;
-use crate::harness::{Cluster, SETTLE, eventually};
+use crate::harness::metrics::Page;
+use crate::harness::{Cluster, Raw, SETTLE, Server, acquire, eventually};
+
+#[test]
+fn the_blocking_age_is_that_of_an_endless_grant_with_waiters() {
+    let server = Server::single(&[]);
+    let client = blocking_client(&[&server], "");
+    let take = |key, lease| {
+        client
+            .acquire_sticky(key, "ops", lease)
+            .wait(SETTLE)
+            .acquire()
+            .unwrap()
+    };
+    let mut session = Raw::connect_with(&server.address, "");
+    let mut age_with_waiter = |key: &str, count: u8| {
+        session
+            .try_send(acquire(key, 250, 1, count.into()))
+            .unwrap();
+        eventually("the waiter is queued", SETTLE, || {
+            let page = Page::of(&server.admin);
+            let age = page
+                .series
+                .get("ticketing_endless_lock_blocking_age_seconds")?;
+            (page.get("ticketing_waiters") == f64::from(count)).then_some(*age)
+        })
+    };
+    take("old", FOREVER);
+    let old_since = Instant::now();
+    take("ends", Duration::from_secs(3600));
+    assert_eq!(age_with_waiter("ends", 1), 0.0);
+
+    let young_since = Instant::now();
+    take("young", FOREVER);
+    let age = age_with_waiter("young", 2);
+    assert!(
+        age > 0.0 && age <= young_since.elapsed().as_secs_f64(),
+        "{age}"
+    );
+
+    let at_least = old_since.elapsed().as_secs_f64();
+    assert!(age_with_waiter("old", 3) >= at_least);
+}
 
 #[test]
 fn names_real_ends_and_records_are_shown_after_a_failover() {

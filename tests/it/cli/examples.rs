@@ -370,6 +370,16 @@ const EXAMPLES: &[(&str, &str, Trial)] = &[
     ),
     (
         "deploy/README.md",
+        "docker compose --file deploy/compose.tls.yaml ps",
+        Trial::Elsewhere("deploy::compose"),
+    ),
+    (
+        "deploy/README.md",
+        "ticketing lock --lease 120",
+        Trial::Elsewhere("deploy::compose kills a leader under held locks"),
+    ),
+    (
+        "deploy/README.md",
         "deploy/secrets.sh",
         Trial::Elsewhere("deploy::compose"),
     ),

@@ -56,6 +56,9 @@ fn containers_from_init_serve_over_tls_and_reload_renewed_certificates() {
     let mut lock = detached_shell(". ./env.sh; \"$0\" lock --wait 60 demo -- echo held");
     lock.current_dir(cluster.join("clients"));
     assert_eq!(said(lock), "held");
+    let mut status = detached_shell(". ./env.sh; \"$0\" status");
+    status.current_dir(cluster.join("operator"));
+    assert_eq!(said(status).matches(" yes ").count(), NODES);
 
     init("--renew");
     eventually("three nodes reload for clients and peers", SETTLE, || {

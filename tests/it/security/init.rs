@@ -1,110 +1,16 @@
 //! From `ticketing init` to a lock over TLS, and the later steps that it prints.
 
 use std::fs;
-use std::path::PathBuf;
-use std::process::{Command, Output};
 
 use rustix::process::Signal;
-use tempfile::TempDir;
+use rustls::client::verify_server_name;
+use rustls_pki_types::CertificateDer;
+use rustls_pki_types::pem::PemObject as _;
 
+use super::site::{Site, await_log};
 use super::{check, secret_file};
-use crate::harness::ports::Ports;
-use crate::harness::process::{Process, binary, detached_shell, output, show};
+use crate::harness::process::Process;
 use crate::harness::{SETTLE, eventually, gate};
-
-/// A working directory, whose host number N is 127.0.0.N.
-struct Site {
-    dir: TempDir,
-    port: u16,
-    _ports: Ports,
-}
-
-impl Site {
-    fn new() -> Self {
-        let mut ports = Ports::with_default_offsets(1);
-        Self {
-            dir: TempDir::new().expect("a directory"),
-            port: ports.next(),
-            _ports: ports,
-        }
-    }
-
-    fn host(&self, number: u8) -> String {
-        format!("127.0.0.{number}:{}", self.port)
-    }
-
-    fn folder(&self, number: u8) -> PathBuf {
-        let name = format!("ticketing-cluster/nodes/127.0.0.{number}_{}", self.port);
-        self.dir.path().join(name)
-    }
-
-    fn shell(&self, line: &str) -> Command {
-        let mut shell = detached_shell(&line.replace("ticketing ", "\"$0\" "));
-        shell.current_dir(&self.dir);
-        shell
-    }
-
-    fn run(&self, line: &str) -> Output {
-        output(self.shell(line), 2 * SETTLE)
-    }
-
-    fn succeed(&self, line: &str) -> String {
-        let said = self.run(line);
-        assert!(said.status.success(), "{line}: {said:?}");
-        String::from_utf8_lossy(&said.stdout).into_owned()
-    }
-
-    /// Runs an operator's command at a node until it succeeds, which an election may delay.
-    fn operate(&self, number: u8, command: &str) -> String {
-        let line = format!(
-            "ticketing {command} --admin 127.0.0.{number}:{} --admin-token-file {}/admin-token",
-            self.port + 2000,
-            self.folder(number).display()
-        );
-        eventually(command, 2 * SETTLE, || {
-            let said = self.run(&line);
-            eprint!("{}", String::from_utf8_lossy(&said.stderr));
-            let text = String::from_utf8_lossy(&said.stdout).into_owned();
-            said.status.success().then_some(text)
-        })
-    }
-
-    /// Starts a node in its folder, with its settings as they are.
-    fn start(&self, number: u8) -> Process {
-        let settings = fs::read_to_string(self.folder(number).join("ticketing.env"));
-        let settings = settings.expect("init wrote the settings");
-        let lines = settings.lines().filter(|line| !line.starts_with('#'));
-        let mut command = binary();
-        command
-            .arg("serve")
-            .current_dir(self.folder(number))
-            .envs(lines.filter_map(|line| line.split_once('=')))
-            .env("DATA_DIR", self.dir.path().join(format!("data-{number}")));
-        let log = self.dir.path().join(format!("{number}.log"));
-        Process::spawn(&self.host(number), command, &log)
-    }
-
-    fn await_ready(&self, number: u8) {
-        let port = self.port + 2000;
-        let line = format!("ticketing health --admin 127.0.0.{number}:{port}");
-        eventually(&line, SETTLE, || {
-            self.run(&line).status.success().then_some(())
-        });
-    }
-}
-
-impl Drop for Site {
-    fn drop(&mut self) {
-        for number in (1..=4).filter(|_| std::thread::panicking()) {
-            let log = fs::read_to_string(self.dir.path().join(format!("{number}.log")));
-            show(&self.host(number), "of init", &log.unwrap_or_default());
-        }
-    }
-}
-
-fn await_log(process: &Process, text: &str) {
-    eventually(text, SETTLE, || process.log().contains(text).then_some(()));
-}
 
 #[test]
 fn a_dead_host_is_replaced_by_a_new_name_while_a_lock_is_held() {
@@ -188,12 +94,46 @@ fn a_second_run_changes_nothing_and_no_node_gets_the_key_of_the_ca() {
 }
 
 #[test]
+fn shared_names_reach_every_certificate_and_outlast_later_runs() {
+    let site = Site::new();
+    let has = |host: &str, name: &str| {
+        let path = site.path(&format!("nodes/{host}/node.pem"));
+        let der = CertificateDer::from_pem_file(path).unwrap();
+        verify_server_name(&(&der).try_into().unwrap(), &name.try_into().unwrap()).is_ok()
+    };
+    site.succeed("ticketing init a b c --name LB.example");
+    assert!(has("a", "lb.example") && !has("a", "b"));
+    site.succeed("ticketing init --renew --name 192.0.2.9 && ticketing init --renew a");
+    site.succeed("ticketing init --add d");
+    for host in ["a", "b", "c", "d"] {
+        for name in [host, "nodes.ticketing.internal", "lb.example", "192.0.2.9"] {
+            assert!(has(host, name), "{host} {name}");
+        }
+    }
+    for (arguments, reason) in [
+        ("--renew --name b", "could pose as"),
+        ("--add lb.example", "could pose as"),
+        ("--renew --name x:443", "no port"),
+        ("--renew --name ''", "empty"),
+        ("--renew a --name x", "without hosts"),
+        ("--open-admin --name x", "with --renew"),
+    ] {
+        let said = site.succeed(&format!("! ticketing init {arguments} 2>&1"));
+        assert!(said.contains(reason), "{arguments}: {said}");
+    }
+    // The directory of an older version has no such file either.
+    site.succeed("rm ticketing-cluster/ca/names && ticketing init --renew");
+    assert!(has("a", "nodes.ticketing.internal") && !has("a", "lb.example"));
+}
+
+#[test]
 #[ignore = "needs openssl"]
 fn openssl_accepts_new_and_renewed_certificates() {
     Site::new().succeed(
-        "set -e; ticketing init --dir . a.example; for round in 1 2; do openssl verify \
-         -x509_strict -purpose sslserver -verify_hostname a.example -CAfile clients/ca.pem \
-         nodes/a.example/node.pem; ticketing init --dir . --renew; done",
+        "set -e; ticketing init --dir . a.example; cp clients/ca.pem first.pem; \
+         for flag in --renew --renew-ca --renew; do for ca in first.pem clients/ca.pem; do \
+         openssl verify -x509_strict -purpose sslserver -verify_hostname a.example -CAfile $ca \
+         nodes/a.example/node.pem; done; ticketing init --dir . $flag; done",
     );
 }
 

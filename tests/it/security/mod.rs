@@ -1,11 +1,14 @@
 //! Secrets and certificates: how they are changed, and whom they keep out.
 
 mod escaping;
+mod file_notices;
 mod init;
+mod open_admin;
 mod peers;
 mod pem_files;
 mod reload;
 mod secrets;
+mod site;
 mod token_files;
 mod web_pages;
 

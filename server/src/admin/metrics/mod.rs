@@ -17,6 +17,8 @@ mod node;
 mod page;
 mod process;
 
+use std::time::Duration;
+
 use page::Page;
 
 use super::health;
@@ -36,6 +38,7 @@ pub(super) fn page(
     server: &ServerView,
     http: &HttpMetrics,
     files: &ReloadStatus,
+    blocking_age: Option<Duration>,
 ) -> String {
     let mut page = Page::default();
     page.labelled_gauge(
@@ -68,10 +71,15 @@ pub(super) fn page(
     if let Some(driver) = &report.driver {
         coordinator::add(&mut page, driver);
     }
+    page.known_gauge(
+        "ticketing_endless_lock_blocking_age_seconds",
+        "Age of the oldest grant without an end whose key has waiters; 0 if there is none.",
+        blocking_age.map(|age| age.as_secs_f64()),
+    );
     if let Some(raft) = &report.raft {
         node::add(&mut page, raft, report.active());
     }
-    node::add_notices(&mut page, &report.notices);
+    node::add_notices(&mut page, report);
     if report.raft.is_some() || report.driver.is_some() {
         node::add_locks(&mut page, &report.table());
     }

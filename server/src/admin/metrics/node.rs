@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use engine::lock_table::Summary;
-use raft::node::{Member, Metrics, Notice, Overview};
+use raft::node::{Member, Metrics, Overview};
 
 use super::page::{Page, Unit};
 use crate::admin::api::NodeRole;
-use crate::admin::report::RaftReport;
+use crate::admin::report::{NodeReport, RaftReport};
 use crate::admin::status::{known_leader, role};
 
 /// Every role with its name on the page.
@@ -66,22 +66,24 @@ fn leadership(page: &mut Page, overview: &Overview, active: bool) {
 }
 
 /// Adds the metrics of the notices, some of which both modes have.
-pub(super) fn add_notices(page: &mut Page, notices: &[Notice]) {
+pub(super) fn add_notices(page: &mut Page, report: &NodeReport) {
+    let (notices, of_files) = (report.notices.iter(), report.file_notices.iter());
+    let notices = notices
+        .map(|notice| (notice.topic.name(), &notice.text, notice.count))
+        .chain(of_files.map(|(topic, notice)| (*topic, &notice.text, notice.count)));
     page.labelled_gauge(
         "ticketing_notice",
         "1 while the status has a notice of this topic.",
         "topic",
         notices
-            .iter()
-            .map(|notice| (notice.topic.name(), notice.text.is_some())),
+            .clone()
+            .map(|(topic, text, _)| (topic, text.is_some())),
     );
     page.labelled_counter(
         "ticketing_notices_total",
         "How many times a notice of this topic began.",
         "topic",
-        notices
-            .iter()
-            .map(|notice| (notice.topic.name(), notice.count)),
+        notices.map(|(topic, _, count)| (topic, count)),
     );
 }
 

@@ -2,6 +2,7 @@
 //!
 //! One certificate serves a node's clients and its peers. The CA signs nothing else.
 
+use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use raft::transport::{PeerTls, TlsMode};
@@ -12,9 +13,15 @@ use rcgen::{
 use rustls_pki_types::pem::PemObject as _;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 
+use super::directory::Directory;
 use super::hosts::Node;
+use super::names::SharedNames;
 use crate::cli::error::CliError;
 use crate::config::certificate_end;
+use crate::input::pem::PemFile;
+
+pub(super) const CA_KEY: &str = "ca/ca.key";
+pub(super) const CA_CERTIFICATE: &str = "ca/ca.pem";
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
@@ -38,9 +45,38 @@ pub(super) struct Authority {
 
 impl Authority {
     pub(super) fn generate() -> Result<Self, CliError> {
-        let key = new_key()?;
+        Self::sign(new_key()?)
+    }
+
+    /// Returns the CA with a new lifetime. Its key and name stay, so the old and the new
+    /// certificate verify the same nodes, and can be swapped in any order.
+    pub(super) fn renew(self) -> Result<Self, CliError> {
+        if !self.has_own_key(&self.der) {
+            return Err(CliError::failure(format!(
+                "{CA_KEY} is not the key of {CA_CERTIFICATE}"
+            )));
+        }
+        Self::sign(self.key)
+    }
+
+    /// Returns the CAs of a file, with this one in the place of its earlier certificates. Others
+    /// stay, because a rotation may be in progress.
+    pub(super) fn replace_in(&self, path: &Path) -> Result<String, CliError> {
+        let read = PemFile::read(path).and_then(|file| file.certificates());
+        let (all, _) =
+            read.map_err(|why| CliError::failure(format!("{}: {why}", path.display())))?;
+        let others = all.into_iter().filter(|one| !self.has_own_key(&one.der));
+        Ok(others.fold(self.certificate.clone(), |text, one| text + &one.pem))
+    }
+
+    fn has_own_key(&self, certificate: &[u8]) -> bool {
+        let key = self.key.public_key_raw();
+        certificate.windows(key.len()).any(|part| part == key)
+    }
+
+    fn sign(key: KeyPair) -> Result<Self, CliError> {
         let mut params = authority_params(&key);
-        set_validity(&mut params, SystemTime::now() + DAY * AUTHORITY_DAYS);
+        set_validity(&mut params, SystemTime::now() + DAY * AUTHORITY_DAYS)?;
         let certificate = params.self_signed(&key).map_err(CliError::failure)?;
         Self::new(key, certificate.pem())
     }
@@ -50,12 +86,6 @@ impl Authority {
         let der = CertificateDer::from_pem_slice(certificate.as_bytes()).ok();
         let parsed = der.and_then(|der| Some((certificate_end(&der)?, der)));
         let (end, der) = parsed.ok_or(CliError::failure("the CA's certificate is malformed"))?;
-        if end < SystemTime::now() {
-            return Err(CliError::failure(format!(
-                "the CA expired on {}: make a new one with `ticketing init --dir`",
-                date(end)
-            )));
-        }
         Ok(Self {
             key,
             certificate,
@@ -77,11 +107,24 @@ impl Authority {
     pub(super) fn issue(
         &self,
         node: &Node,
+        names: &SharedNames,
         key: &KeyPair,
         end: SystemTime,
     ) -> Result<String, CliError> {
+        if self.end < SystemTime::now() {
+            return Err(CliError::failure(format!(
+                "the CA expired on {}: renew it with `ticketing init --renew-ca`",
+                date(self.end)
+            )));
+        }
         let mut hosts = vec![node.client.host.clone(), node.peer.host.clone()];
         hosts.dedup();
+        hosts.extend(
+            names
+                .all()
+                .filter(|name| *name != node.client.host)
+                .map(str::to_owned),
+        );
         let mut params = CertificateParams::new(hosts).map_err(CliError::failure)?;
         let name: String = node.name.chars().take(COMMON_NAME_BYTES_MAX).collect();
         params.distinguished_name = common_name(name);
@@ -93,9 +136,7 @@ impl Authority {
         ];
         // Python verifies strictly since 3.13, and then requires it.
         params.use_authority_key_identifier_extension = true;
-        // The default is derived from the key, which a renewal keeps.
-        params.serial_number = Some(getrandom::u64().map_err(CliError::failure)?.into());
-        set_validity(&mut params, end);
+        set_validity(&mut params, end)?;
         let issuer = Issuer::new(authority_params(&self.key), &self.key);
         let signed = params.signed_by(key, &issuer).map_err(CliError::failure)?;
 
@@ -115,6 +156,13 @@ impl Authority {
 /// Generates an ECDSA key on P-256, which every client library supports.
 pub(super) fn new_key() -> Result<KeyPair, CliError> {
     KeyPair::generate().map_err(CliError::failure)
+}
+
+pub(super) fn read_key(directory: &Directory, path: &Path) -> Result<KeyPair, CliError> {
+    KeyPair::from_pem(&directory.read(path)?).map_err(|_| {
+        let path = directory.join(path);
+        CliError::failure(format!("{} is not a key from `init`", path.display()))
+    })
 }
 
 /// Formats the day of a time, in UTC.
@@ -141,11 +189,15 @@ fn common_name(name: String) -> DistinguishedName {
     names
 }
 
-/// The validity begins a day early, for machines whose clocks are behind.
-fn set_validity(params: &mut CertificateParams, end: SystemTime) {
+/// Sets the validity, with a serial number of its own. It begins a day early, for machines whose
+/// clocks are behind.
+fn set_validity(params: &mut CertificateParams, end: SystemTime) -> Result<(), CliError> {
     let convert = |time: SystemTime| {
         date_time_ymd(1970, 1, 1) + time.duration_since(UNIX_EPOCH).unwrap_or_default()
     };
     params.not_before = convert(SystemTime::now() - DAY);
     params.not_after = convert(end);
+    // The default is derived from the key, which a renewal keeps.
+    params.serial_number = Some(getrandom::u64().map_err(CliError::failure)?.into());
+    Ok(())
 }

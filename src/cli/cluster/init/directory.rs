@@ -1,12 +1,14 @@
 //! The directory that `init` writes, and how files get into it.
 //!
 //! ```text
-//! ca/        the CA's key, replaced certificates, and the folders of replaced nodes
-//! clients/   what a client needs
-//! nodes/     one folder for each node; together they are the list of the cluster's hosts
+//! ca/          the CA's key, the shared names, and the files and folders that were replaced
+//! clients/     what a client needs
+//! nodes/       one folder for each node; together they are the list of the cluster's hosts
+//! operator/    what the admin commands need, if the admin port is open
+//! prometheus/  the scrape configuration, likewise
 //! ```
 //!
-//! Only the owner can enter these three.
+//! Only the owner can enter these.
 //!
 //! Handles:
 //!
@@ -27,6 +29,8 @@ use crate::input::{secrets, text};
 pub(super) const CA: &str = "ca";
 pub(super) const CLIENTS: &str = "clients";
 pub(super) const NODES: &str = "nodes";
+pub(super) const OPERATOR: &str = "operator";
+pub(super) const PROMETHEUS: &str = "prometheus";
 
 const PARTIAL: &str = ".init-partial";
 const COMPLETE: &str = ".init-complete";
@@ -37,6 +41,23 @@ pub(super) struct NewFile {
     pub(super) path: PathBuf,
     pub(super) content: String,
     pub(super) access: Access,
+}
+
+impl NewFile {
+    pub(super) fn private(path: impl Into<PathBuf>, content: String) -> Self {
+        Self {
+            path: path.into(),
+            content,
+            access: Access::Owner,
+        }
+    }
+
+    pub(super) fn public(path: impl Into<PathBuf>, content: String) -> Self {
+        Self {
+            access: Access::Public,
+            ..Self::private(path, content)
+        }
+    }
 }
 
 /// The users who may read a file, once they are past the top folder.
@@ -119,8 +140,32 @@ impl Directory {
         self.finish()
     }
 
+    /// Returns a path in the directory, not yet in use, for what this run takes out of service.
+    pub(super) fn free_archive(&self) -> PathBuf {
+        let mut paths = (1_u32..).map(|number| Path::new(CA).join(format!("replaced-{number}")));
+        let free = paths.find(|path| !self.join(path).exists());
+        free.expect("a directory has fewer entries")
+    }
+
+    /// Writes `files` in their order, after copying those that exist to an archive, which it
+    /// returns. After an interruption, only some of them are new.
+    pub(super) fn update(&self, files: Vec<NewFile>) -> Result<PathBuf, CliError> {
+        let (archive, mut copies) = (self.free_archive(), Vec::new());
+        for NewFile { path, .. } in files.iter().filter(|file| self.join(&file.path).exists()) {
+            let copy = match path.strip_prefix(NODES) {
+                Ok(of_node) => archive.join(of_node),
+                // A host may have the name of another folder.
+                Err(_) => archive.join("shared").join(path),
+            };
+            copies.push(NewFile::private(copy, self.read(path)?));
+        }
+        self.add(&copies)?;
+        files.into_iter().try_for_each(|file| self.replace(file))?;
+        Ok(archive)
+    }
+
     /// Replaces one file atomically, so that a node that watches it never sees a part.
-    pub(super) fn replace(&self, file: NewFile) -> Result<(), CliError> {
+    fn replace(&self, file: NewFile) -> Result<(), CliError> {
         let (partial, path) = (self.join(PARTIAL), file.path.clone());
         self.stage(&[file])?;
         rename(&partial.join(&path), &self.join(path))?;

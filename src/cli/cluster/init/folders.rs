@@ -10,13 +10,14 @@ use std::time::SystemTime;
 use super::authority::{Authority, new_key};
 use super::directory::{Access, CLIENTS, Directory, NODES, NewFile};
 use super::hosts::Node;
+use super::names::SharedNames;
 use crate::cli::error::CliError;
 use crate::config::{ADMIN_PORT_OFFSET, HTTP_PORT_OFFSET};
 use crate::input::{text, value};
 
 pub(super) const CERTIFICATE: &str = "node.pem";
 pub(super) const KEY: &str = "node.key";
-const SETTINGS: &str = "ticketing.env";
+pub(super) const SETTINGS: &str = "ticketing.env";
 
 /// The files that all nodes have in common.
 const SHARED: [&str; 4] = ["ca.pem", "cluster-secret", "admin-token", "identities.toml"];
@@ -42,6 +43,14 @@ impl SharedFiles {
             new_secret()? + "\n",
             identities,
         ]))
+    }
+
+    pub(super) fn authorities(&self) -> &str {
+        &self.0[0]
+    }
+
+    pub(super) fn admin_token(&self) -> &str {
+        &self.0[2]
     }
 
     /// Reads them from the folders of `nodes`, which must agree.
@@ -83,6 +92,9 @@ pub(super) struct Cluster<'a> {
     pub(super) nodes: &'a [Node],
     pub(super) authority: &'a Authority,
     pub(super) shared: SharedFiles,
+    pub(super) names: SharedNames,
+    /// True if the admin ports are open to other machines.
+    pub(super) opens_admin: bool,
     pub(super) certificate_end: SystemTime,
     /// False if the cluster exists, and the nodes are to join it.
     pub(super) is_new: bool,
@@ -97,7 +109,8 @@ impl Cluster<'_> {
             (KEY, key.serialize_pem()),
             (
                 CERTIFICATE,
-                self.authority.issue(node, &key, self.certificate_end)?,
+                self.authority
+                    .issue(node, &self.names, &key, self.certificate_end)?,
             ),
         ];
         let shared = SHARED.into_iter().zip(self.shared.0.clone());
@@ -126,10 +139,16 @@ impl Cluster<'_> {
             false => format!("CLUSTER_PEER_BIND={}\n", node.peer.host),
         };
         let http = SocketAddr::new(bind, port + HTTP_PORT_OFFSET);
-        let admin = admin_bind(node);
-        let admin_hosts = match node.is_in_compose() {
-            true => format!("ADMIN_HOSTS={}\n", node.name),
-            false => String::new(),
+        let admin = if node.is_in_compose() {
+            format!(
+                "ADMIN_BIND={}\nADMIN_HOSTS={}\n",
+                admin_bind(node),
+                node.name
+            )
+        } else if self.opens_admin {
+            open_admin_lines(node, bind)
+        } else {
+            format!("ADMIN_BIND={}\n", admin_bind(node))
         };
         format!(
             "# The settings of one node. Paths are relative to this folder.\n\
@@ -137,14 +156,12 @@ impl Cluster<'_> {
              CLUSTER_PEERS={peers}\n\
              {bootstrap}\n\
              \n\
-             # For a name with an IPv6 address, write :: here and [::] in HTTP_BIND.\n\
+             # For a name with an IPv6 address, write :: here and [::] for 0.0.0.0 below.\n\
              SOCKET_BIND={bind}\n\
              SERVER_PORT={port}\n\
              {peer_bind}\
              HTTP_BIND={http}\n\
-             # The admin endpoint has no TLS.\n\
-             ADMIN_BIND={admin}\n\
-             {admin_hosts}\
+             {admin}\
              \n\
              TLS_CERT={CERTIFICATE}\n\
              TLS_KEY={KEY}\n\
@@ -164,7 +181,7 @@ impl Cluster<'_> {
 }
 
 /// Returns the address on which a node listens for clients.
-fn bind(node: &Node) -> IpAddr {
+pub(super) fn bind(node: &Node) -> IpAddr {
     match (node.client.loopback(), node.client.ip()) {
         _ if node.is_in_compose() => Ipv4Addr::UNSPECIFIED.into(),
         (Some(loopback), _) => loopback,
@@ -173,7 +190,13 @@ fn bind(node: &Node) -> IpAddr {
     }
 }
 
-/// Returns the address of a node's admin endpoint. Compose publishes it on loopback.
+/// Returns the settings that open a node's admin endpoint at `ip`.
+pub(super) fn open_admin_lines(node: &Node, ip: IpAddr) -> String {
+    let address = SocketAddr::new(ip, node.client.port + ADMIN_PORT_OFFSET);
+    format!("ADMIN_BIND={address}\nADMIN_TLS=true\n")
+}
+
+/// Returns the address of a node's admin endpoint on its own machine, or in its container.
 pub(super) fn admin_bind(node: &Node) -> SocketAddr {
     let ip = match node.is_in_compose() {
         true => Ipv4Addr::UNSPECIFIED.into(),
@@ -199,16 +222,13 @@ pub(super) fn client_files(
     token: &str,
     absolute: &Path,
 ) -> [NewFile; 3] {
-    let (addresses, absolute) = (quoted(&client_list(nodes)), quoted_path(absolute));
-    let script = format!(
-        "# Source this file to set up the command line and the client libraries. In bash and zsh\n\
-         # the folder may be anywhere. For other shells, correct its path below after a move.\n\
-         ticketing_folder=$(CDPATH= cd -- \"$(dirname -- \"${{BASH_SOURCE:-$0}}\")\" && pwd)\n\
-         grep -qs ticketing_folder \"$ticketing_folder/env.sh\" || ticketing_folder={absolute}\n\
-         export TICKETING_ADDRS={addresses}\n\
-         export TICKETING_CA=\"$ticketing_folder/ca.pem\"\n\
-         export TICKETING_AUTH_TOKEN_FILE=\"$ticketing_folder/auth-token\"\n\
-         unset ticketing_folder\n"
+    let addresses = ("TICKETING_ADDRS", &*client_list(nodes));
+    let token_file = ("TICKETING_AUTH_TOKEN_FILE", "auth-token");
+    let script = env_script(
+        "the command line and the client libraries",
+        addresses,
+        token_file,
+        absolute,
     );
     let file = |name, content, access| NewFile {
         path: Path::new(CLIENTS).join(name),
@@ -220,6 +240,26 @@ pub(super) fn client_files(
         file("ca.pem", authority.certificate.clone(), Access::Public),
         file("auth-token", format!("{token}\n"), Access::Owner),
     ]
+}
+
+/// Returns the `env.sh` of the folder at `absolute`, with these two variables and the CA.
+pub(super) fn env_script(
+    purpose: &str,
+    (addresses_variable, addresses): (&str, &str),
+    (token_variable, token_file): (&str, &str),
+    absolute: &Path,
+) -> String {
+    let (addresses, absolute) = (quoted(addresses), quoted_path(absolute));
+    format!(
+        "# Source this file to set up {purpose}. In bash and zsh\n\
+         # the folder may be anywhere. For other shells, correct its path below after a move.\n\
+         ticketing_folder=$(CDPATH= cd -- \"$(dirname -- \"${{BASH_SOURCE:-$0}}\")\" && pwd)\n\
+         grep -qs ticketing_folder \"$ticketing_folder/env.sh\" || ticketing_folder={absolute}\n\
+         export {addresses_variable}={addresses}\n\
+         export TICKETING_CA=\"$ticketing_folder/ca.pem\"\n\
+         export {token_variable}=\"$ticketing_folder/{token_file}\"\n\
+         unset ticketing_folder\n"
+    )
 }
 
 /// Quotes a word for a shell, if it needs that.
@@ -249,11 +289,14 @@ pub(super) fn read_nodes(directory: &Directory) -> Result<Vec<Node>, CliError> {
     directory.node_names()?.into_iter().map(read).collect()
 }
 
+/// Returns the value of a variable in the text of a node's settings.
+pub(super) fn setting<'a>(settings: &'a str, name: &str) -> Option<&'a str> {
+    let mut lines = settings.lines().rev().map(text::trim);
+    lines.find_map(|line| line.strip_prefix(name)?.strip_prefix('='))
+}
+
 fn own_entry(settings: &str) -> Option<&str> {
-    let setting = |prefix| {
-        let mut lines = settings.lines().rev().map(text::trim);
-        lines.find_map(|line| line.strip_prefix(prefix))
-    };
-    let own = text::clean(setting("CLUSTER_SELF=")?);
-    value::list(setting("CLUSTER_PEERS=")?).find(|entry| entry.split('=').next() == Some(own))
+    let own = text::clean(setting(settings, "CLUSTER_SELF")?);
+    value::list(setting(settings, "CLUSTER_PEERS")?)
+        .find(|entry| entry.split('=').next() == Some(own))
 }

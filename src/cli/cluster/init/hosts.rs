@@ -77,7 +77,7 @@ impl Address {
         self.ip().filter(IpAddr::is_loopback).or(localhost)
     }
 
-    fn offset(&self, by: u16) -> Self {
+    pub(super) fn offset(&self, by: u16) -> Self {
         let (host, port) = (self.host.clone(), self.port + by);
         Self { host, port }
     }
@@ -136,6 +136,31 @@ impl Node {
 pub(super) fn parse(arguments: &[String]) -> Result<Vec<Node>, String> {
     let hosts = arguments.iter().flat_map(|argument| value::list(argument));
     hosts.map(Node::parse).collect()
+}
+
+/// Reads a host name or IP address for a certificate.
+pub(super) fn parse_name(text: &str) -> Result<String, String> {
+    match Address::parse(text, 0) {
+        Ok(Address { host, port: 0 }) => Ok(host),
+        Ok(_) => Err(format!("{text:?}: a name in a certificate has no port")),
+        Err(fault) => Err(format!("{text:?}: {fault}")),
+    }
+}
+
+/// Returns the address on which Compose must publish the ports, for clients to reach `nodes`.
+pub(super) fn published(nodes: &[Node]) -> String {
+    let ip = |node: &Node| match node.client.ip() {
+        // Clients on the network of the containers need no published port.
+        _ if node.client.host == node.name => Some([127, 0, 0, 1].into()),
+        ip => ip.or(node.client.loopback()),
+    };
+    let is_one_address = nodes.iter().all(|node| ip(node) == ip(&nodes[0]));
+    match ip(&nodes[0]) {
+        Some(IpAddr::V4(ip)) if is_one_address => ip.to_string(),
+        Some(IpAddr::V6(ip)) if is_one_address => format!("[{ip}]"),
+        Some(IpAddr::V6(_)) => "[::]".to_owned(),
+        _ => "0.0.0.0".to_owned(),
+    }
 }
 
 /// Returns the nodes of the Compose file, which clients reach at `hosts`.
@@ -249,6 +274,22 @@ mod tests {
         ] {
             let error = nodes(typed).unwrap_err();
             assert!(error.contains(reason), "{typed}: {error}");
+        }
+    }
+
+    #[test]
+    fn compose_publishes_no_further_than_its_clients_need() {
+        for (hosts, expected) in [
+            ("", "127.0.0.1"),
+            ("localhost", "127.0.0.1"),
+            ("ticketing-1 ticketing-2 ticketing-3", "127.0.0.1"),
+            ("192.0.2.1", "192.0.2.1"),
+            ("2001:db8::1", "[2001:db8::1]"),
+            ("192.0.2.1 192.0.2.2 192.0.2.3", "0.0.0.0"),
+            ("locks.example.net", "0.0.0.0"),
+        ] {
+            let nodes = for_compose(&nodes(hosts).unwrap()).unwrap();
+            assert_eq!(published(&nodes), expected, "{hosts}");
         }
     }
 

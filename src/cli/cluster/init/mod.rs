@@ -5,33 +5,39 @@
 //! |---|---|
 //! | `hosts` | the hosts of the command line as nodes |
 //! | `authority` | the CA, and the certificates that it signs |
-//! | `folders` | the files in each folder |
+//! | `names` | the names that all certificates share |
+//! | `folders` | the files for nodes and clients |
+//! | `admin` | the open admin port, and the files for operators and Prometheus |
 //! | `directory` | how files are written: all or none, and never over another |
 //! | `next_steps` | the instructions that are printed |
 //!
-//! It opens no connection. A renewal is the only change to an existing file, and keeps the old one.
+//! It opens no connection. Only a renewal and `--open-admin` change existing files, and they keep
+//! the old ones.
 
+mod admin;
 mod authority;
 mod directory;
 mod folders;
 mod hosts;
+mod names;
 mod next_steps;
 
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use rcgen::KeyPair;
 
 use crate::cli::environment::{path_parser, protect_secrets};
 use crate::cli::error::CliError;
 use crate::config::check_peer_count;
-use authority::Authority;
-use directory::{Access, CA, CLIENTS, Directory, NODES, NewFile};
+use crate::input::value;
+use authority::{Authority, CA_CERTIFICATE, CA_KEY, read_key};
+use directory::{CA, CLIENTS, Directory, NODES, NewFile, OPERATOR, PROMETHEUS};
 use folders::{CERTIFICATE, Cluster, KEY, SharedFiles, folder};
 use hosts::Node;
+use names::SharedNames;
 
-const CA_KEY: &str = "ca/ca.key";
-const CA_CERTIFICATE: &str = "ca/ca.pem";
+const NAMES_NEED_RENEWAL: &str =
+    "to add a name to an existing cluster, pass --name with --renew, and without hosts";
 
 /// The first port that needs no privileges.
 const UNPRIVILEGED_PORT_MIN: u16 = 1024;
@@ -41,7 +47,8 @@ const UNPRIVILEGED_PORT_MIN: u16 = 1024;
 pub struct InitArgs {
     /// The name or IP address at which clients reach each node: 1, 3, 5 or 7 of them. Write
     /// HOST:PORT for a port other than 5225, and HOST=PEER-HOST if nodes use another network
-    #[arg(value_name = "HOST", required_unless_present_any = ["compose", "renew"])]
+    #[arg(value_name = "HOST",
+          required_unless_present_any = ["compose", "renew", "renew_ca", "open_admin"])]
     hosts: Vec<String>,
     /// The directory to write to
     #[arg(long, value_name = "DIR", default_value = "ticketing-cluster",
@@ -61,21 +68,40 @@ pub struct InitArgs {
     /// kept in ca/
     #[arg(long)]
     renew: bool,
+    /// Renew the CA for ten years with the same key, and the certificates of all nodes
+    #[arg(long, conflicts_with_all = ["hosts", "add", "compose"])]
+    renew_ca: bool,
+    /// A further name or IP address for the certificates of all nodes, such as a load balancer's.
+    /// Repeatable, also with --renew. All have the name nodes.ticketing.internal
+    #[arg(long = "name", value_name = "NAME", conflicts_with = "add")]
+    names: Vec<String>,
+    /// Open the admin port to other machines, over TLS, and write folders for operators and
+    /// Prometheus. Without HOST, do so for the cluster that an earlier run wrote
+    #[arg(long, conflicts_with_all = ["add", "renew", "renew_ca"])]
+    open_admin: bool,
 }
 
 /// Creates a cluster's directory, or adds to it.
 pub fn run(args: &InitArgs) -> Result<(), CliError> {
     protect_secrets();
     let nodes = hosts::parse(&args.hosts).map_err(CliError::usage)?;
-    if nodes.is_empty() && !args.compose && !args.renew {
-        return Err(CliError::usage("no host is given"));
+    if args
+        .names
+        .iter()
+        .any(|list| value::list(list).next().is_none())
+    {
+        return Err(CliError::usage("--name is empty"));
     }
-    if args.renew {
+    if args.renew || args.renew_ca {
         renew(args, &nodes)
-    } else if args.add {
-        add(args, &nodes)
     } else if args.compose {
         create(args, hosts::for_compose(&nodes).map_err(CliError::usage)?)
+    } else if args.open_admin && args.hosts.is_empty() {
+        open_admin(args)
+    } else if nodes.is_empty() {
+        Err(CliError::usage("no host is given"))
+    } else if args.add {
+        add(args, &nodes)
     } else {
         create(args, nodes)
     }
@@ -90,6 +116,8 @@ fn create(args: &InitArgs, nodes: Vec<Node>) -> Result<(), CliError> {
             nodes.len()
         )));
     }
+    let names = SharedNames::default().with(&args.names)?;
+    names.check(&nodes)?;
     let directory = Directory::open(&args.dir)?;
     let absolute = std::path::absolute(&args.dir)?;
     let mut taken = [CA, CLIENTS, NODES]
@@ -105,11 +133,22 @@ fn create(args: &InitArgs, nodes: Vec<Node>) -> Result<(), CliError> {
                 taken.display()
             )));
         }
+        let (known, is_open) = (
+            SharedNames::read(&directory)?,
+            directory.join(OPERATOR).exists(),
+        );
+        if known.with(&args.names)? != known {
+            return Err(CliError::failure(NAMES_NEED_RENEWAL));
+        }
+        if args.open_admin && !is_open {
+            let line = "this cluster exists: pass --open-admin without hosts and --compose";
+            return Err(CliError::failure(line));
+        }
         say!(
             "{} has these nodes already: nothing was changed.",
             args.dir.display()
         );
-        next_steps::start(&args.dir, &absolute, &nodes);
+        next_steps::start(&args.dir, &absolute, &nodes, is_open);
         return Ok(());
     }
 
@@ -119,12 +158,18 @@ fn create(args: &InitArgs, nodes: Vec<Node>) -> Result<(), CliError> {
         authority: &authority,
         shared: SharedFiles::generate(&authority, &token)?,
         certificate_end: authority.certificate_end(),
+        names,
+        opens_admin: args.open_admin || args.compose,
         is_new: true,
     };
     let mut files = vec![
-        private(CA_KEY.into(), authority.key_pem()),
-        private(CA_CERTIFICATE.into(), authority.certificate.clone()),
+        NewFile::private(CA_KEY, authority.key_pem()),
+        NewFile::private(CA_CERTIFICATE, authority.certificate.clone()),
+        cluster.names.file(),
     ];
+    if cluster.opens_admin {
+        files.extend(admin::files(&nodes, &cluster.shared, &absolute));
+    }
     let clients = absolute.join(CLIENTS);
     files.extend(folders::client_files(&nodes, &authority, &token, &clients));
     for node in &nodes {
@@ -132,8 +177,8 @@ fn create(args: &InitArgs, nodes: Vec<Node>) -> Result<(), CliError> {
     }
     directory.add(&files)?;
     warn_of_privileged_ports(&nodes);
-    next_steps::written(&args.dir, &nodes, cluster.certificate_end);
-    next_steps::start(&args.dir, &absolute, &nodes);
+    next_steps::written(&args.dir, &cluster);
+    next_steps::start(&args.dir, &absolute, &nodes, cluster.opens_admin);
     Ok(())
 }
 
@@ -169,11 +214,15 @@ fn add(args: &InitArgs, added: &[Node]) -> Result<(), CliError> {
         ))
     })?;
 
+    let names = SharedNames::read(&directory)?;
+    names.check(&all)?;
     let cluster = Cluster {
         nodes: &all,
         authority: &authority,
         shared,
         certificate_end: authority.certificate_end(),
+        names,
+        opens_admin: admin::is_open(&directory, &all[0])?,
         is_new: false,
     };
     let mut files = Vec::new();
@@ -193,7 +242,7 @@ fn add(args: &InitArgs, added: &[Node]) -> Result<(), CliError> {
         }
     }
     if let Some(old) = replaced {
-        let kept = free_archive(&directory).join(&old.name);
+        let kept = directory.free_archive().join(&old.name);
         directory.move_folder(&folder(old), &kept)?;
         say!(
             "Moved the folder of {} to {}.",
@@ -201,40 +250,81 @@ fn add(args: &InitArgs, added: &[Node]) -> Result<(), CliError> {
             directory.join(kept).display()
         );
     }
-    next_steps::join(&args.dir, &all, added, replaced);
+    next_steps::join(&args.dir, &cluster, added, replaced);
     Ok(())
 }
 
-/// The keys stay, so only one public file changes on each node.
+/// The keys stay, so only public files change. Old and new ones work together, so an interrupted
+/// run does no harm.
 fn renew(args: &InitArgs, named: &[Node]) -> Result<(), CliError> {
-    let (directory, authority, mut nodes) = open_existing(&args.dir)?;
+    let (directory, mut authority, mut nodes) = open_existing(&args.dir)?;
+    let names = SharedNames::read(&directory)?.with(&args.names)?;
+    names.check(&nodes)?;
     if !named.is_empty() {
+        if !args.names.is_empty() {
+            return Err(CliError::usage(NAMES_NEED_RENEWAL));
+        }
         let found = named.iter().map(|node| find(&nodes, node).cloned());
         nodes = found.collect::<Result<_, _>>()?;
         nodes.sort();
         nodes.dedup();
     }
-    let (end, kept) = (authority.certificate_end(), free_archive(&directory));
-    let (mut old, mut new) = (Vec::new(), Vec::new());
+    let mut files = Vec::from_iter((!args.names.is_empty()).then(|| names.file()));
+    let old_ca_end = args.renew_ca.then_some(authority.end);
+    if args.renew_ca {
+        authority = authority.renew()?;
+        let others = [CLIENTS, OPERATOR, PROMETHEUS, CA].map(PathBuf::from);
+        let copies = nodes
+            .iter()
+            .map(folder)
+            .chain(others)
+            .map(|folder| folder.join("ca.pem"));
+        for path in copies.filter(|path| directory.join(path).exists()) {
+            let content = authority.replace_in(&directory.join(&path))?;
+            files.push(NewFile::public(path, content));
+        }
+    }
+    let end = authority.certificate_end();
     for node in &nodes {
         let key = read_key(&directory, &folder(node).join(KEY))?;
-        let path = folder(node).join(CERTIFICATE);
-        let copy = kept.join(&node.name).join(CERTIFICATE);
-        old.push(private(copy, directory.read(&path)?));
-        new.push(NewFile {
-            path,
-            content: authority.issue(node, &key, end)?,
-            access: Access::Public,
-        });
+        let certificate = authority.issue(node, &names, &key, end)?;
+        files.push(NewFile::public(folder(node).join(CERTIFICATE), certificate));
     }
-    directory.add(&old)?;
-    for file in new {
-        directory.replace(file)?;
-    }
+    let kept = directory.update(files)?;
     if end == authority.end {
-        complain!("warning: the certificates end early, because the CA expires then: replace it");
+        complain!(
+            "warning: the certificates end early, because the CA expires then: run `ticketing \
+             init --renew-ca`"
+        );
     }
-    next_steps::renewed(&args.dir, &nodes, end, &kept);
+    next_steps::renewed(&args.dir, &nodes, &names, end, &kept);
+    if let Some(old_end) = old_ca_end {
+        next_steps::renewed_ca(&args.dir, old_end, authority.end);
+    }
+    next_steps::reload(&args.dir, &nodes[0], args.renew_ca);
+    Ok(())
+}
+
+/// Opens the admin ports of an existing cluster. Files that an earlier run has written stay.
+fn open_admin(args: &InitArgs) -> Result<(), CliError> {
+    if !args.names.is_empty() {
+        return Err(CliError::usage(NAMES_NEED_RENEWAL));
+    }
+    let (directory, _, nodes) = open_existing(&args.dir)?;
+    let shared = SharedFiles::read(&directory, &nodes)?;
+    let (mut settings, mut changes) = (Vec::new(), Vec::new());
+    for node in nodes.iter().filter(|node| !node.is_in_compose()) {
+        let (file, lines) = admin::opened(&directory, node)?;
+        if !admin::is_open(&directory, node)? {
+            settings.push(file);
+        }
+        changes.push((node, lines));
+    }
+    directory.update(settings)?;
+    let mut files = admin::files(&nodes, &shared, &std::path::absolute(&args.dir)?);
+    files.retain(|file| !directory.join(&file.path).exists());
+    directory.add(&files)?;
+    next_steps::opened(&args.dir, &changes);
     Ok(())
 }
 
@@ -262,13 +352,6 @@ fn open_existing(path: &Path) -> Result<(Directory, Authority, Vec<Node>), CliEr
     Ok((directory, authority, nodes))
 }
 
-fn read_key(directory: &Directory, path: &Path) -> Result<KeyPair, CliError> {
-    KeyPair::from_pem(&directory.read(path)?).map_err(|_| {
-        let path = directory.join(path);
-        CliError::failure(format!("{} is not a key from `init`", path.display()))
-    })
-}
-
 /// Returns the node that has the client address or the folder's name of `named`.
 fn find<'a>(known: &'a [Node], named: &Node) -> Result<&'a Node, CliError> {
     let is_meant = |node: &&Node| node.name == named.name || node.client == named.client;
@@ -279,21 +362,6 @@ fn find<'a>(known: &'a [Node], named: &Node) -> Result<&'a Node, CliError> {
             folders::client_list(known)
         ))
     })
-}
-
-/// Returns a path in the directory, not yet in use, for what this run takes out of service.
-fn free_archive(directory: &Directory) -> PathBuf {
-    let mut paths = (1_u32..).map(|number| Path::new(CA).join(format!("replaced-{number}")));
-    let free = paths.find(|path| !directory.join(path).exists());
-    free.expect("a directory has fewer entries")
-}
-
-fn private(path: PathBuf, content: String) -> NewFile {
-    NewFile {
-        path,
-        content,
-        access: Access::Owner,
-    }
 }
 
 fn warn_of_privileged_ports(nodes: &[Node]) {

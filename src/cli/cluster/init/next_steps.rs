@@ -3,16 +3,18 @@
 use std::path::Path;
 use std::time::SystemTime;
 
+use super::admin::{address_list, target_list};
 use super::authority::date;
-use super::directory::{CA, CLIENTS, NODES};
-use super::folders::{admin_bind, client_list, folder, peer_list, quoted, quoted_path};
-use super::hosts::Node;
+use super::directory::{CA, CLIENTS, NODES, OPERATOR, PROMETHEUS};
+use super::folders::{Cluster, admin_bind, client_list, folder, peer_list, quoted, quoted_path};
+use super::hosts::{Node, published};
+use super::names::SharedNames;
 
 /// Where the systemd unit expects a node's folder.
 const INSTALLED: &str = "/etc/ticketing/node";
 
 /// Lists the folders of a new cluster.
-pub(super) fn written(root: &Path, nodes: &[Node], end: SystemTime) {
+pub(super) fn written(root: &Path, cluster: &Cluster<'_>) {
     say!("Wrote {}:", root.display());
     let mut rows = vec![
         (CA.into(), "the CA's key: keep it off the nodes".to_owned()),
@@ -24,22 +26,38 @@ pub(super) fn written(root: &Path, nodes: &[Node], end: SystemTime) {
             format!("for {}", node.client),
         )
     };
-    rows.extend(nodes.iter().map(row));
+    rows.extend(cluster.nodes.iter().map(row));
+    if cluster.opens_admin {
+        rows.push((
+            OPERATOR.into(),
+            "for operators: it has the admin token".into(),
+        ));
+        rows.push((PROMETHEUS.into(), "for Prometheus".into()));
+    }
     let width = rows.iter().map(|(path, _)| path.len()).max().unwrap_or(0);
     for (path, purpose) in rows {
         say!("  {path:width$}  {purpose}");
     }
+    list_names(&cluster.names);
     say!(
         "Keep this directory, to add hosts and to renew the certificates before {}.",
-        date(end)
+        date(cluster.certificate_end)
+    );
+}
+
+fn list_names(names: &SharedNames) {
+    say!(
+        "Each certificate is also valid for {}.",
+        Vec::from_iter(names.all()).join(", ")
     );
 }
 
 /// Explains how to start a new cluster. `absolute` is `root` from the root of the file system.
-pub(super) fn start(root: &Path, absolute: &Path, nodes: &[Node]) {
+pub(super) fn start(root: &Path, absolute: &Path, nodes: &[Node], is_admin_open: bool) {
     let settings = if nodes[0].is_in_compose() {
         say!("\n1. Start the containers, from the root of the repository:");
         say!("    export TICKETING_INIT_DIR={}", quoted_path(absolute));
+        say!("    export TICKETING_PUBLISH={}", quoted(&published(nodes)));
         say!("    docker compose --file deploy/compose.tls.yaml up --detach --build");
         root.join(NODES).join("*")
     } else {
@@ -55,27 +73,85 @@ pub(super) fn start(root: &Path, absolute: &Path, nodes: &[Node]) {
          empty disks can never become a new cluster. It applies from the next start.",
         settings.display()
     );
+    if is_admin_open {
+        watch(root, "4. ");
+        return;
+    }
+    say!(
+        "\n4. Check the cluster on a node, such as {}:",
+        nodes[0].client.host
+    );
+    match &*admin_bind(&nodes[0]).to_string() {
+        "127.0.0.1:7225" => say!("    ticketing status"),
+        admin => say!("    ticketing status --admin {}", quoted(admin)),
+    }
+    say!("   To do that from here, or for Prometheus, run `ticketing init --open-admin`.");
+}
+
+fn watch(root: &Path, number: &str) {
+    say!("\n{number}Check all nodes:");
+    let script = Path::new(".").join(root).join(OPERATOR).join("env.sh");
+    say!("    . {}", quoted_path(&script));
+    say!("    ticketing status");
+    say!(
+        "   The scrape configuration is {}/prometheus.yml.",
+        root.join(PROMETHEUS).display()
+    );
+}
+
+/// Explains how running nodes open their admin ports. `changes` has the new settings of each.
+pub(super) fn opened(root: &Path, changes: &[(&Node, String)]) {
+    say!(
+        "{} has the folders {OPERATOR} and {PROMETHEUS}.",
+        root.display()
+    );
+    if changes.is_empty() {
+        return watch(root, "");
+    }
+    say!(
+        "\n1. Upgrade older nodes, which ignore ADMIN_TLS. Then put these lines in place of\n   \
+         ADMIN_BIND in {INSTALLED}/ticketing.env. The folders here have them already."
+    );
+    for group in changes.chunk_by(|a, b| a.1 == b.1) {
+        let nodes = group.iter().map(|(node, _)| node.client.to_string());
+        say!("   For {}:", Vec::from_iter(nodes).join(", "));
+        for line in group[0].1.lines() {
+            say!("     {line}");
+        }
+    }
+    say!(
+        "\n2. Restart one node at a time. `ticketing status` must succeed there before and after:"
+    );
+    say!("    sudo systemctl restart ticketing");
+    watch(root, "3. ");
+}
+
+/// Returns the argument of scp for the home directory on a node's machine.
+fn scp_target(node: &Node) -> String {
+    let host = &node.client.host;
+    quoted(&if host.contains(':') {
+        format!("[{host}]:")
+    } else {
+        format!("{host}:")
+    })
 }
 
 fn install(root: &Path, example: &Node, whose: &str) {
     let (host, name) = (&example.client.host, quoted(&example.name));
-    let target = match host.contains(':') {
-        true => format!("[{host}]:"),
-        false => format!("{host}:"),
-    };
     say!(
         "\n1. Copy {whose} folder to its machine, which needs the package or the binary and\n   \
          the systemd unit. For {host}:"
     );
     let source = quoted_path(&root.join(folder(example)));
-    say!("    scp -rp {source} {}", quoted(&target));
+    say!("    scp -rp {source} {}", scp_target(example));
     say!("   And there:");
     say!("    sudo install -D -m 0600 -t {INSTALLED} {name}/* && rm -r {name}");
     say!("    sudo systemctl enable --now ticketing");
 }
 
-/// Explains how `added` become voters. `all` are the nodes afterwards, an old one first.
-pub(super) fn join(root: &Path, all: &[Node], added: &[Node], replaced: Option<&Node>) {
+/// Explains how `added` become voters. `cluster` has the nodes afterwards, an old one first.
+pub(super) fn join(root: &Path, cluster: &Cluster<'_>, added: &[Node], replaced: Option<&Node>) {
+    let all = cluster.nodes;
     install(root, &added[0], "each new node's");
     let member = &all[0];
     say!(
@@ -105,6 +181,16 @@ pub(super) fn join(root: &Path, all: &[Node], added: &[Node], replaced: Option<&
         peer_list(all),
         quoted(&client_list(all))
     );
+    if cluster.opens_admin {
+        say!(
+            "   In the operators' env.sh:\n     \
+             export TICKETING_ADMIN_ADDRS={}\n   \
+             In prometheus.yml:\n     \
+             - targets: {}",
+            quoted(&address_list(all)),
+            target_list(all)
+        );
+    }
     if all.len().is_multiple_of(2) {
         say!(
             "\n{} nodes survive no more failures than {}. Add another host, or remove a dead one \
@@ -115,17 +201,58 @@ pub(super) fn join(root: &Path, all: &[Node], added: &[Node], replaced: Option<&
     }
 }
 
-/// Explains how renewed certificates reach their nodes. `kept` has the old ones.
-pub(super) fn renewed(root: &Path, nodes: &[Node], end: SystemTime, kept: &Path) {
+/// Lists the renewed certificates. `kept` has the old ones.
+pub(super) fn renewed(
+    root: &Path,
+    nodes: &[Node],
+    names: &SharedNames,
+    end: SystemTime,
+    kept: &Path,
+) {
     say!("Renewed until {}, with the same keys:", date(end));
     for node in nodes {
         say!("  {}/node.pem", root.join(folder(node)).display());
     }
+    list_names(names);
     say!("The old certificates are in {}.", root.join(kept).display());
-    if nodes[0].is_in_compose() {
-        say!("\nThe containers reload them within seconds.");
-    } else {
-        say!("\nCopy each to its machine, and run this there. The node reloads it within seconds:");
-        say!("    sudo cp node.pem {INSTALLED}/");
+}
+
+/// Explains who needs the renewed CA.
+pub(super) fn renewed_ca(root: &Path, old_end: SystemTime, end: SystemTime) {
+    say!(
+        "\nRenewed the CA until {}. Give {}/ca.pem\n\
+         to every client, proxy, operator and Prometheus now. The last day of their old copy\n\
+         is {}, and no node can warn of that.",
+        date(end),
+        root.join(CLIENTS).display(),
+        date(old_end)
+    );
+}
+
+/// Explains how renewed certificates reach their nodes.
+pub(super) fn reload(root: &Path, example: &Node, with_ca: bool) {
+    if example.is_in_compose() {
+        say!("\nThe containers reload the certificates within seconds.");
+        return;
     }
+    let names: &[&str] = if with_ca {
+        &["ca.pem", "node.pem"]
+    } else {
+        &["node.pem"]
+    };
+    let sources = names
+        .iter()
+        .map(|name| quoted_path(&root.join(folder(example)).join(name)));
+    say!(
+        "\nCopy each node's {} to its machine. For {}:",
+        names.join(" and "),
+        example.client.host
+    );
+    say!(
+        "    scp {} {}",
+        Vec::from_iter(sources).join(" "),
+        scp_target(example)
+    );
+    say!("And there, without a restart. The node reloads its files within seconds:");
+    say!("    sudo cp {} {INSTALLED}/", names.join(" "));
 }

@@ -26,7 +26,9 @@ pub(super) fn find(known: &[&NodeStatus]) -> Vec<String> {
     let hashes = known
         .iter()
         .map(|s| s.identities_hash.as_deref().unwrap_or("none"));
-    if distinct(hashes.clone()).len() > 1 {
+    // Older servers have no notice for it.
+    let has_notice = known.iter().any(|s| s.notices.contains_key("identities"));
+    if distinct(hashes.clone()).len() > 1 && !has_notice {
         lines.push("the identities files differ, so rights change with the leader:".to_owned());
         let nodes = known.iter().zip(hashes);
         lines.extend(nodes.map(|(status, hash)| format!("  {} has {hash}", status.address)));

@@ -10,6 +10,7 @@ mod notices;
 mod report;
 #[cfg(test)]
 mod tests;
+mod verdict;
 
 use std::io::{self, IsTerminal as _, Write as _};
 use std::time::Duration;
@@ -46,29 +47,32 @@ struct Nodes<'a> {
     nodes: &'a [NodeAnswer],
 }
 
-/// Asks and shows. The exit code is 0 if every node answered and is ready, and all belong to one
-/// cluster; else 1.
+/// Asks and shows. The exit code is 0 if the nodes are healthy by `verdict`; else 1.
 pub fn run(args: &StatusArgs) -> Result<(), CliError> {
-    let client = args.admin.client()?;
+    let (client, is_default) = (args.admin.client()?, args.admin.has_default_addresses());
     block_on(async {
         if args.watch {
-            return watch(&client, args.admin.output()).await;
+            return watch(&client, is_default, args.admin.output()).await;
         }
-        let nodes = ask(&client).await;
+        let nodes = ask(&client, is_default).await;
+        let all = match args.admin.output() {
+            OutputFormat::Json if !is_default => nodes.clone(),
+            _ => with_leader(&client, &nodes).await,
+        };
         match args.admin.output() {
             OutputFormat::Json => {
                 let text = serde_json::to_string_pretty(&Nodes { nodes: &nodes });
                 say!("{}", text.expect("plain data always encodes"));
             }
-            OutputFormat::Table => say_unescaped(&table(&with_leader(&client, &nodes).await)),
+            OutputFormat::Table => say_unescaped(&table(&all)),
         }
-        let is_ready = |node: &NodeAnswer| node.status.as_ref().is_some_and(|s| s.ready);
-        let known: Vec<_> = nodes
-            .iter()
-            .filter_map(|node| node.status.as_ref())
-            .collect();
-        let is_one_cluster = inconsistencies::cluster_ids(&known).len() <= 1;
-        exit_with(if nodes.iter().all(is_ready) && is_one_cluster {
+        // A user who names no nodes means the whole cluster.
+        if is_default && let Some(member) = verdict::missing_member(&all) {
+            return Err(CliError::failure(format!(
+                "no leader is known to be in contact with {member}"
+            )));
+        }
+        exit_with(if verdict::are_healthy(&nodes) {
             0
         } else {
             EXIT_FAILURE
@@ -76,7 +80,7 @@ pub fn run(args: &StatusArgs) -> Result<(), CliError> {
     })
 }
 
-async fn ask(client: &AdminClient) -> Vec<NodeAnswer> {
+async fn ask(client: &AdminClient, is_default: bool) -> Vec<NodeAnswer> {
     let answers = client.ask_all::<NodeStatus>("/v1/status").await;
     let nodes = answers.into_iter().map(|(admin, answer)| {
         let (status, error) = match answer {
@@ -89,7 +93,11 @@ async fn ask(client: &AdminClient) -> Vec<NodeAnswer> {
             error,
         }
     });
-    nodes.collect()
+    let mut nodes = nodes.collect();
+    if is_default {
+        verdict::drop_unused_defaults(&mut nodes);
+    }
+    nodes
 }
 
 /// Adds the leader's answer, through a follower, if the leader is not among `nodes`.
@@ -123,9 +131,13 @@ fn table(nodes: &[NodeAnswer]) -> String {
 }
 
 /// Asks and shows until a signal ends the process, or standard output has no reader.
-async fn watch(client: &AdminClient, output: OutputFormat) -> Result<(), CliError> {
+async fn watch(
+    client: &AdminClient,
+    is_default: bool,
+    output: OutputFormat,
+) -> Result<(), CliError> {
     loop {
-        let nodes = ask(client).await;
+        let nodes = ask(client, is_default).await;
         let text = match output {
             OutputFormat::Json => escape::lines(&serde_json::to_string(&Nodes { nodes: &nodes })?),
             OutputFormat::Table => {

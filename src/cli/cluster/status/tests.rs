@@ -96,6 +96,33 @@ protocol level 3";
 }
 
 #[test]
+fn a_default_address_counts_only_if_a_member_has_its_port() {
+    let mut nodes = vec![node(5, NodeRole::Leader), gone(6), gone(7)];
+    verdict::drop_unused_defaults(&mut nodes);
+    assert!(nodes.len() == 3 && !verdict::are_healthy(&nodes));
+
+    let members = nodes[0].status.as_mut().unwrap().members.as_mut().unwrap();
+    members[1].address = "in-contact:5225".to_owned();
+    members[2].address = "silent:5225".to_owned();
+    verdict::drop_unused_defaults(&mut nodes);
+    assert!(nodes.len() == 1 && verdict::are_healthy(&nodes));
+    assert_eq!(verdict::missing_member(&nodes), Some("silent:5225"));
+    nodes[0]
+        .status
+        .as_mut()
+        .unwrap()
+        .members
+        .as_mut()
+        .unwrap()
+        .pop();
+    assert_eq!(verdict::missing_member(&nodes), None);
+
+    let mut nodes = vec![gone(5)];
+    verdict::drop_unused_defaults(&mut nodes);
+    assert!(!verdict::are_healthy(&nodes));
+}
+
+#[test]
 fn nothing_is_hidden_when_no_node_answers_or_none_leads() {
     assert!(shown(&[gone(5)]).contains("unreachable"));
     let mut follower = node(6, NodeRole::Follower);

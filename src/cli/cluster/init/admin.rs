@@ -1,0 +1,106 @@
+//! The open admin port: the nodes' settings for it, and the folders for operators and Prometheus.
+//!
+//! On machines it is opened only with TLS, so the admin token never crosses a network in plain
+//! text. Compose publishes it on loopback, without TLS. Metrics need no token, so Prometheus gets
+//! no secret.
+
+use std::path::Path;
+
+use super::directory::{Directory, NewFile, OPERATOR, PROMETHEUS};
+use super::folders::{SETTINGS, SharedFiles, bind, env_script, folder, open_admin_lines, setting};
+use super::hosts::Node;
+use crate::cli::error::CliError;
+use crate::config::ADMIN_PORT_OFFSET;
+use crate::input::{text, value};
+
+/// Returns true if a node's admin port can be reached from outside it.
+pub(super) fn is_open(directory: &Directory, node: &Node) -> Result<bool, CliError> {
+    let settings = directory.read(folder(node).join(SETTINGS))?;
+    let tls = setting(&settings, "ADMIN_TLS").and_then(|tls| value::switch(tls).ok());
+    Ok(node.is_in_compose() || tls == Some(true))
+}
+
+/// Returns a node's settings with an open admin port, and the lines in them that open it.
+pub(super) fn opened(directory: &Directory, node: &Node) -> Result<(NewFile, String), CliError> {
+    let path = folder(node).join(SETTINGS);
+    let old = directory.read(&path)?;
+    // The user may have changed the address for clients, for example to IPv6.
+    let ip = setting(&old, "SOCKET_BIND").and_then(|ip| text::clean(ip).parse().ok());
+    let added = open_admin_lines(node, ip.unwrap_or(bind(node)));
+    let outdated = [
+        "ADMIN_BIND=",
+        "ADMIN_TLS=",
+        "# The admin endpoint has no TLS.",
+    ];
+    let kept = old
+        .lines()
+        .filter(|line| !outdated.iter().any(|start| line.starts_with(start)));
+    let new = Vec::from_iter(kept).join("\n") + "\n" + &added;
+    Ok((NewFile::private(path, new), added))
+}
+
+/// Returns the files for operators and Prometheus. `absolute` is where the directory is now.
+pub(super) fn files(nodes: &[Node], shared: &SharedFiles, absolute: &Path) -> Vec<NewFile> {
+    let (operator, prometheus) = (Path::new(OPERATOR), Path::new(PROMETHEUS));
+    let addresses = ("TICKETING_ADMIN_ADDRS", &*address_list(nodes));
+    let token_file = ("TICKETING_ADMIN_TOKEN_FILE", "admin-token");
+    let script = env_script(
+        "the admin commands",
+        addresses,
+        token_file,
+        &absolute.join(operator),
+    );
+    let (scheme, targets) = (scheme(&nodes[0]), target_list(nodes));
+    let scrape = format!(
+        "# Run Prometheus with this file, or copy the job into your own. Paths are relative to it.
+global:
+  evaluation_interval: 15s
+rule_files: ['*.rules.yml']
+scrape_configs:
+  - job_name: ticketing
+    scrape_interval: 15s
+    scheme: {scheme}
+    tls_config:
+      ca_file: ca.pem
+    static_configs:
+      - targets: {targets}
+"
+    );
+    vec![
+        NewFile::public(operator.join("env.sh"), script),
+        NewFile::public(operator.join("ca.pem"), shared.authorities().into()),
+        NewFile::private(operator.join("admin-token"), shared.admin_token().into()),
+        NewFile::public(prometheus.join("prometheus.yml"), scrape),
+        NewFile::public(prometheus.join("ca.pem"), shared.authorities().into()),
+    ]
+}
+
+/// Returns the value of `TICKETING_ADMIN_ADDRS`.
+pub(super) fn address_list(nodes: &[Node]) -> String {
+    let urls = nodes
+        .iter()
+        .map(|node| format!("{}://{}", scheme(node), address(node)));
+    Vec::from_iter(urls).join(",")
+}
+
+/// Returns the targets of Prometheus, as YAML.
+pub(super) fn target_list(nodes: &[Node]) -> String {
+    let targets = nodes.iter().map(|node| format!("'{}'", address(node)));
+    format!("[{}]", Vec::from_iter(targets).join(", "))
+}
+
+fn scheme(node: &Node) -> &'static str {
+    if node.is_in_compose() {
+        "http"
+    } else {
+        "https"
+    }
+}
+
+fn address(node: &Node) -> String {
+    let mut address = node.client.offset(ADMIN_PORT_OFFSET);
+    if node.is_in_compose() {
+        address.host = "127.0.0.1".to_owned();
+    }
+    address.to_string()
+}
