@@ -127,8 +127,9 @@ spec:
           annotations:
             summary: A node has found a damaged file
             description: Have the disk of {{ $labels.pod }}{{ $labels.instance }} checked.
+        # The two topics that are left out have alerts of their own.
         - alert: TicketingNotice
-          expr: max by (namespace, job, topic) (ticketing_notice{topic!="sticky_places"}) == 1
+          expr: max by (namespace, job, topic) (ticketing_notice{topic!~"sticky_places|certificate_expiring"}) == 1
           for: 1m
           labels:
             severity: warning
@@ -212,8 +213,13 @@ spec:
               A renewal was refused, or a renewed lease expired without a release. The work under
               that lock was probably interrupted.
         # Queues are empty for a moment after a failover, and between the attempts of a retrying job.
+        # Young grants do not count: a rolling reboot has waiters for hours. Older servers report no age.
         - alert: TicketingEndlessLockBlocks
-          expr: max by (namespace, job) (max_over_time(ticketing_endless_locks_with_waiters[2m])) > 0
+          expr: >-
+            max by (namespace, job) (
+            max_over_time(ticketing_endless_locks_with_waiters[2m])
+            unless max_over_time(ticketing_endless_lock_blocking_age_seconds[2m]) < 30 * 60
+            ) > 0
           for: 15m
           labels:
             severity: warning

@@ -322,9 +322,30 @@ tests:
         alertname: TicketingEndlessLockBlocks
         exp_alerts:
           - exp_labels: {severity: warning, namespace: n, job: forgotten}
-            exp_annotations:
+            exp_annotations: &endless
               summary: A lock without an end keeps others waiting
               description: >-
                 It never expires, and may have been forgotten. `ticketing locks` shows its holder
                 name and its waiters.
       - {eval_time: 25m, alertname: TicketingEndlessLockBlocks, exp_alerts: []}
+
+  - name: a rolling reboot whose permits change hands, beside one whose machine does not come back
+    interval: 1m
+    input_series:
+      - series: ticketing_endless_locks_with_waiters{namespace="n", job="healthy", pod="ticketing-0"}
+        values: 1x60
+      - series: ticketing_endless_lock_blocking_age_seconds{namespace="n", job="healthy", pod="ticketing-0"}
+        values: 0+60x20 0+60x20 0+60x20
+      - series: ticketing_endless_locks_with_waiters{namespace="n", job="stuck", pod="ticketing-0"}
+        values: 1x60
+      - series: ticketing_endless_lock_blocking_age_seconds{namespace="n", job="stuck", pod="ticketing-0"}
+        values: 0+60x60
+      - series: ticketing_endless_lock_blocking_age_seconds{namespace="n", job="stuck", pod="ticketing-1"}
+        values: 0x60
+    alert_rule_test:
+      - {eval_time: 44m, alertname: TicketingEndlessLockBlocks, exp_alerts: []}
+      - eval_time: 46m
+        alertname: TicketingEndlessLockBlocks
+        exp_alerts:
+          - exp_labels: {severity: warning, namespace: n, job: stuck}
+            exp_annotations: *endless
