@@ -105,7 +105,7 @@ impl Identity {
         is_allowed.then_some(()).ok_or(Denial::Hold)
     }
 
-    /// Checks the lease of a sticky grant or a record. As in an acquire, it is never shortened.
+    /// Checks the lease of a sticky lock. As in an acquire, it is never shortened.
     pub(crate) fn check_sticky(&self, lease: StickyLease) -> Result<(), Denial> {
         if lease.is_long() {
             self.check_right(Right::Sticky)?;

@@ -22,7 +22,7 @@ use super::keys::MirroredGrant;
 use super::outcomes::NANOS_PER_MILLISECOND;
 use super::serving::{Demand, Purpose, RequestKind, Serving, StickyRequest};
 use crate::identity::{Identity, Right};
-use crate::lock_table::{Grant, Stamp, hold_end};
+use crate::lock_table::{Grant, Stamp, Sticky, hold_end};
 
 impl Serving {
     /// Returns the sticky grant that `holder` has of `key` within `identity`.
@@ -54,7 +54,12 @@ impl Serving {
         if demand.short == Some(held.grant.token) {
             return None;
         }
-        let latest_end = hold_end(held.since, identity.hold_seconds_max).max(held.grant.deadline);
+        let mut latest_end = hold_end(held.since, identity.hold_seconds_max);
+        // A lease from before the maximum was lowered still counts. A record's does not: it is
+        // exempt from the maximum, and must not serve as a lock beyond it.
+        if !held.sticky().is_some_and(Sticky::is_record) {
+            latest_end = latest_end.max(held.grant.deadline);
+        }
         let cause = if demand.limit < held.limit() {
             Cause::HeldByName
         } else if hold_end(now, demand.lease.seconds()) > latest_end {

@@ -145,7 +145,9 @@ impl Serving {
     pub(super) fn run(&mut self, id: SessionId, run: Run, step: &mut Step) {
         let (job, record) = (run.key.job().clone(), run.key.record().clone());
         // The record's key begins with the job's, so it is within the same prefix.
-        if !may_hold(id, &job, Some(run.remember), step) {
+        if !is_allowed(id, Right::Acquire, &job, step)
+            || run.remember.is_long() && !is_allowed(id, Right::Sticky, &job, step)
+        {
             return refuse(id, run.owner, Cause::Forbidden, job, step);
         }
         let requester = requester(id, step);
@@ -169,7 +171,8 @@ impl Serving {
             record,
             remember: run.remember,
             label: run.label,
-            hold_seconds_max: identity.hold_seconds_max,
+            // The maximum hold bounds the job's grant, which no step extends.
+            hold_seconds_max: None,
         }));
         self.submit(id, run.owner, command, Purpose::Plain, step);
     }

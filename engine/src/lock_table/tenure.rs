@@ -86,7 +86,7 @@ pub struct RunCommand {
     pub remember: StickyLease,
     /// The record's label.
     pub label: Label,
-    /// The maximum hold of the identity.
+    /// A bound on the record's lease. Only release 0.2.0 writes one: the identity's maximum hold.
     pub hold_seconds_max: Option<u32>,
 }
 
