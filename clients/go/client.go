@@ -54,6 +54,8 @@ type backend interface {
 	step(ctx context.Context, deadline time.Time, s step) (stepAnswer, error)
 	// obstacle returns a fault in the settings that may explain a loss, or nil.
 	obstacle() error
+	// outage returns the reason why no leader takes the pending acquires, or nil if one does.
+	outage() error
 	// renew tries until the deadline. A refusal matches ErrRenewalRefused.
 	renew(ctx context.Context, g grant, lease time.Duration, deadline time.Time) (renewal, error)
 	// holders returns the holders once their version differs from the one in the poll, or after watchWait.

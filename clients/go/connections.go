@@ -229,6 +229,27 @@ func (c *connections) obstacle() error {
 	return c.misconfiguration()
 }
 
+func (c *connections) outage() error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	now := readClocks()
+	for _, node := range c.routes.nodes {
+		if node.session == nil {
+			continue
+		}
+		if node.session.hasServed {
+			return nil
+		}
+		// A waiter gets no reply, but a node that does not lead would have refused it by now.
+		for _, call := range node.session.acquires {
+			if now.since(call.sentAt) > contactTimeout {
+				return nil
+			}
+		}
+	}
+	return c.unserved()
+}
+
 // misconfiguration returns a leader outside the list or refused credentials, or nil.
 func (c *connections) misconfiguration() error {
 	if err := c.noLeader(); err != ErrNoLeader {

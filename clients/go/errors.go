@@ -7,7 +7,8 @@ import (
 
 // The reasons why a call did not do what was asked. Compare with errors.Is.
 var (
-	// ErrTimeout: the wait is over, and others held the lock. A server that leads said so.
+	// ErrTimeout: the wait is over, and others held the lock. A server that leads said so. Once also fails with it
+	// after waiting for longer than Remember.
 	ErrTimeout = errors.New("others held the lock until the wait was over")
 	// ErrBusy: the server is at one of its limits. The lock was not acquired. With Retry, and from Holders, it
 	// is a *BusyError, which has the cause.
@@ -112,7 +113,7 @@ const (
 	BusyLimit       BusyCause = "a limit or the identity's quota is reached"
 	BusyQuarantine  BusyCause = "the cluster is in quarantine after a recovery"
 	BusyDiskFull    BusyCause = "the leader's disk is full"
-	BusyStickyLimit BusyCause = "the limit of 16,384 sticky locks and records of runs is reached"
+	BusyStickyLimit BusyCause = "the limit of sticky locks and records of runs is reached (16,384 places and a reserve)"
 )
 
 // A BusyError is ErrBusy with its cause.

@@ -310,6 +310,8 @@ func (t *memoryTable) releaseToken(name string, token uint64) (ReleaseOutcome, e
 
 func (t *memoryTable) obstacle() error { return nil }
 
+func (t *memoryTable) outage() error { return nil }
+
 func (t *memoryTable) renew(ctx context.Context, g grant, lease time.Duration, _ time.Time) (renewal, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -187,13 +187,7 @@ func someRunsAreLeftToTheNextCaller(t *testing.T, client *Client) {
 		return err
 	})
 	expectError(t, err, ErrNotRecorded)
-	// Work that is done is recorded, although its context has ended.
-	ctx, cancel = context.WithCancel(background)
-	done, _ := client.Once(ctx, "k", options, func(context.Context, *Ticket) error {
-		cancel()
-		return nil
-	})
-	expect(t, done, OnceResult{true, "me ok"})
+	expect(t, await(t, startOnce(client, options, nil)).value, OnceResult{true, "me ok"})
 }
 
 func aPeriodNamesItsRun(t *testing.T, client *Client) {
@@ -212,6 +206,8 @@ func badInputRunsNothing(t *testing.T, client *Client) {
 	for _, options := range []OnceOptions{
 		{}, {ID: longest + "x"}, {ID: "a@b"}, {ID: "a b"}, {ID: "a", Per: time.Hour}, {Per: time.Millisecond},
 		{ID: "a", AtMostOnce: true, RetryFailed: true}, {ID: "a", Remember: Forever}, {ID: "a", Label: "\n"},
+		{Per: time.Hour, At: time.Unix(-1, 0)}, {ID: "a", MaxHold: -1}, {ID: "a", WorkBudget: time.Minute},
+		{ID: "a", WorkBudget: 2 * time.Second, MaxHold: time.Second},
 	} {
 		expectError(t, await(t, startOnce(client, options, nil)).err, ErrInvalidInput)
 	}

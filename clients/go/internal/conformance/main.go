@@ -21,14 +21,14 @@ type instruction struct {
 	Key   string   `json:"key"`
 	Keys  []string `json:"keys"`
 	Token uint64   `json:"token,string"`
-	// Wait is nil for a wait without end.
-	Wait    *int   `json:"wait_s"`
-	Lease   int    `json:"lease_s"`
-	Label   string `json:"label"`
-	Limit   int    `json:"limit"`
-	Retry   bool   `json:"retry"`
-	Renew   bool   `json:"renew"`
-	MaxHold int    `json:"max_hold_s"`
+	// Wait is a number, null for a wait without end, or absent.
+	Wait    json.RawMessage `json:"wait_s"`
+	Lease   int             `json:"lease_s"`
+	Label   string          `json:"label"`
+	Limit   int             `json:"limit"`
+	Retry   bool            `json:"retry"`
+	Renew   bool            `json:"renew"`
+	MaxHold int             `json:"max_hold_s"`
 
 	Holder      string `json:"holder"`
 	ID          string `json:"id"`
@@ -36,6 +36,11 @@ type instruction struct {
 	AtMostOnce  bool   `json:"at_most_once"`
 	RetryFailed bool   `json:"retry_failed"`
 	Fail        bool   `json:"fail"`
+
+	Per          float64  `json:"per_s"`
+	AtMs         *int64   `json:"at_ms"`
+	WorkBudget   *float64 `json:"work_budget_s"`
+	UntilStopped bool     `json:"until_stopped"`
 }
 
 func (told instruction) options() ticketing.Options {
@@ -48,8 +53,8 @@ func (told instruction) options() ticketing.Options {
 		Renew:   told.Renew,
 		MaxHold: time.Duration(told.MaxHold) * time.Second,
 	}
-	if told.Wait != nil {
-		options.Wait = time.Duration(*told.Wait) * time.Second
+	if wait, err := strconv.Atoi(string(told.Wait)); err == nil {
+		options.Wait = time.Duration(wait) * time.Second
 	}
 	if told.Limit == 1024 {
 		options.Shared, options.Permits = true, 0
@@ -209,17 +214,39 @@ func stick(ctx context.Context, client *ticketing.Client, told instruction) {
 	reportUnlessFailed(said, err)
 }
 
-func once(client *ticketing.Client, told instruction) {
+func (told instruction) onceOptions() ticketing.OnceOptions {
+	lock := told.options()
 	options := ticketing.OnceOptions{
-		ID: told.ID, Remember: time.Duration(told.Remember) * time.Second, Wait: told.options().Wait, Label: told.Label,
-		AtMostOnce: told.AtMostOnce, RetryFailed: told.RetryFailed,
+		ID: told.ID, Per: time.Duration(told.Per * float64(time.Second)), Remember: time.Duration(told.Remember) * time.Second,
+		Lease: lock.Lease, MaxHold: lock.MaxHold, Label: told.Label, AtMostOnce: told.AtMostOnce, RetryFailed: told.RetryFailed,
 	}
-	if options.Wait == 0 {
-		options.Wait = -1
+	if told.Wait != nil {
+		options.Wait = explicit(lock.Wait)
 	}
-	result, err := client.Once(context.Background(), told.Key, options, func(context.Context, *ticketing.Ticket) error {
+	if told.WorkBudget != nil {
+		options.WorkBudget = explicit(time.Duration(*told.WorkBudget * float64(time.Second)))
+	}
+	if told.AtMs != nil {
+		options.At = time.UnixMilli(*told.AtMs)
+	}
+	return options
+}
+
+// explicit keeps a duration of 0 from selecting the default.
+func explicit(duration time.Duration) time.Duration {
+	if duration == 0 {
+		return -1
+	}
+	return duration
+}
+
+func once(ctx context.Context, client *ticketing.Client, told instruction) {
+	result, err := client.Once(ctx, told.Key, told.onceOptions(), func(ctx context.Context, _ *ticketing.Ticket) error {
 		if report(outcome{Call: told.Call, Outcome: "working"}); told.Fail {
 			return errWork
+		}
+		if told.UntilStopped {
+			<-ctx.Done()
 		}
 		return nil
 	})
@@ -300,7 +327,9 @@ func main() {
 				reportRelease(told.Call, released, 0, err)
 			}()
 		case "once":
-			go once(client, told)
+			ctx, cancel := context.WithCancel(context.Background())
+			calls[told.Call] = &call{cancel: cancel}
+			go once(ctx, client, told)
 		case "cancel":
 			calls[told.Call].cancel()
 		}

@@ -1,0 +1,58 @@
+package ticketing
+
+// What Once logs, so that a job is not missed or repeated unnoticed.
+
+import (
+	"regexp"
+	"strings"
+	"time"
+)
+
+// leaderlessChecksMax is the number of checks in a row without a leader after which a waiting call logs a warning.
+const leaderlessChecksMax = 30
+
+var plainShellWord = regexp.MustCompile(`^[\w./:@+-]+$`)
+
+// warnWithoutLeader checks for a leader at this interval, until done is closed or it has logged its one warning.
+func (c *Client) warnWithoutLeader(key string, interval time.Duration, done <-chan struct{}) {
+	for checks := 0; sleep(interval, done, nil); {
+		if err := c.backend.outage(); err == nil {
+			checks = 0
+		} else if checks++; checks == leaderlessChecksMax {
+			c.log.Warn("ticketing: a job is still waiting for a leader", "key", key,
+				"waited", leaderlessChecksMax*interval, "error", err)
+			return
+		}
+	}
+}
+
+func (c *Client) logSkip(run step, label string) {
+	details := []any{"record", recordKey(run), "label", label, "to_run_again", forgetCommand(run)}
+	if strings.HasSuffix(label, " ok") {
+		c.log.Debug("ticketing: skipped a run that is already recorded", details...)
+	} else {
+		c.log.Warn("ticketing: skipped a run that is recorded, but not as a success", details...)
+	}
+}
+
+func (c *Client) logUnfinished(begin step) {
+	if begin.kind == stepBeginAtMostOnce {
+		c.log.Warn("ticketing: a run ended without recording its outcome, and stays recorded as started",
+			"record", recordKey(begin), "to_run_again", forgetCommand(begin))
+	} else {
+		c.log.Warn("ticketing: a run ended without a record, and may be repeated", "record", recordKey(begin))
+	}
+}
+
+func recordKey(run step) string { return run.key + "@" + run.name }
+
+func forgetCommand(run step) string {
+	return "ticketing once --forget --id " + shellWord(run.name) + " " + shellWord(run.key)
+}
+
+func shellWord(text string) string {
+	if plainShellWord.MatchString(text) {
+		return text
+	}
+	return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'"
+}

@@ -1,0 +1,139 @@
+package ticketing
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net"
+	"strings"
+	"testing"
+	"time"
+)
+
+func TestARunRecordsOnlyWhatHappened(t *testing.T) {
+	t.Parallel()
+	onBoth(t, map[string]func(*testing.T, *Client){
+		"cancel": cancelledWorkIsNotRecorded, "late": aCallThatOutwaitsTheRecordDoesNotWork,
+		"hang": aHungRunLosesItsKeyAtTheMaximumHold, "skip": aSkipIsLogged,
+	})
+}
+
+func TestAnEarlyCallBelongsToTheNextPeriodButAtIsExact(t *testing.T) {
+	for _, c := range []struct {
+		options OnceOptions
+		nowMs   int64
+		id      string
+	}{
+		{OnceOptions{Per: time.Hour}, 3_594_999, "0"},
+		{OnceOptions{Per: time.Hour}, 3_595_000, "1"},
+		{OnceOptions{Per: time.Second}, 899, "0"},
+		{OnceOptions{Per: time.Second}, 900, "1"},
+		{OnceOptions{Per: time.Hour, At: time.UnixMilli(3_599_999)}, 9_000_000, "0"},
+		{OnceOptions{Per: time.Hour, At: time.UnixMilli(3_600_000)}, 9_000_000, "1"},
+	} {
+		expect(t, c.options.periodID(time.UnixMilli(c.nowMs)), c.id)
+	}
+}
+
+func TestARunReservesAThirdOfItsLease(t *testing.T) {
+	for options, margin := range map[OnceOptions]time.Duration{
+		{}: 10 * time.Second, {Lease: time.Millisecond}: time.Second / 3, {MaxHold: 2 * time.Second}: time.Second,
+		{WorkBudget: 4 * time.Second}: 4 * time.Second, {WorkBudget: -1}: 0,
+	} {
+		options.ID = "v1"
+		r, _, err := options.plan("k")
+		expectError(t, err, nil)
+		expect(t, r.margin, margin)
+	}
+}
+
+func cancelledWorkIsNotRecorded(t *testing.T, client *Client) {
+	log := &warnings{}
+	client.log = log
+	for isAtMostOnce, next := range map[bool]OnceResult{false: {true, "me ok"}, true: {false, "me started"}} {
+		options := OnceOptions{ID: fmt.Sprint(isAtMostOnce), AtMostOnce: isAtMostOnce, Label: "me"}
+		ctx, cancel := context.WithCancel(background)
+		_, err := client.Once(ctx, "k", options, func(context.Context, *Ticket) error {
+			cancel()
+			return nil
+		})
+		expectError(t, err, context.Canceled)
+		expect(t, await(t, startOnce(client, options, nil)).value, next)
+	}
+	expect(t, log.count("may be repeated [record k@false"), 1)
+	expect(t, log.count("stays recorded as started [record k@true"), 1)
+}
+
+func aCallThatOutwaitsTheRecordDoesNotWork(t *testing.T, client *Client) {
+	await(t, startOnce(client, OnceOptions{ID: "done", Label: "me"}, nil))
+	blocker, _ := client.Acquire(background, "k", Options{Lease: longLease})
+	plain := startOnce(client, OnceOptions{ID: "v1", Remember: time.Second}, nil)
+	atMostOnce := startOnce(client, OnceOptions{ID: "v1", Remember: time.Second, AtMostOnce: true}, nil)
+	recorded := startOnce(client, OnceOptions{ID: "done", Remember: time.Second}, nil)
+	awaitQueued(t, client, 3)
+	queuedAt := readClocks()
+	eventually(t, "Remember has passed", func() bool { return readClocks().since(queuedAt) > time.Second })
+	_, _ = blocker.Release(background)
+	for _, late := range []result[OnceResult]{await(t, plain), await(t, atMostOnce)} {
+		expectError(t, late.err, ErrTimeout)
+		expect(t, !late.value.Ran && strings.Contains(late.err.Error(), "Remember"), true)
+	}
+	expect(t, await(t, recorded).value, OnceResult{false, "me ok"})
+	expect(t, holdersOf(client, "k@v1"), "[] <nil>")
+	expect(t, holdersOf(client, "k"), "[] <nil>")
+}
+
+func aHungRunLosesItsKeyAtTheMaximumHold(t *testing.T, client *Client) {
+	options := OnceOptions{ID: "v1", Lease: 2 * time.Second, MaxHold: 2 * time.Second}
+	// On a busy machine so short a lease can end before the work starts.
+	eventually(t, "the work starts", func() bool {
+		hung, err := client.Once(background, "k", options, func(ctx context.Context, _ *Ticket) error {
+			expect(t, await(t, startOnce(client, OnceOptions{ID: "v1", Label: "next"}, nil)).value, OnceResult{true, "next ok"})
+			await(t, ctx.Done())
+			return nil
+		})
+		if hung.Ran {
+			expectError(t, err, ErrLockLost)
+		}
+		return hung.Ran
+	})
+}
+
+// allLevels is a Logger that keeps debug messages too.
+type allLevels struct{ warnings }
+
+func (l *allLevels) Debug(msg string, args ...any) { l.Warn("debug "+msg, args...) }
+
+func aSkipIsLogged(t *testing.T, client *Client) {
+	log := &allLevels{}
+	client.log = log
+	for call := 0; call < 2; call++ {
+		await(t, startOnce(client, OnceOptions{Per: time.Hour, At: time.Unix(7200, 0), Label: "me"}, nil))
+		await(t, startOnce(client, OnceOptions{ID: "it's", At: time.Unix(7200, 0), Label: "me"}, errWork))
+	}
+	await(t, startOnce(client, OnceOptions{Per: stickyLeaseMax + time.Second}, nil))
+	for words, count := range map[string]int{
+		"debug ticketing: skipped a run that is already recorded [record k@2 label me ok": 1,
+		`k@it's label me failed to_run_again ticketing once --forget --id 'it'\''s' k]`:   1,
+		"debug": 1, "366 days": 1, "may be repeated": 0,
+	} {
+		expect(t, log.count(words), count)
+	}
+}
+
+func TestAWaitForALeaderIsLoggedButAWaitForAHolderIsNot(t *testing.T) {
+	node, client, log := logged(t, 3)
+	startOnce(client, OnceOptions{ID: "v1"}, nil)
+	queued := node.next('a')
+	eventually(t, "the silent node counts as a leader", func() bool { return client.backend.outage() == nil })
+	queued.refuse(causeForbidden)
+
+	leaderless := listen(t, func(conn net.Conn) {
+		readRequests(conn, func(frame) { _, _ = io.WriteString(conn, "Eno_leader\n") })
+	})
+	client = newClient(t, Config{Addresses: []string{leaderless}, Logger: log})
+	startOnce(client, OnceOptions{ID: "v1"}, nil)
+	eventually(t, "the cause is known", func() bool { return client.backend.outage() == ErrNoLeader })
+	client.warnWithoutLeader("job", time.Millisecond, nil)
+	expect(t, log.count("still waiting for a leader [key job waited 30ms error no server"), 1)
+}
