@@ -20,15 +20,22 @@ final class Answers {
      * own hook may have ended before the program's starts a release.
      */
     static <T> CompletableFuture<T> beforeExit(CompletableFuture<T> release) {
-        try {
-            Runtime.getRuntime().removeShutdownHook(NO_HOOK);
-        } catch (IllegalStateException exiting) {
+        if (isExiting()) {
             CompletableFuture<Boolean> isOverdue = release.handle((outcome, failure) -> false);
             if (!isExitOverdue && isOverdue.completeOnTimeout(true, EXIT_WAIT_SECONDS, TimeUnit.SECONDS).join()) {
                 isExitOverdue = true;
             }
         }
         return release;
+    }
+
+    static boolean isExiting() {
+        try {
+            Runtime.getRuntime().removeShutdownHook(NO_HOOK);
+            return false;
+        } catch (IllegalStateException exiting) {
+            return true;
+        }
     }
 
     /** Waits for an answer. An exception gets the stack of this thread. */

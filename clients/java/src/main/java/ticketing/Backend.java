@@ -37,7 +37,10 @@ interface Backend {
         return release(grant.key(), grant.token());
     }
 
-    /** Releases the sticky grant of a name. Token 0 matches the grant that the name has now. */
+    /**
+     * Releases the sticky grant of a name. Token 0 matches the grant that the name has now, and then cancelling the future
+     * under the lock ends the call, unless that grant has been found.
+     */
     CompletableFuture<ReleaseOutcome> releaseName(String key, String holder, long token);
 
     /**
@@ -51,6 +54,11 @@ interface Backend {
 
     /** Returns a fault in the settings that may explain a loss, or null. */
     default TicketingException obstacle() {
+        return null;
+    }
+
+    /** Returns the reason why no leader takes the pending acquires, or null if one does. */
+    default TicketingException outage() {
         return null;
     }
 

@@ -8,6 +8,6 @@ public enum BusyCause {
     QUARANTINE,
     /** The leader's disk is full. */
     DISK_FULL,
-    /** The limit of 16,384 sticky locks and records of runs is reached. */
+    /** The limit of sticky locks and records of runs is reached (16,384 places and a reserve). */
     STICKY_LIMIT,
 }

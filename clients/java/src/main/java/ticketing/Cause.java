@@ -13,7 +13,7 @@ enum Cause {
     ENDED("the grant has ended"),
     SILENT("the client showed no sign of life"),
     HELD_BY_NAME("the name holds the key"),
-    STICKY_LIMIT("the limit of 16,384 sticky locks and records of runs is reached");
+    STICKY_LIMIT("the limit of sticky locks and records of runs is reached (16,384 places and a reserve)");
 
     final String description;
 

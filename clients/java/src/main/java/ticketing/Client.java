@@ -247,14 +247,16 @@ public sealed class Client implements Locker, AutoCloseable permits MemoryClient
      * @throws InterruptedException if the thread was interrupted; the release continues
      */
     public ReleaseOutcome releaseSticky(String key, String holder, long token) throws InterruptedException {
-        Frames.checkName(key, holder);
-        return Answers.await(backend.releaseName(key, holder, token));
+        return Sticky.release(backend, key, holder, token);
     }
 
     /**
      * Releases the name's lock, whatever its token. Prefer {@link #releaseSticky(String, String, long)} if you have the
      * token. After an error or an interrupt, repeat the release until it has an answer before acquiring under that name
      * again.
+     *
+     * @throws InterruptedException if the thread is interrupted during the call; nothing is released unless the grant had
+     *     been found. A thread that was interrupted before the call completes the release, and keeps its flag
      */
     public ReleaseOutcome releaseSticky(String key, String holder) throws InterruptedException {
         return releaseSticky(key, holder, 0);
@@ -268,6 +270,10 @@ public sealed class Client implements Locker, AutoCloseable permits MemoryClient
      * was lost. So a crash between the work and its record repeats the work, unless {@link OnceOptions#withAtMostOnce}
      * is set. The work must not release its ticket.
      *
+     * <p>Work that catches {@link InterruptedException} and stops early must restore the thread's interrupt flag, or its
+     * run may be recorded as a success.
+     *
+     * @throws InterruptedException also if the work returns with the interrupt flag set
      * @throws NotRecordedException if the work was done, but may run again
      */
     public <T, E extends Exception> OnceResult<T> once(String key, OnceOptions options, Work<T, E> work)

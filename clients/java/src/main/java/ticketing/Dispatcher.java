@@ -147,13 +147,17 @@ final class Dispatcher implements Backend, Session.Events {
 
     @Override
     public synchronized CompletableFuture<ReleaseOutcome> releaseName(String key, String holder, long token) {
-        CompletableFuture<ReleaseOutcome> outcome = new NameRelease(this, key, holder, token).start();
+        NameRelease release = new NameRelease(this, key, holder, token);
+        CompletableFuture<ReleaseOutcome> outcome = release.start();
         nameReleases.add(outcome);
-        return outcome.whenComplete(
+        // The caller gets a copy, because cancelling a stage would skip its action.
+        CompletableFuture<ReleaseOutcome> answer = outcome.whenComplete(
                 (ended, failure) -> {
                     nameReleases.remove(outcome);
                     endIfIdle();
-                });
+                }).copy();
+        answer.whenComplete((ended, failure) -> release.callerLeft());
+        return answer;
     }
 
     /** Returns the token of a name's grant. */
@@ -283,6 +287,17 @@ final class Dispatcher implements Backend, Session.Events {
     @Override
     public synchronized TicketingException obstacle() {
         return routes.misconfiguration();
+    }
+
+    @Override
+    public synchronized TicketingException outage() {
+        ClockReading now = time.read();
+        for (Session session : routes.sessions()) {
+            if (session.hasServed) return null;
+            // A waiter gets no reply, but a node that does not lead would have refused it by now.
+            if (session.acquires().stream().anyMatch(call -> now.since(call.sentAt) > CONTACT_TIMEOUT)) return null;
+        }
+        return unserved();
     }
 
     /** Runs {@code step} under the lock when the last call has ended. */

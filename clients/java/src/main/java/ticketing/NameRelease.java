@@ -17,6 +17,8 @@ final class NameRelease {
     /** The token that the caller gave, or 0. */
     private final long expected;
 
+    private CompletableFuture<Long> lookUp;
+
     NameRelease(Dispatcher dispatcher, String key, String holder, long expected) {
         this.dispatcher = dispatcher;
         this.key = key;
@@ -25,9 +27,14 @@ final class NameRelease {
     }
 
     CompletableFuture<ReleaseOutcome> start() {
-        return dispatcher.lookUpName(key, holder)
-                .handle((token, failure) -> failure == null ? found(token) : notFound(failure))
+        lookUp = dispatcher.lookUpName(key, holder);
+        return lookUp.handle((token, failure) -> failure == null ? found(token) : notFound(failure))
                 .thenCompose(outcome -> outcome);
+    }
+
+    /** From now on the name may be released and acquired elsewhere, so only a token identifies the grant that was meant. */
+    void callerLeft() {
+        if (expected == 0) lookUp.cancel(false);
     }
 
     private CompletableFuture<ReleaseOutcome> found(long token) {
@@ -36,6 +43,7 @@ final class NameRelease {
     }
 
     private CompletableFuture<ReleaseOutcome> notFound(Throwable failure) {
+        if (lookUp.isCancelled()) return CompletableFuture.failedFuture(failure);
         // A server of release 0.2.0 requires the right to acquire for a look-up, but not for the release.
         if (failure instanceof ForbiddenException) return dispatcher.endNamedGrant(key, holder, expected);
         Cause refusal = failure instanceof TicketingException exception ? exception.refusal : null;

@@ -24,49 +24,106 @@ final class Run {
     private final String key;
     private final OnceOptions options;
     private final String id;
+    private final AcquireOptions lock;
     private final String who;
+    private final ClockReading calledAt;
+    private final RunLog log;
+
+    /** True from the start of the work, or the record of that start, until the outcome is recorded. */
+    private boolean isUnfinished;
 
     Run(Backend backend, String key, OnceOptions options) {
         this.backend = backend;
         this.key = key;
         this.options = options;
-        id = options.id != null ? options.id : Long.toString(Instant.now().getEpochSecond() / options.periodSeconds);
-        who = options.lock.label().isEmpty() ? PROCESS : options.lock.label();
+        calledAt = backend.time().read();
+        id = options.runId(Instant.now());
+        lock = options.lock();
+        who = lock.label().isEmpty() ? PROCESS : lock.label();
         Frames.wordBytes("key with its @id", key + "@" + id, Frames.KEY_BYTES_MAX);
+        log = new RunLog(backend, key, id);
     }
 
     <T, E extends Exception> OnceResult<T> perform(Nesting nesting, Locker.Work<T, E> work)
             throws E, InterruptedException {
-        var request = Call.AcquireRequest.starting(key, options.lock.withLabel(who), backend.time().now()).atLevel3("");
-        Ticket ticket =
-                nesting.await(backend, List.of(key), options.lock, () -> new Acquisition(backend, request), List::of);
+        if (options.periodSeconds > Step.LEASE_MAX.getSeconds()) log.periodOutlastsRecord();
+        Ticket ticket = acquire(nesting);
         try {
             String record = begin(ticket);
-            if (record != null) return new OnceResult<>(false, null, record);
-            T value;
-            try {
-                value = LeaseWatch.run(ticket, work);
-            } catch (Throwable failure) {
-                boolean isStopped = failure instanceof InterruptedException || failure instanceof CancellationException
-                        || Thread.currentThread().isInterrupted() || ticket.isLost();
-                if (!isStopped && options.policy != OnceOptions.Policy.RETRY_FAILED) finish(ticket, failure);
-                throw failure;
-            }
-            return new OnceResult<>(true, value, finish(ticket, null));
+            if (record == null) return runAndRecord(ticket, work);
+            log.skipped(record);
+            return new OnceResult<>(false, null, record);
         } finally {
             Answers.beforeExit(ticket.startRelease());
+            if (isUnfinished) log.unfinished(options.policy);
+        }
+    }
+
+    private Ticket acquire(Nesting nesting) throws InterruptedException {
+        var request = Call.AcquireRequest.starting(key, lock.withLabel(who), backend.time().now()).atLevel3("");
+        log.waitStarted();
+        try {
+            return nesting.await(backend, List.of(key), lock, () -> new Acquisition(backend, request), List::of);
+        } finally {
+            log.waitEnded();
         }
     }
 
     /** Returns the label of the run's record, or null if the work is to be done. */
     private String begin(Ticket ticket) throws InterruptedException {
+        // A call that is too late will not work, so it must not record a start.
+        boolean recordsStart = options.policy == OnceOptions.Policy.AT_MOST_ONCE && !isTooLate();
         Step step =
-                options.policy == OnceOptions.Policy.AT_MOST_ONCE
+                recordsStart
                         ? step(Step.Kind.BEGIN_AT_MOST_ONCE, label("started"), ticket)
                         : step(Step.Kind.BEGIN, "", ticket);
         Step.Result begun = Sticky.await(backend, step, ticket.remaining().toNanos());
-        if (begun != null && (begun.record() != null || !ticket.isLost())) return begun.record();
-        throw ticket.lease.lossException(TicketingException.Reason.LEASE_OVER);
+        if (begun == null) throw ticket.lease.lossException(TicketingException.Reason.LEASE_OVER);
+        if (begun.record() != null) return begun.record();
+        isUnfinished = recordsStart;
+        if (isTooLate()) {
+            String message = "the call waited longer than a run is remembered (" + options.rememberSeconds + " s), so "
+                    + key + "@" + id + " may have run already";
+            throw new TicketingException(TicketingException.Reason.TIMEOUT, message, "raise remember, or shorten the wait");
+        }
+        if (ticket.isLost()) throw ticket.lease.lossException(TicketingException.Reason.LEASE_OVER);
+        return null;
+    }
+
+    /** Returns whether another runner's record may have been written and have expired while this call waited. */
+    private boolean isTooLate() {
+        return backend.time().read().since(calledAt) >= options.rememberSeconds * 1_000_000_000L;
+    }
+
+    private <T, E extends Exception> OnceResult<T> runAndRecord(Ticket ticket, Locker.Work<T, E> work)
+            throws E, InterruptedException {
+        isUnfinished = true;
+        InterruptWatch interrupts = new InterruptWatch();
+        T value;
+        try {
+            value = LeaseWatch.run(ticket, interrupts.around(work));
+        } catch (Throwable failure) {
+            boolean isStopped = failure instanceof InterruptedException || failure instanceof CancellationException
+                    || isCancelled(interrupts) || ticket.isLost();
+            if (!isStopped && options.policy != OnceOptions.Policy.RETRY_FAILED) finish(ticket, failure);
+            throw failure;
+        }
+        // A loss interrupts the work too, and the finish reports that.
+        if (!ticket.isLost() && isCancelled(interrupts)) {
+            Thread.interrupted();
+            throw new InterruptedException("the work was interrupted, so its outcome is not recorded");
+        }
+        String label = finish(ticket, null);
+        if (interrupts.sawInterrupt()) log.recordedAfterInterrupt();
+        return new OnceResult<>(true, value, label);
+    }
+
+    /**
+     * An interrupt that the work has cleared counts only while the JVM exits. At other times it may be the work's own, such
+     * as a time limit on one step, and the run may be complete.
+     */
+    private static boolean isCancelled(InterruptWatch interrupts) {
+        return Thread.currentThread().isInterrupted() || interrupts.sawInterrupt() && Answers.isExiting();
     }
 
     /** Writes the record, and returns its label. {@code failure} is what the work threw, or null. */
@@ -88,6 +145,7 @@ final class Run {
             throw unrecorded;
         }
         ticket.lease.released = CompletableFuture.completedFuture(ReleaseOutcome.RELEASED);
+        isUnfinished = false;
         return step.label();
     }
 

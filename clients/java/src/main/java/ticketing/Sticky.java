@@ -39,6 +39,22 @@ final class Sticky {
         throw new LockLostException(TicketingException.Reason.LEASE_OVER, key, holder + " does not hold it");
     }
 
+    /** {@code token} is 0 for whichever grant the name has. */
+    static ReleaseOutcome release(Backend backend, String key, String holder, long token) throws InterruptedException {
+        Frames.checkName(key, holder);
+        // Cleanup after an interrupt must still release. Without a token that is safe only while the caller waits.
+        boolean wasInterrupted = token == 0 && Thread.interrupted();
+        CompletableFuture<ReleaseOutcome> answer = backend.releaseName(key, holder, token);
+        try {
+            return Answers.await(answer);
+        } finally {
+            synchronized (backend) {
+                answer.cancel(false);
+            }
+            if (wasInterrupted) Thread.currentThread().interrupt();
+        }
+    }
+
     /** Does a step. Returns null if its grant is not current. */
     static Step.Result await(Backend backend, Step step, long timeout) throws InterruptedException {
         if (Thread.interrupted()) throw new InterruptedException();

@@ -11,7 +11,8 @@ public sealed class TicketingException extends RuntimeException
     public enum Reason {
         /**
          * The wait is over and the lock was not acquired, because others held it. A server that leads
-         * said so, or had the request in its queue.
+         * said so, or had the request in its queue. {@link Client#once} also fails with it after waiting for longer
+         * than a run is remembered.
          */
         TIMEOUT(true, "the wait is over"),
         /** The server is at a limit, or the request is {@linkplain ForbiddenException forbidden}. Nothing is held. */

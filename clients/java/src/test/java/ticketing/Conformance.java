@@ -8,12 +8,14 @@ import java.io.InputStreamReader;
 import java.io.PrintStream;
 import java.nio.charset.StandardCharsets;
 import java.time.Duration;
+import java.time.Instant;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.concurrent.CancellationException;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.locks.LockSupport;
 import java.util.function.Function;
 import java.util.function.Supplier;
 import java.util.regex.Matcher;
@@ -24,7 +26,7 @@ import java.util.stream.Collectors;
 public final class Conformance {
     /** A field of an instruction: a text whose only escape is that of a newline, a list of such, or a bare word. */
     private static final Pattern FIELD =
-            Pattern.compile("\"(\\w+)\"\\s*:\\s*(?:\"([^\"]*)\"|(\\[[^\\]]*\\]|\\w+))");
+            Pattern.compile("\"(\\w+)\"\\s*:\\s*(?:\"([^\"]*)\"|(\\[[^\\]]*\\]|[\\w.]+))");
 
     private static final Pattern TEXT = Pattern.compile("\"([^\"]*)\"");
 
@@ -143,13 +145,20 @@ public final class Conformance {
 
     private static void once(Client client, String call, Map<String, String> told)
             throws IOException, InterruptedException {
-        OnceOptions options = OnceOptions.id(told.get("id")).withRemember(seconds(told, "remember_s"))
-                .withMaxWait(seconds(told, "wait_s")).withLabel(told.getOrDefault("label", ""));
+        OnceOptions options = told.containsKey("per_s") ? OnceOptions.per(seconds(told, "per_s")) : OnceOptions.id(told.get("id"));
+        options = options.withLabel(told.getOrDefault("label", ""));
+        if (told.containsKey("at_ms")) options = options.withAt(Instant.ofEpochMilli(Long.parseLong(told.get("at_ms"))));
+        if (told.containsKey("remember_s")) options = options.withRemember(seconds(told, "remember_s"));
+        if (told.containsKey("wait_s")) options = options.withMaxWait(seconds(told, "wait_s"));
+        if (told.containsKey("lease_s")) options = options.withLease(seconds(told, "lease_s"));
+        if (told.containsKey("work_budget_s")) options = options.withWorkBudget(seconds(told, "work_budget_s"));
+        if (told.containsKey("max_hold_s")) options = options.withMaxHold(seconds(told, "max_hold_s"));
         if (Boolean.parseBoolean(told.get("at_most_once"))) options = options.withAtMostOnce();
         if (Boolean.parseBoolean(told.get("retry_failed"))) options = options.withRetryFailed();
         OnceResult<?> result = client.once(told.get("key"), options, ticket -> {
             report(call, "working", "");
             if (Boolean.parseBoolean(told.get("fail"))) throw new IOException("the work failed");
+            while (Boolean.parseBoolean(told.get("until_stopped")) && !Thread.currentThread().isInterrupted()) LockSupport.park();
             return null;
         });
         report(call, result.ran() ? "ran" : "skipped", result.ran() ? "" : ",\"label\":" + quoted(result.label()));
@@ -157,7 +166,7 @@ public final class Conformance {
 
     private static Duration seconds(Map<String, String> told, String name) {
         String value = told.getOrDefault(name, "null");
-        return value.equals("null") ? AcquireOptions.FOREVER : Duration.ofSeconds(Long.parseLong(value));
+        return value.equals("null") ? AcquireOptions.FOREVER : Duration.parse("PT" + value + "S");
     }
 
     private static AcquireOptions options(Map<String, String> told) {

@@ -12,7 +12,7 @@ final class Log implements AutoCloseable {
 
     Log() {
         logger.setLevel(Level.ALL);
-        logger.setFilter(record -> !lines.add(record.getMessage()));
+        logger.setFilter(record -> !lines.add(record.getLevel() + " " + record.getMessage()));
     }
 
     long count(String words) {

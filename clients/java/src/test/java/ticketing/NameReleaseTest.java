@@ -29,7 +29,7 @@ public class NameReleaseTest {
         peer = cluster.connect(0);
     }
 
-    private static void awaitAll(Log log) throws Exception {
+    static void awaitAll(Log log) throws Exception {
         Threads.warn("the end");
         log.await("the end");
     }
@@ -107,6 +107,30 @@ public class NameReleaseTest {
         Check.that(abandoned.isCompletedExceptionally(), "the call has failed");
         peer.stuck(8, late);
         Check.equal(peer.take(), List.of(), "the late answer has the token of a later grant");
+    }
+
+    public void testAfterAnInterruptAReleaseContinuesOnlyWithAToken() throws Exception {
+        for (long given : List.of(0L, 7L)) {
+            var node = new StickyTest.Node(3);
+            var call = StickyTest.Started.of(() -> node.client.releaseSticky("k", "h", given));
+            Request lookUp = node.next('s');
+            call.thread().interrupt();
+            Check.thrown(InterruptedException.class, call::get);
+            // Without a token, this may be a grant that another process has acquired since.
+            node.peer.stuck(7, lookUp);
+            if (given != 0) node.answer('x', node.peer::released);
+            Check.equal(node.take(), List.of());
+            Check.that(node.cluster.dispatcher.close().isDone(), "nothing is left for closing to wait for");
+        }
+    }
+
+    public void testCleanupInAnInterruptedThreadStillReleasesByName() throws Exception {
+        MemoryTest.onBoth(client -> {
+            client.acquireSticky("k", "h", AcquireOptions.FOREVER, AcquireOptions.DEFAULT);
+            Thread.currentThread().interrupt();
+            ReleaseOutcome outcome = client.releaseSticky("k", "h");
+            Check.equal(List.of(Thread.interrupted(), outcome), List.of(true, ReleaseOutcome.RELEASED));
+        });
     }
 
     public void testEachStepOfAReleaseByNameHasItsOwnTime() {

@@ -21,6 +21,7 @@ public final class RunTests {
                     ClientTest.class,
                     MemoryTest.class,
                     StickyTest.class,
+                    OnceTest.class,
                     NameReleaseTest.class,
                     CloseTest.class,
                     InputTest.class,

@@ -4,6 +4,7 @@ import static ticketing.MemoryTest.onBoth;
 
 import java.io.IOException;
 import java.time.Duration;
+import java.time.Instant;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Optional;
@@ -23,7 +24,7 @@ public class StickyTest {
     private static final OnceOptions RUN = OnceOptions.id("v1").withLabel("me");
 
     /** A blocking call in a thread of its own. */
-    private record Started<T>(Thread thread, FutureTask<T> task) {
+    record Started<T>(Thread thread, FutureTask<T> task) {
         static <T> Started<T> of(Callable<T> call) {
             FutureTask<T> task = new FutureTask<>(call);
             Thread thread = Threads.background("test-call", task);
@@ -53,7 +54,7 @@ public class StickyTest {
         return Started.of(() -> client.acquireSticky("k", "h", HOURS, options));
     }
 
-    private static <T> T fail(Ticket ticket) throws IOException {
+    static <T> T fail(Ticket ticket) throws IOException {
         throw new IOException("the work failed");
     }
 
@@ -193,12 +194,7 @@ public class StickyTest {
                 throw new InterruptedException();
             }));
             Check.thrown(NotRecordedException.class, () -> client.once("k", RUN, Ticket::release));
-            OnceResult<?> done = client.once("k", RUN, ticket -> {
-                Thread.currentThread().interrupt();
-                return null;
-            });
-            Check.that(Thread.interrupted() && done.ran(), "work that is done is recorded despite an interrupt");
-            Check.equal(client.once("k", RUN, Ticket::key).ran(), false);
+            Check.equal(client.once("k", RUN, Ticket::key).ran(), true);
         });
     }
 
@@ -219,6 +215,9 @@ public class StickyTest {
                     () -> client.once("k", OnceOptions.id("a b"), StickyTest::fail),
                     () -> OnceOptions.id("a@b"),
                     () -> OnceOptions.per(Duration.ofMillis(1500)),
+                    () -> OnceOptions.per(HOURS).withAt(Instant.ofEpochSecond(-1)),
+                    () -> RUN.withMaxHold(Duration.ZERO),
+                    () -> client.once("k", RUN.withWorkBudget(HOURS), StickyTest::fail),
                     () -> RUN.withAtMostOnce().withRetryFailed(),
                     () -> RUN.withRemember(AcquireOptions.FOREVER),
                     () -> client.acquireSticky("k", "x".repeat(65), HOURS, TRY),
@@ -232,7 +231,7 @@ public class StickyTest {
     }
 
     /** A node in memory, for calls that block in other threads. */
-    private static final class Node {
+    static final class Node {
         final Cluster cluster;
         final Client client;
         Peer peer;

@@ -1,0 +1,203 @@
+package ticketing;
+
+import static ticketing.MemoryTest.onBoth;
+
+import java.io.IOException;
+import java.nio.charset.StandardCharsets;
+import java.nio.file.Path;
+import java.time.Duration;
+import java.time.Instant;
+import java.util.List;
+import java.util.concurrent.CountDownLatch;
+import ticketing.StickyTest.Node;
+import ticketing.StickyTest.Started;
+
+/** How a run is named, when it is not recorded, and what it logs. */
+public class OnceTest {
+    private static final OnceOptions RUN = OnceOptions.id("v1").withLabel("me");
+    private static final OnceOptions HOURLY = OnceOptions.per(Duration.ofHours(1)).withLabel("me");
+
+    public void testAnEarlyCallBelongsToTheNextPeriodButAtIsExact() {
+        OnceOptions everySecond = OnceOptions.per(Duration.ofSeconds(1));
+        for (int id : List.of(0, 1)) {
+            Check.equal(HOURLY.runId(Instant.ofEpochMilli(3_594_999 + id)), "" + id);
+            Check.equal(everySecond.runId(Instant.ofEpochMilli(899 + id)), "" + id);
+            Check.equal(HOURLY.withAt(Instant.ofEpochMilli(3_599_999 + id)).runId(Instant.now()), "" + id);
+        }
+        Check.equal(RUN.withAt(Instant.EPOCH).runId(Instant.now()), "v1");
+    }
+
+    /** Starts a run whose work catches an interrupt, runs {@code handler} and returns. Returns once it is working. */
+    private static Started<OnceResult<Object>> working(Client client, String key, OnceOptions options, Runnable handler)
+            throws InterruptedException {
+        CountDownLatch started = new CountDownLatch(1);
+        Started<OnceResult<Object>> call = Started.of(() -> client.once(key, options, ticket -> {
+            try {
+                started.countDown();
+                new CountDownLatch(1).await();
+            } catch (InterruptedException interrupted) {
+                handler.run();
+            }
+            return null;
+        }));
+        started.await();
+        return call;
+    }
+
+    public void testWorkThatReturnsWithTheInterruptFlagIsNotRecorded() throws Exception {
+        onBoth(client -> {
+            try (Log log = new Log()) {
+                for (OnceOptions options : List.of(RUN, RUN.withAtMostOnce())) {
+                    var call = working(client, "k", options, () -> Thread.currentThread().interrupt());
+                    call.thread().interrupt();
+                    Check.thrown(InterruptedException.class, call::get);
+                }
+                Check.equal(client.once("k", RUN, Ticket::key).label(), "me started");
+                Check.equal(List.of(log.count("may be repeated"), log.count("stays recorded as started")), List.of(1L, 1L));
+            }
+        });
+    }
+
+    public void testWorkThatClearsAnInterruptIsRecordedWithAWarning() throws Exception {
+        try (Client client = new MemoryClient(); Log log = new Log()) {
+            var call = working(client, "k", RUN, () -> {});
+            call.thread().interrupt();
+            Check.equal(call.get().label(), "me ok");
+            Check.equal(log.count("WARNING the run k@v1 was interrupted"), 1L);
+        }
+    }
+
+    /** A program whose shutdown hook interrupts one run, and completes another. */
+    public static void main(String[] arguments) throws Exception {
+        Client client = new MemoryClient();
+        var call = working(client, "k", RUN, () -> {});
+        Runtime.getRuntime().addShutdownHook(new Thread(() -> {
+            call.thread().interrupt();
+            Check.thrown(InterruptedException.class, call::get);
+            try {
+                System.out.print(client.once("k", RUN.withLabel("next"), Ticket::key).label());
+            } catch (InterruptedException unexpected) {
+                throw new AssertionError(unexpected);
+            }
+        }));
+    }
+
+    public void testWorkThatClearsAnInterruptDuringTheExitIsNotRecorded() throws Exception {
+        String java = Path.of(System.getProperty("java.home"), "bin", "java").toString();
+        Process program = new ProcessBuilder(java, "-cp", System.getProperty("java.class.path"), OnceTest.class.getName())
+                .redirectError(ProcessBuilder.Redirect.INHERIT).start();
+        Check.equal(new String(program.getInputStream().readAllBytes(), StandardCharsets.UTF_8), "next ok");
+    }
+
+    private static void pass(Node node, long ms) {
+        synchronized (node.cluster.dispatcher) {
+            node.cluster.time.passMs(ms);
+        }
+    }
+
+    private static byte[] noRecord(Request begin) {
+        return Request.reply2('U', "k", 2, 0x0001, begin.owner());
+    }
+
+    public void testACallThatOutwaitsTheRecordDoesNotWork() throws Exception {
+        for (boolean isRecorded : List.of(false, true)) {
+            Node node = new Node(3);
+            OnceOptions brief = RUN.withAtMostOnce().withRemember(Duration.ofSeconds(1));
+            var call = Started.of(() -> node.client.once("k", brief, StickyTest::fail));
+            node.answer('a', request -> {
+                pass(node, 1000);
+                node.peer.grant(7, request);
+            });
+            Request begin = node.answer('u', request -> node.peer.send(
+                    isRecorded ? Request.reply2('U', "k other ok", 2, 0x0101, request.owner()) : noRecord(request)));
+            Check.equal(begin.label(), "v1", "it records no start");
+            node.answer('w', node.peer::released);
+            if (isRecorded) Check.equal(call.get().label(), "other ok");
+            else Check.fails(TicketingException.Reason.TIMEOUT, call::get);
+        }
+    }
+
+    public void testTheWorkIsInterruptedBeforeItsLeaseOrMaximumHoldEnds() throws Exception {
+        checkLostAfter(20_000, RUN);
+        checkLostAfter(30_000, RUN.withWorkBudget(Duration.ZERO));
+        checkLostAfter(60_000, RUN.withWorkBudget(Duration.ofSeconds(40)).withLease(Duration.ofSeconds(100)));
+        checkLostAfter(2_000, RUN.withMaxHold(Duration.ofSeconds(4)));
+    }
+
+    private static void checkLostAfter(long ms, OnceOptions options) throws Exception {
+        Node node = new Node(3);
+        boolean[] isInterrupted = new boolean[2];
+        var call = Started.of(() -> node.client.once("k", options, ticket -> {
+            pass(node, ms - 1);
+            isInterrupted[0] = Thread.interrupted();
+            pass(node, 1);
+            isInterrupted[1] = Thread.interrupted();
+            return null;
+        }));
+        node.answer('a', request -> node.peer.grant(7, request));
+        node.answer('u', request -> node.peer.send(noRecord(request)));
+        Check.eventually("the call ends without a finish", call.task()::isDone);
+        Check.thrown(LockLostException.class, call::get);
+        Check.that(!isInterrupted[0] && isInterrupted[1], "it is interrupted after " + ms + " ms");
+    }
+
+    public void testAHungRunLosesItsKeyAtTheMaximumHold() throws Exception {
+        OnceOptions bounded = RUN.withLease(Duration.ofSeconds(2)).withMaxHold(Duration.ofSeconds(2));
+        // On a busy machine so short a lease can end before the work starts.
+        onBoth(client -> Check.eventually("the next caller runs while the work hangs", () -> {
+            Check.thrown(TicketingException.class, () -> client.once("k", bounded, ticket -> {
+                var next = Started.of(() -> client.once("k", RUN.withLabel("next"), Ticket::key));
+                try {
+                    return next.get();
+                } catch (InterruptedException ignored) {
+                    return next.get();
+                }
+            }));
+            return client.holders("k@v1").stream().anyMatch(record -> record.label().equals("next ok"));
+        }));
+    }
+
+    public void testASkipIsLogged() throws Exception {
+        onBoth(client -> {
+            try (Log log = new Log()) {
+                OnceOptions backfill = HOURLY.withAt(Instant.ofEpochSecond(7200));
+                client.once("k", backfill, Ticket::key);
+                client.once("k", backfill, Ticket::key);
+                Check.thrown(IOException.class, () -> client.once("it's", RUN, StickyTest::fail));
+                client.once("it's", RUN, Ticket::key);
+                client.once("k", OnceOptions.per(Duration.ofDays(367)), Ticket::key);
+                for (String words : List.of(
+                        "FINE skipped the run k@2, which is recorded as \"me ok\"",
+                        "WARNING skipped the run it's@v1, which is recorded as \"me failed\"",
+                        "ticketing once --forget --id v1 'it'\\''s'",
+                        "366 days")) {
+                    Check.equal(log.count(words), 1L, words);
+                }
+                Check.equal(log.count("may be repeated") + log.count("was interrupted"), 0L);
+            }
+        });
+    }
+
+    public void testAWaitForALeaderIsLoggedButAWaitForAHolderIsNot() throws Exception {
+        Node node = new Node(3);
+        var call = Started.of(() -> node.client.once("k", RUN, Ticket::key));
+        node.next('a');
+        Check.equal(leaderWarningsIn(node, 60_000), 0L);
+        synchronized (node.cluster.dispatcher) {
+            node.peer.lose();
+        }
+        Check.equal(leaderWarningsIn(node, 29_000), 0L);
+        Check.equal(leaderWarningsIn(node, 1000), 1L);
+        Check.equal(leaderWarningsIn(node, 60_000), 0L);
+        call.thread().interrupt();
+        Check.thrown(InterruptedException.class, call::get);
+    }
+
+    private static long leaderWarningsIn(Node node, long ms) throws Exception {
+        try (Log log = new Log()) {
+            pass(node, ms);
+            NameReleaseTest.awaitAll(log);
+            return log.count("still waiting for a leader");
+        }
+    }
+}
