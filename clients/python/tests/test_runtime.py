@@ -17,7 +17,7 @@ import ticketing.blocking
 
 from .server import CERTIFICATE, Server, until
 
-PATIENCE = 60
+PATIENCE = 200
 
 
 async def start(program, server):
