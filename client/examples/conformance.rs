@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::io::{self, BufRead as _};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use serde_json::{Value, json};
 use ticketing_client::{
@@ -48,7 +48,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
             "acquire_sticky" | "renew_sticky" | "release_sticky" => {
                 tokio::spawn(sticky(client, name, instruction, orders))
             }
-            "once" => tokio::spawn(once(client, name, instruction)),
+            "once" => tokio::spawn(once(client, name, instruction, orders)),
             _ => {
                 // A call that has ended by itself needs no more instructions.
                 let send = |call: &mpsc::UnboundedSender<_>| call.send(instruction["do"].clone());
@@ -221,23 +221,44 @@ async fn sticky(client: Client, call: String, instruction: Value, mut orders: Or
     }
 }
 
-async fn once(client: Client, call: String, instruction: Value) {
+/// Returns the run that an instruction describes.
+fn describe_run(instruction: &Value) -> Once {
     let text = |name: &str| instruction[name].as_str().expect("a string");
-    let seconds = |name: &str| Duration::from_secs(instruction[name].as_u64().expect("a number"));
-    let mut once = Once::id(text("id")).label(text("label"));
-    once = once.remember(seconds("remember_s")).wait(seconds("wait_s"));
-    if instruction["at_most_once"] == true {
-        once = once.at_most_once();
+    let seconds = |value: &Value| value.as_u64().map_or(Duration::MAX, Duration::from_secs);
+    let period = instruction.get("per_s").map(seconds);
+    let mut once = period.map_or_else(|| Once::id(text("id")), Once::per);
+    for (name, value) in instruction.as_object().expect("an object") {
+        once = match name.as_str() {
+            "label" => once.label(text(name)),
+            "at_ms" => once.at(UNIX_EPOCH + Duration::from_millis(value.as_u64().expect("a time"))),
+            "remember_s" => once.remember(seconds(value)),
+            "wait_s" => once.wait(seconds(value)),
+            "lease_s" => once.lease(seconds(value)),
+            "work_budget_s" => once.work_budget(seconds(value)),
+            "max_hold_s" => once.max_hold(seconds(value)),
+            "at_most_once" if *value == true => once.at_most_once(),
+            "retry_failed" if *value == true => once.retry_failed(),
+            _ => once,
+        };
     }
-    if instruction["retry_failed"] == true {
-        once = once.retry_failed();
-    }
+    once
+}
+
+async fn once(client: Client, call: String, instruction: Value, mut orders: Orders) {
+    let key = instruction["key"].as_str().expect("a key");
     // The work's own error is `None`.
-    let work = async |_: &Ticket| {
+    let work = async |ticket: &Ticket| {
         report(&call, "working", json!({}));
+        if instruction["until_stopped"] == true {
+            ticket.lost().await;
+        }
         (instruction["fail"] != true).then_some(()).ok_or(None)
     };
-    match client.once(text("key"), once, work).await {
+    let ended = tokio::select! {
+        _ = orders.recv() => return report(&call, "cancelled", json!({})),
+        ended = client.once(key, describe_run(&instruction), work) => ended,
+    };
+    match ended {
         Ok(OnceOutcome::Ran(())) => report(&call, "ran", json!({})),
         Ok(OnceOutcome::Skipped(by)) => report(&call, "skipped", json!({ "label": by.as_str() })),
         Err(None) => report(&call, "failed", json!({})),

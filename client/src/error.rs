@@ -10,7 +10,8 @@ use wire::level3::Cause;
 #[non_exhaustive]
 pub enum Error {
     /// The wait is over and the lock was not acquired, because others held it. A server that leads
-    /// said so, or had the request in its queue.
+    /// said so, or had the request in its queue. For [`Client::once`](crate::Client::once) it can
+    /// also mean that the call waited for longer than a record lasts.
     #[error("the wait is over")]
     Timeout,
     /// The server is at one of its limits, in quarantine, or out of disk space;
@@ -54,13 +55,13 @@ pub enum Error {
         granted: bool,
     },
     /// A duration is out of its range. Nothing was sent.
-    #[error("{what} must be {} to {} seconds", min.as_secs(), max.as_secs())]
+    #[error("{what} must be {}", describe_range(*min, *max))]
     UnsupportedDuration {
         /// The name of the duration: `wait`, `lease`, `work budget`, `period` or `remember`.
         what: &'static str,
         /// The shortest one.
         min: Duration,
-        /// The longest one.
+        /// The longest one, or [`Duration::MAX`] if there is no limit.
         max: Duration,
     },
     /// An argument other than a duration is invalid; the text says which and why. Nothing was sent.
@@ -112,6 +113,13 @@ pub enum Error {
     /// A file could not be read, or a thread could not be started.
     #[error(transparent)]
     Io(#[from] io::Error),
+}
+
+fn describe_range(min: Duration, max: Duration) -> String {
+    match max {
+        Duration::MAX => format!("{} or more seconds", min.as_secs()),
+        _ => format!("{} to {} seconds", min.as_secs(), max.as_secs()),
+    }
 }
 
 impl Error {

@@ -205,6 +205,7 @@ impl ClientBuilder {
                 transport,
                 auth_token: auth_token.unwrap_or_default(),
                 generation: AtomicU64::new(0),
+                last_error: Default::default(),
             },
             followed_max,
             legacy: self.legacy,

@@ -6,6 +6,7 @@ pub(crate) mod election;
 pub(crate) mod environment;
 pub(crate) mod once;
 pub(crate) mod run;
+pub(crate) mod run_log;
 pub(crate) mod sticky;
 pub(crate) mod ticket;
 pub(crate) mod ticket_set;

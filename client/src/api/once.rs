@@ -18,6 +18,13 @@ const REMEMBER_PERIOD_MIN: Duration = Duration::from_secs(5 * 60);
 /// The default time for which a run with an id is remembered.
 const REMEMBER_ID: Duration = Duration::from_secs(24 * 3600);
 
+/// The longest time for which a run can be remembered.
+const REMEMBER_MAX: Duration = Duration::from_secs(STICKY_SECONDS_MAX as u64);
+
+/// How long before a boundary a call already belongs to the next period. A timer that fires early
+/// would otherwise find the previous period's record, and skip its own run.
+const EARLY_MAX: Duration = Duration::from_secs(5);
+
 /// A run of a job and its options, for [`Client::once`](crate::Client::once).
 ///
 /// ```
@@ -38,6 +45,8 @@ pub struct Once {
     label: Option<String>,
     pub(super) wait: Duration,
     pub(super) lease: Duration,
+    work_budget: Option<Duration>,
+    pub(super) max_hold: Option<Duration>,
 }
 
 #[derive(Clone, Debug)]
@@ -57,14 +66,16 @@ pub enum OnceOutcome<T> {
 
 impl Once {
     /// Names the run by the number of the current period, counted in whole seconds from 1970 (UTC)
-    /// on the caller's clock. The period is 1 s to 366 days.
+    /// on the caller's clock. The period is a whole number of seconds, at least one. A call up to
+    /// 5 s before a boundary, and at most a tenth of the period, belongs to the next period.
+    ///
+    /// No record lasts for more than 366 days, so a job with a longer period can run twice in it.
     pub fn per(period: Duration) -> Self {
-        let remember_max = Duration::from_secs(STICKY_SECONDS_MAX.into());
         Self {
             id: RunId::Period(period),
             remember: period
                 .saturating_mul(2)
-                .clamp(REMEMBER_PERIOD_MIN, remember_max),
+                .clamp(REMEMBER_PERIOD_MIN, REMEMBER_MAX),
             wait: period,
             ..Self::id("")
         }
@@ -82,10 +93,14 @@ impl Once {
             label: None,
             wait: LONG_TIME,
             lease: DEFAULT_LEASE,
+            work_budget: None,
+            max_hold: None,
         }
     }
 
-    /// Takes the period that contains `time`, and not the one in which the call begins.
+    /// Takes the period that contains `time`, and not the one in which the call begins. Pass
+    /// the time that a queued task was scheduled for, and let [`remember`](Self::remember) cover
+    /// the longest backlog. There is no tolerance for an early `time`, and an id ignores it.
     pub fn at(mut self, time: SystemTime) -> Self {
         self.at = Some(time);
         self
@@ -131,6 +146,22 @@ impl Once {
         self
     }
 
+    /// Sets the time that the work needs to stop: the lock counts as [lost](crate::Ticket::lost)
+    /// this long before it ends, as in [`Acquire::renew`](crate::Acquire::renew). Unless set, it is
+    /// a third of the lease, and at most half of the maximum hold.
+    pub fn work_budget(mut self, budget: Duration) -> Self {
+        self.work_budget = Some(budget);
+        self
+    }
+
+    /// Limits how long the run holds the job's key; see [`crate::Acquire::max_hold`].
+    /// A run that reaches the limit is lost and not recorded. If its work hangs, the key
+    /// becomes free when the last lease expires. There is no limit unless one is set.
+    pub fn max_hold(mut self, max_hold: Duration) -> Self {
+        self.max_hold = Some(max_hold);
+        self
+    }
+
     /// Returns the key of the run's record, `key@id`. Its holder's label tells how the run ended,
     /// and releasing it makes the job run again.
     ///
@@ -142,6 +173,16 @@ impl Once {
         Ok(run.key.record().clone())
     }
 
+    pub(super) fn budget(&self) -> Duration {
+        let half_hold = self.max_hold.unwrap_or(Duration::MAX) / 2;
+        self.work_budget.unwrap_or(half_hold.min(self.lease / 3))
+    }
+
+    /// Returns whether the period is longer than any record can last.
+    pub(super) fn outlasts_records(&self) -> bool {
+        matches!(self.id, RunId::Period(period) if period > REMEMBER_MAX)
+    }
+
     pub(super) fn check(&self, job: Key) -> Result<CheckedRun, Error> {
         if self.at_most_once && self.retry_failed {
             return Err(invalid("at_most_once and retry_failed exclude each other"));
@@ -151,12 +192,17 @@ impl Once {
             RunId::Period(period) if period.subsec_nanos() > 0 => {
                 return Err(invalid("a period is a whole number of seconds"));
             }
+            RunId::Period(Duration::ZERO) => {
+                return Err(Error::UnsupportedDuration {
+                    what: "period",
+                    min: Duration::from_secs(1),
+                    max: Duration::MAX,
+                });
+            }
             RunId::Period(period) => {
-                check_finite(*period, "period")?;
-                let time = self
-                    .at
-                    .unwrap_or_else(SystemTime::now)
-                    .duration_since(UNIX_EPOCH);
+                let early = EARLY_MAX.min(*period / 10);
+                let time = self.at.unwrap_or_else(|| SystemTime::now() + early);
+                let time = time.duration_since(UNIX_EPOCH);
                 (time.unwrap_or_default().as_secs() / period.as_secs()).to_string()
             }
         };

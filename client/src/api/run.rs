@@ -3,8 +3,12 @@
 //! Handles: a runner that has lost the key and records its run over its successor's. The server
 //! checks the runner's grant in each step. A finish writes the record and releases the key in one
 //! step, so the next caller cannot come between the two.
+//!
+//! Handles: a caller that waits for so long that the record of its run has expired. Once `remember`
+//! has passed, a missing record proves nothing, so the call fails and does not work.
 
 use std::fmt::Display;
+use std::time::Duration;
 
 use tokio::time::Instant;
 use wire::level3::{Label, Level, Reply, Request, Run, RunStep};
@@ -12,6 +16,7 @@ use wire::{Key, Owner};
 
 use crate::api::acquire::{check_key, invalid};
 use crate::api::once::label;
+use crate::api::run_log::{self, UnrecordedWarning};
 use crate::api::sticky::ask;
 use crate::api::ticket::CheckedRun;
 use crate::call::request::RELEASE_TIMEOUT;
@@ -25,11 +30,15 @@ impl Client {
     /// that panics, is dropped, or is cancelled because the lock is lost, is not. So a crash before
     /// the record is written repeats the work; see [`Once::at_most_once`] for the other choice.
     ///
+    /// To cancel a run, drop this future. Work that watches a shutdown signal itself and returns
+    /// early cannot be told from work that is done, so select on that signal around this call.
+    ///
     /// # Errors
     ///
     /// - The work's own.
     /// - Before the work: those of [`Acquire`](crate::Acquire) and [`Ticket::begin_run`].
-    ///   [`Error::Timeout`] means that another runner held the key for the whole wait.
+    ///   [`Error::Timeout`] means that another runner held the key for the whole wait, or that
+    ///   the call found no record after waiting for [`Once::remember`], so one may have expired.
     /// - [`Error::LeaseOver`]: the work was cancelled.
     /// - [`Error::NotRecorded`]: the work ended and may run again. Its result is dropped.
     ///
@@ -39,7 +48,8 @@ impl Client {
     /// # use ticketing_client::*;
     /// # async fn example(client: Client) -> Result<(), Error> {
     /// let migrate = async |ticket: &Ticket| Ok::<_, Error>(ticket.token());
-    /// if let OnceOutcome::Skipped(by) = client.once("migrate", Once::id("v2"), migrate).await? {
+    /// let once = Once::id("v2").retry_failed();
+    /// if let OnceOutcome::Skipped(by) = client.once("migrate", once, migrate).await? {
     ///     println!("done before: {by}");
     /// }
     /// # Ok(()) }
@@ -51,8 +61,8 @@ impl Client {
         work: impl AsyncFnOnce(&Ticket) -> Result<T, E>,
     ) -> Result<OnceOutcome<T>, E> {
         let retry_failed = once.retry_failed;
-        let ticket = match self.begin_once(check_key(key), once).await? {
-            OnceOutcome::Ran(ticket) => ticket,
+        let (ticket, warning) = match self.begin_once(check_key(key), once).await? {
+            OnceOutcome::Ran(begun) => begun,
             OnceOutcome::Skipped(record) => return Ok(OnceOutcome::Skipped(record)),
         };
         let done = tokio::select! {
@@ -60,7 +70,7 @@ impl Client {
             () = ticket.lease_over() => return Err(Error::LeaseOver.into()),
             done = work(&ticket) => done,
         };
-        ticket.end_once(done.is_ok(), retry_failed).await?;
+        ticket.end_once(done.is_ok(), retry_failed, warning).await?;
         done.map(OnceOutcome::Ran)
     }
 
@@ -69,19 +79,55 @@ impl Client {
         &self,
         key: Result<Key, String>,
         once: Once,
-    ) -> Result<OnceOutcome<Ticket>, Error> {
+    ) -> Result<OnceOutcome<(Ticket, UnrecordedWarning)>, Error> {
+        let clock = self.0.settings.clock;
+        let began = clock.now();
         // The period is the one of this moment, however long the wait takes.
         let run = once.check(key.map_err(invalid)?)?;
-        let mut acquire = self.lock(run.key.job(), once.lease / 3).lease(once.lease);
-        acquire.request.level = Level::Three;
-        let acquire = acquire.label(run.runner.as_str()).wait(once.wait);
-        let mut ticket = acquire.renew().retry().await_answer().await?;
-        let Some(record) = ticket.begin(run, once.at_most_once).await? else {
-            return Ok(OnceOutcome::Ran(ticket));
+        let key = run.key.clone();
+        let remember = Duration::from_secs(run.remember.seconds().expect("it is finite").into());
+        let is_overdue = || clock.now().since(began) >= remember;
+        if once.outlasts_records() {
+            run_log::long_period(&key);
+        }
+        let mut ticket = self.acquire_job(&run, &once).await?;
+        // An overdue caller will not work, so it must not record a start.
+        let writes_record = once.at_most_once && !is_overdue();
+        let ended = match ticket.begin(run, writes_record).await? {
+            Some(record) => {
+                run_log::skipped(&key, &record);
+                Ok(OnceOutcome::Skipped(record))
+            }
+            None if is_overdue() => {
+                run_log::overdue(&key, remember, writes_record);
+                Err(Error::Timeout)
+            }
+            None => {
+                let warning = UnrecordedWarning::new(key, writes_record);
+                // Blocking work cannot be cancelled, so it must not start after a loss.
+                if ticket.is_lost() {
+                    return Err(Error::LeaseOver);
+                }
+                return Ok(OnceOutcome::Ran((ticket, warning)));
+            }
         };
         // If the release fails, the lease ends the grant.
         let _ = ticket.release().await;
-        Ok(OnceOutcome::Skipped(record))
+        ended
+    }
+
+    async fn acquire_job(&self, run: &CheckedRun, once: &Once) -> Result<Ticket, Error> {
+        let mut acquire = self.lock(run.key.job(), once.budget()).lease(once.lease);
+        if let Some(max_hold) = once.max_hold {
+            acquire = acquire.max_hold(max_hold);
+        }
+        acquire.request.level = Level::Three;
+        let acquire = acquire.label(run.runner.as_str()).wait(once.wait);
+        tokio::select! {
+            biased;
+            ticket = acquire.renew().retry().await_answer() => ticket,
+            never = run_log::warn_without_leader(&self.0, &run.key) => match never {},
+        }
     }
 }
 
@@ -90,8 +136,9 @@ impl Ticket {
     /// [`Client::once`], for a caller that supervises the work itself. Returns the label of the
     /// run's record, or `None` if the caller is to do the work. It is tried until the lease ends.
     ///
-    /// Fix a period with [`Once::at`] before waiting for the lock. The wait, the lease and
-    /// `retry_failed` of `once` are the caller's to apply.
+    /// Fix a period with [`Once::at`] before waiting for the lock. The options for the lock and
+    /// `retry_failed` are the caller's to apply. So is the check that it has not waited for longer
+    /// than a record lasts. Neither half logs the outcome of the run.
     ///
     /// # Errors
     ///
@@ -104,7 +151,7 @@ impl Ticket {
 
     /// Records the run that has [begun](Self::begin_run) and releases the lock, in one step. The
     /// `outcome` ends the record's label: `ok`, `failed`, `exit N` or `signal N`. It is tried until
-    /// the lease ends. To leave a run unrecorded, [`release`](Self::release) the ticket instead.
+    /// 5 s after the lease ends. To leave a run unrecorded, [`release`](Self::release) the ticket.
     ///
     /// # Errors
     ///
@@ -122,9 +169,16 @@ impl Ticket {
     }
 
     /// Ends the run of work that has returned.
-    pub(crate) async fn end_once(self, is_ok: bool, retry_failed: bool) -> Result<(), Error> {
+    pub(crate) async fn end_once(
+        self,
+        is_ok: bool,
+        retry_failed: bool,
+        warning: UnrecordedWarning,
+    ) -> Result<(), Error> {
         if is_ok || !retry_failed {
-            return self.finish_run(if is_ok { "ok" } else { "failed" }).await;
+            self.finish_run(if is_ok { "ok" } else { "failed" }).await?;
+            warning.disarm();
+            return Ok(());
         }
         // If the release fails, the lease ends the grant.
         let _ = self.release().await;
@@ -160,7 +214,12 @@ impl Ticket {
             key: run.key.clone(),
             label: label(run.runner.as_str(), &format!(" {outcome}"))?,
         }));
-        let deadline = Instant::now() + self.remaining().max(RELEASE_TIMEOUT);
+        let timeout = match step {
+            // The grant can outlast the client's estimate, and a repeat confirms an earlier finish.
+            RunStep::Finish => self.remaining() + RELEASE_TIMEOUT,
+            _ => self.remaining().max(RELEASE_TIMEOUT),
+        };
+        let deadline = Instant::now() + timeout;
         match ask(&self.dispatcher, self.key().clone(), request, deadline)
             .await?
             .reply

@@ -67,13 +67,13 @@ impl Client {
         work: impl FnOnce(&Ticket) -> Result<T, E>,
     ) -> Result<OnceOutcome<T>, E> {
         let (retry_failed, runtime) = (once.retry_failed, Arc::clone(&self.runtime));
-        let held = match runtime.run(self.client.begin_once(check_key(key), once))? {
-            OnceOutcome::Ran(ticket) => Ticket { ticket, runtime },
+        let (held, warning) = match runtime.run(self.client.begin_once(check_key(key), once))? {
+            OnceOutcome::Ran((ticket, warning)) => (Ticket { ticket, runtime }, warning),
             OnceOutcome::Skipped(record) => return Ok(OnceOutcome::Skipped(record)),
         };
         let done = work(&held);
         self.runtime
-            .run(held.ticket.end_once(done.is_ok(), retry_failed))?;
+            .run(held.ticket.end_once(done.is_ok(), retry_failed, warning))?;
         done.map(OnceOutcome::Ran)
     }
 }

@@ -6,6 +6,7 @@ use std::pin::Pin;
 #[cfg(any(test, feature = "simulation"))]
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -71,6 +72,7 @@ pub(crate) struct Dialer {
     pub(crate) auth_token: Credential<Vec<u8>>,
     /// The number of times that a credential has changed.
     pub(crate) generation: AtomicU64,
+    pub(crate) last_error: Mutex<Option<String>>,
 }
 
 /// A connection on which the client has answered the server's challenge.
@@ -129,6 +131,13 @@ impl Dialer {
         reason.clone()
     }
 
+    /// Returns the address and the cause of the newest dial that failed, to read or to set it.
+    pub(crate) fn last_error(&self) -> MutexGuard<'_, Option<String>> {
+        self.last_error
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// Connects to `address` and sends the proof of the auth token. A server does not answer a
     /// right one, so a wrong one is noticed only by the first frame.
     pub(crate) async fn dial(&self, address: &str) -> Result<Connection, DisconnectReason> {
@@ -137,9 +146,17 @@ impl Dialer {
             .unwrap_or_else(|late| Err(late.into()))
             .map_err(|error| {
                 logging::debug!(address, %error, "resolving the name failed");
+                *self.last_error() = Some(format!("{address}: {error}"));
                 DisconnectReason::Lost
             })?;
-        connect_to_first(resolved, CONNECT_TIMEOUT, |to| self.connect(to, address)).await
+        let cause = OnceLock::new();
+        let connect = |to| self.connect(to, address, &cause);
+        let connected = connect_to_first(resolved, CONNECT_TIMEOUT, connect).await;
+        connected.inspect_err(|_| {
+            let silent = "no handshake: the server is down, refuses sessions or requires TLS";
+            let cause = cause.get().map_or(silent, String::as_str);
+            *self.last_error() = Some(format!("{address}: {cause}"));
+        })
     }
 
     /// Resolves the name. This is done for each dial, as a node that moves gets another address.
@@ -155,13 +172,16 @@ impl Dialer {
         Ok(ordered.into_iter().map(ResolvedAddress::Tcp).collect())
     }
 
+    /// Connects to one address. `cause` gets the system's error, if there is one.
     async fn connect(
         &self,
         to: ResolvedAddress,
         address: &str,
+        cause: &OnceLock<String>,
     ) -> Result<Connection, DisconnectReason> {
         let mut stream = self.open(to, address).await.map_err(|error| {
             logging::debug!(address, %error, "connecting failed");
+            cause.get_or_init(|| error.to_string());
             match error.kind() {
                 #[cfg(feature = "tls")]
                 _ if Tls::is_untrusted(&error) => DisconnectReason::Certificate,

@@ -276,6 +276,19 @@ impl Dispatcher {
         }
     }
 
+    /// Returns the reason once a waiting call has had no leader for `duration` without a break.
+    pub(crate) async fn leaderless_for(&self, duration: Duration) -> Error {
+        loop {
+            self.until_has_leader(false).await;
+            let (home, found) = (&self.settings.runtime, self.until_has_leader(true));
+            let found = timeout_at(home, Instant::now() + duration, found).await;
+            let routes = &self.state().routes;
+            if found.is_none() && !routes.has_leader_by_alias(Instant::now()) {
+                return routes.unserved();
+            }
+        }
+    }
+
     /// Returns once the client needs more connections soon: it lacks the leader or a majority, and
     /// holds a grant or has a call in flight.
     pub(crate) async fn demanded(&self) {

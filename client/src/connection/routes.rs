@@ -367,6 +367,15 @@ impl Routes {
         self.connected_leader().or(self.served).is_some() || !self.is_cluster && self.is_connected()
     }
 
+    /// Returns whether calls wait at a node that seems to lead under another name: it announced an
+    /// unlisted leader, and a follower would have refused them and disconnected by now.
+    pub(crate) fn has_leader_by_alias(&self, now: Instant) -> bool {
+        let NodeConnection::Up(tried) = &self.nodes[self.next].connection else {
+            return false;
+        };
+        matches!(tried.announced, Announcement::Unlisted) && now > tried.since + 2 * LEADER_TIMEOUT
+    }
+
     /// A node says that it knows no leader.
     pub(crate) fn no_leader_known(&mut self) {
         self.unlisted_leader = None;

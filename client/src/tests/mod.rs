@@ -31,6 +31,8 @@ mod recovery;
 mod release;
 mod renewal;
 mod reports;
+#[cfg(feature = "testing")]
+mod runs;
 mod runtimes;
 mod semaphore;
 mod several_keys;
@@ -113,6 +115,38 @@ async fn assert_serves(client: &Client, peer: &mut Peer, token: u64) {
     let ticket = ticket(client, peer, token).await;
     let (released, ()) = tokio::join!(ticket.release(), peer.expect_release(token));
     assert!(released.is_ok());
+}
+
+/// Starts to capture the log, and returns a function that lists the lines with a text. All tests
+/// share it, because a subscriber for one thread can miss events that another thread met first.
+#[cfg(feature = "tracing")]
+fn capture_log() -> impl Fn(&str) -> Vec<String> {
+    static LOG: std::sync::Mutex<String> = std::sync::Mutex::new(String::new());
+    struct Writer;
+    impl std::io::Write for Writer {
+        fn write(&mut self, line: &[u8]) -> std::io::Result<usize> {
+            LOG.lock().unwrap().push_str(&String::from_utf8_lossy(line));
+            Ok(line.len())
+        }
+
+        fn flush(&mut self) -> std::io::Result<()> {
+            Ok(())
+        }
+    }
+    static START: std::sync::Once = std::sync::Once::new();
+    START.call_once(|| {
+        tracing_subscriber::fmt()
+            .with_writer(|| Writer)
+            .with_ansi(false)
+            .init()
+    });
+    |text| {
+        let log = LOG.lock().unwrap();
+        log.lines()
+            .filter(|line| line.contains(text))
+            .map(Into::into)
+            .collect()
+    }
 }
 
 /// Asserts that the error matches the pattern. The last argument names the case.

@@ -150,13 +150,7 @@ async fn a_watch_reports_an_outage_and_an_overdue_answer_but_no_short_gap() {
 #[cfg(feature = "tracing")]
 #[tokio::test(start_paused = true)]
 async fn a_loss_a_nested_acquire_and_a_name_of_another_identity_are_logged_once() {
-    // For all threads, because a subscriber for one can miss events that another thread met first.
-    let log = tempfile::NamedTempFile::new().unwrap();
-    let subscriber = tracing_subscriber::fmt().with_writer(log.reopen().unwrap());
-    subscriber
-        .with_max_level(tracing::Level::WARN)
-        .with_ansi(false)
-        .init();
+    let logged = capture_log();
     let (_server, client, mut peer) = connected2().await;
     let mut tickets = Vec::new();
     for key in ["log-released", "log-checked", "log-unchecked"] {
@@ -185,7 +179,7 @@ async fn a_loss_a_nested_acquire_and_a_name_of_another_identity_are_logged_once(
     });
     assert_eq!(released.unwrap(), crate::ReleaseOutcome::NotCurrent);
 
-    let log = std::fs::read_to_string(log.path()).unwrap();
+    let log = logged("WARN").join("\n");
     let count = |text, key| {
         log.lines()
             .filter(|line| line.contains(text) && line.contains(key))

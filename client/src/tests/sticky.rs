@@ -386,10 +386,26 @@ async fn closing_finishes_a_release_and_cancelling_stops_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_finish_outlasts_a_silent_connection_but_not_the_lease() {
+async fn work_does_not_start_if_the_lock_was_lost_during_the_begin() {
+    let (_server, client, mut peer) = connected3().await;
+    // This is the part that the blocking client shares.
+    let begin = client.begin_once(Ok("k".parse().unwrap()), Once::id("1").max_hold(ms(1000)));
+    let (begun, ()) = tokio::join!(begin, async {
+        let Request::Claim(attempt) = peer.after_pings().await else {
+            panic!("expected an acquire");
+        };
+        peer.grant_attempt(7, &attempt).await;
+        tokio::time::sleep(ms(600)).await;
+        peer.step(RunStep::Begin, Some(false)).await;
+    });
+    assert_error!(begun.err().unwrap(), Error::LeaseOver);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_finish_outlasts_a_silent_connection_and_ends_5_s_after_the_lease() {
     for is_answered in [true, false] {
         let (mut server, client, mut peer) = connected3().await;
-        let call = tokio::spawn(succeed(client));
+        let (call, started) = (tokio::spawn(succeed(client)), Instant::now());
         let Request::Claim(attempt) = peer.after_pings().await else {
             panic!("expected an acquire");
         };
@@ -403,5 +419,6 @@ async fn a_finish_outlasts_a_silent_connection_but_not_the_lease() {
             Ok(outcome) => assert!(is_answered && outcome == OnceOutcome::Ran(())),
             Err(error) => assert!(!is_answered && matches!(error, Error::NotRecorded(_))),
         }
+        assert!(is_answered || started.elapsed().as_secs() == 35);
     }
 }

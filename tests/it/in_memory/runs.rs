@@ -14,6 +14,7 @@ cases!(
     a_failed_run_is_recorded_unless_it_is_to_be_retried,
     a_runner_that_lost_its_lock_cannot_finish,
     a_long_label_is_cut_and_keeps_the_outcome,
+    a_waiter_takes_over_from_work_that_reaches_its_maximum_hold,
     invalid_runs_are_refused,
 );
 
@@ -142,6 +143,17 @@ async fn a_long_label_is_cut_and_keeps_the_outcome(connect: Connect<'_>) -> Resu
     Ok(())
 }
 
+async fn a_waiter_takes_over_from_work_that_reaches_its_maximum_hold(
+    connect: Connect<'_>,
+) -> Result<(), Error> {
+    let client = connect();
+    let hang = async |_: &Ticket| pending::<Result<(), Error>>().await;
+    let hung = client.once("job", by("a").max_hold(SECOND), hang).await;
+    assert!(hung.as_ref().is_err_and(Error::is_lock_lost), "{hung:?}");
+    assert_eq!(succeed(&client, by("b")).await?, RAN);
+    Ok(())
+}
+
 async fn invalid_runs_are_refused(connect: Connect<'_>) -> Result<(), Error> {
     let client = connect();
     for once in [
@@ -150,7 +162,6 @@ async fn invalid_runs_are_refused(connect: Connect<'_>) -> Result<(), Error> {
         Once::id("a@b"),
         Once::per(Duration::ZERO),
         Once::per(SECOND * 3 / 2),
-        Once::per(Duration::from_secs(u64::MAX)),
         by("a\nb"),
         by("a").remember(client::FOREVER),
         by("a").at_most_once().retry_failed(),
@@ -163,5 +174,7 @@ async fn invalid_runs_are_refused(connect: Connect<'_>) -> Result<(), Error> {
         assert!(is_invalid, "{once:?}: {refused:?}");
     }
     assert_eq!(succeed(&client, Once::id("i".repeat(124))).await?, RAN);
+    let longest = Once::per(Duration::from_secs(u64::MAX));
+    assert_eq!(succeed(&client, longest).await?, RAN);
     Ok(())
 }

@@ -1,0 +1,103 @@
+//! The log lines of [`crate::Client::once`], so that no job is missed or repeated unnoticed.
+
+use std::convert::Infallible;
+use std::future::pending;
+use std::time::Duration;
+
+use wire::level3::{Label, RunKey};
+
+use crate::connection::dispatcher::Dispatcher;
+use crate::logging;
+
+/// Far longer than a failover, which needs no attention.
+const NO_LEADER_WARNING_AFTER: Duration = Duration::from_secs(30);
+
+/// Warns of a run that began and has no confirmed record. It does so when it is dropped, which also
+/// covers a panic and a cancelled call.
+pub(crate) struct UnrecordedWarning {
+    key: Option<RunKey>,
+    at_most_once: bool,
+}
+
+impl UnrecordedWarning {
+    pub(super) fn new(key: RunKey, at_most_once: bool) -> Self {
+        Self {
+            key: Some(key),
+            at_most_once,
+        }
+    }
+
+    pub(super) fn disarm(mut self) {
+        self.key = None;
+    }
+}
+
+impl Drop for UnrecordedWarning {
+    fn drop(&mut self) {
+        let Some(key) = &self.key else { return };
+        if self.at_most_once {
+            return left_as_started(key);
+        }
+        logging::warn!(record = %key.record(), "a run ended without a record, and may be repeated");
+    }
+}
+
+fn left_as_started(key: &RunKey) {
+    let (record, hint) = (key.record(), forget_hint(key));
+    logging::warn!(%record, "a run ended, and stays recorded as started; {hint}");
+}
+
+pub(super) fn skipped(key: &RunKey, label: &Label) {
+    let (record, label, hint) = (key.record(), label.as_str(), forget_hint(key));
+    if label.ends_with(" ok") {
+        logging::info!(%record, label, "skipped a run that is done; {hint}");
+    } else {
+        logging::warn!(%record, label, "skipped a run that did not succeed; {hint}");
+    }
+}
+
+pub(super) fn overdue(key: &RunKey, remember: Duration, wrote_record: bool) {
+    logging::warn!(
+        record = %key.record(),
+        "a run was not started: the call waited for longer than `remember` ({remember:?}), \
+         so the record of another runner may have expired"
+    );
+    if wrote_record {
+        left_as_started(key);
+    }
+}
+
+pub(super) fn long_period(key: &RunKey) {
+    logging::warn!(
+        record = %key.record(),
+        "the period is longer than 366 days, so the record ends before the period does"
+    );
+}
+
+/// Warns once if the wait for the job's key is a wait for a server. Never returns.
+pub(super) async fn warn_without_leader(dispatcher: &Dispatcher, key: &RunKey) -> Infallible {
+    let reason = dispatcher.leaderless_for(NO_LEADER_WARNING_AFTER).await;
+    let last_error = dispatcher.settings.dialer.last_error().clone();
+    logging::warn!(
+        record = %key.record(),
+        last_error,
+        "a run has had no leader for {NO_LEADER_WARNING_AFTER:?}, and keeps waiting: {reason}"
+    );
+    pending().await
+}
+
+fn forget_hint(key: &RunKey) -> String {
+    let [id, job] = [key.id(), key.job().as_str()].map(shell_word);
+    format!("`ticketing once --forget --id {id} {job}` lets it run again")
+}
+
+/// Quotes a word if necessary, because an operator will paste the hint into a shell.
+fn shell_word(text: &str) -> String {
+    if text
+        .chars()
+        .all(|letter| letter.is_alphanumeric() || "-_./:".contains(letter))
+    {
+        return text.to_owned();
+    }
+    format!("'{}'", text.replace('\'', r"'\''"))
+}
