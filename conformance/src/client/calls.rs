@@ -359,16 +359,20 @@ impl Call {
 
     /// Makes a sticky call or a run.
     pub(super) fn with_task(key: &'static str, task: Task, now: Duration) -> Self {
-        let is_run = matches!(task, Task::Once { .. });
-        let options = Options {
+        let mut options = Options {
             retry: true,
-            renew: is_run,
-            label: if is_run { RUNNER } else { "" },
             ..PLAIN
         };
+        let mut wait_s = Some(WAIT_S);
+        if let Task::Once(once) = task {
+            options.renew = true;
+            options.label = RUNNER;
+            options.max_hold_s = once.max_hold_s;
+            wait_s = once.expected_wait_s();
+        }
         Self {
             sticky: Some(StickyCall::new(task)),
-            ..Self::new(key, Some(WAIT_S), 0, options, now)
+            ..Self::new(key, wait_s, 0, options, now)
         }
     }
 
@@ -487,9 +491,10 @@ impl Call {
     }
 
     /// Returns whether a client on a machine that stood still might have come too late for the
-    /// call: its wait, or half of its lease, is over.
+    /// call: its wait, or half of its lease or maximum hold, is over.
     pub(super) fn is_late(&self, now: Duration) -> bool {
-        let is_short = self.lease_s > 0 && now >= self.told_at + seconds(self.lease_s) / 2;
+        let held_s = self.lease_s.min(self.options.max_hold_s.unwrap_or(u8::MAX));
+        let is_short = held_s > 0 && now >= self.told_at + seconds(held_s) / 2;
         is_short || self.wait_left(now).is_zero()
     }
 

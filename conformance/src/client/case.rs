@@ -209,6 +209,8 @@ pub(super) enum Step {
     Shows(&'static str),
     /// The newest acquire of the call asked for no longer wait than this.
     WaitLeft { call: &'static str, seconds_max: u8 },
+    /// The newest acquire of a run asked for a lease of this many seconds.
+    LeaseIs(&'static str, u8),
     /// Awaits a release of the call's grant at this node.
     Releasing { call: &'static str, node: usize },
     /// Awaits one of these outcomes of the call.
@@ -264,8 +266,12 @@ pub(super) enum Step {
     InFlight { call: &'static str, ms: u64 },
     /// Lets time pass until the wait in the call's frame has only this much left.
     UntilWaitEnds { call: &'static str, ms_before: u64 },
-    /// Starts the time that the next three steps judge.
+    /// Lets time pass until the wall clock is this far into a second.
+    UntilWallClock { ms: u32 },
+    /// Starts the time that the next four steps judge.
     Mark,
+    /// The mark is at least this old.
+    NotBefore { ms: u64 },
     /// The mark is no older than this.
     Within { ms: u64 },
     /// Since the mark, no more than so many milliseconds have passed without this sign.

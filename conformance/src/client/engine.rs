@@ -14,7 +14,7 @@ use super::nodes::Nodes;
 use super::outcomes;
 use super::report::Report;
 use super::service::Service;
-use super::sticky_words::{Frame, Verdict};
+use super::sticky_words::{Frame, Task, Verdict};
 use super::timeline::Timeline;
 use super::watches::as_reported;
 
@@ -137,11 +137,12 @@ impl Engine {
                 return Ok(Progress::Unsupported);
             }
             if self.began.is_none() {
-                self.begin(step);
+                self.begin(*step);
                 self.began = Some(now);
             }
             let expiry = self.service.answer_watches(&mut self.out);
-            let until = self.began.unwrap_or(now)
+            let began = self.began.unwrap_or(now);
+            let until = began
                 + match step {
                     Step::Pause { ms }
                     | Step::InFlight { ms, .. }
@@ -151,6 +152,10 @@ impl Engine {
                         let wait = seconds(self.service.calls.get(call).request().wait_s);
                         wait.saturating_sub(Duration::from_millis(*ms_before))
                     }
+                    Step::UntilWallClock { ms } => {
+                        let past_ms = (self.out.epoch + began).subsec_millis();
+                        Duration::from_millis(((1000 + ms - past_ms) % 1000).into())
+                    }
                     _ => STEP_TIMEOUT,
                 };
             if !self.is_done(step)? {
@@ -158,7 +163,10 @@ impl Engine {
                     return Ok(Progress::Waiting(expiry.map_or(until, |at| at.min(until))));
                 }
                 match step {
-                    Step::Pause { .. } | Step::InFlight { .. } | Step::UntilWaitEnds { .. } => {}
+                    Step::Pause { .. }
+                    | Step::InFlight { .. }
+                    | Step::UntilWaitEnds { .. }
+                    | Step::UntilWallClock { .. } => {}
                     Step::MayAsk { .. } | Step::MayWatch { .. } => self.position = self.steps.len(),
                     _ => return Err(timed_out(&format!("{step:?}"))),
                 }
@@ -194,14 +202,17 @@ impl Engine {
     }
 
     /// Does what a step says.
-    fn begin(&mut self, step: &Step) {
+    fn begin(&mut self, mut step: Step) {
         let (service, out) = (&mut self.service, &mut self.out);
         let (calls, now) = (&mut service.calls, out.now);
+        if let Step::Sticky(_, Task::Once(options)) = &mut step {
+            options.resolve(out.epoch + now);
+        }
         if let Some(instruction) = step.instruction() {
             out.saw(format_args!("client < {instruction}"));
             out.actions.push(Action::Tell(instruction.to_string()));
         }
-        match *step {
+        match step {
             Step::Acquire {
                 call,
                 key,
@@ -407,6 +418,10 @@ impl Engine {
                 let probed = nodes.answered(request.session);
                 probed.is_some_and(|at| at >= request.at + Duration::from_secs(after_s))
             }
+            Step::LeaseIs(call, lease_s) if calls.get(call).lease_s != lease_s => {
+                return Err(format!("it should have asked for a lease of {lease_s} s").into());
+            }
+            Step::NotBefore { ms } => self.timeline.check_not_before(ms, now).map(|()| true)?,
             Step::Within { ms } => self.timeline.check_within(ms, now).map(|()| true)?,
             Step::Every(sign, ms) => self.timeline.check_every(sign, ms, now).map(|()| true)?,
             Step::NoPing => self.timeline.check_no_ping().map(|()| true)?,
@@ -415,7 +430,7 @@ impl Engine {
             }
             Step::Become(node, Role::Dead) => !nodes.is_closing(node),
             Step::InFlight { call, .. } => !nodes.is_open(calls.get(call).request().session),
-            Step::Pause { .. } | Step::UntilWaitEnds { .. } => false,
+            Step::Pause { .. } | Step::UntilWaitEnds { .. } | Step::UntilWallClock { .. } => false,
             _ => true,
         };
         Ok(is_done)

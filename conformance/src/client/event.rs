@@ -78,6 +78,8 @@ impl From<&str> for Failure {
 pub(super) struct Output {
     /// Since the begin of the case.
     pub(super) now: Duration,
+    /// The Unix time at which the case began.
+    pub(super) epoch: Duration,
     pub(super) actions: Vec<Action>,
     pub(super) seen: Vec<String>,
 }

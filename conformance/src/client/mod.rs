@@ -9,12 +9,14 @@
 //! them: plain data, events in and actions out. `service` answers requests for the nodes. `calls`,
 //! `sticky_call` and `outcomes` check what holds in every case, whatever the steps say: no request
 //! is sent twice, no client claims more of a lease than there is, no refusal is made up. `run` adds
-//! real connections and the process of the client.
+//! real connections and the process of the client. `defaults` has further cases, which only the
+//! official clients must pass.
 
 mod calls;
 mod case;
 mod cases;
 mod catalog;
+mod defaults;
 mod engine;
 mod event;
 mod grant;
@@ -22,6 +24,7 @@ mod level2;
 mod level3;
 mod network;
 mod nodes;
+mod once_options;
 mod outcomes;
 mod process;
 mod report;
@@ -35,6 +38,7 @@ mod watches;
 
 pub use case::Case;
 pub use catalog::CASES;
+pub use defaults::DEFAULTS;
 pub use run::run_cases;
 
 #[cfg(test)]

@@ -5,6 +5,7 @@ use std::ffi::OsString;
 use std::io;
 use std::num::NonZero;
 use std::sync::Arc;
+use std::time::{Duration, UNIX_EPOCH};
 
 use tokio::sync::mpsc::unbounded_channel;
 use tokio::sync::{Mutex, OnceCell, Semaphore};
@@ -117,6 +118,16 @@ async fn is_level_1(run: &Run) -> io::Result<bool> {
     found.await.copied()
 }
 
+/// Returns an instant and its Unix time. The thread may be preempted between the two readings, so
+/// this takes the closest of three pairs.
+fn read_clocks() -> (Instant, Duration) {
+    let read = || {
+        let pair = (Instant::now(), UNIX_EPOCH.elapsed().unwrap_or_default());
+        (pair.0.elapsed(), pair)
+    };
+    read().min(read()).min(read()).1
+}
+
 /// Plays a case once. Returns how it ended, and the engine with all that happened.
 async fn play(case: &'static Case, run: &Run) -> io::Result<(Result<Progress, Failure>, Engine)> {
     let mut starting = Some(run.starts.acquire().await.map_err(io::Error::other)?);
@@ -129,7 +140,8 @@ async fn play(case: &'static Case, run: &Run) -> io::Result<(Result<Progress, Fa
     let mut engine = Engine::new(case, &addresses);
     // A connection whose input has ended still gets the answers that this event brings about.
     let mut disconnected = None;
-    let started = Instant::now();
+    let started;
+    (started, engine.out.epoch) = read_clocks();
     let ended = loop {
         let progress = engine.advance(started.elapsed());
         for action in std::mem::take(&mut engine.out.actions) {

@@ -105,7 +105,7 @@ impl Service {
             }
             _ if self.nodes.refuse(session, out) => return Ok(()),
             Request::Stick(_) | Request::Unstick(_) | Request::Run(_) => {
-                return self.sticky(session, &request, out.now);
+                return self.sticky(session, &request, out);
             }
             Request::Release(release) => {
                 if self.level == Level::Three && self.calls.is_claimed(&release) {
@@ -220,7 +220,7 @@ impl Service {
         let call = self.calls.0.get(claimed.key.as_str());
         let expected = match call.and_then(|call| Some(call.sticky.as_ref()?.task)) {
             Some(Task::Acquire { .. }) => Some(HOLDER),
-            Some(Task::Once { .. }) | None => None,
+            Some(Task::Once(_)) | None => None,
             Some(task) => return Err(format!("it sent an acquire for {task:?}").into()),
         };
         if holder != expected {
@@ -240,14 +240,19 @@ impl Service {
         &mut self,
         session: SessionId,
         request: &Request,
-        now: Duration,
+        out: &Output,
     ) -> Result<(), Failure> {
         const UNASKED: &str = "it sent a sticky request that no call asked for";
         let call = key_of(request).and_then(|key| self.calls.0.get_mut(key.as_str()));
         let call = call.ok_or(UNASKED)?;
         let (held, origin) = (call.held(), (self.nodes.node_of(session), session));
         let sticky = call.sticky.as_mut().ok_or(UNASKED)?;
-        if sticky.received(request, held, origin, now)? == Frame::ByName {
+        if let (Request::Run(run), Task::Once(options)) = (request, sticky.task) {
+            // The call began after its instruction and before its first acquire.
+            let asked_at = call.requests.first().map_or(out.now, |first| first.at);
+            options.check(run, out.epoch + call.told_at..=out.epoch + asked_at)?;
+        }
+        if sticky.received(request, held, origin, out.now)? == Frame::ByName {
             call.start_over();
         }
         Ok(())

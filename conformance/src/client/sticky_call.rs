@@ -9,7 +9,8 @@ use wire::level3::{Cause, Claim, Label, Limit, Reply, Request, RunStep, StickFor
 use wire::{Key, Owner, Token};
 
 use super::event::{Failure, SessionId};
-use super::sticky_words::{Frame, HOLDER, RECORD, REMEMBER_S, RUN_ID, RUNNER, Task, Verdict};
+use super::once_options::OnceOptions;
+use super::sticky_words::{Frame, HOLDER, RECORD, RUNNER, Task, Verdict};
 
 /// A sticky call or a run.
 pub(super) struct StickyCall {
@@ -120,14 +121,13 @@ impl StickyCall {
                 let sent = (unstick.holder.as_str(), unstick.token.map(Token::get));
                 (sent == (HOLDER, expected)).then_some((Frame::Unstick, unstick.owner))
             }
-            (Request::Run(run), Task::Once { fails, .. }) => {
+            (Request::Run(run), Task::Once(OnceOptions { fails, .. })) => {
                 let (frame, outcome) = match run.step {
                     RunStep::Begin => (Frame::Begin, None),
                     RunStep::BeginAtMostOnce => (Frame::BeginAtMostOnce, Some("started")),
                     RunStep::Finish => (Frame::Finish, Some(if fails { "failed" } else { "ok" })),
                 };
-                let is_right = (run.key.id(), run.remember) == (RUN_ID, sticky_lease(REMEMBER_S))
-                    && Some((run.token, run.claim)) == held
+                let is_right = Some((run.token, run.claim)) == held
                     && outcome.is_none_or(|end| run.label.as_str() == format!("{RUNNER} {end}"));
                 is_right.then_some((frame, run.owner))
             }

@@ -14,9 +14,10 @@ use super::case::Step::{
 };
 use super::case::{Case, Op, Step};
 use super::level2::words::{asked, pause, releasing, says, withdrawing};
+use super::once_options::{BY_ID, OnceOptions};
 use super::sticky_words::Frame::{Begin, BeginAtMostOnce, ByName, Convert, Finish, Unstick};
 use super::sticky_words::Verdict::{Denied, Holds, NoRecord, Recorded, Unstuck};
-use super::sticky_words::{Task, Verdict};
+use super::sticky_words::{Task, Verdict, WAIT_S};
 
 const TWO_HOURS: Task = Task::Acquire {
     lease_s: Some(7200),
@@ -25,11 +26,14 @@ const TWO_HOURS: Task = Task::Acquire {
 const ONCE: Task = once(false, false, false);
 
 const fn once(at_most_once: bool, retry_failed: bool, fails: bool) -> Task {
-    Task::Once {
+    Task::Once(OnceOptions {
+        remember_s: Some(3600),
+        wait_s: Some(WAIT_S),
         at_most_once,
         retry_failed,
         fails,
-    }
+        ..BY_ID
+    })
 }
 
 const fn holds(token: u64) -> Verdict {

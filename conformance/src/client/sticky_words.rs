@@ -3,15 +3,15 @@
 use serde_json::{Value, json};
 use wire::level3::Cause;
 
+use super::once_options::OnceOptions;
+
 /// The holder name of every call.
 pub(super) const HOLDER: &str = "höst-1";
 
 /// The wait of every call that has one.
 pub(super) const WAIT_S: u16 = 60;
 
-/// The id of every run, how long it is remembered, and who runs it.
-pub(super) const RUN_ID: &str = "42";
-pub(super) const REMEMBER_S: u32 = 3600;
+/// The label of every run.
 pub(super) const RUNNER: &str = "me";
 
 /// The label of every record that a node reports.
@@ -31,12 +31,7 @@ pub(super) enum Task {
     Release {
         token: Option<u64>,
     },
-    Once {
-        at_most_once: bool,
-        retry_failed: bool,
-        /// True if the work ends with an error.
-        fails: bool,
-    },
+    Once(OnceOptions),
 }
 
 /// A request that only these calls send.
@@ -88,20 +83,7 @@ impl Task {
                 json!({ "do": "release_sticky", "holder": HOLDER }),
                 json!({ "token": token.map(|token| token.to_string()) }),
             ),
-            Self::Once {
-                at_most_once,
-                retry_failed,
-                fails,
-            } => (
-                json!({
-                    "do": "once", "id": RUN_ID, "remember_s": REMEMBER_S, "wait_s": WAIT_S,
-                    "label": RUNNER,
-                }),
-                json!({
-                    "at_most_once": at_most_once, "retry_failed": retry_failed,
-                    "fail": fails,
-                }),
-            ),
+            Self::Once(options) => (json!({ "do": "once", "label": RUNNER }), options.fields()),
         };
         for (name, value) in optional.as_object().into_iter().flatten() {
             if !value.is_null() && *value != false {

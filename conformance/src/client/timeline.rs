@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use super::case::Sign;
 use super::event::Failure;
+use crate::clock::at_least;
 
 /// The client's signs of life since the last [`Step::Mark`](super::case::Step::Mark).
 #[derive(Default)]
@@ -27,6 +28,15 @@ impl Timeline {
     fn times(&self, sign: Sign) -> impl Iterator<Item = Duration> {
         let all = self.signs.iter();
         all.filter_map(move |(found, at)| (*found == sign).then_some(*at))
+    }
+
+    /// Checks that the mark is at least `ms` old.
+    pub(super) fn check_not_before(&self, ms: u64, now: Duration) -> Result<(), Failure> {
+        let took = now - self.marked_at;
+        if took < at_least(Duration::from_millis(ms)) {
+            return Err(Failure::late(format!("it took only {took:.1?} of {ms} ms")));
+        }
+        Ok(())
     }
 
     /// Checks that the mark is at most `ms` old.

@@ -36,6 +36,9 @@ struct ClientArgs {
     /// Skip the cases that send the adapter this instruction; can be repeated
     #[arg(long, value_name = "INSTRUCTION")]
     without: Vec<String>,
+    /// Also check the rules and defaults of `once` that the official clients share. Needs --level 3
+    #[arg(long)]
+    defaults: bool,
     /// The command that starts the client, once for each case
     #[arg(last = true, required_unless_present = "list", value_name = "COMMAND")]
     command: Vec<OsString>,
@@ -89,7 +92,14 @@ fn check_client(args: &ClientArgs) -> Result<(), CliError> {
             )));
         }
     }
-    let all = client::CASES.iter();
+    let is_by_name = !args.selection.cases.is_empty();
+    if args.defaults && !is_by_name && args.selection.level < 3 {
+        return Err(CliError::usage("--defaults needs --level 3"));
+    }
+    let defaults = client::DEFAULTS
+        .iter()
+        .filter(|_| args.defaults || is_by_name);
+    let all = client::CASES.iter().chain(defaults);
     let all = all.filter(|case| !args.without.iter().any(|name| case.uses(name)));
     let Some(cases) = args
         .selection

@@ -55,7 +55,7 @@ fn check(arguments: &[&str], client: &Path, within: Duration) -> (Option<i32>, S
 #[test]
 fn the_official_client_passes_every_case() {
     // Longer than one step of a case can take, so that the case says what was awaited.
-    let (code, said) = check(&["--level", "3"], &adapter(), 4 * SETTLE);
+    let (code, said) = check(&["--level", "3", "--defaults"], &adapter(), 4 * SETTLE);
     assert_eq!(code, Some(0), "{said}");
     assert!(said.ends_with(" cases, 0 failed\n"), "{said}");
     assert!(!said.contains("not run"), "{said}");
@@ -143,6 +143,18 @@ fn the_cases_of_level_3_run_only_on_request() {
         };
         assert!(!has_level_3(&[]) && has_level_3(&["--level", "3"]));
     }
+}
+
+#[test]
+fn the_defaults_of_once_are_checked_only_on_request() {
+    let list = |flags: &[&str]| {
+        let (code, listed) = check(&[&["--list"], flags].concat(), Path::new("true"), PATIENCE);
+        (code, listed.contains("3/defaults-at"))
+    };
+    assert_eq!(list(&["--level", "3"]), (Some(0), false));
+    assert_eq!(list(&["--level", "3", "--defaults"]), (Some(0), true));
+    assert_eq!(list(&["--case", "3/defaults-at"]), (Some(0), true));
+    assert_eq!(list(&["--defaults"]), (Some(code::USAGE), false));
 }
 
 #[test]

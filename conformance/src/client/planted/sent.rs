@@ -1,4 +1,4 @@
-//! Covers what the model client remembers of a request.
+//! A request that the model client has in flight.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use wire::Owner;
 
 use crate::client::event::SessionId;
 
-/// A request without an answer.
+/// The connection, owner and time with which an unanswered request was sent.
 #[derive(Clone, Copy)]
 pub(super) struct Sent {
     pub(super) session: SessionId,
