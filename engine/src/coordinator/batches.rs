@@ -32,7 +32,7 @@ impl Serving {
         while room > 0
             && let Some(mut request) = self.pop_pending()
         {
-            let command = self.command(&mut request, now, level, sessions);
+            let command = self.command(&mut request, &requests, now, level, sessions);
             if self.mark_due(&request.key) {
                 self.pending.push_front(TableRequest::turn(&request.key));
             }
@@ -62,10 +62,11 @@ impl Serving {
         Some((self.epoch, batch))
     }
 
-    /// Makes the command of `request`; `None` if the reason for it is gone.
+    /// Makes the command of `request`, which follows `ahead`; `None` if the reason for it is gone.
     fn command(
         &mut self,
         request: &mut TableRequest,
+        ahead: &[TableRequest],
         now: u64,
         level: Level,
         sessions: &mut Sessions,
@@ -78,7 +79,7 @@ impl Serving {
                 let id = self.next_waiter(&key)?;
                 if let Some(token) = self.irreplaceable(self.waiters.get(id), self.clock.at(now)) {
                     request.kind = RequestKind::own_release(token, self.waiters.get(id).claim());
-                    return self.command(request, now, level, sessions);
+                    return self.command(request, ahead, now, level, sessions);
                 }
                 *chosen = Some(id);
                 Some(acquire_command(self.propose(id, sessions), level))
@@ -94,7 +95,9 @@ impl Serving {
                 token: Some(*token),
                 claim: *claim,
             }),
-            RequestKind::Sticky(sticky) => Some(sticky.command.clone()),
+            RequestKind::Sticky(sticky) => {
+                Some(self.sticky_command(sticky, ahead, self.clock.at(now)))
+            }
             RequestKind::Release {
                 token,
                 is_forced: true,

@@ -44,6 +44,8 @@ pub(super) struct MirroredGrant {
     /// The number of unanswered requests that may take its claim away; see
     /// [`sticky`](super::sticky).
     pub(super) unsettled: u32,
+    /// True if it must not be converted any more; see [`names`](super::names).
+    pub(super) is_barred: bool,
 }
 
 impl MirroredGrant {
@@ -58,6 +60,7 @@ impl MirroredGrant {
             renewed: false,
             tenure: lock.tenure,
             unsettled: 0,
+            is_barred: false,
         }
     }
 

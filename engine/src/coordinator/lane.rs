@@ -101,12 +101,7 @@ impl Serving {
 
     /// Releases a grant and returns true, unless it has ended or is being released anyway. So there
     /// is at most one such release per grant, and it needs no admission.
-    pub(super) fn release_without_session(
-        &mut self,
-        key: &Key,
-        token: Token,
-        kind: RequestKind,
-    ) -> bool {
+    fn release_without_session(&mut self, key: &Key, token: Token, kind: RequestKind) -> bool {
         let held = self.keys.get(key).and_then(|state| state.grant(token));
         if held.is_none_or(|held| held.release != ReleaseProgress::NotAsked) {
             return false;

@@ -225,6 +225,7 @@ impl Serving {
     ) -> Option<MirroredGrant> {
         let held = self.keys.free(key, is_named)?;
         self.remove_tenure(key, &held);
+        self.acquired_for.remove(&held.grant.token);
         self.metrics
             .held(held.granted.as_ref().map(|(_, since)| *since), now);
         self.quotas
@@ -263,7 +264,11 @@ impl Serving {
                 renewed: false,
                 tenure: None,
                 unsettled: 0,
+                is_barred: false,
             };
+            if let Some(holder) = &waiter.holder {
+                self.acquired_for.insert(grant.token, holder.clone());
+            }
             self.hold(&waiter.key, held);
         } else {
             self.requeue(&waiter.key, waiter.claim(), step);

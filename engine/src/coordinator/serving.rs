@@ -4,7 +4,7 @@
 //! of an old epoch can be answered, proposed or matched by a later one, because nothing of it is
 //! left.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use wire::level3::{Cause, Claim, HolderName, Limit, Renew, Reply, StickyLease, Withdraw};
@@ -196,6 +196,8 @@ pub(super) struct Serving {
     pub(super) admission: Admission,
     pub(super) quotas: Quotas,
     pub(super) sticky: StickyCounts,
+    /// The name in the `n` behind each current grant that such a request got in this epoch.
+    pub(super) acquired_for: BTreeMap<Token, HolderName>,
     /// False in single mode.
     pub(super) durable: bool,
     pub(super) clock: ClusterClock,
@@ -233,6 +235,7 @@ impl Serving {
             watch_bytes: 0,
             queue_lengths: QueueLengths::default(),
             sticky: StickyCounts::default(),
+            acquired_for: BTreeMap::new(),
             durable,
             clock: ClusterClock::new(activation.now, activation.moved_at),
             quarantine_end: activation.quarantine_end,

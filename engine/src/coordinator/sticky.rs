@@ -25,6 +25,7 @@ use wire::{Key, Owner, Token};
 use super::event::SessionId;
 use super::keys::MirroredGrant;
 use super::lane::{NO_TOKEN, is_allowed, refuse};
+use super::names::no_change;
 use super::outcomes::Answer;
 use super::quotas::Charge;
 use super::serving::{Demand, Purpose, RequestKind, Serving, StickyRequest, TableRequest};
@@ -90,36 +91,15 @@ impl Serving {
             lease,
             short: short.map(|(token, _)| token),
         });
-        let now = self.clock.at(step.now);
-        let is_in_vain = |demand| {
-            self.objection(&key, demand, &identity, now).is_some()
-                || self.is_outrun(&key, demand, &identity)
-        };
-        // An acquire that will be refused must not extend the grant or replace its label.
-        let command = if demand.as_ref().is_some_and(is_in_vain) {
-            // A convert still releases its short grant, unless that is another identity's.
-            let is_own = |(token, claim): &(Token, Claim)| {
-                self.grants(&key).any(|held| {
-                    held.grant.token == *token
-                        && held.has_claim(Some(*claim))
-                        && held.applicant.identity() == &*identity.name
-                })
-            };
-            if let Some((token, claim)) = short.filter(is_own) {
-                self.release_without_session(&key, token, RequestKind::GiveBack { token, claim });
-            }
-            no_change(key)
-        } else {
-            Command::Stick(Box::new(StickCommand {
-                short: short.filter(|(token, claim)| self.unsettle(&key, *token, *claim)),
-                key,
-                holder,
-                identity: identity.name.to_string(),
-                lease,
-                label,
-                hold_seconds_max: identity.hold_seconds_max,
-            }))
-        };
+        let command = Command::Stick(Box::new(StickCommand {
+            short: short.filter(|short| self.unsettle(&key, *short, &identity.name)),
+            key,
+            holder,
+            identity: identity.name.to_string(),
+            lease,
+            label,
+            hold_seconds_max: identity.hold_seconds_max,
+        }));
         let purpose = demand.map_or(Purpose::Plain, Purpose::Acquire);
         self.submit(id, owner, command, purpose, step);
     }
@@ -161,7 +141,7 @@ impl Serving {
             return refuse(id, run.owner, Cause::Limit, job, step);
         }
         self.quotas.add(identity.charged_name(), &record, charge);
-        let is_known = self.unsettle(&job, run.token, run.claim);
+        let is_known = self.unsettle(&job, (run.token, run.claim), &identity.name);
         let command = Command::Run(Box::new(RunCommand {
             step: run.step,
             job,
@@ -184,10 +164,10 @@ impl Serving {
             .flat_map(|state| state.grants.iter())
     }
 
-    /// Marks a grant as unsettled. Returns false if the mirror does not have it.
-    fn unsettle(&mut self, key: &Key, token: Token, claim: Claim) -> bool {
+    /// Marks a grant as unsettled. Returns false if the mirror does not have it for `identity`.
+    fn unsettle(&mut self, key: &Key, (token, claim): (Token, Claim), identity: &str) -> bool {
         let held = self.keys.grant_mut(key, token);
-        let held = held.filter(|held| held.has_claim(Some(claim)));
+        let held = held.filter(|held| held.applicant.is_claimed_by(claim, identity));
         held.map(|held| held.unsettled += 1).is_some()
     }
 
@@ -233,6 +213,10 @@ impl Serving {
                 .remove(request.identity.charged_name(), &run.record, charge);
         }
         let (reply, released) = match outcome {
+            // The short grant was withdrawn instead of converted.
+            Outcome::Withdrawn(token) if matches!(request.purpose, Purpose::Acquire(_)) => {
+                (request.refusal(Cause::Ended), token)
+            }
             Outcome::Withdrawn(token) => {
                 let released = token.is_some();
                 self.metrics.claims_not_current += u64::from(!released);
@@ -269,10 +253,10 @@ impl Serving {
         self.end_grant(&key, released, step);
         match &request.purpose {
             Purpose::Plain => reply,
-            Purpose::Acquire(demand) => {
-                let objection = self.objection(&key, demand, &request.identity, now);
-                objection.map_or(reply, |cause| request.refusal(cause))
-            }
+            Purpose::Acquire(demand) => self
+                .grant_of_name(&key, &demand.holder, &request.identity.name)
+                .and_then(|held| self.objection(held, demand, &request.identity, now))
+                .map_or(reply, |cause| request.refusal(cause)),
             Purpose::LookUp(holder) => self.look_up(&key, holder, request, now),
         }
     }
@@ -385,12 +369,6 @@ impl Serving {
             self.sticky.endless_with_waiters -= usize::from(state.endless == 0 && state.queued > 0);
         }
     }
-}
-
-/// Returns a command that only shows that this node still leads.
-fn no_change(key: Key) -> Command {
-    let (token, next) = (NO_TOKEN, None);
-    Command::Release { key, token, next }
 }
 
 fn requester(id: SessionId, step: &Step) -> Arc<Requester> {

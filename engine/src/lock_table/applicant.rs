@@ -84,6 +84,12 @@ impl Applicant {
         })
     }
 
+    /// Returns true if a request of `identity` under `claim` may convert its grant, or run a job
+    /// under it. The identity must match too, or a grant could move into another identity's quota.
+    pub(crate) fn is_claimed_by(&self, claim: Claim, identity: &str) -> bool {
+        self.claim == Some(claim) && self.identity() == identity
+    }
+
     /// Returns its description of itself, which may be empty.
     pub fn label(&self) -> &str {
         &self.text[..self.label_bytes.into()]

@@ -40,11 +40,8 @@ impl Held {
         self.sticky().is_some_and(Sticky::is_record)
     }
 
-    /// The identity must match too, or a grant could move into another identity's quota.
     fn is_claimed(&self, (token, claim): (Token, Claim), identity: &str) -> bool {
-        self.grant.token == token
-            && self.claim() == Some(claim)
-            && self.applicant.identity() == identity
+        self.grant.token == token && self.applicant.is_claimed_by(claim, identity)
     }
 
     /// Gives the grant these terms and no claim, and moves its deadline forward if they allow it. A
