@@ -30,7 +30,7 @@ struct HeldKey {
 }
 
 /// The log as a sequential history.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Witness {
     active_keys_max: usize,
     newest: Token,
@@ -39,6 +39,8 @@ pub(crate) struct Witness {
     batches: u64,
     /// The batch that freed a key last.
     freed: BTreeMap<Key, u64>,
+    /// The `end_min` of each grant that has ended.
+    ended: BTreeMap<Token, u128>,
     /// The claim and the step that last wrote each record.
     writers: BTreeMap<Token, (Claim, RunStep)>,
 }
@@ -48,11 +50,7 @@ impl Witness {
     pub(crate) fn new(active_keys_max: u32) -> Self {
         Self {
             active_keys_max: active_keys_max as usize,
-            newest: Token::new(0),
-            held: BTreeMap::new(),
-            batches: 0,
-            freed: BTreeMap::new(),
-            writers: BTreeMap::new(),
+            ..Self::default()
         }
     }
 
@@ -156,10 +154,22 @@ impl Witness {
         }
     }
 
-    /// Returns the earliest moment at which the grant `token` may end, if it is held.
-    pub(crate) fn end_min(&self, key: &Key, token: Token) -> Option<u128> {
-        let held = self.held.get(key)?.iter().find(|held| held.token == token);
-        held.map(|held| held.end_min)
+    /// Returns the earliest moment at which the grant `token` may expire, or might have.
+    pub(crate) fn end_min(&self, token: Token) -> u128 {
+        let held = self
+            .held
+            .values()
+            .flatten()
+            .find(|held| held.token == token);
+        held.map_or_else(|| self.ended[&token], |held| held.end_min)
+    }
+
+    /// Notes a promise that the log does not show: the grant `token` will not expire before `end`.
+    pub(crate) fn promised(&mut self, token: Token, end: u128) {
+        let mut grants = self.held.values_mut().flatten();
+        if let Some(held) = grants.find(|held| held.token == token) {
+            held.end_min = held.end_min.max(end);
+        }
     }
 
     fn free(&mut self, key: &Key, is_named: impl Fn(&HeldKey) -> bool) -> Option<HeldKey> {
@@ -169,6 +179,7 @@ impl Witness {
             self.held.remove(key);
         }
         self.freed.insert(key.clone(), self.batches);
+        self.ended.insert(held.token, held.end_min);
         Some(held)
     }
 

@@ -287,11 +287,11 @@ pub(super) fn proposed_sessions(world: &World) -> BTreeSet<SessionId> {
     waiters_proposed(serving).map(session).collect()
 }
 
-/// The requesters of one command: the owner of its acquire, and the session of its release.
+/// The requesters of one command: the owner of its acquire, or its session in the release lane.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Requesters {
     pub(super) acquire: Option<Owner>,
-    pub(super) release: Option<SessionId>,
+    pub(super) lane: Option<SessionId>,
 }
 
 /// The requesters of the newest batch, command by command.
@@ -302,9 +302,13 @@ pub(super) fn requesters_of_newest(world: &World) -> Vec<Requesters> {
     let newest = serving.in_flight.back().expect("a batch was just taken");
     let requesters = newest.requests.iter().map(|request| Requesters {
         acquire: waiter_of(request).map(|id| serving.waiters.get(id).owner),
-        release: match request.kind {
-            RequestKind::Release { session, .. } => session,
-            _ => None,
+        lane: match &request.kind {
+            RequestKind::Release { session, .. } => *session,
+            RequestKind::Renew { session, .. } | RequestKind::Withdraw { session, .. } => {
+                Some(*session)
+            }
+            RequestKind::Sticky(request) => Some(request.session),
+            RequestKind::Acquire(_) | RequestKind::GiveBack { .. } => None,
         },
     });
     requesters.collect()
@@ -327,6 +331,7 @@ pub(super) fn check_empty(world: &World) {
     if let Some(serving) = &coordinator.serving {
         assert_eq!(serving.keys.len(), (0, 0));
         assert_eq!(serving.waiters.len(), (0, 0));
+        assert!(serving.acquired_for.is_empty());
         assert!(serving.pending.is_empty() && serving.in_flight.is_empty());
         assert_eq!(coordinator.wakeup(), None);
     }

@@ -7,7 +7,7 @@ mod disk;
 mod foreign_batches;
 mod gates;
 mod identities;
-mod observer;
+mod requests;
 mod scripts;
 mod simulation;
 mod sticky;

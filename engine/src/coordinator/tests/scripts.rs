@@ -17,7 +17,8 @@
 //! - level 2: `switch`; `hello SESSION..`; `acquire` with `claim=N [attempt=N] [limit=N]
 //!   [label=TEXT]`; `renew SESSION KEY token=N claim=N [lease=S]`;
 //!   `withdraw SESSION KEY claim=N [token=N]`;
-//!   `watch SESSION KEY [wait=S] [after=VERSION]`, by default after the session's last `holders`
+//!   `watch SESSION KEY [wait=S] [after=VERSION]`, by default after the session's last `holders`;
+//!   `written SESSION..`, after a long list of holders
 //! - level 3: `ping SESSION..`, `silent SESSION..`, `has_waiters SESSION`
 //! - sticky grants: `acquire` with `holder=NAME`; `stick SESSION KEY holder=NAME
 //!   [seconds=S|forever]
@@ -41,22 +42,20 @@ use std::fmt::Write as _;
 use crate::lock_table::{Batch, Command, STAMP_MAX, Stamp, TokenFloor};
 use crate::{LeaderEpoch, Leadership};
 use goldenscript::{ArgumentConsumer, Context, Runner};
-use wire::level3::{self, Limit, Reason, Renew, Reply, Request, Version, Watch, Withdraw};
-use wire::level3::{Named, Run, RunKey, RunStep, Stick, StickForm, StickyLease, Unstick};
-use wire::{Acquire, Key, Lease, Owner, Release, Token, Wait};
+use wire::level3::{Reason, Reply, Request, Version};
+use wire::{Key, Owner, Token};
 
+use super::requests::{Outcome, parse};
 use super::world::{IDENTITY, ROOMY, World, opened, requester};
 use crate::coordinator::{Effect, Event, Limits, SessionId};
 use crate::identity::{Identity, Quota, Right};
-use crate::testscripts::{claim, claim_number, parse_time, play, time};
-
-type Outcome<T> = Result<T, Box<dyn Error>>;
+use crate::testscripts::{claim_number, parse_time, play, time};
 
 /// The world, and the newest version that each session was told for each key.
-struct Script(World, BTreeMap<(SessionId, Key), Version>);
+pub(super) struct Script(World, BTreeMap<(SessionId, Key), Version>);
 
 impl Script {
-    fn new() -> Self {
+    pub(super) fn new() -> Self {
         let mut world = World::new(Some("me:1"), ROOMY, 65_536);
         world.lead(Leadership::Own);
         world.activate();
@@ -86,11 +85,13 @@ impl Script {
         Ok(Some(match name {
             "acquire" | "release" | "renew" | "withdraw" | "watch" | "stick" | "unstick"
             | "acquire_by_name" | "look_up" | "begin" | "begin_once" | "finish" => {
-                let session = session(args)?;
+                let (session, key) = (session(args)?, key(args)?);
+                let seen = self.1.get(&(session, key.clone())).copied();
+                let mut args = BTreeMap::from_iter(std::iter::from_fn(|| args.next_key()));
                 Event::Request {
                     session,
-                    arrived: self.0.clock() - args.take_key("late").map_or(Ok(0), parse_time)?,
-                    request: self.request(name, session, args)?,
+                    arrived: self.0.clock() - args.remove("late").map_or(Ok(0), parse_time)?,
+                    request: parse(name, key, &mut args, seen.unwrap_or_default())?,
                 }
             }
             "identity" => {
@@ -127,117 +128,6 @@ impl Script {
             "stop" => Event::Stopping,
             _ => return Ok(None),
         }))
-    }
-
-    fn request(
-        &self,
-        name: &str,
-        session: SessionId,
-        args: &mut ArgumentConsumer<'_>,
-    ) -> Outcome<Request> {
-        let key = key(args)?;
-        let (wait, owner) = (
-            Wait(number(args, "wait", 0)?),
-            Owner(number(args, "owner", 0)?),
-        );
-        let lease = Lease::from_seconds(number(args, "lease", 10)?)?;
-        let token = Token::new(number(args, "token", 0)?);
-        let claim = args
-            .take_key("claim")
-            .map(str::parse)
-            .transpose()?
-            .map(claim);
-        let holder = args.take_key("holder").map(str::parse).transpose()?;
-        let label = args.take_key("label").map(str::parse).transpose()?;
-        let seconds = match args.take_key("seconds") {
-            Some("forever") => Some(StickyLease::FOREVER),
-            Some(seconds) => Some(StickyLease::from_seconds(seconds.parse()?)?),
-            None => None,
-        };
-        let unnamed = "a holder is missing";
-        Ok(match (name, claim) {
-            ("stick" | "acquire_by_name" | "look_up", claim) => Request::Stick(Box::new(Stick {
-                lease: seconds,
-                owner,
-                short: match name {
-                    "stick" => claim.map(|claim| (token, claim)),
-                    "look_up" => StickForm::LookUp.short(),
-                    _ => StickForm::Acquire(Limit::new(number(args, "limit", 1)?)?).short(),
-                },
-                key,
-                holder: holder.ok_or(unnamed)?,
-                label,
-            })),
-            ("unstick", None) => Request::Unstick(Box::new(Unstick {
-                owner,
-                token: Some(token).filter(|token| token.get() != 0),
-                key,
-                holder: holder.ok_or(unnamed)?,
-            })),
-            ("begin" | "begin_once" | "finish", Some(claim)) => Request::Run(Box::new(Run {
-                step: match name {
-                    "begin" => RunStep::Begin,
-                    "begin_once" => RunStep::BeginAtMostOnce,
-                    _ => RunStep::Finish,
-                },
-                remember: seconds.unwrap_or(StickyLease::from_seconds(100)?),
-                owner,
-                token,
-                claim,
-                key: RunKey::new(key, args.take_key("id").unwrap_or_default())?,
-                label: label.unwrap_or_default(),
-            })),
-            ("acquire", None) => Request::Acquire(Acquire {
-                wait,
-                lease,
-                owner,
-                key,
-            }),
-            ("acquire", Some(claim)) => {
-                let acquire = level3::Acquire {
-                    wait,
-                    lease,
-                    owner,
-                    limit: Limit::new(number(args, "limit", 1)?)?,
-                    claim,
-                    attempt: number(args, "attempt", 1)?,
-                    key,
-                    label: label.unwrap_or_default(),
-                };
-                match holder {
-                    Some(holder) => Request::Named(Box::new(Named { acquire, holder })),
-                    None => Request::Claim(acquire),
-                }
-            }
-            ("release", None) => Request::Release(Release { token, key }),
-            ("renew", Some(claim)) => Request::Renew(Renew {
-                lease,
-                owner,
-                token,
-                claim,
-                key,
-            }),
-            ("withdraw", Some(claim)) => {
-                let token = Some(token).filter(|token| token.get() != 0);
-                Request::Withdraw(Withdraw {
-                    owner,
-                    token,
-                    claim,
-                    key,
-                })
-            }
-            ("watch", None) => {
-                let seen = self.1.get(&(session, key.clone())).copied();
-                let after = Version(number(args, "after", seen.unwrap_or_default().0)?);
-                Request::Watch(Watch {
-                    wait,
-                    owner,
-                    after,
-                    key,
-                })
-            }
-            _ => return Err(format!("{name} needs a claim, or takes none").into()),
-        })
     }
 
     /// Describes effects, and remembers the versions in them.
@@ -368,6 +258,7 @@ impl Runner for Script {
                 request: Request::Ping,
             })?,
             "silent" => self.each(&mut args, Event::Silent)?,
+            "written" => self.each(&mut args, Event::ListWritten)?,
             "has_waiters" => {
                 let coordinator = &self.0.node().coordinator;
                 (coordinator.waiters_of(session(&mut args)?) > 0).to_string()

@@ -13,13 +13,12 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use support::format_version::VERSION_MAX;
-use wire::level3::{Level, Reason, Request};
-use wire::{Acquire, Release, Wait};
+use wire::level3::{Level, Reason};
 
 use crate::applier::Applier;
 use crate::identity::{Identity, Quota, Requester};
 use crate::lock_table::{Applied, Batch, LockTable, Stamp, TokenFloor};
-use crate::testscripts::{claim_number, time};
+use crate::testscripts::time;
 use crate::{LeaderEpoch, Leadership, Status};
 
 use crate::coordinator::{Coordinator, Effect, Event, Limits, SessionId};
@@ -49,15 +48,20 @@ pub(super) const IDENTITY: &str = "all";
 
 /// Opens a session that may do everything. Its keys and waiters are counted.
 pub(super) fn opened(session: SessionId) -> Event {
+    Event::Opened(session, bounded(None))
+}
+
+/// Returns the client of [`opened`], with this maximum hold.
+pub(super) fn bounded(hold_seconds_max: Option<u32>) -> Arc<Requester> {
     let quota = Quota {
         keys_max: usize::MAX,
         waiters_max: usize::MAX,
     };
-    let identity = Identity {
+    requester(Identity {
         quota: Some(quota),
+        hold_seconds_max,
         ..Identity::unrestricted(IDENTITY)
-    };
-    Event::Opened(session, requester(identity))
+    })
 }
 
 /// Returns a client with this identity.
@@ -140,7 +144,8 @@ pub(super) struct World {
     purged: u64,
     /// The number of entries that some node has applied.
     committed: u64,
-    term: u64,
+    /// The number of elections so far.
+    pub(super) term: u64,
     /// The one that can append to the log.
     leader: Option<(usize, LeaderEpoch)>,
     /// The number of the next process.
@@ -235,12 +240,12 @@ impl World {
 
     /// Returns the coordinator's effects of `event`.
     pub(super) fn handle(&mut self, event: Event) -> Vec<Effect> {
-        let now = self.clock();
-        self.record(|| describe(now, &event));
+        self.record(|| describe(&event));
         self.feed(event)
     }
 
-    fn feed(&mut self, event: Event) -> Vec<Effect> {
+    /// Does the same, but records nothing.
+    pub(super) fn feed(&mut self, event: Event) -> Vec<Effect> {
         let now = self.clock();
         let mut effects = Vec::new();
         self.node_mut().coordinator.handle(now, event, &mut effects);
@@ -525,7 +530,8 @@ impl World {
         recording.map_or(&[], |recording| &recording.lines)
     }
 
-    fn record(&mut self, line: impl FnOnce() -> String) {
+    /// Adds a command to the recording, if there is one.
+    pub(super) fn record(&mut self, line: impl FnOnce() -> String) {
         let Some(recording) = &mut self.recording else {
             return;
         };
@@ -541,80 +547,30 @@ impl World {
     }
 }
 
-/// The event at `now` as a command of a golden script.
-fn describe(now: u64, event: &Event) -> String {
+/// Returns the event as a command of a golden script.
+fn describe(event: &Event) -> String {
     match event {
-        Event::IdentityChanged(..) => unreachable!("no script changes an identity"),
+        Event::IdentityChanged(session, requester) => {
+            let hold = requester.identity.hold_seconds_max.expect("it sets one");
+            format!("identity s{} max_hold={hold}", session.0)
+        }
         Event::Opened(session, _) => format!("open s{}", session.0),
-        Event::Request {
-            session,
-            arrived,
-            request,
-        } => describe_request(session.0, time(now - arrived), request),
+        Event::Request { .. } => unreachable!("it is recorded as it was written"),
         Event::InputEnded { session, last } => match last {
             Some(Reason::BadOp) => format!("ended s{} last=bad_op", session.0),
             Some(reason) => unreachable!("no script says {reason:?}"),
             None => format!("ended s{}", session.0),
         },
         Event::Silent(session) => format!("silent s{}", session.0),
-        Event::ListWritten(_) => unreachable!("no plan has watches"),
+        Event::ListWritten(session) => format!("written s{}", session.0),
         Event::Closed(session) => format!("close s{}", session.0),
         Event::Undelivered { key, token } => format!("undelivered {key} token={token}"),
-        Event::ForcedRelease { .. } => unreachable!("no plan has an operator"),
+        Event::ForcedRelease { key, token } => format!("force {key} token={token}"),
         Event::Level(_) => "switch".to_owned(),
         Event::Stopping => "stop".to_owned(),
         Event::Tick => "tick".to_owned(),
         Event::Activated(_) | Event::Applied { .. } | Event::Status(_) => {
             unreachable!("the world makes them itself")
-        }
-    }
-}
-
-/// A request that was read `late` seconds ago as a command of a golden script.
-fn describe_request(session: u64, late: String, request: &Request) -> String {
-    match request {
-        Request::Named(_) | Request::Stick(_) | Request::Unstick(_) | Request::Run(_) => {
-            unreachable!("no plan has holder names")
-        }
-        Request::Ping => format!("ping s{session}"),
-        Request::Hello => format!("hello s{session}"),
-        Request::Acquire(Acquire {
-            wait: Wait(wait),
-            lease,
-            owner,
-            key,
-        }) => {
-            let (lease, owner) = (lease.seconds(), owner.0);
-            format!("acquire s{session} {key} wait={wait} lease={lease} owner={owner} late={late}")
-        }
-        Request::Claim(asked) => {
-            let (key, wait, lease) = (&asked.key, asked.wait.0, asked.lease.seconds());
-            let (claim, attempt) = (claim_number(asked.claim), asked.attempt);
-            let (owner, limit) = (asked.owner.0, asked.limit.get());
-            format!(
-                "acquire s{session} {key} wait={wait} lease={lease} owner={owner} late={late} \
-                 claim={claim} attempt={attempt} limit={limit}"
-            )
-        }
-        Request::Release(Release { token, key }) => {
-            format!("release s{session} {key} token={token}")
-        }
-        Request::Renew(renew) => {
-            let (key, token, owner) = (&renew.key, renew.token, renew.owner.0);
-            let (claim, lease) = (claim_number(renew.claim), renew.lease.seconds());
-            format!(
-                "renew s{session} {key} token={token} claim={claim} lease={lease} owner={owner}"
-            )
-        }
-        Request::Withdraw(withdraw) => {
-            let (key, token) = (&withdraw.key, withdraw.token.unwrap_or_default());
-            let (claim, owner) = (claim_number(withdraw.claim), withdraw.owner.0);
-            format!("withdraw s{session} {key} token={token} claim={claim} owner={owner}")
-        }
-        Request::Watch(watch) => {
-            let (key, wait, after, owner) =
-                (&watch.key, watch.wait.0, watch.after.0, watch.owner.0);
-            format!("watch s{session} {key} wait={wait} after={after} owner={owner} late={late}")
         }
     }
 }

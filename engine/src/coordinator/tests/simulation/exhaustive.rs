@@ -15,12 +15,11 @@ use std::env;
 use crate::coordinator::SessionId;
 use crate::coordinator::admission::CountedAs;
 use crate::coordinator::serving::{RequestKind, Serving, TableRequest};
-use crate::coordinator::tests::world::ROOMY;
 use crate::coordinator::waiters::WaiterId;
 use wire::Token;
 
 use super::life::Life;
-use super::plan::{Plan, Step};
+use super::plan::{KEYS, Plan, Setup, Step};
 use super::shrink;
 use crate::coordinator::tests::consistency::waiter_of;
 
@@ -44,8 +43,10 @@ impl Bounds {
     fn allow(&self, life: &Life, step: &Step) -> bool {
         let gauges = life.world.node().coordinator.gauges();
         match step {
-            Step::Acquire { .. } => gauges.waiters + gauges.acquires_in_flight < self.acquires,
-            Step::Release { .. } => gauges.releases_in_flight < self.releases,
+            Step::Request { command, .. } if command.starts_with("acquire") => {
+                gauges.waiters + gauges.acquires_in_flight < self.acquires
+            }
+            Step::Request { .. } => gauges.releases_in_flight < self.releases,
             Step::Take { .. } => gauges.batches_in_flight < self.batches,
             Step::Elect { .. } => life.world.unapplied().len() < self.entries,
             _ => true,
@@ -55,13 +56,9 @@ impl Bounds {
 
 /// Takes every step from every state that is less than `depth` steps away; the number of states.
 fn search(steps: &[Step], bounds: &Bounds, depth: usize) -> usize {
-    let plan = |steps: Vec<Step>| Plan {
-        limits: ROOMY,
-        active_keys_max: 65_536,
-        is_time_short: false,
-        steps,
-    };
-    let mut first = Life::new(&plan(Vec::new()));
+    let setup = Setup::PLAIN;
+    let plan = |steps| Plan { setup, steps };
+    let mut first = Life::new(setup);
     first.begin();
     first.at(0);
     let mut seen = HashSet::from([fingerprint(&first)]);
@@ -199,21 +196,12 @@ fn print_epoch(life: &Life, serving: &Serving, print: &mut Fingerprint) {
 }
 
 fn acquire(session: usize, key: usize, wait: u8) -> Step {
-    Step::Acquire {
-        session,
-        key,
-        wait,
-        lease: 1,
-        late: 0,
-    }
+    let key = KEYS[key];
+    Step::request(session, &format!("acquire {key} wait={wait} lease=1"))
 }
 
-fn release(session: usize, back: usize) -> Step {
-    Step::Release {
-        session,
-        key: 0,
-        token: Some(back),
-    }
+fn release(session: usize) -> Step {
+    Step::request(session, "release $grant")
 }
 
 /// The steps of a node that leads.
@@ -236,7 +224,7 @@ fn two_sessions_and_a_key_reach_no_bad_state() {
     let mut steps = moves();
     for session in 0..2 {
         steps.extend([acquire(session, 0, 0), acquire(session, 0, 1)]);
-        steps.extend([release(session, 0), Step::Close { session }]);
+        steps.extend([release(session), Step::Close { session }]);
     }
     let bounds = Bounds {
         acquires: 2,
@@ -252,7 +240,7 @@ fn two_sessions_and_a_key_reach_no_bad_state() {
 #[test]
 fn a_session_and_changes_of_leader_reach_no_bad_state() {
     let mut steps = moves();
-    steps.extend([acquire(0, 0, 0), acquire(0, 1, 1), release(0, 0)]);
+    steps.extend([acquire(0, 0, 0), acquire(0, 1, 1), release(0)]);
     steps.extend([Step::Hear { node: 0 }, Step::Close { session: 0 }]);
     for node in 0..2 {
         steps.extend([0, 9].map(|lost| Step::Elect { node, lost }));

@@ -1,19 +1,21 @@
 //! One life of a cluster, with everything that watches it.
 
-use std::collections::{BTreeMap, BTreeSet};
+mod clients;
 
+use std::collections::BTreeMap;
+
+use wire::level3::{Acquire, Level, Reason, Reply};
+use wire::{Key, Token};
+
+use super::callers;
+use super::observer::{Observer, is_repeat};
+use super::plan::{KEYS, LEADER, RECORDS, SECOND, Setup, Step};
 use crate::coordinator::tests::consistency;
 use crate::coordinator::tests::gates::Gates;
-use crate::coordinator::tests::observer::{Answers, Input, Observer, is_over};
-use crate::coordinator::tests::world::{AppliedEntry, NODES, World, opened};
-use crate::coordinator::{Effect, Event, Limits, SessionId};
-use crate::lock_table::{Listed, STAMP_MAX};
-use wire::level3::{Reason, Reply, Request};
-use wire::{Acquire, Key, Lease, Owner, Release, Token, Wait};
-
-use super::plan::{KEYS, Plan, SESSIONS_RECENT, Step};
-
-const SECOND: u64 = 1_000_000_000;
+use crate::coordinator::tests::world::{NODES, World};
+use crate::coordinator::{Effect, Event, SessionId, is_long_list};
+use crate::lock_table::{Listed, STAMP_MAX, Stamp, Sticky, hold_end};
+use crate::witness::Witness;
 
 /// A lease ends at most so much later in a cluster that works, in nanoseconds: ends that lie close
 /// together share a stamp.
@@ -27,32 +29,7 @@ const FAILOVER_NANOS_MAX: u64 = 900_000_000;
 const END_STEP_NANOS: u64 = 60 * SECOND;
 const END_STEPS_MAX: usize = 10;
 
-/// The numbers of one life.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct LifeReport {
-    pub(super) answers: Answers,
-    pub(super) elections: u64,
-    /// Nanoseconds that passed in the world.
-    pub(super) nanos: u64,
-}
-
-impl LifeReport {
-    pub(super) fn add(&mut self, other: Self) {
-        self.answers.add(other.answers);
-        self.elections += other.elections;
-        self.nanos += other.nanos;
-    }
-
-    /// Checks that everything has happened that the promises are about.
-    pub(super) fn check_all_seen(&self) {
-        assert!(
-            self.answers.are_all_seen() && self.elections > 0,
-            "{self:?}"
-        );
-    }
-}
-
-/// When a grant was made.
+/// When a grant was made or extended.
 #[derive(Clone, Copy)]
 struct GrantStart {
     /// See [`Life::worked`].
@@ -66,16 +43,16 @@ struct GrantStart {
 pub(super) struct Life {
     pub(super) world: World,
     pub(super) observer: Observer,
+    /// They know only the rules of level 1.
     gates: [Gates; NODES],
-    limits: Limits,
-    active_keys_max: u32,
-    /// Cluster time comes to its end: nothing is granted behind it, and what is held stays so.
-    is_time_short: bool,
+    setup: Setup,
     pub(super) keys: Vec<Key>,
     /// The sessions of processes that still run, and their nodes.
     pub(super) sessions: Vec<(SessionId, usize)>,
-    pub(super) sessions_opened: u64,
+    sessions_opened: u64,
     owners: u64,
+    /// The acquires with a claim of their own, each with its highest attempt.
+    calls: Vec<Acquire>,
     /// Processes that were told to stop.
     stopped: [bool; NODES],
     /// The newest token when the node's epoch began: older ones are not its coordinator's to give
@@ -83,56 +60,43 @@ pub(super) struct Life {
     first_tokens: [Token; NODES],
     /// Nanoseconds in which the cluster worked.
     worked: u64,
-    elections: u64,
-    /// The grants that may still be held.
-    grants: BTreeMap<Token, GrantStart>,
+    /// The grants that are held, with their deadlines.
+    grants: BTreeMap<(Token, Stamp), GrantStart>,
 }
 
 impl Life {
     /// A cluster without a leader.
-    pub(super) fn new(plan: &Plan) -> Self {
-        let (limits, active_keys_max) = (plan.limits, plan.active_keys_max);
-        let key = |index: usize| ["a", "b", "c", "d"][index].parse().expect("a key");
+    pub(super) fn new(setup: Setup) -> Self {
+        let keys = match setup.level {
+            Level::One | Level::Two => KEYS.to_vec(),
+            Level::Three => [&KEYS[..2], &RECORDS, &[callers::KEY]].concat(),
+        };
+        let mut observer = Observer::default();
+        observer.witness = Witness::new(setup.active_keys_max);
+        observer.callers.flaw = setup.flaw;
         Self {
-            world: World::new(Some("me:1"), limits, active_keys_max),
-            observer: Observer::new(active_keys_max),
-            gates: std::array::from_fn(|_| Gates::new(limits, active_keys_max)),
-            limits,
-            active_keys_max,
-            is_time_short: plan.is_time_short,
-            keys: (0..KEYS).map(key).collect(),
+            world: World::new(Some("me:1"), setup.limits, setup.active_keys_max),
+            observer,
+            gates: std::array::from_fn(|_| Gates::new(setup.limits, setup.active_keys_max)),
+            setup,
+            keys: keys.iter().map(|key| key.parse().expect("a key")).collect(),
+            calls: Vec::new(),
             sessions: Vec::new(),
             sessions_opened: 0,
             owners: 0,
             stopped: [false; NODES],
             first_tokens: [Token::new(0); NODES],
             worked: 0,
-            elections: 0,
             grants: BTreeMap::new(),
-        }
-    }
-
-    /// Lives the whole plan.
-    pub(super) fn live(&mut self, plan: &Plan) -> LifeReport {
-        if self.is_time_short {
-            let mut stamp = STAMP_MAX;
-            stamp.0 -= SECOND;
-            self.world.append_foreign(stamp);
-        }
-        self.begin();
-        for step in &plan.steps {
-            self.step(step);
-        }
-        self.end();
-        LifeReport {
-            answers: self.observer.answers,
-            elections: self.elections,
-            nanos: self.world.now,
         }
     }
 
     /// Has the first node serve two sessions.
     pub(super) fn begin(&mut self) {
+        if self.setup.is_time_short {
+            self.world.append_foreign(Stamp(STAMP_MAX.0 - SECOND));
+        }
+        (0..NODES).for_each(|node| self.at(node).switch());
         let elect = Step::Elect { node: 0, lost: 0 };
         let open = Step::Open { node: 0 };
         for step in [elect, Step::Run { nanos: 1 }, open.clone(), open] {
@@ -142,20 +106,26 @@ impl Life {
 
     pub(super) fn step(&mut self, step: &Step) {
         match *step {
-            Step::Open { node } => self.at(node).open(),
-            Step::Acquire {
+            Step::Open { node } => drop(self.at(node).open()),
+            Step::Request {
                 session,
-                key,
-                wait,
-                lease,
+                ref command,
+                back,
                 late,
-            } => self.acquire(session, key, Wait(wait), lease, late),
-            Step::Release {
-                session,
-                key,
-                token,
-            } => self.release(session, key, token),
-            Step::EndInput { session, malformed } => self.end_input(session, malformed),
+            } => drop(self.request(session, command, back, late)),
+            Step::Call { name, call } => {
+                let World { now, term, .. } = self.world;
+                self.observer.callers.call(name, call, now, term);
+            }
+            Step::Arrive { back } => self.arrive(back),
+            Step::Silent { session } => {
+                if let Some(id) = self.session(session) {
+                    self.handle(Event::Silent(id));
+                }
+            }
+            Step::EndInput { session, malformed } => {
+                self.end_input(session, malformed.then_some(Reason::BadOp))
+            }
             Step::Close { session } => {
                 if let Some(id) = self.session(session) {
                     self.close(id);
@@ -169,15 +139,15 @@ impl Life {
             Step::Run { nanos } => self.run(nanos),
             Step::Elect { node, lost } => {
                 self.world.lose(lost);
-                self.elections += 1;
+                self.observer.count("election");
                 self.at(node).world.elect();
             }
             Step::Hear { node } => self.at(node).hear(),
             Step::Revoke { node } => self.at(node).ending(World::revoke),
             Step::Restart { node } => self.at(node).restart(),
             Step::Stop { node } => {
-                self.stopped[node] = true;
                 self.at(node).ending(|world| world.handle(Event::Stopping));
+                self.stopped[self.world.here] = true;
             }
             Step::Install { node } => {
                 self.at(node).world.install();
@@ -188,30 +158,50 @@ impl Life {
                 self.observe(&effects);
             }
         }
+        self.send_for_callers();
     }
 
     /// Goes to a node, at which the next thing happens.
     pub(super) fn at(&mut self, node: usize) -> &mut Self {
-        self.world.here = node;
+        let leader = self.world.leader().unwrap_or(0);
+        self.world.here = if node == LEADER { leader } else { node };
         self
     }
 
     /// Looks into the node after something happened there.
     fn look(&mut self) {
         consistency::check(&self.world, &self.keys);
-        self.gates[self.world.here].look(&self.world, &self.keys);
+        if self.setup.level == Level::One {
+            self.gates[self.world.here].look(&self.world, &self.keys);
+        }
+    }
+
+    fn switch(&mut self) {
+        if self.setup.level > Level::One {
+            self.world.switch();
+        }
     }
 
     fn observe(&mut self, effects: &[Effect]) {
-        let (node, now) = (self.world.here, self.world.clock());
-        self.observer.observe(node, now, effects, None);
-        self.look();
+        self.observer.observe(&self.world, effects, None);
+        self.settle(effects);
     }
 
-    fn handle(&mut self, event: Event) -> Vec<Effect> {
+    /// Checks the node after these effects, and has the sessions write their long lists.
+    fn settle(&mut self, effects: &[Effect]) {
+        self.look();
+        for effect in effects {
+            if let Effect::Reply(id, Reply::Holders { holders, .. }) = effect
+                && is_long_list(holders)
+            {
+                self.handle(Event::ListWritten(*id));
+            }
+        }
+    }
+
+    fn handle(&mut self, event: Event) {
         let effects = self.world.handle(event);
         self.observe(&effects);
-        effects
     }
 
     /// Something that ends the epoch, if there is one.
@@ -222,127 +212,8 @@ impl Life {
         let was_serving = self.world.node().coordinator.is_active();
         let effects = event(&mut self.world);
         let ends = was_serving.then_some(&proposed);
-        let (node, now) = (self.world.here, self.world.clock());
-        self.observer.observe(node, now, &effects, ends);
-        self.look();
-    }
-
-    /// Goes to the node of one of the newest sessions.
-    fn session(&mut self, index: usize) -> Option<SessionId> {
-        let recent = self.sessions.iter().rev().take(SESSIONS_RECENT);
-        let (id, node) = recent.copied().nth(index)?;
-        self.at(node);
-        Some(id)
-    }
-
-    fn open(&mut self) {
-        self.sessions_opened += 1;
-        let id = SessionId(self.sessions_opened);
-        let node = self.world.here;
-        self.sessions.push((id, node));
-        self.observer.opened(node, id);
-        self.handle(opened(id));
-    }
-
-    fn close(&mut self, id: SessionId) {
-        self.handle(Event::Tick);
-        self.observer.closed(id);
-        self.handle(Event::Closed(id));
-    }
-
-    fn acquire(&mut self, session: usize, key: usize, wait: Wait, lease: u8, late: u64) {
-        let Some(session) = self.session(session) else {
-            return;
-        };
-        self.owners += 1;
-        let acquire = Acquire {
-            wait,
-            lease: Lease::from_seconds(lease).expect("a lease"),
-            owner: Owner(self.owners),
-            key: self.keys[key].clone(),
-        };
-        // What is due ends before the request is looked at.
-        self.handle(Event::Tick);
-        let now = self.world.clock();
-        let arrived = now.saturating_sub(late);
-        let led = self.world.is_served_by_leader();
-        self.observer.acquired(session, arrived, &acquire, led);
-        let key = acquire.key.clone();
-        let gates = &self.gates[self.world.here];
-        let place = gates.judge(&self.world, &self.keys, &key, is_over(arrived, wait, now));
-        let place = place.filter(|_| !self.world.is_disk_low());
-        let effects = self.handle(Event::Request {
-            session,
-            arrived,
-            request: Request::Acquire(acquire),
-        });
-        let owner = self.owners;
-        self.observer
-            .settle_refused_request(session, &effects, Some(owner));
-        let is_busy = effects.iter().any(is_busy);
-        if is_busy || self.is_unanswered(owner) {
-            assert_eq!(place.is_none(), is_busy, "{owner} for {key}, {wait:?}");
-        }
-        if let Some(waits) = place {
-            self.gates[self.world.here].enter(owner, waits);
-            self.look();
-        }
-    }
-
-    fn is_unanswered(&self, owner: u64) -> bool {
-        let serving = self.world.node().coordinator.serving.iter();
-        let mut acquires = serving.flat_map(|serving| consistency::unanswered(serving, &self.keys));
-        acquires.any(|waiter| waiter.owner == Owner(owner))
-    }
-
-    fn release(&mut self, session: usize, key: usize, token: Option<usize>) {
-        let Some(session) = self.session(session) else {
-            return;
-        };
-        let mut newest = self.observer.granted.iter().rev();
-        let chosen = token.and_then(|back| newest.nth(back));
-        let (token, key) = match chosen {
-            Some((token, granted)) => (*token, granted.key.clone()),
-            None => (Token::new(0), self.keys[key].clone()),
-        };
-        if token.get() > self.world.node().table().tokens_granted() {
-            // Another node has applied the grant before this one. A client could only guess the
-            // token, and the limits have no rule for the place of an acquire behind such a release.
-            return;
-        }
-        let release = Release { token, key };
-        self.handle(Event::Tick);
-        self.observer.released(self.world.here, session, &release);
-        let effects = self.handle(Event::Request {
-            session,
-            arrived: 0,
-            request: Request::Release(release),
-        });
-        self.observer
-            .settle_refused_request(session, &effects, None);
-    }
-
-    fn end_input(&mut self, session: usize, malformed: bool) {
-        let Some(session) = self.session(session) else {
-            return;
-        };
-        self.handle(Event::Tick);
-        let (input, last) = match malformed {
-            true => (Input::Malformed, Some(Reason::BadOp)),
-            false => (Input::Closed, None),
-        };
-        self.observer.input_ended(session, input);
-        self.handle(Event::InputEnded { session, last });
-    }
-
-    fn undelivered(&mut self, back: usize) {
-        let told = self.observer.told.iter().rev().nth(back);
-        let Some((token, node)) = told.map(|(token, node)| (*token, *node)) else {
-            return;
-        };
-        self.observer.told.remove(&token);
-        let key = self.observer.granted[&token].key.clone();
-        self.at(node).handle(Event::Undelivered { key, token });
+        self.observer.observe(&self.world, &effects, ends);
+        self.settle(&effects);
     }
 
     fn take(&mut self, commands_max: usize) -> bool {
@@ -352,6 +223,13 @@ impl Life {
         };
         assert!(batch.commands.len() <= commands_max);
         let requesters = consistency::requesters_of_newest(&self.world);
+        let serving = self.world.node().coordinator.serving.as_ref();
+        let waiters = || consistency::unanswered(serving.expect("it has a batch"), &self.keys);
+        for one in waiters().filter(|one| one.proposed && !is_repeat(one.claim(), one.owner.0)) {
+            let mut queued = waiters().filter(|other| other.key == one.key && !other.proposed);
+            let ahead = queued.find(|other| other.owner < one.owner);
+            assert!(ahead.is_none(), "{one:?} overtook {ahead:?}");
+        }
         self.observer.proposed(&batch, requesters);
         self.look();
         true
@@ -364,31 +242,33 @@ impl Life {
             self.ending(|world| world.apply().expect("there is an entry").effects);
             return true;
         }
-        let Some(applied) = self.world.apply() else {
+        let Some(entry) = self.world.apply() else {
             return false;
         };
-        let AppliedEntry {
-            batch,
-            made_at,
-            is_first,
-            effects,
-        } = applied;
-        if let Some((batch, applied)) = &batch
-            && is_first
-        {
-            let granted = self.observer.granted.len();
-            self.observer.committed(made_at, batch, applied);
-            let start = GrantStart {
-                worked: self.worked,
-                elections: self.elections,
-            };
-            let new = self.observer.granted.len() - granted;
-            let tokens = self.observer.granted.keys().rev().take(new);
-            self.grants.extend(tokens.map(|token| (*token, start)));
+        if let Some((batch, applied)) = entry.batch.filter(|_| entry.is_first) {
+            self.observer.committed(entry.made_at, &batch, &applied);
+            self.note_grants();
         }
-        assert!(!effects.iter().any(is_busy), "let in and turned away");
-        self.observe(&effects);
+        // A record passes no gate, so it can take the last key from an acquire that was let in.
+        let is_right = self.setup.level == Level::Three || !entry.effects.iter().any(is_busy);
+        assert!(is_right, "let in and turned away");
+        self.observe(&entry.effects);
         true
+    }
+
+    /// Notes when each deadline was set, and checks that only records outlast the maximum hold.
+    fn note_grants(&mut self) {
+        let (worked, elections) = (self.worked, self.world.term);
+        let known = std::mem::take(&mut self.grants);
+        for lock in self.world.node().table().held() {
+            let id @ (_, deadline) = (lock.grant.token, lock.grant.deadline);
+            let start = known.get(&id).copied();
+            self.grants
+                .insert(id, start.unwrap_or(GrantStart { worked, elections }));
+            let is_within = deadline <= hold_end(lock.since, self.setup.hold_seconds_max);
+            let is_record = lock.sticky().is_some_and(Sticky::is_record);
+            assert!(is_within || is_record, "{lock:?} outlasts the maximum hold");
+        }
     }
 
     fn wake(&mut self) -> bool {
@@ -415,16 +295,18 @@ impl Life {
         let node = self.world.here;
         self.observer.restarted(node);
         self.sessions.retain(|(_, at)| *at != node);
-        self.gates[node] = Gates::new(self.limits, self.active_keys_max);
+        self.gates[node] = Gates::new(self.setup.limits, self.setup.active_keys_max);
         self.stopped[node] = false;
         self.world.restart();
+        self.switch();
         self.look();
     }
 
     /// All that was proposed is committed, applied everywhere and answered.
     fn drain(&mut self, leader: usize) {
         loop {
-            let mut is_done = !self.at(leader).take(usize::MAX);
+            let mut is_done = !self.send_for_callers();
+            is_done &= !self.at(leader).take(usize::MAX);
             for node in 0..NODES {
                 while self.at(node).apply() {
                     is_done = false;
@@ -439,6 +321,9 @@ impl Life {
     /// Time passes, and all works: every node hears who leads and applies what there is, the leader
     /// has its timers and its batches are committed at once.
     fn run(&mut self, nanos: u64) {
+        if self.setup.recovers {
+            self.recover();
+        }
         for node in 0..NODES {
             while self.at(node).apply() {}
             self.hear();
@@ -477,48 +362,54 @@ impl Life {
     fn check_served(&mut self) {
         let table = self.world.node().table();
         let listed = table.list("", usize::MAX, table.now()).locks;
-        for Listed { lock, lease, .. } in &listed {
-            let start = &self.grants[&lock.grant.token];
-            let elections = self.elections - start.elections;
+        for Listed { lock, lease, .. } in listed.iter().filter(|one| one.lock.sticky().is_none()) {
+            let start = &self.grants[&(lock.grant.token, lock.grant.deadline)];
+            let elections = self.world.term - start.elections;
             let late_max = END_LATE_NANOS_MAX + elections * FAILOVER_NANOS_MAX;
             let worked = self.worked - start.worked;
             assert!(
-                self.is_time_short || worked <= lease.nanos() + late_max,
+                self.setup.is_time_short || worked <= lease.nanos() + late_max,
                 "{lock:?} is held for {worked} ns, {elections} elections ago"
             );
         }
-        let held: BTreeSet<Token> = listed.iter().map(|held| held.lock.grant.token).collect();
-        self.grants.retain(|token, _| held.contains(token));
-        let held: BTreeSet<Key> = listed.into_iter().map(|held| held.lock.key).collect();
-        let (node, now) = (self.world.here, self.world.clock());
-        self.observer.check_served(node, now, &held);
+        let held = table.held();
+        self.observer.check_served(self.world.now, &held);
+        self.check_watches(&held);
+    }
+
+    /// Restarts the stopped nodes, gives their disks room, and elects a leader if there is none.
+    fn recover(&mut self) {
+        for node in 0..NODES {
+            if self.stopped[node] {
+                self.at(node).restart();
+            }
+            let effects = self.at(node).world.fill_disk(false);
+            self.observe(&effects);
+        }
+        if self.world.leader().is_none() {
+            self.at(0).world.elect();
+        }
     }
 
     /// The faults end. Everything is decided, then all time passes, then each key can be taken, and
     /// when all have gone nothing is left.
     pub(super) fn end(&mut self) {
-        for node in 0..NODES {
-            if self.stopped[node] {
-                self.at(node).restart();
-            }
-            self.step(&Step::FillDisk {
-                node,
-                is_low: false,
-            });
-        }
-        if self.world.leader().is_none() {
-            self.step(&Step::Elect { node: 0, lost: 0 });
-        }
+        self.recover();
         self.run(1);
         let leader = self.world.leader().expect("there is one");
         for lock in self.at(leader).world.node().table().held() {
-            let is_own = lock.grant.token > self.first_tokens[leader];
+            let is_own = lock.grant.token > self.first_tokens[leader] && lock.sticky().is_none();
             let is_told = self.observer.told.contains_key(&lock.grant.token);
             assert!(is_told || !is_own, "{lock:?} is held by no client");
         }
-        if !self.is_time_short {
+        if !self.setup.is_time_short {
             self.end_all_leases(leader);
-            for key in 0..KEYS {
+            for key in self
+                .keys
+                .clone()
+                .iter()
+                .filter(|key| KEYS.contains(&key.as_str()))
+            {
                 self.take_and_free(leader, key);
             }
         }
@@ -528,7 +419,7 @@ impl Life {
         self.drain(leader);
         for node in 0..NODES {
             self.at(node);
-            match self.is_time_short {
+            match self.setup.is_time_short {
                 true => consistency::check_no_requests(&self.world),
                 false => consistency::check_empty(&self.world),
             }
@@ -544,20 +435,22 @@ impl Life {
             assert!(steps <= END_STEPS_MAX, "time does not come to an end");
         }
         self.observer.check_all_answered();
+        for lock in self.world.node().table().held() {
+            assert_eq!(lock.grant.deadline, Stamp::NEVER);
+            let (key, token) = (lock.key, lock.grant.token);
+            self.handle(Event::ForcedRelease { key, token });
+        }
+        self.drain(leader);
     }
 
     /// A new client gets the key at once, and releases it.
-    fn take_and_free(&mut self, leader: usize, key: usize) {
-        let granted = self.observer.answers.granted;
+    fn take_and_free(&mut self, leader: usize, key: &Key) {
+        let told = self.observer.told.len();
         self.at(leader).open();
-        self.acquire(0, key, Wait(0), 1, 0);
+        self.step(&Step::request(0, &format!("acquire {key} lease=1")));
         self.run(1);
-        assert_eq!(
-            self.observer.answers.granted,
-            granted + 1,
-            "the key is free"
-        );
-        self.release(0, key, Some(0));
+        assert_eq!(self.observer.told.len(), told + 1, "{key} is free");
+        self.step(&Step::request(0, "release $grant"));
         self.run(1);
     }
 }

@@ -7,12 +7,14 @@
 //! [swarm]: https://www.cs.utah.edu/~regehr/papers/swarm12.pdf
 
 use fastrand::Rng;
+use wire::level3::Level::{self, One, Three, Two};
 
+use super::callers::{Call, Flaw, NAMES};
 use crate::coordinator::Limits;
 use crate::coordinator::tests::world::{NODES, ROOMY};
 
-const MILLISECOND: u64 = 1_000_000;
-const SECOND: u64 = 1_000_000_000;
+pub(super) const MILLISECOND: u64 = 1_000_000;
+pub(super) const SECOND: u64 = 1_000_000_000;
 
 /// Limits that are reached all the time.
 const TIGHT: Limits = Limits {
@@ -21,14 +23,14 @@ const TIGHT: Limits = Limits {
     acquires_in_flight_max: 7,
 };
 
-/// The number of keys.
-pub(super) const KEYS: usize = 4;
+/// The keys of requests.
+pub(super) const KEYS: [&str; 4] = ["a", "b", "c", "d"];
 
-/// The newest sessions, from which a step may choose.
-pub(super) const SESSIONS_RECENT: usize = 6;
+/// The keys of records. Only the first two keys have runs.
+pub(super) const RECORDS: [&str; 4] = ["a@1", "a@2", "b@1", "b@2"];
 
-/// The newest grants, from which a step may choose.
-const GRANTS_RECENT: usize = 4;
+/// In place of a node: the one that leads at that moment.
+pub(super) const LEADER: usize = NODES;
 
 /// The most steps of a life.
 const STEPS_MAX: usize = 300;
@@ -48,20 +50,27 @@ const PAUSES: [u64; 5] = [
 pub(super) enum Step {
     /// A client connects.
     Open { node: usize },
-    /// The request was read `late` nanoseconds before the coordinator sees it.
-    Acquire {
+    /// A request that was read `late` nanoseconds before the coordinator sees it. `command` is that
+    /// of a script, without session and owner. It may refer to the grant or the call that is `back`
+    /// places before the newest, of any client:
+    ///
+    /// | word | stands for |
+    /// |---|---|
+    /// | `$grant`, `$claim` | the grant's key and token; its claim |
+    /// | `$call`, `$limit`, `$attempt` | the call's key and claim; its limit; its highest attempt |
+    /// | `$owner` | a number above all earlier claims and attempts |
+    Request {
         session: usize,
-        key: usize,
-        wait: u8,
-        lease: u8,
+        command: String,
+        back: usize,
         late: u64,
     },
-    /// Names one of the newest grants, of any client, or the token 0.
-    Release {
-        session: usize,
-        key: usize,
-        token: Option<usize>,
-    },
+    /// One of the [`callers`](super::callers) begins a call.
+    Call { name: usize, call: Call },
+    /// One of their stalled frames arrives.
+    Arrive { back: usize },
+    /// The client has stopped sending pings.
+    Silent { session: usize },
     /// The client closes its side, or sends what can't be read.
     EndInput { session: usize, malformed: bool },
     /// The session is gone.
@@ -95,60 +104,122 @@ pub(super) enum Step {
     FillDisk { node: usize, is_low: bool },
 }
 
+impl Step {
+    /// Returns a request that is not late, about the newest grant or call.
+    pub(super) fn request(session: usize, command: &str) -> Self {
+        Self::Request {
+            session,
+            command: command.to_owned(),
+            back: 0,
+            late: 0,
+        }
+    }
+}
+
+/// The settings of a life.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Setup {
+    pub(super) level: Level,
+    pub(super) limits: Limits,
+    pub(super) active_keys_max: u32,
+    pub(super) hold_seconds_max: Option<u32>,
+    /// Cluster time is nearly over when the life begins, and with it all grants.
+    pub(super) is_time_short: bool,
+    /// Clients leave refused sessions, and each [`Step::Run`] ends an outage. Requests that build
+    /// on each other would seldom get far otherwise.
+    pub(super) recovers: bool,
+    pub(super) flaw: Option<Flaw>,
+}
+
+impl Setup {
+    pub(super) const PLAIN: Self = Self {
+        level: One,
+        limits: ROOMY,
+        active_keys_max: 65_536,
+        hold_seconds_max: None,
+        is_time_short: false,
+        recovers: false,
+        flaw: None,
+    };
+}
+
 /// A life before it is lived.
 #[derive(Clone, Debug)]
 pub(super) struct Plan {
-    pub(super) limits: Limits,
-    pub(super) active_keys_max: u32,
-    /// Cluster time is nearly over when the life begins, and with it all grants.
-    pub(super) is_time_short: bool,
+    pub(super) setup: Setup,
     pub(super) steps: Vec<Step>,
 }
 
 /// The choices of one life.
 struct Choices {
     rng: Rng,
+    setup: Setup,
     /// The longest pauses, in nanoseconds.
     pauses: &'static [u64],
-    leases: &'static [u8],
+    /// The alternatives for `KEY`, `WAIT` and `LEASE` in [`REQUESTS`].
+    terms: [&'static str; 3],
 }
+
+/// Every kind of request, with its usual rate at each level. `|` separates the alternatives for a
+/// word or a value, and an argument with an empty value is left out.
+#[rustfmt::skip]
+const REQUESTS: [([u32; 3], &str); 17] = [
+    ([40, 5, 3], "acquire KEY wait=WAIT lease=LEASE"),
+    ([22, 10, 6], "release $grant"),
+    ([2, 1, 1], "release KEY token=0"),
+    ([0, 30, 12], "acquire KEY claim=$owner limit=LIMIT wait=WAIT lease=LEASE label=p|q"),
+    ([0, 0, 12], "acquire KEY claim=$owner limit=LIMIT wait=WAIT lease=LEASE holder=x|x|y"),
+    ([0, 20, 6], "acquire $call attempt=ATTEMPT limit=$limit wait=WAIT lease=LEASE label=p|q"),
+    ([0, 0, 6], "acquire $call attempt=ATTEMPT limit=$limit wait=WAIT lease=LEASE holder=x|x|y"),
+    ([0, 15, 8], "renew $grant claim=$claim|$claim|$claim|$claim|$owner lease=LEASE"),
+    ([0, 5, 3], "withdraw $grant claim=$claim|$claim|$claim|$claim|$owner"),
+    ([0, 10, 6], "withdraw $call"),
+    ([0, 10, 6], "watch KEY wait=WAIT"),
+    ([0, 0, 16], "stick $grant claim=$claim holder=x|x|y seconds=1|3|4|6|forever label=|p|q"),
+    ([0, 0, 5], "stick KEY holder=x|x|y seconds=|||1|4|6|forever label=|p|q"),
+    ([0, 0, 5], "acquire_by_name KEY holder=x|x|y seconds=1|3|4|forever limit=LIMIT label=|p|q"),
+    ([0, 0, 2], "look_up KEY holder=x|x|y seconds=1"),
+    ([0, 0, 8], "unstick $grant|$grant|KEY holder=x|x|y"),
+    ([0, 0, 20], "begin|begin_once|finish $grant claim=$claim id=1|2 seconds=1|3|6 label=|p|q"),
+];
 
 /// Chooses the details of one kind of step.
 type Choose = fn(&mut Choices) -> Step;
 
-/// Every kind of step, with its usual rate.
-const KINDS: [(u32, Choose); 18] = [
-    (40, Choices::acquire),
-    (24, Choices::release),
-    (20, |c| Step::Take {
+/// Every other kind of step, with its usual rate at each level.
+const KINDS: [([u32; 3], Choose); 19] = [
+    ([0, 0, 8], Choices::call),
+    ([0, 0, 3], |c| Step::Arrive { back: c.recent() }),
+    ([0, 2, 2], |c| Step::Silent {
+        session: c.session(),
+    }),
+    ([20; 3], |c| Step::Take {
         node: c.node(),
         commands_max: c.one_of(&[0, 1, 2, 512, 512, 512]),
     }),
-    (30, |c| Step::Apply { node: c.node() }),
-    (12, |c| Step::Run { nanos: c.pause() }),
-    (6, |c| Step::Pass { nanos: c.pause() }),
-    (6, |c| Step::Wake { node: c.node() }),
-    (12, |c| Step::Open { node: c.node() }),
-    (3, |c| Step::Close {
+    ([30; 3], |c| Step::Apply { node: c.node() }),
+    ([12, 16, 22], |c| Step::Run { nanos: c.pause() }),
+    ([6; 3], |c| Step::Pass { nanos: c.pause() }),
+    ([6; 3], |c| Step::Wake { node: c.node() }),
+    ([12; 3], |c| Step::Open { node: c.node() }),
+    ([3; 3], |c| Step::Close {
         session: c.session(),
     }),
-    (2, |c| Step::EndInput {
+    ([2; 3], |c| Step::EndInput {
         session: c.session(),
         malformed: c.rng.bool(),
     }),
-    (2, |c| Step::Undelivered {
-        token: c.rng.usize(..GRANTS_RECENT),
-    }),
-    (3, |c| Step::Elect {
-        node: c.node(),
+    ([2, 2, 7], |c| Step::Undelivered { token: c.recent() }),
+    ([3; 3], |c| Step::Elect {
+        node: c.one_of(&[0, 0, 0, 1, 1, NODES - 1]),
         lost: c.one_of(&[0, 0, 1, 2, 9]),
     }),
-    (3, |c| Step::Hear { node: c.node() }),
-    (1, |c| Step::Revoke { node: c.node() }),
-    (1, |c| Step::Restart { node: c.node() }),
-    (1, |c| Step::Stop { node: c.node() }),
-    (1, |c| Step::Install { node: c.node() }),
-    (1, |c| Step::FillDisk {
+    ([3; 3], |c| Step::Hear { node: c.node() }),
+    ([1; 3], |c| Step::Revoke { node: c.node() }),
+    ([1; 3], |c| Step::Restart { node: c.node() }),
+    ([1; 3], |c| Step::Stop { node: c.node() }),
+    ([1; 3], |c| Step::Install { node: c.node() }),
+    ([1; 3], |c| Step::FillDisk {
         node: c.node(),
         is_low: c.rng.bool(),
     }),
@@ -158,45 +229,61 @@ impl Plan {
     /// The life that belongs to `seed`.
     pub(super) fn new(seed: u64) -> Self {
         let mut rng = Rng::with_seed(seed);
-        let is_roomy = rng.bool();
-        let (limits, active_keys_max) = match is_roomy {
-            true => (ROOMY, 65_536),
-            false => (TIGHT, rng.u32(2..=KEYS as u32 + 1)),
+        let level = [One, Two, Two, Three, Three, Three][rng.usize(..6)];
+        // A late frame does harm only after several whole calls, so some lives consist of those.
+        let is_by_name = level == Three && rng.u8(..4) == 0;
+        let mut setup = Setup {
+            level,
+            hold_seconds_max: (level > One && rng.u8(..4) == 0).then_some(4),
+            is_time_short: level == One && rng.u8(..) < 8,
+            recovers: rng.u8(..8) < if level == One { 2 } else { 7 },
+            ..Setup::PLAIN
         };
-        let is_time_short = rng.u8(..) < 8;
-        let leases: [&[u8]; 4] = [&[1], &[1, 2, 3], &[1, 30], &[2, 250]];
-        let leases = leases[rng.usize(..leases.len())];
-        let rates = KINDS.map(|(rate, _)| rate * [0, 1, 1, 2, 5][rng.usize(..5)]);
-        let sum: u32 = rates.iter().sum();
+        if rng.bool() {
+            setup.limits = if level == One || rng.bool() {
+                TIGHT
+            } else {
+                ROOMY
+            };
+            setup.active_keys_max = rng.u32(if level == One { 2..6 } else { 3..9 });
+        }
+        let terms = if level == One {
+            let leases = ["1", "1|2|3", "1|30", "2|250"][rng.usize(..4)];
+            ["a|b|c|d", "0|0|1|2|3|30|255", leases]
+        } else {
+            [["a", "a|b"][rng.usize(..2)], "0|1|3|9", "1|2|3"]
+        };
         // The last sensible stamp is the longest lease before the last number, and no life with
         // short pauses gets that far.
-        let (length_max, pauses) = match is_time_short {
-            true => (STEPS_MAX / 3, &PAUSES[..2]),
-            false => (STEPS_MAX, PAUSES.as_slice()),
+        let (lengths, pauses) = match level {
+            One if setup.is_time_short => (1..=STEPS_MAX / 3, &PAUSES[..2]),
+            One => (1..=STEPS_MAX, PAUSES.as_slice()),
+            Two | Three => (STEPS_MAX / 2..=STEPS_MAX, &PAUSES[..3]),
         };
-        let length = rng.usize(1..=length_max);
+        let length = rng.usize(lengths);
+        // Each kind is in here as many times as its rate.
+        let mut kinds = vec![0];
+        let rates = REQUESTS.iter().map(|(rates, _)| rates);
+        for (kind, rates) in rates
+            .chain(KINDS.iter().map(|(rates, _)| rates))
+            .enumerate()
+        {
+            let rate = rates[level as usize - 1] * [0, 1, 1, 2, 5][rng.usize(..5)];
+            kinds.extend((0..rate).map(|_| kind));
+        }
         let mut choices = Choices {
             rng,
+            setup,
             pauses,
-            leases,
+            terms,
         };
-        let mut step = || {
-            let mut at = choices.rng.u32(..sum.max(1));
-            let chosen = rates.iter().position(|rate| {
-                let is_here = at < *rate;
-                at = at.saturating_sub(*rate);
-                is_here
-            });
-            KINDS[chosen.unwrap_or(0)].1(&mut choices)
-        };
-        let mut steps: Vec<Step> = (0..length).map(|_| step()).collect();
-        steps.retain(|step| !is_time_short || !matches!(step, Step::Wake { .. }));
-        Self {
-            limits,
-            active_keys_max,
-            is_time_short,
-            steps,
-        }
+        let mut steps = Vec::from_iter((0..length).map(|_| match choices.one_of(&kinds) {
+            _ if is_by_name && choices.rng.u8(..8) > 0 => choices.by_name(),
+            kind if kind < REQUESTS.len() => choices.request(REQUESTS[kind].1),
+            kind => KINDS[kind - REQUESTS.len()].1(&mut choices),
+        }));
+        steps.retain(|step| !setup.is_time_short || !matches!(step, Step::Wake { .. }));
+        Self { setup, steps }
     }
 }
 
@@ -205,31 +292,65 @@ impl Choices {
         choices[self.rng.usize(..choices.len())]
     }
 
-    /// Most things happen at the first node.
+    /// Most things happen at the first node, or at the leader.
     fn node(&mut self) -> usize {
-        self.one_of(&[0, 0, 0, 1, 1, NODES - 1])
+        let any = self.one_of(&[0, 0, 0, 1, 1, NODES - 1]);
+        let follows = self.setup.recovers && self.rng.u8(..4) > 0;
+        if follows { LEADER } else { any }
     }
 
+    /// Chooses one of the newest sessions.
     fn session(&mut self) -> usize {
-        self.rng.usize(..SESSIONS_RECENT)
+        self.rng.usize(..if self.setup.recovers { 3 } else { 6 })
     }
 
-    fn acquire(&mut self) -> Step {
-        Step::Acquire {
+    /// Chooses one of the newest grants, calls or frames.
+    fn recent(&mut self) -> usize {
+        self.one_of(&[0, 0, 0, 1, 1, 2, 3])
+    }
+
+    fn by_name(&mut self) -> Step {
+        match self.rng.u8(..8) {
+            0..3 => self.call(),
+            3 => Step::Arrive { back: 0 },
+            _ => Step::Run { nanos: SECOND / 5 },
+        }
+    }
+
+    fn call(&mut self) -> Step {
+        let call = Call {
+            limit: self.one_of(&[None, None, Some(1), Some(1), Some(2), Some(1_024)]),
+            seconds: self.one_of(&[3, 4, 20]),
+            stalls_after: self.rng.usize(..6),
+            resends: self.rng.bool(),
+        };
+        let name = self.rng.usize(..NAMES);
+        Step::Call { name, call }
+    }
+
+    fn request(&mut self, pattern: &str) -> Step {
+        let words = pattern.split(' ').filter_map(|word| {
+            let (name, values) = word.split_at(word.find('=').map_or(0, |at| at + 1));
+            let value = self.alternative(values);
+            (!value.is_empty()).then(|| [name, value].concat())
+        });
+        Step::Request {
+            command: Vec::from_iter(words).join(" "),
             session: self.session(),
-            key: self.rng.usize(..KEYS),
-            wait: self.one_of(&[0, 0, 1, 2, 3, 30, 255]),
-            lease: self.one_of(self.leases),
+            back: self.recent(),
             late: self.one_of(&[0, 0, 0, 0, MILLISECOND, 2 * SECOND]),
         }
     }
 
-    fn release(&mut self) -> Step {
-        let is_zero = self.rng.u8(..) < 20;
-        Step::Release {
-            session: self.session(),
-            key: self.rng.usize(..KEYS),
-            token: (!is_zero).then(|| self.rng.usize(..GRANTS_RECENT)),
+    fn alternative<'a>(&mut self, values: &'a str) -> &'a str {
+        let [keys, waits, leases] = self.terms;
+        match self.one_of(&Vec::from_iter(values.split('|'))) {
+            "KEY" => self.alternative(keys),
+            "WAIT" => self.alternative(waits),
+            "LEASE" => self.alternative(leases),
+            "LIMIT" => self.alternative("1|1|2|3|1024|1024"),
+            "ATTEMPT" => self.alternative("$owner|$owner|$owner|$attempt|0"),
+            value => value,
         }
     }
 

@@ -1,52 +1,45 @@
 //! From a life that fails to the shortest one that still does, as a golden script.
 
-use std::cell::Cell;
+use std::cell::RefCell;
 use std::panic::{self, AssertUnwindSafe};
 use std::sync::Once;
-use std::thread;
 
-use super::life::{Life, LifeReport};
+use super::life::Life;
+use super::observer::Counts;
 use super::plan::Plan;
 
 thread_local! {
-    /// Panics of this thread are expected and not printed.
-    static IS_QUIET: Cell<bool> = const { Cell::new(false) };
+    /// While this is set, it receives the message of a panic in this thread, which is not printed.
+    static MESSAGE: RefCell<Option<String>> = const { RefCell::new(None) };
 }
 
-/// A life that failed, as commands of a golden script.
-pub(super) struct Failure {
-    script: Vec<String>,
-}
-
-/// Lives `plan`.
-pub(super) fn live(plan: &Plan) -> Result<LifeReport, Failure> {
-    attempt(plan, false)
-}
-
-/// Does what may panic. The panic is the result, and is not printed.
-pub(super) fn quietly<T>(job: impl FnOnce() -> T) -> thread::Result<T> {
+/// Runs `job`, and returns the place and the message of its panic as the error.
+pub(super) fn quietly<T>(job: impl FnOnce() -> T) -> Result<T, String> {
     static HOOK: Once = Once::new();
     HOOK.call_once(|| {
         let print = panic::take_hook();
-        panic::set_hook(Box::new(move |panic| {
-            if !IS_QUIET.get() {
-                print(panic);
-            }
+        panic::set_hook(Box::new(move |panic| match MESSAGE.take() {
+            Some(_) => MESSAGE.set(Some(panic.to_string())),
+            None => print(panic),
         }));
     });
-    IS_QUIET.set(true);
+    MESSAGE.set(Some(String::new()));
     let done = panic::catch_unwind(AssertUnwindSafe(job));
-    IS_QUIET.set(false);
-    done
+    let message = MESSAGE.take();
+    done.map_err(|_| message.unwrap_or_default())
 }
 
-fn attempt(plan: &Plan, is_recorded: bool) -> Result<LifeReport, Failure> {
-    let mut life = Life::new(plan);
-    if is_recorded {
-        life.world.start_recording();
-    }
-    quietly(|| life.live(plan)).map_err(|_| Failure {
-        script: life.world.recorded().to_vec(),
+/// Lives `plan`.
+pub(super) fn live(plan: &Plan) -> Result<Counts, String> {
+    let mut life = Life::new(plan.setup);
+    play(&mut life, plan).map(|()| life.observer.counts)
+}
+
+fn play(life: &mut Life, plan: &Plan) -> Result<(), String> {
+    quietly(|| {
+        life.begin();
+        plan.steps.iter().for_each(|step| life.step(step));
+        life.end();
     })
 }
 
@@ -72,23 +65,25 @@ fn shrink(mut plan: Plan) -> Plan {
     plan
 }
 
-/// Prints the shortest life that fails like `plan`, which came from `origin`, and fails.
-pub(super) fn report(origin: &str, plan: Plan) -> ! {
+/// Returns the error and the script of the shortest life that is part of `plan`, and fails too.
+pub(super) fn minimise(plan: Plan) -> (String, String) {
     let plan = shrink(plan);
-    let Failure { script } = attempt(&plan, true).expect_err("it fails each time");
-    let limits = plan.limits;
-    println!(
-        "{origin} fails. Its shortest life, {:?}, is the script",
-        plan.steps
-    );
-    println!(
-        "coordinator key_waiters={} waiters={} acquires={} keys={}\n{}\n---",
+    let (mut life, limits) = (Life::new(plan.setup), plan.setup.limits);
+    life.world.start_recording();
+    let error = play(&mut life, &plan).expect_err("it fails each time");
+    let script = format!(
+        "coordinator key_waiters={} waiters={} acquires={} keys={}\n{}\n---\n",
         limits.waiters_per_key_max,
         limits.waiters_max,
         limits.acquires_in_flight_max,
-        plan.active_keys_max,
-        script.join("\n"),
+        plan.setup.active_keys_max,
+        life.world.recorded().join("\n"),
     );
-    Life::new(&plan).live(&plan);
-    unreachable!("it fails each time");
+    (format!("{error}\nafter {:?}", plan.steps), script)
+}
+
+/// Fails with the shortest life that fails like `plan`, which came from `origin`.
+pub(super) fn report(origin: &str, plan: Plan) -> ! {
+    let (error, script) = minimise(plan);
+    panic!("{origin} {error}, which is the script\n{script}");
 }
