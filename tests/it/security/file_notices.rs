@@ -18,14 +18,20 @@ const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// Returns the time since 1970.
 fn now() -> Duration {
-    UNIX_EPOCH.elapsed().unwrap()
+    UNIX_EPOCH.elapsed().expect("it is after 1970")
 }
 
 /// Returns the CA of `init` with another end, and its key.
 fn authority(site: &Site, end: Duration) -> (CertificateParams, KeyPair) {
-    let key = KeyPair::from_pem(&fs::read_to_string(site.path("ca/ca.key")).unwrap()).unwrap();
+    let key =
+        KeyPair::from_pem(&fs::read_to_string(site.path("ca/ca.key")).expect("init wrote it"))
+            .expect("a key");
     let mut params = CertificateParams::default();
-    let id = u32::from_be_bytes(params.key_identifier(&key)[..4].try_into().unwrap());
+    let id = u32::from_be_bytes(
+        params.key_identifier(&key)[..4]
+            .try_into()
+            .expect("four bytes"),
+    );
     params
         .distinguished_name
         .push(DnType::CommonName, format!("Ticketing CA {id:08x}"));
@@ -36,17 +42,24 @@ fn authority(site: &Site, end: Duration) -> (CertificateParams, KeyPair) {
 
 fn authority_pem(site: &Site, end: Duration) -> String {
     let (params, key) = authority(site, end);
-    params.self_signed(&key).unwrap().pem()
+    params.self_signed(&key).expect("the CA signs").pem()
 }
 
 /// Gives a node a certificate with another end.
 fn reissue(site: &Site, number: u8, end: Duration) {
     let (ca, ca_key) = authority(site, end);
-    let key = fs::read_to_string(site.folder(number).join("node.key")).unwrap();
-    let mut params = CertificateParams::new([format!("127.0.0.{number}")]).unwrap();
+    let key = fs::read_to_string(site.folder(number).join("node.key")).expect("init wrote it");
+    let mut params = CertificateParams::new([format!("127.0.0.{number}")]).expect("a valid name");
     params.not_after = ca.not_after;
-    let signed = params.signed_by(&KeyPair::from_pem(&key).unwrap(), &Issuer::new(ca, ca_key));
-    fs::write(site.folder(number).join("node.pem"), signed.unwrap().pem()).unwrap();
+    let signed = params.signed_by(
+        &KeyPair::from_pem(&key).expect("a key"),
+        &Issuer::new(ca, ca_key),
+    );
+    fs::write(
+        site.folder(number).join("node.pem"),
+        signed.expect("the CA signs").pem(),
+    )
+    .expect("the folder is writable");
 }
 
 fn follower(site: &Site) -> u8 {
