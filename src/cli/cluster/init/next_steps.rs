@@ -54,23 +54,24 @@ fn list_names(names: &SharedNames) {
 
 /// Explains how to start a new cluster. `absolute` is `root` from the root of the file system.
 pub(super) fn start(root: &Path, absolute: &Path, nodes: &[Node], is_admin_open: bool) {
-    let settings = if nodes[0].is_in_compose() {
+    let (settings, start) = if nodes[0].is_in_compose() {
         say!("\n1. Start the containers, from the root of the repository:");
         say!("    export TICKETING_INIT_DIR={}", quoted_path(absolute));
         say!("    export TICKETING_PUBLISH={}", quoted(&published(nodes)));
         say!("    docker compose --file deploy/compose.tls.yaml up --detach --build");
-        root.join(NODES).join("*")
+        // A restart keeps the environment of a container.
+        (root.join(NODES).join("*"), "`up`")
     } else {
         install(root, &nodes[0], "each node's");
-        INSTALLED.into()
+        (INSTALLED.into(), "start")
     };
     say!("\n2. Take a lock, here or on any machine with a copy of the folder for clients:");
     let script = Path::new(".").join(root).join(CLIENTS).join("env.sh");
     say!("    . {}", quoted_path(&script));
-    say!("    ticketing lock demo -- echo it works");
+    say!("    ticketing lock --wait 1m demo -- echo it works");
     say!(
         "\n3. Set CLUSTER_BOOTSTRAP=never in {}/ticketing.env, so that\n   \
-         empty disks can never become a new cluster. It applies from the next start.",
+         empty disks can never become a new cluster. It applies from the next {start}.",
         settings.display()
     );
     if is_admin_open {
