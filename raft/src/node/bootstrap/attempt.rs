@@ -217,7 +217,7 @@ fn may_be_decided(cluster: &NewCluster, missing: &[u64]) -> String {
     format!(
         "cluster {:032x} may have been bootstrapped with node {}, but no peer has that id: start \
          that node with its data directory. Only if that directory is lost, stop all nodes of \
-         CLUSTER_PEERS, delete their data directories, and start them again",
+         CLUSTER_PEERS, empty their data directories, and start them again",
         cluster.id,
         missing.join(" and node ")
     )
