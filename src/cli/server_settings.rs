@@ -81,7 +81,8 @@ impl ServerSettings {
         ShownSetting::all(&|setting| self.lookup(setting)).collect()
     }
 
-    fn lookup(&self, setting: &Setting) -> Option<(Source, String)> {
+    /// Returns the value of one setting, unchecked.
+    pub(super) fn lookup(&self, setting: &Setting) -> Option<(Source, String)> {
         if let Some((_, value)) = self.flags.iter().find(|(flag, _)| *flag == setting.flag) {
             return Some((Source::Flag, value.clone()));
         }

@@ -12,7 +12,7 @@ use support::codec::Advice;
 /// all nodes from starting, following the advice on each of them would lose every lock.
 pub const REBUILD_ADVICE: &str = "\
     Only if a majority of the others is up and ready (`ticketing status --admin HOST:PORT,...` \
-    shows it), rebuild this node from its peers: stop it, delete its data directory, and start it \
+    shows it), rebuild this node from its peers: stop it, empty its data directory, and start it \
     again; it joins under a new id";
 
 /// An error of the store. Each variant asks something else of the operator.

@@ -32,7 +32,7 @@ pub use cluster::Cluster;
 pub use description::ShownSetting;
 pub use history::History;
 pub use http::{HTTP_PORT_OFFSET, Http};
-pub use peers::{PEER_PORT_OFFSET, PeerAddress, check_peer_count};
+pub use peers::{PEER_PORT_OFFSET, PeerAddress, check_peer_count, parse_peers};
 pub(crate) use pem::RENEW_AUTHORITY;
 pub use pem::RENEW_CERTIFICATE;
 pub use reader::{ConfigError, Lookup, Source};
@@ -42,6 +42,7 @@ pub use support::secret::Secret;
 pub use variables::{check_variables, from_environment, is_own_variable, overridden_variables};
 
 pub use settings::{ADMIN_BIND, ADMIN_TOKEN, ADMIN_TOKEN_FILE, ALLOW_READABLE_SECRETS, PORT};
+pub use settings::{CLUSTER_PEERS, CLUSTER_SELF, DATA_DIR};
 
 use crate::identities::Identities;
 use crate::input::{secrets, text};

@@ -84,7 +84,7 @@ impl PeerAddress {
 }
 
 /// Reads the list. An error says what is allowed.
-pub(super) fn parse_peers(list: &str) -> Result<Vec<PeerAddress>, String> {
+pub fn parse_peers(list: &str) -> Result<Vec<PeerAddress>, String> {
     let mut peers = Vec::new();
     let mut seen = BTreeSet::new();
     for entry in value::list(list) {

@@ -6,6 +6,7 @@ use clap::{Args, Subcommand};
 use serde_json::json;
 
 use super::facts;
+use super::node_settings::default_data_dir;
 use super::stopped_node::StoppedNode;
 use crate::cli::change::ConfirmArgs;
 use crate::cli::environment::path_parser;
@@ -22,12 +23,24 @@ pub enum DataCommand {
     LiftVerdict(LiftVerdictArgs),
 }
 
+#[derive(Args, Debug)]
+struct DirArgs {
+    /// The data directory; by default DATA_DIR, or that of the systemd unit
+    #[arg(value_parser = path_parser())]
+    dir: Option<PathBuf>,
+}
+
+impl DirArgs {
+    fn path(&self) -> Result<PathBuf, CliError> {
+        self.dir.clone().map_or_else(default_data_dir, Ok)
+    }
+}
+
 /// The arguments of `data inspect`.
 #[derive(Args, Debug)]
 pub struct InspectArgs {
-    /// The data directory
-    #[arg(value_parser = path_parser())]
-    dir: PathBuf,
+    #[command(flatten)]
+    dir: DirArgs,
     #[command(flatten)]
     format: FormatArgs,
 }
@@ -35,9 +48,8 @@ pub struct InspectArgs {
 /// The arguments of `data lift-verdict`.
 #[derive(Args, Debug)]
 pub struct LiftVerdictArgs {
-    /// The data directory
-    #[arg(value_parser = path_parser())]
-    dir: PathBuf,
+    #[command(flatten)]
+    dir: DirArgs,
     #[command(flatten)]
     confirm: ConfirmArgs,
     #[command(flatten)]
@@ -47,7 +59,7 @@ pub struct LiftVerdictArgs {
 /// Runs one subcommand.
 pub fn run(command: &DataCommand) -> Result<(), CliError> {
     match command {
-        DataCommand::Inspect(args) => block_on(inspect(&args.dir, args.format.is_json())),
+        DataCommand::Inspect(args) => block_on(inspect(&args.dir.path()?, args.format.is_json())),
         DataCommand::LiftVerdict(args) => block_on(lift_verdict(args)),
     }
 }
@@ -58,7 +70,8 @@ async fn open(dir: &Path) -> Result<StoppedNode, CliError> {
 }
 
 async fn lift_verdict(args: &LiftVerdictArgs) -> Result<(), CliError> {
-    let (node, dir) = (open(&args.dir).await?, args.dir.display());
+    let dir = args.dir.path()?;
+    let (node, dir) = (open(&dir).await?, dir.display());
     if node.verdicts.is_empty() {
         let plan = format!("{dir} has no verdict");
         match args.format.is_json() {

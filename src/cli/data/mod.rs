@@ -3,6 +3,9 @@
 pub mod directory;
 mod facts;
 mod new_cluster;
+mod node_settings;
+mod owner;
 pub mod recover;
 pub mod snapshot;
 mod stopped_node;
+mod unit;

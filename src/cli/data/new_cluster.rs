@@ -6,12 +6,12 @@ use clap::{Args, value_parser};
 use engine::lock_table::{LockTable, TOKEN_FLOOR_MAX, TokenFloor};
 use wire::LEASE_SECONDS_MAX;
 
+use super::node_settings::NodeSettings;
 use super::stopped_node::StoppedNode;
 use crate::cli::change::ConfirmArgs;
 use crate::cli::error::CliError;
 use crate::cli::format::FormatArgs;
 use crate::cli::server_settings::ServerSettings;
-use crate::config::Cluster;
 use crate::input::duration::{Unit, counter};
 use crate::node::peer;
 
@@ -37,26 +37,24 @@ pub(super) struct NewClusterArgs {
     confirm: ConfirmArgs,
     #[command(flatten)]
     format: FormatArgs,
-    #[command(flatten, next_help_heading = "Settings of the node, as for `serve`")]
+    #[command(
+        flatten,
+        next_help_heading = "Settings of the node, by default those of its systemd unit"
+    )]
     settings: ServerSettings,
 }
 
 impl NewClusterArgs {
     /// Returns the settings of the node.
-    pub(super) fn cluster(&self) -> Result<Cluster, CliError> {
-        let config = self.settings.resolve()?;
-        config.cluster.ok_or_else(|| {
-            CliError::usage(
-                "the node's settings are required: DATA_DIR, CLUSTER_SELF and CLUSTER_PEERS",
-            )
-        })
+    pub(super) fn settings(&self) -> Result<NodeSettings, CliError> {
+        NodeSettings::find(&self.settings)
     }
 
     /// Shows the plan for a cluster that goes on from `table`, and carries it out if that was
     /// confirmed. `node` is `None` if there is no data directory yet.
     pub(super) async fn begin(
         &self,
-        cluster: &Cluster,
+        settings: &NodeSettings,
         node: Option<StoppedNode>,
         known: Option<(LockTable, u8)>,
     ) -> Result<(), CliError> {
@@ -66,14 +64,14 @@ impl NewClusterArgs {
         let Some(token) = ahead.max(self.tokens_from) else {
             return Err(CliError::usage(format!(
                 "{} has no data: pass --tokens-from with a value above every token granted so far",
-                cluster.data_dir.display()
+                settings.data_dir.display()
             )));
         };
         let floor = TokenFloor {
             token,
             quarantine_seconds: self.quarantine,
         };
-        let mut plan = plan(cluster, known, floor) + &sticky_risks(table.as_ref());
+        let mut plan = plan(settings, known, floor) + &sticky_risks(table.as_ref());
         for verdict in node.iter().flat_map(|node| &node.verdicts) {
             plan += &format!("\n- {} The new cluster drops this verdict.", verdict.risk());
         }
@@ -82,12 +80,12 @@ impl NewClusterArgs {
                 storage, mut state, ..
             } = match node {
                 Some(node) => node,
-                None => StoppedNode::open(&cluster.data_dir).await?,
+                None => StoppedNode::open(&settings.data_dir).await?,
             };
             state.table = table.unwrap_or_default();
             state.format_version = state.format_version.max(format_version.unwrap_or_default());
             state.table.raise(floor);
-            let id = state.begin_cluster(&storage, peer(&cluster.own)).await;
+            let id = state.begin_cluster(&storage, peer(&settings.own)).await;
             let id = id.map_err(CliError::failure)?;
             Ok(format!(
                 "cluster {id:032x} is ready. Start this node, then the others with empty data \
@@ -100,8 +98,8 @@ impl NewClusterArgs {
     }
 }
 
-fn plan(cluster: &Cluster, known: Option<u64>, floor: TokenFloor) -> String {
-    let (own, dir) = (&cluster.own.client, cluster.data_dir.display());
+fn plan(settings: &NodeSettings, known: Option<u64>, floor: TokenFloor) -> String {
+    let (own, dir) = (&settings.own.client, settings.data_dir.display());
     let known = known.map_or("none".to_owned(), |token| token.to_string());
     let (token, seconds) = (floor.token, floor.quarantine_seconds);
     format!(

@@ -20,10 +20,10 @@ pub fn run(args: &RecoverArgs) -> Result<(), CliError> {
 }
 
 async fn recover(new: &NewClusterArgs) -> Result<(), CliError> {
-    let cluster = new.cluster()?;
-    let node = StoppedNode::find(&cluster.data_dir).await?;
+    let settings = new.settings()?;
+    let node = StoppedNode::find(&settings.data_dir).await?;
     // A node that never had an entry knows nothing about the tokens.
     let survivor = node.as_ref().filter(|node| node.state.last.is_some());
     let table = survivor.map(|node| (node.state.table.clone(), node.state.format_version));
-    new.begin(&cluster, node, table).await
+    new.begin(&settings, node, table).await
 }

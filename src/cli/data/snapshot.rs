@@ -160,16 +160,16 @@ fn show(backup: Backup, json: bool) {
 }
 
 async fn restore(args: &RestoreArgs) -> Result<(), CliError> {
-    let cluster = args.new.cluster()?;
+    let settings = args.new.settings()?;
     let backup = read(&args.file)?;
-    let node = StoppedNode::find(&cluster.data_dir).await?;
+    let node = StoppedNode::find(&settings.data_dir).await?;
     if node.as_ref().is_some_and(|node| node.state.last.is_some()) {
         let why = "it contains data that may be newer than the backup: continue from that data \
                    with `ticketing recover`, or restore into an empty directory";
-        return Err(failure(cluster.data_dir.display(), why));
+        return Err(failure(settings.data_dir.display(), why));
     }
     args.new
-        .begin(&cluster, node, Some((backup.image.into(), backup.version)))
+        .begin(&settings, node, Some((backup.image.into(), backup.version)))
         .await
 }
 

@@ -1,7 +1,6 @@
 //! Opens the data directory of a node that does not run.
 
 use std::io;
-use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::time::Duration;
 
@@ -9,6 +8,7 @@ use raft::node::Verdict;
 use raft::recovery::StoredState;
 use storage::{Options, Storage};
 
+use super::owner;
 use crate::cli::error::CliError;
 
 /// An open data directory and its content. No server can start on it meanwhile.
@@ -25,18 +25,28 @@ impl StoppedNode {
         let refused = |why| Err(CliError::failure(format!("{}: {why}", dir.display())));
         match dir.join("format").metadata() {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
+                refused(format!("{error}: run this as root"))
+            }
             Err(error) => refused(error.to_string()),
-            // Opening may add files, which the node must be able to write to.
-            Ok(file) if file.uid() != rustix::process::geteuid().as_raw() => refused(format!(
-                "run this as user {}, who owns the files",
-                file.uid()
-            )),
             Ok(_) => Self::open(dir).await.map(Some),
         }
     }
 
-    /// Opens a data directory, or makes it.
+    /// Opens a data directory, or makes it. Root continues as the directory's owner.
     pub(super) async fn open(dir: &Path) -> Result<Self, CliError> {
+        // Even an inspection may add files, which the node must be able to write to.
+        let name = dir.display().to_string();
+        let path = owner::assume(dir).map_err(|error| CliError::from(error).context(&name))?;
+        let opened = Self::read(&path).await;
+        if path == dir {
+            return opened;
+        }
+        // The paths in the message are relative now.
+        opened.map_err(|error| error.context(&format!("in {name}, as its owner")))
+    }
+
+    async fn read(dir: &Path) -> Result<Self, CliError> {
         let options = Options {
             lock_timeout: Duration::ZERO,
             ..Options::default()
