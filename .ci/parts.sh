@@ -262,19 +262,32 @@ part_loop_mounts() {
     run unshare --mount cargo test --test it --locked -- --ignored on_xfs
 }
 
-# The image is the real one but for its binary, which is the one that the other parts test.
-part_containers() {
-    base=ticketing-runtime-base:local
+base=ticketing-runtime-base:local
+
+# Succeeds if containers can run here, and makes their base image if it is missing.
+has_containers() {
     if ! { [ "$(id -u)" = 0 ] && docker info && { docker compose version || docker-compose version; }; } \
         >/dev/null 2>&1; then
         not_run "the tests with containers need root, a container engine and Compose"
-        return
+        return 1
     fi
     if ! docker image inspect "$base" >/dev/null 2>&1 &&
         ! { install debootstrap debootstrap && run deploy/bases.sh runtime; }; then
         not_run "the tests with containers need a base image"
-        return
+        return 1
     fi
+}
+
+# The runbooks, with the commands of their pages, on three local nodes from `init`.
+part_runbooks() {
+    install curl curl
+    install openssl openssl
+    run env SERVER_BINARY="$server" python3 -B -m unittest discover --verbose --start-directory tests/runbooks
+}
+
+# The image is the real one but for its binary, which is the one that the other parts test.
+part_containers() {
+    has_containers || return 0
     run docker build --quiet --file deploy/Dockerfile --build-arg RUNTIME_BASE="$base" \
         --target runtime --tag ticketing-runtime:local .
     end_to_end containers

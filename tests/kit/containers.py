@@ -30,7 +30,7 @@ WORKDIR /root
 
 # systemd makes mounts, and control groups below the container's own. It gets no device.
 OPTIONS = """--cgroupns private --cap-add SYS_ADMIN --cap-add SYS_PTRACE --security-opt apparmor=unconfined
-    --tmpfs /run --env container=docker""".split()
+    --tmpfs /run --env container=docker"""
 BOOT = """echo "$0" >/etc/machine-id
     findmnt -nl -o TARGET -t cgroup,cgroup2 | xargs -n 1 mount -o remount,bind,rw
     mount --make-rshared / && exec /lib/systemd/systemd"""
@@ -101,7 +101,7 @@ class Network(contextlib.ExitStack):
         """Boots a new machine with a machine id of its own, and installs the package."""
         machine = Machine(host, f"{self.name}-{host}")
         names = ["--name", machine.container, "--hostname", host, "--network", self.name, "--network-alias", host]
-        docker("create", *names, *OPTIONS, IMAGE, "sh", "-c", BOOT, secrets.token_hex(16))
+        docker("create", *names, *OPTIONS.split(), IMAGE, "sh", "-c", BOOT, secrets.token_hex(16))
 
         @self.push
         def remove(error: object, *_: object) -> None:

@@ -5,15 +5,13 @@
 //! of the gate runs it. A block without a row, and a row without a block, fail the test. The shell
 //! stops at the first command that fails (`sh -eu`), except where a line names another exit code
 //! itself. A block that takes a lock is run once more while another holds that lock: nothing may
-//! then be done as if it were held.
+//! then be done as if it were held. The runbooks have their own tests, in `tests/runbooks`.
 
 use std::process::Command;
 
 use super::code;
 use crate::harness::process::{binary, output};
 use crate::harness::{Cluster, Frame, PATIENCE, SETTLE, acquire, release};
-
-const ADMIN_TOKEN: &str = "operator";
 
 /// The two names of the program in the documents; both are the binary under test.
 const PRELUDE: &str = r#"
@@ -31,10 +29,6 @@ const DOCUMENTS: &[(&str, &str)] = documents![
     "deploy/README.md",
     "docs/guide/RECIPES.md",
     "docs/internals/TESTING.md",
-    "docs/operations/ADMINISTRATION.md",
-    "docs/operations/RECOVERY.md",
-    "docs/operations/ROTATION.md",
-    "docs/operations/STUCK_LOCK.md",
     "docs/reference/CLI.md",
     "docs/reference/CONFORMANCE.md",
     "docs/reference/HTTP.md",
@@ -64,10 +58,6 @@ enum Word {
     Directory,
     /// The process id of the leader.
     LeadersProcess,
-    /// The admin address of the leader.
-    LeadersAdmin,
-    /// The admin addresses of all nodes.
-    Admins,
     /// The token of a lock `deploy` that was just granted to another script.
     LastToken,
 }
@@ -149,15 +139,6 @@ const EXAMPLES: &[(&str, &str, Trial)] = &[
             replaced: &[],
             says: "remaining-seconds 7",
             takes: Some("deploy"),
-        },
-    ),
-    (
-        "docs/operations/STUCK_LOCK.md",
-        "ticketing inspect",
-        Trial::Run {
-            replaced: &[],
-            says: "\"jobs/nightly\" is ",
-            takes: None,
         },
     ),
     (
@@ -278,57 +259,6 @@ const EXAMPLES: &[(&str, &str, Trial)] = &[
         },
     ),
     (
-        "docs/operations/ADMINISTRATION.md",
-        "ticketing status --admin",
-        Trial::Run {
-            replaced: &[
-                ("a:7225,b:7225,c:7225", Word::Admins),
-                ("localhost:7225", Word::LeadersAdmin),
-            ],
-            says: "\"members\"",
-            takes: None,
-        },
-    ),
-    (
-        "docs/operations/ADMINISTRATION.md",
-        "export TICKETING_ADMIN_ADDRS",
-        Trial::Run {
-            replaced: &[
-                ("a:7225,b:7225,c:7225", Word::Admins),
-                // On a busy machine the heir may be too slow, and the command says so.
-                (
-                    "ticketing leader transfer --yes",
-                    Word::Text(
-                        "ticketing acquire --lease 250 jobs/nightly\n\
-                         until ticketing leader transfer --yes; do sleep 1; done",
-                    ),
-                ),
-            ],
-            says: "\"jobs/nightly\" is released",
-            takes: None,
-        },
-    ),
-    (
-        "docs/operations/RECOVERY.md",
-        "ticketing data inspect",
-        Trial::Elsewhere("recovery::new_cluster"),
-    ),
-    (
-        "docs/operations/RECOVERY.md",
-        "ticketing snapshot save",
-        Trial::Elsewhere("recovery::new_cluster"),
-    ),
-    (
-        "docs/operations/RECOVERY.md",
-        "ticketing snapshot restore",
-        Trial::Elsewhere("recovery::new_cluster"),
-    ),
-    (
-        "docs/operations/RECOVERY.md",
-        "ticketing recover --tokens-from",
-        Trial::Elsewhere("recovery::new_cluster"),
-    ),
-    (
         "docs/internals/TESTING.md",
         "SIMULATION_SECONDS=600",
         Trial::Elsewhere("the tests of `engine` do it for less long"),
@@ -432,8 +362,6 @@ impl Setting {
             Word::Text(text) => text.to_owned(),
             Word::Directory => self.dir.path().to_string_lossy().into_owned(),
             Word::LeadersProcess => self.cluster.nodes[leader].process().pid().to_string(),
-            Word::LeadersAdmin => self.cluster.nodes[leader].admin.clone(),
-            Word::Admins => self.admins(),
             // Two grants go before it in its script; nothing else asks meanwhile.
             Word::LastToken => {
                 let token = self.cluster.ask(&acquire("probe", 0, 1, 1)).token();
@@ -536,10 +464,10 @@ fn every_example_has_a_trial_and_every_trial_an_example() {
 }
 
 #[test]
-#[ignore = "needs curl"]
+#[ignore = "slow"]
 fn every_example_of_the_command_line_does_what_it_says() {
     let mut setting = Setting {
-        cluster: Cluster::start_with(3, &["--admin-token", ADMIN_TOKEN]),
+        cluster: Cluster::start_with(3, &[]),
         dir: tempfile::tempdir().expect("a temporary directory"),
     };
     setting
@@ -548,7 +476,6 @@ fn every_example_of_the_command_line_does_what_it_says() {
         .iter()
         .for_each(crate::recovery::await_ready);
     let dir = setting.dir.path().to_owned();
-    std::fs::write(dir.join("admin-token"), ADMIN_TOKEN).expect("it can be written");
     for &(document, text) in DOCUMENTS {
         for block in blocks(text) {
             let row = EXAMPLES.iter().find(|(in_document, start, _)| {

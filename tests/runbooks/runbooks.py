@@ -1,0 +1,178 @@
+"""The runbooks, followed step by step on three nodes from `init`. A subclass supplies the machines."""
+
+import contextlib
+from collections.abc import Callable, Iterator
+
+import pages
+from containers import HOSTS, Machine, Network
+from servers import await_that
+
+CLIENT = ". ticketing-cluster/clients/env.sh\n"
+
+# With the default timeout, a test machine that is overloaded keeps no leader.
+BE_PATIENT = "echo CLUSTER_ELECTION_TIMEOUT_MS=3000 | tee --append ticketing-cluster/nodes/*/ticketing.env"
+
+
+def repeat(machine: Machine, script: str) -> None:
+    """Runs a script until it succeeds."""
+    try:
+        await_that(f"on {machine.host}: {script}", lambda: machine.succeeds(script), pause=0.5)
+    except AssertionError:
+        # Once more, to show its output.
+        machine.run(script)
+        raise
+
+
+class Runbooks:
+    """The operator's machine has the directory of `init`, and is the client too."""
+
+    new_network: Callable[[], Network]
+    quarantine = staticmethod(pages.with_short_quarantine)
+
+    @contextlib.contextmanager
+    def cluster(self, flags: str = "") -> Iterator[list[Machine]]:
+        """Yields the nodes. Afterwards there must be three ready voters, which grant a lock with a higher token."""
+        with self.new_network() as self.network:
+            self.operator, self.token = self.network.machine("operator"), 0
+            self.operator.run(f"ticketing init {flags} {' '.join(HOSTS)} && {BE_PATIENT}")
+            self.nodes = [self.install(host) for host in HOSTS]
+            for node in self.nodes:
+                repeat(node, "ticketing health")
+                node.run(pages.FORBID_BOOTSTRAP)
+            self.grant()
+            yield self.nodes
+            self.grant()
+            for node in self.nodes:
+                repeat(node, "ticketing health")
+            repeat(self.nodes[0], "[ $(ticketing members | grep -c voter) = 3 ]")
+
+    def install(self, host: str) -> Machine:
+        node = self.network.machine(host)
+        self.operator.copy(f"ticketing-cluster/nodes/{host}", node)
+        node.run(pages.INSTALL.replace(HOSTS[0], host))
+        return node
+
+    def grant(self, ahead: int = 0) -> None:
+        repeat(self.operator, f"{CLIENT}{pages.PRINT_TOKEN.strip()} >token")
+        token = int(self.operator.run("cat token"))
+        assert token > self.token + ahead, f"token {token} after {self.token}"
+        self.token = token
+
+    def replace(self, *nodes: Machine, at: Machine) -> None:
+        for node in nodes:
+            node.run(pages.EMPTY + pages.START)
+            at.run(pages.ADMIN_ON_NODE + pages.PROMOTE.replace(HOSTS[2], node.host))
+
+    def lose_disk(self, node: Machine) -> None:
+        node.run(pages.EMPTY)
+
+    def on_all(self, script: str, *files: str) -> None:
+        """Copies the operator's files to each node, and runs the script there. HOST in a path is the node's name."""
+        for node in self.nodes:
+            for file in files:
+                self.operator.copy(file.replace("HOST", node.host), node)
+            node.run(script)
+
+    def reload(self, setting: str, script: str, *files: str) -> None:
+        """As `on_all`, and waits until each node has reloaded the file of that setting."""
+        count = f"$(journalctl --unit ticketing | grep -c ' reloaded files=.*{setting}')"
+        before = [node.run(f"echo {count}") for node in self.nodes]
+        self.on_all(script, *files)
+        for node, number in zip(self.nodes, before):
+            repeat(node, f"[ {count} -gt {number} ]")
+
+    def test_a_disk_is_replaced(self) -> None:
+        with self.cluster() as (first, _, third):
+            held = self.operator.run(CLIENT + "ticketing acquire --holder me --lease 1h --output token jobs/nightly")
+            self.lose_disk(third)
+            self.replace(third, at=first)
+            # The quorum now needs the new disk.
+            first.run(pages.STOP)
+            self.grant()
+            repeat(third, f"{pages.INSPECT_LOCK.strip()} | grep 'token {held}:'")
+            first.run(pages.START)
+
+    def test_a_host_is_replaced(self) -> None:
+        with self.cluster() as nodes:
+            nodes.pop().run(pages.STOP)
+            self.operator.run(pages.ADD_HOST + BE_PATIENT)
+            nodes.append(self.install("lock4.example.net"))
+            self.grant()
+            nodes[0].run(pages.ADMIN_ON_NODE + pages.SWAP_HOSTS)
+
+    def test_two_of_three_disks_are_lost(self) -> None:
+        with self.cluster() as (first, survivor, third):
+            survivor.run(pages.STOP)
+            # A grant that the survivor never sees.
+            self.grant()
+            self.lose_disk(first)
+            self.lose_disk(third)
+            self.on_all(pages.STOP)
+            assert "last token" in survivor.run(pages.INSPECT_DATA)
+            survivor.run(self.quarantine(pages.RECOVER))
+            self.replace(first, third, at=survivor)
+            self.grant(ahead=999_000)
+
+    def test_a_backup_is_restored(self) -> None:
+        with self.cluster() as (first, second, third):
+            repeat(first, pages.ADMIN_ON_NODE + pages.SAVE)
+            self.grant()
+            self.on_all(pages.EMPTY)
+            first.copy("ticketing.backup", third)
+            third.run(self.quarantine(pages.RESTORE))
+            self.replace(first, second, at=third)
+            self.grant(ahead=999_999_000)
+
+    def test_all_data_is_lost(self) -> None:
+        with self.cluster() as (first, *others):
+            for node in self.nodes:
+                self.lose_disk(node)
+            first.run(pages.with_short_quarantine(pages.RECOVER_FROM_TOKEN))
+            self.replace(*others, at=first)
+            self.grant(ahead=4_999_999_000)
+
+    def test_certificates_and_the_ca_are_renewed_and_replaced(self) -> None:
+        with self.cluster():
+            old, new = "ticketing-cluster/nodes/HOST", "new-cluster/nodes/HOST"
+            self.operator.run(pages.RENEW)
+            self.reload("PEER_TLS", pages.INSTALL_CERTIFICATE, f"{old}/node.pem")
+            self.operator.run(pages.RENEW_CA)
+            self.reload("PEER_TLS", pages.INSTALL_RENEWED_CA, f"{old}/ca.pem", f"{old}/node.pem")
+            self.grant()
+
+            def trust(file: str) -> None:
+                self.operator.run(f"cp {file} ticketing-cluster/clients/")
+                self.reload("PEER_TLS", pages.INSTALL_CA, file)
+                self.grant()
+
+            self.operator.run(pages.NEW_CA)
+            trust("ca.pem")
+            self.reload("PEER_TLS", pages.INSTALL_PAIR, f"{new}/node.pem", f"{new}/node.key")
+            trust("new-cluster/clients/ca.pem")
+            self.on_all(pages.RESTART)
+
+    def test_the_cluster_secret_is_rotated(self) -> None:
+        with self.cluster() as (first, *_):
+            secret = self.operator.run(pages.NEW_SECRET + "cat new-secret")
+            self.reload("CLUSTER_SECRET", pages.ADD_SECRET, "new-secret")
+            self.reload("CLUSTER_SECRET", pages.DROP_SECRET)
+            assert first.run("cat /etc/ticketing/node/cluster-secret") == secret
+            first.run(pages.RESTART)
+
+    def free_a_stuck_lock(self, machine: Machine, settings: str) -> None:
+        self.operator.run(CLIENT + "ticketing acquire --holder gone --lease 1h jobs/nightly")
+        repeat(machine, f"{settings}{pages.INSPECT_LOCK.strip()} | grep 'is held'")
+        # On a busy machine the next leader may be too slow, and the transfer then fails.
+        repeat(machine, settings + pages.CHANGE_CLUSTER)
+        self.operator.run(CLIENT + "ticketing lock --wait 60 jobs/nightly -- true")
+
+    def test_a_stuck_lock_is_freed_on_a_node(self) -> None:
+        with self.cluster() as nodes:
+            for node in nodes:
+                repeat(node, pages.ADMIN_ON_NODE + pages.INSPECT_CLUSTER)
+            self.free_a_stuck_lock(nodes[1], pages.ADMIN_ON_NODE)
+
+    def test_a_stuck_lock_is_freed_and_a_backup_saved_through_the_open_admin_port(self) -> None:
+        with self.cluster("--open-admin"):
+            assert "last token" in self.operator.run(pages.ADMIN_FROM_AFAR + pages.SAVE)
+            self.free_a_stuck_lock(self.operator, pages.ADMIN_FROM_AFAR)
