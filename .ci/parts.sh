@@ -285,6 +285,14 @@ part_runbooks() {
     run env SERVER_BINARY="$server" python3 -B -m unittest discover --verbose --start-directory tests/runbooks
 }
 
+# The same with Compose, and in containers with the Debian package and systemd.
+part_machines() {
+    has_containers || return 0
+    install dpkg-shlibdeps dpkg-dev
+    run env SERVER_BINARY="$server" python3 -B -m unittest discover --verbose --start-directory tests/runbooks \
+        --pattern 'machines_*.py'
+}
+
 # The image is the real one but for its binary, which is the one that the other parts test.
 part_containers() {
     has_containers || return 0

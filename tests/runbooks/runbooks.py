@@ -10,7 +10,8 @@ from servers import await_that
 CLIENT = ". ticketing-cluster/clients/env.sh\n"
 
 # With the default timeout, a test machine that is overloaded keeps no leader.
-BE_PATIENT = "echo CLUSTER_ELECTION_TIMEOUT_MS=3000 | tee --append ticketing-cluster/nodes/*/ticketing.env"
+BE_PATIENT = """printf '%s\\n' CLUSTER_ELECTION_TIMEOUT_MS=3000 CLUSTER_HEARTBEAT_MS=600 |
+    tee --append ticketing-cluster/nodes/*/ticketing.env"""
 
 
 def repeat(machine: Machine, script: str) -> None:
