@@ -43,5 +43,10 @@ assert not _unread, f"no test runs these commands: {_unread}"
 [INSTALL] = [block for block in sections("deploy/README.md")["Machines"] if block.startswith("sudo install")]
 
 
+def retrying(block: str) -> str:
+    """Repeats each change to the membership while it exits with 69, as the page advises."""
+    return re.sub(r"(?m)^\w+ members .*--yes$", r"until \g<0>; do [ $? = 69 ]; sleep 1; done", block)
+
+
 def with_short_quarantine(block: str) -> str:
     return block.replace("--yes", "--quarantine 2 --yes")

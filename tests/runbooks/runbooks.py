@@ -24,6 +24,10 @@ def repeat(machine: Machine, script: str) -> None:
         raise
 
 
+def administer(node: Machine, block: str) -> None:
+    node.run(pages.ADMIN_ON_NODE + pages.retrying(block))
+
+
 class Runbooks:
     """The operator's machine has the directory of `init`, and is the client too."""
 
@@ -62,7 +66,7 @@ class Runbooks:
     def replace(self, *nodes: Machine, at: Machine) -> None:
         for node in nodes:
             node.run(pages.EMPTY + pages.START)
-            at.run(pages.ADMIN_ON_NODE + pages.PROMOTE.replace(HOSTS[2], node.host))
+            administer(at, pages.PROMOTE.replace(HOSTS[2], node.host))
 
     def lose_disk(self, node: Machine) -> None:
         node.run(pages.EMPTY)
@@ -99,7 +103,7 @@ class Runbooks:
             self.operator.run(pages.ADD_HOST + BE_PATIENT)
             nodes.append(self.install("lock4.example.net"))
             self.grant()
-            nodes[0].run(pages.ADMIN_ON_NODE + pages.SWAP_HOSTS)
+            administer(nodes[0], pages.SWAP_HOSTS)
 
     def test_two_of_three_disks_are_lost(self) -> None:
         with self.cluster() as (first, survivor, third):
