@@ -1,0 +1,82 @@
+"""The runbooks for Compose, with the real image but for its binary.
+
+The project has a name of its own and publishes no port, so it cannot meet a developer's cluster or its volumes.
+"""
+
+import os
+import re
+import secrets
+import shutil
+import subprocess
+import tempfile
+import unittest
+from pathlib import Path
+
+import pages
+from containers import BASE_IMAGE, docker
+from runbooks import BE_PATIENT
+from servers import BINARY, PATIENCE, ROOT
+
+SETUP, REPLACE, INSPECT, RECOVER, SAVE, RESTORE = pages.COMPOSE
+
+COMPOSE_1 = """docker compose version >/dev/null 2>&1 ||
+    docker() { if [ "$1" = compose ]; then docker-compose "${@:2}"; else command docker "$@"; fi; }
+"""
+ACQUIRE = """. ticketing-cluster/clients/env.sh
+    docker run --rm --user 0 --network "${COMPOSE_PROJECT_NAME}_clients" --volume "$PWD:$PWD:ro" \\
+        --env TICKETING_ADDRS --env TICKETING_CA --env TICKETING_AUTH_TOKEN_FILE \\
+        "$TICKETING_IMAGE" acquire --wait 300 --output token """
+
+
+class Compose(unittest.TestCase):
+    def setUp(self) -> None:
+        self.folder = Path(self.enterContext(tempfile.TemporaryDirectory()))
+        self.name, self.token = f"ticketing-runbooks-{secrets.token_hex(4)}", 0
+        subprocess.check_call(["strip", "-o", self.folder / "ticketing", BINARY])
+        runtime, _ = (ROOT / "deploy/Dockerfile").read_text().split("FROM ${BUILDER_BASE}", 1)
+        (self.folder / "Dockerfile").write_text(runtime + "COPY ticketing /usr/local/bin/\n")
+        docker("build", "--quiet", f"--build-arg=RUNTIME_BASE={BASE_IMAGE}", "--tag", self.name, self.folder)
+        self.addCleanup(docker, "image", "rm", self.name)
+        (self.folder / "deploy").mkdir()
+        file = Path(shutil.copy(ROOT / "deploy/compose.tls.yaml", self.folder / "deploy"))
+        file.write_text(re.sub(r"    ports:\n(      .*\n)+", "", file.read_text()))
+        self.shell(f"./ticketing init --compose ticketing-1 ticketing-2 ticketing-3 && {BE_PATIENT}")
+        self.addCleanup(self.shell, "docker compose down --volumes")
+        self.shell("docker compose up --detach")
+
+    def shell(self, script: str) -> str:
+        settings = {name: value for name, value in os.environ.items() if not name.startswith("TICKETING_")}
+        settings |= {"COMPOSE_PROJECT_NAME": self.name, "TICKETING_IMAGE": self.name}
+        command = ["bash", "-euc", COMPOSE_1 + SETUP + script.replace("deploy_", f"{self.name}_")]
+        ended = subprocess.run(
+            command, cwd=self.folder, env=settings, input="", capture_output=True, text=True, timeout=2 * PATIENCE, check=False
+        )
+        self.assertEqual(ended.returncode, 0, ended)
+        return ended.stdout
+
+    def replace(self, *numbers: int) -> None:
+        for number in numbers:
+            block = REPLACE.replace("-3", f"-{number}").replace("127.0.0.1:5227", f"ticketing-{number}:{5224 + number}")
+            self.shell(pages.retrying(block))
+        self.assertEqual(self.shell("until admin members; do sleep 1; done").count("voter"), 3)
+
+    def grant(self, ahead: int = 0) -> None:
+        token = int(self.shell(f"{ACQUIRE} after-{self.token}"))
+        self.assertGreater(token, self.token + ahead)
+        self.token = token
+
+    def test_a_node_is_replaced_a_quorum_recovered_and_a_backup_restored(self) -> None:
+        self.grant()
+        self.replace(3)
+        self.grant()
+        self.shell(SAVE)
+
+        self.assertIn("last token", self.shell(INSPECT))
+        self.assertTrue((self.folder / "ticketing-1-copy/format").exists())
+        self.shell(pages.with_short_quarantine(RECOVER))
+        self.replace(2, 3)
+        self.grant(ahead=999_000)
+
+        self.shell(pages.with_short_quarantine(RESTORE))
+        self.replace(2, 3)
+        self.grant(ahead=998_000_000)
