@@ -97,7 +97,14 @@ part_tests_with_tools() {
     install faketime faketime
     run cargo test --tests --locked --no-fail-fast -- --ignored \
         --skip next_version --skip released_version --skip web_page --skip containers --skip on_xfs \
-        --skip child_that --skip write_fixture --skip record_release --skip prometheus_scrapes
+        --skip child_that --skip write_fixture --skip record_release --skip prometheus_scrapes --skip cronsim
+}
+
+# The ticks of `once --schedule`, against an imitation of Debian's cron.
+part_schedules() {
+    install /usr/share/zoneinfo/Europe/Berlin tzdata
+    python_tools cronsim cronsim==2.9
+    end_to_end cronsim
 }
 
 # The update of a running cluster. The next version is this one with a patch.

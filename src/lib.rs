@@ -2,6 +2,7 @@
 //! re-exported under the paths that they had in this crate.
 
 pub mod cli;
+pub mod schedule;
 
 pub use conformance;
 pub use ticketing_server::{

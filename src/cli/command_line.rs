@@ -34,7 +34,7 @@ enum Subcommands {
     Dev(dev::DevArgs),
     /// Run a command while holding a lock
     Lock(lock::LockArgs),
-    /// Run a command on one of the hosts that call it, once for a period or an id
+    /// Run a command on one of the hosts that call it, once for a cron tick, a period or an id
     Once(once::OnceArgs),
     /// Acquire a lock, print its token, and exit without releasing it
     Acquire(acquire::AcquireArgs),

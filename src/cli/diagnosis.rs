@@ -3,7 +3,7 @@
 //! The client library knows that a connection was not made, and has no use for the reason. A person
 //! has: so after such a failure each address is tried once more, step by step, and the first step
 //! that fails is named together with the address. The failure itself and its exit code stay what
-//! they were: this only explains them.
+//! they were: this only explains them. The exception is [`misconfiguration`], which ends a wait.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -18,7 +18,7 @@ use rustls_pki_types::ServerName;
 use support::tls::crypto_provider;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::TcpStream;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsConnector;
 
 use super::connect::{ConnectArgs, unlisted_leader};
@@ -31,6 +31,12 @@ const STEP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long a server for clients may take to speak first. The others wait for their client.
 const GREETING_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// How long the client may try to connect before its addresses are first examined.
+const EXAMINE_AFTER: Duration = Duration::from_secs(1);
+
+/// The pause before they are examined again, as a server may have started meanwhile.
+const EXAMINE_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The first bytes of a server for clients.
 const GREETING: &[u8] = b"SHA-256 ";
@@ -69,7 +75,9 @@ enum Finding {
          reissue it with `-addext basicConstraints=CA:FALSE`"
     )]
     IsAuthority,
-    #[error("its certificate has expired")]
+    #[error(
+        "its certificate has expired: renew it, with `ticketing init --renew` if `init` made it"
+    )]
     Expired,
     #[error("its certificate is not valid yet: is the clock of this machine right?")]
     NotValidYet,
@@ -108,27 +116,8 @@ async fn explain(args: &ConnectArgs, client: &Client, error: &Error) -> String {
         (Error::NotConnected | Error::NoLeader | Error::Protocol, None) => {}
         (_, None) => return error.to_string(),
     }
-    let Ok(addresses) = args.addresses() else {
-        return error.to_string();
-    };
-    let tls = args.authorities().ok().flatten();
-    let tls = tls.and_then(|(_, path)| connector(&path));
-    let tasks: Vec<_> = addresses
-        .into_iter()
-        .chain(client.unlisted_leader().filter(|_| follows))
-        .map(|address| {
-            let tls = tls.clone();
-            tokio::spawn(async move { (examine(&address, tls.as_ref()).await, address) })
-        })
-        .collect();
-    let mut faults: BTreeMap<Finding, Vec<String>> = BTreeMap::new();
-    for task in tasks {
-        if let Ok((finding, address)) = task.await
-            && finding != Finding::Answers
-        {
-            faults.entry(finding).or_default().push(address);
-        }
-    }
+    let mut faults = examine_all(args, client.unlisted_leader().filter(|_| follows)).await;
+    faults.remove(&Finding::Answers);
     let faults: Vec<String> = faults
         .iter()
         .map(|(finding, at)| format!("{}: {finding}", at.join(", ")))
@@ -141,6 +130,48 @@ async fn explain(args: &ConnectArgs, client: &Client, error: &Error) -> String {
         Error::Protocol => faults.join("; "),
         _ => format!("{error}: {}", faults.join("; ")),
     }
+}
+
+/// Returns once every address has proved that it will never serve a client with these arguments.
+///
+/// The library gives up by itself on a refused token or certificate. But a TLS or HTTP server waits
+/// for its client to speak, and so looks to the library like a slow one. Silence, a closed port
+/// and an unknown host prove nothing: all of them can heal.
+pub(super) async fn misconfiguration(args: &ConnectArgs) {
+    sleep(EXAMINE_AFTER).await;
+    loop {
+        let findings = examine_all(args, None).await;
+        let is_final = |finding| matches!(finding, Finding::NeedsTls | Finding::Http);
+        if !findings.is_empty() && findings.into_keys().all(is_final) {
+            return;
+        }
+        sleep(EXAMINE_INTERVAL).await;
+    }
+}
+
+/// Examines the given addresses and that of a followed leader, and groups them by finding.
+async fn examine_all(args: &ConnectArgs, leader: Option<String>) -> BTreeMap<Finding, Vec<String>> {
+    let tls = args.authorities().ok().flatten();
+    let tls = match tls.map(|(_, path)| connector(&path)) {
+        // The CA file is being replaced, or is a pipe. Without it, every finding would be wrong.
+        Some(None) => return BTreeMap::new(),
+        tls => tls.flatten(),
+    };
+    let addresses = args.addresses().unwrap_or_default().into_iter();
+    let tasks: Vec<_> = addresses
+        .chain(leader)
+        .map(|address| {
+            let tls = tls.clone();
+            tokio::spawn(async move { (examine(&address, tls.as_ref()).await, address) })
+        })
+        .collect();
+    let mut findings: BTreeMap<Finding, Vec<String>> = BTreeMap::new();
+    for task in tasks {
+        if let Ok((finding, address)) = task.await {
+            findings.entry(finding).or_default().push(address);
+        }
+    }
+    findings
 }
 
 /// Finds out what is at an address.
@@ -276,7 +307,9 @@ fn tls_error(error: &io::Error) -> Option<&rustls::Error> {
 /// Returns a connector that trusts the authorities in this file, as the client library does.
 fn connector(path: &Path) -> Option<TlsConnector> {
     let mut roots = RootCertStore::empty();
-    let (certificates, _) = PemFile::read(path).ok()?.certificates().ok()?;
+    // A pipe has been read already, and would block.
+    let file = path.is_file().then(|| PemFile::read(path))?.ok()?;
+    let (certificates, _) = file.certificates().ok()?;
     roots.add_parsable_certificates(certificates.into_iter().map(|one| one.der));
     trusting(roots)
 }

@@ -20,7 +20,7 @@ pub const EXIT_NOT_ACQUIRED: u8 = 75;
 /// The command was stopped, or not even started, because the lease ended.
 pub const EXIT_LEASE_OVER: u8 = 76;
 
-/// The auth token or the admin token was refused, or the identity may not have the lock.
+/// A token was refused, the identity may not have the lock, or the name holds it less strictly.
 pub const EXIT_AUTH: u8 = 77;
 
 /// There was nothing to release or renew: the token is not the lock's current one.
@@ -57,7 +57,8 @@ pub const CODES: [(u8, &str); 12] = [
     ),
     (
         EXIT_AUTH,
-        "the auth token or admin token was rejected, or the identity has no access to this lock",
+        "the auth token or admin token was rejected, the identity has no access to this lock, or \
+         an acquire is stricter than the grant that its name already holds",
     ),
     (
         EXIT_NOT_CURRENT,

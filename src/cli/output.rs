@@ -33,6 +33,11 @@ pub(super) fn complain(line: Arguments<'_>) {
     let _ = writeln!(io::stderr().lock(), "ticketing: {line}");
 }
 
+/// Returns true if standard error is a terminal, so that a person reads it as it is written.
+pub(super) fn is_watched() -> bool {
+    io::stderr().is_terminal()
+}
+
 /// Returns true if standard output is a terminal, and `NO_COLOR` does not forbid colours.
 pub(super) fn has_colours() -> bool {
     io::stdout().is_terminal() && std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty())

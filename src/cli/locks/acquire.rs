@@ -56,7 +56,7 @@ pub struct AcquireArgs {
     request: LockRequestArgs,
     /// Hold the lock under this name, such as a host or a pipeline run, for up to 366 days or
     /// without an end. Repeating the command returns the same token. A name is not a secret
-    #[arg(long, value_name = "NAME", conflicts_with_all = ["claim_file", "once"])]
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["claim_file", "no_retry", "once"])]
     holder: Option<HolderName>,
     #[command(flatten)]
     format: FormatArgs<GrantFormat>,
@@ -91,7 +91,7 @@ async fn acquire(args: &AcquireArgs) -> Result<(), CliError> {
         client: &client,
         keys: &keys,
         // This process exits at once; its parent is the holder.
-        label: args.request.label(parent_id()),
+        label: args.request.label(parent_id(), args.holder.as_ref()),
         // The caller judges how much time the work takes: the remaining one is printed.
         budget: Duration::ZERO,
         renewal: match claim_file {

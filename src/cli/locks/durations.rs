@@ -18,7 +18,8 @@ const EXPECTED: &str = "expected whole seconds, as a number or a duration such a
 const WHAT_LASTS_LONGER: &str = "a longer lock needs a name (`acquire --holder NAME`), or a \
                                  process that renews it (`lock --renew`)";
 
-fn parse_whole(text: &str) -> Result<Duration, String> {
+/// Parses a duration of any length.
+pub(super) fn parse_whole(text: &str) -> Result<Duration, String> {
     let duration = duration::parse(text, Unit::Seconds).ok();
     let whole = duration.filter(|duration| duration.subsec_nanos() == 0);
     whole.ok_or_else(|| EXPECTED.to_owned())

@@ -10,8 +10,9 @@ use client::{Client, Holder, Key, Label};
 use rustix::process::getuid;
 use tokio::time::timeout;
 use wire::level2::LABEL_BYTES_MAX;
+use wire::level3::HolderName;
 
-use super::inspect::{describe, find};
+use super::inspect::{self, HeldKey, find};
 use crate::cli::admin_client::AdminClient;
 use crate::cli::answering_nodes::AnsweringNodes;
 use crate::cli::connect::ConnectArgs;
@@ -23,8 +24,12 @@ const NAMED_MAX: usize = 3;
 /// How long a command that has failed may spend on finding out why.
 const EXPLAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Returns `USER@HOST pid N`.
-pub(super) fn default_label(pid: u32) -> Label {
+/// How long it waits for an admin endpoint before that, which may be unreachable from this host.
+const ADMIN_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Returns `USER@HOST pid N`, followed by `as NAME` for a sticky lock. The label is all that a
+/// blocked caller can read on the client port.
+pub(super) fn default_label(pid: u32, holder: Option<&HolderName>) -> Label {
     let user = ["USER", "LOGNAME"]
         .iter()
         .find_map(|name| std::env::var(name).ok());
@@ -32,9 +37,10 @@ pub(super) fn default_label(pid: u32) -> Label {
     let user = user.unwrap_or_else(|| format!("uid-{}", getuid().as_raw()));
     let host = std::fs::read_to_string("/proc/sys/kernel/hostname");
     let host = host.as_deref().map_or("unknown-host", str::trim);
+    let holder = holder.map_or(String::new(), |holder| format!(" as {}", holder.as_str()));
     let (mut name, suffix) = (
         format!("{user}@{host}").replace('\n', ""),
-        format!(" pid {pid}"),
+        format!(" pid {pid}{holder}"),
     );
     while name.len() + suffix.len() > LABEL_BYTES_MAX {
         name.pop();
@@ -69,7 +75,7 @@ pub(super) async fn lines(
     let mut admin_fault = String::new();
     if let [key] = keys {
         match from_admin(connect, key.as_str()).await {
-            Ok(line) => return Vec::from_iter(line),
+            Ok(held) => return held.iter().map(describe_grants).collect(),
             Err(fault) => admin_fault = format!("; {fault}"),
         }
     }
@@ -95,11 +101,18 @@ pub(super) async fn lines(
 /// Returns who holds `keys` after a wait for them has timed out, as the end of a sentence. Keys
 /// that the caller may not read, or that take too long to look up, are left out.
 pub(super) async fn explain_refusal(
+    connect: &ConnectArgs,
     client: &Client,
     keys: &[Key],
     own: &Label,
     permits: Option<u16>,
 ) -> String {
+    if let [key] = keys
+        && let Ok(Ok(Some(held))) = timeout(ADMIN_TIMEOUT, from_admin(connect, key.as_str())).await
+    {
+        let hint = permits.map(|permits| disagreement(held.grants().len(), permits.into()));
+        return format!("; {}{}", describe_grants(&held), hint.unwrap_or_default());
+    }
     let mut text = String::new();
     let look_up = async {
         for key in keys {
@@ -134,12 +147,18 @@ fn disagreement(holders: usize, permits: usize) -> String {
     }
 }
 
-async fn from_admin(connect: &ConnectArgs, key: &str) -> Result<Option<String>, CliError> {
+async fn from_admin(connect: &ConnectArgs, key: &str) -> Result<Option<HeldKey>, CliError> {
     let client = AdminClient::from_environment(connect.is_dev());
     let client = client.ok_or_else(|| CliError::usage("TICKETING_ADMIN_ADDRS is not set"))??;
     let node = AnsweringNodes::up_to_date(&client).await?;
-    let lock = find(&client, &node.or_its_leader(&client).await, key).await?;
-    Ok(lock.as_ref().map(describe))
+    find(&client, &node.or_its_leader(&client).await, key).await
+}
+
+/// Returns one line about a key, with the name and the time left of its first holders.
+fn describe_grants(held: &HeldKey) -> String {
+    let lines = inspect::holders(held);
+    let parts = lines.iter().take(1 + NAMED_MAX).map(|line| line.trim());
+    Vec::from_iter(parts).join("; ")
 }
 
 #[cfg(test)]

@@ -135,7 +135,7 @@ fn show(key: &str, held: Option<&HeldKey>, output: OutputFormat) {
 }
 
 /// Returns a sentence about a held key.
-pub(super) fn describe(held: &HeldKey) -> String {
+fn describe(held: &HeldKey) -> String {
     let first = held.first();
     let waiters = match first.waiters {
         0 => "no waiters".to_owned(),

@@ -14,13 +14,15 @@ use client::{
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use wire::level2::{HOLDERS_MAX, Limit};
+use wire::level3::HolderName;
 
-use super::durations::{SHORT_LEASE_MAX, parse_lease, parse_wait};
-use super::holder;
+use super::durations::{parse_lease, parse_wait};
+use super::{holder, outage};
 use crate::cli::connect::ConnectArgs;
-use crate::cli::diagnosis::diagnose;
+use crate::cli::diagnosis::{diagnose, misconfiguration};
 use crate::cli::error::CliError;
 use crate::cli::exit::{EXIT_NOT_ACQUIRED, error_code, signal_code};
+use crate::cli::output::is_watched;
 use crate::cli::signals::Signals;
 
 /// The time after which a wait is told on standard error.
@@ -28,14 +30,6 @@ const NOTICE_AFTER: Duration = Duration::from_secs(2);
 
 /// How long a single try may take to reach a server.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// A likely reason for `forbidden`, if a lock or a record is to last long.
-pub(super) const STICKY_RIGHT_HINT: &str =
-    "more than 250 s needs the right `sticky`, and must be within the identity's maximum hold";
-
-/// Another reason for `forbidden`, whatever the lease is.
-const HOLD_HINT: &str =
-    "the lease would outlast its maximum hold, which counts from the holder's first acquire";
 
 /// Gets the cause of each busy reply that is retried.
 type BusySender = watch::Sender<Option<BusyCause>>;
@@ -59,6 +53,9 @@ pub(super) struct LockRequestArgs {
     /// Don't retry: exit with 69 if the connection is lost before the reply, as in a leader crash,
     /// and with 75 if the server is busy
     #[arg(long)]
+    no_retry: bool,
+    /// Deprecated name of --no-retry. To run a job only once, use `ticketing once`
+    #[arg(long, hide_short_help = true)]
     once: bool,
 }
 
@@ -87,8 +84,18 @@ impl LockRequestArgs {
             common,
             shared: false,
             permits: None,
+            no_retry: false,
             once: false,
         }
+    }
+
+    fn retries(&self) -> bool {
+        !(self.no_retry || self.once)
+    }
+
+    /// Returns true if only errors are to be printed.
+    pub(super) fn is_quiet(&self) -> bool {
+        self.common.quiet
     }
 
     /// Prints a warning if the server has reported that a restart forgets `what`.
@@ -117,12 +124,12 @@ impl LockRequestArgs {
         }
     }
 
-    /// Returns the label, which by default names the process `pid`.
-    pub(super) fn label(&self, pid: u32) -> Label {
+    /// Returns the label, which by default names the process `pid` and any holder name.
+    pub(super) fn label(&self, pid: u32, name: Option<&HolderName>) -> Label {
         self.common
             .label
             .clone()
-            .unwrap_or_else(|| holder::default_label(pid))
+            .unwrap_or_else(|| holder::default_label(pid, name))
     }
 }
 
@@ -142,8 +149,8 @@ pub(super) enum Renewal {
 pub(super) enum WaitStyle {
     /// It starts once a server is reached, and a long one is reported.
     Interactive,
-    /// It starts at once and prints nothing, because waiting is normal for a scheduled job. A wait
-    /// that is longer than asked for could outlast the record of the run.
+    /// It starts at once, because a longer wait than asked for could outlast the record of the run.
+    /// Waiting for a holder is normal for a scheduled job, and is reported only on a terminal.
     Scheduled,
 }
 
@@ -166,9 +173,15 @@ pub(super) struct LockRequest<'a> {
 impl LockRequest<'_> {
     /// Waits for the locks. Without them, leaves nothing queued. A signal ends the wait.
     pub(super) async fn acquire(&self, signals: &mut Signals) -> Result<TicketSet, CliError> {
-        if self.flags.once && self.flags.wait > Duration::from_secs(u8::MAX.into()) {
+        if self.flags.once && is_watched() {
+            complain!(
+                "warning: --once is now called --no-retry. It does not keep a job from running \
+                 again: `ticketing once` does"
+            );
+        }
+        if !self.flags.retries() && self.flags.wait > Duration::from_secs(u8::MAX.into()) {
             return Err(CliError::usage(
-                "--wait must be 0 to 255 seconds with --once: a longer wait needs retries",
+                "--wait must be 0 to 255 seconds with --no-retry: a longer wait needs retries",
             ));
         }
         self.wait_for(signals, async |busy_cause| {
@@ -248,7 +261,14 @@ impl LockRequest<'_> {
     ) -> Result<T, AcquireError> {
         let (wait, client) = (self.flags.wait, self.client);
         let (busy_sender, busy_cause) = watch::channel(None);
-        let tickets = send(busy_sender);
+        let outages = outage::report(self.connect, client, &self.keys[0], busy_cause.clone());
+        let tickets = async {
+            tokio::select! {
+                biased;
+                outcome = send(busy_sender) => outcome,
+                never = outages => match never {},
+            }
+        };
         tokio::pin!(tickets);
         tokio::select! {
             biased;
@@ -278,7 +298,7 @@ impl LockRequest<'_> {
     }
 
     fn reports_progress(&self) -> bool {
-        self.style == WaitStyle::Interactive && !self.flags.common.quiet
+        (self.style == WaitStyle::Interactive || is_watched()) && !self.flags.common.quiet
     }
 
     /// Waits until there is a server to ask, and returns the wait for the lock.
@@ -288,7 +308,12 @@ impl LockRequest<'_> {
             Duration::ZERO => CONNECT_TIMEOUT,
             wait => wait,
         };
-        self.client.wait_ready(connect_timeout).await?;
+        tokio::select! {
+            biased;
+            ready = self.client.wait_ready(connect_timeout) => ready?,
+            // Only here: settings that have reached a server were right, and may be so again.
+            () = misconfiguration(self.connect) => return Err(Error::NotConnected),
+        }
         Ok(match self.style {
             _ if self.held_by_parent.is_some() => Duration::ZERO,
             WaitStyle::Interactive => wait,
@@ -308,7 +333,7 @@ impl LockRequest<'_> {
             .label(self.label.as_str())
             .permits(self.flags.limit().get().into())
             .await_answer();
-        if self.flags.once {
+        if !self.flags.retries() {
             return request;
         }
         let reports_progress = self.reports_progress();
@@ -351,15 +376,13 @@ impl LockRequest<'_> {
         let cause = match (error, failed.busy_cause) {
             (Error::Timeout, _) => {
                 let (keys, permits) = (self.keys, self.flags.permits);
-                let held = holder::explain_refusal(self.client, keys, &self.label, permits).await;
+                let held =
+                    holder::explain_refusal(self.connect, self.client, keys, &self.label, permits)
+                        .await;
                 format!(", and others held it{held}")
             }
             (Error::Busy, Some(cause)) => format!(": {cause}"),
             (Error::Busy, None) => ", or this identity may not have it".to_owned(),
-            (Error::Forbidden, _) if self.flags.lease() > SHORT_LEASE_MAX => {
-                format!(": {STICKY_RIGHT_HINT}, which counts from the holder's first acquire")
-            }
-            (Error::Forbidden, _) => format!(", or {HOLD_HINT}"),
             (Error::InsufficientLease { .. }, _)
                 if self.max_hold.is_some() && self.keys.len() > 1 =>
             {

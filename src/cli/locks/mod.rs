@@ -19,6 +19,7 @@ pub mod once;
 #[cfg(not(target_os = "linux"))]
 #[path = "once_refusal.rs"]
 pub mod once;
+mod outage;
 pub mod release;
 pub mod renew;
 pub mod watch;

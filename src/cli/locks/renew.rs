@@ -10,12 +10,12 @@ use wire::level3::HolderName;
 use super::acquire::{GrantFormat, print_grant};
 use super::claim_file;
 use super::durations::{check_short_lease, parse_sticky_lease};
-use super::lock_request::{STICKY_RIGHT_HINT, warn_if_volatile};
+use super::lock_request::warn_if_volatile;
 use crate::cli::connect::ConnectArgs;
 use crate::cli::diagnosis::diagnose;
 use crate::cli::environment::path_parser;
 use crate::cli::error::CliError;
-use crate::cli::exit::{EXIT_AUTH, EXIT_NOT_CURRENT};
+use crate::cli::exit::EXIT_NOT_CURRENT;
 use crate::cli::format::FormatArgs;
 use crate::cli::runtime::block_on;
 
@@ -76,10 +76,6 @@ async fn renew_sticky(args: &RenewArgs, holder: &str) -> Result<(), CliError> {
         Err(Error::LockLost) => Err(CliError::new(
             EXIT_NOT_CURRENT,
             format!("{holder:?} does not hold {key:?}"),
-        )),
-        Err(error @ Error::Forbidden) => Err(CliError::new(
-            EXIT_AUTH,
-            format!("renew: {error}: {STICKY_RIGHT_HINT}"),
         )),
         Err(error) => Err(diagnose(&args.connect, &client, &error)
             .await

@@ -121,11 +121,14 @@ const EXAMPLES: &[(&str, &str, Trial)] = &[
     ),
     (
         "docs/reference/CLI.md",
-        "ticketing once --per 1d",
+        "ticketing once --schedule",
         Trial::Run {
-            // An id, so that the example also works at midnight.
+            // An id, so that the example also works across a tick.
             replaced: &[
-                ("--per 1d", Word::Text("--id today")),
+                (
+                    "--schedule '30 1 * * *' --tz Europe/Berlin",
+                    Word::Text("--id today"),
+                ),
                 ("./report.sh", Word::Text("true")),
             ],
             says: "nightly-report@today ",

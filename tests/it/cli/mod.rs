@@ -18,6 +18,7 @@ mod outages;
 mod outliving;
 mod reference;
 mod renewal;
+mod schedules;
 mod sharing;
 mod signals;
 mod skewed_hosts;
@@ -27,6 +28,7 @@ mod surroundings;
 mod terminal;
 mod top;
 mod typed_values;
+mod unserved;
 mod version;
 mod waits;
 

@@ -76,7 +76,7 @@ fn a_repeated_acquire_whose_lease_would_outlast_the_maximum_hold_fails() {
     assert_eq!(run("acquire", "--holder a --lease 1h job").0, 0);
     let (exit, out, error) = run("acquire", "--holder a --lease 1h job");
     assert_eq!((exit, &*out), (code::NOT_ALLOWED, ""));
-    assert!(error.contains("maximum hold"), "{error}");
+    assert_eq!(error.matches("maximum hold").count(), 1, "{error}");
     assert!(
         run("acquire", "--holder a --lease 1m job")
             .1

@@ -7,6 +7,7 @@ use rustix::process::Signal;
 use super::outages::finish;
 use super::{Running, client, code, gone, ran, result_of, stubborn};
 use crate::harness::http::get;
+use crate::harness::process::on_terminal;
 use crate::harness::{SETTLE, Server, eventually};
 
 /// `once` for the job `job`. A single server's warning is turned off.
@@ -17,10 +18,22 @@ fn once(server: &Server, flags: &str, script: &str) -> Command {
     command
 }
 
-/// Returns true if a later caller runs its command. One that skips it prints nothing.
+/// Returns true if a later caller runs its command. Only the skip of a failed run prints a line.
 fn runs_again(server: &Server, run: &str) -> bool {
     let (code, out, error) = result_of(once(server, run, "echo ran"));
-    assert_eq!((code, &*error), (0, ""), "{run}");
+    let record = record(server, run);
+    let failure = record
+        .split_once(' ')
+        .filter(|_| !record.ends_with(" ok\n"));
+    assert_eq!(
+        (code, error.lines().count()),
+        (0, failure.iter().count()),
+        "{run}: {error}"
+    );
+    assert!(
+        failure.is_none_or(|(_, label)| error.contains(label.trim())),
+        "{error}"
+    );
     !out.is_empty()
 }
 
@@ -81,6 +94,75 @@ fn a_run_that_failed_with_retry_failed_or_never_started_is_left_to_the_next_call
         assert_eq!(ran("once", &server.address, &words).0, code);
         assert!(runs_again(&server, &format!("--id {id}")));
     }
+}
+
+#[test]
+fn a_command_that_is_stopped_from_outside_or_hangs_is_not_recorded() {
+    let server = Server::single(&[]);
+    for (flags, script, code) in [
+        ("--id a", "kill -TERM $$", 143),
+        ("--id a", "kill -INT $$", 130),
+        ("--id a", "kill -HUP $$", 129),
+        ("--id a --max-hold 2", "sleep 600", code::LEASE_OVER),
+    ] {
+        let (exit, _, error) = result_of(once(&server, flags, script));
+        assert_eq!((exit, &*record(&server, "--id a")), (code, ""), "{script}");
+        assert!(
+            error.ends_with("the next caller may repeat it\n"),
+            "{error}"
+        );
+    }
+}
+
+#[test]
+fn the_command_gets_the_id_of_its_run() {
+    let server = Server::single(&[]);
+    let call = |run| result_of(once(&server, run, "printf $TICKETING_RUN"));
+    assert_eq!(call("--id v2").1, "v2");
+    let (_, id, warning) = call("--per 100000d");
+    assert_eq!(id, "0");
+    assert!(warning.contains("at most 366 days"), "{warning}");
+}
+
+#[test]
+fn a_caller_that_waits_longer_than_a_record_lasts_skips_or_fails() {
+    let server = Server::single(&[]);
+    let mut first = runner(&server, "--id a");
+    let mut late = ["a", "b --skip-code 0", "b --at-most-once"].map(|run| {
+        Running::start(once(
+            &server,
+            &format!("--remember 1 --id {run}"),
+            "echo ran",
+        ))
+    });
+    eventually("all have waited for a second", SETTLE, || {
+        let locks = get(&server.admin, "/v1/locks").json();
+        (locks["locks"][0]["queue"][2]["waited_ms"].as_u64()? > 1000).then_some(())
+    });
+    assert_eq!(finish(&mut first), 0);
+    assert_eq!((late[0].code(), &*late[0].process.log()), (0, ""));
+    for caller in &mut late[1..] {
+        assert_eq!(caller.code(), code::NOT_ACQUIRED);
+        let log = caller.process.log();
+        assert!(log.contains("--remember (1 s)") && log.lines().count() == 1);
+    }
+    assert!(runs_again(&server, "--id b"));
+}
+
+#[test]
+fn a_skip_on_a_terminal_names_the_runner_and_a_command_that_forgets_the_run() {
+    let server = Server::single(&[]);
+    let typed = |line: &str| {
+        let mut command = on_terminal(&format!("\"$0\" {line}"));
+        command.env("TICKETING_ADDRS", &server.address);
+        Running::start(command)
+    };
+    assert!(runs_again(&server, "--id=-it's$x --label me"));
+    let mut skip = typed(r"once --id=-it\'s\$x job false");
+    let line = skip.said(r#"ticketing: skipped "job@-it's$x", which is recorded as "me ok""#);
+    let (_, advice) = line.split_once(": ticketing ").expect("it has a command");
+    assert_eq!((skip.code(), typed(advice).code()), (0, 0));
+    assert!(runs_again(&server, "--id=-it's$x"));
 }
 
 #[test]
@@ -176,7 +258,7 @@ fn a_run_is_repeated_once_it_is_forgotten() {
     assert_eq!(operate("--forget --id a job").0, 0);
     assert!(runs_again(&server, "--id a") && !runs_again(&server, "--id b"));
 
-    assert!(runs_again(&server, "--id c --remember 1"));
+    assert!(runs_again(&server, "--id c --remember 5"));
     eventually("the record expires", SETTLE, || {
         runs_again(&server, "--id c").then_some(())
     });
@@ -190,7 +272,8 @@ fn wrong_flags_are_refused_by_name_before_a_server_is_asked() {
         ("--per 1d job", "COMMAND"),
         ("--per 1d --id a job true", "--id"),
         ("--per 0 job true", "--per"),
-        ("--per 1M job true", "--id"),
+        ("--per 1month job true", "--schedule @monthly"),
+        ("--per 1d --tz UTC job true", "--tz"),
         ("--id a@b job true", "@"),
         (&too_long, "128"),
         (

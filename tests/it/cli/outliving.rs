@@ -2,7 +2,10 @@
 
 use rustix::process::Signal;
 
-use super::{Running, code, code_of, gone, lock, send, stubborn, stubborn_tree, tree, with_tree};
+use super::{
+    Running, client, code, code_of, gone, lock, result_of, send, stubborn, stubborn_tree, tree,
+    with_tree,
+};
 use crate::harness::process::is_alive;
 use crate::harness::{Frame, Raw, Server, acquire};
 
@@ -95,6 +98,25 @@ fn what_a_command_leaves_is_killed_after_its_time() {
     let pids = [running.pid("group "), running.pid("other ")];
     assert_eq!(running.code(), 3);
     assert_eq!(pids.iter().filter(|&&pid| is_alive(pid)).count(), 0);
+}
+
+#[test]
+fn killed_leftovers_are_reported() {
+    let server = Server::single(&[]);
+    for (subcommand, flag) in [("lock", "--renew"), ("once", "--id=a")] {
+        let mut command = client(
+            subcommand,
+            &server.address,
+            &[flag, "-q", "--kill-after=0.2"],
+        );
+        command.args(["job", "sh", "-c", "sleep 600 & sleep 600 &"]);
+        let (exit, _, error) = result_of(command);
+        assert_eq!(exit, 0);
+        assert!(
+            error.starts_with("ticketing: killed 2 processes "),
+            "{error}"
+        );
+    }
 }
 
 #[test]

@@ -6,6 +6,7 @@
 
 use std::fs;
 use std::path::Path;
+use std::process::Command;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -56,6 +57,17 @@ struct Call {
     process: Process,
 }
 
+/// Holds the wall clock of a command still at this time in UTC.
+pub(super) fn with_clock(command: &mut Command, time: &str) {
+    command.envs([
+        ("LD_PRELOAD", FAKETIME),
+        ("FAKETIME", time),
+        ("FAKETIME_DONT_FAKE_MONOTONIC", "1"),
+        ("FAKETIME_DISABLE_SHM", "1"),
+        ("TZ", "UTC"),
+    ]);
+}
+
 fn start(addresses: &str, dir: &Path, job: usize, period: u64, host: u64) -> Call {
     let ((job, flags), per) = (JOBS[job], PERIOD_SECONDS.to_string());
     let words = ["--per", &per, "--wait", "240", "--lease", "6", "--label"];
@@ -63,12 +75,8 @@ fn start(addresses: &str, dir: &Path, job: usize, period: u64, host: u64) -> Cal
     command.arg(format!("host-{host}")).args(flags);
     command.args([job, "--", "env", "-u", "LD_PRELOAD", "sh", "-c", SCRIPT]);
     let time = format!("2030-01-01 00:00:{:02}", period * PERIOD_SECONDS);
+    with_clock(&mut command, &time);
     command.current_dir(dir).envs([
-        ("LD_PRELOAD", FAKETIME),
-        ("FAKETIME", &time),
-        ("FAKETIME_DONT_FAKE_MONOTONIC", "1"),
-        ("FAKETIME_DISABLE_SHM", "1"),
-        ("TZ", "UTC"),
         ("JOB", job),
         ("PERIOD", &period.to_string()),
         ("HOST", &host.to_string()),
@@ -170,7 +178,9 @@ fn every_period_is_completed_and_none_runs_again_after_its_record() {
                 if has_succeeded && starts.contains(&call.host) {
                     assert_eq!(starts.last(), Some(&call.host), "{seen}");
                 } else if has_succeeded {
-                    assert_eq!(call.process.log(), "", "a caller that skips is silent");
+                    let log = call.process.log();
+                    let expected = usize::from(!record.ends_with(" ok\n"));
+                    assert_eq!(log.lines().count(), expected, "{record}: {log}");
                 }
             }
         }

@@ -3,8 +3,8 @@
 use rustix::process::Signal;
 use serde_json::Value;
 
-use super::{Running, addresses_of, client, code, ran};
-use crate::harness::{Cluster, Server};
+use super::{Running, addresses_of, client, code, ran, result_of};
+use crate::harness::{Cluster, SETTLE, Server, eventually};
 
 /// Returns the grant that a successful subcommand prints, which has nothing to complain of.
 fn grant(subcommand: &str, addresses: &str, words: &str) -> Value {
@@ -91,6 +91,32 @@ fn each_name_takes_one_permit_without_an_end() {
         "valid_until_wall_clock",
     ] {
         assert_eq!(endless.get(field), Some(&Value::Null), "{endless}");
+    }
+}
+
+#[test]
+fn a_blocked_caller_learns_the_names_and_from_an_admin_endpoint_the_time_left() {
+    let server = Server::single(&[]);
+    for holder in ["sale --lease 2h", "audit --lease forever"] {
+        grant(
+            "acquire",
+            &server.address,
+            &format!("-q --shared --holder {holder} job"),
+        );
+    }
+    let refusal = ran("lock", &server.address, "--wait 0 job true").2;
+    assert!(
+        refusal.contains(" as sale\"") && refusal.contains(" as audit\""),
+        "{refusal}"
+    );
+    // A slow admin endpoint is passed over.
+    let refusal = eventually("the admin endpoint replies in time", SETTLE, || {
+        let mut command = client("lock", &server.address, &["--wait", "0", "job", "true"]);
+        command.env("TICKETING_ADMIN_ADDRS", &server.admin);
+        Some(result_of(command).2).filter(|line| line.contains("has 2 holders"))
+    });
+    for part in ["as \"sale\"", " min left", "as \"audit\"", "without an end"] {
+        assert!(refusal.contains(part), "{refusal}");
     }
 }
 

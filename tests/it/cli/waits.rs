@@ -73,9 +73,11 @@ fn a_wait_goes_on_when_the_leader_is_killed_unless_told_otherwise() {
         Running::start(lock(&addresses, &rest))
     };
     let (mut once, mut again) = (waits(&["--once"]), waits(&[]));
-    let leader = queued(&mut cluster, 2);
+    let mut no_retry = waits(&["--no-retry"]);
+    let leader = queued(&mut cluster, 3);
     cluster.nodes[leader].kill();
-    assert_eq!(once.code(), code::NO_SERVER);
+    assert_eq!([once.code(), no_retry.code()], [code::NO_SERVER; 2]);
+    assert!(!once.process.log().contains("warning"));
     let released = Frame::released(token, "job");
     assert_eq!(cluster.ask(&release("job", token)), released);
     assert_eq!(again.code(), 0);

@@ -1,5 +1,5 @@
 //! The channel between `ticketing lock` and its supervisor, and that between the supervisor and the
-//! process that becomes the command. New ends of the lease go down, and the [`Ending`] comes up.
+//! process that becomes the command. New ends of the lease go down, and a [`Report`] comes up.
 //!
 //! Fault answered: a command that keeps running because its supervisor believes in a renewal that
 //! did not happen. The supervisor only acts on the last deadline that it received. A message is
@@ -39,25 +39,31 @@ pub(in crate::cli::locks) enum Ending {
     Stopped,
 }
 
-impl Display for Ending {
+/// The supervisor's last message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Report {
+    pub(super) ending: Ending,
+    /// The number of processes that outlasted the command and were killed.
+    pub(super) leftovers: usize,
+}
+
+impl Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Debug::fmt(self, f)
+        write!(f, "{:?} {}", self.ending, self.leftovers)
     }
 }
 
-impl FromStr for Ending {
+impl FromStr for Report {
     type Err = ();
 
     fn from_str(text: &str) -> Result<Self, ()> {
-        let all = [
-            Self::NotStarted,
-            Self::Exited,
-            Self::Signalled,
-            Self::Stopped,
-        ];
-        all.into_iter()
-            .find(|one| one.to_string() == text)
-            .ok_or(())
+        use Ending::{Exited, NotStarted, Signalled, Stopped};
+        let (ending, leftovers) = text.split_once(' ').ok_or(())?;
+        let mut all = [NotStarted, Exited, Signalled, Stopped].into_iter();
+        Ok(Self {
+            ending: all.find(|one| format!("{one:?}") == ending).ok_or(())?,
+            leftovers: leftovers.parse().map_err(drop)?,
+        })
     }
 }
 
@@ -139,10 +145,11 @@ mod tests {
     fn a_report_survives_a_renewal_that_is_sent_after_the_child_has_ended() {
         let (channel, stdin) = Channel::open(io::stdin()).unwrap();
         let mut child = std::process::Command::new("sh");
-        child.args(["-c", "printf Exited >&0"]).stdin(stdin);
+        child.args(["-c", "printf 'Exited 2' >&0"]).stdin(stdin);
         assert!(child.status().unwrap().success());
         drop(child);
         channel.send("a renewal");
-        assert_eq!(channel.newest(), Some(Ending::Exited));
+        let report: Report = channel.newest().unwrap();
+        assert_eq!((report.ending, report.leftovers), (Ending::Exited, 2));
     }
 }

@@ -14,13 +14,13 @@ use rustix::time::{ClockId, Timespec, clock_gettime};
 
 /// An instant on both clocks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct SharedInstant {
+pub(in crate::cli::locks) struct SharedInstant {
     boot: Duration,
     raw: Duration,
 }
 
 impl SharedInstant {
-    pub(super) fn now() -> Self {
+    pub(in crate::cli::locks) fn now() -> Self {
         Self {
             boot: duration(clock_gettime(ClockId::Boottime)),
             raw: duration(clock_gettime(ClockId::MonotonicRaw)),
@@ -28,7 +28,7 @@ impl SharedInstant {
     }
 
     /// Returns the time that has passed since, by the clock that ran further.
-    pub(super) fn elapsed(self) -> Duration {
+    pub(in crate::cli::locks) fn elapsed(self) -> Duration {
         Self::now().since(self)
     }
 

@@ -37,7 +37,7 @@ use rustix::process::Signal;
 use tokio::time::sleep;
 
 pub(super) use self::channel::Ending;
-use self::clock::SharedInstant;
+pub(super) use self::clock::SharedInstant;
 use self::end_policy::{EndPolicy, OnLeaseEnd, hold_budget, parse_max_hold, parse_seconds};
 pub(super) use self::exit_code::CommandEnd;
 use self::exit_code::{StopCause, exit_code};
@@ -212,7 +212,7 @@ pub fn run(args: &LockArgs) -> Result<(), CliError> {
         let mut job = LockedJob::new(args)?;
         let tickets = job.acquire(WaitStyle::Interactive).await?;
         let until = SharedInstant::now() + args.hold();
-        let end = job.run_command(&tickets).await?;
+        let end = job.run_command(&tickets, &[]).await?;
         // A lock that may be lost is released at once, because only the reply decides the exit
         // code. So is one under which nothing was done.
         let may_be_lost =
@@ -262,7 +262,7 @@ impl<'a> LockedJob<'a> {
             connect: &args.connect,
             client: &self.client,
             keys: &self.wanted.keys,
-            label: args.request.label(std::process::id()),
+            label: args.request.label(std::process::id(), None),
             budget: self.budget,
             renewal: args.renewal(),
             max_hold: args.stop.max_hold,
@@ -278,15 +278,18 @@ impl<'a> LockedJob<'a> {
         Ok(tickets)
     }
 
-    /// Runs the command, and waits until none of its processes is left.
+    /// Runs the command with these additional variables, and waits until none of its processes
+    /// is left.
     pub(super) async fn run_command(
         &mut self,
         tickets: &TicketSet,
+        variables: &[(&str, &str)],
     ) -> Result<CommandEnd, CliError> {
         let (args, granted) = (self.args, SharedInstant::now());
         let mut command =
             SupervisedCommand::new(tickets, args.policy(), args.stop.signal, &args.command)?;
         set_environment(&mut command.process, args, &self.wanted, tickets);
+        command.process.envs(variables.iter().copied());
         let ran = command.run(&args.key, &mut self.signals).await?;
         let lease_end = ran.lease_end;
         let end = CommandEnd {

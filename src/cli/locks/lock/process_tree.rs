@@ -16,6 +16,7 @@
 //! are root; it is left out, and has to end by itself. One that is stuck in the kernel (a dead
 //! network file system) ends when the kernel lets it, and is waited for.
 
+use std::collections::HashSet;
 use std::io;
 use std::process::Command;
 use std::thread;
@@ -120,10 +121,10 @@ impl ProcessTree {
         has_children() && (0..EMPTY_READINGS).any(|_| !self.members().is_empty())
     }
 
-    /// Kills the processes in the command's session and waits for them.
-    pub(super) fn kill_members(&self) {
+    /// Kills the processes in the command's session and waits for them. Returns their number.
+    pub(super) fn kill_members(&self) -> usize {
         let session = self.session;
-        kill_children(|process| process.session == session);
+        kill_children(|process| process.session == session)
     }
 
     fn members(&self) -> Vec<Process> {
@@ -140,7 +141,10 @@ pub(super) fn kill_descendants() {
 }
 
 /// Kills the children that `is_chosen`, and those that become children by that, until none is left.
-fn kill_children(is_chosen: impl Fn(&Process) -> bool) {
+/// Returns how many of them were still running.
+fn kill_children(is_chosen: impl Fn(&Process) -> bool) -> usize {
+    // A process that is slow to end is in several readings.
+    let mut running = HashSet::new();
     let mut empty_readings = 0;
     while has_children() && empty_readings < EMPTY_READINGS {
         let me = Some(getpid());
@@ -149,13 +153,16 @@ fn kill_children(is_chosen: impl Fn(&Process) -> bool) {
             .iter()
             .filter(|process| process.parent == me && is_chosen(process));
         let killed = chosen.filter(|process| kill_process(process.pid, Signal::KILL).is_ok());
-        empty_readings = match killed.count() {
+        let killed: Vec<_> = killed.collect();
+        running.extend(killed.iter().filter(|it| !it.is_zombie).map(|it| it.pid));
+        empty_readings = match killed.len() {
             0 => empty_readings + 1,
             _ => 0,
         };
         thread::sleep(READ_INTERVAL);
         while let Ok(Some(_)) = wait(WaitOptions::NOHANG) {}
     }
+    running.len()
 }
 
 fn has_children() -> bool {

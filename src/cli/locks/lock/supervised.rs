@@ -11,7 +11,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use tokio::process::Child;
 use tokio::time::sleep;
 
-use super::channel::{Channel, Ending};
+use super::channel::{Channel, Ending, Report};
 use super::clock::SharedInstant;
 use super::end_policy::{EndPolicy, OnLeaseEnd};
 use super::launch::CommandArgs;
@@ -86,7 +86,8 @@ impl<'a> SupervisedCommand<'a> {
                 status = supervisor.wait() => {
                     let code = ended(status?, is_lost);
                     // A supervisor that was killed has reported nothing.
-                    let ending = self.channel.newest().unwrap_or(Ending::Stopped);
+                    let report = self.channel.newest().inspect(report_leftovers);
+                    let ending = report.map_or(Ending::Stopped, |report| report.ending);
                     // Ctrl-C reaches the command directly, which may end before the signal is read.
                     while let Some(signal) = signals.pending() {
                         is_stopping |= asks_to_stop(&signal);
@@ -149,6 +150,18 @@ impl<'a> SupervisedCommand<'a> {
                 }
             }
         }
+    }
+}
+
+fn report_leftovers(report: &Report) {
+    // A command that was stopped gets a line and an exit code of its own.
+    if report.leftovers > 0 && report.ending != Ending::Stopped {
+        let plural = if report.leftovers > 1 { "es" } else { "" };
+        complain!(
+            "killed {} process{plural} that the command left running, so its work may be \
+             incomplete: let it wait for its children, or raise --kill-after",
+            report.leftovers
+        );
     }
 }
 

@@ -26,7 +26,7 @@ use std::time::Duration;
 
 use rustix::process::{Pid, Signal, getpid, getppid, set_parent_process_death_signal, setpgid};
 
-use super::channel::{Channel, Ending};
+use super::channel::{Channel, Ending, Report};
 use super::clock::SharedInstant;
 use super::end_policy::{EndPolicy, OnLeaseEnd, parse_seconds};
 use super::launch::{CommandArgs, LaunchArgs, own_binary};
@@ -125,7 +125,10 @@ pub(crate) fn run(args: &SupervisorArgs) -> Result<(), CliError> {
     let mut supervisor = Supervisor::start(args)
         .map_err(|error| CliError::failure(format!("the command can't be supervised: {error}")))?;
     let code = supervisor.supervise();
-    supervisor.to_parent.send(supervisor.ending());
+    supervisor.to_parent.send(Report {
+        ending: supervisor.ending(),
+        leftovers: supervisor.leftovers,
+    });
     exit_with(code)
 }
 
@@ -138,6 +141,7 @@ struct Supervisor {
     signals: Receiver<Received>,
     to_parent: Channel,
     to_launch: Channel,
+    leftovers: usize,
 }
 
 impl Supervisor {
@@ -175,6 +179,7 @@ impl Supervisor {
             signals,
             to_parent,
             to_launch,
+            leftovers: 0,
         })
     }
 
@@ -261,7 +266,7 @@ impl Supervisor {
                 Some(code)
             }
             CommandEffect::KillOthers(code) => {
-                self.processes.kill_members();
+                self.leftovers = self.processes.kill_members();
                 Some(code)
             }
             CommandEffect::Exit(code) => Some(code),

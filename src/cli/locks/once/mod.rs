@@ -1,4 +1,4 @@
-//! `ticketing once`: runs a command on one of the hosts that call it for a period or an id.
+//! `ticketing once`: runs a command on one of the hosts that call it for the same run.
 //!
 //! It is `lock --renew` with two more steps. After the grant it asks whether the run has a record,
 //! and in place of the release it writes one. The other callers wait for the lock.
@@ -6,26 +6,38 @@
 //! Handles: a run that is skipped although it never got to its end. Only a command that ended by
 //! itself is recorded. If it was stopped, interrupted or never started, the lock is released
 //! without a record, and the next caller takes over.
+//!
+//! Handles: a caller that waits for so long that the run's record is written and expires meanwhile.
+//! A missing record then proves nothing, so that caller fails.
 
+mod naming;
+mod notices;
 mod records;
+mod zone;
 
 use std::time::{Duration, SystemTime};
 
 use clap::ArgGroup;
-use client::{Error, Once, Ticket};
+use client::{Error, Label, Once, Ticket};
+use rustix::process::Signal;
 
+use self::naming::{NamedRun, NamingArgs};
 use super::durations::{parse_long, parse_wait};
 use super::lock::launch::CommandArgs;
-use super::lock::{CommandEnd, Ending, LockArgs, LockedJob, StopArgs};
-use super::lock_request::{
-    CommonLockArgs, LockRequestArgs, STICKY_RIGHT_HINT, WaitStyle, check_visible,
-};
+use super::lock::{CommandEnd, Ending, LockArgs, LockedJob, SharedInstant, StopArgs};
+use super::lock_request::{CommonLockArgs, LockRequestArgs, WaitStyle, check_visible};
 use crate::cli::connect::ConnectArgs;
 use crate::cli::diagnosis::diagnose;
 use crate::cli::error::{CliError, exit_with};
-use crate::cli::exit::{EXIT_LEASE_OVER, EXIT_LOCK_LOST, EXIT_SIGNAL, signal_code};
+use crate::cli::exit::{
+    EXIT_LEASE_OVER, EXIT_LOCK_LOST, EXIT_NOT_ACQUIRED, EXIT_SIGNAL, signal_code,
+};
 use crate::cli::format::FormatArgs;
 use crate::cli::runtime::block_on;
+
+/// A command that dies of one of these was asked to stop. A service manager signals all processes
+/// of a unit, so the command may be gone before this process gets its own signal.
+const STOP_SIGNALS: [Signal; 3] = [Signal::TERM, Signal::INT, Signal::HUP];
 
 /// The arguments of `once`.
 #[derive(clap::Args, Clone, Debug)]
@@ -33,22 +45,17 @@ use crate::cli::runtime::block_on;
 #[command(group(ArgGroup::new("operator").args(["show", "forget"])))]
 #[command(mut_arg("command", |command| {
     command.required(false).required_unless_present("operator").conflicts_with("operator")
+        .help("Command to run; it gets the run's id in TICKETING_RUN, and the variables of `lock`")
 }))]
 #[command(mut_arg("output", |output| output.requires("show").help("Output format of --show")))]
 #[command(mut_arg("json", |json| json.requires("show")))]
 pub struct OnceArgs {
     #[command(flatten)]
     connect: ConnectArgs,
-    /// Run once in each period of this length, such as 5m or 1d. Periods are counted from midnight
-    /// UTC of 1 January 1970, on this host's clock
-    #[arg(long, value_name = "DURATION", value_parser = parse_period,
-          required_unless_present_any = ["id", "show"])]
-    per: Option<Duration>,
-    /// Run once for this id, such as a release. It has no space or `@`
-    #[arg(long, value_name = "TEXT", conflicts_with = "per")]
-    id: Option<String>,
-    /// How long the run is remembered, up to 366 days [default: two periods and at least 5m, or 1d
-    /// with --id]
+    #[command(flatten)]
+    naming: NamingArgs,
+    /// How long the run is remembered, up to 366 days [default: two ticks or periods and at least
+    /// 5m, or 1d with --id]
     #[arg(long, value_name = "DURATION", value_parser = parse_long)]
     remember: Option<Duration>,
     /// Leave a run that fails unrecorded, so that the next caller runs the command again
@@ -58,15 +65,15 @@ pub struct OnceArgs {
     #[arg(long)]
     at_most_once: bool,
     /// How long to wait while another run holds the key: seconds, a duration, or `forever`
-    /// [default: one period, or forever with --id]
+    /// [default: until the next tick, one period with --per, or forever with --id]
     #[arg(long, value_name = "DURATION", value_parser = parse_wait)]
     wait: Option<Duration>,
     #[command(flatten)]
     common: CommonLockArgs,
     #[command(flatten)]
     stop: StopArgs,
-    /// Print who ran the job and how it ended. Without --per or --id, list all its records through
-    /// the admin endpoints in TICKETING_ADMIN_ADDRS
+    /// Print who ran the job and how it ended. Without --schedule, --per or --id, list all its
+    /// records through the admin endpoints in TICKETING_ADMIN_ADDRS
     #[arg(long)]
     show: bool,
     #[command(flatten)]
@@ -81,29 +88,17 @@ pub struct OnceArgs {
 }
 
 impl OnceArgs {
-    /// Returns the run that the flags name. Its period is the current one, whenever it begins.
-    fn named_run(&self) -> Option<Once> {
-        let period = self.per.map(|per| Once::per(per).at(SystemTime::now()));
-        let mut run = period.or_else(|| self.id.clone().map(Once::id))?;
-        if let Some(remember) = self.remember {
-            run = run.remember(remember);
-        }
-        Some(if self.at_most_once {
-            run.at_most_once()
-        } else {
-            run
-        })
-    }
-
     /// Returns the outcome for the record, or `None` if the run is left to the next caller.
     fn outcome(&self, end: CommandEnd) -> Option<String> {
         if end.is_interrupted || self.retry_failed && end.code != 0 {
             return None;
         }
+        let is_cause = |signal: &Signal| signal_code(signal.as_raw()) == end.code;
         match end.ending {
             Ending::NotStarted | Ending::Stopped => None,
             Ending::Exited if end.code == 0 => Some("ok".to_owned()),
             Ending::Exited => Some(format!("exit {}", end.code)),
+            Ending::Signalled if STOP_SIGNALS.iter().any(is_cause) => None,
             Ending::Signalled => Some(format!("signal {}", end.code - EXIT_SIGNAL)),
         }
     }
@@ -111,29 +106,41 @@ impl OnceArgs {
 
 /// Runs the command unless the run has a record, or shows or deletes records.
 pub fn run(args: &OnceArgs) -> Result<(), CliError> {
-    let Some(run) = args.named_run() else {
+    // The run is the one of this moment, however long the wait takes.
+    let Some(mut run) = args.naming.run_at(SystemTime::now())? else {
+        if !args.show {
+            return Err(CliError::usage(
+                "name the run with --schedule, --per or --id",
+            ));
+        }
         return block_on(records::show_all(&args.connect, &args.key, args.format));
     };
+    run.remember = args.remember.unwrap_or(run.remember);
+    run.wait = args.wait.unwrap_or(run.wait);
     if !(args.show || args.forget) {
         check_visible("the key", &args.key)?;
-        if let Some(id) = &args.id {
-            check_visible("--id", id)?;
-        }
+        check_visible("--id", &run.id)?;
     }
-    let record = run.record_key(&args.key).map_err(CliError::usage)?;
+    let record = Once::id(&run.id).record_key(&args.key);
+    let record = record.map_err(CliError::usage)?;
     if args.show {
         block_on(records::show(&args.connect, &record, args.format))
     } else if args.forget {
         block_on(records::forget(&args.connect, &record))
     } else {
-        block_on(run_once(args, run, record.as_str()))
+        block_on(run_once(args, &run, record.as_str()))
     }
 }
 
-async fn run_once(args: &OnceArgs, run: Once, record: &str) -> Result<(), CliError> {
-    let wait = args.wait.or(args.per).unwrap_or(Duration::MAX);
-    let request = LockRequestArgs::exclusive(wait, args.common.clone());
-    let run = run.label(request.label(std::process::id()).as_str());
+async fn run_once(args: &OnceArgs, run: &NamedRun, record: &str) -> Result<(), CliError> {
+    let called = SharedInstant::now();
+    if run.outlasts_record {
+        complain!(
+            "warning: a record lasts at most 366 days, so {record:?} can be repeated before the \
+             next run is due"
+        );
+    }
+    let request = LockRequestArgs::exclusive(run.wait, args.common.clone());
     let lock = LockArgs::renewing(
         args.connect.clone(),
         request.clone(),
@@ -144,24 +151,62 @@ async fn run_once(args: &OnceArgs, run: Once, record: &str) -> Result<(), CliErr
     let mut job = LockedJob::new(&lock)?;
     let tickets = job.acquire(WaitStyle::Scheduled).await?;
     let mut ticket = tickets.into_iter().next().expect("there is one key");
-    let is_due = begin(args, &mut job, &mut ticket, run).await;
-    if is_due != Ok(true) {
+    let is_too_late = || called.elapsed() >= run.remember;
+    let label = request.label(std::process::id(), None);
+    let mut once = Once::id(&run.id)
+        .remember(run.remember)
+        .label(label.as_str());
+    // A caller that will not start the command must not record it as started.
+    let records_start = args.at_most_once && !is_too_late();
+    if records_start {
+        once = once.at_most_once();
+    }
+    let early_end = match begin(args, &mut job, &mut ticket, once).await {
+        Ok(None) if is_too_late() => {
+            if records_start {
+                notices::unfinished(&args.key, &run.id, args.at_most_once);
+            }
+            Some(Err(waited_too_long(record, run.remember)))
+        }
+        Ok(None) => None,
+        Ok(Some(label)) => {
+            notices::skipped(&args.key, &run.id, label.as_str(), request.is_quiet());
+            Some(Ok(()))
+        }
+        Err(error) => Some(Err(error)),
+    };
+    if let Some(result) = early_end {
         // If the release fails, the lease ends the grant.
         let _ = ticket.release().await;
-        return is_due.map(drop);
+        return result;
     }
     request.warn_if_volatile(&job.client, "the record of this run");
     let tickets = ticket.into();
-    let end = job.run_command(&tickets).await?;
+    let report_unfinished = || notices::unfinished(&args.key, &run.id, args.at_most_once);
+    let end = job
+        .run_command(&tickets, &[("TICKETING_RUN", &run.id)])
+        .await;
+    let end = end.inspect_err(|_| report_unfinished())?;
     let Some(outcome) = args.outcome(end) else {
-        if args.at_most_once {
-            complain!("{record:?} stays recorded as started: `once --forget` lets it run again");
-        }
-        return job.release(tickets, end).await;
+        let result = job.release(tickets, end).await;
+        report_unfinished();
+        return result;
     };
     let ticket = tickets.into_iter().next().expect("there is one key");
-    let Err(error) = ticket.finish_run(&outcome).await else {
-        return exit_with(end.code);
+    finish(args, &job, ticket, record, &outcome, end.code).await
+}
+
+/// Records the outcome of a command that ended with `code`, and releases the key.
+async fn finish(
+    args: &OnceArgs,
+    job: &LockedJob<'_>,
+    ticket: Ticket,
+    record: &str,
+    outcome: &str,
+    code: u8,
+) -> Result<(), CliError> {
+    let Err(error) = ticket.finish_run(outcome).await else {
+        return exit_with(code);
     };
     let cause = match &error {
         Error::NotRecorded(cause) => cause,
@@ -175,20 +220,19 @@ async fn run_once(args: &OnceArgs, run: Once, record: &str) -> Result<(), CliErr
         true => "may stay recorded as started",
         false => "is not known to be recorded, and may run again",
     };
-    let code = end.code;
     complain!("the command ended with {code}, but {record:?} {consequence}: {failure}");
     // Sends the release that the failed finish has left in the background.
     job.client.close().await;
     exit_with(failure.code())
 }
 
-/// Begins the run. Returns false if it has a record. A signal ends the wait for the reply.
+/// Begins the run. Returns its record, if it has one. A signal ends the wait for the reply.
 async fn begin(
     args: &OnceArgs,
     job: &mut LockedJob<'_>,
     ticket: &mut Ticket,
     run: Once,
-) -> Result<bool, CliError> {
+) -> Result<Option<Label>, CliError> {
     let begun = tokio::select! {
         biased;
         begun = ticket.begin_run(run) => begun,
@@ -197,32 +241,31 @@ async fn begin(
         }
     };
     let error = match begun {
-        Ok(record) => return Ok(record.is_none()),
+        Ok(record) => return Ok(record),
         Err(error) => error,
     };
     let failure = diagnose(&args.connect, &job.client, &error).await;
     let (code, hint) = match error {
-        Error::Forbidden => (failure.code(), format!(": a record of {STICKY_RIGHT_HINT}")),
+        Error::Forbidden => (
+            failure.code(),
+            ": the record is a lock on KEY@ID for --remember",
+        ),
         Error::Busy => {
             let hint = ": this identity needs room for a second key, and KEY@ID must not be a lock";
-            (failure.code(), hint.to_owned())
+            (failure.code(), hint)
         }
-        _ if error.is_lock_lost() => (EXIT_LEASE_OVER, String::new()),
-        _ => (failure.code(), String::new()),
+        _ if error.is_lock_lost() => (EXIT_LEASE_OVER, ""),
+        _ => (failure.code(), ""),
     };
     let message = format!("the command was not started: {failure}{hint}");
     Err(CliError::new(code, message))
 }
 
-/// Parses a period. A month or a year would be an average, and drift against the calendar.
-fn parse_period(text: &str) -> Result<Duration, String> {
-    let mut units = text.split(|letter: char| !letter.is_ascii_alphabetic());
-    if units.any(|unit| {
-        ["M", "mon", "y"]
-            .iter()
-            .any(|start| unit.starts_with(start))
-    }) {
-        return Err("months and years vary in length: use --id, such as `--id 2027-01`".into());
-    }
-    parse_long(text)
+fn waited_too_long(record: &str, remember: Duration) -> CliError {
+    let message = format!(
+        "the command was not started: this call has waited longer than --remember ({} s), so \
+         {record:?} may have run and been forgotten meanwhile",
+        remember.as_secs()
+    );
+    CliError::new(EXIT_NOT_ACQUIRED, message)
 }

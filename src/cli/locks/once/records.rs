@@ -46,7 +46,9 @@ pub(super) async fn show_all(
 ) -> Result<(), CliError> {
     Key::try_from(key).map_err(CliError::usage)?;
     let admin = AdminClient::from_environment(connect.is_dev()).ok_or_else(|| {
-        CliError::usage("to list all records, set TICKETING_ADMIN_ADDRS; or pass --per or --id")
+        CliError::usage(
+            "to list all records, set TICKETING_ADMIN_ADDRS; or pass --schedule, --per or --id",
+        )
     })??;
     let node = AnsweringNodes::up_to_date(&admin).await?;
     let prefix = format!("{key}@");

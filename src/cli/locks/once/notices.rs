@@ -1,0 +1,38 @@
+//! The messages of `once` about a run that it skips or leaves unfinished.
+
+use crate::cli::output::is_watched;
+
+/// Reports a skip. That of a successful run is routine, and cron would mail every line.
+pub(super) fn skipped(key: &str, id: &str, label: &str, is_quiet: bool) {
+    if !label.ends_with(" ok") || is_watched() && !is_quiet {
+        let (record, advice) = (format!("{key}@{id}"), how_to_repeat(key, id));
+        complain!("skipped {record:?}, which is recorded as {label:?}. {advice}");
+    }
+}
+
+/// Reports a run that has begun, and whose end is not recorded.
+pub(super) fn unfinished(key: &str, id: &str, is_at_most_once: bool) {
+    let record = format!("{key}@{id}");
+    if is_at_most_once {
+        let advice = how_to_repeat(key, id);
+        complain!("{record:?} stays recorded as started. {advice}");
+    } else {
+        complain!("{record:?} was not recorded, so the next caller may repeat it");
+    }
+}
+
+fn how_to_repeat(key: &str, id: &str) -> String {
+    // Neither may be taken for a flag.
+    let before_id = if id.starts_with('-') { "=" } else { " " };
+    let before_key = if key.starts_with('-') { " -- " } else { " " };
+    let (key, id) = (shell_word(key), shell_word(id));
+    format!("To run it again, first: ticketing once --forget --id{before_id}{id}{before_key}{key}")
+}
+
+/// Quotes `text` if a shell would interpret it.
+fn shell_word(text: &str) -> String {
+    if (text.chars()).all(|it| it.is_ascii_alphanumeric() || "-_./:@".contains(it)) {
+        return text.to_owned();
+    }
+    format!("'{}'", text.replace('\'', r"'\''"))
+}
