@@ -6,20 +6,38 @@ import shutil
 import subprocess
 import sys
 import tempfile
+import time
 import unittest
+from datetime import datetime
 from pathlib import Path
+from zoneinfo import ZoneInfo
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "kit"))
-from servers import BINARY, PATIENCE, ROOT, Cluster, Single, await_that, free_port, listens, running
+from init_cluster import InitCluster
+from servers import BINARY, PATIENCE, ROOT, await_that, free_port, listens, running
 
 # The tests import these from here, because only this module knows where they are.
-__all__ = ["BINARY", "PATIENCE", "ROOT", "Cluster", "await_that", "free_port", "listens", "running"]
+__all__ = ["BINARY", "PATIENCE", "ROOT", "InitCluster", "await_that", "free_port", "listens", "running"]
 
 
 def block(page, heading, index: int = 0):
     """Returns a block of code, by default the first, below a heading of a page in docs/."""
     section = (ROOT / "docs" / page).read_text().split(f"\n## {heading}\n")[1]
     return re.findall(r"```\w+\n(.*?)```", section, re.DOTALL)[index]
+
+
+def daily_schedule(recipe: str) -> tuple[int, int, ZoneInfo]:
+    """Returns the hour, the minute and the zone that a recipe gives to `once`."""
+    ((minute, hour, zone),) = re.findall(r"--schedule\W+(\d+) (\d+) \* \* \*\W+--tz.([\w/]+)", recipe)
+    return int(hour), int(minute), ZoneInfo(zone)
+
+
+def avoid_tick(recipe: str) -> None:
+    """Lets a recipe's next tick pass if it is near, so that all hosts of a test name the same run."""
+    hour, minute, zone = daily_schedule(recipe)
+    left = datetime.now(zone).replace(hour=hour, minute=minute, second=0).timestamp() - time.time()
+    if 0 < left < PATIENCE:
+        time.sleep(left)
 
 
 def require(what: str, found: object) -> None:
@@ -40,15 +58,13 @@ def said(*command, **options):
 
 
 class ServerTest(unittest.TestCase):
-    """A test with a single server and a folder of its own."""
+    """A test with three nodes from `init` and a folder of its own."""
 
     def setUp(self):
         self.folder = Path(self.enterContext(tempfile.TemporaryDirectory()))
-        server = self.enterContext(Single())
-        self.environment = {
-            "PATH": f"{self.folder}:{BINARY.parent}:/usr/bin:/bin",
-            "TICKETING_ADDRS": server.addresses[0],
-        }
+        self.cluster = self.enterContext(InitCluster())
+        (self.folder / "ticketing").symlink_to(BINARY)
+        self.environment = {"PATH": f"{self.folder}:/usr/bin:/bin"}
 
     def start_postgresql(self) -> list[str]:
         """Starts a database that `psql` finds in the test's environment, and returns a client."""
@@ -70,4 +86,4 @@ class ServerTest(unittest.TestCase):
     def acquire(self, key, lease):
         """Returns the token of a new grant. On a busy machine a short lease can be over before it is printed."""
         command = [BINARY, "acquire", f"--lease={lease}", "--output=token", key]
-        return int(await_that(f"{key} is granted", lambda: run(*command, env=self.environment).stdout))
+        return int(await_that(f"{key} is granted", lambda: run(*command, env=self.cluster.client_settings).stdout))

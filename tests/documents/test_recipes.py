@@ -1,4 +1,7 @@
-"""Runs the commands of docs/guide/RECIPES.md. Scripts stand in for the reader's jobs."""
+"""Runs the commands of docs/guide/RECIPES.md, each with only the settings that the page gives it.
+
+Scripts stand in for the reader's jobs.
+"""
 
 import itertools
 import json
@@ -9,9 +12,8 @@ import shutil
 import signal
 import socket
 import subprocess
-import time
 
-from harness import BINARY, PATIENCE, ServerTest, await_that, block, require, run, running, said
+from harness import BINARY, PATIENCE, ROOT, ServerTest, avoid_tick, await_that, block, daily_schedule, require, run, running, said
 
 # Notes the token of each run under a lock.
 JOB = '[ -z "$TICKETING_TOKEN" ] || echo "$TICKETING_TOKEN" >>runs'
@@ -32,6 +34,37 @@ def commands_of(heading: str, prefix: str, index: int = 0) -> list[str]:
 
 
 class Recipes(ServerTest):
+    def setUp(self) -> None:
+        super().setUp()
+        (self.folder / "ticketing-cluster").symlink_to(self.cluster.directory)
+        source, install = (block("guide/RECIPES.md", "Connecting", index) for index in (0, 1))
+        install = install.removeprefix("sudo ").replace("-o report", f"-o {os.getuid()}")
+        self.assertEqual(self.code(self.localised(install)), 0)
+        shutil.copy(self.cluster.clients / "ca.pem", self.folder / "ticketing-ca.pem")
+        self.use_settings(said("sh", "-ec", f"{source}env", cwd=self.folder, env=self.environment))
+
+    def localised(self, text: str) -> str:
+        """Replaces the reader's hosts, folder and secret with those of the test."""
+        for number, address in enumerate(self.cluster.addresses, 1):
+            text = text.replace(f"lock{number}.example.net:5225", address)
+        text = text.replace("${{ secrets.TICKETING_AUTH_TOKEN }}", (self.cluster.clients / "auth-token").read_text())
+        return text.replace("/etc/ticketing-client", f"{self.folder}/client")
+
+    def use_settings(self, text: str) -> None:
+        """Replaces all settings of later commands with those in a crontab, a unit, a workflow or a manifest."""
+        settings = re.findall(r'(TICKETING_\w+)(?:=|: |, value: )"?([^\s"}]+)', self.localised(text))
+        self.assertIn("TICKETING_ADDRS", dict(settings))
+        self.environment = {"PATH": self.environment["PATH"], **dict(settings)}
+        if "secretName" in text:
+            self.assertIn("mountPath: /etc/ticketing-client}", text)
+            # The mode in which the kubelet mounts a secret.
+            (self.folder / "client/auth-token").chmod(0o644)
+
+    def follow(self, heading: str) -> str:
+        """Adopts the settings of a recipe that has its own, and returns its command."""
+        self.use_settings(block("guide/RECIPES.md", heading))
+        return command_of(heading)
+
     def script(self, name, text):
         (self.folder / name).write_text(f"#!/bin/sh\n{text}\n")
         (self.folder / name).chmod(0o755)
@@ -49,8 +82,7 @@ class Recipes(ServerTest):
 
     def check_runs_once(self, line):
         """The first host is stopped, the second takes over, and the third and a late one skip the job."""
-        if (today := 86_400 - time.time() % 86_400) < PATIENCE:
-            time.sleep(today)  # All hosts must start on the same day.
+        avoid_tick(line)
         self.script("make-report", f"{JOB}; {UNTIL_DONE}")
         first = self.start(f"exec {line}")
         await_that("the first host runs the job", self.runs)
@@ -68,23 +100,41 @@ class Recipes(ServerTest):
         host = self.start(line)
         self.assertIn(key, host.stderr.readline(), "it says that it waits")
         self.assertEqual(self.runs(), [])
-        said(BINARY, "release", key, str(token), env=self.environment)
+        said(BINARY, "release", key, str(token), env=self.cluster.client_settings)
         self.assertEqual((host.wait(PATIENCE), self.runs()), (0, [token + keys]))
 
     def test_cron_runs_a_job_once(self):
-        self.check_runs_once(command_of("cron"))
+        self.check_runs_once(self.follow("cron"))
 
     def test_timers_run_a_job_once(self):
-        self.check_runs_once(command_of("systemd timers"))
+        self.check_runs_once(self.follow("systemd timers"))
 
     def test_pods_run_a_job_once(self):
-        self.check_runs_once(command_of("Kubernetes jobs"))
+        self.check_runs_once(self.follow("Kubernetes jobs"))
+
+    def test_each_scheduler_has_the_schedule_of_its_command(self) -> None:
+        forms = [
+            ("cron", 0, "\n{minute} {hour} * * * report "),
+            ("systemd timers", 1, "OnCalendar={hour:02}:{minute:02} {zone}\n"),
+            ("Kubernetes jobs", 0, '"{minute} {hour} * * *"\n  timeZone: {zone}\n'),
+        ]
+        for heading, index, form in forms:
+            hour, minute, zone = daily_schedule(command_of(heading))
+            self.assertIn(form.format(hour=hour, minute=minute, zone=zone), block("guide/RECIPES.md", heading, index))
+
+    def test_cron_has_something_to_mail_when_the_cluster_is_down(self) -> None:
+        line = self.follow("cron").replace("--wait 1h", "--wait 1s")
+        self.cluster.kill(*self.cluster.indexes)
+        ended = run("sh", "-c", f"exec {line}", env=self.environment)
+        self.assertEqual(ended.returncode, 69, ended)
+        self.assertIn(self.cluster.addresses[0], ended.stderr)
 
     def test_a_pod_that_replaces_a_failed_one_runs_the_job(self) -> None:
         self.script("make-report", "exit 3")
-        self.assertEqual([self.code(command_of("Kubernetes jobs")) for _ in range(2)], [3, 3])
+        self.assertEqual([self.code(self.follow("Kubernetes jobs")) for _ in range(2)], [3, 3])
 
     def test_a_pipeline_keeps_its_lock_between_steps(self) -> None:
+        self.use_settings(block("guide/RECIPES.md", "A lock across CI steps"))
         acquire, *_, release = commands_of("A lock across CI steps", "- run: ")
         first, second = "export GITHUB_RUN_ID=1; ", "export GITHUB_RUN_ID=2; "
         self.assertEqual(self.code(first + acquire), 0)
@@ -94,32 +144,47 @@ class Recipes(ServerTest):
         self.assertEqual((self.code(second + release), waiting.poll()), (79, None))
         self.assertEqual((self.code(first + release), waiting.wait(PATIENCE)), (0, 0))
 
-    def test_a_freeze_holds_back_a_deploy(self) -> None:
-        freeze, thaw = block("guide/RECIPES.md", "A deploy freeze").splitlines()
+    def test_a_deploy_waits_for_the_last_of_two_freezes(self) -> None:
+        recipe = block("guide/RECIPES.md", "A deploy freeze")
+        freezes, thaws = zip(recipe.splitlines(), recipe.replace("sale", "audit").splitlines())
         self.script("deploy.sh", JOB)
-        self.assertEqual(self.code(freeze), 0)
+        self.assertEqual([self.code(line) for line in (*freezes, thaws[0])], [0, 0, 0])
         deploy = self.start(f"exec {command_of('CI deploys')}")
-        self.assertTrue(any("ask Dana" in line for line in deploy.stderr))
-        self.assertEqual(self.runs(), [])
-        self.assertEqual((self.code(thaw), deploy.wait(PATIENCE), len(self.runs())), (0, 0, 1))
+        self.assertIn("waiting for", deploy.stderr.readline())
+        self.assertIn("freeze-audit until", deploy.stderr.readline())
+        # The page's warning: a further freeze does not overtake that deploy.
+        self.assertEqual((self.code(freezes[0].replace("--wait 1h", "--wait 0")), self.runs()), (75, []))
+        self.assertEqual((self.code(thaws[1]), deploy.wait(PATIENCE), len(self.runs())), (0, 0, 1))
+
+    def test_a_blocked_caller_learns_the_name_of_a_freeze_and_the_time_left(self) -> None:
+        freeze, _ = block("guide/RECIPES.md", "A deploy freeze").splitlines()
+        self.assertEqual(self.code(freeze.replace("forever", "3d")), 0)
+        self.environment["TICKETING_ADMIN_ADDRS"] = ",".join(f"127.0.0.1:{port}" for port in self.cluster.admin_ports)
+        deploy = self.start(f"exec {command_of('CI deploys')}")
+        self.assertIn("waiting for", deploy.stderr.readline())
+        self.assertRegex(deploy.stderr.readline(), 'as "freeze-sale".* left')
 
     def test_a_third_machine_reboots_when_one_is_back(self) -> None:
-        # Only the commands of `ticketing` are run.
-        acquire, reboot = commands_of("Rolling reboots", "ExecStart=")
-        self.assertEqual(reboot, "systemctl reboot")
-        (release,) = commands_of("Rolling reboots", "ExecStart=", 1)
+        def command(index: int, machine: str, host: str) -> str:
+            self.use_settings(block("guide/RECIPES.md", "Rolling reboots", index))
+            (arguments,) = commands_of("Rolling reboots", "ExecStart=ticketing ", index)
+            return f"exec ticketing {arguments}".replace("%m", machine * 32).replace("%H", host)
+
         (no_permit,) = commands_of("Rolling reboots", "SuccessExitStatus=", 1)
-        self.assertEqual([self.code(acquire.replace("%H", host)) for host in "aab"], [0, 0, 0])
-        third = self.start(f"exec {acquire.replace('%H', 'c')}")
+        self.assertEqual([self.code(command(0, machine, f"web-{machine}")) for machine in "aab"], [0, 0, 0])
+        third = self.start(command(0, "c", "web-c"))
         self.assertIn("waiting for", third.stderr.readline())
-        self.assertEqual((self.code(release.replace("%H", "d")), third.poll()), (int(no_permit), None))
-        self.assertEqual((self.code(release.replace("%H", "a")), third.wait(PATIENCE)), (0, 0))
+        # After the boot, DHCP has not named the host yet.
+        self.assertEqual((self.code(command(1, "d", "localhost")), third.poll()), (int(no_permit), None))
+        self.assertEqual(self.code(command(1, "a", "localhost")), 0)
+        self.assertEqual(third.wait(PATIENCE), 0)
 
     def test_a_deploy_takes_its_turn(self):
-        self.check_takes_its_turn(command_of("CI deploys"), "deploy/production", "deploy.sh")
+        self.check_takes_its_turn(self.follow("CI deploys"), "deploy/production", "deploy.sh")
 
     def test_a_cancelled_deploy_is_warned_and_frees_the_lock(self) -> None:
         self.script("deploy.sh", f"trap 'touch warned; exit 1' INT TERM; {JOB}; {UNTIL_DONE}")
+        self.follow("CI deploys")
         (step,) = commands_of("CI deploys", "run: ")
         runners = {
             "GitHub": (step, os.kill, signal.SIGINT),
@@ -161,8 +226,16 @@ class Recipes(ServerTest):
         (self.folder / "main.tf").write_text(resource)
         self.check_takes_its_turn(block("guide/RECIPES.md", "Terraform"), "deploy/production", "job")
 
-    def test_a_migration_takes_its_turn(self):
-        self.check_takes_its_turn(command_of("Init containers"), "shop/schema", "migrate")
+    def test_replicas_start_only_after_a_migration_has_succeeded(self) -> None:
+        line = self.follow("Init containers")
+        self.script("migrate", "exit 3")
+        self.assertEqual([self.code(line) for _ in range(2)], [3, 3])
+        self.script("migrate", JOB)
+        token = self.acquire("shop/schema", lease=250)
+        replicas = [self.start(f"exec {line}") for _ in range(2)]
+        await_that("both wait", lambda: self.cluster.metric(self.cluster.leader(), "waiters") == 2)
+        self.assertEqual((self.runs(), self.code(f"ticketing release shop/schema {token}")), ([], 0))
+        self.assertEqual(([replica.wait(PATIENCE) for replica in replicas], len(self.runs())), ([0, 0], 1))
 
     def test_a_long_migration_is_cancelled_with_its_lock_and_fenced(self) -> None:
         psql = self.start_postgresql()
@@ -226,3 +299,12 @@ class Recipes(ServerTest):
         hosts = [self.start(block("guide/RECIPES.md", "Jobs in batches")) for _ in range(2)]
         self.assertEqual([host.wait(PATIENCE) for host in hosts], [0, 0])
         self.assertEqual(self.runs(), [1, 2, 3, 4, 5, 6])
+
+    def test_the_examples_for_curl_work_with_tls_and_a_token(self) -> None:
+        require("curl", shutil.which("curl"))
+        page = (ROOT / "docs/reference/HTTP.md").read_text()
+        (flags,) = re.findall("`(--cacert .*?)`", page)
+        for heading in ("Acquire, renew, release", "Sticky locks", "Retries"):
+            script = block("reference/HTTP.md", heading).replace("curl ", f"curl {flags} ")
+            script = script.replace("http://127.0.0.1:8225", f"https://127.0.0.1:{self.cluster.http_ports[0]}")
+            self.assertIn('"token"', said("sh", "-euc", script, env=self.environment))

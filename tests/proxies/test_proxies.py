@@ -1,20 +1,24 @@
-"""Runs the recipes of docs/reference/HTTP.md with the real nginx and HAProxy, in front of three nodes.
+"""Runs the recipes of docs/reference/HTTP.md with the real nginx and HAProxy, in front of three nodes from `init`.
 
 PROXIES names the folder that `unpack` has filled. Without it, the proxies must be in PATH.
 """
 
+import contextlib
 import http.client
 import json
 import os
 import re
 import shutil
 import socket
+import socketserver
+import ssl
 import sys
+import threading
 import unittest
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "documents"))
-from harness import PATIENCE, Cluster, await_that, block, free_port, listens, running
+from harness import PATIENCE, InitCluster, await_that, block, free_port, listens, running, said
 
 UNPACKED = Path(os.environ.get("PROXIES", "/")).resolve()
 LIBRARIES = [*UNPACKED.glob("usr/lib/*-linux-gnu"), UNPACKED / "usr/lib"]
@@ -23,24 +27,27 @@ LIBRARIES = [*UNPACKED.glob("usr/lib/*-linux-gnu"), UNPACKED / "usr/lib"]
 SPEEDUP = 60
 
 NGINX_DEFAULTS = """
-upstream ticketing { server 10.0.0.1:8225; server 10.0.0.2:8225; server 10.0.0.3:8225; }
-server { listen 8225; location / { proxy_pass http://ticketing; proxy_set_header Host $host; proxy_read_timeout 60s; } }
+events {}
+http {
+    upstream ticketing { server 10.0.0.1:8225; server 10.0.0.2:8225; server 10.0.0.3:8225; }
+    server {
+        listen 8225 ssl;
+        ssl_certificate /etc/nginx/proxy.pem;
+        ssl_certificate_key /etc/nginx/proxy.pem;
+        location / { proxy_pass https://ticketing; proxy_ssl_protocols TLSv1.3; proxy_read_timeout 60s; }
+    }
+}
 """
 
 HAPROXY_DEFAULTS = """
 listen ticketing
     mode http
-    bind :8225
+    bind :8225 ssl crt /etc/haproxy/proxy.pem
+    default-server ssl verify none
     server node1 10.0.0.1:8225
     server node2 10.0.0.2:8225
     server node3 10.0.0.3:8225
 """
-
-
-def send(port, path, body=None):
-    connection = http.client.HTTPConnection("127.0.0.1", port, timeout=PATIENCE)
-    connection.request("POST" if body else "GET", path, body and json.dumps(body))
-    return connection
 
 
 def receive(connection):
@@ -51,22 +58,35 @@ def receive(connection):
         connection.close()
 
 
-def call(port, path, body=None):
-    return receive(send(port, path, body))
-
-
 class Proxies(unittest.TestCase):
     def setUp(self):
-        self.cluster = self.enterContext(Cluster(http=True))
+        self.cluster = self.enterContext(InitCluster())
         self.folder, self.ports = self.cluster.folder, self.cluster.http_ports
+        self.upstreams = list(self.ports)
+        own = said("openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-keyout", "key",
+                   "-subj", "/CN=proxy", "-addext", "subjectAltName=IP:127.0.0.1", cwd=self.folder)
+        (self.folder / "proxy.pem").write_text(f"{own}\n{(self.folder / 'key').read_text()}")
+        self.authority = shutil.copy(self.cluster.clients / "ca.pem", self.folder / "ticketing-ca.pem")
+        self.tls = ssl.create_default_context(cafile=self.authority, cadata=own)
+        self.token = (self.cluster.clients / "auth-token").read_text().strip()
         self.await_ready()
 
+    def send(self, port: int, path: str, body: dict | None = None) -> http.client.HTTPSConnection:
+        connection = http.client.HTTPSConnection("127.0.0.1", port, timeout=PATIENCE, context=self.tls)
+        self.addCleanup(connection.close)
+        connection.request("POST" if body else "GET", path, body and json.dumps(body), {"Authorization": f"Bearer {self.token}"})
+        return connection
+
+    def call(self, port: int, path: str, body: dict | None = None) -> tuple[int, str]:
+        return receive(self.send(port, path, body))
+
     def await_ready(self):
-        await_that("all nodes are ready", lambda: all(call(port, "/readyz")[0] == 200 for port in self.ports))
+        await_that("all nodes are ready", lambda: all(self.call(port, "/readyz")[0] == 200 for port in self.ports))
 
     def start_proxy(self, name, text):
         self.proxy = free_port()
-        for number, port in enumerate(self.ports, 1):
+        text = text.replace(f"/etc/{name}", str(self.folder))
+        for number, port in enumerate(self.upstreams, 1):
             text = text.replace(f"10.0.0.{number}:8225", f"127.0.0.1:{port}")
         text, count = re.subn(r"(listen |bind ):?8225", rf"\g<1>127.0.0.1:{self.proxy}", text)
         self.assertEqual((count, "10.0.0." in text), (1, False))
@@ -74,8 +94,8 @@ class Proxies(unittest.TestCase):
         if name == "nginx":
             kinds = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"]
             paths = "".join(f"{kind}_temp_path {self.folder / kind};" for kind in kinds)
-            main = f"daemon off; master_process off; pid {self.folder}/pid; error_log stderr; events {{}}"
-            text = f"{main} http {{ access_log off; {paths} {text} }}"
+            main = f"daemon off; master_process off; pid {self.folder}/pid; error_log stderr;"
+            text = main + text.replace("http {", f"http {{ access_log off; {paths}")
         file.write_text(text)
         program = shutil.which(name, path=f"{UNPACKED}/usr/sbin:{os.environ['PATH']}")
         self.assertTrue(program, f"{name} is missing")
@@ -90,7 +110,7 @@ class Proxies(unittest.TestCase):
 
     def hold(self, key):
         def attempt():
-            status, body = call(self.proxy, "/v1/acquire", {"key": key, "lease": 250, "wait": 0})
+            status, body = self.call(self.proxy, "/v1/acquire", {"key": key, "lease": 250, "wait": 0})
             return status == 200 and {"handle": json.loads(body)["handle"]}
 
         return await_that(f"{key} is granted", attempt)
@@ -102,13 +122,13 @@ class Proxies(unittest.TestCase):
         text = timeout.sub(lambda found: f"{found[1]} {int(found[2]) * 1000 // SPEEDUP}ms", text)
         self.start_proxy(name, text)
         handle = self.hold("k")
-        waits = [send(self.proxy, "/v1/acquire", {"key": "k", "wait": 2}) for _ in range(3)]
-        return [receive(wait)[0] for wait in waits], call(self.proxy, "/v1/renew", handle)[0]
+        waits = [self.send(self.proxy, "/v1/acquire", {"key": "k", "wait": 2}) for _ in range(3)]
+        return [receive(wait)[0] for wait in waits], self.call(self.proxy, "/v1/renew", handle)[0]
 
     def leave_the_queue(self):
         """Returns the handle of a key's holder, after a waiter for that key has closed its connection."""
         handle = self.hold("left")
-        waiter = send(self.proxy, "/v1/acquire", {"key": "left", "wait": 255, "lease": 250, "label": "gone"})
+        waiter = self.send(self.proxy, "/v1/acquire", {"key": "left", "wait": 255, "lease": 250, "label": "gone"})
         await_that("the caller waits", lambda: self.waiters() == 1)
         waiter.sock.shutdown(socket.SHUT_RDWR)
         waiter.close()
@@ -123,42 +143,88 @@ class Proxies(unittest.TestCase):
         for fault in (self.cluster.pause, self.cluster.kill):
             self.await_ready()
             for _ in self.ports:
-                await_that("the proxy serves", lambda: call(self.proxy, "/v1/renew", handle)[0] == 200)
+                await_that("the proxy serves", lambda: self.call(self.proxy, "/v1/renew", handle)[0] == 200)
             leader = self.cluster.leader()
             fault(leader)
-            self.assertEqual([call(self.proxy, "/v1/renew", handle)[0] for _ in range(4)], [200] * 4, fault)
+            self.assertEqual([self.call(self.proxy, "/v1/renew", handle)[0] for _ in range(4)], [200] * 4, fault)
             if leader in self.cluster.paused:
                 self.cluster.resume(leader)
         for _ in self.ports:
-            status, body = call(self.proxy, "/v1/acquire", {"key": "left"})
+            status, body = self.call(self.proxy, "/v1/acquire", {"key": "left"})
             self.assertEqual(status, 409, body)
-        self.assertEqual(call(self.proxy, "/v1/release", handle)[0], 200)
+        self.assertEqual(self.call(self.proxy, "/v1/release", handle)[0], 200)
+
+    def freeze_at_a_release(self, node: int) -> None:
+        """Puts a relay in front of a node, which freezes it between the TLS handshake and the first release.
+
+        A node that is frozen earlier completes no handshake, so the proxy would send it nothing.
+        """
+        as_node = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        as_node.load_cert_chain(self.cluster.node(node) / "node.pem", self.cluster.node(node) / "node.key")
+
+        def relay(accepted: socket.socket, *_: object) -> None:
+            with (
+                contextlib.suppress(OSError),
+                self.tls.wrap_socket(socket.create_connection(("127.0.0.1", self.ports[node])), server_hostname="127.0.0.1") as back,
+                as_node.wrap_socket(accepted, server_side=True) as front,
+            ):
+                while request := front.recv(65_536):
+                    if request.startswith(b"POST /v1/release"):
+                        self.cluster.pause(node)
+                    back.sendall(request)
+                    if request.startswith(b"GET /readyz"):
+                        front.sendall(back.recv(65_536))
+
+        self.upstreams[node] = free_port()
+        server = self.enterContext(socketserver.ThreadingTCPServer(("127.0.0.1", self.upstreams[node]), relay))
+        server.daemon_threads = True
+        threading.Thread(target=server.serve_forever, args=[0.05]).start()
+        self.addCleanup(server.shutdown)
 
     def check_late_release(self, name, index):
         """A release by name that a frozen node reads late must not end the name's next grant."""
-        self.start_proxy(name, block("reference/HTTP.md", "Proxies", index))
         named = {"key": "staging", "holder": "run"}
         leader = self.cluster.leader()
         frozen = (leader + 1) % 3
-        await_that("the proxy serves", lambda: call(self.proxy, "/v1/release", named)[0] == 410)
+        self.freeze_at_a_release(frozen)
+        self.start_proxy(name, block("reference/HTTP.md", "Proxies", index))
         # A follower that has no tunnel to the leader yet sees the close before it can relay the request.
-        await_that("the follower relays", lambda: call(self.ports[frozen], "/v1/release", named)[0] == 410)
-        self.cluster.pause(frozen)
-        # A proxy takes the nodes in turn, so one of these goes to the frozen node, and no further.
-        releases = [send(self.proxy, "/v1/release", named) for _ in self.ports]
-        self.assertIn(504, [receive(release)[0] for release in releases])
-        status, grant = call(self.ports[leader], "/v1/acquire", {**named, "lease": "forever", "wait": 30})
+        await_that("the follower relays", lambda: self.call(self.ports[frozen], "/v1/release", named)[0] == 410)
+
+        def release() -> int | None:
+            status, _ = self.call(self.proxy, "/v1/release", named)
+            return status if self.cluster.paused else None
+
+        # A proxy takes the nodes in turn, so one release goes to the frozen node, and no further.
+        self.assertEqual(await_that("a release reaches that node", release), 504)
+        status, grant = self.call(self.ports[leader], "/v1/acquire", {**named, "lease": "forever", "wait": 30})
         self.assertEqual(status, 200, grant)
         self.cluster.resume(frozen)
         self.await_ready()
         for _ in range(4):
-            self.assertEqual(call(self.ports[frozen], "/v1/renew", named), (200, grant))
+            self.assertEqual(self.call(self.ports[frozen], "/v1/renew", named), (200, grant))
 
     def test_nginx_recipe_sends_a_release_once(self):
         self.check_late_release("nginx", 0)
 
     def test_haproxy_recipe_sends_a_release_once(self):
         self.check_late_release("haproxy", 1)
+
+    def test_the_recipes_refuse_nodes_of_another_authority(self) -> None:
+        shutil.copy(self.folder / "proxy.pem", self.authority)
+        for index, (name, status) in enumerate([("nginx", 502), ("haproxy", 503)]):
+            self.start_proxy(name, block("reference/HTTP.md", "Proxies", index))
+            self.assertEqual(self.call(self.proxy, "/v1/acquire", {"key": "k"})[0], status)
+
+    def test_nginx_recipe_serves_a_renewal_beside_400_waiters(self) -> None:
+        self.start_proxy("nginx", block("reference/HTTP.md", "Proxies", 0))
+        handle = self.hold("k")
+        # In groups, so that the handshakes do not outlast the proxy's timeout on a busy machine.
+        for count in range(1, 401):
+            self.send(self.proxy, "/v1/acquire", {"key": "k", "wait": 255})
+            if count % 20 == 0:
+                await_that(f"{count} callers wait", lambda count=count: self.waiters() == count)
+        self.assertEqual(self.call(self.proxy, "/v1/renew", handle)[0], 200)
 
     def test_nginx_by_default_drops_all_nodes_after_long_waits(self):
         self.assertEqual(self.long_waits(NGINX_DEFAULTS), ([504] * 3, 502))
@@ -173,9 +239,9 @@ class Proxies(unittest.TestCase):
         self.start_proxy("haproxy", HAPROXY_DEFAULTS)
         handle = self.leave_the_queue()
         # The proxy has seen the close by the time that it has answered a later wait.
-        self.assertEqual(call(self.proxy, "/v1/acquire", {"key": "left", "wait": 1})[0], 409)
-        self.assertEqual(call(self.proxy, "/v1/release", handle)[0], 200)
-        await_that("the key is granted", lambda: "gone" in call(self.proxy, "/v1/holders?key=left")[1])
+        self.assertEqual(self.call(self.proxy, "/v1/acquire", {"key": "left", "wait": 1})[0], 409)
+        self.assertEqual(self.call(self.proxy, "/v1/release", handle)[0], 200)
+        await_that("the key is granted", lambda: "gone" in self.call(self.proxy, "/v1/holders?key=left")[1])
 
     def test_haproxy_recipe_allows_long_waits(self):
         self.assertEqual(self.long_waits(block("reference/HTTP.md", "Proxies", 1)), ([409] * 3, 200))

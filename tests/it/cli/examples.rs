@@ -181,6 +181,16 @@ const EXAMPLES: &[(&str, &str, Trial)] = &[
     ),
     (
         "docs/guide/RECIPES.md",
+        ". ticketing-cluster",
+        Trial::Elsewhere("tests/documents"),
+    ),
+    (
+        "docs/guide/RECIPES.md",
+        "sudo install",
+        Trial::Elsewhere("tests/documents"),
+    ),
+    (
+        "docs/guide/RECIPES.md",
         "terraform plan",
         Trial::Elsewhere("tests/documents"),
     ),
