@@ -34,7 +34,8 @@ get() {
 # Prints the generation that the change has made.
 set_strategy() {
     kubectl --namespace "$namespace" patch statefulset/ticketing --type merge --output 'jsonpath={.metadata.generation}' \
-        --patch "{\"spec\":{\"updateStrategy\":$1}}"
+        --patch "{\"spec\":{\"updateStrategy\":$1}}" || return
+    await disown_strategy >&2
 }
 
 stop_rolling_updates() {
@@ -83,6 +84,17 @@ await() {
         fi
         sleep 1
     done
+}
+
+# A patch makes kubectl the owner of what it changes. Helm 4 applies on the server, so it could then set no other strategy,
+# not even in a rollback. This leaves the value, and removes that owner. It fails if the list of owners changes meanwhile.
+disown_strategy() {
+    awaited="kubectl no longer owns the update strategy"
+    owners=$(get '{range .metadata.managedFields[*]}{.manager},{.fieldsV1.f:spec.f:updateStrategy}{"\n"}{end}') || return 1
+    entry=$(echo "$owners" | awk '/^kubectl-patch,./ { print "/metadata/managedFields/" NR - 1; exit }')
+    [ -z "$entry" ] || kubectl --namespace "$namespace" patch statefulset/ticketing --type json --patch "[
+        {\"op\": \"test\", \"path\": \"$entry/manager\", \"value\": \"kubectl-patch\"},
+        {\"op\": \"remove\", \"path\": \"$entry/fieldsV1/f:spec/f:updateStrategy\"}]" >/dev/null
 }
 
 # The change may be the repair for these pods, and the budget refuses to evict them if several are unready, or if there is

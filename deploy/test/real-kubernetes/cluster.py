@@ -28,6 +28,18 @@ def helm_upgrade(*values: str) -> list[object]:
             *(f"--set={value}" for value in values)]
 
 
+def documented(start: str) -> str:
+    """Returns the one command of the README that begins like this."""
+    lines = (MANIFESTS / "README.md").read_text().replace("\\\n", "").splitlines()
+    (line,) = (line for line in lines if line.startswith(start))
+    return line
+
+
+def take_lock() -> int:
+    """Returns the token that the README's check gets."""
+    return int(run("sh", "-c", documented("kubectl --namespace ticketing exec ticketing-0") + " --output=token"))
+
+
 def address(pod: int) -> str:
     return f"ticketing-{pod}.ticketing-peers.ticketing.svc:5225"
 

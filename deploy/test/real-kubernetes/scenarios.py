@@ -9,6 +9,7 @@ from pathlib import Path
 
 import control_plane
 import outages
+import runbooks
 import scheduling
 import updates
 from cluster import (
@@ -23,6 +24,7 @@ from cluster import (
     lose_volume,
     shared_overlay,
     status,
+    take_lock,
     ticketing,
 )
 from shell import attempt, create, get, run, until
@@ -154,11 +156,18 @@ def install_base() -> None:
     run("kubectl", "apply", "--kustomize", shared_overlay())
 
 
+def install_chart() -> None:
+    updates.wait_for_a_chart_that_cannot_start()
+    updates.repair_a_chart_that_never_started()
+
+
 def operate(install: Callable[[], None], changes: list[Callable[[], None]]) -> None:
     prepare_namespace()
     for _ in range(3):
         control_plane.add_volume()
     install()
+    run("sh", "-c", updates.WAIT)
+    take_lock()
     await_ready(3)
     start_client("client", LOAD)
     check_load()
@@ -175,8 +184,9 @@ def main() -> None:
                                updates.broken_first_pod, updates.partition_left_behind, updates.while_a_pod_is_down])
         a_lease_outlasts(outages.lost_quorum, outages.swapped_addresses)
         check_liveness()
+        runbooks.check()
         run("kubectl", "delete", "namespace", "ticketing")
-        operate(updates.repair_a_chart_that_never_started, [updates.helm_alone, updates.scale_to_five])
+        operate(install_chart, [updates.helm_rollback, updates.helm_alone, updates.scale_to_five])
     except BaseException:
         for what in (["get", "pods,persistentvolumeclaims"], ["events"],
                      ["logs", "client", "--timestamps", "--tail=10"], ["logs", "holder", "--timestamps"],

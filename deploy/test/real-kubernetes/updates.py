@@ -7,6 +7,7 @@ import control_plane
 from cluster import (
     MANIFESTS,
     await_ready,
+    documented,
     give_vote,
     helm_upgrade,
     is_ready,
@@ -19,6 +20,7 @@ from shell import PATIENCE_SECONDS, attempt, get, run, until
 
 SCRIPT = MANIFESTS / "update.sh"
 SET = "statefulset/ticketing"
+WAIT = documented("kubectl --namespace ticketing wait")
 
 
 class Update:
@@ -135,6 +137,16 @@ def while_a_pod_is_down() -> None:
     assert not running & uids()
 
 
+def wait_for_a_chart_that_cannot_start() -> None:
+    """Helm reports success, and prints the README's command, which does not. No pod gets a machine, or a volume."""
+    notes = run(*helm_upgrade("volumeClaim.storageClassName=missing"), "--wait")
+    assert WAIT in notes, notes
+    waited = attempt("sh", "-c", f"{WAIT} --timeout=5s")
+    assert waited.returncode != 0 and "timed out" in waited.stderr, waited
+    run("helm", "uninstall", "ticketing", "--cascade=foreground", "--wait")
+    run("kubectl", "delete", "persistentvolumeclaims", "--all")
+
+
 def repair_a_chart_that_never_started() -> None:
     """All pods are broken, so the budget refuses every eviction. The release has the strategy of version 0.1.0."""
     run(*helm_upgrade("shareMachines=true", "updateStrategy=RollingUpdate", "settings.CLUSTER_BOOTSTRAP=atuo"))
@@ -145,6 +157,23 @@ def repair_a_chart_that_never_started() -> None:
                       "--filename=-", stdin=json.dumps(eviction))
     assert "disruption budget" in refused.stderr, refused
     assert Update(*helm_upgrade("updateStrategy=OnDelete", "settings.CLUSTER_BOOTSTRAP=auto")).finish() == names(2, 1, 0)
+
+
+def helm_rollback() -> None:
+    """Helm can change the strategy after the script has, and after the script of version 0.2.0, which kept it as its own."""
+    before = uids()
+    Update(*helm_upgrade("updateStrategy=RollingUpdate")).finish()
+    Update(*helm_upgrade("updateStrategy=OnDelete")).finish()
+    rollback = documented("deploy/kubernetes/update.sh ticketing helm rollback").split()[2:]
+    run(*rollback)
+    assert get(SET)["spec"]["updateStrategy"]["type"] == "RollingUpdate"
+
+    patch(SET, updateStrategy={"type": "OnDelete", "rollingUpdate": None})
+    refused = attempt(*helm_upgrade())
+    assert 'conflict with "kubectl-patch"' in refused.stderr, refused
+    Update(*rollback).finish()
+    Update(*helm_upgrade("updateStrategy=OnDelete")).finish()
+    assert uids() == before
 
 
 def helm_alone() -> None:
