@@ -18,7 +18,16 @@ import unittest
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "documents"))
-from harness import PATIENCE, InitCluster, await_that, block, free_port, listens, running, said
+from harness import (
+    PATIENCE,
+    InitCluster,
+    await_that,
+    block,
+    free_port,
+    listens,
+    running,
+    said,
+)
 
 UNPACKED = Path(os.environ.get("PROXIES", "/")).resolve()
 LIBRARIES = [*UNPACKED.glob("usr/lib/*-linux-gnu"), UNPACKED / "usr/lib"]
