@@ -300,6 +300,15 @@ part_machines() {
         --pattern 'machines_*.py'
 }
 
+# The recipes for cron, timers and reboots in such containers, with a faked time for cron.
+part_recipes_on_machines() {
+    has_containers || return 0
+    install dpkg-shlibdeps dpkg-dev
+    install /usr/share/zoneinfo/UTC tzdata
+    run env SERVER_BINARY="$server" python3 -B -m unittest discover --verbose --start-directory tests/documents \
+        --pattern 'machines_*.py'
+}
+
 # The image is the real one but for its binary, which is the one that the other parts test.
 part_containers() {
     has_containers || return 0
@@ -332,6 +341,8 @@ part_recipes() {
     conda_tool minio minio-server=2025.01.20 || true
     conda_tool tofu opentofu=1.11 || true
     install systemd-analyze systemd || true
+    install curl curl || true
+    install /usr/share/zoneinfo/UTC tzdata
     export PYTHONPATH=$target/boto3
     python3 -c 'import boto3' || run python3 -m pip install --quiet --target "$PYTHONPATH" boto3 || true
     run env SERVER_BINARY="$server" python3 -B -m unittest discover --verbose --start-directory tests/documents
