@@ -173,10 +173,10 @@ fn first_difference(line: &str) -> Option<String> {
         panic!("{line}");
     };
     // The host's zone files, as Python reads them.
-    let zone = jiff::tz::db().get(name).unwrap();
-    let schedule: Schedule = text.parse().unwrap();
-    let time = |second| Timestamp::from_second(second).unwrap();
-    let ticks: Vec<i64> = ticks.split(' ').map(|it| it.parse().unwrap()).collect();
+    let zone = jiff::tz::db().get(name).expect(name);
+    let schedule: Schedule = text.parse().expect(text);
+    let time = |second| Timestamp::from_second(second).expect("a time of this century");
+    let ticks: Vec<i64> = ticks.split(' ').map(|it| it.parse().expect(it)).collect();
     assert!(ticks.len() >= 2, "{line}");
     for (&tick, &next) in ticks.iter().zip(&ticks[1..]) {
         // 45 minutes after a tick is often in the second pass of a repeated hour.
