@@ -219,6 +219,8 @@ mod tests {
         }
         let mut count = 0;
         for (path, text) in found {
+            // Emptying the directory loses as much as deleting it.
+            let text = text.replace("mpty ", "elete ");
             for object in ["its data", "the data", "this data", "your data"] {
                 for (at, _) in text.match_indices(&format!("elete {object} directory")) {
                     let before = text[..at].chars().rev().take(400).collect::<String>();
