@@ -9,7 +9,10 @@ skips_in() {
     awk '
         sub(/^(==> )?not run[: ] +/, "") { print; next }
         # unittest gives the reasons with --verbose, and otherwise only their number.
-        sub(/^(.* \.\.\. )?skipped ["\047]/, "") { print substr($0, 1, length($0) - 1); reasons++; next }
+        # A reason is one quoted string, unlike what a client logs when it skips a job.
+        /skipped ("[^"]*"|\047[^\047]*\047)$/ && sub(/^(.* \.\.\. )?skipped ["\047]/, "") {
+            print substr($0, 1, length($0) - 1); reasons++; next
+        }
         /^(OK|FAILED) \(/ {
             if (match($0, /skipped=[0-9]+/) && substr($0, RSTART + 8, RLENGTH - 8) + 0 > reasons) print
             reasons = 0

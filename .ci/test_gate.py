@@ -63,6 +63,9 @@ class Gate(unittest.TestCase):
         quiet = "echo 'test_a_run_is_skipped ... ok'; echo '# skipped 0'; echo OK"
         self.assertEqual(self.gate(f"install sh dash; optional 'a tool' true; {quiet}"), (0, []))
 
+    def test_a_job_that_a_client_skips_is_no_skip(self):
+        self.assertEqual(self.gate("echo \"skipped 'a@1', recorded as 'me failed'\""), (0, []))
+
     def test_a_failure_is_no_skip(self):
         self.assertEqual(self.gate("optional 'a tool' false; true", ci=""), (1, []))
 
