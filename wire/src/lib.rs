@@ -7,6 +7,7 @@ mod frame;
 mod handshake;
 pub mod level2;
 pub mod level3;
+pub mod level4;
 mod types;
 
 pub use frame::{

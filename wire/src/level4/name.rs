@@ -1,0 +1,38 @@
+//! The names of attributes. `docs/reference/PROTOCOL.md`, section 12, has their values.
+
+/// On any request: asks for the attributes of the reply, as every other attribute does too.
+pub const DETAILS: &str = "details";
+/// On an acquire: queues it ahead of ordinary waiters.
+pub const URGENT: &str = "urgent";
+/// On a grant: the lowest number that no other holder of the key had.
+pub const SLOT: &str = "slot";
+/// On a `u`: the cron schedule whose current run the server is to name.
+pub const SCHEDULE: &str = "schedule";
+/// With a schedule: its time zone.
+pub const TZ: &str = "tz";
+/// With a schedule: the caller's clock, in seconds from 1970.
+pub const NOW: &str = "now";
+/// With a schedule: the time for which a queued task was scheduled, in seconds from 1970.
+pub const AT: &str = "at";
+/// On the reply to a schedule: the id of the run.
+pub const ID: &str = "id";
+/// On the reply to a schedule: the default lifetime of the record, in seconds.
+pub const REMEMBER: &str = "remember";
+/// On a begin, and the reply to a schedule: when the next run is due, in seconds from 1970.
+pub const DUE: &str = "due";
+/// On a begin: by how many seconds the next run may be late.
+pub const GRACE: &str = "grace";
+/// On a begin that writes the record: how often the run may be started.
+pub const MAX_ATTEMPTS: &str = "max_attempts";
+/// On a finish, and on a reply with a record: a [`RunOutcome`](super::RunOutcome).
+pub const OUTCOME: &str = "outcome";
+/// On the finish of a failed run: leaves the run to the next caller.
+pub const RETRY: &str = "retry";
+/// On the reply to a begin: the number of this attempt, from 1.
+pub const ATTEMPT: &str = "attempt";
+/// On the reply to a begin: the id of the job's last successful run.
+pub const LAST_SUCCESS: &str = "last_success";
+/// On a refusal: a cause that has no number.
+pub const CAUSE: &str = "cause";
+/// With a cause: its explanation, for people.
+pub const MESSAGE: &str = "message";
