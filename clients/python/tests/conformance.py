@@ -70,7 +70,7 @@ def report_granted(call, ticket):
     if hasattr(ticket, "tokens"):
         report_ticket(call, "granted", ticket, tokens={key: str(token) for key, token in ticket.tokens.items()})
     else:
-        report_ticket(call, "granted", ticket, token=str(ticket.token))
+        report_ticket(call, "granted", ticket, token=str(ticket.token), slot=ticket.slot)
 
 
 def report_holders(call, holders):
@@ -105,7 +105,7 @@ def report_sticky(call, result):
     if result in RELEASED:
         return report(call, RELEASED[result])
     remaining_ms = None if result.remaining is None else int(result.remaining * 1000)
-    report(call, "granted", token=str(result.token), remaining_ms=remaining_ms)
+    report(call, "granted", token=str(result.token), remaining_ms=remaining_ms, slot=result.slot)
 
 
 def once(client, instruction):

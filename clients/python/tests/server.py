@@ -8,7 +8,7 @@ import struct
 from pathlib import Path
 
 HEADER_BYTES = {ord("A"): 10, ord("R"): 8, ord("a"): 32, ord("r"): 33, ord("w"): 32, ord("o"): 17, ord("p"): 0}
-HEADER_BYTES |= {ord("s"): 36, ord("x"): 16}
+HEADER_BYTES |= {ord("s"): 36, ord("x"): 16, ord("u"): 37, ord("+"): 0}
 
 #: The certificate of the server with TLS. It is its own authority.
 CERTIFICATE = Path(__file__).with_name("cert.pem")
@@ -26,6 +26,7 @@ class Server:
         self.is_silent = False
         #: The op of each request.
         self.ops = []
+        self.attributes = []
         self.writers = []
         #: The key and the claim of each request of level 2, by its op.
         self.claimed = {op: [] for op in "arw"}
@@ -78,6 +79,8 @@ class Server:
                 self.ops.append(chr(op))
                 if self.is_silent or op == ord("p"):
                     pass
+                elif op == ord("+"):
+                    self.attributes.append(key.decode().strip())
                 elif self.leader is not None:
                     writer.write(f"M{self.leader}\n".encode())
                 elif self.level >= 2 and (op, key) == (ord("R"), b"\0level2\n"):

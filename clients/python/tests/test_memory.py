@@ -11,7 +11,7 @@ import subprocess
 import unittest
 import unittest.mock
 from concurrent.futures import ThreadPoolExecutor
-from datetime import datetime
+from datetime import datetime, timezone
 
 import ticketing
 import ticketing.blocking
@@ -285,6 +285,44 @@ class Cases:
             self.assertEqual((await client.leader("job@2")).label, f"{socket.gethostname()}:{os.getpid()} ok")
             self.assertTrue(7000 < (await client.renew_sticky("job@3", "once")).remaining <= 7200)
 
+    async def test_a_permit_has_the_lowest_free_slot_and_keeps_it(self):
+        async with await self.client() as client:
+            first, second = [await client.acquire("a", permits=3) for _ in range(2)]
+            grants = [first, second, await client.acquire_sticky("a", "me", 60, permits=3)]
+            await first.release()
+            grants += [await client.acquire_sticky("a", "me", 60, permits=3), await client.renew_sticky("a", "me")]
+            grants += [await client.acquire("a", permits=3), await client.acquire("b")]
+            grants += [await client.acquire_sticky("c", "me", 60)]
+            self.assertEqual([grant.slot for grant in grants], [0, 1, 2, 2, 2, 0, 0, 0])
+            await second.release()
+            self.assertEqual((await client.acquire_all(["a", "d"], permits=3)).slots, {"a": 1, "d": 0})
+
+    async def test_a_run_knows_its_id_attempt_last_success_and_due_time(self):
+        async def work(fails):
+            runs.append(ticketing.current_ticket().run)
+            if fails:
+                raise KeyError
+
+        def run(name, attempt, last_success, due):
+            return [ticketing.Run(name, attempt, last_success, due and datetime.fromtimestamp(due, timezone.utc))]
+
+        minutely, (one, two) = {"schedule": "* * * * *", "tz": "Asia/Tokyo"}, ("1970-01-01T01:00Z", "1970-01-01T01:01Z")
+        async with await self.client() as client:
+            for now, options, fails, expected in (
+                (3644, minutely, True, run(one, 1, None, 3660)),
+                (3644, minutely, False, run(one, 2, None, 3660)),
+                (3600, minutely, False, []),
+                (3645, {**minutely, "grace": 0, "wait": 0}, True, run(two, 1, one, 3720)),
+                (7200, {**minutely, "at": 3660}, False, run(two, 2, one, 7260)),
+                (7200, {"per": 100, "at": 0}, False, run("0", 1, two, 7400)),
+                (7200, {"id": "x"}, True, run("x", 1, "0", None)),
+            ):
+                runs = []
+                with unittest.mock.patch("time.time", return_value=now), contextlib.suppress(KeyError):
+                    await client.once("job", retry_failed=True, **options)(work)(fails)
+                self.assertEqual(runs, expected)
+            self.assertTrue(200 < (await client.renew_sticky(f"job@{one}", "once")).remaining <= 300)
+
     async def test_a_waiter_takes_over_from_a_lost_or_cancelled_runner_unless_at_most_once(self):
         async with await self.client() as client:
             for key, at_most_once, result in (("a", False, "done"), ("b", True, "me started")):
@@ -335,6 +373,14 @@ class Cases:
                 ({"id": lambda: 7}, "an id is a str"),
                 ({}, "either per or id"),
                 ({"per": 1, "id": "1"}, "either per or id"),
+                ({"per": 1, "schedule": "@daily", "tz": "UTC"}, "either per or id"),
+                ({"schedule": "@daily"}, "schedule and tz"),
+                ({"per": 1, "tz": "UTC"}, "schedule and tz"),
+                ({"schedule": "@daily\n+at 0", "tz": "UTC"}, "no newline"),
+                ({"schedule": "@daily", "tz": "x" * 481}, "480 bytes"),
+                ({"schedule": "@daily", "tz": "UTC", "at": 1.8e12}, "at must"),
+                ({"id": "1", "grace": 1}, "grace needs"),
+                ({"per": 1, "grace": -1}, "grace must"),
                 ({"per": 1.5}, "per must"),
                 ({"per": 1, "remember": math.inf}, "remember must"),
                 ({"per": 1, "at_most_once": True, "retry_failed": True}, "exclude"),
@@ -402,6 +448,12 @@ class AtAServer(Cases, unittest.IsolatedAsyncioTestCase):
         client = ticketing.Client([f"127.0.0.1:{port}"], auth_token="secret")
         await client.wait_ready(60)
         return client
+
+    async def test_a_schedule_is_checked_by_the_server(self):
+        async with await self.client() as client:
+            for schedule, tz, words in (("daily", "UTC", "five fields"), ("@daily", "Mars/Gale", "tz")):
+                with self.assertRaisesRegex(ValueError, words):
+                    await client.once("job", schedule=schedule, tz=tz)(succeed)()
 
     async def test_a_server_that_forgets_is_warned_of_once(self):
         async with await self.client() as client:
@@ -577,6 +629,11 @@ class Blocking(unittest.TestCase):
                 self.assertRaises(error, job, error)
             self.assertEqual(job(KeyError), "me failed")
             self.assertRaises(ticketing.NotRecorded, client.once("job", id="2")(client.close))
+
+    def test_a_ticket_has_its_slot_and_its_run(self):
+        with BlockingMemoryClient() as client:
+            ticket = client.once("job", id="1")(ticketing.blocking.current_ticket)()
+            self.assertEqual((ticket.slot, ticket.run), (0, ticketing.Run("1", attempt=1)))
 
     def test_a_sticky_lock_is_held_by_its_name(self):
         with BlockingMemoryClient() as client:

@@ -21,12 +21,18 @@ class Frames(unittest.TestCase):
         for end in range(len(frame)):
             self.assertIsNone(_wire.decode(bytearray(frame[:end]), 0)[0], end)
         reply, rest = _wire.decode(bytearray(frame + b"Lhost:1\n"), 0)
-        self.assertEqual(reply, ("A", (token, owner), b"k", ()))
+        self.assertEqual(reply, ("A", (token, owner), b"k", (), {}))
         reply, rest = _wire.decode(bytearray(frame + b"Lhost:1\n"), rest)
-        self.assertEqual(reply, ("L", (), b"host:1", ()))
+        self.assertEqual(reply, ("L", (), b"host:1", (), {}))
+
+    def test_attributes_belong_to_the_next_frame(self):
+        frames = bytearray(b"+message a b\n+new\nLhost:1\n")
+        for end in range(len(frames)):
+            self.assertEqual(_wire.decode(frames[:end], 0), (None, 0))
+        self.assertEqual(_wire.decode(frames, 0)[0].attributes, {"message": "a b", "new": ""})
 
     def test_what_is_no_frame_is_refused(self):
-        for faulty in (b"Zebra\n", b"L" + b"x" * 192):
+        for faulty in (b"Zebra\n", b"L" + b"x" * 192, b"+a\n\n", b"+a\n" * 342):
             with self.assertRaises(_wire.MalformedFrame):
                 _wire.decode(bytearray(faulty), 0)
         longest = b"L" + b"x" * 191
@@ -65,7 +71,8 @@ class Frames(unittest.TestCase):
         frames = head + bytes.fromhex("65 0000000000000007 612062 0a  65 0000000000000008 0a")
         for end in range(len(frames)):
             self.assertEqual(_wire.decode(frames[:end], 0), (None, 0))
-        self.assertEqual(_wire.decode(frames, 0), (("h", (10, 0x33, 2), b"job", ((7, "a b"), (8, ""))), len(frames)))
+        reply = "h", (10, 0x33, 2), b"job", ((7, "a b"), (8, "")), {}
+        self.assertEqual(_wire.decode(frames, 0), (reply, len(frames)))
         for faulty in (head + b"Lhost:1\n", frames[len(head) :], b"b" + bytes(8) + b"\x0bjob\n", b"H\0\n"):
             with self.assertRaises(_wire.MalformedFrame):
                 _wire.decode(bytearray(faulty), 0)

@@ -14,6 +14,7 @@ An outcome is never guessed: :attr:`Error.is_definitive` says whether it is cert
 from ._api.client import Client, current_ticket
 from ._api.ticket import Leadership, Ticket, TicketSet
 from ._backend import Holder, ReleaseOutcome, StickyGrant
+from ._call.job import Run
 from ._call.request import Options
 from ._errors import (
     AuthRefused,
@@ -63,6 +64,7 @@ __all__ = [
     "Options",
     "ProtocolError",
     "ReleaseOutcome",
+    "Run",
     "StickyGrant",
     "Ticket",
     "TicketSet",

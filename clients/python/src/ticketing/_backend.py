@@ -9,7 +9,7 @@ import math
 from typing import NamedTuple, Protocol
 
 from ._call.request import Request
-from ._connection.wire import Command
+from ._connection.wire import Attributes, Command
 from ._lease.grant import Grant
 
 #: Seconds for which the server holds one poll of a watch.
@@ -36,13 +36,18 @@ class Holder(NamedTuple):
     label: str
 
 
-class StickyGrant(NamedTuple):
-    """A lock that belongs to a name. Nothing renews or releases it by itself."""
-
+class _StickyPair(NamedTuple):
     #: The fencing token.
     token: int
     #: The seconds that were surely left when the call returned; None if the lease has no end.
     remaining: float | None
+
+
+class StickyGrant(_StickyPair):
+    """A lock that belongs to a name: the pair ``token, remaining``. Nothing renews or releases it by itself."""
+
+    #: See :attr:`Ticket.slot`. It is not an item of the tuple, because programs unpack that.
+    slot: int | None = None
 
 
 #: The version of a key's holders, which is never 0, and the holders in the order of their tokens.
@@ -83,9 +88,12 @@ class Backend(Protocol):
     async def unstick(self, command: Command, deadline: float) -> ReleaseOutcome:
         """Releases the name's grant."""
 
-    async def step(self, command: Command, deadline: float) -> str | None:
-        """Takes a step of a run, and returns the label of its record if that precludes the work. It raises
-        :class:`LockLost` if the job's grant has ended."""
+    async def name_run(self, command: Command, request: Request) -> Attributes:
+        """Asks for the run that a schedule names, within the wait of ``request``. Every error is definitive."""
+
+    async def step(self, command: Command, deadline: float) -> tuple[str | None, Attributes]:
+        """Takes a step of a run. Returns the label of its record if that precludes the work, and the reply's
+        attributes. It raises :class:`LockLost` if the job's grant has ended."""
 
     async def wait_ready(self, timeout: float) -> None:
         """Returns once requests are served."""

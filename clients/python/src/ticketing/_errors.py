@@ -34,7 +34,11 @@ class HeldByName(Error):
 
 
 class Unsupported(Error):
-    """The leader is too old for this call. Nothing was sent."""
+    """The leader is too old for this call, or refused it for a cause that this version does not know."""
+
+
+class BadAttribute(Error, ValueError):
+    """The server refused an argument that only it can check, such as a schedule."""
 
 
 class Indeterminate(Error):

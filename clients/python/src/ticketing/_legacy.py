@@ -101,7 +101,7 @@ class Adapter:
 
     def translate(self, reply: wire.Reply) -> wire.Reply:
         """Returns the reply as a current server would have sent it."""
-        op, numbers, key, _ = reply
+        op, numbers, key, _, _ = reply
         if op.islower() and self._connection.level < 2:
             raise wire.MalformedFrame("a frame of a level that was not offered")
         if op not in "ABT":

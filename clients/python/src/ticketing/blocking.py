@@ -29,7 +29,7 @@ from ._api import ticket as _ticket
 from ._backend import Holder, ReleaseOutcome, StickyGrant
 from ._call.deferred import check_result
 from ._call.job import Job, OnceOptions
-from ._call.once import Recorded, Run
+from ._call.once import OnceCall, Recorded
 from ._call.request import Options
 from ._errors import Closed, LockLost, LockTimeout, NotRecorded
 from ._lease.grant import Loss
@@ -161,7 +161,7 @@ class Client:
     def once(
         self, key: str | Callable[..., str], **options: Unpack[OnceOptions]
     ) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
-        """Returns a decorator for a job that one caller runs in each period or for each id, see
+        """Returns a decorator for a job that one caller runs for each tick, period or id, see
         :meth:`ticketing.Client.once`. A run that ``KeyboardInterrupt`` or ``SystemExit`` ends is not recorded.
         Nothing interrupts work that has lost its lock or reached ``max_hold``: see :attr:`Ticket.loss`."""
         job = Job(key, options)
@@ -171,7 +171,7 @@ class Client:
 
             @functools.wraps(function)
             def run_once(*args: Any, **kwargs: Any) -> Any:
-                run = Run(job, job.run_of(*args, **kwargs))
+                run = OnceCall(job, job.run_of(*args, **kwargs))
 
                 def finish(has_failed: bool) -> None:
                     held = cast(_ticket.Ticket, ticket._ticket)
@@ -407,6 +407,10 @@ class Ticket(_Hold):
         self.key = ticket.key
         #: The fencing token, see :attr:`ticketing.Ticket.token`.
         self.token = ticket.token
+        #: The number of its permit, see :attr:`ticketing.Ticket.slot`.
+        self.slot = ticket.slot
+        #: The run, if ``once`` holds this ticket.
+        self.run = ticket.run
 
 
 class TicketSet(_Hold):
@@ -416,6 +420,8 @@ class TicketSet(_Hold):
         super().__init__(runner, ticket)
         #: The fencing token of each key.
         self.tokens = ticket.tokens
+        #: The slot of each key that has one.
+        self.slots = ticket.slots
 
 
 class Leadership(Ticket):

@@ -3,6 +3,7 @@
 They are real clients in everything but the network: the same checks, blocks, errors, renewals, shared locks,
 watches and growing tokens. Leases expire in real time, or when the test calls ``expire`` or ``force_release``.
 Like a server, the table keeps its own leases, and does not tell a ticket what it could not know.
+Only servers parse schedules, so here every schedule counts as ``* * * * *``.
 """
 
 from __future__ import annotations
@@ -10,6 +11,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import math
+import time
 from collections import deque
 from typing import Literal, NamedTuple
 
@@ -18,9 +20,10 @@ from ._api.binding import Binding
 from ._api.client import Client
 from ._backend import Holder, ReleaseOutcome, State, StickyGrant
 from ._call.claim import Claim
+from ._call.job import REMEMBER_PERIOD_MIN
 from ._call.request import Request
 from ._connection.queries import refusal
-from ._connection.wire import BY_NAME_TOKEN, FOREVER, Cause, Command, Step
+from ._connection.wire import BY_NAME_TOKEN, FOREVER, Attributes, Cause, Command, Step
 from ._errors import Closed, Error, HeldByName, Indeterminate, LockLost, LockTimeout
 from ._lease import clock
 from ._lease.grant import Grant, Loss
@@ -28,6 +31,9 @@ from ._lease.grant import Grant, Loss
 __all__ = ["BlockingMemoryClient", "MemoryClient"]
 
 _RECORD_HOLDER = b"once"
+
+#: Seconds by which a call may precede its tick: a quarter of the gap, as at a server.
+_EARLY_MAX = 15
 
 
 class MemoryClient(Client):
@@ -101,6 +107,9 @@ class _Table:
         self._held: dict[bytes, list[_Entry]] = {}
         self._queues: dict[bytes, deque[object]] = {}
         self._changed: asyncio.Future[None] | None = None
+        #: For each job, the id and the attempts of its latest run if that has no record, and its last success.
+        self._attempts: dict[bytes, tuple[bytes, int]] = {}
+        self._successes: dict[bytes, Attributes] = {}
         self._token = 0
         self._is_closed = False
 
@@ -137,6 +146,8 @@ class _Table:
         claim = Claim(key, lambda _: self._free(key, token) if self._find(key, b"", token) else None)
         claim.open_attempts = 1
         grant, lease = (Grant(claim, token, request.lease_s, now) for _ in range(2))
+        taken = {holder.grant.slot for holder in self._holders(key)}
+        grant.slot = min(set(range(len(taken) + 1)) - taken)
         self._held[key] = [*self._holders(key), _Entry(grant, lease, request)]
         return grant
 
@@ -190,7 +201,9 @@ class _Table:
         request = old.request if command.label is None else old.request._replace(label=command.label)
         self._held[key][self._held[key].index(old)] = _Entry(old.grant, lease, request, command.name)
         self._notify()
-        return StickyGrant(lease.token, None if lease.lease_s == FOREVER else lease.remaining())
+        sticky = StickyGrant(lease.token, None if lease.lease_s == FOREVER else lease.remaining())
+        sticky.slot = old.grant.slot
+        return sticky
 
     async def look_up(self, key: bytes, name: bytes, deadline: float) -> int | None:
         named = self._find(key, name)
@@ -200,7 +213,13 @@ class _Table:
         named = self._find(command.key, command.name, command.token)
         return await self.release(command.key, named.grant.token if named else 0)
 
-    async def step(self, command: Command, deadline: float) -> str | None:
+    async def name_run(self, command: Command, request: Request) -> Attributes:
+        now = command.attributes["now"]
+        current, tick = ((int(each) + _EARLY_MAX) // 60 * 60 for each in (now, command.attributes.get("at", now)))
+        run = time.strftime("%Y-%m-%dT%H:%MZ", time.gmtime(tick))
+        return {"id": run, "remember": str(REMEMBER_PERIOD_MIN), "due": str(current + 60)}
+
+    async def step(self, command: Command, deadline: float) -> tuple[str | None, Attributes]:
         self._check_open()
         key = command.key + b"@" + command.name
         job, record = self._find(command.key, b"", command.token), self._find(key, _RECORD_HOLDER)
@@ -209,13 +228,21 @@ class _Table:
         if record is None and self._holders(key):
             raise refusal(Cause.LIMIT)
         if record and command.step != Step.FINISH:
-            return record.request.label.decode()
-        if command.step != Step.BEGIN:
+            return record.request.label.decode(), {}
+        attempt = 1
+        if command.step == Step.BEGIN:
+            latest, made = self._attempts.get(command.key, (b"", 0))
+            attempt += made if latest == command.name else 0
+            self._attempts[command.key] = command.name, attempt
+        elif "retry" not in command.attributes:
+            self._attempts.pop(command.key, None)
             token = 0 if record else self._grant(key, job.request._replace(lease_s=command.seconds)).token
             await self.stick(command._replace(key=key, name=_RECORD_HOLDER, token=token), deadline)
         if command.step == Step.FINISH:
             self._free(command.key, command.token)
-        return None
+            if command.attributes["outcome"] == "ok":
+                self._successes[command.key] = {"last_success": command.name.decode()}
+        return None, {"attempt": str(attempt), **self._successes.get(command.key, {})}
 
     def _find(self, key: bytes, name: bytes, token: int = 0) -> _Entry | None:
         """Returns the grant of this name, which is empty unless it is sticky. Token 0 matches any."""

@@ -20,9 +20,10 @@ from .._call import sticky as _sticky
 from .._call.cancellation import Cancellation
 from .._call.deferred import check_result
 from .._call.job import Job, OnceOptions
-from .._call.once import Recorded, Run
+from .._call.once import OnceCall, Recorded
 from .._call.remote import Remote
 from .._call.request import Options
+from .._connection.wire import DETAILS
 from .._errors import Busy, Forbidden, InsufficientLease, LockTimeout, NoLeader
 from . import settings as _settings
 from .binding import Binding
@@ -182,9 +183,9 @@ class Client:
     def once(
         self, key: str | Callable[..., str], **options: Unpack[OnceOptions]
     ) -> Callable[[Callable[..., Awaitable[Any]]], Callable[..., Coroutine[Any, Any, Any]]]:
-        """Returns a decorator for a job that one caller runs in each period ``per``, or for each ``id``. The others
-        wait, take over if the runner dies or is cancelled, and otherwise return None. :class:`OnceOptions` lists the
-        arguments. The function runs as under :meth:`locked`.
+        """Returns a decorator for a job that one caller runs for each tick of ``schedule``, in each period ``per``, or
+        for each ``id``. The others wait, take over if the runner dies or is cancelled, and otherwise return None.
+        :class:`OnceOptions` lists the arguments. The function runs as under :meth:`locked`, see :attr:`Ticket.run`.
 
         A run that raises an ``Exception`` is recorded too, unless ``retry_failed`` is set. :class:`NotRecorded` means
         that the work was done and may run again, as it may if the runner dies just before the record is written.
@@ -197,7 +198,7 @@ class Client:
 
             @functools.wraps(function)
             async def run_once(*args: Any, **kwargs: Any) -> Any:
-                run = Run(job, job.run_of(*args, **kwargs))
+                run = OnceCall(job, job.run_of(*args, **kwargs))
                 with run.reporting():
                     try:
                         ticket = await run.begin(self._binding)
@@ -249,7 +250,8 @@ class Client:
         """Extends the lock of the name ``holder`` to ``lease`` from now, or to its own lease. It never shortens it.
         It is tried for 5 s. :class:`LockLost` is raised if the name does not hold the lock."""
         deadline = asyncio.get_running_loop().time() + _request.TRY_TIMEOUT
-        return await self._binding.backend().stick(_sticky.by_name("s", key, holder, lease), deadline)
+        command = _sticky.by_name("s", key, holder, lease)._replace(attributes=DETAILS)
+        return await self._binding.backend().stick(command, deadline)
 
     async def release_sticky(self, key: str, holder: str, token: int | None = None) -> ReleaseOutcome:
         """Releases the lock of the name ``holder``; with ``token``, only that grant. It looks the name's token up

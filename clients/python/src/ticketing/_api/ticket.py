@@ -15,6 +15,7 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any
 
 from .._backend import ReleaseOutcome
+from .._call.job import Run
 from .._call.request import Request
 from .._errors import Closed, Error, LeaseOver, LockLost
 from .._lease.grant import Grant, Loss
@@ -234,6 +235,9 @@ class Hold:
 class Ticket(Hold):
     """A lock that is held until :meth:`remaining` is 0."""
 
+    #: The run, if ``once`` holds this ticket.
+    run: Run | None = None
+
     @property
     def key(self) -> str:
         """The lock's name."""
@@ -244,6 +248,12 @@ class Ticket(Hold):
         """The fencing token. Pass it with each write to what the lock protects; the receiver must refuse a
         token that is less than one it has seen."""
         return self._grants[0].token
+
+    @property
+    def slot(self) -> int | None:
+        """The lowest number from 0 that no other holder had, which is below ``permits``. Use it to choose a resource
+        from a pool. It is None if the cluster does not offer protocol level 4."""
+        return self._grants[0].slot
 
     def __repr__(self) -> str:
         return f"{type(self).__name__}(key={self.key!r}, token={self.token}, remaining={self.remaining():.3f})"
@@ -256,6 +266,11 @@ class TicketSet(Hold):
     def tokens(self) -> dict[str, int]:
         """The fencing token of each key."""
         return {grant.key.decode(): grant.token for grant in self._grants}
+
+    @property
+    def slots(self) -> dict[str, int]:
+        """The slot of each key that has one, see :attr:`Ticket.slot`."""
+        return {grant.key.decode(): grant.slot for grant in self._grants if grant.slot is not None}
 
     def __repr__(self) -> str:
         return f"TicketSet(tokens={self.tokens}, remaining={self.remaining():.3f})"

@@ -8,10 +8,12 @@ import os
 import socket
 import time
 from collections.abc import Callable
+from dataclasses import dataclass
 from datetime import datetime
-from typing import Any, TypedDict
+from typing import Any, NamedTuple, TypedDict
 
 from .._connection import wire
+from .._errors import ProtocolError
 from . import request as _request
 
 #: Seconds for which a run is remembered unless set: at least this for a period, and this for an id.
@@ -21,29 +23,56 @@ REMEMBER_ID = 86_400
 #: Seconds by which a timer may fire before its period begins, but at most a tenth of the period.
 EARLY_MAX = 5
 
+#: Seconds for which a call without ``wait`` tries to have its run named by its schedule.
+NAMING_WAIT = 300
+
+#: The maximum size of a schedule, and of its zone. Both fit into the attributes of one request.
+SCHEDULE_BYTES_MAX = 480
+
 _log = logging.getLogger("ticketing")
 
 
-class OnceOptions(TypedDict, total=False):
-    """The keyword arguments of ``once``. Either ``per`` or ``id`` is needed."""
+@dataclass(frozen=True)
+class Run:
+    """The run that the work of ``once`` is to do. A field is None if it is unknown."""
 
+    #: The tick in UTC, such as ``2027-03-28T23:30Z``, the number of the period, or the caller's ``id``.
+    id: str
+    #: The number of this attempt, from 1.
+    attempt: int | None = None
+    #: The id of the job's last successful run, from which an incremental job can resume.
+    last_success: str | None = None
+    #: The time by which the next run should begin: the next tick, or the end of the next period.
+    due: datetime | None = None
+
+
+class OnceOptions(TypedDict, total=False):
+    """The keyword arguments of ``once``. One of ``schedule``, ``per`` and ``id`` is needed."""
+
+    #: The job runs for each tick of this cron schedule: five fields, or a macro such as ``@daily``. A call belongs to
+    #: the latest tick, or to one that is about to come. The server parses it, so a call raises the ``ValueError``.
+    schedule: str
+    #: The zone of the schedule, such as ``Europe/Berlin`` or ``UTC``. A schedule needs one.
+    tz: str
+    #: Seconds by which the next tick's or period's run may be late before the job is overdue: five minutes.
+    grace: float
     #: The job runs in each period of this many whole seconds, counted from 1970 in UTC. A call up to 5 s early, and
     #: at most a tenth of the period, belongs to the next one.
     per: int
     #: The time that the task was scheduled for, as Unix seconds or a ``datetime`` with a zone, or a function of the
-    #: call's arguments. The run is the period that contains it. Make ``remember`` cover the longest backlog.
+    #: call's arguments. It chooses the tick or the period. Make ``remember`` cover the longest backlog.
     #: It has no effect with ``id``.
     at: float | datetime | Callable[..., float | datetime | None] | None
     #: Names the run, such as a release. It may be a function of the call's arguments.
     id: str | Callable[..., str]
-    #: Seconds for which the record lasts: two periods and at least five minutes, or a day for ``id``. A call that
-    #: has waited this long and finds no record raises ``LockTimeout``.
+    #: Seconds for which the record lasts: two ticks or periods and at least five minutes, or a day for ``id``.
+    #: A call that has waited this long and finds no record raises ``LockTimeout``.
     remember: float
     #: Records the run before it starts, so nobody takes over from a runner that dies.
     at_most_once: bool
     #: Leaves a run that raises to the next caller.
     retry_failed: bool
-    #: Seconds to wait for another runner: one period, or no limit (None) for ``id``.
+    #: Seconds to wait for another runner: until the next tick, one period, or no limit (None) for ``id``.
     wait: float | None
     #: The renewed lease on the job's key, within which another caller takes over: 30 s.
     lease: float
@@ -58,14 +87,32 @@ class OnceOptions(TypedDict, total=False):
     on_skip: Callable[[str], Any]
 
 
+class Plan(NamedTuple):
+    """The run that one call belongs to."""
+
+    #: What all its steps share. The label names the runner.
+    command: wire.Command
+    #: Seconds from the start of the call until the end of its wait.
+    wait: float
+    #: When the next run is due, in Unix seconds.
+    due: int | None = None
+    #: With a schedule, the request that names the run. The rest is provisional until then.
+    naming: wire.Command | None = None
+
+
 class Job:
     """The checked options of ``once``."""
 
     def __init__(self, key: str | Callable[..., str], options: OnceOptions) -> None:
         _request.check_names(options, OnceOptions.__optional_keys__)
-        per = options.get("per")
-        if (per is None) == (options.get("id") is None):
-            raise ValueError("once needs either per or id")
+        per, schedule, self.grace = options.get("per"), options.get("schedule"), options.get("grace")
+        if [per, schedule, options.get("id")].count(None) != 2:
+            raise ValueError("once needs a schedule, or else either per or id")
+        self._schedule = _check_schedule(schedule, options.get("tz"))
+        if self.grace is not None and options.get("id") is not None:
+            raise ValueError("grace needs schedule or per: a job with an id is never due")
+        if self.grace is not None and not 0 <= self.grace <= wire.STICKY_SECONDS_MAX:
+            raise ValueError(f"grace must be 0 to {wire.STICKY_SECONDS_MAX} seconds, not {self.grace}")
         if per is not None and not (per >= 1 and per % 1 == 0):
             raise ValueError(f"per must be a whole number of seconds, at least 1, not {per}")
         self.at_most_once, self.retry_failed = options.get("at_most_once", False), options.get("retry_failed", False)
@@ -81,7 +128,7 @@ class Job:
         held = _request.Options(label=options.get("label", ""), renew=True, retry=True)
         held["max_hold"] = options.get("max_hold")
         #: Its deadline counts from 0.
-        self.request = _request.check(0, options.get("wait", per), lease, budget or 0, held)
+        self.request = _request.check(0, options.get("wait", NAMING_WAIT if schedule else per), lease, budget or 0, held)
         if budget is None:
             self.request = self.request._replace(work_budget=min(self.request.lease_s / 3, self.request.max_hold / 2))
         if per and per > wire.STICKY_SECONDS_MAX:
@@ -89,27 +136,67 @@ class Job:
         self._key, self._options = key, options
         self.on_skip: Callable[[str], Any] = options.get("on_skip", lambda _: None)
 
-    def run_of(self, /, *args: Any, **kwargs: Any) -> wire.Command:
-        """Returns the run that a call with these arguments belongs to now. Its label names the runner."""
+    def run_of(self, /, *args: Any, **kwargs: Any) -> Plan:
+        """Returns the run that a call with these arguments belongs to now."""
 
         def resolve(option: Any) -> Any:
             return option(*args, **kwargs) if callable(option) else option
 
-        key, per = resolve(self._key), self._options.get("per")
-        run = str(_period(per, resolve(self._options.get("at")))) if per else resolve(self._options["id"])
-        if not isinstance(run, str):
-            raise TypeError(f"an id is a str, not {type(run).__name__}")
-        name = _request.check_key(key)
-        if not 0 < len(run.encode()) < wire.KEY_BYTES_MAX - len(name) or set(run) & set(" \r\n@"):
-            limit = f"key@id has at most {wire.KEY_BYTES_MAX} bytes"
-            raise ValueError(f"an id is not empty and has no space, line end or @, and {limit}: {run!r}")
+        key, per, wait = _request.check_key(resolve(self._key)), self._options.get("per"), self.request.deadline
         who = self.request.label or cut_label(f"{socket.gethostname()}:{os.getpid()}".encode(errors="replace"), b"")
-        return wire.Command("u", name, run.encode(), math.ceil(self._remember), who)
+        command = wire.Command("u", key, b"", math.ceil(self._remember), who)
+        if not per and not self._schedule:
+            return Plan(_with_id(command, resolve(self._options["id"])), wait)
+        now, at = time.time(), _check_time(resolve(self._options.get("at")))
+        if per:
+            current = int((now + min(EARLY_MAX, per / 10)) // per)
+            # A run may begin at any time in its period.
+            due = (current + 2) * int(per)
+            command = _with_id(command, str(current if at is None else int(at // per)))
+            return Plan(command, wait, due if due <= wire.TIME_MAX else None)
+        attributes = {**self._schedule, "now": str(int(now))}
+        if at is not None:
+            if at > wire.TIME_MAX:
+                raise ValueError(f"at must be before the year 10000, and in seconds, not {at}")
+            attributes["at"] = str(int(at))
+        naming = wire.Command("u", key, b"-", 1, claim=os.urandom(wire.CLAIM_BYTES), attributes=attributes, level=4)
+        return Plan(_with_id(command, "-"), wait, naming=naming)
+
+    def named(self, plan: Plan, reply: wire.Attributes) -> Plan:
+        """Completes a plan with the reply to its request ``naming``."""
+        assert plan.naming is not None
+        run, remember, due = reply.get("id"), wire.number(reply, "remember"), wire.number(reply, "due")
+        if not run or not remember or not due or remember > wire.STICKY_SECONDS_MAX or due > wire.TIME_MAX:
+            raise ProtocolError(f"the server did not name the run: {reply}")
+        command = _with_id(plan.command, run)._replace(seconds=math.ceil(self._options.get("remember", remember)))
+        return Plan(command, plan.wait if "wait" in self._options else due - int(plan.naming.attributes["now"]), due)
 
 
-def _period(per: int, at: object) -> int:
+def _check_schedule(schedule: object, tz: object) -> wire.Attributes:
+    if (schedule is None) != (tz is None):
+        raise ValueError('schedule and tz need each other, so that all hosts name the same run: for example tz="UTC"')
+    attributes = {}
+    for name, text in () if schedule is None else (("schedule", schedule), ("tz", tz)):
+        if not isinstance(text, str):
+            raise TypeError(f"{name} is a str, not {type(text).__name__}")
+        if not 0 < len(text.encode()) <= SCHEDULE_BYTES_MAX or "\n" in text:
+            raise ValueError(f"{name} has 1 to {SCHEDULE_BYTES_MAX} bytes and no newline: {text!r}")
+        attributes[name] = text
+    return attributes
+
+
+def _with_id(command: wire.Command, run: object) -> wire.Command:
+    if not isinstance(run, str):
+        raise TypeError(f"an id is a str, not {type(run).__name__}")
+    if not 0 < len(run.encode()) < wire.KEY_BYTES_MAX - len(command.key) or set(run) & set(" \r\n@"):
+        limit = f"key@id has at most {wire.KEY_BYTES_MAX} bytes"
+        raise ValueError(f"an id is not empty and has no space, line end or @, and {limit}: {run!r}")
+    return command._replace(name=run.encode())
+
+
+def _check_time(at: object) -> float | None:
     if at is None:
-        at = time.time() + min(EARLY_MAX, per / 10)
+        return None
     if isinstance(at, datetime):
         if at.utcoffset() is None:
             raise ValueError(f"at needs a time zone, or hosts in different zones would name different runs: {at}")
@@ -118,7 +205,7 @@ def _period(per: int, at: object) -> int:
         raise TypeError(f"at is a datetime or Unix seconds, not {type(at).__name__}")
     if not 0 <= at < math.inf:
         raise ValueError(f"at must be a time from 1970 on, not {at}")
-    return int(at // per)
+    return at
 
 
 def cut_label(who: bytes, outcome: bytes) -> bytes:

@@ -9,9 +9,11 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
+import math
 import os
 import shlex
 from collections.abc import Iterator
+from datetime import datetime, timezone
 
 from .._api.binding import Binding
 from .._api.ticket import Ticket
@@ -20,7 +22,8 @@ from .._connection import wire
 from .._errors import Closed, Error, InsufficientLease, LockLost, LockTimeout, NotRecorded
 from .._lease import clock
 from . import acquiring
-from .job import Job, cut_label
+from .job import Job, Plan, Run, cut_label
+from .request import TRY_TIMEOUT, Request
 
 #: Seconds beyond the lease for which the record is tried. After a failover the cluster may still have the grant.
 FINISH_GRACE = 5.0
@@ -39,15 +42,19 @@ class Recorded(Exception):
     """The run has a record already. The argument is its label."""
 
 
-class Run:
-    """The steps of one call. ``command`` comes from :meth:`Job.run_of`."""
+class OnceCall:
+    """The steps of one call. ``plan`` comes from :meth:`Job.run_of`."""
 
-    def __init__(self, job: Job, command: wire.Command) -> None:
-        self._job, self._command = job, command
+    def __init__(self, job: Job, plan: Plan) -> None:
+        self._job, self._plan = job, plan
         self._called_at = clock.now()
-        self._record_key = (command.key + b"@" + command.name).decode()
         #: True from the begin until the outcome is recorded.
         self._is_open = False
+
+    @property
+    def _record_key(self) -> str:
+        command = self._plan.command
+        return (command.key if self._plan.naming else command.key + b"@" + command.name).decode()
 
     @contextlib.contextmanager
     def reporting(self) -> Iterator[None]:
@@ -68,21 +75,25 @@ class Run:
         try:
             # An overdue call will not work, so it must not write that it has started.
             writes = self._job.at_most_once and not self._is_overdue()
-            step, outcome = (wire.Step.BEGIN_AT_MOST_ONCE, b" started") if writes else (wire.Step.BEGIN, None)
-            label = await self._step(ticket, step, outcome)
+            step, outcome = (wire.Step.BEGIN_AT_MOST_ONCE, "started") if writes else (wire.Step.BEGIN, None)
+            command = self._command(ticket, step, outcome, self._begin_attributes())
+            label, reply = await _step(ticket, command, ticket._lease_left())
             if label is not None:
-                level = logging.INFO if label.endswith(" ok") else logging.WARNING
+                is_ok = reply["outcome"] == "ok" if "outcome" in reply else label.endswith((" ok", " exit 0"))
+                level = logging.INFO if is_ok else logging.WARNING
                 _log.log(level, "skipped %r, recorded as %r; %s", self._record_key, label, self._how_to_repeat())
                 raise Recorded(label)
             if self._is_overdue():
                 self._is_open = writes
                 raise LockTimeout(
-                    f"the call waited longer than a record lasts (remember={self._command.seconds}), so another caller "
+                    f"the call waited longer than a record lasts (remember={command.seconds}), so another caller "
                     f"may have run {self._record_key!r}: make remember longer than the wait"
                 )
             self._is_open = True
             if ticket.loss:
                 raise LockLost(ticket._explain("the lock was lost before the work began"))
+            due = None if self._plan.due is None else datetime.fromtimestamp(self._plan.due, timezone.utc)
+            ticket.run = Run(command.name.decode(), wire.number(reply, "attempt"), reply.get("last_success"), due)
             return ticket
         except BaseException as error:
             ticket._release_in_background()
@@ -93,61 +104,98 @@ class Run:
 
     async def finish(self, ticket: Ticket, *, has_failed: bool) -> None:
         """Records work that ended by itself. The record takes the place of the ticket's release."""
-        if ticket.loss or os.getpid() != ticket._process or (has_failed and self._job.retry_failed):
+        is_retried = has_failed and self._job.retry_failed
+        if ticket.loss or os.getpid() != ticket._process or (is_retried and ticket._release is not None):
             return
         if ticket._release is not None:
             raise NotRecorded("the work released its ticket")
+        outcome = "failed" if has_failed else "ok"
+        command = self._command(ticket, wire.Step.FINISH, outcome, {"outcome": outcome})
+        end = _report_for_retry if is_retried else self._record
+        await asyncio.shield(ticket._release_once(lambda: asyncio.ensure_future(end(ticket, command))))
 
-        async def record() -> ReleaseOutcome:
-            try:
-                await self._step(ticket, wire.Step.FINISH, b" failed" if has_failed else b" ok", FINISH_GRACE)
-            except Error as error:
-                if not ticket._binding.is_closed:
-                    await asyncio.wait([ticket._release_all()])
-                raise NotRecorded(str(error)) from error
-            self._is_open = False
-            return ReleaseOutcome.RELEASED
-
-        await asyncio.shield(ticket._release_once(lambda: asyncio.ensure_future(record())))
+    async def _record(self, ticket: Ticket, finish: wire.Command) -> ReleaseOutcome:
+        try:
+            await _step(ticket, finish, ticket._lease_left() + FINISH_GRACE)
+        except Error as error:
+            if not ticket._binding.is_closed:
+                await asyncio.wait([ticket._release_all()])
+            raise NotRecorded(str(error)) from error
+        self._is_open = False
+        return ReleaseOutcome.RELEASED
 
     async def _acquire(self, binding: Binding) -> Ticket:
-        now, keys = asyncio.get_running_loop().time, [self._command.key]
-        deadline = now() + self._job.request.deadline
-        request = self._job.request._replace(deadline=deadline, label=self._command.label or b"", level=3)
-        checking = asyncio.ensure_future(self._warn_without_leader(binding.backend(), deadline))
+        now, backend = asyncio.get_running_loop().time, binding.backend()
+        started, keys = now(), [self._plan.command.key]
+        checking = asyncio.ensure_future(self._warn_without_leader(backend, started))
         try:
+            if self._plan.naming is not None:
+                reply = await backend.name_run(self._plan.naming, self._request(started))
+                self._plan = self._job.named(self._plan, reply)
+            request = self._request(started)
             for _ in range(LATE_GRANTS_MAX):
                 try:
                     return await acquiring.acquire(Ticket, binding, keys, request)
                 except InsufficientLease:
                     # The process may have been paused as the grant arrived.
-                    if request.is_immediate or now() >= deadline:
+                    if request.is_immediate or now() >= request.deadline:
                         raise
             return await acquiring.acquire(Ticket, binding, keys, request)
         finally:
             checking.cancel()
 
-    async def _warn_without_leader(self, backend: Backend, deadline: float) -> None:
+    def _request(self, started: float) -> Request:
+        now, deadline = asyncio.get_running_loop().time(), started + self._plan.wait
+        request = self._job.request._replace(deadline=deadline, label=self._plan.command.label or b"", level=3)
+        # A call that has spent its wait on the name of its run still gets one try.
+        is_try = request.is_immediate or now >= deadline
+        return request._replace(is_immediate=True, deadline=now + TRY_TIMEOUT) if is_try else request
+
+    async def _warn_without_leader(self, backend: Backend, started: float) -> None:
         """A queued acquire gets no reply, so only a request of its own tells a long run from an outage."""
+        now = asyncio.get_running_loop().time
         try:
             # A call that ends sooner reports the outage in its error.
-            while deadline - asyncio.get_running_loop().time() > LEADER_CHECK_PAUSE + LEADER_CHECK_TIMEOUT:
+            while started + self._plan.wait - now() > LEADER_CHECK_PAUSE + LEADER_CHECK_TIMEOUT:
                 await asyncio.sleep(LEADER_CHECK_PAUSE)
                 await backend.wait_ready(LEADER_CHECK_TIMEOUT)
         except Error as error:
             if not isinstance(error, Closed):
                 _log.warning("the run %r is still waiting for a leader: %s", self._record_key, error)
 
-    async def _step(self, ticket: Ticket, step: wire.Step, outcome: bytes | None, grace: float = 0) -> str | None:
-        label, claim = outcome and cut_label(self._command.label or b"", outcome), ticket._grants[0].claim.secret
-        command = self._command._replace(step=step, label=label, token=ticket.token, claim=claim)
-        deadline = asyncio.get_running_loop().time() + ticket._lease_left() + grace
-        return await ticket._binding.backend().step(command, deadline)
+    def _begin_attributes(self) -> wire.Attributes:
+        # The due time of an overdue call is outdated, and would replace that of a later run.
+        if self._plan.due is None or self._is_overdue():
+            return wire.DETAILS
+        grace = {} if self._job.grace is None else {"grace": str(math.ceil(self._job.grace))}
+        return {"due": str(self._plan.due), **grace}
+
+    def _command(self, ticket: Ticket, step: wire.Step, outcome: str | None, added: wire.Attributes) -> wire.Command:
+        shared, claim = self._plan.command, ticket._grants[0].claim.secret
+        label = cut_label(shared.label or b"", f" {outcome}".encode()) if outcome else None
+        return shared._replace(step=step, label=label, token=ticket.token, claim=claim, attributes=added)
 
     def _is_overdue(self) -> bool:
         """Returns whether a record that was written since the call began may have expired."""
-        return clock.passed(self._called_at) >= self._command.seconds
+        return clock.passed(self._called_at) >= self._plan.command.seconds
 
     def _how_to_repeat(self) -> str:
-        names = shlex.join([self._command.name.decode(), self._command.key.decode()])
+        names = shlex.join([self._plan.command.name.decode(), self._plan.command.key.decode()])
         return f"to run it again, first run: ticketing once --forget --id {names}"
+
+
+async def _step(ticket: Ticket, command: wire.Command, timeout: float) -> tuple[str | None, wire.Attributes]:
+    return await ticket._binding.backend().step(command, asyncio.get_running_loop().time() + timeout)
+
+
+async def _report_for_retry(ticket: Ticket, finish: wire.Command) -> ReleaseOutcome:
+    """Reports a failure, and leaves the run to the next caller. No error may replace that of the work."""
+    try:
+        # Without its attributes this step would write a record, so an older leader gets a release instead.
+        await _step(ticket, finish._replace(attributes={**finish.attributes, "retry": ""}, level=4), TRY_TIMEOUT)
+    except LockLost:
+        pass  # An earlier try of this step may have ended the grant.
+    except Error:
+        with contextlib.suppress(Error):
+            return await asyncio.shield(ticket._release_all())
+    return ReleaseOutcome.OVER

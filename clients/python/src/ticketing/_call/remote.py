@@ -22,7 +22,7 @@ from .._api import settings as _settings
 from .._backend import Holder, ReleaseOutcome, State, StickyGrant
 from .._connection import wire
 from .._connection.connections import Connections
-from .._connection.queries import Answer, refusal
+from .._connection.queries import Answer, named_refusal, refusal
 from .._connection.session import LATE_ANSWER_TIMEOUT, LEADER_CHECK_KEY, ReleaseAnswer, Session
 from .._errors import (
     Busy,
@@ -124,7 +124,7 @@ class Remote:
         while True:
             session = await self._connections.route(request.deadline, is_lasting=request.retry)
             if session.level < request.level:
-                await self._refuse_if_leading(session, request.deadline)
+                await self._refuse_if_leading(session, request.level, request.deadline)
                 continue
             outlasts_frame = request.deadline - self._loop.time() > wire.WAIT_SECONDS_MAX
             try:
@@ -136,13 +136,7 @@ class Remote:
                 if not outlasts_frame:
                     raise
             except Busy as error:
-                # A refusal without a cause may be one that waiting does not fix.
-                if not request.retry or request.is_immediate or error.cause in (None, "forbidden", "sticky_limit"):
-                    raise
-                await self._connections.pause(min(random.uniform(pause / 2, pause), self._left(request.deadline)))
-                if self._left(request.deadline) <= 0:
-                    raise
-                pause = min(2 * pause, BUSY_PAUSE_MAX)
+                pause = await self._pause_or_raise(error, request, pause)
             except (Indeterminate, UnknownReason):
                 if not request.retry or self._left(request.deadline) <= 0:
                     raise
@@ -154,10 +148,20 @@ class Remote:
                 if self._left(request.deadline) <= 0:
                     raise self._connections.unserved()
 
-    async def _refuse_if_leading(self, session: Session, deadline: float) -> None:
-        """Handles a node below level 3. Only the leader's level counts, as a follower may lag behind it."""
+    async def _pause_or_raise(self, error: Busy, request: Request, pause: float) -> float:
+        """Waits before a retry at a busy server, and returns the next pause."""
+        # A refusal without a cause may be one that waiting does not fix.
+        if not request.retry or request.is_immediate or error.cause in (None, "forbidden", "sticky_limit"):
+            raise error
+        await self._connections.pause(min(random.uniform(pause / 2, pause), self._left(request.deadline)))
+        if self._left(request.deadline) <= 0:
+            raise error
+        return min(2 * pause, BUSY_PAUSE_MAX)
+
+    async def _refuse_if_leading(self, session: Session, level: int, deadline: float) -> None:
+        """Handles a node below ``level``. Only the leader's level counts, as a follower may lag behind it."""
         if session.has_served:
-            raise Unsupported("the leader does not offer protocol level 3: finish upgrading the servers")
+            raise Unsupported(f"the leader does not offer protocol level {level}: finish upgrading the servers")
         if self._left(deadline) <= 0:
             raise self._connections.no_leader()
         await self._release_at(session, LEADER_CHECK_KEY, 0, None, deadline)
@@ -285,7 +289,7 @@ class Remote:
             while True:
                 session = await self._connections.route(deadline, search_until, **kind)
                 if session.level < level:
-                    await self._refuse_if_leading(session, deadline)
+                    await self._refuse_if_leading(session, level, deadline)
                     continue
                 if session.legacy.is_needed:
                     raise _legacy.unsupported()
@@ -315,17 +319,14 @@ class Remote:
     # Sticky grants and runs.
 
     async def stick(self, command: wire.Command, deadline: float) -> StickyGrant:
-        reply, sent_at, _ = await self._command(command, deadline)
+        reply, sent_at, _, level = await self._command(command, deadline)
         _, token, left_ms, _ = reply.numbers
-        return StickyGrant(token, None if left_ms == wire.NO_END else max(0, left_ms / 1000 - clock.passed(sent_at)))
+        grant = StickyGrant(token, None if left_ms == wire.NO_END else max(0, left_ms / 1000 - clock.passed(sent_at)))
+        grant.slot = wire.slot(reply, level, is_exclusive=not command.attributes)
+        return grant
 
     async def look_up(self, key: bytes, name: bytes, deadline: float) -> int | None:
-        command = wire.look_up(key, name)
-        try:
-            reply = await self._ask(lambda at: at.queries.command(command), deadline, level=3, is_lasting=True)
-        except Indeterminate:
-            # A look-up releases nothing, whether or not it has arrived.
-            raise self._connections.no_leader() from None
+        reply = await self._read(wire.look_up(key, name), deadline)
         if reply.op != "b":
             return reply.numbers[1]
         if reply.numbers[1] == wire.Cause.ENDED:
@@ -333,17 +334,37 @@ class Remote:
         raise refusal(reply.numbers[1])
 
     async def unstick(self, command: wire.Command, deadline: float) -> ReleaseOutcome:
-        reply, _, was_sent = await self._command(command, deadline)
+        reply, _, was_sent, _ = await self._command(command, deadline)
         if reply.numbers[1]:
             return ReleaseOutcome.RELEASED
         return ReleaseOutcome.OVER if was_sent else ReleaseOutcome.NOT_CURRENT
 
-    async def step(self, command: wire.Command, deadline: float) -> str | None:
-        reply, _, _ = await self._command(command, deadline)
-        return reply.body.partition(b" ")[2].decode(errors="replace") if reply.numbers[1] else None
+    async def name_run(self, command: wire.Command, request: Request) -> wire.Attributes:
+        pause = BUSY_PAUSE_FIRST
+        while (reply := await self._read(command, request.deadline)).op == "b":
+            error = named_refusal(reply) or refusal(reply.numbers[1])
+            if not isinstance(error, Busy):
+                raise error
+            pause = await self._pause_or_raise(error, request, pause)
+        return reply.attributes
 
-    async def _command(self, command: wire.Command, deadline: float) -> tuple[wire.Reply, clock.Reading, bool]:
-        """Returns the reply, the time before its request was sent, and whether an earlier try may have had effect."""
+    async def step(self, command: wire.Command, deadline: float) -> tuple[str | None, wire.Attributes]:
+        reply, *_ = await self._command(command, deadline)
+        label = reply.body.partition(b" ")[2].decode(errors="replace") if reply.numbers[1] else None
+        return label, reply.attributes
+
+    async def _read(self, command: wire.Command, deadline: float) -> wire.Reply:
+        """Sends a command that changes nothing, so that its outcome is never unknown."""
+        try:
+            return await self._ask(
+                lambda at: at.queries.command(command), deadline, level=command.level, is_lasting=True
+            )
+        except Indeterminate:
+            raise self._connections.no_leader() from None
+
+    async def _command(self, command: wire.Command, deadline: float) -> tuple[wire.Reply, clock.Reading, bool, int]:
+        """Returns the reply, the time before its request was sent, whether an earlier try may have had effect, and the
+        connection's level."""
         session: Session | None = None
         sent_at, was_sent = clock.now(), False
 
@@ -356,11 +377,13 @@ class Remote:
             return at.queries.command(command)
 
         try:
-            reply = await self._ask(send, deadline, level=3, is_lasting=True)
+            reply = await self._ask(send, deadline, level=command.level, is_lasting=True)
         except Error as error:
             if error.is_definitive and may_be_done():
                 raise Indeterminate(f"there was no answer, and then: {error}") from error
             raise
+        if refused := named_refusal(reply):
+            raise refused
         if reply.op == "b":
             cause = reply.numbers[1]
             if cause == wire.Cause.ENDED:
@@ -371,7 +394,8 @@ class Remote:
         if reply.op != "d" and not reply.numbers[-1] and self._is_durable:
             self._is_durable = False
             _log.warning("a single server forgets sticky locks and runs when it restarts: use a one-node cluster")
-        return reply, sent_at, was_sent
+        assert session is not None
+        return reply, sent_at, was_sent, session.level
 
     # Closing.
 

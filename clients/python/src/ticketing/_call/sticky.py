@@ -40,6 +40,8 @@ def by_name(op: str, key: str, holder: str, lease: float | None = None) -> wire.
 async def acquire(backend: Backend, command: wire.Command, request: Request) -> StickyGrant:
     if not command.seconds:
         raise ValueError("a sticky lock needs a lease: math.inf has no end")
+    if request.limit > 1:
+        command = command._replace(attributes=wire.DETAILS)
     with backend.acquiring():
         try:
             return await _acquire(backend, command, request._replace(holder=command.name, level=3))

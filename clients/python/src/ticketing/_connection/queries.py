@@ -7,7 +7,7 @@ from collections.abc import Callable
 from typing import NamedTuple, Optional, Protocol
 
 from .._call.claim import Claim
-from .._errors import Busy, Error, Forbidden, HeldByName, Indeterminate
+from .._errors import BadAttribute, Busy, Error, Forbidden, HeldByName, Indeterminate, Unsupported
 from .._lease import clock
 from .._lease.grant import Grant, Loss
 from . import wire
@@ -31,6 +31,7 @@ class Connection(Protocol):
 
     #: The number of replies so far.
     replies: int
+    level: int
 
     def new_owner(self) -> int: ...
 
@@ -96,7 +97,8 @@ class Queries:
 
     def command(self, command: wire.Command) -> Answer:
         owner, op = self._connection.new_owner(), "d" if command.op == "x" else command.op.upper()
-        return self._send(owner, command.key, command.encode(owner), op, lambda _: None).answer
+        frame = wire.encode_attributes(command.attributes, self._connection.level) + command.encode(owner)
+        return self._send(owner, command.key, frame, op, lambda _: None).answer
 
     def _send(
         self, owner: int, key: bytes, frame: bytes, op: str, apply: Callable[[wire.Reply], None], wait_s: int = 0
@@ -136,6 +138,15 @@ class Queries:
             for timer in query.timers:
                 timer.cancel()
         self._sent.clear()
+
+
+def named_refusal(reply: wire.Reply) -> Error | None:
+    """Returns the error for a ``b`` whose cause is an attribute. That cause replaces the number."""
+    cause = reply.attributes.get("cause")
+    if cause is None or reply.op != "b":
+        return None
+    kind = BadAttribute if cause == "bad_attribute" else Unsupported
+    return kind(f"the server refused the request: {reply.attributes.get('message', cause)}")
 
 
 def refusal(cause: int) -> Error:

@@ -30,7 +30,7 @@ from .._errors import Error, Indeterminate, LockTimeout, NoLeader, UnknownReason
 from .._lease import clock
 from .._lease.grant import Grant
 from . import wire
-from .queries import ANSWER_TIMEOUT, Queries, refusal
+from .queries import ANSWER_TIMEOUT, Queries, named_refusal, refusal
 
 #: The longest round trip, in seconds, for which a caller waits after its deadline.
 ROUND_TRIP_MAX = 0.5
@@ -242,15 +242,15 @@ class Session(asyncio.Protocol):
         del self._input[:start]
 
     def _take_reply(self, reply: wire.Reply) -> None:
-        op, numbers, body, _ = reply
+        op, numbers, body, _, _ = reply
         self.replies += 1
         if op == "g":
-            self._granted(numbers[0], numbers[1], body, numbers[2] / 1000)
+            self._granted(reply)
         elif op == "T":
             self._not_acquired(numbers[0], body, LockTimeout("others held the lock until the wait was over"))
         elif op == "b" and numbers[0] in self._acquires:
-            is_silent = numbers[1] == wire.Cause.SILENT
-            self._not_acquired(numbers[0], body, Refused(was_queued=True) if is_silent else refusal(numbers[1]))
+            answer = Refused(was_queued=True) if numbers[1] == wire.Cause.SILENT else refusal(numbers[1])
+            self._not_acquired(numbers[0], body, named_refusal(reply) or answer)
         elif op in "bkdhSU":
             self.queries.answered(reply)
         elif op == "R":
@@ -307,7 +307,8 @@ class Session(asyncio.Protocol):
             self.level = level
             self._owner.notify()
 
-    def _granted(self, token: int, owner: int, key: bytes, waited: float) -> None:
+    def _granted(self, reply: wire.Reply) -> None:
+        (token, owner, waited_ms), key = reply.numbers, reply.body
         call = self._acquires.get(owner)
         if call is None or call.claim.key != key:
             return self._owner.release_in_background(key, token)
@@ -315,8 +316,10 @@ class Session(asyncio.Protocol):
         if call.is_late or call.answer.done():
             call.claim.grant_unused(token)
             return _fail(call.answer, Indeterminate("the grant came after the end of the wait"))
-        waited = min(waited, clock.passed(call.sent_at))
-        call.answer.set_result(Grant(call.claim, token, call.request.lease_s, call.sent_at, waited))
+        waited = min(waited_ms / 1000, clock.passed(call.sent_at))
+        grant = Grant(call.claim, token, call.request.lease_s, call.sent_at, waited)
+        grant.slot = wire.slot(reply, self.level, is_exclusive=call.request.limit == 1)
+        call.answer.set_result(grant)
 
     def _not_acquired(self, owner: int, key: bytes, answer: Error | Refused) -> None:
         call = self._acquires.get(owner)
@@ -369,6 +372,8 @@ class Session(asyncio.Protocol):
             claim.open_attempts += 1
             fields = request.lease_s, owner, request.limit, claim.secret, claim.attempt, claim.key, request.label
             frame = wire.encode_claimed(wait_s, *fields, request.holder)
+            if request.limit > 1:
+                frame = wire.encode_attributes(wire.DETAILS, self.level) + frame
         call = self._acquires[owner] = _Acquire(claim, request, sent_at, now + wait_s, self._loop.create_future())
         if claim.is_stored and left > wire.WAIT_SECONDS_MAX:
             call.timer = self._loop.call_at(call.due - REPEAT_AHEAD, self._give_up, owner, call)

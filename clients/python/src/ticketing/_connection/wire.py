@@ -6,6 +6,7 @@ import base64
 import enum
 import hashlib
 import struct
+from collections.abc import Mapping
 from typing import NamedTuple
 
 KEY_BYTES_MAX = 128
@@ -19,6 +20,16 @@ HOLDERS_MAX = 1024
 CLAIM_BYTES = 16
 HOLDER_BYTES_MAX = 64
 STICKY_SECONDS_MAX = 366 * 86_400
+ATTRIBUTES_BYTES_MAX = 1024
+
+#: The last second of the year 9999.
+TIME_MAX = 253_402_300_799
+
+#: The names and values that accompany a frame from level 4 on. A flag has the empty value.
+Attributes = Mapping[str, str]
+
+#: Asks for the attributes of the reply.
+DETAILS: Attributes = {"details": ""}
 
 #: A lease without an end in a request, and in a reply.
 FOREVER = 2**32 - 1
@@ -38,6 +49,7 @@ _NONCE_BYTES = 8
 
 _SHORT_FRAMES = {"A": "QQ", "T": "Q", "B": "Q", "R": "Q", "N": "Q", "M": "", "L": "", "E": ""}
 _LONG_FRAMES = {"H": "B", "g": "QQI", "b": "QB", "k": "QI", "d": "QB", "h": "QQH", "e": "Q", "S": "QQQB", "U": "QBB"}
+_LONG_FRAMES["+"] = ""
 
 # The header of each reply, and the maximum length of its frame.
 _LAYOUTS = {
@@ -85,6 +97,9 @@ class Command(NamedTuple):
     token: int = 0
     claim: bytes = bytes(CLAIM_BYTES)
     step: Step = Step.BEGIN
+    attributes: Attributes = {}
+    #: The protocol level that it needs. At level 3 it is sent without its attributes.
+    level: int = 3
 
     def as_acquire(self, limit: int) -> Command:
         """Returns this ``s`` in the form that the server refuses unless the name's grant satisfies the acquire."""
@@ -112,11 +127,28 @@ class Reply(NamedTuple):
     body: bytes
     #: The tokens and labels that follow an ``h``.
     holders: tuple[tuple[int, str], ...] = ()
+    attributes: Attributes = {}
+
+
+def number(attributes: Attributes, name: str) -> int | None:
+    """Returns the value of an attribute, or None if it is missing or not a number."""
+    value = attributes.get(name, "")
+    return int(value) if value.isdecimal() else None
+
+
+def slot(reply: Reply, level: int, *, is_exclusive: bool) -> int | None:
+    """Returns the slot of a grant. An exclusive request does not ask for it."""
+    return 0 if is_exclusive and level >= 4 else number(reply.attributes, "slot")
 
 
 def look_up(key: bytes, name: bytes) -> Command:
     """Returns the ``s`` that asks for the token of a name's grant."""
     return Command("s", key, name, seconds=1, token=BY_NAME_TOKEN, claim=b"\xff" * CLAIM_BYTES)
+
+
+def encode_attributes(attributes: Attributes, level: int) -> bytes:
+    frames = (f"+{name} {value}\n" if value else f"+{name}\n" for name, value in attributes.items())
+    return "".join(frames).encode() if level >= 4 else b""
 
 
 def encode_release(token: int, key: bytes) -> bytes:
@@ -156,8 +188,17 @@ def decode(buffer: bytearray, start: int) -> tuple[Reply | None, int]:
     while start < len(buffer) and buffer[start] == 0x0A:
         start += 1
     reply, end = _decode_frame(buffer, start)
+    attributes = {}
+    while reply is not None and reply.op == "+":
+        if end - start > ATTRIBUTES_BYTES_MAX:
+            raise MalformedFrame("the attributes are too long")
+        name, _, value = reply.body.decode(errors="replace").partition(" ")
+        attributes[name] = value
+        reply, end = _decode_frame(buffer, end)
     if reply is None:
         return None, start
+    if attributes:
+        reply = reply._replace(attributes=attributes)
     if not _is_valid(reply):
         raise MalformedFrame(f"an invalid frame {reply.op}")
     if reply.op != "h":

@@ -40,6 +40,7 @@ class Grant:
         self.lease_s = lease_s
         #: The number of holders that it accepts.
         self.limit = 1
+        self.slot: int | None = None
         #: Seconds before the deadline at which the lock counts as lost, so that the work has time to stop.
         self.margin = 0.0
         #: Returns what keeps renewals from a leader, if anything does.

@@ -1,0 +1,56 @@
+"""What a run sends at levels 3 and 4, and what the client makes of each reply."""
+
+import unittest
+from unittest import mock
+
+import ticketing
+
+from .server import Server
+from .test_once import fail
+
+#: Replies: the attributes and the op, and the header after the owner.
+DONE = b"+new 1\nU", b"\0\1"
+NAMED = b"+id x\n+remember 300\n+due 60\nU", b"\0\1"
+BUSY, ENDED = (b"b", b"\1"), (b"b", b"\7")
+UNKNOWN = b"+cause new\n+message why\nb", b"\4"
+
+
+class ScriptedServer(Server):
+    """Answers each ``u`` with the next of its replies, or with nothing for None."""
+
+    def _level_2(self, writer, op, header, key):
+        if op != "u":
+            super()._level_2(writer, op, header, key)
+        elif reply := self.replies.pop(0):
+            writer.write(reply[0] + header[5:13] + reply[1] + key + b"\n")
+
+
+class Runs(unittest.IsolatedAsyncioTestCase):
+    @mock.patch("time.time", lambda: 7)
+    async def test_the_steps_of_a_run_that_fails(self):
+        daily, naming = {"schedule": "@daily", "tz": "UTC"}, ["schedule @daily", "tz UTC", "now 7"]
+        retried, failed = {"per": 60, "grace": 1.5, "retry_failed": True}, "outcome failed"
+        for level, options, replies, error, ops, attributes in (
+            (3, retried, [(b"U", b"\0\1")], KeyError, "auw", []),
+            (3, daily, [], ticketing.Unsupported, "", []),
+            (4, retried, [DONE, ENDED], KeyError, "auu", ["due 120", "grace 2", failed, "retry"]),
+            (4, retried, [DONE, UNKNOWN], KeyError, "auuw", ["due 120", "grace 2", failed, "retry"]),
+            (4, {"per": 10**12}, [DONE, DONE], KeyError, "auu", ["details", failed]),
+            (4, daily, [BUSY, NAMED, DONE, DONE], KeyError, "uuauu", [*naming, *naming, "due 60", failed]),
+            (4, {**daily, "wait": 0}, [BUSY], ticketing.Busy, "u", naming),
+            (4, {**daily, "wait": 1}, [None], ticketing.NoLeader, "u", naming),
+            (4, daily, [UNKNOWN], ticketing.Unsupported, "u", naming),
+            (4, daily, [DONE], ticketing.ProtocolError, "u", naming),
+        ):
+            async with ScriptedServer(level=level) as server, ticketing.Client([server.address]) as client:
+                server.replies = replies
+                await client.wait_ready(60)
+                with self.assertRaises(error):
+                    await client.once("job", **options)(fail)()
+                sent = "".join(op for op in server.ops if op in "auw")
+                self.assertEqual((sent, server.attributes), (ops, attributes))
+
+    async def test_an_older_server_gives_no_slot(self):
+        async with Server(level=3) as server, ticketing.Client([server.address]) as client:
+            slots = [(await client.acquire("a", wait=60, permits=permits)).slot for permits in (1, 2)]
+            self.assertEqual((slots, server.attributes), ([None, None], []))
