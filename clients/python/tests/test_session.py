@@ -48,10 +48,10 @@ class Cancellation(unittest.IsolatedAsyncioTestCase):
 class Backlog(unittest.IsolatedAsyncioTestCase):
     async def test_a_late_answer_closes_only_a_connection_that_is_silent(self):
         connection = mock.Mock(replies=0, new_owner=lambda: 1)
-        with mock.patch.object(asyncio.get_running_loop(), "call_later") as call_later:
-            _queries.Queries(connection).poll(b"a", 0, 0)
-            for replies, closes in ((1, 0), (2, 0), (2, 1)):
-                connection.replies = replies
-                _, timer_fires, *arguments = call_later.call_args.args
-                timer_fires(*arguments)
-                self.assertEqual(connection.end_as_silent.call_count, closes)
+        timers = mock.Mock()
+        _queries.Queries(connection, timers).poll(b"a", 0, 0)
+        for replies, closes in ((1, 0), (2, 0), (2, 1)):
+            connection.replies = replies
+            _, timer_fires, *arguments = timers.call_at.call_args.args
+            timer_fires(*arguments)
+            self.assertEqual(connection.end_as_silent.call_count, closes)

@@ -73,9 +73,12 @@ class Backend(Protocol):
         """Returns the holders once their version differs from ``version``, or after ``wait_s``. It raises
         :class:`NoLeader` if no leader has had the poll for ``patience`` seconds, or the answer is that late."""
 
-    def release(self, key: bytes, token: int, grant: Grant | None = None) -> asyncio.Future[ReleaseOutcome]:
+    def release(
+        self, key: bytes, token: int, grant: Grant | None = None, *, is_awaited: bool = False
+    ) -> asyncio.Future[ReleaseOutcome]:
         """Starts a release, which continues whether or not it is awaited. Do not cancel the future. With ``grant`` it
-        ends that grant only, even if another one has the same token."""
+        ends that grant only, even if another one has the same token. With ``is_awaited`` the caller must pass the
+        future to ``_eager.shield`` before it waits for anything else, and only that may start it."""
 
     async def stick(self, command: Command, deadline: float) -> StickyGrant:
         """Extends the name's grant, or converts a short one. It raises :class:`LockLost` if there is neither, and

@@ -22,12 +22,12 @@ from _thread import RLock
 from collections.abc import Callable, Coroutine
 from typing import Any, Generic, TypeVar
 
-from . import _threads
+from . import _eager, _threads
 from ._errors import Closed
 
 Result = TypeVar("Result")
 
-#: The thread for which a task of a runner works.
+#: The thread for which a call in a runner works.
 CALLER: contextvars.ContextVar[weakref.ref[Any]] = contextvars.ContextVar("ticketing.caller")
 
 #: The state that a forked child inherited. It is never collected: its finalizers would unregister the parent's
@@ -47,6 +47,8 @@ class Runner:
         self._mutex = RLock()
         #: The loop, and a function that waits for its thread.
         self._running: tuple[asyncio.AbstractEventLoop, Callable[[], object]] | None = None
+        #: The calls in progress. Only the thread uses this.
+        self._flows: set[asyncio.Future[Any]] = set()
         _RUNNERS.add(self)
 
     def submit(self, callback: Callable[[], object]) -> None:
@@ -56,7 +58,7 @@ class Runner:
                 raise Closed("the client is closed")
             if self._running is None:
                 loop = _threads.new_loop()
-                self._running = loop, _threads.start("ticketing", lambda: _serve(loop))
+                self._running = loop, _threads.start("ticketing", lambda: _serve(loop, self._flows))
             self._running[0].call_soon_threadsafe(callback)
 
     def run(self, start: Callable[[], Coroutine[Any, Any, Result]]) -> Result:
@@ -89,7 +91,7 @@ class Runner:
 class Call(Generic[Result]):
     """One coroutine, from the caller's thread to the runner's and back."""
 
-    _task: asyncio.Task[Result]
+    _flow: _eager.Flow[Result]
 
     def __init__(self, runner: Runner, start: Callable[[], Coroutine[Any, Any, Result]]) -> None:
         self._runner = runner
@@ -101,42 +103,48 @@ class Call(Generic[Result]):
 
         def begin() -> None:
             CALLER.set(caller)
-            self._task = asyncio.get_running_loop().create_task(self._start())
-            self._task.add_done_callback(lambda _: wake())
+            self._flow = _eager.Flow(self._start(), asyncio.get_running_loop())
+            self._runner._flows.add(self._flow)
+            _eager.when_done(self._flow, end)
+            self._flow.start()
+
+        def end(flow: asyncio.Future[Result]) -> None:
+            self._runner._flows.remove(flow)
+            wake()
 
         self._runner.submit(begin)
         wait()
-        if self._task.cancelled():
+        if self._flow.cancelled():
             raise Closed("the client is closed")
-        return self._task.result()
+        return self._flow.result()
 
     def undo(self, give_back: Callable[[Result], object]) -> None:
         """Cancels the call. If it has a result all the same, ``give_back`` gets that, in the runner's thread."""
 
-        def on_done(task: asyncio.Task[Result]) -> None:
+        def on_done(task: asyncio.Future[Result]) -> None:
             if not task.cancelled() and task.exception() is None:
                 give_back(task.result())
 
         def cancel() -> None:
-            if not hasattr(self, "_task"):
+            if not hasattr(self, "_flow"):
                 return
-            if self._task.cancel():
-                self._task.add_done_callback(on_done)
+            if self._flow.cancel():
+                self._flow.add_done_callback(on_done)
             else:
-                on_done(self._task)
+                on_done(self._flow)
 
         with contextlib.suppress(Closed):
             self._runner.submit(cancel)
 
 
-def _serve(loop: asyncio.AbstractEventLoop) -> None:
+def _serve(loop: asyncio.AbstractEventLoop, flows: set[asyncio.Future[Any]]) -> None:
     loop.run_forever()
-    loop.run_until_complete(_cancel_other_tasks())
+    loop.run_until_complete(_cancel_other_tasks(flows))
     loop.close()
 
 
-async def _cancel_other_tasks() -> None:
-    tasks = asyncio.all_tasks() - {asyncio.current_task()}
+async def _cancel_other_tasks(flows: set[asyncio.Future[Any]]) -> None:
+    tasks = [*flows, *(asyncio.all_tasks() - {asyncio.current_task()})]
     for task in tasks:
         task.cancel()
     await asyncio.gather(*tasks, return_exceptions=True)
@@ -152,8 +160,8 @@ def _drain_at_exit() -> None:
 
 def _forget_threads_in_child() -> None:
     for runner in _RUNNERS:
-        INHERITED.append(runner._running)
-        runner._mutex, runner._running = RLock(), None
+        INHERITED.append((runner._running, runner._flows))
+        runner._mutex, runner._running, runner._flows = RLock(), None, set()
 
 
 if hasattr(os, "register_at_fork"):

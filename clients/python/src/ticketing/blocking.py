@@ -355,12 +355,7 @@ class _Hold:
 
     def wait_lost(self, timeout: float | None = None) -> Loss | None:
         """Waits until the lock is lost or released, for at most ``timeout`` seconds. Returns :attr:`loss`."""
-
-        async def wait() -> None:
-            with contextlib.suppress(asyncio.TimeoutError):
-                await asyncio.wait_for(self._ticket.lost(), timeout)
-
-        self._runner.run(wait)
+        self._runner.run(lambda: _wait(self._ticket.lost, timeout))
         return self.loss
 
     def renew(self) -> None:
@@ -373,12 +368,7 @@ class _Hold:
 
     def wait_lease_over(self, timeout: float) -> bool:
         """Waits until the lease is over, for at most ``timeout`` seconds. Returns whether it is."""
-
-        async def wait() -> None:
-            with contextlib.suppress(asyncio.TimeoutError):
-                await asyncio.wait_for(self._ticket.lease_over(), timeout)
-
-        self._runner.run(wait)
+        self._runner.run(lambda: _wait(self._ticket.lease_over, timeout))
         return self._ticket._lease_left() == 0
 
     def release(self) -> ReleaseOutcome:
@@ -456,6 +446,15 @@ def current_ticket() -> Ticket:
     if ticket is None:
         raise LookupError("no function with the decorator Client.locked or Client.once is running")
     return ticket
+
+
+async def _wait(until: Callable[[], Coroutine[Any, Any, object]], timeout: float | None) -> None:
+    async def wait() -> None:
+        with contextlib.suppress(asyncio.TimeoutError):
+            await asyncio.wait_for(until(), timeout)
+
+    # From Python 3.12 on, `wait_for` needs a task.
+    await asyncio.ensure_future(wait())
 
 
 def _check_decorated(function: object) -> None:

@@ -169,7 +169,9 @@ class _Table:
                 return current, holders
             await self._wait_for_change(key, deadline)
 
-    def release(self, key: bytes, token: int, grant: Grant | None = None) -> asyncio.Future[ReleaseOutcome]:
+    def release(
+        self, key: bytes, token: int, grant: Grant | None = None, *, is_awaited: bool = False
+    ) -> asyncio.Future[ReleaseOutcome]:
         holders = [holder for holder in self._holders(key) if holder.grant.token == token]
         self._free(key, token)
         if holders and grant is None:

@@ -10,10 +10,11 @@ import logging
 import os
 import sys
 import weakref
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable
 from types import TracebackType
 from typing import TYPE_CHECKING, Any
 
+from .. import _eager
 from .._backend import ReleaseOutcome
 from .._call.job import Run
 from .._call.request import Request
@@ -50,6 +51,8 @@ class Hold:
         self._lost: Grant | None = None
 
     def __del__(self, is_finalizing: Callable[[], bool] = sys.is_finalizing) -> None:
+        if self._release is not None:
+            return
         if is_finalizing() or not self._is_delivered or self._binding.is_closed or os.getpid() != self._process:
             return
         for grant in self._grants:
@@ -100,7 +103,7 @@ class Hold:
         """Releases the lock. It is tried for 5 s, even if the caller is cancelled. After an error the lock ends
         with its lease. A lock that was already lost is ``NOT_CURRENT``, whatever the server replies."""
         try:
-            outcome = await asyncio.shield(self._release_once() if self._release is None else self._release_all())
+            outcome = await (self._release_now() if self._release is None else asyncio.shield(self._release_all()))
         except Error:
             if not self.loss:
                 raise
@@ -187,6 +190,10 @@ class Hold:
         while self._renewals:
             self._renewals.pop().stop()
 
+    def _release_now(self) -> Awaitable[ReleaseOutcome]:
+        # The frame is sent only once the ticket counts as released, because other threads read that.
+        return _eager.shield(self._release_once(lambda: self._release_all(is_awaited=True)))
+
     def _release_once(
         self, release: Callable[[], asyncio.Future[ReleaseOutcome]] | None = None
     ) -> asyncio.Future[ReleaseOutcome]:
@@ -194,7 +201,7 @@ class Hold:
             is_lost = bool(self.loss)
             self._release = (release or self._release_all)()
             if not is_lost:
-                self._release.add_done_callback(self._released)
+                _eager.when_done(self._release, self._released)
             # A forked child must leave its copy of the parent's event loop alone.
             if os.getpid() == self._process:
                 self._stop_renewing()
@@ -207,10 +214,11 @@ class Hold:
         if not release.cancelled() and not release.exception() and release.result() is ReleaseOutcome.NOT_CURRENT:
             _log.warning("lost %r: the server no longer had the grant when it was released", self)
 
-    def _release_all(self) -> asyncio.Future[ReleaseOutcome]:
-        releases = [self._binding.backend().release(grant.key, grant.token, grant) for grant in self._grants]
-        if len(releases) == 1:
-            return releases[0]
+    def _release_all(self, *, is_awaited: bool = False) -> asyncio.Future[ReleaseOutcome]:
+        backend, first = self._binding.backend(), self._grants[0]
+        if len(self._grants) == 1:
+            return backend.release(first.key, first.token, first, is_awaited=is_awaited)
+        releases = [backend.release(grant.key, grant.token, grant) for grant in self._grants]
         combined = asyncio.ensure_future(_combine(releases))
         # Each failure is logged, so none needs to be awaited.
         combined.add_done_callback(lambda task: task.cancelled() or task.exception())
@@ -223,7 +231,7 @@ class Hold:
     async def _finish(self) -> bool:
         """Releases the lock unless the work did. Returns whether it was held until its release."""
         try:
-            outcome = await asyncio.shield(self._release_once())
+            outcome = await self._release_now()
         except Error:
             outcome = ReleaseOutcome.OVER
         return not self.loss and outcome is not ReleaseOutcome.NOT_CURRENT

@@ -27,10 +27,11 @@ class _HeldTooLong(Exception):
 async def acquire(kind: type[AnyHold], binding: Binding, keys: list[bytes], request: Request) -> AnyHold:
     """Acquires the keys in their order, under one deadline."""
     while True:
-        with contextlib.suppress(_HeldTooLong):
+        try:
             return await _acquire(kind, binding, keys, request)
-        if request.is_immediate or asyncio.get_running_loop().time() >= request.deadline:
-            raise LockTimeout("others held the lock until the wait was over")
+        except _HeldTooLong:
+            if request.is_immediate or asyncio.get_running_loop().time() >= request.deadline:
+                raise LockTimeout("others held the lock until the wait was over") from None
 
 
 async def _acquire(kind: type[AnyHold], binding: Binding, keys: list[bytes], request: Request) -> AnyHold:

@@ -127,8 +127,9 @@ class Job:
             raise ValueError(f"work_budget must be 0 to the lease, not {budget}")
         held = _request.Options(label=options.get("label", ""), renew=True, retry=True)
         held["max_hold"] = options.get("max_hold")
+        wait = options.get("wait", NAMING_WAIT if schedule else per)
         #: Its deadline counts from 0.
-        self.request = _request.check(0, options.get("wait", NAMING_WAIT if schedule else per), lease, budget or 0, held)
+        self.request = _request.check(0, wait, lease, budget or 0, held)
         if budget is None:
             self.request = self.request._replace(work_budget=min(self.request.lease_s / 3, self.request.max_hold / 2))
         if per and per > wire.STICKY_SECONDS_MAX:

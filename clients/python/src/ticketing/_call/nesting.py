@@ -21,6 +21,11 @@ from .request import Request
 #: Seconds for which a nested read lock waits before it is logged. Without a writer it is granted at once.
 READER_WARNING_AFTER = 1.0
 
+#: The number of keys and callers from which those without a grant are removed.
+SWEEP_MIN = 64
+
+_NOT_NESTED = contextlib.nullcontext()
+
 _log = logging.getLogger("ticketing")
 
 
@@ -28,25 +33,32 @@ class Nesting:
     """The grants of one client, by key and caller."""
 
     def __init__(self) -> None:
-        self._held: weakref.WeakValueDictionary[tuple[bytes, object], weakref.WeakSet[Grant]]
-        self._held = weakref.WeakValueDictionary()
-        #: Keeps each of those sets for as long as one of its grants exists.
-        self._sets: weakref.WeakKeyDictionary[Grant, weakref.WeakSet[Grant]] = weakref.WeakKeyDictionary()
+        self._held: dict[tuple[bytes, object], list[weakref.ref[Grant]]] = {}
+        self._sweep_at = SWEEP_MIN
 
     def add(self, grant: Grant) -> None:
         """Notes a grant of the current thread or task."""
-        own = self._sets[grant] = self._held.setdefault((grant.key, _caller()), weakref.WeakSet())
-        own.add(grant)
+        if len(self._held) >= self._sweep_at:
+            self._held = {place: grants for place, grants in self._held.items() if self._in_use(place)}
+            self._sweep_at = SWEEP_MIN + 2 * len(self._held)
+        place = grant.key, _caller()
+        self._held[place] = [*map(weakref.ref, self._in_use(place)), weakref.ref(grant)]
+
+    def waiting(self, key: bytes, request: Request) -> contextlib.AbstractContextManager[None]:
+        """Surrounds an acquire. If its caller holds the key, the wait is logged and a timeout names that cause."""
+        caller = _caller()
+        return self._nested(key, caller, request) if self._in_use((key, caller)) else _NOT_NESTED
+
+    def _in_use(self, place: tuple[bytes, object]) -> list[Grant]:
+        return [grant for reference in self._held.get(place, ()) if (grant := reference()) and grant.in_use]
 
     @contextlib.contextmanager
-    def waiting(self, key: bytes, request: Request) -> Iterator[None]:
-        """Surrounds an acquire. If its caller holds the key, the wait is logged and a timeout names that cause."""
-        caller, timer = _caller(), None
+    def _nested(self, key: bytes, caller: object, request: Request) -> Iterator[None]:
+        timer = None
 
         def own_limit() -> int:
             """Returns the strictest limit among the caller's tickets, or 0 without any."""
-            own = self._held.get((key, caller), ())
-            return min((grant.limit for grant in own if grant.in_use and not grant.loss()), default=0)
+            return min((grant.limit for grant in self._in_use((key, caller)) if not grant.loss()), default=0)
 
         def cause() -> str:
             itself = f"this thread or task holds {key.decode()!r} itself"

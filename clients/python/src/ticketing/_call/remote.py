@@ -14,16 +14,17 @@ import logging
 import math
 import random
 import weakref
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from typing import Any, TypeVar
 
-from .. import _legacy
+from .. import _eager, _legacy
 from .._api import settings as _settings
 from .._backend import Holder, ReleaseOutcome, State, StickyGrant
 from .._connection import wire
 from .._connection.connections import Connections
 from .._connection.queries import Answer, named_refusal, refusal
 from .._connection.session import LATE_ANSWER_TIMEOUT, LEADER_CHECK_KEY, ReleaseAnswer, Session
+from .._connection.timers import Timers
 from .._errors import (
     Busy,
     Error,
@@ -82,9 +83,10 @@ class Remote:
     def __init__(self, settings: _settings.Settings) -> None:
         self.spare_watches = TICKET_WATCHES_MAX
         self._loop = asyncio.get_running_loop()
+        self._timers = Timers()
         self._connections = Connections(settings, self.release, self._is_in_demand)
         #: The releases and withdrawals in progress.
-        self._cleanups: set[asyncio.Task[Any]] = set()
+        self._cleanups: set[asyncio.Future[Any]] = set()
         self._acquires = 0
         self._queries = 0
         self._is_durable = True
@@ -97,15 +99,17 @@ class Remote:
 
     # Acquiring.
 
-    @contextlib.contextmanager
-    def acquiring(self) -> Iterator[None]:
+    def acquiring(self) -> Remote:
+        # A context manager that is made of a generator would cost several times as much.
+        return self
+
+    def __enter__(self) -> None:
         self._acquires += 1
-        try:
-            yield
-        finally:
-            self._acquires -= 1
-            if self._closing is not None:
-                self._connections.notify()
+
+    def __exit__(self, *_: object) -> None:
+        self._acquires -= 1
+        if self._closing is not None:
+            self._connections.notify()
 
     async def acquire(self, key: bytes, request: Request) -> Grant:
         call = _Call(Claim(key, self._withdraw_in_background))
@@ -173,7 +177,7 @@ class Remote:
         """Returns the answer, or ``missing`` at the deadline. This costs less than ``asyncio.wait``."""
         if deadline == math.inf:
             return await answer
-        timer = self._loop.call_at(deadline, lambda: None if answer.done() else answer.set_result(missing))
+        timer = self._timers.call_at(deadline, lambda: None if answer.done() else answer.set_result(missing))
         try:
             return await answer
         finally:
@@ -181,8 +185,11 @@ class Remote:
 
     # Releasing and withdrawing.
 
-    def release(self, key: bytes, token: int, grant: Grant | None = None) -> asyncio.Future[ReleaseOutcome]:
-        task = self._loop.create_task(self._release(key, token, grant, self._loop.time() + RELEASE_TIMEOUT))
+    def release(
+        self, key: bytes, token: int, grant: Grant | None = None, *, is_awaited: bool = False
+    ) -> asyncio.Future[ReleaseOutcome]:
+        steps = self._release(key, token, grant, self._loop.time() + RELEASE_TIMEOUT)
+        task = _eager.Flow(steps, self._loop) if is_awaited else self._loop.create_task(steps)
         self._track(task, f"releasing {key.decode(errors='replace')!r} with token {token}")
         return task
 
@@ -240,11 +247,11 @@ class Remote:
         if reply.op == "b":
             raise refusal(reply.numbers[1])
 
-    def _track(self, task: asyncio.Task[Any], what: str) -> None:
+    def _track(self, task: asyncio.Future[Any], what: str) -> None:
         self._cleanups.add(task)
-        task.add_done_callback(functools.partial(self._cleanup_ended, what))
+        _eager.when_done(task, functools.partial(self._cleanup_ended, what))
 
-    def _cleanup_ended(self, what: str, task: asyncio.Task[Any]) -> None:
+    def _cleanup_ended(self, what: str, task: asyncio.Future[Any]) -> None:
         self._cleanups.remove(task)
         if not task.cancelled() and task.exception() is not None:
             _log.warning("%s failed; its lease will end it: %s", what, task.exception())
@@ -400,6 +407,9 @@ class Remote:
     # Closing.
 
     async def drain(self) -> None:
+        # A `KeyboardInterrupt` may have kept a caller from starting its release.
+        for release in [each for each in self._cleanups if isinstance(each, _eager.Flow)]:
+            release.start()
         # A grant may be in flight to a withdrawn call. Closing before it arrives would leave the lock held.
         started = self._loop.time()
         while self._cleanups or self._connections.has_withdrawn() or (self._closing is not None and self._acquires):

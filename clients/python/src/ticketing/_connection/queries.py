@@ -6,17 +6,19 @@ import asyncio
 from collections.abc import Callable
 from typing import NamedTuple, Optional, Protocol
 
+from .. import _eager
 from .._call.claim import Claim
 from .._errors import BadAttribute, Busy, Error, Forbidden, HeldByName, Indeterminate, Unsupported
 from .._lease import clock
 from .._lease.grant import Grant, Loss
 from . import wire
+from .timers import Timer, Timers
 
 #: Seconds after which a connection is closed on which a request that does not wait has no answer.
 ANSWER_TIMEOUT = 6.5
 
 #: The server's reply. None tells the caller to try the next leader.
-Answer = asyncio.Future[Optional[wire.Reply]]
+Answer = _eager.Future[Optional[wire.Reply]]
 
 _CAUSES: dict[int, str] = {
     wire.Cause.LIMIT: "a limit or the identity's quota is reached",
@@ -37,6 +39,8 @@ class Connection(Protocol):
 
     def write(self, frame: bytes) -> None: ...
 
+    def deliver(self, answer: Answer, result: wire.Reply) -> None: ...
+
     def suspect(self, replies: int, patience: float) -> None:
         """A renewal that was sent after ``replies`` replies has had no answer for ``patience`` seconds."""
 
@@ -50,13 +54,14 @@ class _Query(NamedTuple):
     answer: Answer
     #: Gets the reply at once, also if no caller waits any more.
     apply: Callable[[wire.Reply], None]
-    timers: list[asyncio.TimerHandle]
+    timers: list[Timer | asyncio.TimerHandle]
 
 
 class Queries:
     """The queries that one connection has sent, until they are answered."""
 
-    def __init__(self, connection: Connection) -> None:
+    def __init__(self, connection: Connection, timers: Timers) -> None:
+        self._timers = timers
         self._connection = connection
         self._loop = asyncio.get_running_loop()
         self._sent: dict[int, _Query] = {}
@@ -103,8 +108,9 @@ class Queries:
     def _send(
         self, owner: int, key: bytes, frame: bytes, op: str, apply: Callable[[wire.Reply], None], wait_s: int = 0
     ) -> _Query:
-        timer = self._loop.call_later(wait_s + ANSWER_TIMEOUT, self._overdue, owner, self._connection.replies)
-        query = self._sent[owner] = _Query(key, op, self._loop.create_future(), apply, [timer])
+        overdue = self._loop.time() + wait_s + ANSWER_TIMEOUT
+        timer = self._timers.call_at(overdue, self._overdue, owner, self._connection.replies)
+        query = self._sent[owner] = _Query(key, op, _eager.Future(loop=self._loop), apply, [timer])
         self._connection.write(frame)
         return query
 
@@ -112,7 +118,7 @@ class Queries:
         if self._connection.replies == replies:
             return self._connection.end_as_silent()
         # A server that still answers has a backlog, which sending everything again would only make longer.
-        timer = self._loop.call_later(ANSWER_TIMEOUT, self._overdue, owner, self._connection.replies)
+        timer = self._timers.call_at(self._loop.time() + ANSWER_TIMEOUT, self._overdue, owner, self._connection.replies)
         self._sent[owner].timers[0] = timer
 
     def answered(self, reply: wire.Reply) -> None:
@@ -124,7 +130,7 @@ class Queries:
             timer.cancel()
         query.apply(reply)
         if not query.answer.done():
-            query.answer.set_result(reply)
+            self._connection.deliver(query.answer, reply)
 
     def hand_back(self, *, keep_withdrawals: bool = False) -> None:
         """Tells the callers to stop waiting for this connection. The answers are still read."""

@@ -21,9 +21,9 @@ import enum
 import itertools
 import math
 from collections import deque
-from typing import NamedTuple, Protocol, cast
+from typing import Any, NamedTuple, Protocol, cast
 
-from .. import _legacy
+from .. import _eager, _legacy
 from .._call.claim import Claim
 from .._call.request import Request
 from .._errors import Error, Indeterminate, LockTimeout, NoLeader, UnknownReason
@@ -31,6 +31,7 @@ from .._lease import clock
 from .._lease.grant import Grant
 from . import wire
 from .queries import ANSWER_TIMEOUT, Queries, named_refusal, refusal
+from .timers import Timer, Timers
 
 #: The longest round trip, in seconds, for which a caller waits after its deadline.
 ROUND_TRIP_MAX = 0.5
@@ -123,7 +124,7 @@ class _Acquire:
         request: Request,
         sent_at: clock.Reading,
         due: float,
-        answer: asyncio.Future[Grant | Refused],
+        answer: _eager.Future[Grant | Refused],
     ) -> None:
         self.claim = claim
         self.request = request
@@ -133,7 +134,7 @@ class _Acquire:
         self.answer = answer
         #: True once the wait is over: a grant that comes now is given back.
         self.is_late = False
-        self.timer: asyncio.TimerHandle | None = None
+        self.timer: Timer | asyncio.TimerHandle | None = None
 
     def stop_timer(self) -> None:
         if self.timer is not None:
@@ -160,7 +161,8 @@ class Session(asyncio.Protocol):
         #: The protocol level; 0 while it is unknown.
         self.level = 0
         self.replies = 0
-        self.queries = Queries(self)
+        self._timers = Timers()
+        self.queries = Queries(self, self._timers)
         self.legacy = _legacy.Adapter(self, owner.release_in_background)
         #: The time at which the newest answered release was sent.
         self.answered: clock.Reading | None = None
@@ -178,6 +180,8 @@ class Session(asyncio.Protocol):
         self._output = bytearray()
         self._acquires: dict[int, _Acquire] = {}
         self._releases: dict[tuple[int, bytes], deque[_Release]] = {}
+        #: The answers in the bytes that are being read.
+        self._delivered: deque[_eager.Future[Any]] = deque()
         self._has_sent_hello = False
         self._may_have_led = False
         self._ping: asyncio.TimerHandle | None = None
@@ -202,6 +206,10 @@ class Session(asyncio.Protocol):
             self._take_replies()
         except wire.MalformedFrame:
             self.end(EndReason.PROTOCOL)
+        finally:
+            # Only now, so that a call continues with all that these bytes have changed.
+            while self._delivered:
+                self._delivered.popleft().resume()
 
     # The handshake.
 
@@ -234,7 +242,7 @@ class Session(asyncio.Protocol):
 
     def _take_replies(self) -> None:
         start = 0
-        while self.end_reason is None:
+        while self.end_reason is None and start < len(self._input):
             reply, start = wire.decode(self._input, start)
             if reply is None:
                 break
@@ -271,6 +279,11 @@ class Session(asyncio.Protocol):
         if not self.has_served:
             self.has_served = True
             self._owner.served(self)
+
+    def deliver(self, answer: _eager.Future[Any], result: object) -> None:
+        """Answers a call, which continues at the end of :meth:`data_received`."""
+        answer.settle(result)
+        self._delivered.append(answer)
 
     def _take_error(self, reason: bytes) -> None:
         if reason == b"no_leader":
@@ -319,7 +332,7 @@ class Session(asyncio.Protocol):
         waited = min(waited_ms / 1000, clock.passed(call.sent_at))
         grant = Grant(call.claim, token, call.request.lease_s, call.sent_at, waited)
         grant.slot = wire.slot(reply, self.level, is_exclusive=call.request.limit == 1)
-        call.answer.set_result(grant)
+        self.deliver(call.answer, grant)
 
     def _not_acquired(self, owner: int, key: bytes, answer: Error | Refused) -> None:
         call = self._acquires.get(owner)
@@ -374,11 +387,11 @@ class Session(asyncio.Protocol):
             frame = wire.encode_claimed(wait_s, *fields, request.holder)
             if request.limit > 1:
                 frame = wire.encode_attributes(wire.DETAILS, self.level) + frame
-        call = self._acquires[owner] = _Acquire(claim, request, sent_at, now + wait_s, self._loop.create_future())
+        call = self._acquires[owner] = _Acquire(claim, request, sent_at, now + wait_s, _eager.Future(loop=self._loop))
         if claim.is_stored and left > wire.WAIT_SECONDS_MAX:
             call.timer = self._loop.call_at(call.due - REPEAT_AHEAD, self._give_up, owner, call)
         else:
-            call.timer = self._loop.call_at(call.due if wait_s else request.deadline, self._wait_over, owner, call)
+            call.timer = self._timers.call_at(call.due if wait_s else request.deadline, self._wait_over, owner, call)
         if self._ping is None and self.level >= 3:
             self._send_ping()
         self.write(frame)

@@ -7,6 +7,7 @@ import enum
 import hashlib
 import struct
 from collections.abc import Mapping
+from types import MappingProxyType
 from typing import NamedTuple
 
 KEY_BYTES_MAX = 128
@@ -97,7 +98,7 @@ class Command(NamedTuple):
     token: int = 0
     claim: bytes = bytes(CLAIM_BYTES)
     step: Step = Step.BEGIN
-    attributes: Attributes = {}
+    attributes: Attributes = MappingProxyType({})
     #: The protocol level that it needs. At level 3 it is sent without its attributes.
     level: int = 3
 
@@ -127,7 +128,7 @@ class Reply(NamedTuple):
     body: bytes
     #: The tokens and labels that follow an ``h``.
     holders: tuple[tuple[int, str], ...] = ()
-    attributes: Attributes = {}
+    attributes: Attributes = MappingProxyType({})
 
 
 def number(attributes: Attributes, name: str) -> int | None:

@@ -1,0 +1,118 @@
+"""Runs the client's own coroutines without the turns of the event loop that tasks need.
+
+A task takes one turn to start, one to resume after a reply, and one to report its end. A :class:`Flow` runs the
+same coroutine in the turn of the call or of the reply, so an uncontended lock takes four turns in all.
+
+Handles: code that resumes while a session is half updated. Only ``start`` and ``resume`` run anything at once, and
+their callers choose a safe moment. Errors, timeouts and cancellations arrive through the loop, as they do in a task.
+The application's code never runs in a flow, which has no ``asyncio.current_task``.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextvars
+from collections.abc import Callable, Coroutine
+from typing import Any, TypeVar
+
+Result = TypeVar("Result")
+
+
+class Future(asyncio.Future[Result]):
+    """A future whose result can reach the callbacks of :func:`when_done` without a turn of the loop."""
+
+    _listeners: tuple[Callable[[Any], object], ...] = ()
+
+    def settle(self, result: Result) -> None:
+        """Like ``set_result``, but the caller must then call :meth:`resume`."""
+        self.remove_done_callback(Future.resume)
+        self.set_result(result)
+
+    def resume(self) -> None:
+        listeners, self._listeners = self._listeners, ()
+        for listener in listeners:
+            listener(self)
+
+
+def when_done(future: asyncio.Future[Any], callback: Callable[[Any], object]) -> None:
+    """Like ``add_done_callback``, for a callback that does not raise and may run in any context."""
+    if not isinstance(future, Future):
+        return future.add_done_callback(callback)
+    if not future._listeners:
+        future.add_done_callback(Future.resume)
+    future._listeners += (callback,)
+
+
+class Flow(Future[Result]):
+    """Runs a coroutine from :meth:`start` on, and is cancelled like a task. Its creator must keep it alive."""
+
+    _awaited: asyncio.Future[Any] | None = None
+    _is_started = _must_cancel = False
+
+    def __init__(self, steps: Coroutine[Any, Any, Result], loop: asyncio.AbstractEventLoop) -> None:
+        super().__init__(loop=loop)
+        self._steps = steps
+        self._context = contextvars.copy_context()
+
+    def start(self) -> None:
+        """Runs the coroutine until its first wait, unless it has started already."""
+        if not self._is_started:
+            self._is_started = True
+            self._context.run(self._step)
+
+    def cancel(self, msg: object = None) -> bool:
+        if self.done():
+            return False
+        if self._awaited is None or not self._awaited.cancel():
+            self._must_cancel = True
+        return True
+
+    def _wake(self, _: object) -> None:
+        self._context.run(self._step)
+
+    def _step(self) -> None:
+        must_cancel, self._must_cancel, self._awaited = self._must_cancel, False, None
+        try:
+            awaited = self._steps.throw(asyncio.CancelledError()) if must_cancel else self._steps.send(None)
+        except StopIteration as end:
+            self.settle(end.value)
+        except asyncio.CancelledError:
+            super().cancel()
+            return
+        except BaseException as error:
+            self.set_exception(error)
+            if isinstance(error, (KeyboardInterrupt, SystemExit)):
+                raise
+            return
+        else:
+            return self._wait_for(awaited)
+        # Outside the handler, or the listeners' errors would name the StopIteration as their context.
+        self.resume()
+
+    def _wait_for(self, awaited: asyncio.Future[Any] | None) -> None:
+        if awaited is None:
+            # `sleep(0)` has no future.
+            self.get_loop().call_soon(self._wake, None)
+        else:
+            # By asyncio's protocol for futures, `await` sets this flag, and whoever receives the future clears it.
+            self._awaited, awaited._asyncio_future_blocking = awaited, False
+            when_done(awaited, self._wake)
+
+
+async def shield(future: asyncio.Future[Result]) -> Result:
+    """Like ``asyncio.shield``, and starts a flow."""
+    if not isinstance(future, Flow):
+        return await asyncio.shield(future)
+
+    def wake(_: object) -> None:
+        if not ended.done():
+            ended.settle(None)
+            ended.resume()
+
+    future.start()
+    if not future.done():
+        ended: Future[None] = Future(loop=future.get_loop())
+        when_done(future, wake)
+        await ended
+    result: Result = future.result()
+    return result

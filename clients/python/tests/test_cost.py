@@ -1,0 +1,98 @@
+"""What an uncontended lock costs the event loop, and that the shortcuts behave like tasks and timers."""
+
+import asyncio
+import contextlib
+import itertools
+import unittest
+from unittest import mock
+
+import ticketing
+import ticketing.blocking
+from ticketing import _eager
+from ticketing._connection import timers
+
+from .server import Server, until
+
+LOCKS = 50
+
+
+@contextlib.contextmanager
+def counting(loop):
+    """Yields a list that gets the turns, tasks and timers for each lock."""
+    spies = {name: mock.Mock(wraps=getattr(loop, name)) for name in ("_run_once", "create_task", "call_at")}
+    counts = []
+    with mock.patch.multiple(loop, **spies):
+        yield counts
+    counts += [round(spy.call_count / LOCKS) for spy in spies.values()]
+
+
+def count_blocking(address):
+    with ticketing.blocking.Client([address]) as client:
+        client.acquire("a", wait=60).release()
+        with counting(client._client._binding.loop()) as counts:
+            for _ in range(LOCKS):
+                client.acquire("a", wait=60).release()
+    return counts
+
+
+async def count_asyncio(address):
+    async with ticketing.Client([address]) as client:
+        await (await client.acquire("a", wait=60)).release()
+        with counting(asyncio.get_running_loop()) as counts:
+            for _ in range(LOCKS):
+                await (await client.acquire("a", wait=60)).release()
+    return counts
+
+
+class Cost(unittest.IsolatedAsyncioTestCase):
+    @mock.patch.object(timers, "COLLECT_FOR", 4)
+    async def test_a_lock_takes_four_turns_and_no_task_or_timer(self):
+        # Level 2 has no pings, whose number depends on the machine's speed.
+        async with Server(level=2) as server:
+            for count in (count_blocking, lambda address: asyncio.run(count_asyncio(address))):
+                turns, *others = await asyncio.to_thread(count, server.address)
+                self.assertLessEqual(turns, 4)
+                self.assertEqual(others, [0, 0])
+
+    async def test_a_flow_ends_like_a_task(self):
+        async def wait(answer):
+            await answer
+            await asyncio.sleep(0)
+            return answer.result()
+
+        async def end(is_flow, events):
+            answer = _eager.Future()
+            call = _eager.Flow(wait(answer), answer.get_loop()) if is_flow else asyncio.ensure_future(wait(answer))
+            call.start() if is_flow else await asyncio.sleep(0)
+            for event in events:
+                if event == "cancel":
+                    call.cancel()
+                elif not answer.done():
+                    getattr(answer, event)(KeyError)
+            if "settle" in events:
+                answer.resume()
+            return type(*await asyncio.gather(call, return_exceptions=True)), answer.cancelled()
+
+        for events in itertools.product(("cancel", "settle", "set_result", "set_exception"), repeat=2):
+            self.assertEqual(await end(True, events), await end(False, events), events)
+
+    async def test_a_release_is_sent_after_the_ticket_has_ended_and_outlasts_its_caller(self):
+        async with Server(level=2) as server, ticketing.Client([server.address]) as client:
+            ticket, left = await client.acquire("a", wait=60), []
+            (session,) = client._binding.backend()._connections._sessions
+            with mock.patch.object(session, "write", lambda _: left.append(ticket.remaining())):
+                call = asyncio.ensure_future(ticket.release())
+                await until(lambda: left)
+            call.cancel()
+            session.end_as_silent()
+            await until(lambda: server.released)
+            self.assertEqual((left, call.cancelled()), ([0], True))
+
+    @mock.patch.object(timers, "COLLECT_FOR", 0.01)
+    async def test_timers_fire_in_order_unless_they_are_cancelled(self):
+        owner, fired, now = timers.Timers(), [], asyncio.get_running_loop().time()
+        started = {delay: owner.call_at(now + delay, fired.append, delay) for delay in (0.05, 0.04, 0.03, 0)}
+        started[0.03].cancel()
+        owner.call_at(now + 0.02, started[0.04].cancel)
+        await until(lambda: 0.05 in fired)
+        self.assertEqual(fired, [0, 0.05])
