@@ -1,6 +1,6 @@
 /** The interface between a client and the source of its locks: real servers, or a table in memory. */
 
-import { TicketingError } from "./errors.js";
+import { BadAttributeError, TicketingError } from "./errors.js";
 import type { Grant } from "./lease/grant.js";
 import type { Logger } from "./logger.js";
 
@@ -33,6 +33,26 @@ export interface StickyGrant {
   readonly token: bigint;
   /** The time that was surely left when the call returned; `Infinity` if the lease has no end. */
   readonly remainingMs: number;
+  /** See `Ticket.slot`. It is not enumerable. */
+  readonly slot?: number | undefined;
+}
+
+/** Adds a property to a result. It is not enumerable, because released programs compare and serialize results. */
+export function withProperty<T>(result: T, name: keyof T, value: unknown): T {
+  return Object.defineProperty(result, name, { value });
+}
+
+/** The names and values that accompany a frame from level 4 on. A flag has the empty value. */
+export type Attributes = Readonly<Record<string, string>>;
+
+/** Asks for the attributes of the reply. */
+export const DETAILS: Attributes = { details: "" };
+
+/** The reply to a `u`. */
+export interface StepReply {
+  /** The label of the run's record, if that precludes the work. */
+  readonly label?: string | undefined;
+  readonly attributes?: Attributes;
 }
 
 /** What a caller asks for, checked. */
@@ -77,6 +97,9 @@ export interface Command {
   readonly step?: Step;
   /** Makes an `s` an acquire with this limit, which the name's grant must satisfy. It replaces token and claim. */
   readonly limit?: number;
+  /** At level 3 the command is sent without them, unless it needs `level`. */
+  readonly attributes?: Attributes | undefined;
+  readonly level?: 4;
 }
 
 /** Takes the result of a call. */
@@ -123,8 +146,8 @@ export interface Backend {
   stick(command: Command, timeoutMs: number, answer: Answer<StickyGrant>): Cancel | void;
   /** Releases the name's grant. `timeoutMs` applies to each request that this takes. */
   unstick(command: Command, timeoutMs: number, answer: Answer<ReleaseOutcome>): void;
-  /** Takes a step of a run, and answers with the label of its record if that precludes the work. */
-  step(command: Command, timeoutMs: number, answer: Answer<string | undefined>): Cancel | void;
+  /** Takes a step of a run. With the attribute `schedule` it only names the run, and every error is definitive. */
+  step(command: Command, timeoutMs: number, answer: Answer<StepReply>): Cancel | void;
   close(): Promise<void>;
 }
 
@@ -139,7 +162,8 @@ export function promised<T>(start: (answer: Answer<T>) => Cancel | void, signal?
     signal?.addEventListener("abort", abort);
     const cancel = start((answer) => {
       signal?.removeEventListener("abort", abort);
-      if (answer instanceof TicketingError) reject(answer);
+      if (answer instanceof BadAttributeError) reject(new RangeError(answer.message));
+      else if (answer instanceof TicketingError) reject(answer);
       else resolve(answer);
     });
   });

@@ -12,7 +12,7 @@
 
 export type { Holder, ReleaseOutcome, StickyGrant } from "./backend.js";
 export type { OnceOptions } from "./call/job.js";
-export type { OnceOutcome } from "./call/once.js";
+export type { OnceOutcome, RunOutcome } from "./call/once.js";
 export type { StickyOptions } from "./call/sticky.js";
 export { Client, type ElectOptions, type Locker, type WatchOptions } from "./api/client.js";
 export { type ErrorCode, ForbiddenError, LockLostError, TicketingError } from "./errors.js";
@@ -21,7 +21,7 @@ export type { Logger } from "./logger.js";
 export { MemoryClient } from "./api/memory.js";
 export type { AcquireOptions } from "./api/options.js";
 export { type ClientOptions, type TlsOptions, optionsFromEnv } from "./api/settings.js";
-export type { Leadership, Ticket, TicketSet } from "./api/ticket.js";
+export type { Leadership, Run, Ticket, TicketSet } from "./api/ticket.js";
 
 // Deprecated names.
 export { Client as Broker } from "./api/client.js";

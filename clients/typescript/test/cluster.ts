@@ -53,6 +53,7 @@ class ManualTime implements Time {
 /** A client's frame. */
 export interface Request {
   readonly op: keyof typeof LAYOUTS;
+  /** Or the whole body of an attribute. */
   readonly key: string;
   /** In seconds; of an acquire. */
   readonly wait: number;
@@ -80,6 +81,7 @@ const LAYOUTS = {
   x: { owner: 8, token: 8 },
   u: { step: 1, lease: 4, owner: 8, token: 8, claim: 16 },
   p: {},
+  "+": {},
 };
 
 /** Returns the number of bytes before the body of the request at `start`. */
@@ -100,7 +102,7 @@ export function requestsIn(bytes: Buffer): Request[] {
     const field = (name: string) => BigInt(`0x${hex[name] ?? 0}`);
     requests.push({
       op,
-      key: bytes.toString("utf8", body, end).split(" ")[0]!,
+      key: bytes.toString("utf8", body, end).split(op === "+" ? "\n" : " ")[0]!,
       wait: Number(field("wait")),
       lease: Number(field("lease")),
       owner: field("owner"),

@@ -58,9 +58,9 @@ function reportRelease(call: string, outcome: ReleaseOutcome, details: object = 
   report(call, outcome === "over" ? "indeterminate" : outcome, details);
 }
 
-function reportSticky(call: string, { token, remainingMs }: StickyGrant): void {
+function reportSticky(call: string, { token, remainingMs, slot }: StickyGrant): void {
   // JSON has null for Infinity.
-  report(call, "granted", { token: String(token), remaining_ms: Math.floor(remainingMs) });
+  report(call, "granted", { token: String(token), remaining_ms: Math.floor(remainingMs), slot });
 }
 
 function msOf(seconds: number | null | undefined): number {
@@ -130,7 +130,7 @@ async function follow(instruction: Instruction, signal: AbortSignal): Promise<vo
   switch (instruction.do) {
     case "acquire": {
       const ticket = await broker.acquire(key, optionsOf(instruction, signal));
-      return granted(call, ticket, { token: String(ticket.token) });
+      return granted(call, ticket, { token: String(ticket.token), slot: ticket.slot });
     }
     case "acquire_all": {
       const all = await broker.lockAll(instruction.keys, optionsOf(instruction, signal));

@@ -479,6 +479,14 @@ both("bad names, ids and durations are named", async ({ client }) => {
     [{ id: "" }, /an id/],
     [{}, /either perMs or id/],
     [{ perMs: 1000, id: "1" }, /either perMs or id/],
+    [{ perMs: 1000, schedule: "@daily", tz: "UTC" }, /either perMs or id/],
+    [{ schedule: "@daily" }, /schedule and tz/],
+    [{ perMs: 1000, tz: "UTC" }, /schedule and tz/],
+    [{ schedule: "@daily\n+at 0", tz: "UTC" }, /no newline/],
+    [{ schedule: "@daily", tz: "x".repeat(481) }, /480 bytes/],
+    [{ schedule: "@daily", tz: "UTC", at: 1.8e15 }, /at must/],
+    [{ id: "1", graceMs: 1 }, /graceMs needs/],
+    [{ perMs: 1000, graceMs: -1 }, /graceMs must/],
     [{ perMs: 1500 }, /perMs must/],
     [{ perMs: 1000, rememberMs: Infinity }, /rememberMs must/],
     [{ perMs: 1000, atMostOnce: true, retryFailed: true }, /exclude/],
@@ -517,5 +525,41 @@ test("at an old server sticky locks and runs are unsupported, and not sent", asy
       await client.close();
       service.close();
     }
+  }
+});
+
+both("a permit has the lowest free slot, and keeps it", async ({ client }) => {
+  const pool = { permits: 3 };
+  const [first, second] = [await client.acquire("a", pool), await client.acquire("a", pool)];
+  const grants = [first, second, await client.acquireSticky("a", "me", 60_000, pool)];
+  await first.release();
+  grants.push(await client.acquireSticky("a", "me", 60_000, pool), await client.renewSticky("a", "me"));
+  grants.push(await client.acquire("a", pool), await client.acquire("b"), await client.acquireSticky("c", "me", 1000));
+  assert.deepEqual(grants.map(({ slot }) => slot), [0, 1, 2, 2, 2, 0, 0, 0]);
+  await second.release();
+  assert.deepEqual([...(await client.lockAll(["a", "d"], pool)).slots], [["a", 1], ["d", 0]]);
+});
+
+both("a run knows its id, attempt, last success and due time, and a skip its outcome", async ({ client }) => {
+  const minutely = { schedule: "* * * * *", tz: "Asia/Tokyo", retryFailed: true };
+  const [one, two, { now }] = ["1970-01-01T01:00Z", "1970-01-01T01:01Z", Date];
+  for (const [seconds, options, outcome, expected] of [
+    [3644, minutely, "thrown", [one, 1, undefined, 3660]],
+    [3644, minutely, "ok", [one, 2, undefined, 3660]],
+    [3600, minutely, "ok", undefined],
+    [3645, { ...minutely, graceMs: 0, waitMs: 0 }, "thrown", [two, 1, one, 3720]],
+    [7200, { ...minutely, at: 3_660_000 }, "ok", [two, 2, one, 7260]],
+    [7200, { perMs: 100_000, at: 0 }, "ok", ["0", 1, two, 7400]],
+    [7200, { id: "x" }, "thrown", ["x", 1, "0", undefined]],
+    [7200, { id: "x" }, "failed", undefined],
+  ] as const) {
+    let seen: unknown;
+    Date.now = () => seconds * 1000;
+    const call = client.once("job", options, ({ run }) => {
+      seen = [run?.id, run?.attempt, run?.lastSuccess, run?.due && run.due.getTime() / 1000];
+      assert.equal(outcome, "ok");
+    });
+    Date.now = now;
+    assert.deepEqual([await call.then((result) => result.outcome, () => "thrown"), seen], [outcome, expected]);
   }
 });

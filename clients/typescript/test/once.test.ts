@@ -57,6 +57,47 @@ test("a call that outwaits the record fails, and writes nothing", async () => {
   }
 });
 
+test("the steps of a run that fails, at levels 3 and 4", async () => {
+  const [daily, retried] = [{ schedule: "@daily", tz: "UTC" }, { perMs: 60_000, graceMs: 1500, retryFailed: true }];
+  const naming = "schedule @daily,tz UTC,now 7,u";
+  const [done, named] = [["+new 1\nU", "0001"], ["+id x\n+remember 300\n+due 60\nU", "0001"]] as const;
+  const [busy, ended, unknown] = [["b", "01"], ["b", "07"], ["+cause new\n+message why\nb", "04"]] as const;
+  const { now } = Date;
+  for (const [level, options, replies, error, expected] of [
+    [3, retried, [["U", "0001"]], /the work/, "a,u,w"],
+    [3, daily, [], /^unsupported.*level 4/, ""],
+    [4, retried, [done, ended], /the work/, "a,due 120,grace 2,u,outcome failed,retry,u"],
+    [4, retried, [done, unknown], /the work/, "a,due 120,grace 2,u,outcome failed,retry,u,w"],
+    [4, { perMs: 1e15 }, [done, done], /the work/, "a,details,u,outcome failed,u"],
+    [4, daily, [busy, named, done, done], /the work/, `${naming},${naming},a,due 60,u,outcome failed,u`],
+    [4, { ...daily, waitMs: 0 }, [busy], /^busy/, naming],
+    [4, { ...daily, waitMs: 1000 }, [], /^no_leader/, naming],
+    [4, daily, [unknown], /^unsupported.*why/, naming],
+    [4, daily, [["+cause bad_attribute\n+message why\nb", "04"]], /RangeError.*why/, naming],
+    [4, daily, [done], /^protocol/, naming],
+  ] as const) {
+    const cluster = new Cluster(1, level);
+    const [peer, script, sent, errors] = [cluster.connect(0), [...replies], [] as string[], [] as string[]];
+    Date.now = () => 7000;
+    cluster.client.once("k", options, () => assert.fail("the work")).catch((it) => errors.push(`${it.code} ${it}`));
+    Date.now = now;
+    while (errors.length === 0) {
+      cluster.time.pass(200);
+      for (const request of peer.take()) {
+        const reply = request.op === "u" && script.shift();
+        if (reply) peer.say(reply[0], [request.owner, reply[1]], "k");
+        if (request.op === "a") peer.grant(1n, request);
+        if (request.op === "w") peer.withdraw(request, true);
+        if (request.op === "R") peer.answer("N", request);
+        if ("+auw".includes(request.op)) sent.push(request.op === "+" ? request.key : request.op);
+      }
+      await turn();
+    }
+    assert(error.test(errors.join()), errors.join());
+    assert.equal(sent.join(), expected);
+  }
+});
+
 test("the work learns of a loss one budget early", async () => {
   for (const [options, ms] of [[{}, 20_000], [{ workBudgetMs: 0 }, 30_000], [{ maxHoldMs: 6000 }, 3000]] as const) {
     let lostAt: number | undefined;

@@ -84,9 +84,17 @@ test("a header may hold newlines, frames come in pieces, and keep-alives are ski
   assert.deepEqual(decode(...[...bytes].map((byte) => Buffer.from([byte]))), expected);
 });
 
+test("attributes belong to the next frame", () => {
+  const bytes = [...Buffer.from("+message a b\n+new\nLa:1\nLb:1\n")].map((byte) => Buffer.from([byte]));
+  const attributes = { message: "a b", new: "" };
+  assert.deepEqual(decode(...bytes), [{ op: "L", address: "a:1", attributes }, { op: "L", address: "b:1" }]);
+});
+
 test("malformed frames are refused", () => {
   for (const bytes of [
     Buffer.from("x"),
+    Buffer.from("+a\n\n"),
+    Buffer.from("+a\n".repeat(342)),
     frame("A", [0n, 1n], "k"),
     frame("T", [1n], ""),
     frame("T", [1n], "a b"),

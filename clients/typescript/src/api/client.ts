@@ -13,6 +13,7 @@ import {
   type ReleaseOutcome,
   type StickyGrant,
   WATCH_WAIT_SECONDS,
+  DETAILS,
   promised,
 } from "../backend.js";
 import { connect } from "../connection/connections.js";
@@ -144,8 +145,9 @@ export class BaseClient {
   }
 
   /**
-   * Does `work` at one of the callers in each period `perMs`, or for each `id`. The others wait, take over if the
-   * runner dies or loses its lock, and otherwise skip it. The work runs as in {@link withLock}.
+   * Does `work` at one of the callers for each tick of `schedule`, in each period `perMs`, or for each `id`. The others
+   * wait, take over if the runner dies or loses its lock, and otherwise skip it. The work runs as in {@link withLock},
+   * and `ticket.run` describes its run.
    *
    * Work that throws is recorded too, unless `retryFailed` is set. Once `options.signal` is aborted, nothing is
    * recorded, and if the work returns, the call is rejected with the signal's reason. The error `not_recorded` means
@@ -172,7 +174,7 @@ export class BaseClient {
    * This is tried for 5 s, and rejected with `lock_lost` if the name does not hold the lock.
    */
   async renewSticky(key: string, holder: string, leaseMs?: number): Promise<StickyGrant> {
-    const command = byName("s", key, holder, leaseMs);
+    const command = { ...byName("s", key, holder, leaseMs), attributes: DETAILS };
     return promised((answer) => this.backend.stick(command, TIMEOUT_MS_DEFAULT, answer));
   }
 

@@ -3,18 +3,22 @@
 import {
   type AcquireRequest,
   type Answer,
+  type Attributes,
   type Backend,
   type Cancel,
   type Command,
   type Holders,
   type PollLimits,
   type ReleaseOutcome,
+  type StepReply,
   type StickyGrant,
   Step,
+  withProperty,
 } from "../backend.js";
 import { FOREVER } from "../connection/frames.js";
 import { BaseClient } from "./client.js";
 import { Claim } from "../call/claim.js";
+import { REMEMBER_PERIOD_MS_MIN } from "../call/job.js";
 import { TicketingError, endedError, refusalError } from "../errors.js";
 import { Grant, type Loss } from "../lease/grant.js";
 import { warnOfUnknown } from "./options.js";
@@ -25,7 +29,8 @@ import { type Timer, systemTime } from "../lease/time.js";
 /**
  * A client with a lock table of its own. It is a real client in everything but the network. Leases
  * expire in real time, or when the test calls {@link expire} or {@link forceRelease}. Like a server, the
- * table keeps its own leases, and does not tell a ticket what it could not know.
+ * table keeps its own leases, and does not tell a ticket what it could not know. Only servers parse
+ * schedules, so here every schedule counts as `* * * * *`.
  */
 export class MemoryClient extends BaseClient {
   private readonly table: MemoryTable;
@@ -59,6 +64,9 @@ export class MemoryClient extends BaseClient {
 
 const RECORD_HOLDER = "once";
 
+/** The time by which a call may precede its tick: a quarter of the gap, as at a server. */
+const EARLY_SECONDS_MAX = 15;
+
 interface Entry {
   /** The lease as the holder counts it, and as the table does. */
   readonly grant: Grant;
@@ -82,6 +90,9 @@ class Lock {
   readonly waiters = new Set<Waiter>();
   readonly polls = new Set<Answer<Holders>>();
   version = 1n;
+  /** Of a job: its latest run if that has no record, and the id of its last success. */
+  unrecorded: { readonly id: string; readonly attempt: number } | undefined;
+  lastSuccess: string | undefined;
 
   hasRoomFor({ limit }: AcquireRequest): boolean {
     return this.holders.size < Math.min(limit, ...[...this.holders].map(({ request }) => request.limit));
@@ -198,27 +209,34 @@ class MemoryTable implements Backend {
       lock.changed();
     }
     this.serve(lock);
-    answer({ token: entry.lease.token, remainingMs: term.ms });
+    answer(withProperty<StickyGrant>({ token: entry.lease.token, remainingMs: term.ms }, "slot", entry.grant.slot));
   }
 
   unstick({ key, name, token }: Command, _timeoutMs: number, answer: Answer<ReleaseOutcome>): void {
     this.release(key, this.lock(key).find(name, token)?.lease.token ?? 0n, answer);
   }
 
-  step(command: Command, timeoutMs: number, answer: Answer<string | undefined>): void {
+  step(command: Command, timeoutMs: number, answer: Answer<StepReply>): void {
     if (this.isClosed) return void refuseAsClosed(answer);
-    const key = `${command.key}@${command.name}`;
-    const job = this.lock(command.key).find(undefined, command.token);
+    const { name: id, attributes = {} } = command;
+    if (attributes.schedule) return answer({ attributes: nameByMinute(attributes) });
+    const [lock, key] = [this.lock(command.key), `${command.key}@${id}`];
+    const job = lock.find(undefined, command.token);
     const record = this.lock(key).find(RECORD_HOLDER);
     if (!job) return answer(endedError());
     if (!record && this.lock(key).holders.size > 0) return answer(refusalError("limit"));
-    if (record && command.step !== Step.Finish) return answer(record.request.label);
-    if (command.step !== Step.Begin) {
+    if (record && command.step !== Step.Finish) return answer({ label: record.request.label });
+    if (command.step === Step.Begin) {
+      lock.unrecorded = { id, attempt: lock.unrecorded?.id === id ? lock.unrecorded.attempt + 1 : 1 };
+    } else if (attributes.retry === undefined) {
+      lock.unrecorded = undefined;
       const token = record ? 0n : this.grant({ ...job.request, key, leaseSeconds: 1 }).token;
       this.stick({ ...command, key, name: RECORD_HOLDER, token }, timeoutMs, () => {});
     }
-    if (command.step === Step.Finish) this.free(this.lock(command.key), [job]);
-    answer(undefined);
+    if (command.step === Step.Finish) this.free(lock, [job]);
+    if (attributes.outcome === "ok") lock.lastSuccess = id;
+    const attempt = String(lock.unrecorded?.attempt ?? 1);
+    answer({ attributes: { attempt, ...(lock.lastSuccess && { last_success: lock.lastSuccess }) } });
   }
 
   end(key: string, loss: Loss): boolean {
@@ -286,6 +304,8 @@ class MemoryTable implements Backend {
     claim.openAttempts = 1;
     const grant: Grant = new Grant(claim, token, ms, term, systemTime);
     const entry: Entry = { grant, lease: new Grant(claim, token, ms, term, systemTime), request };
+    const taken = new Set([...lock.holders].map((holder) => holder.grant.slot));
+    for (grant.slot = 0; taken.has(grant.slot); ) grant.slot += 1;
     lock.holders.add(entry);
     this.expireInTime(lock, entry);
     lock.changed();
@@ -297,6 +317,12 @@ class MemoryTable implements Backend {
     if (ms === 0) return this.free(lock, [entry], "expired");
     entry.timer = systemTime.after(ms, () => this.expireInTime(lock, entry), "background");
   }
+}
+
+function nameByMinute({ now, at }: Attributes): Attributes {
+  const tick = (time?: string) => Math.floor((Number(time) + EARLY_SECONDS_MAX) / 60) * 60;
+  const id = new Date(tick(at ?? now) * 1000).toISOString().replace(":00.000", "");
+  return { id, remember: String(REMEMBER_PERIOD_MS_MIN / 1000), due: String(tick(now) + 60) };
 }
 
 function refuseAsClosed(answer: (error: TicketingError) => void): Cancel {

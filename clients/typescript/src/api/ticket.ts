@@ -200,8 +200,23 @@ export class Hold {
   }
 }
 
+/** The run that the work of `once` is to do. A field is undefined if it is unknown. */
+export interface Run {
+  /** The tick in UTC, such as `2027-03-28T23:30Z`, the number of the period, or the caller's `id`. */
+  readonly id: string;
+  /** The number of this attempt, from 1. */
+  readonly attempt?: number | undefined;
+  /** The id of the job's last successful run, from which an incremental job can resume. */
+  readonly lastSuccess?: string | undefined;
+  /** The time by which the next run should begin: the next tick, or the end of the next period. */
+  readonly due?: Date | undefined;
+}
+
 /** A lock that this client holds until {@link remainingMs} is zero. */
 export class Ticket extends Hold {
+  /** The run, if `once` holds this ticket. */
+  declare readonly run?: Run;
+
   /** The lock's name. */
   get key(): string {
     return (this.grants[0] as Grant).key;
@@ -214,6 +229,14 @@ export class Ticket extends Hold {
   get token(): bigint {
     return (this.grants[0] as Grant).token;
   }
+
+  /**
+   * The lowest number from 0 that no other holder had, which is below `permits`. Use it to choose a resource from a
+   * pool. It is undefined if the cluster does not offer protocol level 4.
+   */
+  get slot(): number | undefined {
+    return (this.grants[0] as Grant).slot;
+  }
 }
 
 /** Several locks. They are lost when one of them is, and released together. */
@@ -221,6 +244,11 @@ export class TicketSet extends Hold {
   /** The fencing token of each key. */
   get tokens(): ReadonlyMap<string, bigint> {
     return new Map(this.grants.map(({ key, token }) => [key, token]));
+  }
+
+  /** The slot of each key that has one, see {@link Ticket.slot}. */
+  get slots(): ReadonlyMap<string, number> {
+    return new Map(this.grants.flatMap(({ key, slot }) => (slot === undefined ? [] : [[key, slot] as const])));
   }
 }
 

@@ -14,8 +14,8 @@ import { Grant } from "../lease/grant.js";
 import type { Time, Timer } from "../lease/time.js";
 
 /** The first and the longest pause before an acquire is retried at a busy server. */
-const BUSY_PAUSE_MS_FIRST = 50;
-const BUSY_PAUSE_MS_MAX = 1000;
+export const BUSY_PAUSE_MS_FIRST = 50;
+export const BUSY_PAUSE_MS_MAX = 1000;
 
 /** What an acquisition needs from the dispatcher. */
 export interface Attempts {

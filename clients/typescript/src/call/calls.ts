@@ -75,7 +75,7 @@ export interface Query {
   /** The op of its answer, unless that is a refusal. */
   readonly op: "k" | "d" | "h" | "S" | "U";
   /** The protocol level that it needs. */
-  readonly level?: 3;
+  readonly level?: 3 | 4;
   /** The time for which the server may hold it. */
   readonly waitMs?: number;
   /** The time without an answer after which the connection is suspect. */
@@ -88,9 +88,9 @@ export interface Query {
   readonly isReadOnly?: boolean;
   /** It fails if no leader has had it for `ms`, or if the answer, due after `dueMs`, is that late. */
   readonly contact?: { readonly ms: number; readonly dueMs: number };
-  frame(owner: bigint): Buffer;
-  /** Gets each answer, also a late one, with the time before its request was sent. */
-  replied?(reply: QueryReply, sentAt: ClockReading): void;
+  frame(owner: bigint, level: number): Buffer;
+  /** Gets each answer, also a late one, with the time before its request was sent and the connection's level. */
+  replied?(reply: QueryReply, sentAt: ClockReading, level: number): void;
   /** Gets the first answer, or why there is none, and whether a try without an answer may have had effect. */
   answer(answer: QueryReply | TicketingError, wasTried?: boolean): void;
 }

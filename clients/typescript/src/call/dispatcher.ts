@@ -47,8 +47,6 @@ const CLOSE_TIMEOUT_MS = 5000;
 /** The time that a leader has to reply after another node has named it. Then the former leader is checked. */
 const HEARSAY_TIMEOUT_MS = 1000;
 
-const NO_LEVEL_3 = "the leader does not offer protocol level 3: finish upgrading the servers";
-
 export interface DispatcherOptions {
   readonly followedMax?: number;
   readonly logger?: Logger;
@@ -269,8 +267,9 @@ export class Dispatcher implements SessionEvents, Attempts {
   }
 
   unsupported(call: Call): void {
-    if (call instanceof ReleaseCall) this.releaseAnswered(call, call.wasTried ? "over" : "not_current");
-    else this.fail(call, new TicketingError("unsupported", undefined, levelOf(call) ? NO_LEVEL_3 : undefined));
+    if (call instanceof ReleaseCall) return this.releaseAnswered(call, call.wasTried ? "over" : "not_current");
+    const message = `the leader does not offer protocol level ${levelOf(call) || 2}: finish upgrading the servers`;
+    this.fail(call, new TicketingError("unsupported", undefined, message));
   }
 
   suspect(session: Session): void {

@@ -3,37 +3,57 @@
 import { hostname } from "node:os";
 
 import { type AcquireOptions, type Plan, checkNames, plan, wholeSeconds } from "../api/options.js";
-import type { Command } from "../backend.js";
-import { LABEL_BYTES_MAX, STICKY_SECONDS_MAX, keyFault } from "../connection/frames.js";
+import { type Attributes, type Command, Step } from "../backend.js";
+import { LABEL_BYTES_MAX, STICKY_SECONDS_MAX, keyFault, numberOf } from "../connection/frames.js";
+import { TicketingError } from "../errors.js";
 import type { Logger } from "../logger.js";
 
 /** The time for which a run is remembered unless set: at least this for a period, and this for an id. */
-const REMEMBER_PERIOD_MS_MIN = 300_000;
+export const REMEMBER_PERIOD_MS_MIN = 300_000;
 const REMEMBER_ID_MS = 86_400_000;
 
 /** The time by which a timer may fire before its period begins, but at most a tenth of the period. */
 const EARLY_MS_MAX = 5000;
 
+/** The time for which a call without `waitMs` tries to have its run named by its schedule. */
+const NAMING_WAIT_MS = 300_000;
+
+/** The maximum size of a schedule, and of its zone. Both fit into the attributes of one request. */
+const SCHEDULE_BYTES_MAX = 480;
+
+/** The last second of the year 9999. */
+const TIME_SECONDS_MAX = 253_402_300_799;
+
 /**
- * Either `perMs` or `id` is needed. `waitMs` is one period unless set, and has no limit for `id`. `leaseMs` is
- * the time within which another caller takes over. `label` names the runner, by default as host and process id.
+ * One of `schedule`, `perMs` and `id` is needed. Unless set, `waitMs` lasts until the next tick, for one period, or
+ * without a limit for `id`. `leaseMs` is the time within which another caller takes over. `label` names the runner,
+ * by default as host and process id.
  */
 export interface OnceOptions extends Pick<AcquireOptions, "waitMs" | "leaseMs" | "label" | "signal"> {
+  /**
+   * The job runs for each tick of this cron schedule: five fields, or a macro such as `@daily`. A call belongs to the
+   * latest tick, or to one that is about to come.
+   */
+  readonly schedule?: string;
+  /** The zone of the schedule, such as `Europe/Berlin` or `UTC`. A schedule needs one. */
+  readonly tz?: string;
+  /** The time by which the next tick's or period's run may be late before the job is overdue: five minutes. */
+  readonly graceMs?: number;
   /**
    * The job runs in each period of this length: whole seconds, counted from 1970 in UTC. A call up to 5 s early,
    * and at most a tenth of the period, belongs to the next one.
    */
   readonly perMs?: number;
   /**
-   * The time that the task was scheduled for, as a date or Unix time in ms. The run is the period that contains it.
+   * The time that the task was scheduled for, as a date or Unix time in ms. It chooses the tick or the period.
    * Make `rememberMs` cover the longest backlog. It has no effect with `id`.
    */
   readonly at?: Date | number;
   /** Names the run, such as a release. */
   readonly id?: string;
   /**
-   * The time for which the record lasts: two periods and at least five minutes, or a day for `id`. A call that has
-   * waited this long and finds no record is rejected with `timeout`.
+   * The time for which the record lasts: two ticks or periods and at least five minutes, or a day for `id`. A call
+   * that has waited this long and finds no record is rejected with `timeout`.
    */
   readonly rememberMs?: number;
   /** Records the run before it starts, so nobody takes over from a runner that dies. */
@@ -49,19 +69,28 @@ export interface OnceOptions extends Pick<AcquireOptions, "waitMs" | "leaseMs" |
   readonly maxHoldMs?: number;
 }
 
-const OPTIONS = "perMs at id rememberMs atMostOnce retryFailed waitMs leaseMs workBudgetMs maxHoldMs label signal";
+const OPTIONS =
+  "schedule tz graceMs perMs at id rememberMs atMostOnce retryFailed " +
+  "waitMs leaseMs workBudgetMs maxHoldMs label signal";
 
 /** The part of a `u` that all steps of a run share. */
-export type RunRecord = Command & { readonly seconds: number };
+export interface RunRecord extends Command {
+  readonly seconds: number;
+  /** When the next run is due, in Unix seconds, and the seconds by which it may be late. */
+  readonly due?: number | undefined;
+  readonly grace: number | undefined;
+  /** With a schedule, the request that names the run. The rest is provisional until then. */
+  readonly naming?: Command | undefined;
+}
 
 /** Returns the run's record and the acquire of its key, or throws a `RangeError`. The wait starts at `now`. */
 export function planRun(key: string, options: OnceOptions, now: number, logger: Logger | undefined): [RunRecord, Plan] {
   checkNames(options, OPTIONS.split(" "));
-  const { perMs, at, id, rememberMs, atMostOnce, retryFailed, ...holds } = options;
+  const { schedule, tz, graceMs, perMs, at, id, rememberMs, atMostOnce, retryFailed, ...holds } = options;
   if (atMostOnce && retryFailed) throw new RangeError("atMostOnce and retryFailed exclude each other");
   const record = recordOf(key, options);
   const label = holds.label || cut(`${hostname()}:${process.pid}`, "");
-  const waitMs = holds.waitMs ?? Infinity;
+  const waitMs = holds.waitMs ?? (schedule ? NAMING_WAIT_MS : Infinity);
   const { request, ...planned } = plan({ ...holds, waitMs, label, renew: true, retry: true }, now, logger);
   const budgetMs = holds.workBudgetMs ?? Math.min((request.leaseSeconds * 1000) / 3, planned.maxHoldMs / 2);
   // The default wait is one period, which may be longer than any valid `waitMs`.
@@ -73,24 +102,69 @@ export function planRun(key: string, options: OnceOptions, now: number, logger: 
   return [record, { ...planned, budgetMs, graceMs: budgetMs, request: { ...request, deadline, level: 3 } }];
 }
 
+/** Completes a record with the reply to its request `naming`. Also returns the default wait, until the next tick. */
+export function named(record: RunRecord, options: OnceOptions, reply: Attributes = {}): [RunRecord, number] {
+  const [remember, due] = [numberOf(reply.remember), numberOf(reply.due)];
+  if (!reply.id || !remember || !due || remember > STICKY_SECONDS_MAX || due > TIME_SECONDS_MAX) {
+    throw new TicketingError("protocol", JSON.stringify(reply), "the server did not name the run");
+  }
+  const [name, seconds] = [checkId(record.key, reply.id), options.rememberMs ? record.seconds : remember];
+  return [{ ...record, name, seconds, due, naming: undefined }, (due - Number(record.naming?.attributes?.now)) * 1000];
+}
+
 /** Returns the run that a call belongs to now. */
-function recordOf(key: string, { perMs, at, id, rememberMs }: OnceOptions): RunRecord {
-  if ((perMs === undefined) === (id === undefined)) throw new RangeError("once needs either perMs or id");
+function recordOf(key: string, { schedule, tz, graceMs, perMs, at, id, rememberMs }: OnceOptions): RunRecord {
+  if ([schedule, perMs, id].filter((each) => each !== undefined).length !== 1) {
+    throw new RangeError("once needs a schedule, or else either perMs or id");
+  }
+  if ((schedule === undefined) !== (tz === undefined)) {
+    throw new RangeError('schedule and tz need each other, so that all hosts name the same run: for example tz: "UTC"');
+  }
+  if (graceMs !== undefined && id !== undefined) {
+    throw new RangeError("graceMs needs schedule or perMs: a job with an id is never due");
+  }
   if (perMs !== undefined && !(perMs > 0 && perMs % 1000 === 0)) {
     throw new RangeError(`perMs must be a positive whole number of seconds, not ${perMs}`);
   }
-  const name = perMs ? String(periodOf(perMs, at)) : id;
+  const usualMs = perMs ? Math.max(2 * perMs, REMEMBER_PERIOD_MS_MIN) : REMEMBER_ID_MS;
+  const ms = rememberMs ?? Math.min(usualMs, STICKY_SECONDS_MAX * 1000);
+  const grace = graceMs === undefined ? graceMs : wholeSeconds("graceMs", graceMs, 0, STICKY_SECONDS_MAX);
+  const record = { op: "u", key, seconds: wholeSeconds("rememberMs", ms, 1, STICKY_SECONDS_MAX), grace } as const;
+  if (schedule !== undefined) return { ...record, name: checkId(key, "-"), naming: namingOf(key, schedule, tz, at) };
+  if (!perMs) return { ...record, name: checkId(key, id) };
+  const nowMs = Date.now() + Math.min(EARLY_MS_MAX, perMs / 10);
+  const name = checkId(key, String(Math.floor((checkTime(at) ?? nowMs) / perMs)));
+  // A run may begin at any time in its period.
+  const due = (Math.floor(nowMs / perMs) + 2) * (perMs / 1000);
+  return { ...record, name, due: due <= TIME_SECONDS_MAX ? due : undefined };
+}
+
+function namingOf(key: string, schedule: string, tz: unknown, at: OnceOptions["at"]): Command {
+  const attributes: Record<string, string> = {};
+  for (const [name, text] of Object.entries({ schedule, tz })) {
+    if (typeof text !== "string" || !/^[^\n]+$/.test(text) || Buffer.byteLength(text) > SCHEDULE_BYTES_MAX) {
+      throw new RangeError(`${name} has 1 to ${SCHEDULE_BYTES_MAX} bytes and no newline: "${text}"`);
+    }
+    attributes[name] = text;
+  }
+  for (const [name, ms] of Object.entries({ now: Date.now(), at: checkTime(at) })) {
+    if (ms !== undefined) attributes[name] = String(Math.floor(ms / 1000));
+  }
+  if (Number(attributes.at) > TIME_SECONDS_MAX) throw new RangeError(`at must be before the year 10000, not ${at}`);
+  const claim = new Uint8Array(16).fill(1);
+  return { op: "u", step: Step.Begin, key, name: "-", seconds: 1, claim, attributes, level: 4 };
+}
+
+function checkId(key: string, name: unknown): string {
   if (typeof name !== "string" || !/^[^@]+$/.test(name)) throw new RangeError(`an id is text without @, not "${name}"`);
   const fault = keyFault(`${key}@${name}`);
   if (fault) throw new RangeError(`an id is part of the key "${key}@${name}": ${fault}`);
-  const usualMs = perMs ? Math.max(2 * perMs, REMEMBER_PERIOD_MS_MIN) : REMEMBER_ID_MS;
-  const ms = rememberMs ?? Math.min(usualMs, STICKY_SECONDS_MAX * 1000);
-  return { op: "u", key, name, seconds: wholeSeconds("rememberMs", ms, 1, STICKY_SECONDS_MAX) };
+  return name;
 }
 
-function periodOf(perMs: number, at: Date | number | undefined): number {
-  const ms = at?.valueOf() ?? Date.now() + Math.min(EARLY_MS_MAX, perMs / 10);
-  if (Number.isFinite(ms) && ms >= 0) return Math.floor(ms / perMs);
+function checkTime(at: OnceOptions["at"]): number | undefined {
+  const ms = at?.valueOf();
+  if (ms === undefined || (Number.isFinite(ms) && ms >= 0)) return ms;
   throw new RangeError(`at must be a Date or Unix time in ms, from 1970 on, not the ${typeof at} ${at}`);
 }
 

@@ -5,14 +5,17 @@
  * is written in the step that releases the key, so no caller finds the key free and a finished run unrecorded.
  */
 
-import { type Plan, checkKey, checkWork } from "../api/options.js";
-import { Ticket, grantsOf, releaseBy } from "../api/ticket.js";
-import { type Backend, type Cancel, LEADER_CHECK_KEY, Step, promised } from "../backend.js";
+import { IMMEDIATE_TIMEOUT_MS, type Plan, checkKey, checkWork } from "../api/options.js";
+import { type Run, Ticket, grantsOf, releaseBy } from "../api/ticket.js";
+import type { Attributes, Backend, Cancel, Command, ReleaseOutcome, StepReply } from "../backend.js";
+import { DETAILS, LEADER_CHECK_KEY, Step, promised, withProperty } from "../backend.js";
+import { numberOf } from "../connection/frames.js";
 import { LockLostError, TicketingError } from "../errors.js";
 import type { Grant } from "../lease/grant.js";
 import { type Time, type Timer, elapsed } from "../lease/time.js";
 import { acquire, holding } from "./acquiring.js";
-import { type OnceOptions, type RunRecord, cut, planRun } from "./job.js";
+import { BUSY_PAUSE_MS_FIRST, BUSY_PAUSE_MS_MAX } from "./acquisition.js";
+import { type OnceOptions, type RunRecord, cut, named, planRun } from "./job.js";
 
 /** The time beyond the lease for which the record is tried. After a failover the cluster may still have the grant. */
 const FINISH_GRACE_MS = 5000;
@@ -24,10 +27,18 @@ const LEADER_CHECK_TIMEOUT_MS = 25_000;
 /** The number of times that a call queues again because its grant arrived with less than the work budget left. */
 const LATE_GRANTS_MAX = 2;
 
-/** The value of the work, or the label of the record that says who ran it and how it ended. */
+const OUTCOMES = ["ok", "failed", "started"] as const;
+
+/** How a run has ended. It is `started` if no runner has reported an end. */
+export type RunOutcome = typeof OUTCOMES[number];
+
+/**
+ * The value of the work, or the label of the record that says who ran it and how it ended. `once` always sets
+ * `outcome`, which is not enumerable.
+ */
 export type OnceOutcome<T> =
-  | { readonly ran: true; readonly value: T }
-  | { readonly ran: false; readonly label: string };
+  | { readonly ran: true; readonly value: T; readonly outcome?: RunOutcome }
+  | { readonly ran: false; readonly label: string; readonly outcome?: RunOutcome };
 
 export async function once<T>(
   key: string,
@@ -38,7 +49,8 @@ export async function once<T>(
 ): Promise<OnceOutcome<T>> {
   checkWork(work);
   const [calledAt, { logger }, { atMostOnce, retryFailed, signal }] = [time.read(), backend, options];
-  const [record, planned] = planRun(checkKey(key), options, time.now(), logger);
+  let [record, planned] = planRun(checkKey(key), options, time.now(), logger);
+  if (record.naming) [record, planned] = await nameRun(record, planned, options, backend, time);
   const stopChecking = warnWithoutLeader(record, planned.request.deadline, backend, time);
   const ticket = await acquireJob(key, planned, backend, time).finally(stopChecking);
   const grant = ticket[grantsOf][0] as Grant;
@@ -47,21 +59,25 @@ export async function once<T>(
 
   /** Returns whether a record that was written since the call began may have expired. */
   const isOverdue = () => elapsed(calledAt, time.read()) >= record.seconds * 1000;
-  const step = (step: Step, outcome?: string, signal?: AbortSignal) => {
-    const label = outcome && cut(planned.request.label, outcome);
-    const command = { ...record, step, label, token: grant.token, claim: grant.claim.secret };
-    const timeoutMs = grant.remainingMs() + (step === Step.Finish ? FINISH_GRACE_MS : 0);
-    return promised<string | undefined>((answer) => backend.step(command, timeoutMs, answer), signal);
+  const step = (step: Step, outcome: RunOutcome | undefined, attributes: Attributes) => {
+    const label = outcome && cut(planned.request.label, ` ${outcome}`);
+    return { ...record, step, label, attributes, token: grant.token, claim: grant.claim.secret };
   };
   /** The record takes the place of the ticket's release. */
-  const finish = async (outcome: string, workError?: unknown) => {
+  const finish = async (outcome: RunOutcome, workError?: unknown) => {
+    const command = step(Step.Finish, outcome, { outcome });
+    if (outcome === "failed" && retryFailed) {
+      // No error may replace that of the work.
+      if (!ticket.loss) await ticket[releaseBy](() => reportForRetry(command, grant, backend)).catch(() => {});
+      return;
+    }
     if (ticket.remainingMs() === 0) {
       if (ticket.loss) return;
       throw new TicketingError("not_recorded", "the work released its ticket");
     }
     await ticket[releaseBy](async () => {
       try {
-        await step(Step.Finish, outcome);
+        await send(backend, command, grant.remainingMs() + FINISH_GRACE_MS);
         isOpen = false;
         return "released";
       } catch (error) {
@@ -75,11 +91,15 @@ export async function once<T>(
   try {
     // An overdue call will not work, so it must not write that it has started.
     const writes = Boolean(atMostOnce) && !isOverdue();
-    const label = await (writes ? step(Step.BeginAtMostOnce, " started", signal) : step(Step.Begin, undefined, signal));
+    // Its due time is outdated too, and would replace that of a later run.
+    const added = isOverdue() ? DETAILS : dueAttributes(record);
+    const begin = writes ? step(Step.BeginAtMostOnce, "started", added) : step(Step.Begin, undefined, added);
+    const { label, attributes = {} } = await send(backend, begin, grant.remainingMs(), signal);
     if (label !== undefined) {
+      const outcome = OUTCOMES.find((each) => each === attributes.outcome) ?? outcomeOf(label);
       const skipped = `ticketing: skipped ${nameOf(record)}, recorded as ${JSON.stringify(label)}`;
-      logger?.[label.endsWith(" ok") ? "debug" : "warn"](`${skipped}; ${howToRepeat(record)}`);
-      return { ran: false, label };
+      logger?.[outcome === "ok" ? "debug" : "warn"](`${skipped}; ${howToRepeat(record)}`);
+      return withProperty<OnceOutcome<T>>({ ran: false, label }, "outcome", outcome);
     }
     if (isOverdue()) {
       isOpen = writes;
@@ -88,18 +108,19 @@ export async function once<T>(
     isOpen = true;
     if (ticket.loss) throw new LockLostError("lock_lost", grant.explanation, "the lock was lost before the work began");
     signal?.throwIfAborted();
+    Object.assign(ticket, { run: runOf(record, attributes) });
     return await holding(ticket, async () => {
       let value: T;
       try {
         value = await work(ticket);
       } catch (error) {
-        if (!retryFailed && !signal?.aborted) await finish(" failed", error);
+        if (!signal?.aborted) await finish("failed", error);
         throw error;
       }
       // Work that notices the signal may return before it is done.
       signal?.throwIfAborted();
-      await finish(" ok");
-      return { ran: true, value };
+      await finish("ok");
+      return withProperty<OnceOutcome<T>>({ ran: true, value }, "outcome", "ok");
     });
   } finally {
     await ticket.release().catch(() => {});
@@ -107,6 +128,67 @@ export async function once<T>(
     if (isOpen && atMostOnce) logger?.warn(`${run} stays recorded as started; ${howToRepeat(record)}`);
     else if (isOpen) logger?.warn(`${run} ended without a record, and may be repeated`);
   }
+}
+
+function send(backend: Backend, command: Command, timeoutMs: number, signal?: AbortSignal): Promise<StepReply> {
+  return promised((answer) => backend.step(command, timeoutMs, answer), signal);
+}
+
+/** Has the server name the run of a schedule. The time that this takes counts towards the wait. */
+async function nameRun(unnamed: RunRecord, planned: Plan, options: OnceOptions, backend: Backend, time: Time) {
+  const [started, { request }] = [time.now(), planned];
+  const stopChecking = warnWithoutLeader(unnamed, request.deadline, backend, time);
+  const reply = await sendWhileBusy(unnamed.naming as Command, planned, backend, time).finally(stopChecking);
+  const [record, untilDueMs] = named(unnamed, options, reply.attributes);
+  const waitEnd = options.waitMs === undefined ? started + untilDueMs : request.deadline;
+  // A call that has spent its wait on the name still gets one try.
+  const isImmediate = request.isImmediate || time.now() >= waitEnd;
+  const deadline = isImmediate ? time.now() + IMMEDIATE_TIMEOUT_MS : waitEnd;
+  return [record, { ...planned, request: { ...request, isImmediate, deadline } }] as const;
+}
+
+async function sendWhileBusy(command: Command, { request, signal }: Plan, backend: Backend, time: Time) {
+  const leftMs = () => Math.max(0, request.deadline - time.now());
+  for (let pauseMs = BUSY_PAUSE_MS_FIRST; ; pauseMs = Math.min(2 * pauseMs, BUSY_PAUSE_MS_MAX)) {
+    try {
+      return await send(backend, command, leftMs(), signal);
+    } catch (error) {
+      if (!(error instanceof TicketingError) || error.busyCause !== "limit" || request.isImmediate) throw error;
+      const [ms, restMs] = [pauseMs * (0.5 + 0.5 * Math.random()), leftMs()];
+      await promised<void>((resume) => {
+        const timer = time.after(Math.min(ms, restMs), () => resume());
+        return () => timer.cancel();
+      }, signal);
+      if (ms >= restMs) throw error;
+    }
+  }
+}
+
+/** Reports a failure, and leaves the run to the next caller. */
+async function reportForRetry(finish: Command, grant: Grant, backend: Backend): Promise<ReleaseOutcome> {
+  try {
+    // Without its attributes this step would write a record, so an older leader gets a release instead.
+    await send(backend, { ...finish, attributes: { ...finish.attributes, retry: "" }, level: 4 }, IMMEDIATE_TIMEOUT_MS);
+    return "released";
+  } catch (error) {
+    // An earlier try of this step may have ended the grant.
+    if (error instanceof LockLostError) return "over";
+    return promised((answer) => backend.release(grant.key, grant.token, answer, grant));
+  }
+}
+
+function dueAttributes({ due, grace }: RunRecord): Attributes {
+  return due === undefined ? DETAILS : { due: String(due), ...(grace !== undefined && { grace: String(grace) }) };
+}
+
+function runOf({ name, due }: RunRecord, { attempt, last_success: lastSuccess }: Attributes): Run {
+  return { id: name, attempt: numberOf(attempt), lastSuccess, due: due === undefined ? due : new Date(due * 1000) };
+}
+
+/** Reads the outcome from the end of a record's label, which is all that level 3 has. */
+function outcomeOf(label: string): RunOutcome {
+  if (/(^| )(ok|exit 0)$/.test(label)) return "ok";
+  return /(^| )started$/.test(label) ? "started" : "failed";
 }
 
 async function acquireJob(key: string, planned: Plan, backend: Backend, time: Time): Promise<Ticket> {
@@ -150,8 +232,8 @@ function overdueError(record: RunRecord): TicketingError {
   return new TicketingError("timeout", "make rememberMs longer than the wait", message);
 }
 
-function nameOf({ key, name }: RunRecord): string {
-  return JSON.stringify(`${key}@${name}`);
+function nameOf({ key, name, naming }: RunRecord): string {
+  return JSON.stringify(naming ? key : `${key}@${name}`);
 }
 
 function howToRepeat({ key, name }: RunRecord): string {

@@ -2,13 +2,14 @@
 
 import type { Answer, Command, Holders, PollLimits } from "../backend.js";
 import type { Query } from "./calls.js";
-import { ForbiddenError, TicketingError, endedError, refusalError, reworded } from "../errors.js";
+import { ForbiddenError, TicketingError, endedError, namedRefusal, refusalError, reworded } from "../errors.js";
 import {
   type QueryReply,
   commandFrame,
   lookUpFrame,
   renewFrame,
   watchFrame,
+  withAttributes,
   withdrawFrame,
 } from "../connection/frames.js";
 import type { Claim } from "./claim.js";
@@ -94,26 +95,34 @@ export function lookUp(release: Command, logger: Logger | undefined, answer: Ans
   };
 }
 
-/** The answer to a command, the time before it was sent, and whether an earlier try may have had effect. */
-export type Executed<Op> = QueryReply & { readonly op: Op; readonly sentAt: ClockReading; readonly wasTried: boolean };
+/** The time before a command was sent, and the level of its connection. */
+type Sent = { readonly sentAt: ClockReading; readonly level: number };
+
+/** The answer to a command, and whether an earlier try may have had effect. */
+export type Executed<Op> = QueryReply & Sent & { readonly op: Op; readonly wasTried: boolean };
 
 export function execution<Op extends Query["op"]>(command: Command, op: Op, answer: Answer<Executed<Op>>): Query {
-  let sentAt: ClockReading;
+  const isReadOnly = command.attributes?.schedule !== undefined;
+  let sent: Sent;
   return {
     key: command.key,
     op,
-    level: 3,
+    level: command.level ?? 3,
     isLasting: true,
     isRelease: command.op === "x",
-    frame: (owner) => commandFrame(owner, command),
-    replied(_, at) {
-      sentAt = at;
+    isReadOnly,
+    frame: (owner, level) => withAttributes(commandFrame(owner, command), command.attributes, level),
+    replied(_, sentAt, level) {
+      sent = { sentAt, level };
     },
     answer(reply, wasTried = false) {
       if (reply instanceof TicketingError) {
-        return answer(wasTried && reply.definitive ? new TicketingError("indeterminate", reply.message) : reply);
+        const isUnknown = wasTried && reply.definitive && !isReadOnly;
+        return answer(isUnknown ? new TicketingError("indeterminate", reply.message) : reply);
       }
-      if (reply.op !== "b") return answer({ ...reply, sentAt, wasTried } as Executed<Op>);
+      if (reply.op !== "b") return answer({ ...reply, ...sent, wasTried } as Executed<Op>);
+      const refused = namedRefusal(reply.attributes);
+      if (refused) return answer(refused);
       if (reply.cause === "forbidden") return answer(forbiddenError(command));
       answer(reply.cause === "ended" ? endedError() : refusalError(reply.cause));
     },

@@ -1,16 +1,19 @@
 /** The backend for real servers. It passes each call to the dispatcher. */
 
-import type {
-  AcquireRequest,
-  Answer,
-  Backend,
-  Cancel,
-  Command,
-  Holders,
-  PollLimits,
-  ReleaseOutcome,
-  StickyGrant,
+import {
+  type AcquireRequest,
+  type Answer,
+  type Backend,
+  type Cancel,
+  type Command,
+  type Holders,
+  type PollLimits,
+  type ReleaseOutcome,
+  type StepReply,
+  type StickyGrant,
+  withProperty,
 } from "../backend.js";
+import { slotOf } from "../connection/frames.js";
 import type { Dispatcher } from "./dispatcher.js";
 import { TicketingError } from "../errors.js";
 import type { Grant } from "../lease/grant.js";
@@ -56,7 +59,8 @@ export class Remote implements Backend {
       if (reply instanceof TicketingError) return answer(reply);
       this.noteDurability(reply);
       const passedMs = elapsed(reply.sentAt, this.dispatcher.time.read());
-      answer({ token: reply.token, remainingMs: Math.max(0, reply.leftMs - passedMs) });
+      const grant: StickyGrant = { token: reply.token, remainingMs: Math.max(0, reply.leftMs - passedMs) };
+      answer(withProperty(grant, "slot", slotOf(reply, reply.level, !command.attributes)));
     });
     return this.dispatcher.ask(query, timeoutMs);
   }
@@ -79,11 +83,11 @@ export class Remote implements Backend {
     this.dispatcher.ask(query, timeoutMs);
   }
 
-  step(command: Command, timeoutMs: number, answer: Answer<string | undefined>): Cancel {
+  step(command: Command, timeoutMs: number, answer: Answer<StepReply>): Cancel {
     const query = execution(command, "U", (reply) => {
       if (reply instanceof TicketingError) return answer(reply);
       this.noteDurability(reply);
-      answer(reply.label);
+      answer(reply);
     });
     return this.dispatcher.ask(query, timeoutMs);
   }

@@ -7,7 +7,7 @@
  */
 
 import { type AcquireOptions, IMMEDIATE_TIMEOUT_MS, checkKey, checkNames, plan, wholeSeconds } from "../api/options.js";
-import { type AcquireRequest, type Backend, type Command, type StickyGrant, promised } from "../backend.js";
+import { type AcquireRequest, type Backend, type Command, DETAILS, type StickyGrant, promised } from "../backend.js";
 import { FOREVER, STICKY_SECONDS_MAX } from "../connection/frames.js";
 import { ForbiddenError, HeldByNameError, LockLostError, TicketingError, reworded } from "../errors.js";
 import type { Grant } from "../lease/grant.js";
@@ -36,7 +36,7 @@ export async function acquireSticky(named: Command, options: StickyOptions, back
   if (!named.seconds) throw new RangeError("a sticky lock needs leaseMs: Infinity has no end");
   const shortOptions = { ...options, leaseMs: SHORT_LEASE_MS, retry: true };
   const { request: checked, signal } = plan(shortOptions, time.now(), backend.logger);
-  const command = { ...named, label: options.label };
+  const command = { ...named, label: options.label, attributes: checked.limit > 1 ? DETAILS : undefined };
   let request: AcquireRequest = { ...checked, key: named.key, holder: named.name, level: 3 };
   const stick = (each: Command, ms: number) => promised<StickyGrant>((done) => backend.stick(each, ms, done), signal);
   const startOver = (error: unknown): undefined => {

@@ -3,7 +3,7 @@
  * It is binary and may hold a newline, so it is counted and not searched.
  */
 
-import type { AcquireRequest, Command, Holder } from "../backend.js";
+import type { AcquireRequest, Attributes, Command, Holder } from "../backend.js";
 import { CAUSES, type Cause } from "../errors.js";
 
 const KEY_BYTES_MAX = 128;
@@ -34,6 +34,9 @@ export const PING = Buffer.from("p\n");
 const FRAME_BYTES_MAX = 192;
 const LONG_FRAME_BYTES_MAX = 512;
 
+/** The maximum size of all attributes of one frame. */
+const ATTRIBUTES_BYTES_MAX = 1024;
+
 const NEWLINE = 0x0a;
 
 /** The length of the header of each of a server's ops. */
@@ -55,6 +58,7 @@ const HEADER_BYTES = new Map([
   ["e", 8],
   ["S", 25],
   ["U", 10],
+  ["+", 0],
 ]);
 
 /** A server's frame. */
@@ -87,6 +91,7 @@ type HoldersReply = Addressed & { readonly op: "h"; readonly version: bigint; re
 interface Addressed {
   readonly owner: bigint;
   readonly key: string;
+  readonly attributes?: Attributes;
 }
 
 /** The bytes are malformed, whatever follows. */
@@ -112,6 +117,23 @@ export function labelFault(label: string): string | undefined {
   if (/[\n\ud800-\udfff]/u.test(label)) return "a label must be well-formed text without a newline";
   const bytes = Buffer.byteLength(label);
   return bytes <= LABEL_BYTES_MAX ? undefined : `a label has at most ${LABEL_BYTES_MAX} bytes, not ${bytes}`;
+}
+
+/** Returns the value of an attribute, or nothing if it is missing or not a number. */
+export function numberOf(value: string | undefined): number | undefined {
+  return value !== undefined && /^\d+$/.test(value) ? Number(value) : undefined;
+}
+
+/** Returns the slot of a grant. An exclusive request does not ask for it. */
+export function slotOf(reply: Addressed, level: number, isExclusive: boolean): number | undefined {
+  return isExclusive && level >= 4 ? 0 : numberOf(reply.attributes?.slot);
+}
+
+/** Puts attributes before a frame, if the connection's level has them. */
+export function withAttributes(frame: Buffer, attributes: Attributes | undefined, level: number): Buffer {
+  if (!attributes || level < 4) return frame;
+  const lines = Object.entries(attributes).map(([name, value]) => `+${name}${value && ` ${value}`}\n`);
+  return Buffer.concat([Buffer.from(lines.join("")), frame]);
 }
 
 /** Returns the frame that releases a grant by its token. */
@@ -199,13 +221,15 @@ export class ReplyDecoder {
   private rest = Buffer.alloc(0);
   /** An `h` whose holders have not all arrived, and their number. */
   private list: { readonly reply: HoldersReply; readonly count: number } | undefined;
+  /** The attributes of the next frame, and their size. */
+  private attributes: { readonly values: Record<string, string>; bytes: number } | undefined;
 
   /** Yields each frame that is complete. Throws {@link MalformedFrame} at the first malformed one. */
   *decode(piece: Buffer): Generator<WireReply> {
     const bytes = this.rest.length > 0 ? Buffer.concat([this.rest, piece]) : piece;
     let start = 0;
     for (;;) {
-      while (!this.list && bytes[start] === NEWLINE) start += 1; // A keep-alive.
+      while (!this.list && !this.attributes && bytes[start] === NEWLINE) start += 1; // A keep-alive.
       const end = frameEnd(bytes, start);
       if (end === undefined) break;
       const reply = this.take(bytes, start, end);
@@ -220,11 +244,21 @@ export class ReplyDecoder {
     if ((bytes[start] === "e".charCodeAt(0)) !== (this.list !== undefined)) {
       throw new MalformedFrame("a list of holders has another length than it says");
     }
+    if (bytes[start] === "+".charCodeAt(0)) {
+      const [name = "", ...words] = text(bytes.subarray(start + 1, end)).split(" ");
+      this.attributes ??= { values: {}, bytes: 0 };
+      this.attributes.values[name] = words.join(" ");
+      this.attributes.bytes += end + 1 - start;
+      if (this.attributes.bytes > ATTRIBUTES_BYTES_MAX) throw new MalformedFrame("the attributes are too long");
+      return undefined;
+    }
     if (this.list) {
       const label = text(bytes.subarray(start + 9, end));
       this.list.reply.holders.push({ token: bytes.readBigUInt64BE(start + 1), label });
     } else {
       const reply = parse(bytes, start, end);
+      if (this.attributes) Object.assign(reply, { attributes: this.attributes.values });
+      this.attributes = undefined;
       if (reply.op !== "h") return reply;
       this.list = { reply, count: bytes.readUInt16BE(start + 17) };
       if (this.list.count > HOLDERS_MAX) throw new MalformedFrame("too many holders");
@@ -243,7 +277,7 @@ function frameEnd(bytes: Buffer, start: number): number | undefined {
   const header = HEADER_BYTES.get(op);
   if (header === undefined) throw new MalformedFrame(`unknown op ${JSON.stringify(op)}`);
   const end = bytes.indexOf(NEWLINE, start + 1 + header);
-  const bytesMax = op >= "a" || op === "U" ? LONG_FRAME_BYTES_MAX : FRAME_BYTES_MAX;
+  const bytesMax = op >= "a" || op === "U" || op === "+" ? LONG_FRAME_BYTES_MAX : FRAME_BYTES_MAX;
   if ((end < 0 ? bytes.length : end) - start > bytesMax) {
     throw new MalformedFrame("a frame is too long");
   }

@@ -8,9 +8,9 @@
  * refuses a hello, so one on every new connection would end each of them.
  */
 
-import { LEADER_CHECK_KEY, type ReleaseOutcome } from "../backend.js";
+import { DETAILS, LEADER_CHECK_KEY, type ReleaseOutcome } from "../backend.js";
 import { AcquireCall, type Call, QueryCall, type ReleaseCall, levelOf } from "../call/calls.js";
-import { type DisconnectReason, TicketingError, refusalError } from "../errors.js";
+import { type DisconnectReason, TicketingError, namedRefusal, refusalError } from "../errors.js";
 import {
   HELLO_KEY,
   MalformedFrame,
@@ -21,6 +21,8 @@ import {
   WAIT_SECONDS_MAX,
   claimedFrame,
   releaseFrame,
+  slotOf,
+  withAttributes,
   withdrawFrame,
 } from "./frames.js";
 import { Adapter } from "../legacy.js";
@@ -259,6 +261,7 @@ export class Session {
       claim.attempt += 1;
       claim.openAttempts += 1;
       frame = claimedFrame(wait, owner, claim.secret, claim.attempt, request);
+      if (request.limit > 1) frame = withAttributes(frame, DETAILS, this.level);
     }
     this.events.acquireSent(call);
     return frame;
@@ -282,7 +285,7 @@ export class Session {
     this.queries.set(owner, { call, at, timers });
     call.session = this;
     this.events.querySent(call);
-    return call.query.frame(owner);
+    return call.query.frame(owner, this.level);
   }
 
   private suspect(replies: number, patienceMs: number): void {
@@ -322,9 +325,11 @@ export class Session {
         return this.takeGrant(reply);
       case "T":
         return this.takeRefusal(reply, new TicketingError("timeout"));
-      case "b":
+      case "b": {
         if (!this.acquires.has(reply.owner)) return this.takeQueryReply(reply);
-        return this.takeRefusal(reply, reply.cause === "silent" ? undefined : refusalError(reply.cause));
+        const error = reply.cause === "silent" ? undefined : refusalError(reply.cause);
+        return this.takeRefusal(reply, namedRefusal(reply.attributes) ?? error);
+      }
       case "k":
       case "d":
       case "h":
@@ -369,7 +374,9 @@ export class Session {
     const leaseMs = call.request.leaseSeconds * 1000;
     const { at } = call.sent;
     const term = { since: at, ms: leaseMs + Math.min(reply.waitedMs, elapsed(at, this.time.read())) };
-    this.events.acquireAnswered(call, new Grant(call.sentUnder, token, leaseMs, term, this.time));
+    const grant = new Grant(call.sentUnder, token, leaseMs, term, this.time);
+    grant.slot = slotOf(reply, this.level, call.request.limit === 1);
+    this.events.acquireAnswered(call, grant);
     this.served();
   }
 
@@ -393,7 +400,7 @@ export class Session {
     }
     this.queries.delete(reply.owner);
     for (const timer of sent.timers) timer.cancel();
-    sent.call.query.replied?.(reply, sent.at);
+    sent.call.query.replied?.(reply, sent.at, this.level);
     this.events.queryAnswered(sent.call, reply);
     this.served();
   }

@@ -41,6 +41,7 @@ export class Grant {
   readonly key: string;
   /** The number of holders that it accepts. */
   limit = 1;
+  slot: number | undefined;
   /** The time before the deadline at which the lock counts as lost, so that the work has time to stop. */
   marginMs = 0;
   /** One work budget from the start of the work. During it, the margin does not apply to a maximum hold. */
