@@ -99,13 +99,23 @@ impl Applier {
         (applied, own.map(|(_, epoch)| epoch))
     }
 
+    /// See [`LockTable::switch_to`].
+    pub fn switch_to(&mut self, version: u8) {
+        self.table.switch_to(version);
+    }
+
     /// Applies a floor that had come by `now`; see [`LockTable::raise`].
     pub fn raise(&mut self, now: u64, floor: TokenFloor) {
         if self.table.raise(floor) {
-            // The time since the last stamp would otherwise count as quarantine. Cluster time may
-            // always stand still.
-            self.moved_at = now;
+            // The time since the last stamp would otherwise count as quarantine.
+            self.stand_still_until(now);
         }
+    }
+
+    /// Leaves the time from the last stamp to `now` out of cluster time, which may always stand
+    /// still.
+    pub fn stand_still_until(&mut self, now: u64) {
+        self.moved_at = now;
     }
 
     /// Returns the nanoseconds of quarantine that are left at `now`.

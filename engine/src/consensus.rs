@@ -4,7 +4,7 @@
 //! Nothing above this seam knows which of the two it has.
 
 use crate::feed::{Feed, LeaderEpoch, Status};
-use crate::lock_table::{Batch, Census, Listing, Summary};
+use crate::lock_table::{Batch, Census, JobListing, Listing, Summary};
 
 /// Applies batches in one order, and says what came of them. It has one owner, which sleeps in
 /// [`news`](Self::news). No other function blocks.
@@ -36,7 +36,15 @@ pub trait Consensus: Send + 'static {
         now: u64,
         prefix: String,
         count_max: usize,
+        with_records: bool,
     ) -> impl Future<Output = Option<Listing>> + Send + 'static;
+
+    /// Lists the jobs whose keys begin with `prefix`. `None` when consensus has stopped.
+    fn jobs(
+        &self,
+        now: u64,
+        prefix: String,
+    ) -> impl Future<Output = Option<JobListing>> + Send + 'static;
 
     /// Sums up the sticky grants and records. `None` when consensus has stopped.
     fn census(&self) -> impl Future<Output = Option<Census>> + Send + 'static;

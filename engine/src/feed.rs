@@ -7,7 +7,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use wire::level3::Level;
+use wire::level4::Level;
 
 use crate::lock_table::{Applied, Lock, Stamp};
 
@@ -44,7 +44,8 @@ impl Feed {
         Self::Level(match version {
             ..2 => Level::One,
             2 => Level::Two,
-            3.. => Level::Three,
+            3 => Level::Three,
+            4.. => Level::Four,
         })
     }
 }

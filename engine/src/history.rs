@@ -7,7 +7,9 @@ use std::fmt::Debug;
 
 use wire::{Key, Token};
 
-use crate::lock_table::{Applied, Batch, Command, Lock, Outcome, Stamp, hold_end};
+use crate::lock_table::{
+    Applied, Batch, Change, Command, Lock, Outcome, RunCommand, Stamp, hold_end,
+};
 pub use crate::lock_table::{End, Ending};
 
 /// The time that an acquire spent in a queue. Only the leader knows it.
@@ -48,6 +50,17 @@ pub struct AppliedBatch<'a> {
 }
 
 impl AppliedBatch<'_> {
+    /// Returns the steps of runs that were not refused, with their effects.
+    pub fn steps(&self) -> impl Iterator<Item = (&RunCommand, &Change)> {
+        let results = self.batch.commands.iter().zip(&self.applied.outcomes);
+        results.filter_map(|result| match result {
+            (Command::Run(run) | Command::RunWith(run, _), Outcome::Changed(Ok(change))) => {
+                Some((&**run, &**change))
+            }
+            _ => None,
+        })
+    }
+
     /// Returns the grants whose deadline this batch set to the end of their maximum hold, with that
     /// deadline. The table does not store the maximum, so an expiry alone does not show it.
     pub fn capped(&self) -> impl Iterator<Item = (Token, Stamp)> {

@@ -63,14 +63,16 @@
 //! grant. With it the caller can repeat the acquire after a failover, withdraw it, or *renew* the
 //! lease, whichever node leads by then. Its *limit* is the number of holders that it accepts:
 //! 1 is an exclusive lock, and more makes a semaphore or a reader. A key has room for a waiter if
-//! the number of holders afterwards is within all their limits.
+//! the number of holders afterwards is within all their limits. Each holder has a *slot*: the
+//! lowest number that was free when it got the key.
 //!
 //! # Sticky grants and runs
 //!
 //! A *sticky* grant belongs to a holder name instead of a claim, and may last for days or have no
 //! end. The queue never hands one out: the caller gets a short grant and converts it. The *record*
 //! of a run is a sticky grant on a key of its own, which only the holder of the job's key can
-//! write.
+//! write. Records expire, so the table also keeps an entry for each *job*, with its latest run, its
+//! latest success and its due time.
 //!
 //! # Limits
 //!
@@ -141,7 +143,7 @@
 //! - *Sessions that own locks.* A closed connection says nothing about whether its process still
 //!   works. A short lease that is renewed gives a quick takeover without that risk.
 //! - *Replicated queues*, and with them an order of waiters that outlives a leader.
-//! - *Wall clocks.*
+//! - *Wall clocks.* The times of a job are data from the log, which only readers compare.
 //!
 //! # Where to read on
 //!

@@ -8,12 +8,15 @@ use std::collections::VecDeque;
 use std::future::{pending, ready};
 use std::sync::Arc;
 
-use wire::level3::Level;
+use support::format_version::VERSION_MAX;
+use wire::level4::Level;
 
 use crate::consensus::Consensus;
 use crate::feed::{Activation, Feed, LeaderEpoch, Leadership, Status};
 use crate::history::{AppliedBatch, Recorder, Timing};
-use crate::lock_table::{ACTIVE_KEYS_MAX, Batch, Census, Listing, LockTable, Stamp, Summary};
+use crate::lock_table::{
+    ACTIVE_KEYS_MAX, Batch, Census, JobListing, Listing, LockTable, Stamp, Summary,
+};
 
 /// The only epoch.
 const EPOCH: LeaderEpoch = LeaderEpoch(1);
@@ -48,10 +51,12 @@ impl SingleNode {
             leadership: Leadership::Own,
             ..Status::default()
         };
+        let mut table = LockTable::new(ACTIVE_KEYS_MAX);
+        table.switch_to(VERSION_MAX);
         Self {
-            table: LockTable::new(ACTIVE_KEYS_MAX),
+            table,
             began_at: now,
-            feed: VecDeque::from([Feed::Level(Level::Three), Feed::Activated(activation)]),
+            feed: VecDeque::from([Feed::Level(Level::Four), Feed::Activated(activation)]),
             status: Some(status),
             history: None,
         }
@@ -105,9 +110,19 @@ impl Consensus for SingleNode {
         now: u64,
         prefix: String,
         count_max: usize,
+        with_records: bool,
     ) -> impl Future<Output = Option<Listing>> + Send + 'static {
-        let listing = self.table.list(&prefix, count_max, self.cluster_time(now));
+        let now = self.cluster_time(now);
+        let listing = self.table.list_with(&prefix, count_max, now, with_records);
         ready(Some(listing))
+    }
+
+    fn jobs(
+        &self,
+        now: u64,
+        prefix: String,
+    ) -> impl Future<Output = Option<JobListing>> + Send + 'static {
+        ready(Some(self.table.jobs(&prefix, self.cluster_time(now))))
     }
 
     fn census(&self) -> impl Future<Output = Option<Census>> + Send + 'static {
@@ -137,7 +152,7 @@ mod tests {
     #[test]
     fn a_batch_is_applied_when_it_is_proposed() {
         let mut node = SingleNode::new(100);
-        assert!(matches!(node.feed(), Some(Feed::Level(Level::Three))));
+        assert!(matches!(node.feed(), Some(Feed::Level(Level::Four))));
         assert!(matches!(node.feed(), Some(Feed::Activated(_))));
         assert_eq!(
             node.status().expect("the first").leadership,

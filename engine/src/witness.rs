@@ -5,6 +5,7 @@
 //! It takes the batches of the log in order, each with the moment at which its stamp was read. A
 //! lease counts from that moment in *real* time, so it also sees a stamp that runs ahead.
 
+mod slots;
 mod sticky;
 
 use std::collections::BTreeMap;
@@ -12,13 +13,16 @@ use std::collections::BTreeMap;
 use wire::level3::{Claim, HolderName, RunStep};
 use wire::{Key, Lease, Token};
 
-use crate::lock_table::{Applicant, Applied, Attempt, Batch, Command, Outcome, STAMP_MAX};
+use crate::lock_table::{
+    Applicant, Applied, Attempt, Batch, Command, Outcome, RunDetails, STAMP_MAX, Slot,
+};
 
 /// A key that a client believes to hold.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct HeldKey {
     token: Token,
     limit: usize,
+    slot: Option<Slot>,
     /// With its attempt.
     claim: Option<(Claim, u32)>,
     /// The name of a sticky grant.
@@ -43,6 +47,10 @@ pub(crate) struct Witness {
     ended: BTreeMap<Token, u128>,
     /// The claim and the step that last wrote each record.
     writers: BTreeMap<Token, (Claim, RunStep)>,
+    /// The attempts that have begun under each record, and the number that it allows.
+    attempts: BTreeMap<Token, (u16, u16)>,
+    /// True once an outcome has had a slot.
+    has_switched: bool,
 }
 
 impl Witness {
@@ -68,6 +76,7 @@ impl Witness {
     pub(crate) fn observe(&mut self, taken_at: u64, batch: &Batch, applied: &Applied) {
         self.batches += 1;
         for lock in &applied.ended {
+            self.has_slot(&lock.key, lock.grant.token, lock.slot);
             let held = self.free(&lock.key, |held| held.token == lock.grant.token);
             let held = held.expect("only held locks end");
             let is_over = u128::from(taken_at) >= held.end_min;
@@ -86,9 +95,12 @@ impl Witness {
                         applicant,
                         ..
                     },
-                    Outcome::AcquiredAs(attempt, _),
+                    Outcome::AcquiredAs(attempt, _, slot),
                 ) => {
                     self.attempted(taken_at, key, *lease, Some(applicant), attempt);
+                    if let Attempt::Granted(grant) = attempt {
+                        self.has_slot(key, grant.token, *slot);
+                    }
                 }
                 (
                     Command::Release {
@@ -141,14 +153,20 @@ impl Witness {
                     let believed = self.free(key, is_named).map(|held| held.token);
                     assert_eq!(*ended, believed, "{command:?}");
                 }
-                (Command::Stick(_) | Command::Run(_), Outcome::Changed(Err(_)))
-                    if batch.stamp > STAMP_MAX => {}
+                (
+                    Command::Stick(_) | Command::Run(_) | Command::RunWith(..),
+                    Outcome::Changed(Err(_)),
+                ) if batch.stamp > STAMP_MAX => {}
                 (Command::Stick(stick), Outcome::Changed(outcome)) => {
                     self.stuck((taken_at, applied.now), stick, outcome)
                 }
                 (Command::Run(run), Outcome::Changed(outcome)) => {
-                    self.ran((taken_at, applied.now), run, outcome)
+                    self.ran((taken_at, applied.now), run, RunDetails::LEVEL_3, outcome)
                 }
+                (Command::RunWith(run, details), Outcome::Changed(outcome)) => {
+                    self.ran((taken_at, applied.now), run, **details, outcome)
+                }
+                (Command::Retire { .. }, Outcome::Retired(_)) => {}
                 (command, outcome) => panic!("{outcome:?} is no answer to {command:?}"),
             }
         }
@@ -212,10 +230,11 @@ impl Witness {
                 self.newest = grant.token;
                 assert!(has_room, "{key} is held twice: {others:?}");
                 assert!(!is_stale, "a stale attempt replaced {own:?}");
-                self.free(key, is_own);
+                let kept = self.free(key, is_own).and_then(|held| held.slot);
                 let held = HeldKey {
                     token: grant.token,
                     limit,
+                    slot: kept.filter(|slot| usize::from(*slot) < limit),
                     claim,
                     holder: None,
                     identity: applicant.map_or("", Applicant::identity).to_owned(),
@@ -259,7 +278,7 @@ mod tests {
     /// Plays acquires and releases of one key, with a lease of one second, to a witness. Each comes
     /// with its moment, the token under which the key ended before, and the outcome.
     fn play(history: &[(u64, Option<u64>, Command, Outcome)]) {
-        let mut witness = Witness::new(1);
+        let mut witness = Witness::new(2);
         for (taken_at, ended, command, outcome) in history {
             let lock = |token: u64| Lock {
                 key: key(),
@@ -267,6 +286,7 @@ mod tests {
                 since: Stamp(0),
                 applicant: Applicant::unrecorded(),
                 tenure: None,
+                slot: None,
             };
             let batch = Batch {
                 origin: 1,
@@ -321,6 +341,35 @@ mod tests {
             (0, None, acquire(), granted(1)),
             (1, None, acquire(), granted(2)),
         ]);
+    }
+
+    /// Plays grants of two permits with these slots.
+    fn play_slots(slots: [Slot; 2]) {
+        let permit = |(token, slot)| {
+            let applicant = crate::testscripts::applicant(token, 1, 2, "");
+            let command = Command::AcquireAs {
+                key: key(),
+                lease: Lease::from_seconds(1).expect("a lease"),
+                applicant: applicant.clone(),
+                hold_seconds_max: None,
+            };
+            let granted = Attempt::Granted(grant(token));
+            let outcome = Outcome::AcquiredAs(granted, applicant, Some(slot));
+            (0, None, command, outcome)
+        };
+        play(&Vec::from_iter((1..).zip(slots).map(permit)));
+    }
+
+    #[test]
+    #[should_panic(expected = "share a slot")]
+    fn a_shared_slot_is_seen() {
+        play_slots([0, 0]);
+    }
+
+    #[test]
+    #[should_panic(expected = "slot 2 is too high")]
+    fn a_slot_at_the_limit_is_seen() {
+        play_slots([0, 2]);
     }
 
     #[test]

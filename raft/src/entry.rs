@@ -84,7 +84,9 @@ mod tests {
     use wire::{Key, Lease, Token};
 
     use super::*;
-    use engine::lock_table::{Applicant, Command, RunCommand, Stamp, StickCommand};
+    use engine::lock_table::{
+        Applicant, Command, Due, DueChange, RunCommand, RunDetails, Stamp, StickCommand, WallTime,
+    };
 
     fn activate() -> EntryContent {
         EntryContent::Activate {
@@ -129,6 +131,24 @@ mod tests {
         }
     }
 
+    fn hex(bytes: &[u8]) -> String {
+        bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+    }
+
+    fn run() -> RunCommand {
+        RunCommand {
+            step: wire::level3::RunStep::Finish,
+            job: "j".parse().unwrap(),
+            token: Token::new(9),
+            claim: Claim::new([7; 16]).unwrap(),
+            identity: "w".to_owned(),
+            record: "j@1".parse().unwrap(),
+            remember: 300.try_into().unwrap(),
+            label: "l".parse().unwrap(),
+            hold_seconds_max: None,
+        }
+    }
+
     fn batch_of_version_2() -> EntryContent {
         let (key, token): (Key, _) = ("job".parse().unwrap(), Token::new(9));
         let (lease, claim) = (
@@ -166,7 +186,7 @@ mod tests {
     #[test]
     fn the_commands_of_version_2_keep_their_bytes() {
         let payload = batch_of_version_2().encode(2);
-        let hex: String = payload.0.iter().map(|byte| format!("{byte:02x}")).collect();
+        let hex = hex(&payload.0);
         let expected = "02 00000000 0100000000000000 0200000000000000 0300000000000000 \
             0300000000000000 \
             02000000 0300000000000000 6a6f62 1e 0100 00 00000000 00 0300000000000000 776562 00 \
@@ -203,17 +223,7 @@ mod tests {
             label: None,
             hold_seconds_max: None,
         };
-        let run = RunCommand {
-            step: wire::level3::RunStep::Finish,
-            job: key.clone(),
-            token,
-            claim,
-            identity: "w".to_owned(),
-            record: "j@1".parse().unwrap(),
-            remember: lease,
-            label: "l".parse().unwrap(),
-            hold_seconds_max: None,
-        };
+        let run = run();
         let (token, holder) = (None, Box::new((stick.holder.clone(), "w".to_owned())));
         let force = Command::Force {
             key: key.clone(),
@@ -232,7 +242,7 @@ mod tests {
             commands,
         });
         let mut bytes = entry.encode(3).0.to_vec();
-        let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+        let hex = hex(&bytes);
         let expected = "03 00000000 0100000000000000 0200000000000000 0300000000000000 \
             0400000000000000 \
             05000000 0100000000000000 6a 0100000000000000 68 0100000000000000 77 01 2c010000 \
@@ -249,6 +259,39 @@ mod tests {
         );
         bytes[0] = 2;
         assert!(EntryContent::decode(&Payload(bytes.into())).is_err());
+    }
+
+    #[test]
+    fn the_commands_of_version_4_keep_their_bytes_and_need_that_version() {
+        let (at, grace_seconds) = (WallTime(6), 7);
+        let details = RunDetails {
+            at: Some(WallTime(5)),
+            due: DueChange::Set(Due { at, grace_seconds }),
+            max_attempts: 8,
+            outcome: Some(wire::level4::RunOutcome::Failed),
+            retry: true,
+        };
+        let step = hex(&codec::encode(&run()).unwrap());
+        let step = format!(
+            "09000000 {step} 01 0500000000000000 02000000 0600000000000000 07000000 0800 \
+             01 01000000 01"
+        );
+        let key = run().job;
+        for (command, expected) in [
+            (Command::RunWith(run().into(), details.into()), &*step),
+            (Command::Retire { key }, "0a000000 0100000000000000 6a"),
+        ] {
+            let entry = EntryContent::Batch(Batch {
+                origin: 1,
+                sequence: 2,
+                stamp: Stamp(3),
+                commands: vec![command],
+            });
+            let payload = entry.encode(4);
+            assert!(hex(&payload.0).ends_with(&expected.replace(' ', "")));
+            assert!(!entry.is_in(3));
+            assert_eq!(EntryContent::decode(&payload), Ok(entry));
+        }
     }
 
     #[test]

@@ -71,7 +71,8 @@
 //!    one. Where it is encoded, write what the version asked for has, and no more.
 //!    `tests/it/next_version/next-version.patch` does it for four formats.
 //! 3. What applying an entry does belongs to its version. An entry in an old version has the same
-//!    effect in every build, else replicas diverge before the switch.
+//!    effect in every build, else replicas diverge before the switch. New state that old commands
+//!    must maintain begins at the switch entry (`LockTable::switch_to`).
 //! 4. Drop the reader of a version only when no data directory can have any of it: entries and
 //!    snapshots stay until the log has gone on. A release reads at least the version before its
 //!    own.

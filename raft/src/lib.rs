@@ -135,7 +135,7 @@
 //!
 //! A log that only grows fills every disk, and a restart would apply all of it. So now and then a
 //! node writes its table down, and forgets the entries before it (paper, section 7). The table has
-//! at most 65,536 keys, which is less than 26 MB, so a snapshot is quickly taken and quickly sent.
+//! at most 65,536 keys, which is less than 31 MB, so a snapshot is quickly taken and quickly sent.
 //! A few entries are kept for followers that lag a little; those that lag more get the snapshot.
 //! `node/disk/log_size` counts bytes, because entries differ in size by a factor of a thousand, and
 //! keeps a data directory below [`DATA_BYTES_MAX`](node::DATA_BYTES_MAX).

@@ -106,7 +106,10 @@ impl StoredState {
             .snapshots()
             .raise_written_version(self.format_version)?;
         let version = storage.written_version().get();
-        let mut image = self.table.image();
+        // The table may be older than the version, and the new log will have no switch to it.
+        let mut table = self.table.clone();
+        table.switch_to(version);
+        let mut image = table.image();
         // The old cluster may have granted these keys again, so their grants must not be renewed.
         image.forget_claims();
         let data = image.encode(version);

@@ -3,7 +3,7 @@
 use std::future::pending;
 use std::sync::Arc;
 
-use engine::lock_table::{Batch, Census, Listing, Summary};
+use engine::lock_table::{Batch, Census, JobListing, Listing, Summary};
 use engine::{Consensus, Feed, LeaderEpoch, Leadership};
 use tokio::sync::{mpsc, watch};
 
@@ -90,9 +90,19 @@ impl Consensus for Replica {
         _now: u64,
         prefix: String,
         count_max: usize,
+        with_records: bool,
     ) -> impl Future<Output = Option<Listing>> + Send + 'static {
         let node = Arc::clone(&self.node);
-        async move { node.locks(prefix, count_max).await }
+        async move { node.locks(prefix, count_max, with_records).await }
+    }
+
+    fn jobs(
+        &self,
+        _now: u64,
+        prefix: String,
+    ) -> impl Future<Output = Option<JobListing>> + Send + 'static {
+        let node = Arc::clone(&self.node);
+        async move { node.jobs(prefix).await }
     }
 
     fn census(&self) -> impl Future<Output = Option<Census>> + Send + 'static {

@@ -15,7 +15,7 @@
 //! # What may take long
 //!
 //! Taking the image of a full table (65,536 keys) happens between two entries and takes about 10 ms
-//! of CPU; encoding (20 to 40 ms, 3 to 26 MB) and writing it do not hold up applying: they run on
+//! of CPU; encoding (20 to 40 ms, 3 to 31 MB) and writing it do not hold up applying: they run on
 //! the blocking pool, and so does decoding a received one. The list of what is held, once for each
 //! activation, takes about 15 ms, and 65,536 leases that end at once take 40 ms: less than a
 //! heartbeat's interval each.
@@ -55,7 +55,7 @@ use current_snapshot::CurrentSnapshot;
 use engine::applier::Applier;
 use engine::feed::Feed;
 use engine::history::AppliedBatch;
-use engine::lock_table::{Image, Listing, LockTable, Summary};
+use engine::lock_table::{Image, JobListing, Listing, LockTable, Summary};
 use support::clock::Clock;
 use support::codec::Advice;
 use support::format_version::{VERSION_MAX, VERSION_MIN};
@@ -144,9 +144,17 @@ impl StateMachine {
     }
 
     /// See [`LockTable::list`]. Cluster time is taken to have gone on since it last moved here.
-    pub fn list(&self, prefix: &str, count_max: usize) -> Listing {
+    pub fn list(&self, prefix: &str, count_max: usize, with_records: bool) -> Listing {
         let now = self.applier.cluster_time(self.clock.now());
-        self.applier.table().list(prefix, count_max, now)
+        self.applier
+            .table()
+            .list_with(prefix, count_max, now, with_records)
+    }
+
+    /// See [`LockTable::jobs`].
+    pub(crate) fn jobs(&self, prefix: &str) -> JobListing {
+        let now = self.applier.cluster_time(self.clock.now());
+        self.applier.table().jobs(prefix, now)
     }
 
     /// See [`LockTable::census`].
@@ -157,6 +165,11 @@ impl StateMachine {
     /// Returns the time until the quarantine ends; zero if there is none.
     pub(crate) fn quarantine_left(&self) -> Duration {
         Duration::from_nanos(self.applier.quarantine_left(self.clock.now()))
+    }
+
+    /// Counts what is left of the quarantine at the last stamp from now on.
+    pub(crate) fn resume_quarantine(&mut self) {
+        self.applier.stand_still_until(self.clock.now());
     }
 
     /// Returns the last applied entry, and the lock table after it.
@@ -222,6 +235,7 @@ impl StateMachine {
             }
             EntryContent::FormatVersion(version) => {
                 self.current_snapshot.raise_version(version).await?;
+                self.applier.switch_to(version);
                 Ok(self.new_level())
             }
         }
@@ -260,7 +274,7 @@ impl StateMachine {
 }
 
 impl RaftStateMachine<TypeConfig> for StateMachine {
-    /// All of a snapshot: at most 65,536 grants, so less than 26 MB.
+    /// All of a snapshot: at most 65,536 grants and 4,096 jobs, so less than 31 MB.
     type SnapshotData = Bytes;
     type SnapshotBuilder = SnapshotBuilder;
 

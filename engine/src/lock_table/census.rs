@@ -16,6 +16,8 @@ pub struct Census {
     pub largest: Option<PlaceUser>,
     /// By identity: the number of its sticky locks without the records, and the key of one.
     pub locks: BTreeMap<String, (usize, Key)>,
+    /// The last scheduled job that found no room in the job table, until there is room again.
+    pub job_without_room: Option<Key>,
 }
 
 /// The places that one identity has taken under similar keys.
@@ -57,6 +59,7 @@ impl LockTable {
                 places,
             }),
             locks: locks.into_iter().map(owned).collect(),
+            job_without_room: self.jobs.as_ref().and_then(|jobs| jobs.without_room()),
         }
     }
 }

@@ -4,9 +4,12 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use wire::level3::{Claim, HolderName, Limit};
+use wire::level4::RunOutcome;
 use wire::{Key, Lease, Token};
 
 use super::applicant::Applicant;
+use super::run_details::{Recorded, RunDetails, Verdict};
+use super::slots::Slot;
 use super::tenure::{Refusal, RunCommand, StickCommand, Sticky, Tenure};
 
 /// Cluster time: nanoseconds from 0, carried by log entries. Never a wall clock.
@@ -111,7 +114,7 @@ pub enum Command {
         /// The holder name, and the identity within which it counts.
         holder: Box<(HolderName, String)>,
     },
-    /// Begin or finish a run.
+    /// Begin or finish a run, with [`RunDetails::LEVEL_3`].
     Run(Box<RunCommand>),
     /// An operator's [`Release`](Self::Release). It has the same effect and outcome, and exists so
     /// that the history of every node can tell the two apart.
@@ -120,6 +123,13 @@ pub enum Command {
         key: Key,
         /// The grant to end.
         token: Token,
+    },
+    /// Begin or finish a run.
+    RunWith(Box<RunCommand>, Box<RunDetails>),
+    /// Remove the entry of a job. Its records and grants stay.
+    Retire {
+        /// The job's key.
+        key: Key,
     },
 }
 
@@ -130,6 +140,7 @@ impl Command {
             Self::Acquire { .. } | Self::Release { .. } => 1,
             Self::AcquireAs { .. } | Self::Renew { .. } | Self::Withdraw { .. } => 2,
             Self::Stick(_) | Self::Unstick { .. } | Self::Run(_) | Self::Force { .. } => 3,
+            Self::RunWith(..) | Self::Retire { .. } => 4,
         }
     }
 
@@ -142,9 +153,10 @@ impl Command {
             | Self::Renew { key, .. }
             | Self::Withdraw { key, .. }
             | Self::Force { key, .. }
+            | Self::Retire { key }
             | Self::Unstick { key, .. } => key,
             Self::Stick(stick) => &stick.key,
-            Self::Run(run) => &run.job,
+            Self::Run(run) | Self::RunWith(run, _) => &run.job,
         }
     }
 }
@@ -180,6 +192,8 @@ pub(super) struct Held {
     pub(super) applicant: Arc<Applicant>,
     /// `None` for an ordinary grant.
     pub(super) tenure: Option<Arc<Tenure>>,
+    /// `None` before the switch to format version 4.
+    pub(super) slot: Option<Slot>,
 }
 
 impl Held {
@@ -198,6 +212,7 @@ impl Held {
             since: self.since,
             applicant: Arc::clone(&self.applicant),
             tenure: self.tenure.clone(),
+            slot: self.slot,
         }
     }
 }
@@ -238,22 +253,25 @@ pub enum Outcome {
         next: Option<Attempt>,
     },
     /// To an acquire with an applicant, which comes back so that the leader keeps no second copy.
-    AcquiredAs(Attempt, Arc<Applicant>),
+    /// A grant has a slot after the switch to format version 4.
+    AcquiredAs(Attempt, Arc<Applicant>, Option<Slot>),
     /// To a renewal: the grant's deadline afterwards, if the grant is current.
     Renewed(Option<Stamp>),
     /// To a withdrawal or a release by name: the grant that it ended, if any.
     Withdrawn(Option<Token>),
-    /// To a [`Command::Stick`] or a [`Command::Run`]. A refusal changes nothing.
+    /// To a [`Command::Stick`] or a step of a run. A refusal changes nothing.
     Changed(Result<Box<Change>, Refusal>),
+    /// To a [`Command::Retire`]: true if the job had an entry.
+    Retired(bool),
 }
 
 impl Outcome {
     /// The end of the acquire in the command, if there was one.
     pub fn attempt(&self) -> Option<Attempt> {
         match self {
-            Self::Acquired(attempt) | Self::AcquiredAs(attempt, _) => Some(*attempt),
+            Self::Acquired(attempt) | Self::AcquiredAs(attempt, ..) => Some(*attempt),
             Self::Released { next } | Self::NotCurrent { next } => *next,
-            Self::Renewed(_) | Self::Withdrawn(_) | Self::Changed(_) => None,
+            Self::Renewed(_) | Self::Withdrawn(_) | Self::Changed(_) | Self::Retired(_) => None,
         }
     }
 
@@ -272,6 +290,8 @@ pub struct Change {
     pub reserving: Option<Lock>,
     /// The short grant or the job's grant, if it was released.
     pub released: Option<Token>,
+    /// For a step of a run, except a repeated finish.
+    pub verdict: Option<Verdict>,
 }
 
 /// A lock that is held, or that has just ended.
@@ -288,12 +308,29 @@ pub struct Lock {
     pub applicant: Arc<Applicant>,
     /// `None` for an ordinary grant.
     pub tenure: Option<Arc<Tenure>>,
+    /// `None` before the switch to format version 4.
+    pub slot: Option<Slot>,
 }
 
 impl Lock {
     /// Returns its name and lease, if it is a sticky grant or a record.
     pub fn sticky(&self) -> Option<&Sticky> {
         self.tenure.as_ref()?.sticky()
+    }
+
+    /// Returns the outcome of the run, if it is a record.
+    pub fn outcome(&self) -> Option<RunOutcome> {
+        self.recorded().map(|recorded| recorded.outcome)
+    }
+
+    /// Returns the fields of a record. One from before format version 4 has only its label.
+    pub(super) fn recorded(&self) -> Option<Recorded> {
+        let record = self.sticky().filter(|sticky| sticky.is_record())?;
+        Some(record.recorded.unwrap_or_else(|| Recorded {
+            outcome: RunOutcome::of_label(self.applicant.label()),
+            attempts: 1,
+            attempts_max: 1,
+        }))
     }
 }
 
@@ -327,6 +364,8 @@ pub struct Summary {
     pub active_keys: usize,
     /// The number of sticky grants, records and reservations.
     pub sticky_grants: usize,
+    /// The number of records.
+    pub records: usize,
     /// How many grants were ever made, which is also the newest token.
     pub tokens_granted: u64,
     /// Equal for equal tables.

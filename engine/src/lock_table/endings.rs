@@ -20,7 +20,7 @@ pub enum End {
     Withdrawn,
     /// A retry of the same acquire got a new token.
     Replaced,
-    /// Its run finished, and wrote its record.
+    /// Its runner reported the end of the run.
     Finished,
 }
 
@@ -59,6 +59,7 @@ impl Endings {
                 since: held.since,
                 applicant: held.applicant,
                 tenure: held.tenure,
+                slot: held.slot,
             };
             endings.push(Ending { lock, end });
         }

@@ -51,6 +51,18 @@ fn lock_hash(key: &Key, held: &Held) -> u64 {
     let mut hash = rest.into_iter().fold(text_hash(key.as_str()), chain);
     if let Some(tenure) = &held.tenure {
         hash = tenure_fields(tenure).into_iter().fold(hash, chain);
+        if let Some(recorded) = tenure.sticky().and_then(|sticky| sticky.recorded) {
+            let fields = [
+                recorded.outcome as u16,
+                recorded.attempts,
+                recorded.attempts_max,
+            ];
+            hash = fields.into_iter().map(u64::from).fold(hash, chain);
+        }
+    }
+    // Slot 0 is left out, so an exclusive lock costs and hashes the same after the switch.
+    if let Some(slot @ 1..) = held.slot {
+        hash = chain(hash, slot.into());
     }
     // A grant of format version 1 hashes as it does in the released builds.
     let applicant = &held.applicant;
@@ -82,10 +94,14 @@ fn tenure_fields(tenure: &Tenure) -> [u64; 3] {
 
 /// Hashes a key or a label.
 pub(crate) fn text_hash(text: &str) -> u64 {
+    bytes_hash(text.as_bytes())
+}
+
+pub(super) fn bytes_hash(bytes: &[u8]) -> u64 {
     const FNV_OFFSET: u64 = 0xcbf2_9ce4_8422_2325;
     const FNV_PRIME: u64 = 0x0000_0100_0000_01b3;
     let step = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(FNV_PRIME);
-    text.bytes().fold(FNV_OFFSET, step)
+    bytes.iter().copied().fold(FNV_OFFSET, step)
 }
 
 /// Hashes a label or a name eight bytes at a time.

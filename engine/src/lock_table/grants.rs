@@ -17,6 +17,8 @@ pub(super) struct Grants {
     ends: Ends,
     /// The number of grants that have a tenure.
     tenures: usize,
+    /// The number of records among them.
+    records: usize,
     fingerprint: Fingerprint,
 }
 
@@ -28,6 +30,10 @@ impl Grants {
     /// Returns the number of sticky grants, records and reservations.
     pub(super) fn tenures(&self) -> usize {
         self.tenures
+    }
+
+    pub(super) fn records(&self) -> usize {
+        self.records
     }
 
     pub(super) fn fingerprint(&self) -> Fingerprint {
@@ -61,6 +67,7 @@ impl Grants {
     /// Adds a grant whose token is greater than all others of its key.
     pub(super) fn insert(&mut self, key: &Key, held: Held) {
         self.tenures += usize::from(held.tenure.is_some());
+        self.records += usize::from(held.is_record());
         self.fingerprint.add(key, &held);
         self.ends
             .insert(held.grant, key.clone(), held.tenure.is_some());
@@ -71,6 +78,7 @@ impl Grants {
     pub(super) fn remove(&mut self, key: &Key, is_named: impl Fn(&Held) -> bool) -> Option<Held> {
         let held = self.keys.remove(key, is_named)?;
         self.tenures -= usize::from(held.tenure.is_some());
+        self.records -= usize::from(held.is_record());
         self.fingerprint.remove(key, &held);
         self.ends.remove(held.grant);
         Some(held)
@@ -87,14 +95,27 @@ impl Grants {
         let held = grants.find(|held| is_named(held))?;
         self.fingerprint.remove(key, held);
         self.tenures -= usize::from(held.tenure.is_some());
+        self.records -= usize::from(held.is_record());
         let noted = self.ends.remove(held.grant);
         let result = change(held);
         // The key of the command would be one more allocation for each renewed grant.
         let noted = noted.expect("every grant has an end");
         self.ends.insert(held.grant, noted, held.tenure.is_some());
         self.tenures += usize::from(held.tenure.is_some());
+        self.records += usize::from(held.is_record());
         self.fingerprint.add(key, held);
         Some(result)
+    }
+
+    /// Gives the grants of each key their slots, in order of token.
+    pub(super) fn assign_slots(&mut self) {
+        self.keys.change_all(|key, grants| {
+            for (slot, held) in (0..).zip(grants) {
+                self.fingerprint.remove(key, held);
+                held.slot = Some(slot);
+                self.fingerprint.add(key, held);
+            }
+        });
     }
 
     /// Removes the claim of every grant.

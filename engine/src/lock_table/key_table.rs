@@ -45,6 +45,16 @@ impl KeyTable {
             .flat_map(|key| self.get(key).iter().map(move |held| (key, held)))
     }
 
+    /// Passes the grants of each key to `change`, in order of key.
+    pub(super) fn change_all(&mut self, mut change: impl FnMut(&Key, &mut [Held])) {
+        for key in &self.order {
+            change(
+                key,
+                self.grants.get_mut(key).expect("both have the same keys"),
+            );
+        }
+    }
+
     /// Adds a grant behind the others of its key.
     pub(super) fn push(&mut self, key: &Key, held: Held) {
         if let Some(grants) = self.grants.get_mut(key) {
@@ -99,6 +109,7 @@ mod tests {
             since: Stamp(0),
             applicant: Applicant::unrecorded(),
             tenure: None,
+            slot: None,
         }
     }
 

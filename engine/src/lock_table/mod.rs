@@ -31,8 +31,11 @@
 //!   so they must not outlast the quarantine by a renewal.
 //! - **The cap on active keys is state,** set once by the log, never a constant that two versions
 //!   could disagree about.
+//! - **Slots and jobs begin at one entry of the log,** the switch to format version 4. Before it,
+//!   the state and its hash are those of the builds that know neither. After it, every entry
+//!   maintains both, even one that a new leader still wrote in an older version.
 //!
-//! Sticky grants and the records of runs have their own rules, in `sticky`.
+//! Further rules are in `slots`, `sticky`, `runs` and `jobs`.
 //!
 //! What is deliberately missing: waiters, sessions and wall clocks. They belong to the leader
 //! alone.
@@ -44,8 +47,14 @@ mod endings;
 mod ends;
 mod fingerprint;
 mod grants;
+mod job;
+mod job_table;
+mod jobs;
 mod key_table;
 mod places;
+mod run_details;
+mod runs;
+mod slots;
 mod snapshot;
 mod sticky;
 mod tenure;
@@ -55,7 +64,7 @@ mod tests;
 use std::sync::Arc;
 
 use support::format_version::VERSION_MAX;
-use wire::level3::Claim;
+use wire::level3::{Claim, Limit};
 use wire::{Key, LEASE_SECONDS_MAX, Lease, Token};
 
 pub use applicant::Applicant;
@@ -67,7 +76,11 @@ pub use command::{
 };
 pub use endings::{End, Ending};
 pub(crate) use fingerprint::{chain, text_hash};
+pub use job::{Job, JobListing, JobRun, JobState, ListedJob, Success};
+pub use job_table::JOBS_MAX;
 pub use places::PLACES_MAX;
+pub use run_details::{Due, DueChange, RunDetails, Verdict, WallTime};
+pub use slots::Slot;
 pub use snapshot::{Image, format_version};
 pub use tenure::{Refusal, RunCommand, StickCommand, Sticky, Tenure};
 
@@ -75,6 +88,7 @@ use command::Held;
 use endings::Endings;
 pub(crate) use ends::Ends;
 use grants::Grants;
+use job_table::JobTable;
 
 /// The last stamp to which cluster time moves: the longest lease still fits behind it.
 pub const STAMP_MAX: Stamp = Stamp(u64::MAX - LEASE_SECONDS_MAX as u64 * 1_000_000_000);
@@ -98,6 +112,8 @@ pub struct LockTable {
     /// There are at most this many grants at once. Nothing is granted before it is set.
     active_keys_max: Option<u32>,
     grants: Grants,
+    /// `None` before the switch to format version 4.
+    jobs: Option<JobTable>,
     endings: Endings,
 }
 
@@ -114,6 +130,19 @@ impl LockTable {
     /// Sets the cap on active keys, once: a table that has one keeps it.
     pub fn fix_active_keys_max(&mut self, active_keys_max: u32) {
         self.active_keys_max.get_or_insert(active_keys_max);
+    }
+
+    /// Applies the switch to a format version. Applying it again changes nothing.
+    pub fn switch_to(&mut self, version: u8) {
+        if version >= 4 && !self.has_switched() {
+            self.jobs = Some(JobTable::default());
+            self.grants.assign_slots();
+        }
+    }
+
+    /// Returns true after the switch to format version 4.
+    fn has_switched(&self) -> bool {
+        self.jobs.is_some()
     }
 
     /// Moves the token counter up to the floor and begins the quarantine. Returns false, and
@@ -147,7 +176,9 @@ impl LockTable {
     }
 
     /// Applies a batch by the rules of the format version of its log entry, as every build does.
-    pub(crate) fn apply_in(&mut self, version: u8, batch: &Batch) -> Applied {
+    /// The entry implies the switch to that version.
+    pub fn apply_in(&mut self, version: u8, batch: &Batch) -> Applied {
+        self.switch_to(version);
         let dated = batch.stamp <= STAMP_MAX;
         if dated {
             self.now = self.now.max(batch.stamp);
@@ -204,7 +235,19 @@ impl LockTable {
     /// The first `count_max` held locks whose keys begin with `prefix`, in order of key. Costs what
     /// it gives, however many locks there are. `now` is what to say for cluster time.
     pub fn list(&self, prefix: &str, count_max: usize, now: Stamp) -> Listing {
-        let mut matching = self.grants.with_prefix(prefix);
+        self.list_with(prefix, count_max, now, true)
+    }
+
+    /// As [`list`](Self::list), with or without the records. Passing over one costs a lookup.
+    pub fn list_with(
+        &self,
+        prefix: &str,
+        count_max: usize,
+        now: Stamp,
+        with_records: bool,
+    ) -> Listing {
+        let matching = self.grants.with_prefix(prefix);
+        let mut matching = matching.filter(|(_, held)| with_records || !held.is_record());
         let listed = |(key, held): (&Key, &Held)| Listed {
             lock: held.lock(key),
             lease: held.lease,
@@ -218,12 +261,13 @@ impl LockTable {
     /// when their states differ. It finds a replica that went astray by a defect; it is no
     /// protection against a client that chooses keys. Costs the same however many locks there are.
     pub fn state_hash(&self) -> u64 {
-        self.grants.fingerprint().of_state(
+        let hash = self.grants.fingerprint().of_state(
             self.now,
             self.tokens_granted,
             self.quarantine_end,
             self.active_keys_max,
-        )
+        );
+        self.jobs.iter().map(JobTable::hash).fold(hash, chain)
     }
 
     /// The table in numbers.
@@ -232,6 +276,7 @@ impl LockTable {
             now: self.now,
             active_keys: self.active_keys(),
             sticky_grants: self.grants.tenures(),
+            records: self.grants.records(),
             tokens_granted: self.tokens_granted,
             state_hash: self.state_hash(),
         }
@@ -290,7 +335,15 @@ impl LockTable {
                 hold_seconds_max,
             } => {
                 let attempt = self.attempt(key, *lease, applicant, *hold_seconds_max, dated);
-                Outcome::AcquiredAs(attempt, Arc::clone(applicant))
+                let slot = match attempt {
+                    // This saves an ordinary lock the lookup.
+                    Attempt::Granted(_) if applicant.limit == Limit::EXCLUSIVE => {
+                        self.has_switched().then_some(0)
+                    }
+                    Attempt::Granted(_) => self.grants.of(key).last().and_then(|held| held.slot),
+                    _ => None,
+                };
+                Outcome::AcquiredAs(attempt, Arc::clone(applicant), slot)
             }
             Command::Renew {
                 key,
@@ -319,9 +372,19 @@ impl LockTable {
             Command::Unstick { key, token, holder } => {
                 Outcome::Withdrawn(self.unstick(key, *token, &holder.0, &holder.1))
             }
-            Command::Stick(_) | Command::Run(_) if !dated => Outcome::Changed(Err(Refusal::Ended)),
+            Command::Stick(_) | Command::Run(_) | Command::RunWith(..) if !dated => {
+                Outcome::Changed(Err(Refusal::Ended))
+            }
             Command::Stick(stick) => Outcome::Changed(self.stick(stick, version).map(Box::new)),
-            Command::Run(run) => Outcome::Changed(self.run(run, version).map(Box::new)),
+            Command::Run(run) => {
+                Outcome::Changed(self.run(run, RunDetails::LEVEL_3, version).map(Box::new))
+            }
+            Command::RunWith(run, details) => {
+                Outcome::Changed(self.run(run, **details, version).map(Box::new))
+            }
+            Command::Retire { key } => {
+                Outcome::Retired(self.jobs.as_mut().is_some_and(|jobs| jobs.retire(key)))
+            }
         }
     }
 
@@ -348,7 +411,7 @@ impl LockTable {
             }
         }
         let others = holders.iter().filter(|held| !is_own(held));
-        if !fits(applicant.limit, others.map(Held::limit)) {
+        if !fits(applicant.limit, others.clone().map(Held::limit)) {
             return Attempt::Held(holders[0].grant);
         }
         if self.now < self.quarantine_end {
@@ -363,6 +426,10 @@ impl LockTable {
         };
         self.tokens_granted = token;
         let since = replaced.map_or(self.now, |held| held.since);
+        let slot = self.has_switched().then(|| {
+            let taken = others.filter_map(|held| held.slot);
+            slots::choose(applicant.limit, replaced.and_then(|held| held.slot), taken)
+        });
         if replaced.is_some() {
             self.end(key, End::Replaced, is_own);
         }
@@ -376,6 +443,7 @@ impl LockTable {
             since,
             applicant: Arc::clone(applicant),
             tenure: None,
+            slot,
         };
         self.grants.insert(key, held);
         Attempt::Granted(grant)

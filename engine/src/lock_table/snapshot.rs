@@ -7,7 +7,7 @@
 //! `apply` could have made. The order of deadlines and the state hash are not written: they follow
 //! from the locks. Version 2 may list a key several times, and adds each grant's holder.
 //! Version 3 appends the tenures, so an ordinary grant takes no more room than before. Version 4
-//! may have more of them.
+//! may have more of them, and appends the slots, the fields of records, and the jobs.
 //!
 //! Taking an [`Image`] costs one reference count per lock and is done between two entries; encoding
 //! it takes longer and needs the table no more.
@@ -16,15 +16,21 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use wire::{Key, Lease, Token};
+use wire::level3::LABEL_BYTES_MAX;
+use wire::{KEY_BYTES_MAX, Key, Lease, Token};
 
 use super::applicant::Applicant;
 use super::command::{Grant, Held, Stamp};
 use super::endings::Endings;
 use super::grants::Grants;
+use super::job::Job;
+use super::job_table::{JOBS_MAX, JobTable};
+use super::run_details::Recorded;
+use super::slots::Slot;
 use super::sticky::end_of;
 use super::tenure::Tenure;
 use super::{LockTable, STAMP_MAX, places};
+use crate::identity::NAME_BYTES_MAX;
 use support::codec::{self, Format};
 
 const FORMAT: Format = Format { what: "a snapshot" };
@@ -40,6 +46,21 @@ pub struct Image {
     locks: Vec<(HeldKey, Option<Holder>)>,
     /// By the token of their grant.
     tenures: Vec<(Token, Arc<Tenure>)>,
+    /// `None` before the switch to format version 4. The version of a snapshot does not show that:
+    /// a node that replays its log after a restart already writes the new one.
+    switched: Option<Switched>,
+}
+
+/// The state that begins at the switch to format version 4.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+struct Switched {
+    /// One for each of the locks.
+    slots: Vec<Slot>,
+    /// One for each of the tenures.
+    recorded: Vec<Option<Recorded>>,
+    /// In order of key.
+    jobs: Vec<Arc<Job>>,
+    without_room: Option<Key>,
 }
 
 /// The table without its grants.
@@ -89,6 +110,10 @@ impl Image {
             version >= 3 || self.tenures.is_empty(),
             "format version {version} has no room for sticky grants"
         );
+        assert!(
+            version >= 4 || self.switched.is_none(),
+            "format version {version} has no room for slots and jobs"
+        );
         let mut bytes = match version {
             1 => {
                 let is_plain = self.locks.iter().all(|(_, holder)| holder.is_none());
@@ -97,6 +122,7 @@ impl Image {
                 FORMAT.encode(version, &(self.state, locks))
             }
             2 => FORMAT.encode(version, &(self.state, &self.locks)),
+            3 => FORMAT.encode(version, &(self.state, &self.locks, &self.tenures)),
             _ => FORMAT.encode(version, self),
         };
         bytes.extend_from_slice(&crc32fast::hash(&bytes).to_le_bytes());
@@ -109,7 +135,9 @@ impl LockTable {
     pub fn image(&self) -> Image {
         let mut locks = support::large_buffer::with_capacity(self.grants.len());
         let mut tenures = Vec::with_capacity(self.grants.tenures());
+        let mut slots = Vec::with_capacity(self.grants.len());
         locks.extend(self.grants.with_prefix("").map(|(key, held)| {
+            slots.extend(held.slot);
             tenures.extend(held.tenure.clone().map(|tenure| (held.grant.token, tenure)));
             let lock = HeldKey {
                 key: key.clone(),
@@ -130,10 +158,18 @@ impl LockTable {
             active_keys_max: self.active_keys_max,
         };
         tenures.sort_unstable_by_key(|(token, _)| *token);
+        let recorded = |(_, tenure): &(Token, Arc<Tenure>)| tenure.sticky()?.recorded;
+        let switched = self.jobs.as_ref().map(|jobs| Switched {
+            slots,
+            recorded: tenures.iter().map(recorded).collect(),
+            jobs: jobs.with_prefix("").cloned().collect(),
+            without_room: jobs.without_room(),
+        });
         Image {
             state,
             locks,
             tenures,
+            switched,
         }
     }
 
@@ -149,31 +185,31 @@ impl LockTable {
             return Err(FORMAT.damaged("its checksum does not match"));
         }
         let (_, body) = FORMAT.split(sealed)?;
+        let older = |(state, locks, tenures)| Image {
+            state,
+            locks,
+            tenures,
+            switched: None,
+        };
         let image: Image = match version {
             1 => {
                 let (state, locks): (State, Vec<HeldKey>) = FORMAT.decode_body(body)?;
                 let locks = locks.into_iter().map(|lock| (lock, None)).collect();
-                Image {
-                    state,
-                    locks,
-                    tenures: Vec::new(),
-                }
+                older((state, locks, Vec::new()))
             }
             2 => {
                 let (state, locks) = FORMAT.decode_body(body)?;
-                Image {
-                    state,
-                    locks,
-                    tenures: Vec::new(),
-                }
+                older((state, locks, Vec::new()))
             }
-            3 | 4 => FORMAT.decode_body(body)?,
+            3 => older(FORMAT.decode_body(body)?),
+            4 => FORMAT.decode_body(body)?,
             _ => return Err(FORMAT.unknown(version)),
         };
         if image.tenures.len() > places::for_lock(version) {
             return Err(FORMAT.damaged("it has too many sticky grants"));
         }
         check(&image).map_err(|why| FORMAT.damaged(why))?;
+        check_switched(&image).map_err(|why| FORMAT.damaged(why))?;
         Ok(image.into())
     }
 }
@@ -189,6 +225,7 @@ fn check(
         state,
         locks,
         tenures,
+        ..
     }: &Image,
 ) -> Result<(), &'static str> {
     if state.now > STAMP_MAX {
@@ -269,14 +306,76 @@ fn check_shared(grants: &[(HeldKey, Option<Holder>)]) -> Result<(), &'static str
     Ok(())
 }
 
+/// Checks the state that format version 4 adds.
+fn check_switched(image: &Image) -> Result<(), &'static str> {
+    let Some(Switched {
+        slots,
+        recorded,
+        jobs,
+        without_room,
+    }) = &image.switched
+    else {
+        return Ok(());
+    };
+    if slots.len() != image.locks.len() || recorded.len() != image.tenures.len() {
+        return Err("its lists differ in length");
+    }
+    let mut taken = BTreeSet::new();
+    for ((lock, holder), slot) in image.locks.iter().zip(slots) {
+        let limit = holder
+            .as_ref()
+            .map_or(1, |holder| holder.applicant.limit.get());
+        if *slot >= limit || limit > 1 && !taken.insert((&lock.key, slot)) {
+            return Err("a slot is taken twice, or is not below its limit");
+        }
+    }
+    for ((_, tenure), recorded) in image.tenures.iter().zip(recorded) {
+        if recorded.is_some() && !tenure.sticky().is_some_and(|sticky| sticky.is_record()) {
+            return Err("a lock has the fields of a record");
+        }
+    }
+    if jobs.len() > JOBS_MAX || !jobs.is_sorted_by(|a, b| a.key < b.key) {
+        return Err("its jobs are too many, or not in order");
+    }
+    if without_room.is_some() && jobs.iter().filter(|job| job.due.is_some()).count() < JOBS_MAX {
+        return Err("a job was left out although there is room");
+    }
+    for job in jobs {
+        let mut ids = job
+            .success
+            .iter()
+            .map(|success| &success.id)
+            .chain([&job.latest.id]);
+        if ids.any(|id| id.len() > KEY_BYTES_MAX)
+            || job.identity.len() > NAME_BYTES_MAX
+            || job.latest.runner.len() > LABEL_BYTES_MAX
+        {
+            return Err("a job has a text that is too long");
+        }
+        if job.latest.since > image.state.now {
+            return Err("a run begins in the future");
+        }
+    }
+    Ok(())
+}
+
 impl From<Image> for LockTable {
     fn from(
         Image {
             state,
             locks,
-            tenures,
+            mut tenures,
+            switched,
         }: Image,
     ) -> Self {
+        let has_switched = switched.is_some();
+        let switched = switched.unwrap_or_default();
+        for ((_, tenure), recorded) in tenures.iter_mut().zip(switched.recorded) {
+            if let Tenure::Sticky(sticky) = Arc::make_mut(tenure) {
+                sticky.recorded = recorded;
+            }
+        }
+        let mut slots = switched.slots.into_iter();
         let mut tenures = BTreeMap::from_iter(tenures);
         let mut grants = Grants::default();
         for (lock, holder) in locks {
@@ -292,6 +391,7 @@ impl From<Image> for LockTable {
                 since: holder.as_ref().map_or(granted, |holder| holder.since),
                 applicant: holder.map_or_else(Applicant::unrecorded, |holder| holder.applicant),
                 tenure: tenures.remove(&lock.token),
+                slot: slots.next(),
             };
             grants.insert(&lock.key, held);
         }
@@ -301,6 +401,7 @@ impl From<Image> for LockTable {
             quarantine_end: state.quarantine_end,
             active_keys_max: state.active_keys_max,
             grants,
+            jobs: has_switched.then(|| JobTable::of(switched.jobs, switched.without_room)),
             endings: Endings::default(),
         }
     }
@@ -332,6 +433,7 @@ mod tests {
             state,
             locks,
             tenures: Vec::new(),
+            switched: None,
         }
     }
 
@@ -415,6 +517,7 @@ mod tests {
             holder: "once".parse().unwrap(),
             lease: 300.try_into().unwrap(),
             writer: Some((crate::testscripts::claim(9), wire::level3::RunStep::Finish)),
+            recorded: None,
         });
         let reserving = Tenure::Reserving("a@1".parse().unwrap());
         image.tenures = vec![
@@ -459,6 +562,82 @@ mod tests {
         assert_eq!(
             (bytes.len(), checksum, table.state_hash()),
             (252, 1_046_595_127, 4_430_763_419_194_034_026)
+        );
+    }
+
+    /// Returns the shared table after the switch and a successful run, with a second permit again.
+    fn switched_image() -> Image {
+        use crate::lock_table::{Batch, Command, Due, DueChange, RunCommand, RunDetails, WallTime};
+        let mut table = LockTable::from(shared_image());
+        table.active_keys_max = Some(3);
+        let run = RunCommand {
+            step: wire::level3::RunStep::Finish,
+            job: "a".parse().unwrap(),
+            token: Token::new(1),
+            claim: crate::testscripts::claim(1),
+            identity: "all".to_owned(),
+            record: "a@1".parse().unwrap(),
+            remember: 300.try_into().unwrap(),
+            label: "web ok".parse().unwrap(),
+            hold_seconds_max: None,
+        };
+        let (at, grace_seconds) = (WallTime(7), 8);
+        let details = RunDetails {
+            at: Some(WallTime(6)),
+            due: DueChange::Set(Due { at, grace_seconds }),
+            ..RunDetails::LEVEL_3
+        };
+        let acquire = Command::AcquireAs {
+            key: run.job.clone(),
+            lease: Lease::from_seconds(1).unwrap(),
+            applicant: crate::testscripts::applicant(3, 1, 2, ""),
+            hold_seconds_max: None,
+        };
+        table.apply(&Batch {
+            origin: 1,
+            sequence: 1,
+            stamp: Stamp(5),
+            commands: vec![Command::RunWith(run.into(), details.into()), acquire],
+        });
+        table.image()
+    }
+
+    #[test]
+    fn slots_and_jobs_that_no_log_can_make_are_refused() {
+        let refused = |why: &str, change: fn(&mut Switched)| {
+            let mut image = switched_image();
+            change(image.switched.as_mut().unwrap());
+            let error = LockTable::decode(&image.encode(4)).unwrap_err();
+            assert!(error.to_string().contains(why), "{error}");
+        };
+        fn job(new: &mut Switched) -> &mut Job {
+            Arc::make_mut(&mut new.jobs[0])
+        }
+        refused("length", |new| new.slots.clear());
+        refused("length", |new| new.recorded.clear());
+        refused("twice", |new| new.slots.fill(0));
+        refused("its limit", |new| new.slots[0] = 2);
+        refused("not in order", |new| new.jobs.extend_from_within(..));
+        refused("room", |new| new.without_room = "b".parse().ok());
+        refused("too long", |new| job(new).identity = "x".repeat(65));
+        refused("future", |new| job(new).latest.since.0 += 1);
+    }
+
+    #[test]
+    #[should_panic(expected = "no room for slots and jobs")]
+    fn jobs_are_never_dropped_by_an_older_format() {
+        switched_image().encode(3);
+    }
+
+    #[test]
+    fn version_4_keeps_its_bytes_and_its_state_hash() {
+        let bytes = switched_image().encode(4);
+        let table = LockTable::decode(&bytes).unwrap();
+        assert_eq!(table.image(), switched_image());
+        let checksum = u32::from_le_bytes(*bytes.last_chunk().unwrap());
+        assert_eq!(
+            (bytes.len(), checksum, table.state_hash()),
+            (462, 3_541_420_680, 14_431_092_295_360_259_541)
         );
     }
 

@@ -1,8 +1,10 @@
-//! The replicated vocabulary of sticky grants and runs. Their rules are in `sticky`.
+//! The replicated vocabulary of sticky grants and runs. Their rules are in `sticky` and `runs`.
 
 use serde::{Deserialize, Serialize};
 use wire::level3::{Claim, HolderName, Label, RECORD_HOLDER, RunStep, StickyLease};
 use wire::{Key, Token};
+
+use super::run_details::Recorded;
 
 /// The part of a grant that takes one of the sticky places. The position of a
 /// variant is its number in a snapshot.
@@ -23,6 +25,9 @@ pub struct Sticky {
     pub lease: StickyLease,
     /// For a record: the claim and the step that wrote it last, by which a repeat is recognized.
     pub(super) writer: Option<(Claim, RunStep)>,
+    /// For a record written after the switch to format version 4. A snapshot stores it separately.
+    #[serde(skip)]
+    pub(super) recorded: Option<Recorded>,
 }
 
 impl Sticky {
@@ -88,6 +93,13 @@ pub struct RunCommand {
     pub label: Label,
     /// A bound on the record's lease. Only release 0.2.0 writes one: the identity's maximum hold.
     pub hold_seconds_max: Option<u32>,
+}
+
+impl RunCommand {
+    /// Returns the run's id, which ends the record's key.
+    pub fn id(&self) -> &str {
+        self.record.as_str().rsplit('@').next().unwrap_or_default()
+    }
 }
 
 /// The reason why a [`StickCommand`] or a [`RunCommand`] changed nothing.

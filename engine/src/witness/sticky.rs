@@ -1,11 +1,12 @@
 //! The promises about sticky grants and runs: a name keeps its token and has one permit, only the
-//! holder of a job writes its record, and nothing but a record skips a run.
+//! holder of a job writes its record, nothing but a record skips a run, and a run has no more
+//! attempts than its record allows.
 
 use wire::level3::{Claim, HolderName, RECORD_HOLDER, RunStep};
 use wire::{Key, Token};
 
 use super::{HeldKey, Witness};
-use crate::lock_table::{Change, Lock, Refusal, RunCommand, Stamp, StickCommand};
+use crate::lock_table::{Change, Lock, Refusal, RunCommand, RunDetails, Stamp, StickCommand};
 
 type Outcome = Result<Box<Change>, Refusal>;
 
@@ -39,6 +40,7 @@ impl Witness {
 
     /// Notes that a grant is sticky now, and the time that its holder was promised.
     fn promise(&mut self, lock: &Lock, holder: &HolderName, (taken_at, now): Moment) {
+        self.has_slot(&lock.key, lock.grant.token, lock.slot);
         let mut grants = self.held.get_mut(&lock.key).into_iter().flatten();
         let held = grants
             .find(|held| held.token == lock.grant.token)
@@ -71,7 +73,13 @@ impl Witness {
         self.promise(lock, &stick.holder, at);
     }
 
-    pub(super) fn ran(&mut self, at: Moment, run: &RunCommand, outcome: &Outcome) {
+    pub(super) fn ran(
+        &mut self,
+        at: Moment,
+        run: &RunCommand,
+        details: RunDetails,
+        outcome: &Outcome,
+    ) {
         let runner = self.find(&run.job, |held| {
             held.is_short((run.token, run.claim), &run.identity)
         });
@@ -90,7 +98,13 @@ impl Witness {
             runner.is_some() || is_finish && is_repeat,
             "{run:?} has lost its lock"
         );
-        let is_to_run = !is_finish && (record.is_none() || is_repeat);
+        let counted = record.map(|record| self.attempts.get(&record).copied().unwrap_or((1, 1)));
+        let (made, allowed) = counted.unwrap_or((0, details.max_attempts));
+        // The previous runner may still hold another permit of the job's key.
+        let takes_over = run.step == RunStep::BeginAtMostOnce
+            && made < allowed.min(details.max_attempts)
+            && (change.reserving.is_some() || self.held[&run.job].len() == 1);
+        let is_to_run = !is_finish && (record.is_none() || is_repeat || takes_over);
         assert_eq!(
             change.reserving.is_some(),
             is_to_run,
@@ -98,7 +112,11 @@ impl Witness {
         );
         assert_eq!(change.released, runner.filter(|_| is_finish));
         self.free(&run.job, |held| Some(held.token) == change.released);
-        let writes = runner.is_some() && (is_finish || is_to_run && run.step != RunStep::Begin);
+        let writer = record.and_then(|record| self.writers.get(&record));
+        let is_own = writer == Some(&(run.claim, RunStep::BeginAtMostOnce));
+        let closes = is_finish && !details.retry;
+        let writes = runner.is_some()
+            && (closes || is_finish && is_own || is_to_run && run.step != RunStep::Begin);
         assert_eq!(
             change.sticky.is_some(),
             writes || record.is_some(),
@@ -112,6 +130,7 @@ impl Witness {
             let held = HeldKey {
                 token: self.newest,
                 limit: 1,
+                slot: None,
                 claim: None,
                 holder: None,
                 identity: run.identity.clone(),
@@ -120,6 +139,9 @@ impl Witness {
             let before = self.held.insert(run.record.clone(), vec![held]);
             assert_eq!(before, None, "{} is held twice", run.record);
         }
+        let made = made + u16::from(is_to_run && !is_repeat);
+        let allowed = if closes { 0 } else { allowed };
+        self.attempts.insert(lock.grant.token, (made, allowed));
         self.writers.insert(lock.grant.token, (run.claim, run.step));
         self.promise(lock, &RECORD_HOLDER.parse().expect("a name"), at);
     }

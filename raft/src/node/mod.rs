@@ -47,7 +47,7 @@ mod versions;
 use std::sync::Arc;
 
 use engine::feed::{Feed, LeaderEpoch};
-use engine::lock_table::{Batch, Listing, Summary};
+use engine::lock_table::{Batch, JobListing, Listing, Summary};
 use openraft::async_runtime::watch::WatchReceiver;
 use tokio::sync::{mpsc, watch};
 
@@ -76,6 +76,7 @@ use shared::context::NodeContext;
 use shared::stall::Pulse;
 
 use crate::backup::Backup;
+use crate::state_machine::StateMachine;
 use crate::status::Status;
 use crate::transport::Tunnel;
 
@@ -184,10 +185,8 @@ impl Node {
     /// Returns the state as of the newest applied entry, with `saved_at` in seconds since 1970.
     /// `None` if nothing is applied yet, or Raft has stopped.
     pub async fn backup(&self, saved_at: u64) -> Option<Backup> {
-        let Handles { raft, identity, .. } = &self.handles;
-        let image =
-            raft.with_state_machine(|machine| Box::pin(std::future::ready(machine.image())));
-        let (applied, mut image) = image.await.ok()?;
+        let identity = &self.handles.identity;
+        let (applied, mut image) = self.read(StateMachine::image).await?;
         // Claims are secrets, and a restored grant must not be renewed anyway.
         image.forget_claims();
         Some(Backup {
@@ -213,19 +212,35 @@ impl Node {
     /// The first `count_max` locks that are held as of the newest applied entry and whose keys
     /// begin with `prefix`, in order of key; `None` when Raft has stopped. Applying waits
     /// meanwhile.
-    pub async fn locks(&self, prefix: String, count_max: usize) -> Option<Listing> {
-        let listing = self.handles.raft.with_state_machine(move |machine| {
-            Box::pin(std::future::ready(machine.list(&prefix, count_max)))
-        });
-        listing.await.ok()
+    pub async fn locks(
+        &self,
+        prefix: String,
+        count_max: usize,
+        with_records: bool,
+    ) -> Option<Listing> {
+        self.read(move |machine| machine.list(&prefix, count_max, with_records))
+            .await
+    }
+
+    /// Lists the jobs whose keys begin with `prefix`, as of the newest applied entry; `None` when
+    /// Raft has stopped.
+    pub async fn jobs(&self, prefix: String) -> Option<JobListing> {
+        self.read(move |machine| machine.jobs(&prefix)).await
     }
 
     /// Sums up the sticky grants and records; `None` when Raft has stopped.
     pub(crate) async fn census(&self) -> Option<engine::lock_table::Census> {
+        self.read(StateMachine::census).await
+    }
+
+    /// Reads the state machine between two entries; `None` when Raft has stopped.
+    async fn read<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&StateMachine) -> T + Send + 'static,
+    ) -> Option<T> {
         let raft = &self.handles.raft;
-        let census =
-            raft.with_state_machine(|machine| Box::pin(std::future::ready(machine.census())));
-        census.await.ok()
+        let value = raft.with_state_machine(|machine| Box::pin(std::future::ready(read(machine))));
+        value.await.ok()
     }
 
     /// Transfers the lead to the voter `to`, or without it to the one that is most up to date.

@@ -334,6 +334,26 @@ async fn the_first_activation_fixes_the_cap_on_keys() {
 }
 
 #[tokio::test]
+async fn the_table_switches_at_the_entry_and_not_with_the_version_of_a_snapshot() {
+    // As after a restart: the directory has the new version, and the log is replayed.
+    let snapshots = storage::memory::snapshots();
+    snapshots.raise_written_version(4).unwrap();
+    let mut process = Process::start(snapshots);
+    process.activate(1, ORIGIN, 1).await;
+    process.batch(1, 1, acquire("job")).await;
+    for slot in [None, Some(0)] {
+        let before = process.progress.borrow().table;
+        process.snapshot().await;
+        process = process.restart().await;
+        assert_eq!(process.progress.borrow().table, before);
+        assert_eq!(process.machine.list("", 1, true).locks[0].lock.slot, slot);
+        assert_eq!(process.machine.jobs("").is_kept, slot.is_some());
+        let switch = EntryContent::FormatVersion(4).encode(VERSION_MIN);
+        process.apply(1, switch).await.unwrap();
+    }
+}
+
+#[tokio::test]
 async fn a_cluster_that_goes_on_to_an_unknown_version_stops_this_build() {
     let mut process = Process::start(storage::memory::snapshots());
     let known = EntryContent::FormatVersion(VERSION_MAX).encode(VERSION_MIN);

@@ -50,8 +50,8 @@ async fn a_new_cluster_offers_level_2_before_it_serves() {
         }
     });
     let first = first.await.unwrap();
-    let is_level_3 = matches!(first, Feed::Level(wire::level3::Level::Three));
-    assert!(is_level_3, "{first:?}");
+    let is_level_4 = matches!(first, Feed::Level(wire::level4::Level::Four));
+    assert!(is_level_4, "{first:?}");
     node.shutdown().await;
 }
 

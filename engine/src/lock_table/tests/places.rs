@@ -144,12 +144,15 @@ fn an_entry_of_format_version_3_never_uses_the_reserve() {
 
 #[test]
 fn only_a_snapshot_of_format_version_4_may_use_the_reserve() {
-    let mut table = Table::new(4);
+    let mut table = Table::new(3);
     let read = |table: &Table, version| LockTable::decode(&table.0.image().encode(version));
     table.fill(16_384);
     assert_eq!(read(&table, 3).unwrap().state_hash(), table.0.state_hash());
+    table.1 = 4;
     table.fill(16_385);
-    let error = read(&table, 3).unwrap_err().to_string();
+    let mut forged = table.clone();
+    forged.0.jobs = None;
+    let error = read(&forged, 3).unwrap_err().to_string();
     assert!(error.contains("too many sticky grants"), "{error}");
     table.fill(19_456);
     assert_eq!(read(&table, 4).unwrap().state_hash(), table.0.state_hash());

@@ -4,6 +4,9 @@
 //! is scanned. The invariants that a client relies on are checked by themselves (by the `Witness`),
 //! from nothing but what `apply` answered, so that a mistake made in both table and model is found
 //! too.
+//!
+//! The first `Retire` of a log brings the switch to format version 4, so that comes at any moment.
+//! The model has no jobs; `jobs` checks them.
 
 mod sticky;
 
@@ -18,7 +21,7 @@ use wire::{Key, Lease, Token};
 
 use crate::lock_table::{
     Applicant, Applied, Attempt, Batch, Command, Grant, Lock, LockTable, Outcome, Refusal,
-    STAMP_MAX, Stamp, TokenFloor,
+    RunDetails, STAMP_MAX, Stamp, TokenFloor,
 };
 use crate::testscripts::{applicant, claim as claim_of};
 use crate::witness::Witness;
@@ -236,6 +239,7 @@ fn lease_of(seconds: u8) -> Lease {
 struct Model {
     now: u64,
     tokens: u64,
+    has_switched: bool,
     /// In order of token, each with the time since which its holder has had the key.
     locks: Vec<(Lock, u64)>,
 }
@@ -245,6 +249,7 @@ impl Model {
         Self {
             now: 0,
             tokens: 0,
+            has_switched: false,
             locks: Vec::new(),
         }
     }
@@ -265,6 +270,11 @@ impl Model {
     }
 
     fn apply(&mut self, batch: &Batch) -> Applied {
+        if batch.version_needed() == 4 && !std::mem::replace(&mut self.has_switched, true) {
+            for at in 0..self.locks.len() {
+                self.locks[at].0.slot = free_slot(&self.locks, &self.locks[at].0.key);
+            }
+        }
         let dated = batch.stamp <= STAMP_MAX;
         if dated && batch.stamp.0 > self.now {
             self.now = batch.stamp.0;
@@ -306,7 +316,9 @@ impl Model {
                     hold_seconds_max,
                     dated,
                 );
-                Outcome::AcquiredAs(attempt, applicant)
+                let newest = self.locks.last().and_then(|(lock, _)| lock.slot);
+                let slot = newest.filter(|_| matches!(attempt, Attempt::Granted(_)));
+                Outcome::AcquiredAs(attempt, applicant, slot)
             }
             Command::Release { key, token, next } => {
                 let ended = self
@@ -337,9 +349,17 @@ impl Model {
                     lock.grant.deadline
                 }))
             }
-            Command::Stick(_) | Command::Run(_) if !dated => Outcome::Changed(Err(Refusal::Ended)),
+            Command::Stick(_) | Command::Run(_) | Command::RunWith(..) if !dated => {
+                Outcome::Changed(Err(Refusal::Ended))
+            }
             Command::Stick(stick) => Outcome::Changed(self.stick(&stick).map(Box::new)),
-            Command::Run(run) => Outcome::Changed(self.run(&run).map(Box::new)),
+            Command::Run(run) => {
+                Outcome::Changed(self.run(&run, RunDetails::LEVEL_3).map(Box::new))
+            }
+            Command::RunWith(run, details) => {
+                Outcome::Changed(self.run(&run, *details).map(Box::new))
+            }
+            Command::Retire { .. } => Outcome::Retired(false),
             Command::Unstick { key, token, holder } => {
                 let found = self.named(&key, &holder.0, Some(&holder.1));
                 let found = found
@@ -362,12 +382,13 @@ impl Model {
         dated: bool,
     ) -> Attempt {
         let mut after = self.locks.clone();
-        let mut since = self.now;
+        let (mut since, mut kept) = (self.now, None);
         if let Some(asking) = &applicant
             && let Some(at) = self.find(key, None, asking.claim)
         {
             let replaced;
             (replaced, since) = after.remove(at);
+            kept = replaced.slot.filter(|slot| *slot < asking.limit.get());
             if replaced.applicant.attempt >= asking.attempt {
                 return Attempt::Repeated;
             }
@@ -379,6 +400,7 @@ impl Model {
             token: Token::new(self.tokens + 1),
             deadline: Stamp(self.now + lease.nanos()),
         };
+        let slot = kept.or(free_slot(&after, key));
         let key = key.clone();
         after.push((
             Lock {
@@ -387,6 +409,7 @@ impl Model {
                 since: Stamp(since),
                 applicant: applicant.unwrap_or_else(Applicant::unrecorded),
                 tenure: None,
+                slot: slot.filter(|_| self.has_switched),
             },
             since,
         ));
@@ -412,6 +435,15 @@ impl Model {
     }
 }
 
+fn free_slot(locks: &[(Lock, u64)], key: &Key) -> Option<u16> {
+    let is_taken = |slot| {
+        locks
+            .iter()
+            .any(|(lock, _)| lock.key == *key && lock.slot == Some(slot))
+    };
+    (0..).find(|slot| !is_taken(*slot))
+}
+
 fn hold_end(since: u64, hold: Option<u32>) -> u64 {
     hold.map_or(u64::MAX, |hold| since + u64::from(hold) * SECOND)
 }
@@ -421,9 +453,26 @@ fn bytes(table: &LockTable) -> Vec<u8> {
     table.image().encode(VERSION_MAX)
 }
 
+/// Applies a batch as an entry of the oldest format version that can have it.
+fn apply(table: &mut LockTable, batch: &Batch) -> Applied {
+    table.apply_in(batch.version_needed(), batch)
+}
+
+/// Removes the parts of the outcomes that come from the job table.
+fn without_jobs(mut applied: Applied) -> Applied {
+    for outcome in &mut applied.outcomes {
+        match outcome {
+            Outcome::Changed(Ok(change)) => change.verdict = None,
+            Outcome::Retired(was_there) => *was_there = false,
+            _ => {}
+        }
+    }
+    applied
+}
+
 /// Applies all of `log`; the outcomes.
 fn play(table: &mut LockTable, log: &[Batch]) -> Vec<Applied> {
-    log.iter().map(|batch| table.apply(batch)).collect()
+    log.iter().map(|batch| apply(table, batch)).collect()
 }
 
 proptest! {
@@ -435,9 +484,9 @@ proptest! {
         let mut model = Model::new();
         let mut witness = Witness::new(ACTIVE_KEYS_MAX);
         for batch in written(intents) {
-            let applied = table.apply(&batch);
+            let applied = apply(&mut table, &batch);
             witness.observe(batch.stamp.0, &batch, &applied);
-            prop_assert_eq!(applied, model.apply(&batch));
+            prop_assert_eq!(without_jobs(applied), model.apply(&batch));
             let held: Vec<Lock> = model.locks.iter().map(|(lock, _)| lock.clone()).collect();
             prop_assert_eq!(table.held(), held);
             let next = model.locks.iter().map(|(lock, _)| lock.grant.deadline).min();
@@ -446,6 +495,14 @@ proptest! {
             prop_assert_eq!(table.tokens_granted(), model.tokens);
             let tenures = model.locks.iter().filter(|(lock, _)| lock.tenure.is_some());
             prop_assert_eq!(table.summary().sticky_grants, tenures.count());
+            let records = model.locks.iter().filter_map(|(lock, _)| lock.outcome()).count();
+            prop_assert_eq!(table.summary().records, records);
+            let others = table.list_with("", usize::MAX, table.now(), false).locks;
+            prop_assert_eq!(others.len() + records, model.locks.len());
+            if !model.has_switched {
+                let old = LockTable::decode(&table.image().encode(3)).unwrap();
+                prop_assert_eq!((old.held(), old.summary()), (table.held(), table.summary()));
+            }
         }
     }
 
@@ -454,7 +511,7 @@ proptest! {
         let log = written(intents);
         let (mut one, mut two) = (LockTable::new(ACTIVE_KEYS_MAX), LockTable::new(ACTIVE_KEYS_MAX));
         for batch in &log {
-            prop_assert_eq!(one.apply(batch), two.apply(batch));
+            prop_assert_eq!(apply(&mut one, batch), apply(&mut two, batch));
             prop_assert_eq!(bytes(&one), bytes(&two));
             prop_assert_eq!(one.state_hash(), two.state_hash());
         }
@@ -467,8 +524,8 @@ proptest! {
         recorded.keep_endings();
         let mut ended = Vec::new();
         for batch in written(intents) {
-            let applied = recorded.apply(&batch);
-            prop_assert_eq!(&applied, &plain.apply(&batch));
+            let applied = apply(&mut recorded, &batch);
+            prop_assert_eq!(&applied, &apply(&mut plain, &batch));
             prop_assert_eq!(bytes(&recorded), bytes(&plain));
             prop_assert_eq!(recorded.state_hash(), plain.state_hash());
             prop_assert!(plain.endings().is_empty());
@@ -486,7 +543,7 @@ proptest! {
         let mut table = LockTable::new(ACTIVE_KEYS_MAX);
         let mut seen = BTreeMap::from([(table.state_hash(), bytes(&table))]);
         for batch in written(intents) {
-            table.apply(&batch);
+            apply(&mut table, &batch);
             let known = seen.entry(table.state_hash()).or_insert_with(|| bytes(&table));
             prop_assert_eq!(&*known, &bytes(&table));
         }

@@ -214,8 +214,9 @@ fn describe(batch: &Batch, applied: &Applied) -> String {
             Outcome::AcquiredAs(..)
             | Outcome::Renewed(_)
             | Outcome::Withdrawn(_)
-            | Outcome::Changed(_) => {
-                unreachable!("levels 2 and 3 are in the coordinator's scripts")
+            | Outcome::Changed(_)
+            | Outcome::Retired(_) => {
+                unreachable!("the later levels have other scripts")
             }
             Outcome::Released { next } => line(format!("{key}: released{}", then(next))),
             Outcome::NotCurrent { next } => line(format!("{key}: not current{}", then(next))),

@@ -20,7 +20,7 @@
 use std::time::Duration;
 
 use engine::identity::NAME_BYTES_MAX;
-use engine::lock_table::{ACTIVE_KEYS_MAX, PLACES_MAX};
+use engine::lock_table::{ACTIVE_KEYS_MAX, JOBS_MAX, PLACES_MAX};
 use openraft::async_runtime::watch::WatchReceiver;
 use storage::Storage;
 use wire::KEY_BYTES_MAX;
@@ -42,11 +42,13 @@ const KEPT_LOG_BYTES: u64 = 8 << 20;
 const LOG_BYTES_MAX: u64 = 96 << 20;
 
 /// Largest snapshot: a full table with the longest keys, labels and names of identities. Each grant
-/// takes some numbers besides. The largest tenure is a reservation, which names a second key.
+/// takes some numbers besides. The largest tenure is a reservation, which names a second key. A
+/// job's key and its two ids are no longer than two keys.
 pub const SNAPSHOT_BYTES_MAX: u64 = ACTIVE_KEYS_MAX as u64
-    * (KEY_BYTES_MAX + LABEL_BYTES_MAX + NAME_BYTES_MAX + 66) as u64
-    + (PLACES_MAX * (KEY_BYTES_MAX + 20)) as u64
-    + 64;
+    * (KEY_BYTES_MAX + LABEL_BYTES_MAX + NAME_BYTES_MAX + 68) as u64
+    + (PLACES_MAX * (KEY_BYTES_MAX + 21)) as u64
+    + (JOBS_MAX * (2 * KEY_BYTES_MAX + LABEL_BYTES_MAX + NAME_BYTES_MAX + 108)) as u64
+    + 256;
 
 /// Most that a data directory takes: the log at its greatest length and what is written to it
 /// while one more snapshot is made; a segment that is half empty at each end, the prepared one and
@@ -171,7 +173,8 @@ mod tests {
     use std::sync::Arc;
 
     use engine::lock_table::{
-        Applicant, Batch, Command, LockTable, RunCommand, Stamp, StickCommand,
+        Applicant, Batch, Command, Due, DueChange, LockTable, RunCommand, RunDetails, Stamp,
+        StickCommand, WallTime,
     };
 
     #[test]
@@ -204,8 +207,14 @@ mod tests {
             commands: (0..ACTIVE_KEYS_MAX).map(acquire).collect(),
         });
         assert_eq!(table.active_keys(), applied.outcomes.len());
+        let (at, grace_seconds) = (WallTime(1), 1);
+        let details = RunDetails {
+            at: Some(at),
+            due: DueChange::Set(Due { at, grace_seconds }),
+            ..RunDetails::LEVEL_3
+        };
         let begin = |number: u32| {
-            Command::Run(Box::new(RunCommand {
+            let run = RunCommand {
                 step: wire::level3::RunStep::Begin,
                 job: name(number).parse().unwrap(),
                 token: wire::Token::new(u64::from(number) + 1),
@@ -215,7 +224,8 @@ mod tests {
                 remember: 1.try_into().unwrap(),
                 label: longest.label.clone(),
                 hold_seconds_max: Some(1),
-            }))
+            };
+            Command::RunWith(run.into(), details.into())
         };
         let batch_of = |commands| Batch {
             origin: 1,

@@ -25,6 +25,8 @@ pub enum Topic {
     StickyPlaces,
     /// Sticky locks belong to an identity that no longer exists.
     OrphanedLocks,
+    /// A scheduled job has found no room in the job table.
+    JobTable,
 }
 
 impl Topic {
@@ -54,6 +56,7 @@ impl Topic {
             Self::Stalled => "stalled",
             Self::StickyPlaces => "sticky_places",
             Self::OrphanedLocks => "orphaned_locks",
+            Self::JobTable => "job_table",
         }
     }
 }

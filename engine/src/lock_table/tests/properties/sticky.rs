@@ -1,4 +1,4 @@
-//! The commands of format version 3: their intents, and their part of the model.
+//! The commands of format versions 3 and 4: their intents, and their part of the model.
 
 use std::sync::Arc;
 
@@ -7,11 +7,13 @@ use proptest::prelude::*;
 use proptest::sample::select;
 use wire::Token;
 use wire::level3::{HolderName, Limit, RunStep, StickyLease};
+use wire::level4::RunOutcome;
 
 use super::{ACTIVE_KEYS_MAX, Model, SECOND, hold_end, key_of};
+use crate::lock_table::run_details::Recorded;
 use crate::lock_table::{
-    Applicant, Change, Command, Grant, Lock, Refusal, RunCommand, Stamp, StickCommand, Sticky,
-    Tenure,
+    Applicant, Change, Command, Due, DueChange, Grant, Lock, Refusal, RunCommand, RunDetails,
+    Stamp, StickCommand, Sticky, Tenure, WallTime,
 };
 use crate::testscripts::claim;
 
@@ -35,16 +37,29 @@ enum Kind {
     Convert,
     Extend { own_lease: bool },
     Release { with_token: bool },
-    Run(RunStep),
+    Run(RunStep, Option<RunDetails>),
+    Retire,
 }
 
 pub(super) fn intents() -> impl Strategy<Value = StickyIntent> {
     let steps = vec![RunStep::Begin, RunStep::BeginAtMostOnce, RunStep::Finish];
+    let details = (0..9_u64, 1..4_u16, any::<[bool; 2]>());
+    let details = details.prop_map(|(at, max_attempts, [is_ok, retry])| {
+        let (at, grace_seconds) = (WallTime(at), 1);
+        RunDetails {
+            at: Some(at),
+            due: DueChange::Set(Due { at, grace_seconds }),
+            max_attempts,
+            outcome: (is_ok && !retry).then_some(RunOutcome::Ok),
+            retry,
+        }
+    });
     let kinds = prop_oneof![
         2 => Just(Kind::Convert),
         1 => any::<bool>().prop_map(|own_lease| Kind::Extend { own_lease }),
         1 => any::<bool>().prop_map(|with_token| Kind::Release { with_token }),
-        3 => select(steps).prop_map(Kind::Run),
+        5 => (select(steps), option::of(details)).prop_map(|(step, with)| Kind::Run(step, with)),
+        1 => Just(Kind::Retire),
     ];
     let fields = (
         kinds,
@@ -92,8 +107,9 @@ impl StickyIntent {
                 let (token, holder) = (with_token.then_some(token), Box::new((holder, identity)));
                 return Command::Unstick { key, token, holder };
             }
-            Kind::Run(step) => {
-                return Command::Run(Box::new(RunCommand {
+            Kind::Retire => return Command::Retire { key },
+            Kind::Run(step, details) => {
+                let run = Box::new(RunCommand {
                     step,
                     record: format!("{key}@1").parse().unwrap(),
                     job: key,
@@ -103,7 +119,11 @@ impl StickyIntent {
                     remember: self.lease,
                     label: label.unwrap_or_default(),
                     hold_seconds_max: self.hold,
-                }));
+                });
+                return match details.filter(|_| model.has_switched) {
+                    Some(details) => Command::RunWith(run, details.into()),
+                    None => Command::Run(run),
+                };
             }
         };
         Command::Stick(Box::new(StickCommand {
@@ -167,18 +187,20 @@ impl Model {
             holder: stick.holder.clone(),
             lease: stick.lease.unwrap_or_else(|| before.unwrap().lease),
             writer: before.and_then(|before| before.writer),
+            recorded: before.and_then(|before| before.recorded),
         };
         let label = stick.label.as_ref().map(|label| label.as_str());
         Ok(Change {
             sticky: Some(self.set(at, terms, label, stick.hold_seconds_max)),
             reserving: None,
+            verdict: None,
             released: named
                 .and(short)
                 .map(|at| self.locks.remove(at).0.grant.token),
         })
     }
 
-    pub(super) fn run(&mut self, run: &RunCommand) -> Result<Change, Refusal> {
+    pub(super) fn run(&mut self, run: &RunCommand, details: RunDetails) -> Result<Change, Refusal> {
         let holder: HolderName = "once".parse().unwrap();
         let runner = self.find(&run.job, Some(run.token), Some(run.claim));
         let runner = runner.filter(|at| self.locks[*at].0.applicant.identity() == run.identity);
@@ -192,9 +214,23 @@ impl Model {
             .sticky
             .as_ref()
             .is_some_and(|lock| lock.sticky().unwrap().writer == writer);
+        let terms = change.sticky.as_ref().and_then(Lock::sticky);
+        let has_begun =
+            terms.is_some_and(|terms| terms.writer == Some((run.claim, RunStep::BeginAtMostOnce)));
+        let (made, allowed) = match terms.map(|terms| terms.recorded) {
+            None => (0, details.max_attempts),
+            Some(None) => (1, 1),
+            Some(Some(before)) => (before.attempts, before.attempts_max),
+        };
+        let reserving = Some(Arc::new(Tenure::Reserving(run.record.clone())));
+        let is_at_work = |lock: &Lock| lock.tenure == reserving && lock.grant.token != run.token;
+        let is_open = made < allowed.min(details.max_attempts)
+            && !self.grants(&run.job).iter().any(is_at_work);
         let runner = match (runner, record, run.step) {
             (None, _, RunStep::Finish) if is_own => return Ok(change),
             (None, ..) => return Err(Refusal::Ended),
+            (Some(runner), Some(_), RunStep::BeginAtMostOnce) if is_open => runner,
+            (Some(runner), _, RunStep::Finish) if details.retry => runner,
             (_, Some(_), RunStep::Begin | RunStep::BeginAtMostOnce) if !is_own => {
                 return Ok(change);
             }
@@ -204,12 +240,27 @@ impl Model {
             }
             (Some(runner), ..) => runner,
         };
-        if run.step != RunStep::Begin {
+        let ended = details.outcome.unwrap_or(RunOutcome::Failed);
+        let written = match run.step {
+            RunStep::Begin => None,
+            RunStep::BeginAtMostOnce => {
+                Some((RunOutcome::Started, made + u16::from(!is_own), allowed))
+            }
+            RunStep::Finish if details.retry => has_begun.then_some((ended, made, allowed)),
+            RunStep::Finish if has_begun => Some((ended, made, made)),
+            RunStep::Finish => Some((ended, 1, 1)),
+        };
+        if let Some((outcome, attempts, attempts_max)) = written {
             let at = record.unwrap_or_else(|| self.new_record(run));
             let terms = Sticky {
                 holder,
                 lease: run.remember,
                 writer,
+                recorded: self.has_switched.then_some(Recorded {
+                    outcome,
+                    attempts,
+                    attempts_max,
+                }),
             };
             change.sticky =
                 Some(self.set(at, terms, Some(run.label.as_str()), run.hold_seconds_max));
@@ -217,7 +268,7 @@ impl Model {
         if run.step == RunStep::Finish {
             change.released = Some(self.locks.remove(runner).0.grant.token);
         } else {
-            self.locks[runner].0.tenure = Some(Arc::new(Tenure::Reserving(run.record.clone())));
+            self.locks[runner].0.tenure = reserving;
             change.reserving = Some(self.locks[runner].0.clone());
         }
         Ok(change)
@@ -234,6 +285,7 @@ impl Model {
             since: Stamp(self.now),
             applicant: Applicant::sticky(&run.identity, Limit::EXCLUSIVE, ""),
             tenure: None,
+            slot: self.has_switched.then_some(0),
         };
         self.locks.push((lock, self.now));
         self.locks.len() - 1

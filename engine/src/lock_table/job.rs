@@ -1,0 +1,143 @@
+//! The entry of one job, and the state that a reader derives from it.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+use wire::level4::RunOutcome;
+use wire::{Key, Token};
+
+use super::command::Stamp;
+use super::run_details::{Due, WallTime};
+
+/// The replicated state of a job. It outlives the records of its runs.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Job {
+    /// The job's key.
+    pub key: Key,
+    /// The identity of its latest runner.
+    pub identity: String,
+    /// Its latest run.
+    pub latest: JobRun,
+    /// Its latest successful run.
+    pub success: Option<Success>,
+    /// `None` unless it is scheduled.
+    pub due: Option<Due>,
+    /// True if the run that ended before the latest one failed or was interrupted.
+    pub failed_before: bool,
+}
+
+/// One attempt at a run.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct JobRun {
+    /// The run's id.
+    pub id: String,
+    /// The label of the runner's grant.
+    pub runner: String,
+    /// The runner's grant; `None` if the run is known only from its record.
+    pub token: Option<Token>,
+    /// The number of the attempt, from 1.
+    pub attempt: u32,
+    /// Its start in cluster time.
+    pub since: Stamp,
+    /// Its start on the leader's clock, if known.
+    pub started_at: Option<WallTime>,
+    /// The cluster time from its start to its finish, if both are known.
+    pub duration_nanos: Option<u64>,
+    /// `Started` until the runner reports an end.
+    pub outcome: RunOutcome,
+    /// True if the attempt left a record.
+    pub is_recorded: bool,
+}
+
+/// A successful run.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Success {
+    /// The run's id.
+    pub id: String,
+    /// Its end on the leader's clock, if known.
+    pub at: Option<WallTime>,
+}
+
+/// The state of a job as people see it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum JobState {
+    /// The latest run succeeded.
+    Ok,
+    /// The latest run failed.
+    Failed,
+    /// A runner has begun, and holds the key.
+    Running,
+    /// The runner's grant ended without an outcome.
+    Interrupted,
+    /// The next run has not begun by its due time plus the grace.
+    Overdue,
+}
+
+impl JobState {
+    /// Returns its name in lower case.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Ok => "ok",
+            Self::Failed => "failed",
+            Self::Running => "running",
+            Self::Interrupted => "interrupted",
+            Self::Overdue => "overdue",
+        }
+    }
+
+    /// Returns true if a person should look at the job.
+    pub fn needs_attention(self) -> bool {
+        !matches!(self, Self::Ok | Self::Running)
+    }
+}
+
+/// A job at one moment.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ListedJob {
+    /// Its entry.
+    pub job: Arc<Job>,
+    /// The time since its latest run began, while the runner holds the key.
+    pub running_nanos: Option<u64>,
+}
+
+impl ListedJob {
+    /// Returns its state when the reader's clock shows `now`.
+    pub fn state(&self, now: WallTime) -> JobState {
+        let has_passed = |due: Due| now.0.saturating_sub(due.at.0) > due.grace_seconds.into();
+        if self.job.due.is_some_and(has_passed) {
+            JobState::Overdue
+        } else {
+            self.run_state()
+        }
+    }
+
+    /// Returns the state of its latest run, which is never `Overdue`.
+    pub fn run_state(&self) -> JobState {
+        match self.job.latest.outcome {
+            RunOutcome::Ok => JobState::Ok,
+            RunOutcome::Started if self.running_nanos.is_some() => JobState::Running,
+            RunOutcome::Started => JobState::Interrupted,
+            _ => JobState::Failed,
+        }
+    }
+
+    /// Returns true if the last run that ended failed or was interrupted. Only a success clears it,
+    /// so an alert does not resolve each time that a broken job starts.
+    pub fn is_failing(&self) -> bool {
+        match self.run_state() {
+            JobState::Running => self.job.failed_before,
+            state => state.needs_attention(),
+        }
+    }
+}
+
+/// The jobs under a prefix, at one moment.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct JobListing {
+    /// False before the switch to format version 4, when the table keeps no jobs.
+    pub is_kept: bool,
+    /// In order of key.
+    pub jobs: Vec<ListedJob>,
+    /// The last scheduled job that found no room, under any prefix, until there is room again.
+    pub without_room: Option<Key>,
+}

@@ -1,0 +1,86 @@
+//! The vocabulary that format version 4 adds to the steps of a run. Its rules are in `runs` and
+//! `jobs`.
+
+use serde::{Deserialize, Serialize};
+use wire::level4::RunOutcome;
+
+/// Seconds from 1970 on a caller's or a leader's clock. The table never decides by it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct WallTime(pub u64);
+
+/// The time at which a job's next run must begin.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Due {
+    /// The next tick, or the end of the next period.
+    pub at: WallTime,
+    /// How late the run may be.
+    pub grace_seconds: u32,
+}
+
+/// The effect of a step on its job's due time. The position of a variant is its number in the log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum DueChange {
+    /// The step has attributes but no due time, such as that of a run started by hand.
+    Keep,
+    /// The caller cannot send due times. If it runs the job, a stale one would raise a false alert.
+    Remove,
+    /// The step has a due time.
+    Set(Due),
+}
+
+/// The attributes of a step, and its time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RunDetails {
+    /// The leader's clock. An entry of format version 3 does not have it.
+    pub at: Option<WallTime>,
+    /// The effect on the job's due time.
+    pub due: DueChange,
+    /// For a begin that writes the record: the number of attempts that the caller allows.
+    pub max_attempts: u16,
+    /// For a finish: the outcome, or `None` if only the label has it.
+    pub outcome: Option<RunOutcome>,
+    /// For a finish: the run is left to the next caller.
+    pub retry: bool,
+}
+
+impl RunDetails {
+    /// The details of a step without attributes.
+    pub const LEVEL_3: Self = Self {
+        at: None,
+        due: DueChange::Remove,
+        max_attempts: 1,
+        outcome: None,
+        retry: false,
+    };
+}
+
+/// The fields of a record besides its label.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Recorded {
+    pub(super) outcome: RunOutcome,
+    /// The number of attempts that have begun under this record.
+    pub(super) attempts: u16,
+    /// The limit of the first runner. A finish without `retry` lowers it to `attempts`.
+    pub(super) attempts_max: u16,
+}
+
+/// The meaning of a step for its caller.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Verdict {
+    /// The caller is to do the work.
+    Work {
+        /// The number of this attempt, from 1.
+        attempt: u32,
+        /// The id of the job's last successful run, if one is known.
+        last_success: Option<String>,
+    },
+    /// The run has a record, so the caller skips it.
+    Skip,
+    /// The run has ended, and the job's grant with it.
+    Ended {
+        /// `Ok` or `Failed`.
+        outcome: RunOutcome,
+        /// The number of the attempt, from 1.
+        attempt: u32,
+    },
+}

@@ -1,0 +1,252 @@
+//! The steps of a run, and its record, which is a sticky grant.
+//!
+//! # Why the answers are safe
+//!
+//! - **Only a record skips a run.** A reservation is a mark on the job's grant, not a grant on the
+//!   record's key, and ends with the job's grant.
+//! - **Only the holder of the job's key writes a record.** Every step is fenced by token and claim.
+//!   The record and the release are one step, so the next runner cannot come between them.
+//! - **A run that has begun has room for its record.** The finish replaces the job's grant with the
+//!   record: one grant for one, and one of the [`places`] for one.
+//! - **A run has no more attempts than its limit.** The record counts an attempt before the work
+//!   begins, so one that takes its host down counts too. A repeated step has the claim that wrote
+//!   the record, and counts nothing. No later caller can raise the limit.
+
+use std::sync::Arc;
+
+use wire::level3::{Limit, RECORD_HOLDER, RunStep};
+use wire::level4::RunOutcome;
+use wire::{Lease, Token};
+
+use super::command::{Change, Grant, Held, Lock};
+use super::endings::End;
+use super::jobs::Progress;
+use super::run_details::{Recorded, RunDetails, Verdict};
+use super::tenure::{Refusal, RunCommand, Sticky, Tenure};
+use super::{Applicant, LockTable, places};
+
+impl LockTable {
+    pub(super) fn run(
+        &mut self,
+        run: &RunCommand,
+        details: RunDetails,
+        version: u8,
+    ) -> Result<Change, Refusal> {
+        let is_runner = |held: &&Held| held.is_claimed((run.token, run.claim), &run.identity);
+        let runner = self.grants.of(&run.job).iter().find(is_runner);
+        let record = self
+            .grants
+            .of(&run.record)
+            .iter()
+            .find(|held| held.is_record());
+        let record = record.map(|record| record.lock(&run.record));
+        let is_repeat = record
+            .as_ref()
+            .is_some_and(|record| wrote(run, run.step, record));
+        let is_finish = run.step == RunStep::Finish;
+        let mut change = Change {
+            sticky: record,
+            ..Change::default()
+        };
+        let Some(runner) = runner else {
+            // A finish has released the grant itself.
+            return (is_finish && is_repeat)
+                .then_some(change)
+                .ok_or(Refusal::Ended);
+        };
+        // Another runner has recorded this run, so the caller skips it.
+        if let Some(record) = &change.sticky
+            && !(is_finish || is_repeat || self.may_take_over(run, details, record))
+        {
+            self.note_skip(run, details, record);
+            change.verdict = Some(Verdict::Skip);
+            return Ok(change);
+        }
+        if !(is_finish && details.retry) {
+            self.check_room(run, runner, change.sticky.is_some(), version)?;
+        }
+        let runner = runner.lock(&run.job);
+        Ok(if is_finish {
+            self.finish(run, details, runner, change.sticky)
+        } else {
+            self.begin(run, details, runner, change.sticky)
+        })
+    }
+
+    /// Returns true if a begin may make a further attempt at a run that has a record.
+    fn may_take_over(&self, run: &RunCommand, details: RunDetails, record: &Lock) -> bool {
+        let has_attempts =
+            |before: Recorded| before.attempts < before.attempts_max.min(details.max_attempts);
+        // If the job's key has permits, the previous runner may still be at work.
+        let is_at_work = |held: &Held| match held.tenure.as_deref() {
+            Some(Tenure::Reserving(key)) => *key == run.record && held.grant.token != run.token,
+            _ => false,
+        };
+        run.step == RunStep::BeginAtMostOnce
+            && record.recorded().is_some_and(has_attempts)
+            && !self.grants.of(&run.job).iter().any(is_at_work)
+    }
+
+    fn begin(
+        &mut self,
+        run: &RunCommand,
+        details: RunDetails,
+        runner: Lock,
+        mut record: Option<Lock>,
+    ) -> Change {
+        // Also at most once: the record may expire, or be released, before the finish.
+        let is_runner = |held: &Held| held.grant.token == run.token;
+        let reserving = self.grants.change(&run.job, is_runner, |held| {
+            held.tenure = Some(Arc::new(Tenure::Reserving(run.record.clone())));
+            held.lock(&run.job)
+        });
+        let (outcome, mut counted) = (RunOutcome::Started, None);
+        if run.step != RunStep::Begin {
+            let is_repeat = record
+                .as_ref()
+                .is_some_and(|record| wrote(run, run.step, record));
+            let before = record.as_ref().and_then(Lock::recorded);
+            let recorded = Recorded {
+                outcome,
+                attempts: before.map_or(1, |before| before.attempts + u16::from(!is_repeat)),
+                attempts_max: before.map_or(details.max_attempts, |before| before.attempts_max),
+            };
+            record = Some(self.write_record(run, recorded));
+            counted = Some(recorded.attempts);
+        }
+        let progress = Progress {
+            runner,
+            outcome,
+            counted,
+            is_recorded: record.is_some(),
+        };
+        let verdict = Verdict::Work {
+            attempt: self.note_run(run, details, &progress),
+            last_success: self.last_success(&run.job),
+        };
+        Change {
+            sticky: record,
+            reserving,
+            released: None,
+            verdict: Some(verdict),
+        }
+    }
+
+    fn finish(
+        &mut self,
+        run: &RunCommand,
+        details: RunDetails,
+        runner: Lock,
+        mut record: Option<Lock>,
+    ) -> Change {
+        let outcome = match details
+            .outcome
+            .unwrap_or(RunOutcome::of_label(run.label.as_str()))
+        {
+            RunOutcome::Ok => RunOutcome::Ok,
+            _ => RunOutcome::Failed,
+        };
+        let released = self.end(&run.job, End::Finished, |held| {
+            held.grant.token == run.token
+        });
+        let own = record
+            .as_ref()
+            .filter(|record| wrote(run, RunStep::BeginAtMostOnce, record));
+        let own = own.and_then(Lock::recorded);
+        let counted = own.map(|own| own.attempts);
+        let recorded = if details.retry {
+            // The record of this attempt keeps its count and its limit. No other is touched.
+            own.map(|own| Recorded { outcome, ..own })
+        } else {
+            let attempts = counted.unwrap_or(1);
+            Some(Recorded {
+                outcome,
+                attempts,
+                attempts_max: attempts,
+            })
+        };
+        if let Some(recorded) = recorded {
+            record = Some(self.write_record(run, recorded));
+        }
+        let progress = Progress {
+            runner,
+            outcome,
+            counted,
+            is_recorded: record.is_some(),
+        };
+        let attempt = self.note_run(run, details, &progress);
+        Change {
+            sticky: record,
+            reserving: None,
+            released,
+            verdict: Some(Verdict::Ended { outcome, attempt }),
+        }
+    }
+
+    /// Checks that the step has room for what it adds, and a begin also for its finish.
+    fn check_room(
+        &self,
+        run: &RunCommand,
+        runner: &Held,
+        has_record: bool,
+        version: u8,
+    ) -> Result<(), Refusal> {
+        let needed = match run.step {
+            RunStep::Begin => 1,
+            RunStep::BeginAtMostOnce => 1 + usize::from(!has_record),
+            RunStep::Finish => usize::from(!has_record),
+        };
+        let more = needed.saturating_sub(usize::from(runner.tenure.is_some()));
+        self.check_places(more, places::for_run(version, &run.job, &self.grants))?;
+        let is_full = run.step == RunStep::BeginAtMostOnce
+            && self
+                .active_keys_max
+                .is_none_or(|max| self.grants.len() >= max as usize);
+        let is_blocked =
+            is_full || !self.grants.of(&run.record).is_empty() || self.tokens_granted == u64::MAX;
+        (has_record || !is_blocked)
+            .then_some(())
+            .ok_or(Refusal::Blocked)
+    }
+
+    /// Updates the record of a run, or makes it. There must be room.
+    fn write_record(&mut self, run: &RunCommand, recorded: Recorded) -> Lock {
+        let recorded = self.has_switched().then_some(recorded);
+        let (key, now) = (&run.record, self.now);
+        let write = |held: &mut Held| {
+            let terms = Sticky {
+                holder: RECORD_HOLDER.parse().expect("it is a valid name"),
+                lease: run.remember,
+                writer: Some((run.claim, run.step)),
+                recorded,
+            };
+            held.stick(terms, Some(&run.label), now, run.hold_seconds_max);
+            held.lock(key)
+        };
+        if let Some(record) = self.grants.change(key, Held::is_record, write) {
+            return record;
+        }
+        self.tokens_granted += 1;
+        // Like every sticky grant, it begins as a short one.
+        let lease = Lease::from_seconds(1).expect("it is a valid lease");
+        let mut held = Held {
+            grant: Grant {
+                token: Token::new(self.tokens_granted),
+                deadline: self.end_of(lease),
+            },
+            lease,
+            since: now,
+            applicant: Applicant::sticky(&run.identity, Limit::EXCLUSIVE, ""),
+            tenure: None,
+            slot: self.has_switched().then_some(0),
+        };
+        let record = write(&mut held);
+        self.grants.insert(key, held);
+        record
+    }
+}
+
+/// Returns true if this step under the caller's claim was the last to write the record.
+fn wrote(run: &RunCommand, step: RunStep, record: &Lock) -> bool {
+    record.sticky().and_then(|sticky| sticky.writer) == Some((run.claim, step))
+}
