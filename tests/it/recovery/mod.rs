@@ -4,6 +4,7 @@
 mod corrupt_reads;
 pub(crate) mod disks;
 mod full_disks;
+pub(crate) mod jobs;
 mod members;
 mod mistakes;
 mod new_cluster;
@@ -22,8 +23,8 @@ pub(crate) const TOKEN: &str = "operator";
 /// The end of a subcommand.
 #[derive(Debug)]
 pub(crate) struct Ended {
-    code: i32,
-    output: String,
+    pub(crate) code: i32,
+    pub(crate) output: String,
     errors: String,
 }
 
@@ -78,6 +79,10 @@ fn run(cluster: &Cluster, arguments: &[&str]) -> Ended {
         .current_dir(cluster.dir())
         .env("TICKETING_ADMIN_ADDRS", admins.join(","))
         .env("TICKETING_ADMIN_TOKEN", TOKEN);
+    finish(command)
+}
+
+fn finish(command: std::process::Command) -> Ended {
     let ended = output(command, 2 * SETTLE);
     Ended {
         code: ended.status.code().expect("it exits by itself"),

@@ -4,13 +4,15 @@
 //! that two builds share: the data directory, Raft's messages, snapshots and control requests.
 
 use std::path::Path;
+use std::process::Command;
 
 use client::Error;
 
 use crate::harness::clients::Clients;
 use crate::harness::holder::Holder;
-use crate::harness::process::{level_1_version, level_2_version, released_version};
+use crate::harness::process::{binary, clean, level_1_version, level_2_version, released_version};
 use crate::harness::{Cluster, Frame, SETTLE, Server, acquire, eventually, release};
+use crate::recovery::jobs::{await_jobs, call, slot_of};
 use crate::recovery::{
     assert_held, await_ready, await_status, grant, kill_all, prepare, run_until_done,
     start_clients, status,
@@ -27,15 +29,20 @@ fn a_cluster_is_upgraded_and_rolled_back_under_load_without_losing_a_lock() {
     let ticket = holder.try_hold("renewed").unwrap();
     let token = holder.try_hold_as("freeze", "ops").unwrap();
     assert!(holder.try_run("job", "1").unwrap());
-    let assert_all_is_kept = || {
+    let mut runs = 1;
+    let mut assert_all_is_kept = || {
         assert!(holder.renew(&ticket));
         // Both builds answer both new forms of `s`.
         assert_eq!(holder.try_hold_as("freeze", "ops").unwrap(), token);
         holder.try_hold_as("step", "ops").unwrap();
         holder.release_as("step", "ops").unwrap();
-        assert!(!holder.try_run("job", "1").unwrap());
+        // Each step adds a record, and finds all earlier ones.
+        runs += 1;
+        for id in 1..=runs {
+            assert_eq!(holder.try_run("job", &id.to_string()).unwrap(), id == runs);
+        }
     };
-    upgrade_and_roll_back(&mut cluster, &released, assert_all_is_kept);
+    upgrade_and_roll_back(&mut cluster, &released, &mut assert_all_is_kept);
 
     for index in 0..3 {
         await_status(&cluster, "runs an older version");
@@ -50,6 +57,70 @@ fn a_cluster_is_upgraded_and_rolled_back_under_load_without_losing_a_lock() {
     kill_all(&mut cluster);
     cluster.start_all();
     assert_all_is_kept();
+}
+
+#[test]
+#[ignore = "needs the released version"]
+fn jobs_and_slots_begin_at_the_switch_and_include_those_of_released_clients() {
+    let released = released_version();
+    let old = || clean(Command::new(&released));
+    let mut cluster = start_released(&released);
+    let assert_each_skips_the_other = |cluster: &Cluster, id: &str| {
+        for (key, programs) in [("old", [old(), binary()]), ("new", [binary(), old()])] {
+            let line = format!("once --id {id} {key} -- echo ran");
+            let ends = programs.map(|program| call(program, cluster, &line));
+            let found = ends.each_ref().map(|end| (end.code, &*end.output));
+            assert_eq!(found, [(0, "ran\n"), (0, "")], "{ends:?}");
+        }
+    };
+    assert_each_skips_the_other(&cluster, "before");
+    assert_eq!(
+        call(old(), &cluster, "once --id 1 earlier -- false").code,
+        1
+    );
+    assert_eq!(["a", "c"].map(|name| slot_of(&cluster, name)), [None; 2]);
+    for node in &mut cluster.nodes {
+        node.set_variable("CLUSTER_DOWNGRADE_MINUTES", "0");
+    }
+    (0..2).for_each(|index| restart_with(&mut cluster.nodes[index], None));
+    transfer(&mut cluster, 0);
+    assert_each_skips_the_other(&cluster, "mixed");
+    assert_eq!(slot_of(&cluster, "b"), None);
+    assert_eq!(call(old(), &cluster, "release --holder a pool").code, 0);
+    await_equal_states(&cluster);
+
+    // The leader serves through the switch.
+    restart_with(&mut cluster.nodes[2], None);
+    eventually("level 4", SETTLE, || slot_of(&cluster, "b"));
+    assert_each_skips_the_other(&cluster, "after");
+    assert_eq!(call(old(), &cluster, "once --id 1 later -- false").code, 1);
+    assert_eq!(
+        call(old(), &cluster, "once --id 1 earlier -- echo ran").output,
+        ""
+    );
+    let assert_all_is_shown = |cluster: &Cluster| {
+        let slots = ["c", "b", "d"].map(|name| slot_of(cluster, name));
+        assert_eq!(slots, [0, 1, 2].map(Some));
+        let states = [
+            ["earlier", "failed"],
+            ["later", "failed"],
+            ["new", "ok"],
+            ["old", "ok"],
+        ];
+        await_equal_states(cluster);
+        await_jobs(cluster, &states)
+    };
+    let jobs = assert_all_is_shown(&cluster);
+    kill_all(&mut cluster);
+    cluster.start_all();
+    assert_eq!(assert_all_is_shown(&cluster), jobs);
+}
+
+fn await_equal_states(cluster: &Cluster) {
+    eventually("all nodes have the same state hash", SETTLE, || {
+        let [a, b, c] = [0, 1, 2].map(|index| status(&cluster.nodes[index])["state_hash"].clone());
+        (!a.is_null() && a == b && b == c).then_some(())
+    });
 }
 
 #[test]
@@ -143,7 +214,11 @@ fn start_released(released: &Path) -> Cluster {
     cluster
 }
 
-fn upgrade_and_roll_back(cluster: &mut Cluster, released: &Path, after_each_step: impl Fn()) {
+fn upgrade_and_roll_back(
+    cluster: &mut Cluster,
+    released: &Path,
+    mut after_each_step: impl FnMut(),
+) {
     let clients = start_clients(cluster);
     clients.check("before the upgrade");
 
