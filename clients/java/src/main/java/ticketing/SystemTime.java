@@ -29,7 +29,21 @@ final class SystemTime implements Time {
         TIMERS.allowCoreThreadTimeOut(true);
     }
 
+    /**
+     * A reading of both clocks, and the wall clock just before it. Reading the uptime takes two system calls, under the
+     * lock that all callers share, so a sample serves for the rest of its millisecond. A sleep moves the wall clock too.
+     * If that were set back to the very same millisecond, the sleep would be noticed at most 1 ms late.
+     */
+    record Sample(long wallMs, ClockReading clocks) {
+        /** Returns null if the machine may have slept since the sample. */
+        ClockReading at(long nowWallMs, long awake) {
+            long age = awake - clocks.awake();
+            return nowWallMs == wallMs && age >= 0 && age < 1_000_000 ? clocks.plus(age) : null;
+        }
+    }
+
     private final Object lock;
+    private volatile Sample sample = sample();
 
     /** {@code lock} is the dispatcher's. */
     SystemTime(Object lock) {
@@ -43,7 +57,15 @@ final class SystemTime implements Time {
 
     @Override
     public ClockReading read() {
-        return new ClockReading(now(), always());
+        ClockReading recent = sample.at(System.currentTimeMillis(), now());
+        if (recent != null) return recent;
+        Sample fresh = sample();
+        sample = fresh;
+        return fresh.clocks();
+    }
+
+    private Sample sample() {
+        return new Sample(System.currentTimeMillis(), new ClockReading(now(), always()));
     }
 
     @Override

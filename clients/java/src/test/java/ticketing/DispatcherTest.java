@@ -259,6 +259,10 @@ public class DispatcherTest {
         Check.equal(precision, 2000 * ms, "that is the precision");
         Check.equal(new ClockReading(3000 * ms, 60_000 * ms).since(start), 10_010 * ms);
         Check.equal(new ClockReading(3000 * ms, 0).since(start), 2000 * ms, "the wall clock was set back");
+        SystemTime.Sample sample = new SystemTime.Sample(7, start);
+        Check.equal(sample.at(7, 1000 * ms + 5), start.plus(5));
+        Check.equal(sample.at(8, 1000 * ms + 5), null, "a sleep moves only the wall clock");
+        Check.equal(sample.at(7, 1001 * ms), null, "the wall clock may hide a sleep");
     }
 
     public void testTheEndOfALeaseIsTold() {
