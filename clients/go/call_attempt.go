@@ -85,6 +85,7 @@ func (s *session) sendAcquire(owner uint64, r request, claim *claim) *acquireCal
 		claim.attempts++
 		claim.open++
 		s.keepAlive()
+		s.sendAttributes(askForSlot(r.limit))
 		s.output = appendClaimedAcquire(s.output, wait, owner, r, claim.id, claim.attempts)
 	}
 	s.wake()
@@ -182,7 +183,7 @@ func (s *session) granted(token, owner uint64, key string, waited time.Duration)
 	}
 	s.forget(owner, call)
 	granted := call.grant(token, call.sentAt)
-	granted.claim = call.claim
+	granted.claim, granted.slot = call.claim, s.attributes.slot(call.limit, s.level)
 	if call.isLate {
 		// While its call continues, the claim's next attempt replaces this grant.
 		if call.claim == nil || call.claim.isAbandoned {
@@ -204,7 +205,9 @@ func (s *session) granted(token, owner uint64, key string, waited time.Duration)
 }
 
 func (s *session) acquireRefused(owner uint64, key string, cause refusalCause) {
-	if cause != causeRepeated {
+	if err := s.attributes.refusal(); err != nil {
+		s.notAcquired(owner, key, err)
+	} else if cause != causeRepeated {
 		s.notAcquired(owner, key, refusal(cause))
 	} else if call := s.takeAcquire(owner, key); call != nil {
 		// The claim holds the key or waits for it, so it stays open.

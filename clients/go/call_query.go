@@ -27,6 +27,8 @@ type question struct {
 	// answerOp is the op of its answer, unless that is a 'b' or an 'N'.
 	answerOp byte
 	frame    func(out []byte, owner uint64) []byte
+	// attributes are sent only on a connection at level 4.
+	attributes attributes
 	// patience is the time after which a connection that has not answered it is closed.
 	patience time.Duration
 	// isTicketWatch is true for a watch that must stay within ticketWatchesMax.
@@ -53,11 +55,15 @@ func withdrawalQuestion(claim *claim, token uint64) question {
 func stepQuestion(s step) question {
 	q := question{
 		need: need{level: 3, isEnding: s.kind == stepFinish || s.kind == stepLookUp, isLasting: true}, key: s.key,
-		answerOp: 'S', patience: releaseAnswerTimeout,
+		answerOp: 'S', patience: releaseAnswerTimeout, attributes: s.attributes,
 		frame: func(out []byte, owner uint64) []byte { return appendStep(out, owner, s) },
 	}
 	if s.kind.isOfRun() {
 		q.answerOp = 'U'
+	}
+	if s.kind == stepNameRun || s.kind == stepRetry {
+		// Without its attributes it would be a begin, or a finish that writes a record.
+		q.level, q.isEnding = 4, s.kind == stepRetry
 	}
 	return q
 }
@@ -76,6 +82,9 @@ type queryAnswer struct {
 	reply
 	sentAt  reading
 	holders []Holder
+	// replied has the attributes of the reply, and offered the level of its connection.
+	replied attributes
+	offered uint32
 	// wasSent is true if a try without an answer may have been executed.
 	wasSent bool
 }
@@ -115,6 +124,9 @@ func (c *connections) ask(ctx context.Context, deadline time.Time, q question) (
 		}
 		if err == nil {
 			answer := sent.queryAnswer
+			if answer.op == 'b' && answer.replied.refusal() != nil {
+				return queryAnswer{}, answer.replied.refusal()
+			}
 			answer.wasSent = wasSent
 			return answer, nil
 		}
@@ -148,6 +160,7 @@ func (s *session) send(q question) *query {
 	}
 	sent.sentAt = readClocks()
 	sent.overdue = time.AfterFunc(q.patience, func() { s.suspect(sent) })
+	s.sendAttributes(q.attributes)
 	s.output = q.frame(s.output, s.client.owners)
 	s.wake()
 	return sent
@@ -221,7 +234,7 @@ func (s *session) queryAnswered(r reply) {
 		s.end(endProtocol, "")
 		return
 	}
-	query.reply = r
+	query.reply, query.replied, query.offered = r, s.attributes, s.level
 	if r.op == 'h' && r.detail > 0 {
 		s.listing = query
 	} else {
@@ -317,12 +330,13 @@ func (c *connections) step(ctx context.Context, deadline time.Time, s step) (ste
 		err = refusal(refusalCause(answer.detail))
 		answer.wasSent = answer.wasSent && isPassing(err)
 	}
-	if err != nil && answer.wasSent {
+	if err != nil && answer.wasSent && s.kind != stepNameRun {
 		return stepAnswer{}, unknownOutcome(err)
 	} else if err != nil {
 		return stepAnswer{}, err
 	}
-	done := stepAnswer{StickyGrant: StickyGrant{answer.second, Forever}, isVolatile: byte(answer.detail) == 0}
+	done := stepAnswer{attributes: answer.replied, isVolatile: byte(answer.detail) == 0 && s.kind != stepNameRun}
+	done.StickyPermit = StickyPermit{StickyGrant{answer.second, Forever}, answer.replied.slot(s.limit, answer.offered)}
 	_, done.label, _ = strings.Cut(answer.body, " ")
 	done.isRecorded = answer.detail>>8 == 1
 	if answer.leftMs != math.MaxUint64 {

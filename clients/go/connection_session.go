@@ -71,6 +71,8 @@ type session struct {
 	level     uint32
 	isGreeted bool
 	queries   map[uint64]*query
+	// attributes are those of the reply that is arriving, or being handled.
+	attributes attributes
 	// listing is the watch whose holders are arriving.
 	listing *query
 	// watches counts the unanswered watches, which the server counts too even if no one waits for them.
@@ -159,7 +161,12 @@ func (s *session) takeReplies(input []byte) []byte {
 		if err != nil || found.op == 0 {
 			break
 		}
-		s.take(found)
+		if found.op != '+' {
+			s.take(found)
+			s.attributes = ""
+		} else if s.attributes += attributes("+" + found.body + "\n"); len(s.attributes) > attributesBytesMax {
+			s.end(endProtocol, "")
+		}
 	}
 	return input
 }

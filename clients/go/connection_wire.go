@@ -60,7 +60,7 @@ type reply struct {
 	number uint64
 	// second is the owner of an 'A' or a 'g', the version of an 'h', or the token of an 'S'.
 	second uint64
-	// body is a key, an address, a reason or a label.
+	// body is a key, an address, a reason, a label or an attribute.
 	body string
 	// detail is the short field at the end of a level-2 header: a level, a cause, a count, flags or milliseconds.
 	detail uint32
@@ -96,7 +96,7 @@ func appendBody(out []byte, key string, words ...string) []byte {
 
 func appendStep(out []byte, owner uint64, s step) []byte {
 	if s.kind.isOfRun() {
-		out = append(out, 'u', byte(s.kind))
+		out = append(out, 'u', runStepNumbers[s.kind])
 	} else {
 		out = append(out, 's')
 	}
@@ -108,6 +108,9 @@ func appendStep(out []byte, owner uint64, s step) []byte {
 	case s.kind == stepLookUp:
 		s.token, s.lasts = specialFormToken, time.Second
 		copy(claim[:], bytes.Repeat([]byte{0xff}, len(claim)))
+	case s.kind == stepNameRun:
+		// It has no grant, so any claim will do.
+		claim[0] = 1
 	case s.claim != nil:
 		claim = s.claim.id
 	}
@@ -151,6 +154,8 @@ func layout(op byte) (header, frameMax int) {
 		return 8, frameBytesMax
 	case 'M', 'L', 'E':
 		return 0, frameBytesMax
+	case '+':
+		return 0, level2FrameBytesMax
 	case 'H':
 		return 1, level2FrameBytesMax
 	case 'g':

@@ -18,13 +18,14 @@ var (
 	ErrForbidden error = &subError{
 		ErrBusy, "forbidden: the identity lacks a right for this key (sticky, for a lease or record above 250 s), or the " +
 			"lease exceeds its maximum hold, which for a name that holds the key counts from that name's grant"}
-	// ErrUnsupported: the call needs a protocol level that the leader does not offer. Nothing was sent.
-	ErrUnsupported = errors.New("the leader does not offer the protocol level that this call needs: 3 for sticky locks and Once, otherwise 2")
+	// ErrUnsupported: the call needs a protocol level or a feature that the leader does not offer. The request had no effect.
+	ErrUnsupported = errors.New("the leader does not offer the protocol level that this call needs: " +
+		"4 for a Schedule, 3 for sticky locks and Once, otherwise 2")
 	// ErrIndeterminate: the request may have reached a server, and its outcome is unknown.
 	ErrIndeterminate = errors.New("the outcome is unknown")
 	// ErrInsufficientLease: too little was left of the lease when the grant came. The grant is given back.
 	ErrInsufficientLease = errors.New("too little was left of the lease when the grant came")
-	// ErrInvalidInput: an argument is not valid. Nothing was sent.
+	// ErrInvalidInput: an argument is not valid. The request had no effect.
 	ErrInvalidInput = errors.New("invalid input")
 	// ErrAuth: the auth token was refused.
 	ErrAuth = errors.New("the auth token was refused")

@@ -21,6 +21,7 @@ type grant struct {
 	// claim is nil in memory, and from an old server.
 	claim *claim
 	limit uint16
+	slot  slot
 }
 
 // endsIn is negative once the lease has expired.

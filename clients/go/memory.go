@@ -13,7 +13,8 @@ const waitersMax = 2048
 const recordName = "once"
 
 // A MemoryClient is a Client with a lock table of its own, for testing programs that use locks. It is a real client
-// in everything but the network. Leases expire in real time, or when the test calls Expire.
+// in everything but the network. Leases expire in real time, or when the test calls Expire. It does not parse schedules,
+// and treats each as "* * * * *".
 type MemoryClient struct {
 	*Client
 	table *memoryTable
@@ -65,6 +66,7 @@ type memoryKey struct {
 	holders []*memoryHolder
 	queue   []*request
 	version uint64
+	job     memoryJob
 }
 
 type memoryHolder struct {
@@ -114,6 +116,18 @@ func (k *memoryKey) admits(limit uint16) bool {
 		}
 	}
 	return len(k.holders) < int(limit)
+}
+
+func (k *memoryKey) freeSlot() slot {
+	isTaken := map[slot]bool{}
+	for _, holder := range k.holders {
+		isTaken[holder.slot] = true
+	}
+	free := slot{isKnown: true}
+	for isTaken[free] {
+		free.number++
+	}
+	return free
 }
 
 func (k *memoryKey) find(token uint64) *memoryHolder {
@@ -195,6 +209,7 @@ func (t *memoryTable) acquire(ctx context.Context, r request) (grant, error) {
 func (t *memoryTable) add(key *memoryKey, r request) *memoryHolder {
 	t.tokens++
 	holder := &memoryHolder{grant: r.grant(t.tokens, readClocks()), label: r.label, expire: func() {}}
+	holder.slot = key.freeSlot()
 	key.holders = append(key.holders, holder)
 	key.version++
 	return holder
@@ -209,6 +224,8 @@ func (t *memoryTable) step(ctx context.Context, _ time.Time, s step) (stepAnswer
 	key := t.key(s.key)
 	own, named := key.find(s.token), key.named(s.name)
 	switch {
+	case s.kind == stepNameRun:
+		return stepAnswer{attributes: nameMinute(s.attributes)}, nil
 	case !s.kind.isOfRun() && named != nil:
 		if own != nil {
 			t.remove(key, own)
@@ -224,6 +241,9 @@ func (t *memoryTable) step(ctx context.Context, _ time.Time, s step) (stepAnswer
 		return stepAnswer{}, errEnded
 	case s.kind == stepStick:
 		return t.stick(own, s), nil
+	case s.kind == stepRetry:
+		t.remove(key, own)
+		return stepAnswer{}, nil
 	}
 	run := request{key: s.key + "@" + s.name, limit: 1}
 	record := t.key(run.key).named(recordName)
@@ -233,14 +253,16 @@ func (t *memoryTable) step(ctx context.Context, _ time.Time, s step) (stepAnswer
 	case record == nil && len(t.key(run.key).holders) > 0:
 		return stepAnswer{}, refusal(causeLimit)
 	case s.kind == stepBegin:
-		return stepAnswer{}, nil
+		return stepAnswer{attributes: key.job.begin(s)}, nil
 	case record == nil:
 		record = t.add(t.keys[run.key], run)
 	}
-	s.name = recordName
-	if t.stick(record, s); s.kind == stepFinish {
-		t.remove(key, own)
+	t.stick(record, step{name: recordName, label: s.label, lasts: s.lasts})
+	if s.kind == stepBeginAtMostOnce {
+		return stepAnswer{attributes: key.job.begin(s)}, nil
 	}
+	key.job.finish(s)
+	t.remove(key, own)
 	return stepAnswer{}, nil
 }
 
@@ -259,10 +281,11 @@ func (t *memoryTable) stick(holder *memoryHolder, s step) stepAnswer {
 		t.keys[holder.key].version++
 	}
 	t.notify()
-	if holder.lasts == Forever {
-		return stepAnswer{StickyGrant: StickyGrant{holder.token, Forever}}
+	held := StickyPermit{StickyGrant{holder.token, Forever}, holder.slot}
+	if holder.lasts != Forever {
+		held.Remaining = holder.remaining()
 	}
-	return stepAnswer{StickyGrant: StickyGrant{holder.token, holder.remaining()}}
+	return stepAnswer{StickyPermit: held}
 }
 
 func (t *memoryTable) releaseName(_ context.Context, key, name string, token uint64) (ReleaseOutcome, error) {

@@ -15,6 +15,33 @@ type OnceResult struct {
 	Label string
 }
 
+// Outcome returns how the recorded run has ended, whether this call did it or skipped it. It is empty without a record.
+func (r OnceResult) Outcome() RunOutcome { return outcomeOf(r.Label) }
+
+// A RunOutcome is how a recorded run has ended.
+type RunOutcome string
+
+// RunStarted means that the run has begun, and no runner has reported its end.
+const (
+	RunOK      RunOutcome = "ok"
+	RunFailed  RunOutcome = "failed"
+	RunStarted RunOutcome = "started"
+)
+
+// A Run is what the work of Once is doing. Ticket.Run returns it.
+type Run struct {
+	// This prevents literals without field names, so that fields can be added.
+	_ struct{}
+	// ID is the given id, the number of the period, or the schedule's tick, such as "2027-03-28T23:30Z".
+	ID string
+	// Attempt counts from 1. It is 0 below protocol level 4.
+	Attempt int
+	// LastSuccess is the id of the job's last successful run, or empty if the cluster knows none.
+	LastSuccess string
+	// Due is when the next run is due: the next tick, or the end of the next period. It is zero with an ID.
+	Due time.Time
+}
+
 // Once does work under the lock key, as WithLock does, unless the run has a record. Other callers wait, and then skip the
 // run, or take over if the runner died.
 //
@@ -26,38 +53,35 @@ func (c *Client) Once(
 	ctx context.Context, key string, options OnceOptions, work func(context.Context, *Ticket) error,
 ) (OnceResult, error) {
 	calledAt := readClocks()
-	r, begin, err := options.plan(key)
+	lock, err := options.lock(key)
 	if err != nil {
 		return OnceResult{}, err
 	}
 	if options.Per > stickyLeaseMax {
 		c.log.Warn("ticketing: a record lasts at most 366 days, so it ends before this period does", "key", key)
 	}
-	waited := make(chan struct{})
-	go c.warnWithoutLeader(key, time.Second, waited)
-	ticket, err := c.acquire(ctx, r)
-	close(waited)
+	ticket, name, err := c.acquireJob(ctx, key, options, lock)
 	if err != nil {
 		return OnceResult{}, err
 	}
 	ticket.startRenewing(options.MaxHold)
-	hasBegun, isFinished := false, false
+	begin := options.begin(name, lock.Label)
+	hasBegun, isFinished, isReleased := false, false, false
 	// The work may panic.
 	defer func() {
-		if isFinished {
-			return
-		}
-		if hasBegun {
+		if hasBegun && !isFinished {
 			c.logUnfinished(begin)
 		}
-		ticket.finish()
+		if !isReleased {
+			ticket.finish()
+		}
 	}()
 
 	// After this long, another runner's record may have been written and have expired while this call waited.
 	isTooLate := func() bool { return readClocks().since(calledAt) >= begin.lasts }
 	if begin.grant = ticket.grant; isTooLate() {
-		// This call will not work, so it must not record a start.
-		begin.kind, begin.label = stepBegin, ""
+		// This call will not work, so it must not record a start, or set the due time back.
+		begin.kind, begin.label, begin.attributes = stepBegin, "", details
 	}
 	begun, err := c.step(ctx, time.Now().Add(ticket.Remaining()), begin)
 	if err != nil {
@@ -76,6 +100,9 @@ func (c *Client) Once(
 		return OnceResult{}, err
 	}
 
+	attempt, _ := begun.attributes.number("attempt")
+	lastSuccess, _ := begun.attributes.get("last_success")
+	ticket.jobRun = &Run{ID: name.id, Attempt: int(attempt), LastSuccess: lastSuccess, Due: name.due}
 	hasBegun = true
 	err = ticket.run(ctx, work)
 	// The finish releases the lock, so the ticket must end first.
@@ -83,28 +110,75 @@ func (c *Client) Once(
 	if err == nil {
 		err = cancellation
 	}
-	finish := begin
-	finish.kind, finish.label = stepFinish, recordLabel(r.label, "ok")
+	finish, outcome := begin, RunOK
+	if err != nil {
+		outcome = RunFailed
+	}
+	finish.kind, finish.label, finish.attributes = stepFinish, recordLabel(lock.Label, outcome), attribute("outcome", outcome)
 	switch {
 	case loss != nil:
 		return OnceResult{Ran: true}, withCause(loss, err)
-	case cancellation != nil || err != nil && options.RetryFailed:
+	case cancellation != nil:
 		return OnceResult{Ran: true}, err
-	case err != nil:
-		finish.label = recordLabel(r.label, "failed")
+	case err != nil && options.RetryFailed:
+		// If the report fails, as it does below level 4, the ticket's release follows.
+		finish.kind, finish.attributes = stepRetry, finish.attributes+retry
+		_, failure := c.step(context.Background(), time.Now().Add(releaseTimeout), finish)
+		isReleased = failure == nil
+		return OnceResult{Ran: true}, err
 	}
 	// The work ended before ctx did, so a cancellation from now on must not prevent its record.
 	if _, failure := c.step(context.Background(), time.Now().Add(left+releaseTimeout), finish); failure != nil {
 		return OnceResult{Ran: true}, withCause(withCause(ErrNotRecorded, failure), err)
 	}
-	isFinished = true
+	isFinished, isReleased = true, true
 	return OnceResult{Ran: true, Label: finish.label}, err
 }
 
+// acquireJob names the run and acquires the job's key, both within one wait.
+func (c *Client) acquireJob(ctx context.Context, key string, o OnceOptions, lock Options) (_ *Ticket, name runName, err error) {
+	waited := make(chan struct{})
+	defer close(waited)
+	go c.warnWithoutLeader(key, time.Second, waited)
+	now, spent := time.Now(), time.Duration(0)
+	if o.Schedule == "" {
+		name = o.localName(now)
+	} else {
+		name, err = c.askName(ctx, key, o, now)
+		spent = time.Since(now)
+	}
+	if err == nil {
+		err = checkRun(key, name.id)
+	}
+	if err != nil {
+		return nil, name, err
+	}
+	// A wait that is used up still gets one try.
+	wait := orDefault(o.Wait, name.wait)
+	lock.Wait = wait - shorter(spent, wait)
+	r := lock.request(key)
+	r.level = 3
+	ticket, err := c.acquire(ctx, r)
+	return ticket, name, err
+}
+
+// outcomeOf reads the end of a record's label, where every runner puts the outcome. The command line writes the exit code.
+func outcomeOf(label string) RunOutcome {
+	switch words := " " + label; {
+	case label == "":
+		return ""
+	case strings.HasSuffix(words, " ok") || strings.HasSuffix(words, " exit 0"):
+		return RunOK
+	case strings.HasSuffix(words, " started"):
+		return RunStarted
+	}
+	return RunFailed
+}
+
 // recordLabel shortens who if necessary, on a character boundary.
-func recordLabel(who, outcome string) string {
+func recordLabel(who string, outcome RunOutcome) string {
 	if room := labelBytesMax - 1 - len(outcome); len(who) > room {
 		who = strings.ToValidUTF8(who[:room], "")
 	}
-	return who + " " + outcome
+	return who + " " + string(outcome)
 }

@@ -28,7 +28,7 @@ func (c *Client) warnWithoutLeader(key string, interval time.Duration, done <-ch
 
 func (c *Client) logSkip(run step, label string) {
 	details := []any{"record", recordKey(run), "label", label, "to_run_again", forgetCommand(run)}
-	if strings.HasSuffix(label, " ok") {
+	if outcomeOf(label) == RunOK {
 		c.log.Debug("ticketing: skipped a run that is already recorded", details...)
 	} else {
 		c.log.Warn("ticketing: skipped a run that is recorded, but not as a success", details...)

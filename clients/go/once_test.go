@@ -31,7 +31,7 @@ func TestAnEarlyCallBelongsToTheNextPeriodButAtIsExact(t *testing.T) {
 		{OnceOptions{Per: time.Hour, At: time.UnixMilli(3_599_999)}, 9_000_000, "0"},
 		{OnceOptions{Per: time.Hour, At: time.UnixMilli(3_600_000)}, 9_000_000, "1"},
 	} {
-		expect(t, c.options.periodID(time.UnixMilli(c.nowMs)), c.id)
+		expect(t, c.options.localName(time.UnixMilli(c.nowMs)).id, c.id)
 	}
 }
 
@@ -41,9 +41,9 @@ func TestARunReservesAThirdOfItsLease(t *testing.T) {
 		{WorkBudget: 4 * time.Second}: 4 * time.Second, {WorkBudget: -1}: 0,
 	} {
 		options.ID = "v1"
-		r, _, err := options.plan("k")
+		lock, err := options.lock("k")
 		expectError(t, err, nil)
-		expect(t, r.margin, margin)
+		expect(t, lock.request("k").margin, margin)
 	}
 }
 

@@ -26,6 +26,15 @@ type StickyGrant struct {
 	Remaining time.Duration
 }
 
+// A StickyPermit is a sticky lock with its slot.
+type StickyPermit struct {
+	StickyGrant
+	slot slot
+}
+
+// Slot is as for a Ticket. A renewal and a repeated acquire keep it.
+func (p StickyPermit) Slot() (slot int, ok bool) { return p.slot.get() }
+
 // A step is a request about a sticky grant or a run's record that is safe to repeat.
 type step struct {
 	kind stepKind
@@ -34,10 +43,11 @@ type step struct {
 	// name is the holder's name, or the run's id.
 	name, label string
 	// lasts is the lease of the sticky grant or record: whole seconds, Forever, or 0 for the grant's own.
-	lasts time.Duration
+	lasts      time.Duration
+	attributes attributes
 }
 
-// A stepKind of a run is the step's number in a 'u'. The others are forms of 's'.
+// A stepKind is a form of 'u' if it has a number in runStepNumbers, and otherwise of 's'.
 type stepKind byte
 
 const (
@@ -50,12 +60,19 @@ const (
 	stepAcquire
 	// stepLookUp returns the token of the name's grant, and changes nothing.
 	stepLookUp
+	// stepNameRun asks which run a schedule names. It needs no grant, and changes nothing.
+	stepNameRun
+	// stepRetry reports a failure and releases the grant, but writes no record.
+	stepRetry
 )
 
-func (k stepKind) isOfRun() bool { return k >= stepBegin && k <= stepFinish }
+var runStepNumbers = map[stepKind]byte{stepNameRun: 1, stepBegin: 1, stepBeginAtMostOnce: 2, stepFinish: 3, stepRetry: 3}
+
+func (k stepKind) isOfRun() bool { return runStepNumbers[k] != 0 }
 
 type stepAnswer struct {
-	StickyGrant
+	StickyPermit
+	attributes             attributes
 	isRecorded, isVolatile bool
 	label                  string
 }
@@ -70,43 +87,49 @@ type stepAnswer struct {
 //
 // It always retries. After ErrIndeterminate the name may hold the key: repeat the call, or call ReleaseSticky.
 func (c *Client) AcquireSticky(ctx context.Context, key, holder string, options Options) (StickyGrant, error) {
+	held, err := c.AcquireStickyPermit(ctx, key, holder, options)
+	return held.StickyGrant, err
+}
+
+// AcquireStickyPermit does what AcquireSticky does, and also returns the slot.
+func (c *Client) AcquireStickyPermit(ctx context.Context, key, holder string, options Options) (StickyPermit, error) {
 	lease := options.Lease
 	options.Lease, options.Retry = shortLease, true
 	if options.Renew || options.WorkBudget != 0 || lease == 0 {
-		return StickyGrant{}, invalid("a sticky lock needs a Lease, and takes neither Renew nor WorkBudget")
+		return StickyPermit{}, invalid("a sticky lock needs a Lease, and takes neither Renew nor WorkBudget")
 	}
 	byName, err := stickStep(key, holder, lease)
 	if err == nil {
 		err = options.check(key)
 	}
 	if err != nil {
-		return StickyGrant{}, err
+		return StickyPermit{}, err
 	}
 	r := options.request(key)
 	r.holder, r.level, byName.label = holder, 3, options.Label
-	byName.kind, byName.limit = stepAcquire, r.limit
+	byName.kind, byName.limit, byName.attributes = stepAcquire, r.limit, askForSlot(r.limit)
 	if err := c.awaitReleases(ctx, r.deadline, stickyName{key, holder}); err != nil {
-		return StickyGrant{}, err
+		return StickyPermit{}, err
 	}
 	for deadline, isLate := r.deadline, false; ; deadline, isLate = r.stepDeadline(), !time.Now().Before(r.deadline) {
 		if held, err := c.step(ctx, deadline, byName); err == errHeldByName {
-			return StickyGrant{}, &subError{ErrForbidden, fmt.Sprintf(
+			return StickyPermit{}, &subError{ErrForbidden, fmt.Sprintf(
 				"%q already holds %q in a less strict mode (shared, or with more permits): release it first", holder, key)}
 		} else if err != errEnded {
-			return held.StickyGrant, err
+			return held.StickyPermit, err
 		} else if isLate {
-			return StickyGrant{}, ErrTimeout
+			return StickyPermit{}, ErrTimeout
 		}
 		convert := byName
 		convert.kind = stepStick
 		if convert.grant, err = c.acquireGrant(ctx, r); err == errHeldByName || err == ErrInsufficientLease {
 			continue
 		} else if err != nil {
-			return StickyGrant{}, err
+			return StickyPermit{}, err
 		}
 		held, err := c.step(ctx, r.stepDeadline(), convert)
 		if err == nil {
-			return held.StickyGrant, nil
+			return held.StickyPermit, nil
 		} else if err == errEnded {
 			continue
 		}
@@ -115,7 +138,7 @@ func (c *Client) AcquireSticky(ctx context.Context, key, holder string, options 
 		if !IsDefinitive(err) {
 			err = fmt.Errorf("%w: the name may hold the key; repeat the call, or release by name", err)
 		}
-		return StickyGrant{}, err
+		return StickyPermit{}, err
 	}
 }
 
@@ -130,16 +153,22 @@ func (r request) stepDeadline() time.Time {
 // RenewSticky makes the name's lock last at least lease from now; 0 is the grant's own lease. It is tried until the
 // deadline of ctx, or for 5 s if that has none. If the name does not hold the key, the error matches ErrLockLost.
 func (c *Client) RenewSticky(ctx context.Context, key, holder string, lease time.Duration) (StickyGrant, error) {
+	held, err := c.RenewStickyPermit(ctx, key, holder, lease)
+	return held.StickyGrant, err
+}
+
+// RenewStickyPermit does what RenewSticky does, and also returns the slot.
+func (c *Client) RenewStickyPermit(ctx context.Context, key, holder string, lease time.Duration) (StickyPermit, error) {
 	byName, err := stickStep(key, holder, lease)
 	if err != nil {
-		return StickyGrant{}, err
+		return StickyPermit{}, err
 	}
 	deadline, has := ctx.Deadline()
 	if !has {
 		deadline = time.Now().Add(tryTimeout)
 	}
 	held, err := c.step(ctx, deadline, byName)
-	return held.StickyGrant, err
+	return held.StickyPermit, err
 }
 
 // stickStep checks its arguments, and returns the step by name.
@@ -153,7 +182,7 @@ func stickStep(key, holder string, lease time.Duration) (step, error) {
 	default:
 		lease = wholeSeconds(lease)
 	}
-	return step{grant: grant{key: key}, name: holder, lasts: lease}, checkKey(key)
+	return step{grant: grant{key: key}, name: holder, lasts: lease, attributes: askForSlot(0)}, checkKey(key)
 }
 
 func (c *Client) step(ctx context.Context, deadline time.Time, s step) (stepAnswer, error) {

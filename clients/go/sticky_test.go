@@ -196,8 +196,7 @@ func aPeriodNamesItsRun(t *testing.T, client *Client) {
 	expect(t, await(t, startOnce(client, options, nil)).value.Ran, true)
 	expect(t, holdersOf(client, "k@1"), "[{2 me ok}] <nil>")
 	for per, remember := range map[time.Duration]time.Duration{time.Second: 5 * time.Minute, time.Hour: 2 * time.Hour} {
-		_, begin, _ := OnceOptions{Per: per}.plan("k")
-		expect(t, begin.lasts, remember)
+		expect(t, OnceOptions{Per: per}.localName(time.Now()).remember, remember)
 	}
 }
 
@@ -207,7 +206,8 @@ func badInputRunsNothing(t *testing.T, client *Client) {
 		{}, {ID: longest + "x"}, {ID: "a@b"}, {ID: "a b"}, {ID: "a", Per: time.Hour}, {Per: time.Millisecond},
 		{ID: "a", AtMostOnce: true, RetryFailed: true}, {ID: "a", Remember: Forever}, {ID: "a", Label: "\n"},
 		{Per: time.Hour, At: time.Unix(-1, 0)}, {ID: "a", MaxHold: -1}, {ID: "a", WorkBudget: time.Minute},
-		{ID: "a", WorkBudget: 2 * time.Second, MaxHold: time.Second},
+		{ID: "a", WorkBudget: 2 * time.Second, MaxHold: time.Second}, {ID: "a", Grace: 1}, {Per: time.Hour, Grace: Forever},
+		{Schedule: "@daily"}, {ID: "a", TZ: "UTC"}, {Schedule: "@daily\n+retry", TZ: "UTC"}, {Schedule: "@daily", TZ: "UTC", ID: "a"},
 	} {
 		expectError(t, await(t, startOnce(client, options, nil)).err, ErrInvalidInput)
 	}

@@ -24,10 +24,12 @@ const (
 type Ticket struct {
 	// Timers and goroutines refer only to this, so a ticket that the program has dropped can be collected.
 	*holding
+	// jobRun is nil outside Once.
+	jobRun *Run
 }
 
 func newTicket(client *Client, grant grant) *Ticket {
-	ticket := &Ticket{hold(client, grant)}
+	ticket := &Ticket{holding: hold(client, grant)}
 	runtime.SetFinalizer(ticket, func(t *Ticket) {
 		if !isClosed(t.ended) {
 			go t.log.Warn("ticketing: a ticket was garbage collected without a release", "key", t.Key(), "token", t.Token())
@@ -45,6 +47,13 @@ func (t *holding) Key() string { return t.grant.key }
 // Token returns the fencing token. Pass it with each write to what the lock protects; the receiver must refuse a token
 // that is less than one it has seen.
 func (t *holding) Token() uint64 { return t.grant.token }
+
+// Slot returns which permit this is: the lowest number from 0 that no other holder of the key had. It is below Permits.
+// Below protocol level 4 it returns -1 and false. A lost lock's slot is given away, so fence what it stands for.
+func (t *holding) Slot() (slot int, ok bool) { return t.grant.slot.get() }
+
+// Run returns the run if this is the ticket of Once, and otherwise nil.
+func (t *Ticket) Run() *Run { return t.jobRun }
 
 // Remaining returns the time for which the lock is surely still held, which renewals extend up to the maximum hold. It is 0
 // once the lock is lost or a release has started.

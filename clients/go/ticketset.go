@@ -136,6 +136,17 @@ func (s *holdings) Tokens() map[string]uint64 {
 	return tokens
 }
 
+// Slots returns the slot of each key that has one. See Ticket.Slot.
+func (s *holdings) Slots() map[string]int {
+	slots := map[string]int{}
+	for _, ticket := range s.tickets {
+		if slot, ok := ticket.Slot(); ok {
+			slots[ticket.Key()] = slot
+		}
+	}
+	return slots
+}
+
 // Remaining returns the time for which all locks are surely still held.
 func (s *holdings) Remaining() time.Duration {
 	left := Forever

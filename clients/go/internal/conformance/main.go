@@ -67,6 +67,7 @@ type outcome struct {
 	Outcome string            `json:"outcome"`
 	Token   string            `json:"token,omitempty"`
 	Tokens  map[string]string `json:"tokens,omitempty"`
+	Slot    *int              `json:"slot,omitempty"`
 	Holders *[]holder         `json:"holders,omitempty"`
 	// RemainingMs is a number, or nil if there is none or the lease has no end.
 	RemainingMs any    `json:"remaining_ms"`
@@ -134,7 +135,7 @@ func acquire(ctx context.Context, client *ticketing.Client, told instruction) (h
 	if told.Do == "acquire" {
 		ticket, err := client.Acquire(ctx, told.Key, told.options())
 		if err == nil {
-			granted.Token = strconv.FormatUint(ticket.Token(), 10)
+			granted.Token, granted.Slot = strconv.FormatUint(ticket.Token(), 10), optional(ticket.Slot())
 		}
 		return ticket, granted, err
 	}
@@ -145,6 +146,13 @@ func acquire(ctx context.Context, client *ticketing.Client, told instruction) (h
 		}
 	}
 	return set, granted, err
+}
+
+func optional(slot int, ok bool) *int {
+	if !ok {
+		return nil
+	}
+	return &slot
 }
 
 // hold acquires, and then reports a loss.
@@ -197,17 +205,17 @@ func watch(ctx context.Context, client *ticketing.Client, told instruction) {
 }
 
 func stick(ctx context.Context, client *ticketing.Client, told instruction) {
-	var held ticketing.StickyGrant
+	var held ticketing.StickyPermit
 	var err error
 	if options := told.options(); told.Do == "renew_sticky" {
-		held, err = client.RenewSticky(ctx, told.Key, told.Holder, options.Lease)
+		held, err = client.RenewStickyPermit(ctx, told.Key, told.Holder, options.Lease)
 	} else {
 		if told.Lease == 0 {
 			options.Lease = ticketing.Forever
 		}
-		held, err = client.AcquireSticky(ctx, told.Key, told.Holder, options)
+		held, err = client.AcquireStickyPermit(ctx, told.Key, told.Holder, options)
 	}
-	said := outcome{Call: told.Call, Outcome: "granted", Token: strconv.FormatUint(held.Token, 10)}
+	said := outcome{Call: told.Call, Outcome: "granted", Token: strconv.FormatUint(held.Token, 10), Slot: optional(held.Slot())}
 	if held.Remaining != ticketing.Forever {
 		said.RemainingMs = held.Remaining.Milliseconds()
 	}

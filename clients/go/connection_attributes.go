@@ -1,0 +1,92 @@
+package ticketing
+
+import (
+	"fmt"
+	"strconv"
+	"strings"
+)
+
+const (
+	attributesBytesMax = 1024
+	// timeMax is the last second of the year 9999. No number in an attribute is larger.
+	timeMax = 253_402_300_799
+	// details asks for the attributes of the reply, as every other attribute does too.
+	details attributes = "+details\n"
+	// retry makes a finish leave its run to the next caller.
+	retry attributes = "+retry\n"
+)
+
+// attributes are those of one request or reply at level 4, as they are sent: "+name value\n" for each.
+type attributes string
+
+func attribute(name string, value any) attributes {
+	return attributes(fmt.Sprintf("+%s %v\n", name, value))
+}
+
+func (a attributes) get(name string) (value string, found bool) {
+	for _, frame := range strings.Split(string(a), "\n") {
+		if first, value, _ := strings.Cut(frame, " "); first == "+"+name {
+			return value, true
+		}
+	}
+	return "", false
+}
+
+func (a attributes) number(name string) (value int64, found bool) {
+	text, _ := a.get(name)
+	if value, err := strconv.ParseInt(text, 10, 64); err == nil && value >= 0 && value <= timeMax {
+		return value, true
+	}
+	return 0, false
+}
+
+// refusal returns the error for a 'b' that names its cause, known or not. Otherwise it returns nil.
+func (a attributes) refusal() error {
+	cause, isNamed := a.get("cause")
+	message, _ := a.get("message")
+	switch {
+	case !isNamed:
+		return nil
+	case cause == "bad_attribute":
+		return invalid("%s", message)
+	}
+	return &subError{ErrUnsupported, fmt.Sprintf("the server refused the request (%s): %s", cause, message)}
+}
+
+// A slot is the number of a permit. The zero value is none.
+type slot struct {
+	number  uint16
+	isKnown bool
+}
+
+// get returns -1 for none, so that a caller who ignores ok does not use another holder's resource.
+func (s slot) get() (number int, ok bool) {
+	if !s.isKnown {
+		return -1, false
+	}
+	return int(s.number), true
+}
+
+// askForSlot returns nothing for an exclusive lock, which has slot 0 without asking. A renewal by name has limit 0.
+func askForSlot(limit uint16) attributes {
+	if limit == 1 {
+		return ""
+	}
+	return details
+}
+
+// slot returns the slot in the reply to a request with this limit, on a connection of this level.
+func (a attributes) slot(limit uint16, level uint32) slot {
+	if level < 4 || limit == 1 {
+		return slot{isKnown: level >= 4}
+	}
+	number, found := a.number("slot")
+	return slot{uint16(number), found && number < holdersMax}
+}
+
+// sendAttributes puts attributes before the next frame, or leaves them out if this connection does not take any.
+func (s *session) sendAttributes(a attributes) {
+	if s.level >= 4 {
+		s.output = append(s.output, a...)
+	}
+}

@@ -1,0 +1,43 @@
+package ticketing
+
+import "time"
+
+// earlyMinuteMax is the time by which a call may come before its minute, as on a server.
+const earlyMinuteMax = 15 * time.Second
+
+// A memoryJob is what a memoryTable knows of a job besides its records.
+type memoryJob struct {
+	// unrecorded is the id of the latest run, if its attempts have left no record.
+	unrecorded  string
+	attempts    int
+	lastSuccess attributes
+}
+
+// begin counts an attempt, and returns the attributes of the reply.
+func (j *memoryJob) begin(s step) attributes {
+	if s.name != j.unrecorded || s.kind == stepBeginAtMostOnce {
+		j.unrecorded, j.attempts = "", 0
+	}
+	if j.attempts++; s.kind == stepBegin {
+		j.unrecorded = s.name
+	}
+	return attribute("attempt", j.attempts) + j.lastSuccess
+}
+
+func (j *memoryJob) finish(s step) {
+	if j.unrecorded = ""; outcomeOf(s.label) == RunOK {
+		j.lastSuccess = attribute("last_success", s.name)
+	}
+}
+
+// nameMinute names a run as if the schedule fired every minute.
+func nameMinute(asked attributes) attributes {
+	tick := func(seconds int64) time.Time { return time.Unix(seconds, 0).Add(earlyMinuteMax).Truncate(time.Minute) }
+	now, _ := asked.number("now")
+	at, hasAt := asked.number("at")
+	if !hasAt {
+		at = now
+	}
+	return attribute("id", tick(at).UTC().Format("2006-01-02T15:04Z")) +
+		attribute("remember", int64(rememberMin/time.Second)) + attribute("due", tick(now).Add(time.Minute).Unix())
+}

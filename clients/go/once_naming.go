@@ -1,0 +1,91 @@
+package ticketing
+
+// How Once names its run. A node evaluates a schedule, so that all languages agree on its ticks.
+
+import (
+	"context"
+	"fmt"
+	"math/rand"
+	"strconv"
+	"strings"
+	"time"
+)
+
+const (
+	// rememberMin covers hosts whose clocks differ by more than a short period.
+	rememberMin = 5 * time.Minute
+	rememberID  = 24 * time.Hour
+	// earlyCallMax is the maximum time by which a timer may fire early and still name the period that it was set for.
+	earlyCallMax = 5 * time.Second
+	// namingWait is the time for which a call without a Wait tries to have its run named.
+	namingWait = 5 * time.Minute
+)
+
+// A runName is a run's id, the due time of the next run if there is one, and the defaults for Remember and Wait.
+type runName struct {
+	id             string
+	due            time.Time
+	remember, wait time.Duration
+}
+
+// localName names the run of a call at now that has no schedule.
+func (o OnceOptions) localName(now time.Time) runName {
+	if o.Per == 0 {
+		return runName{id: o.ID, remember: rememberID, wait: Forever}
+	}
+	seconds := int64(o.Per / time.Second)
+	period := now.Add(shorter(earlyCallMax, o.Per/10)).Unix() / seconds
+	// A late task must not set the due time back, so that follows the current period.
+	name := runName{due: time.Unix((period+2)*seconds, 0), remember: 2 * shorter(o.Per, stickyLeaseMax/2), wait: o.Per}
+	if name.remember < rememberMin {
+		name.remember = rememberMin
+	}
+	if !o.At.IsZero() {
+		period = o.At.Unix() / seconds
+	}
+	name.id = strconv.FormatInt(period, 10)
+	return name
+}
+
+// askName has the leader name the run of a call at now. It is retried like an acquire with the caller's wait.
+func (c *Client) askName(ctx context.Context, key string, o OnceOptions, now time.Time) (runName, error) {
+	naming := step{kind: stepNameRun, grant: grant{key: key}, name: "-", lasts: time.Second}
+	if err := checkRun(key, naming.name); err != nil {
+		return runName{}, err
+	}
+	naming.attributes = attribute("schedule", o.Schedule) + attribute("tz", o.TZ) + attribute("now", now.Unix())
+	if !o.At.IsZero() {
+		naming.attributes += attribute("at", o.At.Unix())
+	}
+	r := Options{Wait: orDefault(o.Wait, namingWait)}.request(key)
+	for refusals := 1; ; refusals++ {
+		named, err := c.step(ctx, r.deadline, naming)
+		if err == nil {
+			return readName(named.attributes, now)
+		}
+		if r.isTry || !isPassing(err) {
+			return runName{}, err
+		}
+		sleep(shorter(pause(refusals, rand.Float64()), time.Until(r.deadline)), ctx.Done(), nil)
+		if !time.Now().Before(r.deadline) {
+			return runName{}, err
+		}
+	}
+}
+
+func readName(named attributes, now time.Time) (runName, error) {
+	id, _ := named.get("id")
+	remember, _ := named.number("remember")
+	due, _ := named.number("due")
+	if id == "" || due == 0 || remember == 0 || remember > int64(stickyLeaseMax/time.Second) {
+		return runName{}, fmt.Errorf("%w: the reply does not name the run", ErrProtocol)
+	}
+	return runName{id, time.Unix(due, 0), time.Duration(remember) * time.Second, time.Unix(due, 0).Sub(now)}, nil
+}
+
+func checkRun(key, id string) error {
+	if strings.Contains(id, "@") || checkKey(key+"@"+id) != nil {
+		return invalid("an id has no space, line end or @, and key@id has at most %d bytes: %q", keyBytesMax, key+"@"+id)
+	}
+	return nil
+}
