@@ -2,6 +2,7 @@ package ticketing;
 
 import java.nio.ByteBuffer;
 import java.util.List;
+import java.util.OptionalInt;
 import java.util.concurrent.CompletableFuture;
 import java.util.function.ObjLongConsumer;
 
@@ -13,6 +14,9 @@ abstract sealed class Call {
     final String key;
     final byte[] keyBytes;
     Time.Timer timer;
+
+    /** They are sent only on a connection at level 4. */
+    Attributes attributes = Attributes.NONE;
 
     private Call(String key) {
         this.key = key;
@@ -52,10 +56,10 @@ abstract sealed class Call {
             return (int) AcquireOptions.wholeSeconds(options.lease());
         }
 
-        Grant grant(long token, ClockReading since, Claim claim) {
+        Grant grant(long token, OptionalInt slot, ClockReading since, Claim claim) {
             long half = Math.min(leaseSeconds() * 1_000_000_000L, options.maxHold().toNanos()) / 2;
             long margin = options.renew() ? Math.min(options.workBudget().toNanos(), half) : 0;
-            return new Grant(key, token, leaseSeconds(), margin, since, claim, new CompletableFuture<>());
+            return new Grant(key, token, slot, leaseSeconds(), margin, since, claim, new CompletableFuture<>());
         }
 
         /** Returns true for one immediate try. */
@@ -111,6 +115,7 @@ abstract sealed class Call {
             super(request.key());
             this.owner = owner;
             this.request = request;
+            attributes = Attributes.forSlot(request.options().limit());
         }
 
         @Override
@@ -140,6 +145,7 @@ abstract sealed class Call {
             if (!isClaimed) return;
             if (claim == null) claim = new Claim();
             openAttempts++;
+            if (session.level >= 4) out.put(attributes.bytes());
             Frames.putAcquire(out, wait, owner, request, claim, ++attempts);
         }
     }
@@ -154,8 +160,10 @@ abstract sealed class Call {
             NAME_LOOKUP(Reply.Stuck.class),
             NAME_RELEASE(Reply.Withdrawn.class),
             STICK(Reply.Stuck.class),
+            NAME_RUN(Reply.Recorded.class),
             BEGIN(Reply.Recorded.class),
             FINISH(Reply.Recorded.class),
+            RETRY(Reply.Recorded.class),
             /** A release by token alone. */
             RELEASE(Reply.Released.class),
             /** A release of token 0 that belongs to one session, such as its hello. */
@@ -178,8 +186,8 @@ abstract sealed class Call {
             }
         }
 
-        /** An answer to the frame that was sent at {@code sentAt}, with the holders that followed it. */
-        record Result(Reply answer, ClockReading sentAt, List<Holder> holders) {}
+        /** An answer to the frame that was sent at {@code sentAt} on a connection of this level, with the holders that followed it. */
+        record Result(Reply answer, Attributes attributes, ClockReading sentAt, int level, List<Holder> holders) {}
 
         final Kind kind;
 
@@ -230,7 +238,7 @@ abstract sealed class Call {
 
         /** Returns whether it may end a grant. A ready check, which releases token 0, does not. */
         boolean mayEndGrant() {
-            return kind.answerType == Reply.Withdrawn.class || kind == Kind.FINISH || token != 0;
+            return kind.answerType == Reply.Withdrawn.class || kind == Kind.FINISH || kind == Kind.RETRY || token != 0;
         }
 
         @Override
@@ -239,6 +247,7 @@ abstract sealed class Call {
                 case RELEASE, CHECK -> 1;
                 case RENEWAL, WITHDRAWAL, LOOKUP, WATCH, TICKET_WATCH -> 2;
                 case NAME_LOOKUP, NAME_RELEASE, STICK, BEGIN, FINISH -> 3;
+                case NAME_RUN, RETRY -> 4;
             };
         }
 

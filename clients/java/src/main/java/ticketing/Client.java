@@ -220,6 +220,12 @@ public sealed class Client implements Locker, AutoCloseable permits MemoryClient
      */
     public StickyGrant acquireSticky(String key, String holder, Duration lease, AcquireOptions options)
             throws InterruptedException {
+        return acquireStickyPermit(key, holder, lease, options).grant();
+    }
+
+    /** Does what {@link #acquireSticky} does, and also returns the slot. */
+    public StickyPermit acquireStickyPermit(String key, String holder, Duration lease, AcquireOptions options)
+            throws InterruptedException {
         return Sticky.acquire(backend, key, holder, Objects.requireNonNull(lease), options);
     }
 
@@ -229,6 +235,11 @@ public sealed class Client implements Locker, AutoCloseable permits MemoryClient
      * @throws LockLostException if the name does not hold the key
      */
     public StickyGrant renewSticky(String key, String holder, Duration lease) throws InterruptedException {
+        return renewStickyPermit(key, holder, lease).grant();
+    }
+
+    /** Does what {@link #renewSticky} does, and also returns the slot. {@code lease} is null for the lock's own. */
+    public StickyPermit renewStickyPermit(String key, String holder, Duration lease) throws InterruptedException {
         return Sticky.renew(backend, key, holder, lease);
     }
 
@@ -268,7 +279,7 @@ public sealed class Client implements Locker, AutoCloseable permits MemoryClient
      *
      * <p>The run is recorded when the work returns or throws. It is not recorded if the work was interrupted or the lock
      * was lost. So a crash between the work and its record repeats the work, unless {@link OnceOptions#withAtMostOnce}
-     * is set. The work must not release its ticket.
+     * is set. The work must not release its ticket, whose {@link Ticket#run} describes the run.
      *
      * <p>Work that catches {@link InterruptedException} and stops early must restore the thread's interrupt flag, or its
      * run may be recorded as a success.
@@ -278,7 +289,7 @@ public sealed class Client implements Locker, AutoCloseable permits MemoryClient
      */
     public <T, E extends Exception> OnceResult<T> once(String key, OnceOptions options, Work<T, E> work)
             throws E, InterruptedException {
-        return new Run(backend, key, options).perform(nesting, work);
+        return new RunCall(backend, key, options).perform(nesting, work);
     }
 
     /**

@@ -8,6 +8,7 @@ import java.util.HashSet;
 import java.util.LinkedHashSet;
 import java.util.List;
 import java.util.Optional;
+import java.util.OptionalInt;
 import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 import java.util.function.Function;
@@ -176,26 +177,23 @@ final class Dispatcher implements Backend, Session.Events {
 
     @Override
     public synchronized CompletableFuture<Step.Result> step(Step step, long timeout) {
-        Call.Query.Kind kind =
-                switch (step.kind()) {
-                    case STICK -> Call.Query.Kind.STICK;
-                    case BEGIN, BEGIN_AT_MOST_ONCE -> Call.Query.Kind.BEGIN;
-                    case FINISH -> Call.Query.Kind.FINISH;
-                };
         ObjLongConsumer<ByteBuffer> frame = (out, owner) -> Frames.putStep(out, owner, step);
-        return ask(new Call.Query(kind, step.key(), Session.RELEASE_ANSWER_TIMEOUT, frame), timeout, this::resultOf);
+        Call.Query query = new Call.Query(step.kind().query, step.key(), Session.RELEASE_ANSWER_TIMEOUT, frame);
+        query.attributes = step.attributes();
+        return ask(query, timeout, result -> resultOf(step, result));
     }
 
-    private Step.Result resultOf(Call.Query.Result result) {
+    private Step.Result resultOf(Step step, Call.Query.Result result) {
         if (result.answer() instanceof Reply.Recorded run) {
-            warnUnless(run.isDurable());
-            return new Step.Result(null, run.label());
+            warnUnless(run.isDurable() || step.kind() == Step.Kind.NAME_RUN);
+            return new Step.Result(null, run.label(), result.attributes());
         }
         Reply.Stuck stuck = (Reply.Stuck) result.answer();
         warnUnless(stuck.isDurable());
         Duration left = Duration.ofNanos(Math.max(0, stuck.leftMs() * 1_000_000 - time.read().since(result.sentAt())));
         Optional<Duration> remaining = stuck.leftMs() < 0 ? Optional.empty() : Optional.of(left);
-        return new Step.Result(new StickyGrant(stuck.token(), remaining), null);
+        OptionalInt slot = result.attributes().slot(step.attributes(), result.level());
+        return new Step.Result(new StickyPermit(new StickyGrant(stuck.token(), remaining), slot), null, result.attributes());
     }
 
     private void warnUnless(boolean isDurable) {

@@ -57,12 +57,17 @@ final class Frames {
         wordBytes("holder name", holder, HOLDER_BYTES_MAX);
     }
 
+    /** Checks a job's key and the id of a run, which make the key of its record. */
+    static void checkRun(String key, String id) {
+        wordBytes("key with its @id", key + "@" + id, KEY_BYTES_MAX);
+    }
+
     static byte[] wordBytes(String what, String word, int max) {
         // A carriage return is nearly always left over from the end of a line.
-        if (word.chars().anyMatch(c -> c == ' ' || c == '\n' || c == '\r')) {
+        if (word.indexOf(' ') >= 0 || word.indexOf('\n') >= 0 || word.indexOf('\r') >= 0) {
             throw new IllegalArgumentException("a " + what + " must not contain a space or a line end");
         }
-        return encode(what, word, 1, max);
+        return lineBytes(what, word, 1, max);
     }
 
     /**
@@ -71,11 +76,11 @@ final class Frames {
      * @throws IllegalArgumentException if it is none
      */
     static byte[] labelBytes(String label) {
-        if (label.indexOf('\n') >= 0) throw new IllegalArgumentException("a label must not contain a newline");
-        return encode("label", label, 0, LABEL_BYTES_MAX);
+        return lineBytes("label", label, 0, LABEL_BYTES_MAX);
     }
 
-    private static byte[] encode(String what, String text, int min, int max) {
+    static byte[] lineBytes(String what, String text, int min, int max) {
+        if (text.indexOf('\n') >= 0) throw new IllegalArgumentException("a " + what + " must not contain a newline");
         ByteBuffer encoded;
         try {
             encoded = StandardCharsets.UTF_8.newEncoder().encode(CharBuffer.wrap(text));
@@ -107,10 +112,11 @@ final class Frames {
 
     static void putStep(ByteBuffer out, long owner, Step step) {
         if (step.kind() == Step.Kind.STICK) out.put((byte) 's');
-        else out.put((byte) 'u').put((byte) step.kind().ordinal());
+        else out.put((byte) 'u').put((byte) step.kind().number);
         out.putInt((int) step.seconds()).putLong(owner);
         // An acquire has its limit at the end of the claim's 16 bytes.
         if (step.limit() > 0) out.putLong(ALL_ONES).putLong(0).putLong(step.limit());
+        else if (step.kind() == Step.Kind.NAME_RUN) out.putLong(0).putLong(ALL_ONES).putLong(ALL_ONES);
         else if (step.grant() == null) Claim.NONE.put(out.putLong(0));
         else step.grant().claim().put(out.putLong(step.grant().token()));
         putBody(out, step.key(), step.name(), step.label());
@@ -160,7 +166,7 @@ final class Frames {
         char op = (char) (in.get(start) & 0xff);
         int body = start + 1 + headerBytes(op);
         int end = body;
-        int max = "HSU".indexOf(op) >= 0 || Character.isLowerCase(op) ? LEVEL_2_FRAME_BYTES_MAX : FRAME_BYTES_MAX;
+        int max = "HSU+".indexOf(op) >= 0 || Character.isLowerCase(op) ? LEVEL_2_FRAME_BYTES_MAX : FRAME_BYTES_MAX;
         while (end < in.limit() && in.get(end) != NEWLINE && end - start <= max) end++;
         if (end - start > max) throw new MalformedFrameException("a frame is too long");
         if (end >= in.limit()) return null;
@@ -179,7 +185,7 @@ final class Frames {
             case 'h' -> 18;
             case 'S' -> 25;
             case 'U' -> 10;
-            case 'M', 'L', 'E' -> 0;
+            case 'M', 'L', 'E', '+' -> 0;
             default -> throw new MalformedFrameException("unknown op " + (int) op);
         };
     }
@@ -188,7 +194,7 @@ final class Frames {
             throws MalformedFrameException {
         boolean isValid =
                 switch (op) {
-                    case 'M', 'L' -> !body.isEmpty();
+                    case 'M', 'L', '+' -> !body.isEmpty();
                     case 'E' -> !body.isEmpty() && body.chars().allMatch(c -> c >= ' ' && c <= '~');
                     case 'H' -> body.isEmpty();
                     case 'e' -> body.getBytes(StandardCharsets.UTF_8).length <= LABEL_BYTES_MAX;
@@ -217,6 +223,7 @@ final class Frames {
             case 'e' -> new Reply.Listed(new Holder(in.getLong(header), body));
             case 'T', 'B' -> new Reply.NotGranted(op == 'B', in.getLong(header), body);
             case 'R', 'N' -> new Reply.Released(op == 'R', in.getLong(header), body);
+            case '+' -> new Reply.Attribute(body);
             case 'M' -> new Reply.Moved(body);
             case 'L' -> new Reply.Leader(body);
             default -> new Reply.Refused(body);

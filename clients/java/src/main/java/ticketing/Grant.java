@@ -1,5 +1,6 @@
 package ticketing;
 
+import java.util.OptionalInt;
 import java.util.concurrent.CompletableFuture;
 
 /**
@@ -10,6 +11,7 @@ import java.util.concurrent.CompletableFuture;
 record Grant(
         String key,
         long token,
+        OptionalInt slot,
         int leaseSeconds,
         long margin,
         ClockReading since,
@@ -28,7 +30,7 @@ record Grant(
     /** Returns the same after a renewal, which never shortens a lease. */
     Grant renewed(Backend.Renewal renewal) {
         ClockReading moved = renewal.sentAt().plus(renewal.lasts() - lease());
-        return moved.isAfter(since) ? new Grant(key, token, leaseSeconds, margin, moved, claim, expired) : this;
+        return moved.isAfter(since) ? new Grant(key, token, slot, leaseSeconds, margin, moved, claim, expired) : this;
     }
 
     /** Returns the ns that are surely left of the lease; 0 if it is over. */

@@ -1,6 +1,7 @@
 package ticketing;
 
 import java.nio.ByteBuffer;
+import java.util.OptionalInt;
 import java.util.concurrent.CompletableFuture;
 
 /**
@@ -62,7 +63,8 @@ final class Legacy {
 
     /** Returns the grant for an acquire without a claim. */
     Grant grant(Call.Acquire call, long token) {
-        return call.request.grant(token, session.hasAnsweredSince(call.sentAt) ? session.answered : call.sentAt, null);
+        ClockReading since = session.hasAnsweredSince(call.sentAt) ? session.answered : call.sentAt;
+        return call.request.grant(token, OptionalInt.empty(), since, null);
     }
 
     private void keepProbing() {

@@ -2,7 +2,8 @@ package ticketing;
 
 /**
  * A client with a lock table of its own, for testing programs that use locks. It is a real client in everything
- * but the network. Leases expire in real time, or when the test calls {@link #expire}.
+ * but the network. Leases expire in real time, or when the test calls {@link #expire}. It does not parse
+ * schedules, and treats each as {@code * * * * *}.
  */
 public final class MemoryClient extends Client {
     private final MemoryTable table;

@@ -2,12 +2,14 @@ package ticketing;
 
 import java.time.Duration;
 import java.util.ArrayDeque;
+import java.util.BitSet;
 import java.util.HashMap;
 import java.util.LinkedHashMap;
 import java.util.LinkedHashSet;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
+import java.util.OptionalInt;
 import java.util.Queue;
 import java.util.Set;
 import java.util.concurrent.CompletableFuture;
@@ -57,6 +59,12 @@ final class MemoryTable implements Backend {
                     && holders.values().stream().allMatch(held -> holders.size() < held.limit);
         }
 
+        OptionalInt freeSlot() {
+            BitSet taken = new BitSet();
+            for (Held held : holders.values()) held.grant.slot().ifPresent(taken::set);
+            return OptionalInt.of(taken.nextClearBit(0));
+        }
+
         Held named(String name) {
             if (name.isEmpty()) return null;
             return holders.values().stream().filter(held -> name.equals(held.name)).findAny().orElse(null);
@@ -71,6 +79,7 @@ final class MemoryTable implements Backend {
     private final Time time = new SystemTime(this);
     private final Map<String, Key> keys = new HashMap<>();
     private final Queue<TicketingException.Reason> failures = new ArrayDeque<>();
+    private final MemoryJobs jobs = new MemoryJobs();
     private long token;
     private boolean isClosed;
 
@@ -135,6 +144,7 @@ final class MemoryTable implements Backend {
     @Override
     public synchronized CompletableFuture<Step.Result> step(Step step, long timeout) {
         if (isClosed) return closed();
+        if (step.kind() == Step.Kind.NAME_RUN) return answer(null, MemoryJobs.name(step.attributes()));
         Key key = key(step.key());
         Held own = step.grant() == null ? null : key.holders.get(step.grant().token());
         Held named = step.kind() == Step.Kind.STICK ? key.named(step.name()) : null;
@@ -148,9 +158,9 @@ final class MemoryTable implements Backend {
             return CompletableFuture.failedFuture(Cause.ENDED.exception());
         }
         if (step.kind() == Step.Kind.STICK) {
-            StickyGrant held = stick(named == null ? own : named, step.name(), step);
+            StickyPermit held = stick(named == null ? own : named, step.name(), step);
             if (named != null && own != null) free(key, own.grant.token());
-            return CompletableFuture.completedFuture(new Step.Result(held, null));
+            return CompletableFuture.completedFuture(new Step.Result(held, null, Attributes.NONE));
         }
         AcquireOptions shortest = AcquireOptions.DEFAULT.withLease(Duration.ofSeconds(1));
         var run = new Call.AcquireRequest(step.key() + "@" + step.name(), shortest, 0);
@@ -158,11 +168,21 @@ final class MemoryTable implements Backend {
         if (record == null && !key(run.key()).holders.isEmpty()) {
             return CompletableFuture.failedFuture(Cause.LIMIT.exception());
         }
-        if (step.kind() == Step.Kind.FINISH || record == null && step.kind() == Step.Kind.BEGIN_AT_MOST_ONCE) {
+        if (step.kind() == Step.Kind.BEGIN || step.kind() == Step.Kind.BEGIN_AT_MOST_ONCE) {
+            if (record != null) return answer(record.label, Attributes.NONE);
+            if (step.kind() == Step.Kind.BEGIN_AT_MOST_ONCE) stick(hold(run), RECORD_NAME, step);
+            return answer(null, jobs.begin(step));
+        }
+        if (step.kind() == Step.Kind.FINISH) {
+            jobs.finish(step);
             stick(record == null ? hold(run) : record, RECORD_NAME, step);
         }
-        if (step.kind() == Step.Kind.FINISH) free(key, own.grant.token());
-        return CompletableFuture.completedFuture(new Step.Result(null, record == null ? null : record.label));
+        free(key, own.grant.token());
+        return answer(null, Attributes.NONE);
+    }
+
+    private static CompletableFuture<Step.Result> answer(String record, Attributes attributes) {
+        return CompletableFuture.completedFuture(new Step.Result(null, record, attributes));
     }
 
     @Override
@@ -210,7 +230,7 @@ final class MemoryTable implements Backend {
     }
 
     private Held hold(Call.AcquireRequest request) {
-        Held held = new Held(request.grant(++token, time.read(), null), request.options());
+        Held held = new Held(request.grant(++token, key(request.key()).freeSlot(), time.read(), null), request.options());
         key(request.key()).holders.put(token, held);
         key(request.key()).version++;
         extend(held, 0);
@@ -227,7 +247,7 @@ final class MemoryTable implements Backend {
     }
 
     /** Gives a grant a name and the step's label, and extends it. */
-    private StickyGrant stick(Held held, String name, Step step) {
+    private StickyPermit stick(Held held, String name, Step step) {
         long seconds = step.seconds() == 0 ? held.seconds : step.seconds();
         if (extend(held, seconds * 1_000_000_000L) || held.name == null) held.seconds = seconds;
         held.name = name;
@@ -239,7 +259,8 @@ final class MemoryTable implements Backend {
         }
         serve(key);
         Duration left = Duration.ofNanos(held.grant.remaining(time.read()));
-        return new StickyGrant(held.grant.token(), held.seconds == Step.ENDLESS ? Optional.empty() : Optional.of(left));
+        Optional<Duration> remaining = held.seconds == Step.ENDLESS ? Optional.empty() : Optional.of(left);
+        return new StickyPermit(new StickyGrant(held.grant.token(), remaining), held.grant.slot());
     }
 
     private boolean free(Key key, long token) {

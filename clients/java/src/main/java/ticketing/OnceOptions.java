@@ -4,15 +4,15 @@ import java.time.Duration;
 import java.time.Instant;
 import java.util.Objects;
 
-/** Names a run for {@link Client#once}, by {@link #per} or {@link #id}, and says how it is done. It is immutable. */
+/**
+ * Names a run for {@link Client#once}, by {@link #schedule}, {@link #per} or {@link #id}, and says how it is done. It is
+ * immutable.
+ */
 public final class OnceOptions {
-    /** Covers hosts whose clocks differ by more than a short period. */
-    private static final long REMEMBER_SECONDS_MIN = 300;
+    /** The limit for a schedule, and for its zone. With it, all attributes fit into one request. */
+    private static final int SCHEDULE_BYTES_MAX = 480;
 
-    /** The maximum time by which a timer may fire early and still name the period that it was set for. */
-    private static final Duration EARLY_CALL_MAX = Duration.ofSeconds(5);
-
-    private static final AcquireOptions LOCK = AcquireOptions.DEFAULT.withRetry().withRenew();
+    static final AcquireOptions LOCK = AcquireOptions.DEFAULT.withRetry().withRenew();
 
     /** What happens to a run that does not succeed. */
     enum Policy {
@@ -21,29 +21,45 @@ public final class OnceOptions {
         AT_MOST_ONCE,
     }
 
-    /** 0 with an id. */
-    final long periodSeconds;
-
-    private final String id;
-    final long rememberSeconds;
+    final RunNaming naming;
     final Policy policy;
     private final AcquireOptions lock;
 
-    /** Null for the time of the call. */
-    private final Instant at;
-
-    /** Null for the default. It joins {@code lock} only at the call, so the options can be set in any order. */
+    // These are null for their defaults. The last two join the lock only at the call, so options can be set in any order.
+    final Long rememberSeconds;
+    final Long graceSeconds;
+    final Duration maxWait;
     private final Duration workBudget;
 
-    private OnceOptions(long periodSeconds, String id, long rememberSeconds, Policy policy, AcquireOptions lock,
-            Instant at, Duration workBudget) {
-        this.periodSeconds = periodSeconds;
-        this.id = id;
-        this.rememberSeconds = rememberSeconds;
+    private OnceOptions(RunNaming naming) {
+        this(naming, Policy.RECORD_FAILED, LOCK, null, null, null, null);
+    }
+
+    private OnceOptions(RunNaming naming, Policy policy, AcquireOptions lock, Long rememberSeconds, Long graceSeconds,
+            Duration maxWait, Duration workBudget) {
+        this.naming = naming;
         this.policy = policy;
         this.lock = lock;
-        this.at = at;
+        this.rememberSeconds = rememberSeconds;
+        this.graceSeconds = graceSeconds;
+        this.maxWait = maxWait;
         this.workBudget = workBudget;
+    }
+
+    /**
+     * Returns the options for the latest tick of a cron schedule, by this host's clock. A call may come up to 30 s early.
+     * A caller waits until the next tick, and a run is remembered for two, but at least for 5 minutes.
+     *
+     * <p>The leader evaluates the schedule, which needs protocol level 4. That is tried within {@link #withMaxWait}, or
+     * else for 5 minutes. {@code once} throws an {@link IllegalArgumentException} if the schedule or zone is invalid.
+     *
+     * @param schedule five cron fields, or a macro such as {@code @daily}
+     * @param tz its time zone, such as {@code Europe/Berlin} or {@code UTC}
+     */
+    public static OnceOptions schedule(String schedule, String tz) {
+        Frames.lineBytes("schedule", schedule, 1, SCHEDULE_BYTES_MAX);
+        Frames.lineBytes("time zone", tz, 1, SCHEDULE_BYTES_MAX);
+        return new OnceOptions(new RunNaming(null, 0, Attributes.NONE.with("schedule", schedule).with("tz", tz), null));
     }
 
     /**
@@ -55,9 +71,7 @@ public final class OnceOptions {
         if (period.getSeconds() < 1 || period.getNano() != 0) {
             throw new IllegalArgumentException("a period must be whole seconds, not " + period);
         }
-        long twice = 2 * Math.min(period.getSeconds(), Step.LEASE_MAX.getSeconds() / 2);
-        long remember = Math.max(twice, REMEMBER_SECONDS_MIN);
-        return new OnceOptions(period.getSeconds(), null, remember, Policy.RECORD_FAILED, LOCK.withMaxWait(period), null, null);
+        return new OnceOptions(new RunNaming(null, period.getSeconds(), null, null));
     }
 
     /**
@@ -66,17 +80,27 @@ public final class OnceOptions {
      */
     public static OnceOptions id(String id) {
         if (id.isEmpty() || id.contains("@")) throw new IllegalArgumentException("an id must not be empty or contain @");
-        long day = Duration.ofDays(1).getSeconds();
-        return new OnceOptions(0, id, day, Policy.RECORD_FAILED, LOCK.withMaxWait(AcquireOptions.FOREVER), null, null);
+        return new OnceOptions(new RunNaming(id, 0, null, null));
     }
 
     /**
-     * Returns the same for the period that contains this time, instead of the current one. Pass the time that a queued or
+     * Returns the same for the period or tick of this time, instead of the current one. Pass the time that a queued or
      * retried task was scheduled for, and make {@link #withRemember} cover the longest backlog. It has no effect with an id.
      */
     public OnceOptions withAt(Instant at) {
-        if (at.isBefore(Instant.EPOCH) && id == null) throw new IllegalArgumentException("at must not be before 1970: " + at);
-        return new OnceOptions(periodSeconds, id, rememberSeconds, policy, lock, at, workBudget);
+        if (at.isBefore(Instant.EPOCH) && naming.id() == null) {
+            throw new IllegalArgumentException("at must not be before 1970: " + at);
+        }
+        RunNaming moved = new RunNaming(naming.id(), naming.periodSeconds(), naming.schedule(), at);
+        return new OnceOptions(moved, policy, lock, rememberSeconds, graceSeconds, maxWait, workBudget);
+    }
+
+    /** Returns the same with another time than 5 minutes by which the next run may be late before the job is overdue. */
+    public OnceOptions withGrace(Duration grace) {
+        if (naming.id() != null || grace.isNegative() || grace.compareTo(Step.LEASE_MAX) > 0) {
+            throw new IllegalArgumentException("grace needs a schedule or a period, and must be 0 to 366 days: " + grace);
+        }
+        return new OnceOptions(naming, policy, lock, rememberSeconds, AcquireOptions.wholeSeconds(grace), maxWait, workBudget);
     }
 
     /**
@@ -84,7 +108,7 @@ public final class OnceOptions {
      * finds no record fails with {@code TIMEOUT}, because one may have expired.
      */
     public OnceOptions withRemember(Duration remember) {
-        return new OnceOptions(periodSeconds, id, Step.seconds("remember", remember), policy, lock, at, workBudget);
+        return new OnceOptions(naming, policy, lock, Step.seconds("remember", remember), graceSeconds, maxWait, workBudget);
     }
 
     /** Returns the same, but the record is written before the work starts, so a run that crashes is not repeated. */
@@ -99,17 +123,18 @@ public final class OnceOptions {
 
     /** Returns the same with another limit on the wait for another runner. 0 is one try. */
     public OnceOptions withMaxWait(Duration maxWait) {
-        return new OnceOptions(periodSeconds, id, rememberSeconds, policy, lock.withMaxWait(maxWait), at, workBudget);
+        Duration checked = lock.withMaxWait(maxWait).maxWait();
+        return new OnceOptions(naming, policy, lock, rememberSeconds, graceSeconds, checked, workBudget);
     }
 
     /** Returns the same with another time than 30 s after which a waiting caller takes over from a runner that died. */
     public OnceOptions withLease(Duration lease) {
-        return new OnceOptions(periodSeconds, id, rememberSeconds, policy, lock.withLease(lease), at, workBudget);
+        return new OnceOptions(naming, policy, lock.withLease(lease), rememberSeconds, graceSeconds, maxWait, workBudget);
     }
 
     /** Returns the same with another name for the runner than the host name and the process id. */
     public OnceOptions withLabel(String label) {
-        return new OnceOptions(periodSeconds, id, rememberSeconds, policy, lock.withLabel(label), at, workBudget);
+        return new OnceOptions(naming, policy, lock.withLabel(label), rememberSeconds, graceSeconds, maxWait, workBudget);
     }
 
     /**
@@ -117,7 +142,7 @@ public final class OnceOptions {
      * before its lease ends. The default is a third of the lease, but at most half the maximum hold.
      */
     public OnceOptions withWorkBudget(Duration workBudget) {
-        return new OnceOptions(periodSeconds, id, rememberSeconds, policy, lock, at, Objects.requireNonNull(workBudget));
+        return new OnceOptions(naming, policy, lock, rememberSeconds, graceSeconds, maxWait, Objects.requireNonNull(workBudget));
     }
 
     /**
@@ -125,24 +150,17 @@ public final class OnceOptions {
      * recorded, and its lease expires even if the work hangs.
      */
     public OnceOptions withMaxHold(Duration maxHold) {
-        return new OnceOptions(periodSeconds, id, rememberSeconds, policy, lock.withRenew(maxHold), at, workBudget);
+        return new OnceOptions(naming, policy, lock.withRenew(maxHold), rememberSeconds, graceSeconds, maxWait, workBudget);
     }
 
-    /** Returns the id of the run for a call that begins now. */
-    String runId(Instant now) {
-        if (id != null) return id;
-        Duration tolerance = shorter(EARLY_CALL_MAX, Duration.ofSeconds(periodSeconds).dividedBy(10));
-        return Long.toString((at != null ? at : now.plus(tolerance)).getEpochSecond() / periodSeconds);
-    }
-
-    /** Returns the options for the job's key. */
+    /** Returns the options for the job's key, except for the wait. */
     AcquireOptions lock() {
         if (workBudget != null) return lock.withWorkBudget(workBudget);
         Duration lease = Duration.ofSeconds(AcquireOptions.wholeSeconds(lock.lease()));
         return lock.withWorkBudget(shorter(lease.dividedBy(3), lock.maxHold().dividedBy(2)));
     }
 
-    private static Duration shorter(Duration one, Duration other) {
+    static Duration shorter(Duration one, Duration other) {
         return one.compareTo(other) < 0 ? one : other;
     }
 
@@ -150,6 +168,6 @@ public final class OnceOptions {
         if (policy != Policy.RECORD_FAILED && policy != chosen) {
             throw new IllegalArgumentException("withAtMostOnce() and withRetryFailed() exclude each other");
         }
-        return new OnceOptions(periodSeconds, id, rememberSeconds, chosen, lock, at, workBudget);
+        return new OnceOptions(naming, chosen, lock, rememberSeconds, graceSeconds, maxWait, workBudget);
     }
 }

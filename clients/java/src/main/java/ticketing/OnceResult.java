@@ -7,4 +7,9 @@ package ticketing;
  * @param value what the work returned, or null if it was skipped
  * @param label that of the run's record: who ran it, and how it ended
  */
-public record OnceResult<T>(boolean ran, T value, String label) {}
+public record OnceResult<T>(boolean ran, T value, String label) {
+    /** Returns how the recorded run has ended, whether this call did it or skipped it. */
+    public RunOutcome outcome() {
+        return RunOutcome.ofLabel(label);
+    }
+}

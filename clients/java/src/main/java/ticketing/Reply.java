@@ -8,6 +8,9 @@ sealed interface Reply {
     /** {@code T} if the wait is over, {@code B} if a limit is reached. */
     record NotGranted(boolean isBusy, long owner, String key) implements Reply {}
 
+    /** {@code +}. It belongs to the next frame that is not an attribute. */
+    record Attribute(String body) implements Reply {}
+
     /** {@code H}. */
     record Level(int level) implements Reply {}
 

@@ -2,22 +2,26 @@ package ticketing;
 
 import java.lang.System.Logger.Level;
 
-/** What a {@link Run} logs, so that a job is not missed or repeated unnoticed. */
+/** What a {@link RunCall} logs, so that a job is not missed or repeated unnoticed. */
 final class RunLog {
     /** The time without a leader after which a waiting call logs a warning. */
     private static final int LEADERLESS_SECONDS_MAX = 30;
 
     private final Backend backend;
     private final String key;
-    private final String id;
-    private final String run;
+    private String id;
+    private volatile String run;
 
     /** The backend's lock guards it. */
     private Time.Timer leaderCheck;
 
-    RunLog(Backend backend, String key, String id) {
+    RunLog(Backend backend, String key) {
         this.backend = backend;
         this.key = key;
+        run = "a run of " + key;
+    }
+
+    void named(String id) {
         this.id = id;
         run = "the run " + key + "@" + id;
     }
@@ -48,7 +52,7 @@ final class RunLog {
     }
 
     void skipped(String label) {
-        Level level = label.endsWith(" ok") ? Level.DEBUG : Level.WARNING;
+        Level level = RunOutcome.ofLabel(label) == RunOutcome.OK ? Level.DEBUG : Level.WARNING;
         log(level, "skipped " + run + ", which is recorded as \"" + label + "\"" + howToRepeat());
     }
 

@@ -68,6 +68,7 @@ final class SentQueries {
         (call.kind.answerType == Reply.Released.class ? releases : sent).put(owner, query);
         if (call.kind.isWatch()) watches++;
         call.session = session;
+        if (session.level >= 4) out.put(call.attributes.bytes());
         call.frame.accept(out, owner);
     }
 
@@ -142,7 +143,9 @@ final class SentQueries {
         if (query.call.kind.isWatch()) watches--;
         if (query.call.kind == Call.Query.Kind.RENEWAL) renewedAt = time.now();
         if (!(answer instanceof Reply.Denied denied)) {
-            query.call.answer.complete(new Call.Query.Result(answer, query.at, query.holders));
+            query.call.answer.complete(new Call.Query.Result(answer, session.attributes, query.at, session.level, query.holders));
+        } else if (session.attributes.refusal() != null) {
+            query.call.answer.completeExceptionally(session.attributes.refusal());
         } else if (query.call.level() == 3 && query.call.wasTried && denied.cause().isPassing()) {
             // A busy server has not looked at what an earlier try did.
             events.fail(query.call, denied.cause().exception());

@@ -8,6 +8,7 @@ import java.util.Iterator;
 import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.OptionalInt;
 import java.util.function.Consumer;
 
 /**
@@ -29,6 +30,8 @@ final class Session {
 
     /** The number of bytes that are written at once. */
     private static final int WRITE_BYTES = 16 * 1024;
+
+    private static final int REQUEST_BYTES_MAX = Attributes.BYTES_MAX + Frames.LEVEL_2_FRAME_BYTES_MAX;
 
     /** What a session tells the dispatcher about its acquires. The dispatcher's lock is held then. */
     interface AcquireEvents {
@@ -86,6 +89,9 @@ final class Session {
 
     /** The level on offer; 0 until an {@code H} comes. */
     int level;
+
+    /** Those of the reply that is arriving, or being handled. */
+    Attributes attributes = Attributes.NONE;
 
     final SentQueries queries;
     final Legacy legacy;
@@ -150,7 +156,7 @@ final class Session {
         // The callers of these may change the queue.
         List<Runnable> failures = new ArrayList<>();
         Iterator<Call> calls = queue.iterator();
-        while (legacy.isNegotiated() && out.remaining() > Frames.LEVEL_2_FRAME_BYTES_MAX && calls.hasNext()) {
+        while (legacy.isNegotiated() && out.remaining() > REQUEST_BYTES_MAX && calls.hasNext()) {
             Call call = calls.next();
             if (call.level() > Math.max(1, level)) {
                 failures.add(() -> events.fail(call, new UnsupportedException(call.level())));
@@ -226,7 +232,15 @@ final class Session {
             while (endReason == null) {
                 Reply reply = Frames.take(bytes);
                 if (reply == null) return;
-                take(reply);
+                if (reply instanceof Reply.Attribute attribute) {
+                    attributes = attributes.with(attribute.body());
+                    if (attributes.bytes().length > Attributes.BYTES_MAX) {
+                        throw new Frames.MalformedFrameException("the attributes are too long");
+                    }
+                } else {
+                    take(reply);
+                    attributes = Attributes.NONE;
+                }
             }
         } catch (Frames.MalformedFrameException malformed) {
             end(new DisconnectReason(DisconnectReason.Kind.PROTOCOL, malformed.getMessage()));
@@ -278,6 +292,8 @@ final class Session {
         } else if (reply instanceof Reply.Answer answer) {
             if (queries.take(answer)) {
                 served();
+            } else if (answer instanceof Reply.Denied && attributes.refusal() != null) {
+                takeRefusal(answer.owner(), answer.key(), true, call -> events.fail(call, attributes.refusal()));
             } else if (answer instanceof Reply.Denied denied) {
                 Cause cause = denied.cause();
                 boolean isSettled = cause != Cause.REPEATED;
@@ -331,7 +347,8 @@ final class Session {
             return;
         } else if (call.isClaimed) {
             long waited = Math.min(granted.waitedMs() * 1_000_000, time.read().since(call.sentAt));
-            acquireEvents.granted(call, call.request.grant(granted.token(), call.sentAt.plus(waited), call.claim));
+            OptionalInt slot = attributes.slot(call.attributes, level);
+            acquireEvents.granted(call, call.request.grant(granted.token(), slot, call.sentAt.plus(waited), call.claim));
         } else {
             acquireEvents.granted(call, legacy.grant(call, granted.token()));
         }

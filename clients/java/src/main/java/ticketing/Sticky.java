@@ -14,7 +14,7 @@ final class Sticky {
 
     private Sticky() {}
 
-    static StickyGrant acquire(Backend backend, String key, String holder, Duration lease, AcquireOptions options)
+    static StickyPermit acquire(Backend backend, String key, String holder, Duration lease, AcquireOptions options)
             throws InterruptedException {
         if (options.renew() || !options.workBudget().isZero()) {
             throw new IllegalArgumentException("a sticky lock takes neither renewal nor a work budget");
@@ -33,7 +33,7 @@ final class Sticky {
     }
 
     /** {@code lease} is null for the grant's own. */
-    static StickyGrant renew(Backend backend, String key, String holder, Duration lease) throws InterruptedException {
+    static StickyPermit renew(Backend backend, String key, String holder, Duration lease) throws InterruptedException {
         Step.Result held = await(backend, byName(key, holder, "", lease, 0), Backend.RELEASE_TIMEOUT);
         if (held != null) return held.held();
         throw new LockLostException(TicketingException.Reason.LEASE_OVER, key, holder + " does not hold it");
@@ -92,8 +92,7 @@ final class Sticky {
         Grant grant = null;
         try {
             grant = Answers.await(call.answer);
-            Step convert = new Step(Step.Kind.STICK, call.key, byName.name(), byName.label(), byName.seconds(), grant);
-            return await(backend, convert, stepTimeout(request, backend.time()));
+            return await(backend, byName.converting(grant), stepTimeout(request, backend.time()));
         } catch (InterruptedException interrupted) {
             backend.abandon(call);
             throw interrupted;
@@ -116,6 +115,6 @@ final class Sticky {
         Frames.checkName(key, holder);
         boolean isEndless = lease != null && lease.compareTo(AcquireOptions.FOREVER) >= 0;
         long seconds = isEndless ? Step.ENDLESS : lease == null ? 0 : Step.seconds("a sticky lease with an end", lease);
-        return new Step(Step.Kind.STICK, key, holder, label, seconds, null, limit);
+        return new Step(Step.Kind.STICK, key, holder, label, seconds, null, limit, Attributes.forSlot(limit));
     }
 }

@@ -4,6 +4,8 @@ import java.lang.ref.Cleaner;
 import java.lang.ref.Reference;
 import java.time.Duration;
 import java.util.List;
+import java.util.Optional;
+import java.util.OptionalInt;
 import java.util.concurrent.CompletableFuture;
 
 /** A lock that this client holds until {@link #remaining} is zero. */
@@ -14,6 +16,9 @@ public final class Ticket implements AutoCloseable {
     final Lease lease;
 
     final LossReport report;
+
+    /** Is set before the work of a run gets the ticket. */
+    volatile Run run;
 
     /** This needs the backend's lock. */
     Ticket(Grant grant, Backend backend) {
@@ -33,6 +38,19 @@ public final class Ticket implements AutoCloseable {
      */
     public long token() {
         return lease.grant.token();
+    }
+
+    /**
+     * Returns which permit this is: the lowest number from 0 that no other holder of the key had. It is below the number
+     * of permits, and empty below protocol level 4. A lost lock's slot is given away, so fence what it stands for.
+     */
+    public OptionalInt slot() {
+        return lease.grant.slot();
+    }
+
+    /** Returns the run, if this is the ticket of {@link Client#once}. */
+    public Optional<Run> run() {
+        return Optional.ofNullable(run);
     }
 
     /**

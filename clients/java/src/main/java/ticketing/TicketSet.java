@@ -37,6 +37,13 @@ public final class TicketSet implements AutoCloseable {
         return Collections.unmodifiableMap(tokens);
     }
 
+    /** Returns the slot of each key that has one, see {@link Ticket#slot}. */
+    public Map<String, Integer> slots() {
+        Map<String, Integer> slots = new LinkedHashMap<>();
+        for (Ticket ticket : tickets) ticket.slot().ifPresent(slot -> slots.put(ticket.key(), slot));
+        return Collections.unmodifiableMap(slots);
+    }
+
     /** Returns the time for which all locks are surely still held. */
     public Duration remaining() {
         return report.remaining(shortestRemaining());

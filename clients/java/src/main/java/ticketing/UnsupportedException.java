@@ -1,13 +1,27 @@
 package ticketing;
 
 /**
- * The call needs a protocol level that the leader does not offer. Nothing was sent. Its reason is {@link
- * TicketingException.Reason#PROTOCOL}.
+ * The call needs a protocol level or a feature that the leader does not offer. The request had no effect. Its reason is
+ * {@link TicketingException.Reason#PROTOCOL}.
  */
 public final class UnsupportedException extends TicketingException {
     private static final long serialVersionUID = 1L;
 
+    /** True if the server knows the feature, and refuses the value. */
+    private final boolean isBadValue;
+
     UnsupportedException(int level) {
         super(Reason.PROTOCOL, "the leader does not offer protocol level " + level + ", which this call needs", null);
+        isBadValue = false;
+    }
+
+    UnsupportedException(String cause, String message) {
+        super(Reason.PROTOCOL, "the server refused the request (" + cause + ")", message);
+        isBadValue = cause.equals("bad_attribute");
+    }
+
+    /** Returns what a call throws whose arguments were sent as attributes. */
+    RuntimeException forCaller() {
+        return isBadValue ? new IllegalArgumentException(getMessage()) : this;
     }
 }

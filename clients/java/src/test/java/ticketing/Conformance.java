@@ -12,6 +12,7 @@ import java.time.Instant;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.OptionalInt;
 import java.util.concurrent.CancellationException;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
@@ -43,7 +44,7 @@ public final class Conformance {
             Supplier<CompletableFuture<Duration>> renew,
             Supplier<CompletableFuture<ReleaseOutcome>> release) {
         Held(Ticket ticket) {
-            this(",\"token\":" + quoted(ticket.token()),
+            this(",\"token\":" + quoted(ticket.token()) + slot(ticket.slot()),
                     ticket::remaining, ticket.lost(), ticket::renewAsync, ticket::releaseAsync);
         }
 
@@ -114,11 +115,10 @@ public final class Conformance {
             switch (told.get("do")) {
                 case "acquire_sticky" -> {
                     told.putAll(Map.of("lease_s", "1", "retry", "true"));
-                    reportSticky(call, client.acquireSticky(key, holder, lease, options(told)));
+                    reportSticky(call, client.acquireStickyPermit(key, holder, lease, options(told)));
                 }
-                case "renew_sticky" -> reportSticky(
-                        call,
-                        told.containsKey("lease_s") ? client.renewSticky(key, holder, lease) : client.renewSticky(key, holder));
+                case "renew_sticky" ->
+                        reportSticky(call, client.renewStickyPermit(key, holder, told.containsKey("lease_s") ? lease : null));
                 case "release_sticky" -> {
                     long token = Long.parseUnsignedLong(told.getOrDefault("token", "0"));
                     reportRelease(call, client.releaseSticky(key, holder, token), "");
@@ -138,9 +138,13 @@ public final class Conformance {
         }
     }
 
-    private static void reportSticky(String call, StickyGrant held) {
-        Long left = held.remaining().map(Duration::toMillis).orElse(null);
-        report(call, "granted", ",\"token\":" + quoted(held.token()) + ",\"remaining_ms\":" + left);
+    private static void reportSticky(String call, StickyPermit held) {
+        Long left = held.grant().remaining().map(Duration::toMillis).orElse(null);
+        report(call, "granted", ",\"token\":" + quoted(held.grant().token()) + slot(held.slot()) + ",\"remaining_ms\":" + left);
+    }
+
+    private static String slot(OptionalInt slot) {
+        return slot.isPresent() ? ",\"slot\":" + slot.getAsInt() : "";
     }
 
     private static void once(Client client, String call, Map<String, String> told)

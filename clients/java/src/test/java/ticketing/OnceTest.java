@@ -20,11 +20,11 @@ public class OnceTest {
     public void testAnEarlyCallBelongsToTheNextPeriodButAtIsExact() {
         OnceOptions everySecond = OnceOptions.per(Duration.ofSeconds(1));
         for (int id : List.of(0, 1)) {
-            Check.equal(HOURLY.runId(Instant.ofEpochMilli(3_594_999 + id)), "" + id);
-            Check.equal(everySecond.runId(Instant.ofEpochMilli(899 + id)), "" + id);
-            Check.equal(HOURLY.withAt(Instant.ofEpochMilli(3_599_999 + id)).runId(Instant.now()), "" + id);
+            Check.equal(HOURLY.naming.local(Instant.ofEpochMilli(3_594_999 + id)).id(), "" + id);
+            Check.equal(everySecond.naming.local(Instant.ofEpochMilli(899 + id)).id(), "" + id);
+            Check.equal(HOURLY.withAt(Instant.ofEpochMilli(3_599_999 + id)).naming.local(Instant.now()).id(), "" + id);
         }
-        Check.equal(RUN.withAt(Instant.EPOCH).runId(Instant.now()), "v1");
+        Check.equal(RUN.withAt(Instant.EPOCH).naming.local(Instant.now()).id(), "v1");
     }
 
     /** Starts a run whose work catches an interrupt, runs {@code handler} and returns. Returns once it is working. */
@@ -89,13 +89,13 @@ public class OnceTest {
         Check.equal(new String(program.getInputStream().readAllBytes(), StandardCharsets.UTF_8), "next ok");
     }
 
-    private static void pass(Node node, long ms) {
+    static void pass(Node node, long ms) {
         synchronized (node.cluster.dispatcher) {
             node.cluster.time.passMs(ms);
         }
     }
 
-    private static byte[] noRecord(Request begin) {
+    static byte[] noRecord(Request begin) {
         return Request.reply2('U', "k", 2, 0x0001, begin.owner());
     }
 

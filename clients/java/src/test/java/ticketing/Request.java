@@ -15,7 +15,8 @@ record Request(
         int limit,
         String claim,
         int attempt,
-        String label) {
+        String label,
+        String attributes) {
     static int headerBytes(int op) {
         if (op == 'x') return 16;
         return Map.of('A', 10, 'R', 8, 'a', 32, 'r', 33, 'w', 32, 'o', 17, 'p', 0, 'n', 32, 's', 36, 'u', 37).get((char) op);
@@ -23,6 +24,11 @@ record Request(
 
     /** Takes the next frame, which must be whole, out of {@code in}. */
     static Request take(ByteBuffer in) {
+        int first = in.position();
+        while (in.get(in.position()) == '+') {
+            while (in.get() != '\n') {}
+        }
+        String attributes = new String(in.array(), first, in.position() - first, StandardCharsets.UTF_8);
         char op = (char) in.get();
         int waitSeconds = isAmong(op, "Aano") ? in.get() & 0xff : 0;
         int lease = isAmong(op, "Aanr") ? in.get() & 0xff : 0;
@@ -37,7 +43,7 @@ record Request(
         while (in.get() != '\n') {}
         String[] body = new String(in.array(), start, in.position() - 1 - start, StandardCharsets.UTF_8).split(" ", 2);
         String label = body.length > 1 ? body[1] : "";
-        return new Request(op, waitSeconds, lease, owner, token, body[0], limit, claim, attempt, label);
+        return new Request(op, waitSeconds, lease, owner, token, body[0], limit, claim, attempt, label, attributes);
     }
 
     private static boolean isAmong(char op, String ops) {

@@ -22,6 +22,7 @@ public final class RunTests {
                     MemoryTest.class,
                     StickyTest.class,
                     OnceTest.class,
+                    AttributesTest.class,
                     NameReleaseTest.class,
                     CloseTest.class,
                     InputTest.class,

@@ -5,6 +5,7 @@ import static ticketing.MemoryTest.onBoth;
 import java.io.IOException;
 import java.time.Duration;
 import java.time.Instant;
+import java.time.Instant;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Optional;
@@ -130,7 +131,7 @@ public class StickyTest {
         try (Client client = new Client(table)) {
             Ticket strict = client.acquire("k", LONG.withPermits(2));
             long token = client.acquireSticky("k", "h", HOURS, LONG.withShared()).token();
-            Step convert = new Step(Step.Kind.STICK, "k", "h", "new", 60, strict.lease.grant);
+            Step convert = new Step(Step.Kind.STICK, "k", "h", "new", 60, strict.lease.grant, 0, Attributes.NONE);
             Check.equal(Sticky.await(table, convert, 0), null);
             Check.equal(client.holders("k"), List.of(new Holder(token, "")));
         }
@@ -204,8 +205,8 @@ public class StickyTest {
             client.once("k", OnceOptions.per(Duration.ofDays(50 * 365)), Ticket::key);
             Check.that(client.holders("k@1").get(0).label().endsWith(ProcessHandle.current().pid() + " ok"), "it has a record");
         });
-        Check.equal(OnceOptions.per(Duration.ofSeconds(1)).rememberSeconds, 300L);
-        Check.equal(OnceOptions.per(HOURS).rememberSeconds, 2 * HOURS.toSeconds());
+        Check.equal(OnceOptions.per(Duration.ofSeconds(1)).naming.local(Instant.EPOCH).rememberSeconds(), 300L);
+        Check.equal(OnceOptions.per(HOURS).naming.local(Instant.EPOCH).rememberSeconds(), 2 * HOURS.toSeconds());
     }
 
     public void testBadInputRunsNothing() throws Exception {

@@ -1,0 +1,67 @@
+package ticketing;
+
+import java.nio.charset.StandardCharsets;
+import java.util.OptionalInt;
+
+/** The attributes of one request or reply at level 4, as they are sent: {@code +name value\n} for each. */
+record Attributes(String frames) {
+    static final int BYTES_MAX = 1024;
+
+    /** The last second of the year 9999. No number in an attribute is larger. */
+    static final long TIME_MAX = 253_402_300_799L;
+
+    static final Attributes NONE = new Attributes("");
+
+    /** Asks for the attributes of the reply, as every other attribute does too. */
+    static final Attributes DETAILS = NONE.with("details");
+
+    /** Returns those that ask for a slot. An exclusive lock has slot 0 without asking. A renewal by name has limit 0. */
+    static Attributes forSlot(int limit) {
+        return limit == 1 ? NONE : DETAILS;
+    }
+
+    /** Adds a flag, or a name and its value. */
+    Attributes with(String body) {
+        return new Attributes(frames + "+" + body + "\n");
+    }
+
+    /** Adds nothing if the value is null. */
+    Attributes with(String name, Object value) {
+        return value == null ? this : with(name + " " + value);
+    }
+
+    byte[] bytes() {
+        return frames.getBytes(StandardCharsets.UTF_8);
+    }
+
+    /** Returns null if it is missing. */
+    String get(String name) {
+        for (String frame : frames.split("\n")) {
+            String[] words = frame.split(" ", 2);
+            if (words[0].equals("+" + name)) return words.length == 2 ? words[1] : "";
+        }
+        return null;
+    }
+
+    /** Returns null if it is missing, or not a number up to {@code max}. */
+    Long number(String name, long max) {
+        String value = get(name);
+        return value != null && value.matches("\\d{1,18}") && Long.parseLong(value) <= max ? Long.valueOf(value) : null;
+    }
+
+    OptionalInt integer(String name) {
+        Long number = number(name, Integer.MAX_VALUE);
+        return number == null ? OptionalInt.empty() : OptionalInt.of(number.intValue());
+    }
+
+    /** Returns the slot in the reply to a request with the attributes {@code asked}, on a connection of this level. */
+    OptionalInt slot(Attributes asked, int level) {
+        if (level < 4) return OptionalInt.empty();
+        return asked.frames.isEmpty() ? OptionalInt.of(0) : integer("slot");
+    }
+
+    /** Returns the failure for a {@code b} that names its cause, known or not. Otherwise it returns null. */
+    UnsupportedException refusal() {
+        return get("cause") == null ? null : new UnsupportedException(get("cause"), get("message"));
+    }
+}

@@ -1,0 +1,217 @@
+package ticketing;
+
+import java.io.IOException;
+import java.net.InetAddress;
+import java.nio.charset.StandardCharsets;
+import java.time.Duration;
+import java.time.Instant;
+import java.util.List;
+import java.util.Objects;
+import java.util.concurrent.CancellationException;
+import java.util.concurrent.CompletableFuture;
+
+/**
+ * One call of {@link Client#once}: name the run, acquire the job's key, begin, do the work, finish.
+ *
+ * <p>It handles a runner that is replaced: each step is fenced by the grant on the job's key, and the finish writes the
+ * record and releases that grant together. So the next holder of the key either sees the record or must do the work.
+ */
+final class RunCall {
+    private static final int HOST_CHARS_MAX = 64;
+
+    /** Is looked up once, because that may ask a name server. */
+    private static final String PROCESS = hostName() + ":" + ProcessHandle.current().pid();
+
+    private final Backend backend;
+    private final String key;
+    private final OnceOptions options;
+    private final AcquireOptions lock;
+    private final String who;
+    private final ClockReading calledAt;
+    private final RunLog log;
+
+    /** These are set once the run is named. */
+    private RunNaming.Name name;
+
+    private long rememberSeconds;
+
+    /** True from the start of the work, or the record of that start, until the outcome is recorded. */
+    private boolean isUnfinished;
+
+    RunCall(Backend backend, String key, OnceOptions options) {
+        this.backend = backend;
+        this.key = key;
+        this.options = options;
+        calledAt = backend.time().read();
+        lock = options.lock();
+        who = lock.label().isEmpty() ? PROCESS : lock.label();
+        log = new RunLog(backend, key);
+    }
+
+    <T, E extends Exception> OnceResult<T> perform(Nesting nesting, Locker.Work<T, E> work)
+            throws E, InterruptedException {
+        if (options.naming.periodSeconds() > Step.LEASE_MAX.getSeconds()) log.periodOutlastsRecord();
+        Ticket ticket = acquire(nesting);
+        try {
+            String record = begin(ticket);
+            if (record == null) return runAndRecord(ticket, work);
+            log.skipped(record);
+            return new OnceResult<>(false, null, record);
+        } finally {
+            Answers.beforeExit(ticket.startRelease());
+            if (isUnfinished) log.unfinished(options.policy);
+        }
+    }
+
+    private Ticket acquire(Nesting nesting) throws InterruptedException {
+        log.waitStarted();
+        try {
+            AcquireOptions waiting = lock.withLabel(who).withMaxWait(nameRun());
+            var request = Call.AcquireRequest.starting(key, waiting, backend.time().now()).atLevel3("");
+            return nesting.await(backend, List.of(key), waiting, () -> new Acquisition(backend, request), List::of);
+        } catch (UnsupportedException refused) {
+            throw refused.forCaller();
+        } finally {
+            log.waitEnded();
+        }
+    }
+
+    /** Names the run, and returns what is left of the wait. */
+    private Duration nameRun() throws InterruptedException {
+        RunNaming naming = options.naming;
+        boolean isLocal = naming.schedule() == null;
+        name = isLocal ? naming.local(Instant.now()) : naming.ask(backend, key, Instant.now(), options.maxWait);
+        Frames.checkRun(key, name.id());
+        log.named(name.id());
+        rememberSeconds = Objects.requireNonNullElse(options.rememberSeconds, name.rememberSeconds());
+        Duration left = Objects.requireNonNullElse(options.maxWait, name.maxWait());
+        if (!isLocal) left = left.minusNanos(backend.time().read().since(calledAt));
+        return left.isNegative() ? Duration.ZERO : left;
+    }
+
+    /** Returns the label of the run's record, or null if the work is to be done. */
+    private String begin(Ticket ticket) throws InterruptedException {
+        // A call that is too late will not work, so it must not record a start, or set the due time back.
+        boolean isInTime = !isTooLate();
+        boolean recordsStart = options.policy == OnceOptions.Policy.AT_MOST_ONCE && isInTime;
+        Attributes due = Attributes.DETAILS;
+        if (isInTime && name.due() != null) due = Attributes.NONE.with("due", name.due()).with("grace", options.graceSeconds);
+        Step step =
+                recordsStart
+                        ? step(Step.Kind.BEGIN_AT_MOST_ONCE, label("started"), ticket, due)
+                        : step(Step.Kind.BEGIN, "", ticket, due);
+        Step.Result begun;
+        try {
+            begun = Sticky.await(backend, step, ticket.remaining().toNanos());
+        } catch (UnsupportedException refused) {
+            throw refused.forCaller();
+        }
+        if (begun == null) throw ticket.lease.lossException(TicketingException.Reason.LEASE_OVER);
+        if (begun.record() != null) return begun.record();
+        isUnfinished = recordsStart;
+        if (isTooLate()) {
+            String message = "the call waited longer than a run is remembered (" + rememberSeconds + " s), so "
+                    + key + "@" + name.id() + " may have run already";
+            throw new TicketingException(TicketingException.Reason.TIMEOUT, message, "raise remember, or shorten the wait");
+        }
+        if (ticket.isLost()) throw ticket.lease.lossException(TicketingException.Reason.LEASE_OVER);
+        ticket.run = new Run(name, begun.attributes());
+        return null;
+    }
+
+    /** Returns whether another runner's record may have been written and have expired while this call waited. */
+    private boolean isTooLate() {
+        return backend.time().read().since(calledAt) >= rememberSeconds * 1_000_000_000L;
+    }
+
+    private <T, E extends Exception> OnceResult<T> runAndRecord(Ticket ticket, Locker.Work<T, E> work)
+            throws E, InterruptedException {
+        isUnfinished = true;
+        InterruptWatch interrupts = new InterruptWatch();
+        T value;
+        try {
+            value = LeaseWatch.run(ticket, interrupts.around(work));
+        } catch (Throwable failure) {
+            boolean isStopped = failure instanceof InterruptedException || failure instanceof CancellationException
+                    || isCancelled(interrupts) || ticket.isLost();
+            if (isStopped) throw failure;
+            if (options.policy == OnceOptions.Policy.RETRY_FAILED) leaveToNextCaller(ticket);
+            else finish(ticket, failure);
+            throw failure;
+        }
+        // A loss interrupts the work too, and the finish reports that.
+        if (!ticket.isLost() && isCancelled(interrupts)) {
+            Thread.interrupted();
+            throw new InterruptedException("the work was interrupted, so its outcome is not recorded");
+        }
+        String label = finish(ticket, null);
+        if (interrupts.sawInterrupt()) log.recordedAfterInterrupt();
+        return new OnceResult<>(true, value, label);
+    }
+
+    /**
+     * An interrupt that the work has cleared counts only while the JVM exits. At other times it may be the work's own, such
+     * as a time limit on one step, and the run may be complete.
+     */
+    private static boolean isCancelled(InterruptWatch interrupts) {
+        return Thread.currentThread().isInterrupted() || interrupts.sawInterrupt() && Answers.isExiting();
+    }
+
+    /** Writes the record, and returns its label. {@code failure} is what the work threw, or null. */
+    private String finish(Ticket ticket, Throwable failure) {
+        String outcome = failure == null ? "ok" : "failed";
+        Step step = step(Step.Kind.FINISH, label(outcome), ticket, Attributes.NONE.with("outcome", outcome));
+        CompletableFuture<Step.Result> answer;
+        synchronized (backend) {
+            long left = ticket.lease.left();
+            if (ticket.isLost()) throw ticket.lease.lossException(TicketingException.Reason.LOCK_LOST);
+            // The finish releases the lock, so the ticket must end first.
+            ticket.lease.end();
+            answer = backend.step(step, left + Backend.RELEASE_TIMEOUT);
+        }
+        // The work is done, so an interrupt must not end this wait.
+        Throwable refusal = answer.handle((result, problem) -> problem).join();
+        if (refusal != null) {
+            TicketingException unrecorded = new NotRecordedException(refusal.getMessage());
+            if (failure != null) unrecorded.addSuppressed(failure);
+            throw unrecorded;
+        }
+        ticket.lease.released = CompletableFuture.completedFuture(ReleaseOutcome.RELEASED);
+        isUnfinished = false;
+        return step.label();
+    }
+
+    /** Reports a failure without recording it. If that fails, as it does below level 4, the ticket's release follows. */
+    private void leaveToNextCaller(Ticket ticket) {
+        Step step = step(Step.Kind.RETRY, label("failed"), ticket, Attributes.NONE.with("outcome", "failed").with("retry"));
+        CompletableFuture<Step.Result> answer;
+        synchronized (backend) {
+            ticket.lease.end();
+            answer = backend.step(step, Backend.RELEASE_TIMEOUT);
+        }
+        if (answer.handle((result, problem) -> problem == null).join()) {
+            ticket.lease.released = CompletableFuture.completedFuture(ReleaseOutcome.RELEASED);
+        }
+    }
+
+    private Step step(Step.Kind kind, String label, Ticket ticket, Attributes attributes) {
+        return new Step(kind, key, name.id(), label, rememberSeconds, ticket.lease.grant, 0, attributes);
+    }
+
+    /** Shortens the runner's name if necessary, on a character boundary. */
+    private String label(String outcome) {
+        byte[] bytes = Frames.labelBytes(who);
+        int end = Math.min(bytes.length, Frames.LABEL_BYTES_MAX - 1 - outcome.length());
+        while (end < bytes.length && (bytes[end] & 0xc0) == 0x80) end--;
+        return new String(bytes, 0, end, StandardCharsets.UTF_8) + " " + outcome;
+    }
+
+    private static String hostName() {
+        try {
+            String host = InetAddress.getLocalHost().getHostName();
+            return host.substring(0, Math.min(host.length(), HOST_CHARS_MAX));
+        } catch (IOException unresolved) {
+            return System.getenv().getOrDefault("HOSTNAME", "");
+        }
+    }
+}

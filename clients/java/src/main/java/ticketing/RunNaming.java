@@ -1,0 +1,67 @@
+package ticketing;
+
+import java.time.Duration;
+import java.time.Instant;
+import java.util.Objects;
+import java.util.concurrent.ThreadLocalRandom;
+
+/**
+ * Names a run by one of an id, a period and a schedule; the others are null or 0. {@code at} is null for the time of the
+ * call. A node evaluates a schedule, so that all languages agree on its ticks.
+ */
+record RunNaming(String id, long periodSeconds, Attributes schedule, Instant at) {
+    /** Covers hosts whose clocks differ by more than a short period. */
+    static final long REMEMBER_SECONDS_MIN = 300;
+
+    /** The maximum time by which a timer may fire early and still name the period that it was set for. */
+    private static final Duration EARLY_CALL_MAX = Duration.ofSeconds(5);
+
+    /** The time for which a call without a wait of its own tries to have its run named. */
+    private static final Duration NAMING_WAIT = Duration.ofMinutes(5);
+
+    /** A run, with its defaults. {@code due} is that of the next run in seconds from 1970, or null. */
+    record Name(String id, long rememberSeconds, Duration maxWait, Long due) {}
+
+    /** Names the run of a call at {@code now} that has no schedule. */
+    Name local(Instant now) {
+        if (id != null) return new Name(id, Duration.ofDays(1).getSeconds(), AcquireOptions.FOREVER, null);
+        Duration period = Duration.ofSeconds(periodSeconds);
+        long current = now.plus(OnceOptions.shorter(EARLY_CALL_MAX, period.dividedBy(10))).getEpochSecond() / periodSeconds;
+        long named = at == null ? current : at.getEpochSecond() / periodSeconds;
+        long twice = 2 * Math.min(periodSeconds, Step.LEASE_MAX.getSeconds() / 2);
+        // A late task must not set the due time back, so that follows the current period.
+        Long due = periodSeconds <= Attributes.TIME_MAX / (current + 2) ? (current + 2) * periodSeconds : null;
+        return new Name(Long.toString(named), Math.max(twice, REMEMBER_SECONDS_MIN), period, due);
+    }
+
+    /** Has the leader name the run of a call at {@code now}. {@code maxWait} is the caller's, or null. */
+    Name ask(Backend backend, String key, Instant now, Duration maxWait) throws InterruptedException {
+        Frames.checkRun(key, "-");
+        Attributes asked = schedule.with("now", now.getEpochSecond()).with("at", at == null ? null : at.getEpochSecond());
+        Step step = new Step(Step.Kind.NAME_RUN, key, "-", "", 1, null, 0, asked);
+        // It is retried like an acquire with this wait.
+        AcquireOptions waiting = OnceOptions.LOCK.withMaxWait(Objects.requireNonNullElse(maxWait, NAMING_WAIT));
+        var request = Call.AcquireRequest.starting(key, waiting, backend.time().now());
+        for (int refusals = 1; ; refusals++) {
+            try {
+                Step.Result named = Sticky.await(backend, step, request.deadline() - backend.time().now());
+                return read(named == null ? Attributes.NONE : named.attributes(), now);
+            } catch (TicketingException failure) {
+                if (failure.refusal == null || !failure.refusal.isPassing() || request.isImmediate()) throw failure;
+                long pauseMs = Connector.pauseMs(refusals, ThreadLocalRandom.current().nextDouble());
+                Thread.sleep(Math.max(0, Math.min(pauseMs, (request.deadline() - backend.time().now()) / 1_000_000 + 1)));
+                if (backend.time().now() >= request.deadline()) throw failure;
+            }
+        }
+    }
+
+    private static Name read(Attributes named, Instant now) {
+        String id = named.get("id");
+        Long remember = named.number("remember", Step.LEASE_MAX.getSeconds());
+        Long due = named.number("due", Attributes.TIME_MAX);
+        if (id == null || id.isEmpty() || remember == null || remember == 0 || due == null) {
+            throw new TicketingException(TicketingException.Reason.PROTOCOL, "the reply does not name the run");
+        }
+        return new Name(id, remember, Duration.between(now, Instant.ofEpochSecond(due)), due);
+    }
+}

@@ -1,0 +1,138 @@
+package ticketing;
+
+import static ticketing.MemoryTest.onBoth;
+import static ticketing.OnceTest.noRecord;
+
+import java.io.IOException;
+import java.time.Duration;
+import java.time.Instant;
+import java.util.List;
+import java.util.Map;
+import java.util.Optional;
+import java.util.OptionalInt;
+import java.util.function.Consumer;
+import ticketing.StickyTest.Node;
+import ticketing.StickyTest.Started;
+
+/** Level 4: slots, schedules and the state of a job. */
+public class AttributesTest {
+    private static final Duration HOUR = Duration.ofHours(1);
+    private static final AcquireOptions POOL = AcquireOptions.DEFAULT.withLease(Duration.ofSeconds(240)).withPermits(3);
+    private static final OnceOptions MINUTELY = OnceOptions.schedule("* * * * *", "Europe/Berlin");
+
+    /** Its period does not change during a test, and it names an earlier run. */
+    private static final OnceOptions RARELY = OnceOptions.per(Duration.ofSeconds(1_000_000_000)).withAt(Instant.EPOCH);
+
+    public void testAPermitHasTheLowestFreeSlot() throws Exception {
+        onBoth(client -> {
+            Ticket first = client.acquire("k", POOL);
+            Check.equal(client.acquireStickyPermit("k", "h", HOUR, POOL).slot(), OptionalInt.of(1));
+            Check.equal(client.lockAll(List.of("k", "m"), POOL).slots(), Map.of("k", 2, "m", 0));
+            first.release();
+            Check.equal(client.acquireStickyPermit("k", "h", HOUR, POOL).slot(), OptionalInt.of(1));
+            Check.equal(client.renewStickyPermit("k", "h", null).slot(), OptionalInt.of(1));
+            Check.equal(client.acquire("k", POOL).slot(), OptionalInt.of(0));
+            Check.equal(client.acquire("one").slot(), OptionalInt.of(0));
+            Check.equal(client.acquireStickyPermit("two", "h", HOUR, AcquireOptions.DEFAULT).slot(), OptionalInt.of(0));
+            Check.equal(first.run(), Optional.empty());
+        });
+    }
+
+    public void testAScheduledRunKnowsItsAttemptAndTheLastSuccess() throws Exception {
+        onBoth(client -> {
+            Instant before = Instant.now();
+            OnceOptions first = MINUTELY.withAt(Instant.parse("2027-03-28T23:30:10Z"));
+            OnceOptions second = MINUTELY.withAt(Instant.parse("2027-03-28T23:31:00Z")).withRetryFailed();
+            Run run = client.once("k", first, Ticket::run).value().orElseThrow();
+            Check.equal(facts(run), "2027-03-28T23:30Z 1 -");
+            Instant due = run.due().orElseThrow();
+            Check.that(due.isAfter(before) && due.isBefore(Instant.now().plusSeconds(76)), "the next tick is due: " + due);
+            Check.equal(client.once("k", first, StickyTest::fail).outcome(), RunOutcome.OK);
+            Check.thrown(IOException.class, () -> client.once("k", second, StickyTest::fail));
+            Check.equal(facts(client.once("k", second, Ticket::run).value().orElseThrow()), "2027-03-28T23:31Z 2 " + run.id());
+            if (client instanceof MemoryClient) return;
+            for (OnceOptions bad : List.of(OnceOptions.schedule("61 * * * *", "UTC"), OnceOptions.schedule("@daily", "Mars"))) {
+                Check.thrown(IllegalArgumentException.class, () -> client.once("k", bad, StickyTest::fail));
+            }
+        });
+    }
+
+    private static String facts(Run run) {
+        return run.id() + " " + run.attempt().orElse(0) + " " + run.lastSuccess().orElse("-");
+    }
+
+    public void testBadSchedulesAndGracesAreRefused() {
+        for (Check.Step bad : List.<Check.Step>of(
+                () -> OnceOptions.schedule("@daily", ""),
+                () -> OnceOptions.schedule("@daily\n+retry", "UTC"),
+                () -> OnceOptions.schedule("1,".repeat(251), "UTC"),
+                () -> OnceOptions.id("v1").withGrace(HOUR),
+                () -> MINUTELY.withGrace(Duration.ofDays(367)),
+                () -> new MemoryClient().once("k".repeat(111), MINUTELY, StickyTest::fail))) {
+            Check.thrown(IllegalArgumentException.class, bad);
+        }
+    }
+
+    public void testTheOutcomeIsTheEndOfTheLabel() {
+        Map.of("a ok", "OK", "a exit 0", "OK", "a started", "STARTED", "ok exit 10", "FAILED", "book", "FAILED")
+                .forEach((label, outcome) -> Check.equal(new OnceResult<>(false, null, label).outcome().name(), outcome));
+    }
+
+    /** Answers a step without a record. */
+    private static Consumer<Request> proceed(Node node, String... attributes) {
+        return request -> {
+            for (String attribute : attributes) node.peer.say('+', attribute);
+            node.peer.send(noRecord(request));
+        };
+    }
+
+    public void testEachConnectionDecidesWhichAttributesAreSent() throws Exception {
+        Node node = new Node(3);
+        var call = Started.of(() -> node.client.once("k", RARELY.withGrace(HOUR).withRetryFailed(), ticket -> {
+            throw new IOException(ticket.slot() + " " + facts(ticket.run().orElseThrow()));
+        }));
+        node.answer('a', request -> {
+            node.peer.grant(7, request);
+            node.peer.offer(4);
+        });
+        long due = (Instant.now().getEpochSecond() / 1_000_000_000 + 2) * 1_000_000_000;
+        Check.equal(node.answer('u', node::reconnect).attributes(), "+due " + due + "\n+grace 3600\n");
+        Check.equal(node.answer('u', proceed(node).andThen(request -> node.peer.offer(4))).attributes(), "");
+        // At level 3 the same finish would record the run.
+        Check.equal(node.answer('u', node::reconnect).attributes(), "+outcome failed\n+retry\n");
+        node.answer('w', node.peer::released);
+        Check.equal(Check.thrown(IOException.class, call::get).getMessage(), "OptionalInt.empty 0 0 -");
+        Check.thrown(UnsupportedException.class, () -> node.client.once("k", MINUTELY, StickyTest::fail));
+    }
+
+    public void testNamingIsRetriedAndCountsTowardsTheWait() throws Exception {
+        Node node = new Node(4);
+        var call = Started.of(() -> node.client.once("k", MINUTELY.withMaxWait(Duration.ofSeconds(60)), Ticket::key));
+        Request first = node.answer('u', node::reconnect);
+        node.answer('u', request -> {
+            OnceTest.pass(node, 5000);
+            node.peer.deny(request, Cause.LIMIT);
+        });
+        Request last = node.answer('u', proceed(node, "id tick", "unknown", "remember 5", "due 99"));
+        Check.equal(last.attributes(), first.attributes());
+        Request acquire = node.answer('a', request -> node.peer.grant(7, request));
+        Check.equal(acquire.waitSeconds() + acquire.attributes(), "55");
+        Check.equal(node.answer('u', proceed(node)).attributes(), "+details\n", "it has outwaited the record");
+        Check.fails(TicketingException.Reason.TIMEOUT, call::get);
+    }
+
+    public void testAnUnknownCauseIsDefinitiveAndAttributesAreBounded() {
+        Cluster cluster = new Cluster(1, 4);
+        Peer peer = cluster.connect(0);
+        Call.Acquire call = cluster.ask("k", POOL.withRetry());
+        Request request = peer.take().get(1);
+        peer.say('+', "cause new");
+        peer.deny(request, Cause.LIMIT);
+        Check.equal(Cluster.answerOf(call.answer), TicketingException.Reason.PROTOCOL);
+        for (String name : List.of("a ", "b ", "c ")) {
+            Check.that(!peer.isClosed, "1,024 bytes fit");
+            peer.say('+', name + "x".repeat(508));
+        }
+        Check.that(peer.isClosed, "more do not");
+    }
+}
