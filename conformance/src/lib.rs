@@ -6,5 +6,6 @@
 
 pub mod client;
 mod clock;
+mod frames;
 pub mod result;
 pub mod server;

@@ -1,13 +1,14 @@
 //! The name and the result of a case.
 
-use wire::level3::Level;
+use wire::level4::Level;
 
 /// Returns the level that the case with this name needs. Above level 1 its name starts with that.
 pub fn level_of(name: &str) -> Level {
     match name.split_once('/') {
         None => Level::One,
         Some(("2", _)) => Level::Two,
-        Some(_) => Level::Three,
+        Some(("3", _)) => Level::Three,
+        Some(_) => Level::Four,
     }
 }
 

@@ -5,9 +5,11 @@
 
 use serde::Deserialize;
 use serde_json::{Value, json};
-use wire::level3::{Cause, Level};
+use wire::level3::Cause;
+use wire::level4::Level;
 
 use super::sticky_words::{Frame, Task, Verdict};
+use crate::frames::Pairs;
 
 /// The address of a leader that no client is given. The name never resolves.
 pub(super) const UNLISTED_LEADER: &str = "leader.invalid:5225";
@@ -52,6 +54,8 @@ pub(super) enum Server {
     /// With `H` and level 3.
     Level3,
     /// With `H` and level 4.
+    Level4,
+    /// With `H` and level 5.
     Future,
 }
 
@@ -292,6 +296,12 @@ pub(super) enum Step {
     Replies(&'static str, Verdict),
     /// The call has sent no `s`, `x` or `u`, and reported nothing, that no step has awaited.
     Idle(&'static str),
+    /// From now on, the reply to a request with attributes has these.
+    Attach(Pairs),
+    /// The newest `u` had at least these attributes.
+    Carried(Pairs),
+    /// The outcome before this step reported this slot.
+    Slot(Option<u16>),
     /// Lets time pass.
     Pause { ms: u64 },
 }

@@ -2,10 +2,10 @@
 
 use std::sync::LazyLock;
 
-use wire::level3::Level;
+use wire::level4::Level;
 
 use super::case::Case;
-use super::{cases, level2, level3, sticky_cases};
+use super::{cases, level2, level3, level4, sticky_cases};
 use crate::result::name_at;
 
 /// All cases by level. Each level repeats cases of the one before it, and then has its own.
@@ -23,5 +23,6 @@ pub static CASES: LazyLock<Vec<Case>> = LazyLock::new(|| {
     all.extend(repeated.map(|case| repeat(Level::Three, case)));
     all.extend(level3::CASES);
     all.extend(sticky_cases::CASES);
+    all.extend(level4::CASES);
     all
 });

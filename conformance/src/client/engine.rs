@@ -5,7 +5,8 @@
 
 use std::time::Duration;
 
-use wire::level3::{Level, Request};
+use wire::level3::Request;
+use wire::level4::Level;
 
 use super::calls::{Call, seconds};
 use super::case::{ACQUIRE_ALL_WAIT_S, Case, Outcome, PLAIN, Role, Server, Sign, Step};
@@ -17,6 +18,7 @@ use super::service::Service;
 use super::sticky_words::{Frame, Task, Verdict};
 use super::timeline::Timeline;
 use super::watches::as_reported;
+use crate::frames::{attributes, check_attributes};
 
 /// The time limit for everything that is awaited. A client may be slow to start.
 pub(super) const STEP_TIMEOUT: Duration = Duration::from_secs(30);
@@ -57,6 +59,7 @@ impl Engine {
             Level::One => Server::Old,
             Level::Two => Server::Level2,
             Level::Three => Server::Level3,
+            _ => Server::Level4,
         };
         Self {
             steps: case.steps,
@@ -88,7 +91,7 @@ impl Engine {
             Event::Received { session, bytes } => {
                 for request in service.nodes.received(session, &bytes, out)? {
                     self.timeline.record(Sign::Request, now);
-                    if request == Request::Ping {
+                    if request.message == Request::Ping {
                         self.timeline.record(Sign::Ping, now);
                     }
                     service.request(session, request, out)?;
@@ -275,6 +278,7 @@ impl Engine {
             }
             Step::Become(node, role) => service.set_role(node, role, out),
             Step::Runs(node, server) => service.nodes.set_server(node, server, out),
+            Step::Attach(pairs) => service.nodes.attached = attributes(pairs),
             Step::Freeze(node) => service.nodes.freeze(node, out),
             _ => {}
         }
@@ -406,6 +410,12 @@ impl Engine {
                     return Err(Failure::late(format!("at least {ms} ms should be left")));
                 }
                 true
+            }
+            Step::Carried(pairs) => {
+                check_attributes(&self.service.carried, pairs).map(|()| true)?
+            }
+            Step::Slot(slot) if self.awaited.as_ref().is_some_and(|it| it.slot != slot) => {
+                return Err(format!("it should have reported the slot {slot:?}").into());
             }
             Step::GivenBack(call) => {
                 let call = calls.get(call);

@@ -8,7 +8,7 @@ use wire::level3::Cause;
 use super::case::Answer::{Grant, Refuse};
 use super::case::Outcome::{Busy, Granted, Indeterminate, Lost, NotCurrent, Released};
 use super::case::Role::{Dead, Follows, Leads, Silent, Single};
-use super::case::Server::{Future, Level2, Old};
+use super::case::Server::{Level2, Level4, Old};
 use super::case::Step::{
     Answer, AnswerHeld, Become, Elect, EndGrant, Every, Freeze, Hold, Mark, NoPing, NotReleased,
     Release, Runs, WaitLeft, Within,
@@ -63,7 +63,7 @@ pub(super) const CASES: &[Case] = &[
         duty: "An `H` above 3 offers level 3 as well.",
         nodes: &[Single],
         steps: &[
-            Runs(1, Future),
+            Runs(1, Level4),
             acquire("a", 60, 30),
             asked("a", 1),
             Answer(&[Grant("a", 7)]),

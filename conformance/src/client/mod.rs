@@ -5,7 +5,7 @@
 //! depends on chance. So the client under test talks to scripted nodes, which bring about one such
 //! moment in each case.
 //!
-//! `cases`, `level2`, `level3` and `sticky_cases` are the cases, as data. `engine` plays one of
+//! `cases`, `level2` to `level4` and `sticky_cases` are the cases, as data. `engine` plays one of
 //! them: plain data, events in and actions out. `service` answers requests for the nodes. `calls`,
 //! `sticky_call` and `outcomes` check what holds in every case, whatever the steps say: no request
 //! is sent twice, no client claims more of a lease than there is, no refusal is made up. `run` adds
@@ -22,6 +22,7 @@ mod event;
 mod grant;
 mod level2;
 mod level3;
+mod level4;
 mod network;
 mod nodes;
 mod once_options;

@@ -3,11 +3,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use wire::level3::{self, Level, Reason, Reply, Request, decode_request, encode_reply};
-use wire::{AuthToken, Decode, Nonce, decode_line, verify};
+use wire::level3::{self, Reason, Reply, Request};
+use wire::level4::{Attributes, Envelope, Level, decode_request, encode_reply};
+use wire::{AuthToken, Decode, Nonce, Owner, decode_line, verify};
 
 use super::case::{Role, Server, UNLISTED_LEADER};
 use super::event::{Action, Output, SessionId};
+use crate::frames::{owner_of, shown};
 
 /// The auth token of every case. Not all of its characters are ASCII.
 pub(super) const AUTH_TOKEN: &str = "tøken of the conformance kit";
@@ -23,6 +25,10 @@ const REPLY_PIECE: usize = 1021;
 pub(super) struct Nodes {
     nodes: Vec<Node>,
     sessions: BTreeMap<SessionId, Session>,
+    /// The unanswered requests that had attributes.
+    pub(super) attributed: Vec<(SessionId, Owner)>,
+    /// The attributes of the replies to them.
+    pub(super) attached: Attributes,
 }
 
 struct Node {
@@ -71,6 +77,8 @@ impl Nodes {
         Self {
             nodes: nodes.collect(),
             sessions: BTreeMap::new(),
+            attributed: Vec::new(),
+            attached: Attributes::default(),
         }
     }
 
@@ -100,7 +108,7 @@ impl Nodes {
         let greeted = sessions.filter(|(_, found)| found.node == node && found.offered.is_some());
         for id in greeted.map(|(id, _)| *id).collect::<Vec<_>>() {
             if self.is_open(id) {
-                self.send(id, out.now, &Reply::Level(self.level(node)), out);
+                self.send(id, out.now, &self.offer(node), out);
             }
         }
     }
@@ -110,8 +118,24 @@ impl Nodes {
         match self.server(node) {
             Server::Old | Server::Upgrading => Level::One,
             Server::Level2 => Level::Two,
-            Server::Level3 | Server::Future => Level::Three,
+            Server::Level3 => Level::Three,
+            Server::Level4 | Server::Future => Level::Four,
         }
+    }
+
+    /// Returns a node's `H`. [`Self::send`] fills in a level above 3.
+    pub(super) fn offer(&self, node: usize) -> Reply {
+        Envelope::offer(self.level(node)).message
+    }
+
+    /// Adds the attributes to a reply, if its request had any.
+    pub(super) fn wrap(&mut self, id: SessionId, reply: Reply) -> Envelope<Reply> {
+        let owner = owner_of(&reply);
+        let asked = self
+            .attributed
+            .extract_if(.., |it| (it.0, Some(it.1)) == (id, owner));
+        let attributes = asked.last().map(|_| self.attached.clone());
+        Envelope::new(reply, attributes.unwrap_or_default())
     }
 
     /// Makes the node ignore its open connections from now on.
@@ -218,7 +242,7 @@ impl Nodes {
         id: SessionId,
         bytes: &[u8],
         out: &mut Output,
-    ) -> Result<Vec<Request>, String> {
+    ) -> Result<Vec<Envelope<Request>>, String> {
         let role = self.role_behind(id);
         let Some(session) = self.sessions.get_mut(&id) else {
             return Ok(Vec::new());
@@ -232,7 +256,7 @@ impl Nodes {
             };
             if role == Role::OtherToken {
                 session.stage = Stage::Rejected;
-                send(id, session.node, &Reply::Error(Reason::AuthFailed), out);
+                send(id, session.node, Reply::Error(Reason::AuthFailed), out);
                 out.actions.push(Action::Close(id));
                 return Ok(Vec::new());
             }
@@ -248,7 +272,7 @@ impl Nodes {
     }
 
     /// Decodes the requests that have come on an open connection.
-    fn requests(&mut self, id: SessionId) -> Result<Vec<Request>, String> {
+    fn requests(&mut self, id: SessionId) -> Result<Vec<Envelope<Request>>, String> {
         let mut requests = Vec::new();
         let Some(session) = self.sessions.get_mut(&id) else {
             return Ok(requests);
@@ -259,7 +283,7 @@ impl Nodes {
             match decode_request(&session.input, level) {
                 level3::Decode::Complete(request, consumed) => {
                     session.input.drain(..consumed);
-                    session.pinged |= request == Request::Ping;
+                    session.pinged |= request.message == Request::Ping;
                     requests.push(request);
                 }
                 level3::Decode::Incomplete(_) => break,
@@ -278,7 +302,7 @@ impl Nodes {
     /// Returns true if a connection was offered level 3, and no `p` has come on it.
     pub(super) fn lacks_ping(&self, session: SessionId) -> bool {
         let session = self.sessions.get(&session);
-        session.is_some_and(|session| session.offered == Some(Level::Three) && !session.pinged)
+        session.is_some_and(|session| session.offered >= Some(Level::Three) && !session.pinged)
     }
 
     /// Returns whether a request on this connection was refused before.
@@ -301,7 +325,7 @@ impl Nodes {
             _ => Reply::Error(Reason::NotActive),
         };
         session.refused = true;
-        send(id, session.node, &refusal, out);
+        send(id, session.node, refusal, out);
         true
     }
 
@@ -314,7 +338,7 @@ impl Nodes {
             Role::FollowsUnlisted => UNLISTED_LEADER,
             _ => return,
         };
-        send(id, node, &Reply::Leader(leader.to_owned()), out);
+        send(id, node, Reply::Leader(leader.to_owned()), out);
     }
 
     /// Sends the reply to a request that came at `came_at`.
@@ -334,15 +358,18 @@ impl Nodes {
                 session.answered = session.answered.max(Some(came_at));
             }
             Reply::Level(level) => {
-                session.offered = Some(*level);
-                if self.nodes[node - 1].server == Server::Future {
-                    out.saw(format_args!("node {node} > {id}: level 4"));
-                    return out.write(id, b"H\x04\n".to_vec());
+                session.offered = Some((*level).into());
+                let server = self.nodes[node - 1].server;
+                if server >= Server::Level4 {
+                    session.offered = Some(Level::Four);
+                    let level = if server == Server::Future { 5 } else { 4 };
+                    out.saw(format_args!("node {node} > {id}: level {level}"));
+                    return out.write(id, vec![b'H', level, b'\n']);
                 }
             }
             _ => {}
         }
-        send(id, node, reply, out);
+        send(id, node, self.wrap(id, reply.clone()), out);
     }
 
     /// Changes the role of a node. `unanswered` are the connections to it with a request that has
@@ -372,7 +399,7 @@ impl Nodes {
             }
             self.announce(id, out);
             if role == Role::Stopping {
-                send(id, node, &Reply::Error(Reason::NotActive), out);
+                send(id, node, Reply::Error(Reason::NotActive), out);
             }
             if matches!(role, Role::Stopping | Role::Dead) {
                 self.close(id, out);
@@ -391,10 +418,14 @@ impl Nodes {
     }
 }
 
-fn send(session: SessionId, node: usize, reply: &Reply, out: &mut Output) {
-    out.saw(format_args!("node {node} > {session}: {reply:?}"));
+fn send(session: SessionId, node: usize, reply: impl Into<Envelope<Reply>>, out: &mut Output) {
+    let reply = reply.into();
+    let (attributes, frame) = (shown(&reply.attributes), &reply.message);
+    out.saw(format_args!(
+        "node {node} > {session}: {attributes}{frame:?}"
+    ));
     let mut bytes = Vec::new();
-    encode_reply(reply, &mut bytes);
+    encode_reply(&reply, &mut bytes);
     let pieces = bytes.chunks(REPLY_PIECE).map(<[u8]>::to_vec).collect();
     out.actions.push(Action::Write { session, pieces });
 }

@@ -16,6 +16,7 @@ pub(super) struct Report {
     /// The token of each key, for a call with several keys.
     pub(super) tokens: Option<BTreeMap<String, String>>,
     pub(super) remaining_ms: Option<u64>,
+    pub(super) slot: Option<u16>,
     pub(super) holders: Option<Vec<ReportedHolder>>,
     /// The record of a run that was skipped.
     pub(super) label: Option<String>,

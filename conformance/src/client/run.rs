@@ -11,7 +11,8 @@ use tokio::sync::mpsc::unbounded_channel;
 use tokio::sync::{Mutex, OnceCell, Semaphore};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
-use wire::level3::{Claim, Level};
+use wire::level3::Claim;
+use wire::level4::Level;
 
 use super::case::Case;
 use super::engine::{Engine, Progress};

@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use wire::level3::{self, Cause, HELLO_KEY, Level, Reply, Request, Withdraw, encode_reply};
+use wire::level3::{self, Cause, HELLO_KEY, Reply, Request, Withdraw};
+use wire::level4::{Attributes, Envelope, Level, encode_reply};
 use wire::{Key, Owner, Token};
 
 use super::calls::{self, Calls, RequestState};
@@ -13,6 +14,7 @@ use super::nodes::Nodes;
 use super::sticky_call::key_of;
 use super::sticky_words::{Frame, HOLDER, Task, Verdict};
 use super::watches::Watches;
+use crate::frames::shown;
 
 /// The maximum number of level-2 requests in a case, and that of pings. No case needs more than 30,
 /// so a client that sends this many retries without a pause.
@@ -28,6 +30,8 @@ pub(super) struct Service {
     held: Vec<Response>,
     /// The requests that get `b`.
     pub(super) denied: BTreeMap<Op, Cause>,
+    /// The attributes of the newest `u`.
+    pub(super) carried: Attributes,
     /// True once a hello has come.
     pub(super) is_greeted: bool,
     /// The number of hellos that each node has refused.
@@ -57,6 +61,7 @@ impl Service {
             holding: BTreeSet::new(),
             held: Vec::new(),
             denied: BTreeMap::new(),
+            carried: Attributes::default(),
             is_greeted: false,
             hellos_refused: BTreeMap::new(),
             requests: BTreeMap::new(),
@@ -72,20 +77,32 @@ impl Service {
     pub(super) fn request(
         &mut self,
         session: SessionId,
-        request: Request,
+        request: Envelope<Request>,
         out: &mut Output,
     ) -> Result<(), Failure> {
         let node = self.nodes.node_of(session);
-        out.saw(format_args!("node {node} < {session}: {request:?}"));
+        let (attributes, request) = (request.attributes, request.message);
+        let prefix = shown(&attributes);
+        out.saw(format_args!("node {node} < {session}: {prefix}{request:?}"));
         if !self.nodes.is_open(session) {
             return Ok(());
         }
-        let count = self.requests.entry(request.level()).or_default();
+        let count = self.requests.entry(request.level().into()).or_default();
         *count += 1;
-        if request.level() > Level::One && *count > REQUESTS_MAX {
+        if request.level() > level3::Level::One && *count > REQUESTS_MAX {
             return Err(format!("it sent more than {REQUESTS_MAX} requests: a busy loop").into());
         }
-        self.check_owner(session, &request)?;
+        if let Some(owner) = self.check_owner(session, &request)?
+            && !attributes.is_empty()
+        {
+            self.nodes.attributed.push((session, owner));
+        }
+        if let Request::Run(_) = request {
+            if self.level.min(self.nodes.level(node)) == Level::Four && attributes.is_empty() {
+                return Err("a step without attributes removes the job's due time".into());
+            }
+            self.carried = attributes;
+        }
         let mut renews = None;
         let (op, reply) = match request {
             Request::Hello => match self.hello(session, node, out) {
@@ -108,7 +125,7 @@ impl Service {
                 return self.sticky(session, &request, out);
             }
             Request::Release(release) => {
-                if self.level == Level::Three && self.calls.is_claimed(&release) {
+                if self.level >= Level::Three && self.calls.is_claimed(&release) {
                     let fault = "after a restart that token may be another holder's";
                     return Err(format!("it released without its claim: {fault}").into());
                 }
@@ -161,7 +178,7 @@ impl Service {
     /// The client's fault, unless a write was split between the two frames.
     pub(super) fn check_pinged(&self, session: SessionId) -> Result<(), Failure> {
         let is_waiting = self.calls.queued().any(|sent| sent.session == session);
-        match self.level == Level::Three && is_waiting && self.nodes.lacks_ping(session) {
+        match self.level >= Level::Three && is_waiting && self.nodes.lacks_ping(session) {
             true => Err(Failure::late("it sent no `p` with its first acquire")),
             false => Ok(()),
         }
@@ -174,7 +191,8 @@ impl Service {
         acquires.chain(watches.map(|sent| (sent.session, sent.watch.owner)))
     }
 
-    fn check_owner(&self, session: SessionId, request: &Request) -> Result<(), Failure> {
+    /// Returns the owner of a request, which must not be in use.
+    fn check_owner(&self, session: SessionId, request: &Request) -> Result<Option<Owner>, Failure> {
         let owner = match request {
             Request::Acquire(request) => request.owner,
             Request::Claim(request) => request.owner,
@@ -185,11 +203,11 @@ impl Service {
             Request::Stick(request) => request.owner,
             Request::Unstick(request) => request.owner,
             Request::Run(request) => request.owner,
-            Request::Release(_) | Request::Hello | Request::Ping => return Ok(()),
+            Request::Release(_) | Request::Hello | Request::Ping => return Ok(None),
         };
         match self.unanswered().any(|other| other == (session, owner)) {
             true => Err("two requests on one connection have the same owner".into()),
-            false => Ok(()),
+            false => Ok(Some(owner)),
         }
     }
 
@@ -197,7 +215,7 @@ impl Service {
     fn hello(&mut self, session: SessionId, node: usize, out: &mut Output) -> Option<Reply> {
         self.is_greeted = true;
         if self.nodes.server(node) != Server::Old {
-            return Some(Reply::Level(self.nodes.level(node)));
+            return Some(self.nodes.offer(node));
         }
         if self.nodes.refuse(session, out) {
             *self.hellos_refused.entry(node).or_default() += 1;
@@ -477,7 +495,7 @@ impl Service {
             Answer::Raw(_, bytes) => return Some((session, bytes.to_vec())),
         };
         let mut bytes = Vec::new();
-        encode_reply(&reply, &mut bytes);
+        encode_reply(&self.nodes.wrap(session, reply), &mut bytes);
         Some((session, bytes))
     }
 }

@@ -25,7 +25,7 @@ const TWO_HOURS: Task = Task::Acquire {
 
 const ONCE: Task = once(false, false, false);
 
-const fn once(at_most_once: bool, retry_failed: bool, fails: bool) -> Task {
+pub(super) const fn once(at_most_once: bool, retry_failed: bool, fails: bool) -> Task {
     Task::Once(OnceOptions {
         remember_s: Some(3600),
         wait_s: Some(WAIT_S),
@@ -36,7 +36,7 @@ const fn once(at_most_once: bool, retry_failed: bool, fails: bool) -> Task {
     })
 }
 
-const fn holds(token: u64) -> Verdict {
+pub(super) const fn holds(token: u64) -> Verdict {
     Holds {
         token,
         left_ms: Some(7_200_000),

@@ -3,7 +3,10 @@
 //! A call is one acquire and what follows it. Cases name calls by letters and connections by
 //! numbers. A connection is opened by the first step that uses it.
 
-use wire::level3::{Cause, Level, RunStep};
+use wire::level3::{Cause, RunStep};
+use wire::level4::Level;
+
+use crate::frames::Pairs;
 
 /// One situation, and the steps that bring it about.
 #[derive(Clone, Copy, Debug)]
@@ -146,6 +149,12 @@ pub(super) enum Step {
     },
     /// Sends a `u` under the call's grant, and awaits its answer.
     Run(&'static str, RunStep, Record),
+    /// The next request has these attributes.
+    With(Pairs),
+    /// The answer that was awaited last had at least these attributes.
+    Carried(Pairs),
+    /// Its `message` had these words.
+    Message(&'static str),
     /// Lets time pass.
     Pause { ms: u64 },
 }

@@ -5,7 +5,8 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
-use wire::level3::{self, Reply, Request, decode_reply, encode_request};
+use wire::level3::{self, Reply, Request, encode_request};
+use wire::level4::{Envelope, decode_reply};
 use wire::{AuthToken, Decode, Nonce, Token, decode_challenge, digest};
 
 /// The time limit for everything that the server has to do at once. The machine may be busy.
@@ -71,13 +72,16 @@ impl Connection {
     }
 
     /// Returns the next answer, or `None` at the end. News of the leader is skipped.
-    pub(super) async fn answer(&mut self, within: Duration) -> Result<Option<Reply>, String> {
+    pub(super) async fn answer(
+        &mut self,
+        within: Duration,
+    ) -> Result<Option<Envelope<Reply>>, String> {
         let answer = async {
             loop {
                 match decode_reply(&self.input) {
                     level3::Decode::Complete(reply, consumed) => {
                         self.input.drain(..consumed);
-                        if !matches!(reply, Reply::Leader(_)) {
+                        if !matches!(reply.message, Reply::Leader(_)) {
                             return Ok(Some(reply));
                         }
                         continue;
@@ -105,11 +109,14 @@ impl Connection {
             token: Token::new(0),
             key: "probe".parse().expect("it is a key"),
         });
-        self.ask(&probe).await
+        Ok(self.ask(&probe).await?.map(|reply| reply.message))
     }
 
     /// Sends a request, and returns the next answer.
-    pub(super) async fn ask(&mut self, request: &Request) -> Result<Option<Reply>, String> {
+    pub(super) async fn ask(
+        &mut self,
+        request: &Request,
+    ) -> Result<Option<Envelope<Reply>>, String> {
         let mut bytes = Vec::new();
         encode_request(request, &mut bytes);
         self.write(&bytes, false).await?;

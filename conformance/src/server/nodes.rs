@@ -4,7 +4,8 @@ use std::io;
 
 use tokio::time::Instant;
 use wire::AuthToken;
-use wire::level3::{Level, Reply, Request};
+use wire::level3::{Reply, Request};
+use wire::level4::Level;
 
 use super::connection::{ANSWER_TIMEOUT, Connection};
 
@@ -68,9 +69,10 @@ impl Nodes {
 /// Returns the level that a leader offers.
 async fn level(address: &str, auth_token: &AuthToken) -> Result<Level, String> {
     let mut connection = Connection::open(address, auth_token).await?;
-    match connection.ask(&Request::Hello).await? {
-        Some(Reply::Level(level)) => Ok(level),
-        Some(Reply::NotCurrent { .. }) => Ok(Level::One),
-        answer => Err(format!("{address} answers a hello with {answer:?}")),
+    let answer = connection.ask(&Request::Hello).await?;
+    match answer.as_ref().map(|it| (it.offered(), &it.message)) {
+        Some((Some(level), _)) => Ok(level),
+        Some((_, Reply::NotCurrent { .. })) => Ok(Level::One),
+        _ => Err(format!("{address} answers a hello with {answer:?}")),
     }
 }

@@ -16,7 +16,7 @@ const NAMED: Ask = Ask {
     ..NOW
 };
 
-const fn convert(call: &'static str, holds: Option<&'static str>) -> Step {
+pub(super) const fn convert(call: &'static str, holds: Option<&'static str>) -> Step {
     Stick(
         StickAsk {
             holder: "h",
@@ -50,11 +50,11 @@ const fn unstick(
     }
 }
 
-const fn release(call: &'static str) -> Step {
+pub(super) const fn release(call: &'static str) -> Step {
     Release { call, on: 3 }
 }
 
-const fn released(call: &'static str) -> Step {
+pub(super) const fn released(call: &'static str) -> Step {
     Released { call, on: 3 }
 }
 

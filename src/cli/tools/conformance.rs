@@ -61,10 +61,10 @@ struct Selection {
     /// Run only this case; can be repeated
     #[arg(long = "case", value_name = "NAME")]
     cases: Vec<String>,
-    /// Run the cases up to this protocol level, 1 to 3. A case that --case names is always run
+    /// Run the cases up to this protocol level, 1 to 4. A case that --case names is always run
     // The default is the level of the released kit, so that what passed it keeps passing.
     #[arg(long, value_name = "LEVEL", default_value_t = 2,
-          value_parser = clap::value_parser!(u8).range(1..=3))]
+          value_parser = clap::value_parser!(u8).range(1..=4))]
     level: u8,
     #[command(flatten)]
     format: FormatArgs,

@@ -55,7 +55,7 @@ fn check(arguments: &[&str], client: &Path, within: Duration) -> (Option<i32>, S
 #[test]
 fn the_official_client_passes_every_case() {
     // Longer than one step of a case can take, so that the case says what was awaited.
-    let (code, said) = check(&["--level", "3", "--defaults"], &adapter(), 4 * SETTLE);
+    let (code, said) = check(&["--level", "4", "--defaults"], &adapter(), 4 * SETTLE);
     assert_eq!(code, Some(0), "{said}");
     assert!(said.ends_with(" cases, 0 failed\n"), "{said}");
     assert!(!said.contains("not run"), "{said}");

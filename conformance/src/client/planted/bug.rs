@@ -82,4 +82,9 @@ pub(super) enum Bug {
     IgnoresAtMostOnce,
     NeverRecordsFailures,
     IgnoresRetryFailed,
+    SendsNoAttributes,
+    ReadsOnlyFirstAttribute,
+    AttributesAtLevel3,
+    SlotZeroIfAbsent,
+    IgnoresCause,
 }

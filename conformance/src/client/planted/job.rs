@@ -38,6 +38,10 @@ impl Job {
         self.told["do"] == what
     }
 
+    pub(super) fn is_left_to_retry(&self) -> bool {
+        self.told["fail"] == true && self.told["retry_failed"] == true
+    }
+
     pub(super) fn text(&self, field: &str) -> &str {
         self.told[field].as_str().unwrap_or_default()
     }

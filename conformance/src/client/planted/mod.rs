@@ -1,4 +1,4 @@
-//! Proves the cases of levels 2 and 3: a model client passes each, and fails it with a planted bug.
+//! Proves the cases of levels 2 to 4: a model client passes each, and fails it with a planted bug.
 //!
 //! Time is simulated, so all of them together take a moment. Planting the same bugs in a real
 //! client would cost a build and a run in real time for each.
@@ -18,13 +18,13 @@ mod replies;
 
 use std::time::Duration;
 
-use wire::level3::Level;
+use wire::level4::Level;
 
 use self::bug::Bug;
 use self::model::{Forms, Model};
 use super::case::Case;
 use super::engine::{Engine, Progress};
-use super::{CASES, level2, level3, sticky_cases};
+use super::{CASES, level2, level3, level4, sticky_cases};
 
 /// The step of the simulated clock.
 const TICK: Duration = Duration::from_millis(2);
@@ -135,6 +135,13 @@ const PLANTED: &[(&str, Bug, &str)] = &[
     ("3/once-fails", Bug::NeverRecordsFailures, "ended before it sent Finish"),
     ("3/once-fails", Bug::IgnoresRetryFailed, "Releasing"),
     ("3/once-not-recorded", Bug::IgnoresRefusal, "said Ran"),
+    ("4/slots", Bug::SendsNoAttributes, "the slot Some(2)"),
+    ("4/slots", Bug::ReadsOnlyFirstAttribute, "the slot Some(2)"),
+    ("4/below-level-4", Bug::AttributesAtLevel3, "bad_op at level 3"),
+    ("4/below-level-4", Bug::SlotZeroIfAbsent, "the slot None"),
+    ("4/cause", Bug::IgnoresCause, "Says"),
+    ("4/once-reports-a-failure", Bug::SendsNoAttributes, "due time"),
+    ("4/once-reports-a-failure", Bug::IgnoresRetryFailed, "is missing"),
 ];
 
 /// The bugs that only a client with look-ups can have.
@@ -145,10 +152,14 @@ const IN_LOOK_UPS: [Bug; 4] = [
     Bug::NeedsLookUp,
 ];
 
-/// Returns the cases that levels 2 and 3 add.
+/// Returns the cases that levels 2 to 4 add.
 fn own_cases() -> impl Iterator<Item = &'static Case> {
     let level_3 = level3::CASES.iter().chain(sticky_cases::CASES);
-    level2::CASES.into_iter().flatten().chain(level_3)
+    level2::CASES
+        .into_iter()
+        .flatten()
+        .chain(level_3)
+        .chain(level4::CASES)
 }
 
 /// Plays a case to the model. Returns why it failed, with all that happened.
@@ -171,8 +182,8 @@ fn play(case: &'static Case, bug: Option<Bug>, forms: Forms) -> Result<(), (Stri
 
 #[test]
 fn the_model_passes_every_case() {
-    let level_3 = CASES.iter().filter(|case| case.level() == Level::Three);
-    for case in level2::CASES.into_iter().flatten().chain(level_3) {
+    let higher = CASES.iter().filter(|case| case.level() >= Level::Three);
+    for case in level2::CASES.into_iter().flatten().chain(higher) {
         if let Err((why, seen)) = play(case, None, Forms::All) {
             panic!("{}: {why}\n{seen}", case.name);
         }

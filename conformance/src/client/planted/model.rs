@@ -1,13 +1,12 @@
-//! A small client of level 3 as plain data, with switches for bugs. This file has its state, its
+//! A small client of level 4 as plain data, with switches for bugs. This file has its state, its
 //! instructions and its requests.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use wire::level3::{
-    self, Claim, Label, Level, Limit, PING_INTERVAL, Request, Version, encode_request,
-};
+use wire::level3::{self, Claim, Label, Limit, PING_INTERVAL, Request, Version};
+use wire::level4::{Attributes, Envelope, Level, encode_request, name};
 use wire::{Key, Lease, Owner, Release, Token, Wait};
 
 use super::bug::Bug;
@@ -56,6 +55,8 @@ pub(super) struct Model {
     /// Releases and withdrawals without an answer, and the connection that each was sent on.
     pub(super) chores: Vec<(Request, Option<SessionId>)>,
     pub(super) events: Vec<Event>,
+    /// The attributes of the reply that is being handled.
+    pub(super) received: Attributes,
 }
 
 #[derive(Default)]
@@ -314,12 +315,36 @@ impl Model {
     }
 
     pub(super) fn send(&mut self, request: impl FnOnce(Owner) -> Request) -> Sent {
+        self.send_with(Attributes::default(), request)
+    }
+
+    /// Sends a request, at level 4 with `details` and these attributes.
+    pub(super) fn send_with(
+        &mut self,
+        attributes: Attributes,
+        request: impl FnOnce(Owner) -> Request,
+    ) -> Sent {
         let (session, owner) = (self.current.unwrap(), Owner(self.number()));
         let mut bytes = Vec::new();
-        encode_request(&request(owner), &mut bytes);
+        let mut request = Envelope::from(request(owner));
+        let is_offered = self.level() == Some(Level::Four) || self.has(Bug::AttributesAtLevel3);
+        let needs_details = match &request.message {
+            Request::Claim(acquire) => acquire.limit != Limit::EXCLUSIVE,
+            other => matches!(other, Request::Stick(_) | Request::Run(_)),
+        };
+        if is_offered && needs_details && !self.has(Bug::SendsNoAttributes) {
+            request.attributes = attributes.with(name::DETAILS, "");
+        }
+        encode_request(&request, &mut bytes);
         self.events.push(Event::Received { session, bytes });
         let at = self.now;
         Sent { session, owner, at }
+    }
+
+    /// Returns the slot of the grant in the reply that is being handled.
+    pub(super) fn slot(&self) -> Option<u16> {
+        let is_zero = self.level() == Some(Level::Four) || self.has(Bug::SlotZeroIfAbsent);
+        self.received.parse(name::SLOT).or(is_zero.then_some(0))
     }
 
     /// Sends a `p` if the current connection takes one, and has had none for a while.

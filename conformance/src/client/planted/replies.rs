@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use serde_json::json;
-use wire::level3::{Cause, Decode, Level, Reply, Request, decode_reply, encode_request};
+use wire::level3::{Cause, Decode, Reply, Request, encode_request};
+use wire::level4::{Attributes, Level, decode_reply, name};
 use wire::{AuthToken, Owner, Token, decode_challenge, digest};
 
 use super::bug::Bug;
@@ -63,13 +64,22 @@ impl Model {
             && let Decode::Complete(reply, consumed) = decode_reply(&link.input)
         {
             link.input.drain(..consumed);
-            self.reply(session, &reply);
+            if let Some(level) = reply.offered() {
+                self.offered(session, level);
+            }
+            self.received = match reply.attributes.iter().next() {
+                Some((name, value)) if self.has(Bug::ReadsOnlyFirstAttribute) => {
+                    Attributes::default().with(name, value)
+                }
+                _ => reply.attributes.clone(),
+            };
+            self.reply(session, &reply.message);
         }
     }
 
     fn reply(&mut self, session: SessionId, reply: &Reply) {
         match reply {
-            Reply::Level(level) => self.offered(session, *level),
+            Reply::Level(_) => {}
             Reply::NotCurrent { token, .. } if token.get() == 0 => {
                 self.offered(session, Level::One)
             }
@@ -258,6 +268,11 @@ impl Model {
                 sent.at + Duration::from_millis(waited_ms.into())
             }
             Reply::Claimed { .. } | Reply::Granted { .. } => sent.at,
+            _ if self.received.get(name::CAUSE).is_some() && !self.has(Bug::IgnoresCause) => {
+                call.has_ended = true;
+                let details = json!({ "reason": self.received.get(name::MESSAGE) });
+                return self.say(&call.name, "refused", details);
+            }
             Reply::Refused {
                 cause: Cause::Forbidden,
                 ..
@@ -293,6 +308,7 @@ impl Model {
         }
         call.is_granted = true;
         let mut details = call.remaining(self.now);
+        details["slot"] = self.slot().into();
         for lock in &call.locks {
             details["token"] = lock.token.unwrap().to_string().into();
             details["tokens"][lock.key.as_str()] = details["token"].clone();

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use wire::level3::{Cause, Level, Limit, Reply, Request, StickForm, Withdraw};
+use wire::level3::{Cause, Limit, Reply, Request, StickForm, Withdraw};
+use wire::level4::{Attributes, Level, name};
 use wire::{Owner, Token};
 
 use super::bug::Bug;
@@ -75,7 +76,13 @@ impl Model {
                 self.end(job, "indeterminate", json!({}));
             } else if is_moved || job.sent.is_none() {
                 self.ping();
-                job.sent = Some(self.send(|owner| job.request(owner)));
+                let mut attributes = Attributes::default();
+                if job.phase == Phase::Finish && job.is_left_to_retry() {
+                    attributes = attributes
+                        .with(name::OUTCOME, "failed")
+                        .with(name::RETRY, "");
+                }
+                job.sent = Some(self.send_with(attributes, |owner| job.request(owner)));
             }
         }
         self.jobs = jobs;
@@ -120,11 +127,9 @@ impl Model {
                 };
                 let left = Duration::from_millis(*left_ms) - (self.now - from);
                 let left = (*left_ms != Reply::NO_END).then_some(left.as_millis() as u64);
-                self.end(
-                    job,
-                    "granted",
-                    json!({ "token": token.to_string(), "remaining_ms": left }),
-                );
+                let (token, slot) = (token.to_string(), self.slot());
+                let details = json!({ "token": token, "remaining_ms": left, "slot": slot });
+                self.end(job, "granted", details);
             }
             (Reply::Withdrawn { released, .. }, _) => {
                 self.end(
@@ -151,7 +156,7 @@ impl Model {
             (Reply::Run { .. }, _) => {
                 self.say(job.key.as_str(), "working", json!({}));
                 job.phase = Phase::Finish;
-                if result == "failed" && job.told["retry_failed"] == true {
+                if job.is_left_to_retry() && self.level() < Some(Level::Four) {
                     self.give_back(job);
                     self.end(job, result, json!({}));
                 } else if self.has(Bug::ReleasesBeforeFinish) {

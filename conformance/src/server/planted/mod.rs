@@ -1,5 +1,6 @@
-//! Proves the cases of levels 2 and 3: a model server passes each, and fails it with a planted bug.
+//! Proves the cases of levels 2 to 4: a model server passes each, and fails it with a planted bug.
 
+mod attributes;
 mod model;
 mod sticky;
 
@@ -11,10 +12,11 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc::unbounded_channel;
 use tokio::task::JoinSet;
 use wire::Nonce;
-use wire::level3::{Decode, Level, Reason, Reply, Request, decode_request, encode_reply};
+use wire::level3::{Decode, Reason, Reply, Request};
+use wire::level4::{Level, decode_request, encode_reply};
 
 use self::model::{Bug, Table};
-use super::{Case, Server, level2, level3, run_cases};
+use super::{Case, Server, level2, level3, level4, run_cases};
 use crate::result::Verdict;
 
 /// A case, a bug that it must find, and words of the failure.
@@ -70,6 +72,9 @@ const PLANTED: &[(&str, Bug, &str)] = &[
     ("3/run-at-most-once", Bug::RefusesRepeats, "at Run(\"a\""),
     ("3/run-without-its-grant", Bug::RecordsWithoutGrant, "Ended"),
     ("3/bad-holder", Bug::OneReasonForAll, "BadHolder"),
+    ("4/unknown-attribute", Bug::IgnoresAttribute, "Forbidden"),
+    ("4/slots", Bug::SendsAttributesUnasked, "without any"),
+    ("4/slots", Bug::ReplacementChangesSlot, "`+slot 1` is missing"),
 ];
 
 /// Returns the cases that the model can play.
@@ -78,19 +83,21 @@ fn cases() -> impl Iterator<Item = &'static Case> {
         .iter()
         .chain(level3::CASES)
         .chain(super::sticky::CASES)
+        .chain(level4::CASES)
 }
 
 /// Serves a connection: of a follower if there is a `leader`.
 async fn serve(stream: TcpStream, number: u8, table: Arc<Mutex<Table>>, leader: Option<String>) {
     let (mut reader, mut writer) = stream.into_split();
-    let (session, mut replies) = unbounded_channel();
+    let (session, mut replies) = unbounded_channel::<Reply>();
+    let shared = Arc::clone(&table);
     let write = async move {
         writer
             .write_all(&Nonce::from_random([number; 6]).challenge())
             .await?;
         while let Some(reply) = replies.recv().await {
             let mut bytes = Vec::new();
-            encode_reply(&reply, &mut bytes);
+            encode_reply(&shared.lock().unwrap().wrap(reply.clone()), &mut bytes);
             writer.write_all(&bytes).await?;
             if let Reply::Error(_) = reply {
                 break;
@@ -130,14 +137,14 @@ async fn serve(stream: TcpStream, number: u8, table: Arc<Mutex<Table>>, leader: 
                 requests.reverse();
             }
             for request in requests {
-                let is_hello = request == Request::Hello;
+                let is_hello = request.message == Request::Hello;
                 match &leader {
                     Some(leader) if !is_hello || bug == Some(Bug::FollowerRefusesHello) => {
                         let _ = session.send(Reply::Moved(leader.clone()));
                     }
-                    _ => table.lock().unwrap().request(request, &session),
+                    _ => table.lock().unwrap().receive(request, &session),
                 }
-                level = if is_hello { Level::Three } else { level };
+                level = if is_hello { Level::Four } else { level };
             }
             if let Some(reason) = refusal {
                 let _ = session.send(Reply::Error(reason));

@@ -4,11 +4,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use tokio::sync::mpsc::UnboundedSender;
-use wire::Token;
 use wire::level3::{
     Acquire, Cause, Claim, HolderName, Holders, Label, Level, Limit, Renew, Reply, Request,
     SILENCE_MAX, Version, Watch, Withdraw,
 };
+use wire::level4::Attributes;
+use wire::{Owner, Token};
 
 /// A mistake that the model can make, or a way in which it is older.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,12 +56,15 @@ pub(super) enum Bug {
     RefusesRepeats,
     RecordsOnlyAtFinish,
     RecordsWithoutGrant,
+    IgnoresAttribute,
+    SendsAttributesUnasked,
+    ReplacementChangesSlot,
 }
 
 /// The claim that stands for an acquire of level 1.
 const UNCLAIMED: [u8; 16] = [0xff; 16];
 
-type Session = UnboundedSender<Reply>;
+pub(super) type Session = UnboundedSender<Reply>;
 
 /// A request that waits, its session, and the time of its arrival.
 pub(super) struct Waiting<T>(pub(super) T, pub(super) Session, Instant);
@@ -68,6 +72,7 @@ pub(super) struct Waiting<T>(pub(super) T, pub(super) Session, Instant);
 pub(super) struct Grant {
     pub(super) request: Acquire,
     pub(super) token: Token,
+    pub(super) slot: u16,
     pub(super) until: Instant,
     /// The name, once it is sticky.
     pub(super) holder: Option<HolderName>,
@@ -83,6 +88,8 @@ pub(super) struct Table {
     pub(super) names: Vec<(Claim, HolderName)>,
     /// The record of the only run: the claim that wrote it, and its label.
     pub(super) record: Option<(Claim, Label)>,
+    /// The requests that had attributes, and those of their replies except for the slot.
+    pub(super) asked: Vec<(Owner, Attributes)>,
     watches: Vec<Waiting<Watch>>,
     /// The sessions that have sent a `p`, and the time of their newest request.
     pingers: Vec<(Session, Instant)>,
@@ -222,9 +229,14 @@ impl Table {
         }
         let claim = request.claim;
         let waiting = Waiting(request, session.clone(), Instant::now());
+        let replaced = self.grants.iter().find(|it| it.request.claim == claim);
+        let slot = replaced.map(|grant| grant.slot);
         if self.end(|grant| grant.request.claim == claim) {
             self.tokens -= u64::from(self.has(Bug::KeepsToken));
-            self.grant(waiting);
+            self.grant(
+                waiting,
+                slot.filter(|_| !self.has(Bug::ReplacementChangesSlot)),
+            );
         } else {
             let place = self
                 .supersede(claim)
@@ -288,7 +300,7 @@ impl Table {
         }
     }
 
-    fn grant(&mut self, Waiting(request, session, came_at): Waiting<Acquire>) {
+    fn grant(&mut self, Waiting(request, session, came_at): Waiting<Acquire>, slot: Option<u16>) {
         self.tokens += 1;
         let (token, owner, key) = (Token::new(self.tokens), request.owner, request.key.clone());
         let waited_ms = match self.bug {
@@ -314,7 +326,9 @@ impl Table {
             Instant::now()
         };
         let until = from + Duration::from_nanos(request.lease.nanos());
+        let free = (0..u16::MAX).find(|slot| self.grants.iter().all(|it| it.slot != *slot));
         self.grants.push(Grant {
+            slot: slot.or(free).unwrap(),
             request,
             token,
             until,
@@ -332,7 +346,7 @@ impl Table {
             let limits = limits.filter(|_| !self.has(Bug::IgnoresLimitsOfHolders));
             let fits = self.grants.len() < limits.fold(request.limit, Limit::min).get().into();
             if fits && !self.is_stuck && (self.queue.is_empty() || self.has(Bug::LetsReadersPass)) {
-                self.grant(waiting);
+                self.grant(waiting, None);
             } else if self.is_stuck
                 || came_at.elapsed() >= Duration::from_nanos(request.wait.nanos())
             {

@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use wire::level2::Holders;
-use wire::level3::{Cause, Level, Reason, Reply, Request, SILENCE_MAX, Watch, encode_request};
+use wire::level3::{Cause, Reason, Reply, Request, SILENCE_MAX, Watch};
+use wire::level4::{Attributes, Envelope, Level, encode_request, name};
 use wire::{Acquire, AuthToken, Key, Lease, Owner, Release, Wait};
 
 use super::calls::{Call, Calls};
@@ -16,6 +17,7 @@ use super::case::{Case, Step};
 use super::connection::{ANSWER_TIMEOUT, Connection};
 use super::nodes::Nodes;
 use crate::clock::at_least;
+use crate::frames::{attributes, check_attributes, owner_of, shown};
 use crate::result::Verdict;
 
 /// The time by which the answer that a wait is over comes before the end of the wait.
@@ -33,10 +35,16 @@ pub(super) struct Player<'a> {
     /// The level of the case.
     level: Level,
     calls: Calls,
-    /// The number of owners that were used.
-    owners: u64,
+    /// The owner of the newest request.
+    last_owner: u64,
     /// Answers that came before a step awaited them, by connection and owner.
     early: BTreeMap<(usize, u64), Reply>,
+    /// The attributes of the next request.
+    attached: Attributes,
+    /// The owners of the requests that had attributes, each with those of its answer.
+    attributed: BTreeMap<u64, Attributes>,
+    /// The attributes of the answer that was awaited last.
+    carried: Attributes,
     /// The newest watch, its connection, and the time at which it was sent.
     watch: Option<(Watch, usize, Instant)>,
     /// The state in the newest `h`.
@@ -62,8 +70,12 @@ impl<'a> Player<'a> {
             connections: BTreeMap::new(),
             level: Level::One,
             calls: Calls::default(),
-            owners: 0,
+            // Its bytes are newlines, which must not end the frame.
+            last_owner: 0x0a0a_0a0a_0a0a_0a00,
             early: BTreeMap::new(),
+            attached: Attributes::default(),
+            attributed: BTreeMap::new(),
+            carried: Attributes::default(),
             watch: None,
             holders: None,
             collected: None,
@@ -79,6 +91,7 @@ impl<'a> Player<'a> {
         self.level = case.level();
         if self.level > self.nodes.level {
             return Verdict::NotRun(match self.level {
+                Level::Four => "the server does not offer level 4",
                 Level::Three => "the server does not offer level 3",
                 _ => "the server does not offer level 2",
             });
@@ -208,6 +221,15 @@ impl<'a> Player<'a> {
                 ends,
             } => self.unstick(holder, token_of, ends).await,
             Step::Run(call, step, record) => self.run(call, step, record).await,
+            Step::With(pairs) => {
+                self.attached = attributes(pairs);
+                Ok(())
+            }
+            Step::Carried(pairs) => check_attributes(&self.carried, pairs),
+            Step::Message(words) => match self.carried.get(name::MESSAGE) {
+                Some(message) if message.contains(words) => Ok(()),
+                message => Err(format!("the message was {message:?}")),
+            },
             Step::Pause { ms } => {
                 tokio::time::sleep(Duration::from_millis(ms)).await;
                 Ok(())
@@ -226,9 +248,8 @@ impl<'a> Player<'a> {
     }
 
     fn owner(&mut self) -> Owner {
-        self.owners += 1;
-        // Its bytes are newlines, which must not end the frame.
-        Owner(0x0a0a_0a0a_0a0a_0a00 + self.owners)
+        self.last_owner += 1;
+        Owner(self.last_owner)
     }
 
     fn acquire(&mut self, key: &str, wait_s: u8, lease_s: u8) -> Acquire {
@@ -275,9 +296,14 @@ impl<'a> Player<'a> {
     }
 
     async fn send(&mut self, on: usize, request: &Request) -> Result<(), String> {
-        self.saw(format_args!("{on} < {request:?}"));
+        let attributes = std::mem::take(&mut self.attached);
+        self.saw(format_args!("{on} < {}{request:?}", shown(&attributes)));
+        if !attributes.is_empty() {
+            self.attributed
+                .insert(self.last_owner, Attributes::default());
+        }
         let mut bytes = Vec::new();
-        encode_request(request, &mut bytes);
+        encode_request(&Envelope::new(request.clone(), attributes), &mut bytes);
         self.write(on, bytes).await
     }
 
@@ -299,13 +325,21 @@ impl<'a> Player<'a> {
 
     async fn next(&mut self, on: usize, within: Duration) -> Result<Option<Reply>, String> {
         let answer = self.connection(on).await?.answer(within).await?;
+        let (answer, attributes) = answer.map(|it| (it.message, it.attributes)).unzip();
+        let attributes = attributes.unwrap_or_default();
         self.was_disturbed |= matches!(
             answer,
             None | Some(Reply::Moved(_) | Reply::Error(Reason::NoLeader | Reason::NotActive))
         );
         match &answer {
-            Some(answer) => self.saw(format_args!("{on} > {answer:?}")),
+            Some(answer) => self.saw(format_args!("{on} > {}{answer:?}", shown(&attributes))),
             None => self.saw(format_args!("{on} > end of the connection")),
+        }
+        if let Some(owner) = answer.as_ref().and_then(owner_of)
+            && !attributes.is_empty()
+        {
+            let asked = self.attributed.get_mut(&owner.0);
+            *asked.ok_or("it sent attributes to a request without any")? = attributes;
         }
         Ok(answer)
     }
@@ -322,6 +356,7 @@ impl<'a> Player<'a> {
         let within = ANSWER_TIMEOUT + Duration::from_nanos(wait.nanos());
         loop {
             if let Some(answer) = self.early.remove(&(on, owner.0)) {
+                self.carried = self.attributed.remove(&owner.0).unwrap_or_default();
                 return Ok(answer);
             }
             let answer = self.next(on, within).await?;
@@ -373,11 +408,15 @@ impl<'a> Player<'a> {
 /// Sends a hello, and awaits `level`. A follower may apply the switch later than its leader.
 async fn greet(connection: &mut Connection, level: Level) -> Result<(), String> {
     let mut answer = connection.ask(&Request::Hello).await?;
-    if answer == Some(Reply::Level(Level::One)) {
+    if answer
+        .as_ref()
+        .and_then(Envelope::offered)
+        .is_some_and(|offered| offered < level)
+    {
         answer = connection.answer(ANSWER_TIMEOUT).await?;
     }
     match answer {
-        Some(Reply::Level(offered)) if offered >= level => Ok(()),
+        Some(answer) if answer.offered() >= Some(level) => Ok(()),
         answer => Err(format!("the answer to a hello was {answer:?}")),
     }
 }
@@ -396,20 +435,4 @@ fn check_wait(sent_at: Instant, wait: Wait) -> Result<(), String> {
         return Err("the wait was not over".into());
     }
     Ok(())
-}
-
-fn owner_of(reply: &Reply) -> Option<Owner> {
-    match reply {
-        Reply::Granted { owner, .. }
-        | Reply::TimedOut { owner, .. }
-        | Reply::Busy { owner, .. }
-        | Reply::Claimed { owner, .. }
-        | Reply::Refused { owner, .. }
-        | Reply::Renewed { owner, .. }
-        | Reply::Withdrawn { owner, .. }
-        | Reply::Sticky { owner, .. }
-        | Reply::Run { owner, .. }
-        | Reply::Holders { owner, .. } => Some(*owner),
-        _ => None,
-    }
 }
