@@ -9,7 +9,7 @@ use super::error::{CliError, exit_with};
 use super::exit::EXIT_USAGE;
 #[cfg(target_os = "linux")]
 use super::locks::lock::{launch, supervisor};
-use super::locks::{acquire, history, inspect, list, lock, once, release, renew, watch};
+use super::locks::{acquire, history, inspect, jobs, list, lock, once, release, renew, watch};
 use super::tools::{bench, conformance, reference};
 use crate::VERSION;
 
@@ -50,8 +50,10 @@ enum Subcommands {
     Conformance(conformance::ConformanceArgs),
     /// Show the status of each node
     Status(status::StatusArgs),
-    /// Watch members, rates, latencies, busiest keys, queues and failovers
+    /// Watch jobs, locks, members, rates, latencies, queues and failovers
     Top(top::TopArgs),
+    /// Show whether each job of `once` has run, has failed or is overdue
+    Jobs(jobs::JobsArgs),
     /// List the held locks
     Locks(list::LocksArgs),
     /// Show one lock's token, remaining lease and waiters
@@ -129,6 +131,7 @@ fn dispatch(command: Subcommands) -> Result<(), CliError> {
         Subcommands::Conformance(args) => conformance::run(&args),
         Subcommands::Status(args) => status::run(&args),
         Subcommands::Top(args) => top::run(&args),
+        Subcommands::Jobs(args) => jobs::run(&args),
         Subcommands::Locks(args) => list::run(&args),
         Subcommands::Inspect(args) => inspect::run(&args),
         Subcommands::History(args) => history::run(&args),

@@ -3,11 +3,12 @@
 //! | | on loopback | beyond loopback |
 //! |---|---|---|
 //! | health, metrics | allowed | allowed |
-//! | status, locks | allowed | with the token; refused if none is set |
+//! | status, locks, jobs | allowed | with the token; refused if none is set |
 //! | changes | with the token; refused if none is set | the same |
 //!
 //! Names of locks are data of the service's users, so beyond the machine they are shown only to
-//! clients with the token; health and metrics contain none. Tokens are compared in constant time.
+//! clients with the token. That includes the keys of jobs in the metrics.
+//! Tokens are compared in constant time.
 //!
 //! A request that another node has relayed is on loopback only if its client is, too: see
 //! [`relay`](super::relay). With `ADMIN_TLS`, the [`channel`](super::channel) decides.
@@ -49,7 +50,7 @@ pub(super) enum Permission<'a> {
     List(&'a str),
     /// To save a backup, which holds all keys.
     Backup,
-    /// To release the lock with this key.
+    /// To release the lock, or retire the job, with this key.
     ForceRelease(&'a str),
     /// To change the cluster.
     Change,
@@ -66,6 +67,11 @@ impl Permission<'_> {
             Self::Change => identity.check_right(Right::Members),
         }
     }
+}
+
+/// Returns true if `reader` may see `key`. `None` is a request that needed no token.
+pub(super) fn may_read(reader: Option<&Identity>, key: &str) -> bool {
+    reader.is_none_or(|identity| identity.check(Right::Read, key).is_ok())
 }
 
 /// Decides which requests are allowed.

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `GET /v1/status` | [`NodeStatus`] |
 //! | `GET /v1/locks` | [`Locks`] |
+//! | `GET /v1/jobs` | [`Jobs`](super::Jobs) |
 //! | `GET /v1/history` | [`KeyHistory`](super::KeyHistory), or [`Contention`](super::Contention) |
 //! | `GET /v1/top` | [`Top`] |
 //! | `POST /v1/leader/transfer` | [`Transferred`] |
@@ -186,6 +187,8 @@ pub struct ListedLock {
     pub terms: ListedTerms,
     /// Null unless the grant is a sticky lock or the record of a run.
     pub sticky: Option<ListedSticky>,
+    /// The grant's slot; null before the switch to format version 4.
+    pub slot: Option<u16>,
 }
 
 /// The part of a grant that only sticky locks and records have.
@@ -232,6 +235,12 @@ pub struct ListedWaiter {
     pub waited_ms: u64,
     /// Time until its wait is over, in milliseconds.
     pub remaining_ms: u64,
+    /// True if it is queued ahead of ordinary waiters.
+    #[serde(default)]
+    pub urgent: bool,
+    /// True if the client will repeat its request whenever `remaining_ms` has passed.
+    #[serde(default)]
+    pub endless: bool,
 }
 
 impl ListedLock {
@@ -249,6 +258,12 @@ impl ListedLock {
     pub fn name(&self) -> Option<&str> {
         let lock = self.sticky.as_ref().filter(|sticky| !sticky.record);
         lock.map(|sticky| sticky.name.as_str())
+    }
+
+    /// Returns the slot of a permit. That of an exclusive or shared lock is not worth showing.
+    pub fn permit_slot(&self) -> Option<u16> {
+        let has_permits = (2..Limit::SHARED.get()).contains(&self.terms.limit);
+        self.slot.filter(|_| has_permits)
     }
 
     /// Returns the kind of grant in words: a record, or the limit of a lock.
@@ -297,10 +312,12 @@ pub struct Top {
     pub term: Option<u64>,
     /// Grants in each second of the last two minutes, oldest first.
     pub grants_per_second: Vec<u64>,
-    /// Sentences about what needs attention: silent members, and the node's notices.
+    /// Sentences about what needs attention: jobs, silent members, and the node's notices.
     #[serde(default)]
     pub warnings: Vec<String>,
-    /// The tables.
+    /// The jobs, those that need attention first; null if the node does not know them.
+    pub jobs: Option<Panel>,
+    /// The other tables, with the held locks last. Released programs lay them out by position.
     pub panels: Vec<Panel>,
 }
 
@@ -313,6 +330,12 @@ pub struct Panel {
     pub columns: Vec<String>,
     /// The rows, with one cell for each column.
     pub rows: Vec<Vec<String>>,
+    /// The number of jobs or locks that did not fit.
+    #[serde(default)]
+    pub left_out: usize,
+    /// True if there are more than were counted.
+    #[serde(default)]
+    pub more: bool,
 }
 
 /// The result of a successful leadership transfer.

@@ -54,7 +54,10 @@ impl Action for ReadStatus {
 
 /// `GET /v1/top`, whose response may name any key.
 #[derive(Deserialize)]
-pub(super) struct ReadTop {}
+pub(super) struct ReadTop {
+    #[serde(default)]
+    pub(super) prefix: String,
+}
 
 impl Action for ReadTop {
     fn permission(&self, _: &Parts) -> Permission<'_> {
@@ -87,6 +90,31 @@ impl Action for ListLocks {
     }
 }
 
+/// `GET /v1/jobs`, which leaves out the keys beyond the identity's prefixes.
+#[derive(Deserialize)]
+pub(super) struct ListJobs {
+    #[serde(default)]
+    pub(super) prefix: String,
+}
+
+impl Action for ListJobs {
+    fn permission(&self, _: &Parts) -> Permission<'_> {
+        Permission::Read
+    }
+}
+
+/// `POST /v1/jobs/retire`.
+#[derive(Deserialize)]
+pub(super) struct RetireJob {
+    pub(super) key: String,
+}
+
+impl Action for RetireJob {
+    fn permission(&self, _: &Parts) -> Permission<'_> {
+        Permission::ForceRelease(&self.key)
+    }
+}
+
 /// `GET /v1/history`.
 #[derive(Deserialize)]
 pub(super) struct ReadHistory {
@@ -94,6 +122,8 @@ pub(super) struct ReadHistory {
     #[serde(default)]
     pub(super) prefix: String,
     pub(super) limit: Option<String>,
+    pub(super) from: Option<u64>,
+    pub(super) to: Option<u64>,
 }
 
 impl Action for ReadHistory {

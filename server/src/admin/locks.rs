@@ -8,7 +8,7 @@ use serde::Serialize;
 use super::api::{ListedClient, ListedLock, ListedSticky, ListedTerms, ListedWaiter, Locks};
 use crate::escape;
 
-const NANOS_PER_MS: u64 = 1_000_000;
+pub(super) const NANOS_PER_MS: u64 = 1_000_000;
 
 /// Stands for the lease and the remaining time of a grant without an end. It is exact in readers
 /// that keep numbers as floating point, also in milliseconds.
@@ -78,6 +78,7 @@ pub(super) fn locks(listing: Listing, inspections: &[Inspection]) -> Locks {
                 endless: lease_seconds.is_none(),
                 record: sticky.is_record(),
             }),
+            slot: listed.lock.slot,
             queue: inspection.queue.iter().map(waiter).collect(),
         }
     };
@@ -108,6 +109,8 @@ fn waiter(waiter: &InspectedWaiter) -> ListedWaiter {
         terms: terms(&waiter.applicant),
         waited_ms: waiter.waited / NANOS_PER_MS,
         remaining_ms: waiter.remaining / NANOS_PER_MS,
+        urgent: waiter.is_urgent,
+        endless: waiter.is_endless,
     }
 }
 

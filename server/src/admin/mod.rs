@@ -1,4 +1,4 @@
-//! The admin endpoint: health, status, locks, history and metrics over HTTP.
+//! The admin endpoint: health, status, locks, jobs, history and metrics over HTTP.
 //!
 //! ```text
 //!  probes, scrapers, `ticketing status` ──HTTP──► admin thread ──queries──► coordinator's task
@@ -35,6 +35,8 @@ mod file_exchange;
 mod health;
 mod history;
 mod hosts;
+mod job_rows;
+mod jobs;
 mod listener;
 mod locks;
 mod metrics;
@@ -62,6 +64,7 @@ pub use api::{
     ListedWaiter, Locks, MemberKind, MemberStatus, Mode, NodeRole, NodeStatus, Panel, SILENT_MS,
     Top, Transferred,
 };
+pub use job_rows::{JobSuccess, Jobs, ListedJob, ListedRun};
 
 use crate::conditions::files::FileNotices;
 use crate::config::Secret;

@@ -64,7 +64,7 @@ pub(super) fn permission<'a>(
         // The leader checks the token of every change itself, on loopback too.
         _ if !head.method.is_safe() => Permission::Read,
         Some("/v1/status") => Permission::Read,
-        Some("/v1/locks") => Permission::List(prefix),
+        Some("/v1/locks" | "/v1/jobs") => Permission::List(prefix),
         // A leader on loopback may not look at the token, so it would not filter a ranking.
         Some("/v1/history") => Permission::List(key.unwrap_or(prefix)),
         // Any other answer may name any key, also that of a route which is added later.

@@ -30,11 +30,11 @@ pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_millis(800);
 /// because a machine that is merely starved is no reason to kill the process.
 const LIVENESS_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long the release of a lock by an operator may take: a commit, on a slow disk.
-const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long an operator's change of the lock table may take: a commit, on a slow disk.
+pub(super) const CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The time between two looks at a lock that is being released.
-const RELEASE_CHECK_INTERVAL: Duration = Duration::from_millis(10);
+/// The time between two polls for a change of the lock table.
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The parts of this node that reports are made of.
 pub(super) struct NodeView {
@@ -157,7 +157,7 @@ impl NodeView {
         let both = async {
             let skipped_max = after.map_or(0, |_| usize::from(HOLDERS_MAX));
             let mut listing = driver
-                .locks(prefix.clone(), skipped_max + count_max)
+                .locks(prefix.clone(), skipped_max + count_max, true)
                 .await?;
             listing.locks.retain(|Listed { lock, .. }| {
                 lock.key.as_str() != prefix || after.is_none_or(|after| lock.grant.token > after)
@@ -171,11 +171,33 @@ impl NodeView {
         timeout(ANSWER_TIMEOUT, both).await.ok().flatten()
     }
 
+    /// As [`locks`](Self::locks) without the records, and with the holder and the queue of only the
+    /// first `inspected_max` grants.
+    pub(super) async fn held(
+        &self,
+        prefix: &str,
+        count_max: usize,
+        inspected_max: usize,
+    ) -> Option<(Listing, Vec<Inspection>)> {
+        let driver = self.server.driver();
+        let both = async {
+            let listing = driver.locks(prefix.to_owned(), count_max, false).await?;
+            let locks = listing
+                .locks
+                .iter()
+                .take(inspected_max)
+                .map(|listed| listed.lock.clone());
+            let inspections = driver.inspect(locks.collect()).await?;
+            Some((listing, inspections))
+        };
+        timeout(ANSWER_TIMEOUT, both).await.ok().flatten()
+    }
+
     /// Returns the current grants of `key`, and cluster time; `None` if there is no answer in time.
     pub(super) async fn holders(&self, key: &Key) -> Option<(Vec<Lock>, Stamp)> {
         // In order of key its grants come before those of all keys that begin with it.
         let driver = self.server.driver();
-        let listing = driver.locks(key.as_str().to_owned(), HOLDERS_MAX.into());
+        let listing = driver.locks(key.as_str().to_owned(), HOLDERS_MAX.into(), true);
         let listing = timeout(ANSWER_TIMEOUT, listing).await.ok().flatten()?;
         let locks = listing.locks.into_iter().map(|listed| listed.lock);
         Some((locks.filter(|lock| lock.key == *key).collect(), listing.now))
@@ -192,11 +214,11 @@ impl NodeView {
         let done = async {
             self.server.driver().release(key.clone(), token).await?;
             while self.is_current(key, token).await? {
-                sleep(RELEASE_CHECK_INTERVAL).await;
+                sleep(POLL_INTERVAL).await;
             }
             Some(())
         };
-        timeout(RELEASE_TIMEOUT, done)
+        timeout(CHANGE_TIMEOUT, done)
             .await
             .is_ok_and(|done| done.is_some())
     }

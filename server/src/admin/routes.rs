@@ -5,30 +5,29 @@ use std::time::UNIX_EPOCH;
 
 use axum::extract::{Path, RawQuery, Request, State};
 use axum::http::request::Parts;
-use axum::http::{HeaderValue, StatusCode, header};
+use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{any, get, post};
 use axum::{Extension, Router};
-use engine::identity::Right;
 use engine::lock_table::Lock;
 use raft::Node;
 use raft::node::OperatorRefusal;
 use tokio::sync::Semaphore;
 use wire::{Key, Token};
 
-use super::access::{AccessPolicy, ClientAddress, Permission};
+use super::access::{AccessPolicy, ClientAddress, Permission, may_read};
 use super::api::{LEADER_PREFIX, LOCKS_DEFAULT, LOCKS_MAX, Transferred};
 use super::authorized::{
-    Authorized, ChangeMembers, ForceRelease, ListLocks, ReadHistory, ReadStatus, ReadTop,
-    RelayToLeader, SaveBackup, TransferLeadership,
+    Authorized, ChangeMembers, ForceRelease, ListJobs, ListLocks, ReadHistory, ReadStatus, ReadTop,
+    RelayToLeader, RetireJob, SaveBackup, TransferLeadership,
 };
 use super::health::{self, Check};
 use super::relay::{self, Relayed};
-use super::report::NodeView;
+use super::report::{NodeReport, NodeView};
 use super::responses::{busy, deny, json, no_listing, refuse, sentence};
 use super::top::{self, Samples, web_page};
-use super::{blocking_age, history, hosts, locks, metrics, status};
+use super::{blocking_age, history, hosts, jobs, locks, metrics, status};
 
 /// The state that the handlers share.
 struct Endpoint {
@@ -78,6 +77,8 @@ pub(super) fn router(
         .route("/v1/snapshot", get(v1_snapshot))
         .route("/v1/top", get(v1_top))
         .route("/v1/history", get(v1_history))
+        .route("/v1/jobs", get(v1_jobs))
+        .route("/v1/jobs/retire", post(v1_job_retire))
         .route("/v1/locks", get(v1_locks))
         .route("/v1/locks/release", post(v1_lock_release))
         .route("/v1/leader/transfer", post(v1_leader_transfer))
@@ -143,19 +144,29 @@ fn check_line(check: &Check) -> String {
     format!("[{mark}] {}: {}", check.name, check.note)
 }
 
-async fn metrics_page(State(endpoint): EndpointState) -> Response {
+async fn metrics_page(State(endpoint): EndpointState, headers: HeaderMap) -> Response {
     let view = &endpoint.view;
     let report = view.report().await;
     let age = blocking_age::find(view, &report).await;
-    let text = metrics::page(&report, &view.server, &view.http, &view.files.get(), age);
+    let mut text = metrics::page(&report, &view.server, &view.http, &view.files.get(), age);
+    if report.active()
+        && let Ok(listed) = jobs::list(view, &report, "").await
+    {
+        // A scrape needs no token, so a missing or wrong one only hides the keys.
+        let reader = endpoint.access.check(Permission::Read, &headers);
+        let is_visible = |key: &str| {
+            reader
+                .as_ref()
+                .is_ok_and(|who| may_read(who.as_deref(), key))
+        };
+        text += &metrics::jobs::page(&listed.jobs, is_visible);
+    }
     let kind = HeaderValue::from_static(metrics::CONTENT_TYPE);
     ([(header::CONTENT_TYPE, kind)], text).into_response()
 }
 
 async fn v1_status(State(endpoint): EndpointState, reader: Authorized<ReadStatus>) -> Response {
-    let may_list = reader
-        .identity
-        .is_none_or(|identity| identity.check(Right::Read, "").is_ok());
+    let may_list = may_read(reader.identity.as_deref(), "");
     json(&status::status(&endpoint.view.report().await, may_list))
 }
 
@@ -196,8 +207,8 @@ async fn v1_snapshot(State(endpoint): EndpointState, _: Authorized<SaveBackup>) 
     }
 }
 
-async fn v1_top(State(endpoint): EndpointState, _: Authorized<ReadTop>) -> Response {
-    match top::top(&endpoint.view, &endpoint.samples).await {
+async fn v1_top(State(endpoint): EndpointState, reader: Authorized<ReadTop>) -> Response {
+    match top::top(&endpoint.view, &endpoint.samples, &reader.action.prefix).await {
         Some(top) => json(&top),
         None => sentence(
             StatusCode::SERVICE_UNAVAILABLE,
@@ -227,6 +238,60 @@ async fn v1_locks(
     json(&locks)
 }
 
+async fn v1_jobs(
+    State(endpoint): EndpointState,
+    relayed: Option<Extension<Relayed>>,
+    Authorized { action, identity }: Authorized<ListJobs>,
+) -> Response {
+    let view = &endpoint.view;
+    let mut listed = match jobs::list(view, &view.report().await, &action.prefix).await {
+        Ok(listed) => listed,
+        Err(line) => return sentence(StatusCode::SERVICE_UNAVAILABLE, line),
+    };
+    let mut rows = std::mem::take(&mut listed.jobs);
+    rows.retain(|job| may_read(identity.as_deref(), &job.key));
+    if relayed.is_some() {
+        let mut room = relay::BODY_BYTES_MAX - locks::json_bytes(&listed);
+        listed.more = locks::keep_within(&mut rows, &mut room);
+    }
+    listed.jobs = rows;
+    json(&listed)
+}
+
+async fn v1_job_retire(
+    State(endpoint): EndpointState,
+    Extension(ClientAddress(client)): Extension<ClientAddress>,
+    Authorized { action, identity }: Authorized<RetireJob>,
+) -> Response {
+    let identity = identity.as_deref().map(|identity| &*identity.name);
+    let (view, key) = (&endpoint.view, action.key);
+    let report = view.report().await;
+    if !report.active() {
+        return not_leader(&report);
+    }
+    let name = match (jobs::list(view, &report, &key).await, key.parse()) {
+        (Err(line), _) => return sentence(StatusCode::SERVICE_UNAVAILABLE, line),
+        (Ok(listed), Ok(name)) if listed.jobs.iter().any(|job| job.key == key) => name,
+        _ => return sentence(StatusCode::CONFLICT, format!("there is no job {key:?}")),
+    };
+    tracing::info!(identity, %client, key, "an operator retires a job");
+    if jobs::retire(view, &name).await {
+        sentence(StatusCode::OK, "retired")
+    } else {
+        let line = "the job may or may not be retired, or has run again: list the jobs";
+        sentence(StatusCode::SERVICE_UNAVAILABLE, line)
+    }
+}
+
+fn not_leader(report: &NodeReport) -> Response {
+    let raft = report.raft.as_ref();
+    let line = match raft.and_then(|raft| status::known_leader(&raft.overview, false)) {
+        Some(leader) => format!("this node is not the leader: the leader is {leader}"),
+        None => "this node is not the leader: no leader is known".to_owned(),
+    };
+    sentence(StatusCode::CONFLICT, line)
+}
+
 async fn v1_history(
     State(endpoint): EndpointState,
     relayed: Option<Extension<Relayed>>,
@@ -244,12 +309,20 @@ async fn v1_history(
         },
         Err(line) => return sentence(StatusCode::BAD_REQUEST, line),
     };
+    let during = match (action.from, action.to) {
+        (None, None) => None,
+        (Some(from), Some(to)) if from <= to && action.key.is_some() => Some(from..=to),
+        _ => {
+            let line = "a range needs key, from and to, and from must not be after to";
+            return sentence(StatusCode::BAD_REQUEST, line);
+        }
+    };
     match action.key {
         Some(_) if !action.prefix.is_empty() => {
             let line = "pass either key, for its grants, or prefix, for a ranking";
             sentence(StatusCode::BAD_REQUEST, line)
         }
-        Some(key) => history::of_key(view, history, &key, bounds).await,
+        Some(key) => history::of_key(view, history, &key, during, bounds).await,
         None => history::ranking(view, history, &action.prefix, identity.as_deref(), bounds),
     }
 }
@@ -286,13 +359,7 @@ async fn v1_lock_release(
     };
     let report = endpoint.view.report().await;
     if !report.active() {
-        let raft = report.raft.as_ref();
-        let leader = raft.and_then(|raft| status::known_leader(&raft.overview, false));
-        let leader = leader.map_or("no leader is known".to_owned(), |l| {
-            format!("the leader is {l}")
-        });
-        let line = format!("this node is not the leader: {leader}");
-        return sentence(StatusCode::CONFLICT, line);
+        return not_leader(&report);
     }
     let Some((held, _)) = endpoint.view.holders(&name).await else {
         return no_listing();

@@ -1,10 +1,11 @@
-//! Notices about sticky locks and records, in both modes. Handles:
+//! Notices about sticky locks, records and jobs, in both modes. Handles:
 //!
 //! - *Places that run out.* Jobs and freezes would be refused without any warning.
 //! - *Locks whose identity is gone,* as after the move from `AUTH_TOKEN` to identities. Names count
 //!   within an identity, so no client can release them, and some never expire.
+//! - *A full job table.* A scheduled job without an entry still runs, but could stop unnoticed.
 
-use engine::lock_table::Census;
+use engine::lock_table::{Census, JOBS_MAX};
 use raft::node::{Notices, Topic};
 use wire::level3::STICKY_GRANTS_MAX;
 
@@ -21,13 +22,14 @@ const NAMED_MAX: usize = 3;
 
 /// Returns the notices of this module, none of which holds.
 pub(crate) fn notices() -> Notices {
-    Notices::of(&[Topic::StickyPlaces, Topic::OrphanedLocks])
+    Notices::of(&[Topic::StickyPlaces, Topic::OrphanedLocks, Topic::JobTable])
 }
 
 /// Updates `notices`, and returns the number of polls to skip.
 pub(super) fn check(census: &Census, identities: &Identities, notices: &Notices) -> usize {
     notices.set_with_keys(Topic::StickyPlaces, places(census));
     notices.set_with_keys(Topic::OrphanedLocks, orphans(census, identities));
+    notices.set_with_keys(Topic::JobTable, full_job_table(census));
     census.places / PLACES_PER_POLL
 }
 
@@ -41,6 +43,15 @@ fn places(census: &Census) -> Option<(String, String)> {
         census.places, largest.places, largest.identity
     );
     Some((text, format!(", under the prefix {:?}", largest.prefix)))
+}
+
+fn full_job_table(census: &Census) -> Option<(String, String)> {
+    let key = census.job_without_room.as_ref()?.as_str();
+    let text = format!(
+        "the table of {JOBS_MAX} jobs has no room for a scheduled job. It still runs, but no alert \
+         reports if it fails or stops. Remove unused jobs with `ticketing jobs --retire KEY`"
+    );
+    Some((text, format!(". The latest such job is {key:?}")))
 }
 
 fn orphans(census: &Census, identities: &Identities) -> Option<(String, String)> {

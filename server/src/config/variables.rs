@@ -31,7 +31,11 @@ const OTHER_VARIABLES: &[&str] = &[
     "TICKETING_KEYS",
     "TICKETING_TOKENS",
     "TICKETING_HELD",
+    "TICKETING_SLOT",
+    "TICKETING_SLOTS",
     "TICKETING_RUN",
+    "TICKETING_ATTEMPT",
+    "TICKETING_LAST_SUCCESS",
     "TICKETING_LEASE_SECONDS",
     // Cargo gives it to what it runs.
     "TICKETING_BUILD",

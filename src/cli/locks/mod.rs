@@ -7,6 +7,7 @@ mod forced_release;
 pub mod history;
 mod holder;
 pub mod inspect;
+pub mod jobs;
 pub mod list;
 #[cfg(target_os = "linux")]
 pub mod lock;

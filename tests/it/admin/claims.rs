@@ -42,7 +42,7 @@ fn renewals_replacements_withdrawals_and_watches_are_counted() {
         session.send(request);
         await_value(series, 1.0);
     }
-    await_value("ticketing_protocol_level", 3.0);
+    await_value("ticketing_protocol_level", 4.0);
     await_value(r#"ticketing_lock_hold_seconds_bucket{le="86400"}"#, 2.0);
 
     await_value("ticketing_watches", 0.0);

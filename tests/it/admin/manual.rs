@@ -89,6 +89,7 @@ fn the_manual_has_a_row_for_every_metric_and_no_other() {
     for owner in 0..200 {
         session.ask(crate::harness::acquire(format!("k{owner}"), 0, 250, owner));
     }
+    super::jobs::run_one(&cluster);
     let known = documented();
     let shown = eventually("the whole page", SETTLE, || {
         let page = Page::of(&cluster.nodes[leader].admin);

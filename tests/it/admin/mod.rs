@@ -6,6 +6,7 @@ mod health;
 mod history;
 mod holders;
 mod identities;
+mod jobs;
 mod locks;
 mod logs;
 mod manual;

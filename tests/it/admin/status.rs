@@ -40,7 +40,7 @@ fn a_cluster_is_one_picture_and_a_node_that_is_gone_is_seen() {
     assert_eq!(marked.count(), 1, "{text}");
     assert_eq!(text.matches(" follower ").count(), 2, "{text}");
     assert!(text.contains("tokens granted 2"), "{text}");
-    assert!(text.contains("protocol level 3"), "{text}");
+    assert!(text.contains("protocol level 4"), "{text}");
     assert!(
         !text.contains("DIVERGED") && !text.contains('\u{1b}'),
         "{text}"

@@ -106,12 +106,13 @@ fn names_real_ends_and_records_are_shown_after_a_failover() {
         ("locks", ["record", "web-1 ok"]),
         ("top", [r"ops\u{1b}", "forever"]),
         ("top", ["db-1", "h "]),
-        ("top", ["(record)", "web-1 ok"]),
+        ("top", [" ok ", "web-1"]),
     ] {
         let shown = shown(command);
         let has_all = |line: &str| parts.iter().all(|part| line.contains(part));
         assert!(shown.lines().any(has_all), "{parts:?}: {shown}");
     }
+    assert!(!shown("top").contains("job@7"));
     assert_eq!(shown("locks").matches("forever").count(), 2);
     let inspected: Value = serde_json::from_str(&shown("inspect --json host")).expect("JSON");
     for grant in [&inspected, &inspected["holders"][0]] {

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::holders::{LONG_LEASE, blocking_client};
+use super::jobs::{hourly, run};
 use crate::harness::browser::Browser;
 use crate::harness::http::get;
 use crate::harness::{Cluster, Raw, Server, acquire};
@@ -71,10 +72,35 @@ fn a_browser_asks_for_the_token_shows_keys_as_text_and_notices_changes() {
     let overflows = format!("[...document.querySelectorAll('section')].some({overflows})");
     browser.evaluate("document.body.style.width = '72rem'");
     assert_eq!(browser.evaluate(&overflows), false);
-    let lines = "(text => (text.selectNodeContents([...document.querySelectorAll('td')].findLast(\
+    let lines = "(text => (text.selectNodeContents([...document.querySelectorAll('a')].findLast(\
                  cell => cell.textContent == 'labelled')), \
                  text.getClientRects().length))(new Range)";
     assert_eq!(browser.evaluate(lines), 1);
+
+    run(&client, "a-good-job", hourly("1"), true);
+    run(&client, "<img/src=z>&#", hourly("<b>"), false);
+    let shown = browser.shows("jobs that need attention: 1 failed");
+    let order = [
+        "1 failed",
+        "<img/src=z>&#\tfailed",
+        "a-good-job\tok",
+        "Held locks",
+        "Members",
+    ];
+    assert!(
+        order.map(|text| shown.find(text).expect(text)).is_sorted(),
+        "{shown}"
+    );
+    assert!(!shown.contains("a-good-job@"), "{shown}");
+    browser.evaluate("document.querySelector('#jobs a').click()");
+    assert!(
+        browser
+            .shows("The history of <img/src=z>&# is")
+            .contains("\t<b>\tfailed")
+    );
+    browser.enter("#prefix", "a-");
+    assert!(!browser.shows("runner\na-good-job").contains("forever"));
+    assert_eq!(browser.evaluate("document.images.length"), 0);
 
     server.kill();
     browser.shows("The node does not answer");

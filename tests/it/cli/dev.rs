@@ -104,6 +104,7 @@ fn it_starts_three_nodes_reports_an_end_and_stops_all_on_interrupt() {
     let mut dev = Dev::start();
     let nodes = dev.nodes();
     assert_eq!(nodes.len(), 3);
+    dev.until(&format!("  http://127.0.0.1:{}/", dev.port + 2000));
     // The command that it shows works as it is.
     let shown = dev.until("ticketing lock ");
     assert!(

@@ -191,6 +191,11 @@ const EXAMPLES: &[(&str, &str, Trial)] = &[
     ),
     (
         "docs/guide/RECIPES.md",
+        "set -eu",
+        Trial::Elsewhere("tests/documents"),
+    ),
+    (
+        "docs/guide/RECIPES.md",
         "terraform plan",
         Trial::Elsewhere("tests/documents"),
     ),
@@ -216,7 +221,12 @@ const EXAMPLES: &[(&str, &str, Trial)] = &[
     ),
     (
         "docs/guide/RECIPES.md",
-        "ticketing lock --permits",
+        "ticketing lock --permits 3 ",
+        Trial::Elsewhere("tests/documents"),
+    ),
+    (
+        "docs/guide/RECIPES.md",
+        "ticketing lock --permits 32",
         Trial::Elsewhere("tests/documents"),
     ),
     (

@@ -5,14 +5,15 @@
 //! [report](super::report), so there is no registry. To add one, count it where it happens, name it
 //! here, and describe it in docs/reference/METRICS.md; a test compares the two.
 //!
-//! The size of the page depends on the numbers of members and identities only: no label takes its
-//! values from clients, keys least of all. These files name all labels and their values.
+//! The size of the page depends on the numbers of members, identities and scheduled [jobs] only. No
+//! other label takes its values from clients.
 //!
 //! A metric that is not known is left out, not shown as zero: those of the coordinator when it does
 //! not answer, those of the cluster in single mode, a member's lag on a node that does not lead.
 
 mod coordinator;
 mod files;
+pub(super) mod jobs;
 mod node;
 mod page;
 mod process;

@@ -19,10 +19,13 @@ function grantsOfKey({ key, grants, more, complete_since_unix_ms: since }) {
     (identity ?? "?") + (name === null ? "" : ` as ${name}`) + (record ? " (record)" : ""),
     label || "-",
   ];
-  const older = more ? " `ticketing history --limit` shows older grants." : "";
+  // Only jobs have runs, and only the slots of a key with several holders differ.
+  const extra = ["run", "outcome", "slot"].filter((name) => grants.some((grant) => grant[name]));
+  const rows = grants.map((grant) => [...row(grant), ...extra.map((name) => String(grant[name] ?? "-"))]);
+  const extent = more ? "has older grants, which `ticketing history --at` finds" : `is complete since ${time(since)}`;
   return [
-    table(["token", "start", "held", "end", "waited", "holder", "label"], grants.map(row)),
-    element("p", printable(`The history of ${key} is complete since ${time(since)}.${older}`)),
+    table(["token", "start", "held", "end", "waited", "holder", "label", ...extra], rows),
+    element("p", printable(`The history of ${key} ${extent}.`)),
   ];
 }
 
@@ -43,8 +46,25 @@ async function pastOf(key) {
   return answer.ok ? (key ? grantsOfKey : ranking)(await answer.json()) : [await answer.text()];
 }
 
-byId("search").addEventListener("submit", async (event) => {
-  event.preventDefault();
-  const shown = await pastOf(byId("key").value.trim()).catch((error) => [`The node does not answer: ${error.message}`]);
+async function showPast(key) {
+  byId("key").value = key;
+  const shown = await pastOf(key).catch((error) => [`The node does not answer: ${error.message}`]);
   byId("past").replaceChildren(...shown);
+  byId("history").scrollIntoView();
+}
+
+function followLink(hash = "") {
+  const key = new URLSearchParams(hash.slice(1)).get("key");
+  if (key) {
+    showPast(key);
+  }
+}
+
+byId("search").addEventListener("submit", (event) => {
+  event.preventDefault();
+  showPast(byId("key").value.trim());
 });
+// A second click on the same key causes no `hashchange`.
+addEventListener("click", (event) => followLink(event.target.hash));
+firstRefresh.then(() => followLink(location.hash));
+byId("login").addEventListener("submit", () => followLink(location.hash));

@@ -10,12 +10,18 @@ use wire::Key;
 
 use super::samples::{Sample, Window};
 use crate::admin::api::{ListedLock, MemberKind, NodeStatus, Panel};
+use crate::admin::job_rows::{Jobs, ListedJob, UNKNOWN, age};
+use crate::admin::locks::keep_within;
+use crate::admin::relay::BODY_BYTES_MAX;
 
 /// Most rows of a table of keys.
 pub(super) const KEYS_MAX: usize = 10;
 
-/// The cell for a value that is not known.
-const UNKNOWN: &str = "-";
+/// The maximum number of jobs, and of held locks.
+pub(super) const ROWS_MAX: usize = 20;
+
+/// The maximum size of each of those two tables, so that a follower can relay the response.
+const ROWS_BYTES_MAX: usize = BODY_BYTES_MAX / 4;
 
 fn panel<const N: usize>(
     title: &str,
@@ -26,7 +32,33 @@ fn panel<const N: usize>(
         title: title.to_owned(),
         columns: columns.map(str::to_owned).into(),
         rows: rows.into_iter().map(Vec::from).collect(),
+        left_out: 0,
+        more: false,
     }
+}
+
+/// Cuts `panel` to [`ROWS_BYTES_MAX`], and notes how many of `total` rows it lacks.
+fn bounded(mut panel: Panel, total: usize) -> Panel {
+    let mut room = ROWS_BYTES_MAX;
+    keep_within(&mut panel.rows, &mut room);
+    panel.left_out = total.saturating_sub(panel.rows.len());
+    panel
+}
+
+pub(super) fn jobs(all: &Jobs, prefix: &str) -> Panel {
+    let mut jobs = Vec::from_iter(all.jobs.iter().filter(|job| job.key.starts_with(prefix)));
+    jobs.sort_by_cached_key(|job| {
+        (
+            !job.needs_attention(),
+            job.state == "ok",
+            job.due_unix_ms.is_none(),
+        )
+    });
+    let rows = jobs
+        .iter()
+        .take(ROWS_MAX)
+        .map(|job| job.cells(all.now_unix_ms));
+    bounded(panel("Jobs", ListedJob::COLUMNS, rows), jobs.len())
 }
 
 pub(super) fn members(status: &NodeStatus) -> Panel {
@@ -125,42 +157,59 @@ pub(super) fn queues(longest: &[(Key, usize)]) -> Panel {
     panel("Longest queues", ["key", "waiters"], rows)
 }
 
-pub(super) fn held_locks(locks: &[ListedLock]) -> Panel {
+pub(super) fn held_locks(locks: &[ListedLock], total: usize) -> Panel {
     let rows = locks.iter().map(|lock| {
         let label = Some(&lock.terms.label).filter(|label| !label.is_empty());
         let left = match lock.is_endless() {
             true => "forever".to_owned(),
             false => age(Duration::from_millis(lock.remaining_ms)),
         };
-        // A narrow terminal drops the mode, so this column marks a record too.
-        let unnamed = if lock.is_record() {
-            "(record)"
-        } else {
-            UNKNOWN
-        };
+        let next = lock.queue.first().map(|waiter| {
+            let urgency = if waiter.urgent { " (urgent)" } else { "" };
+            match waiter.terms.label.as_str() {
+                "" => format!("{}{urgency}", waiter.client),
+                label => format!("{label}{urgency}"),
+            }
+        });
         [
             lock.key.clone(),
             lock.token.to_string(),
             left,
             age(Duration::from_millis(lock.held_ms)),
-            lock.name().unwrap_or(unnamed).to_owned(),
+            lock.waiters.to_string(),
+            lock.name().unwrap_or(UNKNOWN).to_owned(),
             label.cloned().unwrap_or(UNKNOWN.into()),
             lock.identity.clone().unwrap_or(UNKNOWN.into()),
             lock.mode(),
+            lock.permit_slot()
+                .map_or(UNKNOWN.into(), |slot| slot.to_string()),
+            next.unwrap_or(UNKNOWN.into()),
         ]
     });
-    // A narrow terminal drops columns from the right, so an empty one must not take their room.
-    const NAME: usize = 4;
     let columns = [
-        "key", "token", "left", "held", "name", "label", "identity", "mode",
+        "key",
+        "token",
+        "left",
+        "held",
+        "waiters",
+        "name",
+        "label",
+        "identity",
+        "mode",
+        "slot",
+        "next waiter",
     ];
     let mut held = panel("Held locks", columns, rows);
-    if locks.iter().all(|lock| lock.sticky.is_none()) {
-        for cells in held.rows.iter_mut().chain([&mut held.columns]) {
-            cells.remove(NAME);
+    // A narrow terminal drops columns from the right, so an empty one must not take their room.
+    for (index, column) in columns.into_iter().enumerate().rev() {
+        let is_optional = matches!(column, "name" | "slot" | "next waiter");
+        if is_optional && held.rows.iter().all(|cells| cells[index] == UNKNOWN) {
+            for cells in held.rows.iter_mut().chain([&mut held.columns]) {
+                cells.remove(index);
+            }
         }
     }
-    held
+    bounded(held, total)
 }
 
 /// Returns the bucket's bound for a percentile of the nanoseconds that `end` has and `start` not.
@@ -177,16 +226,6 @@ fn percentile(start: &Histogram, end: &Histogram, percent: u64) -> String {
         }
     }
     format!(">{bound:?}")
-}
-
-fn age(time: Duration) -> String {
-    match time.as_secs() {
-        0 => format!("{}ms", time.as_millis()),
-        seconds @ 1..120 => format!("{seconds}s"),
-        seconds @ 120..7200 => format!("{}min", seconds / 60),
-        seconds @ 7200..172_800 => format!("{}h", seconds / 3600),
-        seconds => format!("{}d", seconds / 86_400),
-    }
 }
 
 #[cfg(test)]

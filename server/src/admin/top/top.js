@@ -6,8 +6,10 @@ const ANSWER_TIMEOUT_MS = 5000;
 const CHART_SECONDS = 120;
 
 // These columns and the first hold text of any length. A long one wraps; a short one never does.
-const TEXT_COLUMNS = ["label", "name", "identity", "holder", "from"];
+const TEXT_COLUMNS = ["label", "name", "identity", "holder", "from", "state", "run", "last run", "runner", "next waiter"];
 const UNWRAPPED_LENGTH_MAX = 18;
+
+const STATES = ["ok", "failed", "running", "interrupted", "overdue", "skipped"];
 
 // The token is kept only here, so it is gone with the page.
 let headers = {};
@@ -24,52 +26,84 @@ function element(name, ...children) {
   return made;
 }
 
+// Changes only what differs, so that a refresh keeps the focus, a selection and the scroll position.
+function update(parent, children) {
+  children.forEach((child, index) => {
+    const old = parent.childNodes[index];
+    if (!old) {
+      parent.append(child);
+    } else if (old.cloneNode().isEqualNode(child.cloneNode())) {
+      update(old, [...child.childNodes]);
+    } else {
+      old.replaceWith(child);
+    }
+  });
+  [...parent.childNodes].slice(children.length).forEach((old) => old.remove());
+}
+
+// A key links to its history, and a state gets its colour.
+function content(column, text) {
+  const made = element(column === "key" ? "a" : "span", printable(text));
+  if (column === "key") {
+    made.href = `#${new URLSearchParams({ key: text })}`;
+  } else if (["state", "outcome"].includes(column) && STATES.includes(text)) {
+    made.dataset.state = text;
+  }
+  return made;
+}
+
 function table(columns, rows) {
   const cell = (name, text, index) => {
-    const made = element(name, printable(text));
+    const made = element(name, name === "td" ? content(columns[index], text) : text);
     const isText = index === 0 || TEXT_COLUMNS.includes(columns[index]);
     made.classList.toggle("text", isText);
     made.classList.toggle("long", isText && text.length > UNWRAPPED_LENGTH_MAX);
     return made;
   };
   const row = (name, cells) => element("tr", ...cells.map((text, index) => cell(name, text, index)));
-  return rows.length > 0 ? element("table", row("th", columns), ...rows.map((cells) => row("td", cells))) : "none";
+  return rows.length > 0 ? element("table", row("th", columns), ...rows.map((cells) => row("td", cells))) : element("p", "none");
 }
 
-const panel = ({ title, columns, rows }) => element("section", element("h2", title), table(columns, rows));
+function panel({ title, columns, rows, left_out: leftOut, more }) {
+  const note = leftOut ? [element("p", `${more ? "Over " : ""}${leftOut.toLocaleString("en")} more not shown. The filter narrows the list.`)] : [];
+  return [element("h2", title), table(columns, rows), ...note];
+}
 
-function show({ heading, active, grants_per_second: grants, warnings = [], panels }) {
+function show({ heading, active, grants_per_second: grants, warnings = [], jobs, panels }) {
   byId("heading").textContent = printable(heading);
   byId("heading").classList.toggle("inactive", !active);
-  byId("warnings").replaceChildren(...warnings.map((text) => element("p", printable(text))));
+  update(byId("warnings"), warnings.map((text) => element("p", printable(text))));
   const peak = Math.max(0, ...grants);
   const bar = (rate, index) => `M${CHART_SECONDS - grants.length + index} 1v${-rate / (peak || 1)}h0.85V1z`;
   byId("peak").textContent = `Grants per second, peak ${peak}`;
   byId("grants").setAttribute("d", grants.map(bar).join(""));
-  byId("panels").replaceChildren(...panels.map(panel));
+  update(byId("jobs"), jobs ? panel(jobs) : [element("h2", "Jobs"), element("p", "unknown")]);
+  update(byId("locks"), panel(panels.at(-1)));
+  update(byId("panels"), panels.slice(0, -1).map((one) => element("section", ...panel(one))));
   byId("picture").hidden = false;
 }
 
 const ask = (path) => fetch(path, { headers, signal: AbortSignal.timeout(ANSWER_TIMEOUT_MS) });
 
 // Only the leader has rates and queues. Without its answer, this node's own is shown.
-async function orLeaders(own) {
+async function orLeaders(own, path) {
   if (own.active) {
     return own;
   }
-  const answer = await ask("leader/v1/top").catch(() => null);
+  const answer = await ask(`leader/${path}`).catch(() => null);
   return answer?.ok ? answer.json() : own;
 }
 
 async function refresh() {
   let problem = "";
   try {
-    const answer = await ask("v1/top");
+    const path = `v1/top?${new URLSearchParams({ prefix: byId("prefix").value.trim() })}`;
+    const answer = await ask(path);
     byId("login").hidden = ![401, 403].includes(answer.status);
     // An identity that may read only some keys gets no dashboard, but it gets their history.
     byId("history").hidden = answer.status === 401;
     if (answer.ok) {
-      show(await orLeaders(await answer.json()));
+      show(await orLeaders(await answer.json(), path));
     } else {
       problem = await answer.text();
     }
@@ -87,4 +121,4 @@ byId("login").addEventListener("submit", (event) => {
   headers = { Authorization: `Bearer ${byId("token").value}` };
   event.target.reset();
 });
-refresh();
+const firstRefresh = refresh();

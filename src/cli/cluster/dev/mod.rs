@@ -225,7 +225,9 @@ fn introduce(
     }
     let admins = (args.port..args.port + args.nodes).filter_map(admin_address);
     let admins: Vec<String> = admins.map(|address| address.to_string()).collect();
-    say!("For `status`, `leader transfer`, `snapshot save` and the other admin commands:");
+    say!("See the jobs, the locks and the cluster in a browser:");
+    say!("  http://{}/", admins[0]);
+    say!("For `jobs`, `status`, `leader transfer`, `snapshot save` and the other admin commands:");
     say!("  export TICKETING_ADMIN_ADDRS={}", admins.join(","));
     say!("  {}", admin_token.instruction());
     let removal = if temporary {

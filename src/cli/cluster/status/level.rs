@@ -10,7 +10,9 @@ pub(super) fn lines(serving: &NodeStatus) -> Vec<String> {
     let (missing, format) = match level {
         1 => ("renewals, labels, watches or shared locks", 2),
         2 => ("sticky locks or `once`", 3),
-        _ if serving.format_version_written == Some(3) => ("reserve for sticky locks", 4),
+        _ if serving.format_version_written == Some(3) => {
+            ("job states, slots or urgent waiters", 4)
+        }
         _ => return vec![format!("protocol level {level}")],
     };
     let members = serving.members.iter().flatten();

@@ -31,6 +31,9 @@ const QUIT_KEYS: &[u8] = b"q\x03\x04";
 pub struct TopArgs {
     #[command(flatten)]
     admin: AdminArgs,
+    /// Only show the jobs and locks with this prefix
+    #[arg(long, default_value = "")]
+    prefix: String,
 }
 
 /// Shows the picture until it is told to end or, without a terminal, once.
@@ -38,14 +41,18 @@ pub fn run(args: &TopArgs) -> Result<(), CliError> {
     let client = args.admin.client()?;
     let output = args.admin.output();
     if output == OutputFormat::Table && io::stdin().is_terminal() && io::stdout().is_terminal() {
-        block_on(watch(&client))
+        block_on(watch(&client, &args.prefix))
     } else {
-        block_on(print_once(&client, output))
+        block_on(print_once(&client, &args.prefix, output))
     }
 }
 
-async fn print_once(client: &AdminClient, output: OutputFormat) -> Result<(), CliError> {
-    let Picture { top, problems } = Picture::ask(client).await;
+async fn print_once(
+    client: &AdminClient,
+    prefix: &str,
+    output: OutputFormat,
+) -> Result<(), CliError> {
+    let Picture { top, problems } = Picture::ask(client, prefix).await;
     for problem in problems {
         complain!("{problem}");
     }
@@ -63,7 +70,7 @@ async fn print_once(client: &AdminClient, output: OutputFormat) -> Result<(), Cl
     Ok(())
 }
 
-async fn watch(client: &AdminClient) -> Result<(), CliError> {
+async fn watch(client: &AdminClient, prefix: &str) -> Result<(), CliError> {
     // Signals are caught because only the drop of `terminal` restores the terminal.
     let mut signals = Signals::listen()?;
     let output = io::stdout().into_raw_mode()?.into_alternate_screen()?;
@@ -71,7 +78,7 @@ async fn watch(client: &AdminClient) -> Result<(), CliError> {
     let quit = quit_key()?;
     let refresh = async {
         loop {
-            let picture = Picture::ask(client).await;
+            let picture = Picture::ask(client, prefix).await;
             terminal.draw(|frame| screen::draw(frame, &picture, has_colours()))?;
             tokio::time::sleep(REFRESH_INTERVAL).await;
         }

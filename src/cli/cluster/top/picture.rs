@@ -1,8 +1,10 @@
 //! The answer that `top` shows, and its plain text.
 
-use crate::admin::{LEADER_PREFIX, Top};
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+
+use crate::admin::{LEADER_PREFIX, Panel, Top};
 use crate::cli::admin_client::AdminClient;
-use crate::cli::text_table::{Align, TextTable};
+use crate::cli::text_table::{Align, TextTable, grouped};
 
 /// The result of asking all nodes once.
 pub(super) struct Picture {
@@ -13,9 +15,11 @@ pub(super) struct Picture {
 }
 
 impl Picture {
-    pub(super) async fn ask(client: &AdminClient) -> Self {
+    pub(super) async fn ask(client: &AdminClient, prefix: &str) -> Self {
+        let prefix = utf8_percent_encode(prefix, NON_ALPHANUMERIC);
+        let path = format!("/v1/top?prefix={prefix}");
         let (mut tops, mut problems) = (Vec::new(), Vec::new());
-        for (admin, answer) in client.ask_all::<Top>("/v1/top").await {
+        for (admin, answer) in client.ask_all::<Top>(&path).await {
             match answer {
                 Ok(top) => tops.push((admin, top)),
                 Err(error) => problems.push(format!("admin {admin}: {error}")),
@@ -28,7 +32,7 @@ impl Picture {
             Some((admin, own)) if !own.active => {
                 let leader = format!("{admin}{LEADER_PREFIX}");
                 // Without the leader's answer, the heading of this one says who leads.
-                Some(client.ask(&leader, "/v1/top").await.unwrap_or(own))
+                Some(client.ask(&leader, &path).await.unwrap_or(own))
             }
             best => best.map(|(_, top)| top),
         };
@@ -36,11 +40,29 @@ impl Picture {
     }
 }
 
+/// Returns the tables that come first, which are the jobs and the held locks, and the cluster's.
+pub(super) fn sections(top: &Top) -> (Vec<&Panel>, &[Panel]) {
+    let (cluster, locks) = top.panels.split_at(top.panels.len().saturating_sub(1));
+    let jobs = top.jobs.iter().filter(|jobs| !jobs.rows.is_empty());
+    (jobs.chain(locks).collect(), cluster)
+}
+
+/// Returns the title of a table with room for `rows_max` rows.
+pub(super) fn title(panel: &Panel, rows_max: usize) -> String {
+    let cut = panel.rows.len().saturating_sub(rows_max);
+    let over = if panel.more { "over " } else { "" };
+    match panel.left_out.saturating_add(cut) as u64 {
+        0 => panel.title.clone(),
+        more => format!("{}, {over}{} more not shown", panel.title, grouped(more)),
+    }
+}
+
 /// Returns the heading and the tables.
 pub(super) fn lines(top: &Top) -> Vec<String> {
     let mut lines = vec![top.heading.clone()];
     lines.extend(top.warnings.iter().cloned());
-    for panel in &top.panels {
+    let (first, cluster) = sections(top);
+    for panel in first.into_iter().chain(cluster) {
         let sides = [Align::Left]
             .into_iter()
             .chain(std::iter::repeat(Align::Right));
@@ -48,7 +70,7 @@ pub(super) fn lines(top: &Top) -> Vec<String> {
         for row in &panel.rows {
             table.row(row.clone());
         }
-        lines.extend([String::new(), panel.title.clone()]);
+        lines.extend([String::new(), title(panel, usize::MAX)]);
         lines.extend(table.lines().iter().map(|line| format!("  {line}")));
     }
     lines

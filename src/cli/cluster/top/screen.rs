@@ -1,4 +1,4 @@
-//! Draws a picture: the heading, a chart of the grants if there is room, and the tables in rows.
+//! Draws a picture: the heading, the tables in rows, and a chart of the grants if there is room.
 
 use ratatui::Frame;
 use ratatui::layout::Constraint::{Fill, Length};
@@ -7,19 +7,19 @@ use ratatui::style::{Color, Style, Stylize as _};
 use ratatui::text::{Line, Text};
 use ratatui::widgets::{Block, RenderDirection, Row, Sparkline, Table};
 
-use super::picture::Picture;
-use crate::admin::Panel;
+use super::picture::{Picture, sections, title};
+use crate::admin::{Panel, Top};
 use crate::escape;
 
 /// The lines of the chart, and the least lines of a screen that shows it.
 const CHART_LINES: u16 = 6;
-const CHART_FROM_LINES: u16 = 30;
+const CHART_FROM_LINES: u16 = 40;
 
 /// The lines of a table beside its rows: two borders and its head.
 const FRAME_LINES: usize = 3;
 
-/// The tables of keys get two rows of the screen if this many lines are left for them.
-const TWO_ROWS_FROM_LINES: u16 = 12;
+/// A table is not cut below this for the sake of those that follow.
+const TABLE_LINES_MIN: u16 = 6;
 
 /// The narrowest first column. Columns on the right are cut or dropped before it gets less.
 const FIRST_COLUMN_MIN: u16 = 10;
@@ -41,9 +41,9 @@ pub(super) fn draw(frame: &mut Frame<'_>, picture: &Picture, colours: bool) {
             .map(|problem| line(problem).style(colour(Color::Red))),
     );
     let chart_lines = CHART_LINES * u16::from(frame.area().height >= CHART_FROM_LINES);
-    let parts = [cells(head.height()), chart_lines].map(Length);
-    let layout = Layout::vertical(parts.into_iter().chain([Fill(1), Length(1)]));
-    let [head_area, chart_area, tables_area, foot_area] = layout.areas(frame.area());
+    let head_lines = cells(head.height());
+    let layout = Layout::vertical([Length(head_lines), Fill(1), Length(chart_lines), Length(1)]);
+    let [head_area, tables_area, chart_area, foot_area] = layout.areas(frame.area());
     frame.render_widget(head, head_area);
     frame.render_widget("q quits".dim(), foot_area);
     if let Some(top) = &picture.top {
@@ -54,47 +54,48 @@ pub(super) fn draw(frame: &mut Frame<'_>, picture: &Picture, colours: bool) {
             .direction(RenderDirection::RightToLeft)
             .style(colour(Color::Cyan));
         frame.render_widget(chart, chart_area);
-        draw_tables(frame, &top.panels, tables_area);
+        draw_tables(frame, top, tables_area, colours);
     }
 }
 
-/// Draws from the top down, so a small screen loses the last rows of the last tables.
-fn draw_tables(frame: &mut Frame<'_>, panels: &[Panel], mut rest: Rect) {
-    // Two pairs, and then the tables of keys, of which the last is the widest.
-    let (pairs, keys) = panels.split_at(panels.len().min(4));
-    for group in pairs.chunks(2) {
-        rest = draw_side_by_side(frame, group, rest, u16::MAX);
-    }
-    if rest.height >= TWO_ROWS_FROM_LINES {
-        let (narrow, wide) = keys.split_at(keys.len().min(2));
-        rest = draw_side_by_side(frame, narrow, rest, rest.height / 2);
-        draw_side_by_side(frame, wide, rest, u16::MAX);
-    } else {
-        draw_side_by_side(frame, keys, rest, u16::MAX);
-    }
-}
-
-/// Draws `group` into at most `lines_max` lines at the top of `rest`. Returns the area below.
-fn draw_side_by_side(frame: &mut Frame<'_>, group: &[Panel], rest: Rect, lines_max: u16) -> Rect {
-    let Some(first) = group.first() else {
-        return rest;
+/// Draws the jobs, the locks, and the cluster's tables in pairs, as far as they fit.
+fn draw_tables(frame: &mut Frame<'_>, top: &Top, mut rest: Rect, colours: bool) {
+    let (first, cluster) = sections(top);
+    let groups = first.into_iter().map(std::slice::from_ref);
+    let groups = Vec::from_iter(groups.chain(cluster.chunks(2)));
+    let height = |group: &[Panel]| {
+        let rows = group.iter().map(|panel| panel.rows.len());
+        rows.max().unwrap_or(0) + FRAME_LINES
     };
-    // Many failovers must leave room for the tables below them.
-    let rows_beside = usize::from(frame.area().height / 6);
-    let rows = group.iter().map(|panel| panel.rows.len()).max();
-    let rows = rows.unwrap_or(0).min(rows_beside.max(first.rows.len()));
-    let lines = cells(rows + FRAME_LINES).min(lines_max);
-    let [area, below] = Layout::vertical([Length(lines), Fill(1)]).areas(rest);
-    let shares = group.iter().map(|panel| panel.columns.len().div_ceil(4));
-    let parts = Layout::horizontal(shares.map(|share| Fill(cells(share)))).split(area);
-    for (panel, part) in group.iter().zip(parts.iter()) {
-        frame.render_widget(table(panel, part.width), *part);
+    for (index, group) in groups.iter().enumerate() {
+        if usize::from(rest.height) <= FRAME_LINES {
+            break;
+        }
+        // A long table leaves room for those below it.
+        let share = rest.height / cells(groups.len() - index).min(3);
+        let later = groups[index + 1..].iter().map(|group| height(group));
+        let spare = rest.height.saturating_sub(cells(later.sum()));
+        let lines = cells(height(group)).min(share.max(spare).max(TABLE_LINES_MIN));
+        let [area, below] = Layout::vertical([Length(lines), Fill(1)]).areas(rest);
+        let parts = Layout::horizontal(group.iter().map(|_| Fill(1))).split(area);
+        for (panel, part) in group.iter().zip(parts.iter()) {
+            frame.render_widget(table(panel, *part, colours), *part);
+        }
+        rest = below;
     }
-    below
 }
 
-/// Makes a table whose first column gets what the others leave of `width`.
-fn table(panel: &Panel, width: u16) -> Table<'static> {
+fn state_colour(state: &str) -> Color {
+    match state {
+        "ok" => Color::Green,
+        "running" => Color::Cyan,
+        "overdue" => Color::Yellow,
+        _ => Color::Red,
+    }
+}
+
+/// Makes a table whose first column gets what the others leave of the width.
+fn table(panel: &Panel, Rect { width, height, .. }: Rect, colours: bool) -> Table<'static> {
     let widths = (1..panel.columns.len()).map(|column| {
         let texts = panel
             .rows
@@ -104,7 +105,10 @@ fn table(panel: &Panel, width: u16) -> Table<'static> {
         let widest = texts.map(|text| line(text).width()).max().unwrap_or(0);
         cells(widest).min(width.div_ceil(3))
     });
-    let room = width.saturating_sub(2 + FIRST_COLUMN_MIN);
+    // Keys matter more than the last columns, so they get up to a quarter of the width.
+    let keys = panel.rows.iter().filter_map(|row| row.first());
+    let first = cells(keys.map(|key| line(key).width()).max().unwrap_or(0));
+    let room = width.saturating_sub(2 + first.min(width / 4).max(FIRST_COLUMN_MIN));
     let widths = widths.scan(room, |room, width| {
         let width = width.min(room.saturating_sub(1).max(CUT_COLUMN_MIN));
         *room = room.checked_sub(width + 1)?;
@@ -113,20 +117,26 @@ fn table(panel: &Panel, width: u16) -> Table<'static> {
     let mut widths = Vec::from_iter(widths);
     let others: u16 = widths.iter().map(|width| width + 1).sum();
     widths.insert(0, width.saturating_sub(2 + others));
-    let row = |texts: &Vec<String>| {
-        let texts = texts.iter().zip(&widths);
-        let lines = texts.map(|(text, width)| shortened(text, (*width).into()));
+    let row = |texts: &Vec<String>, colours: bool| {
+        let lines = texts
+            .iter()
+            .zip(&widths)
+            .map(|(text, width)| shortened(text, (*width).into()));
         Row::new(lines.enumerate().map(|(column, line)| match column {
             0 => line,
+            _ if colours && panel.columns[column] == "state" => {
+                line.right_aligned().fg(state_colour(&texts[column]))
+            }
             _ => line.right_aligned(),
         }))
     };
+    let rows_max = usize::from(height).saturating_sub(FRAME_LINES);
     Table::new(
-        panel.rows.iter().map(row),
+        panel.rows.iter().map(|texts| row(texts, colours)),
         widths.iter().copied().map(Length),
     )
-    .header(row(&panel.columns).dim())
-    .block(block(&panel.title))
+    .header(row(&panel.columns, false).dim())
+    .block(block(&title(panel, rows_max)))
 }
 
 /// Makes a line of at most `width` columns. A longer text loses its middle, because URLs and keys
@@ -171,13 +181,14 @@ mod tests {
     use ratatui::backend::TestBackend;
 
     use super::*;
-    use crate::admin::Top;
 
     fn drawn(columns: u16, lines: u16) -> String {
         let panel = |(number, rows)| Panel {
             title: format!("table {number}"),
             columns: vec!["key".into(), "count".into()],
             rows: vec![vec![format!("{number}\u{1b}\u{202e}"), "7".into()]; rows],
+            left_out: 0,
+            more: false,
         };
         let mut panels: Vec<Panel> = (1..).zip([3, 8, 6, 4, 10, 10, 10]).map(panel).collect();
         let columns_of_locks = ["left", "held", "label", "identity", "mode"];
@@ -191,6 +202,10 @@ mod tests {
             term: Some(1),
             grants_per_second: vec![0, 5, 9],
             warnings: vec!["c:1 has not answered".into()],
+            jobs: Some(Panel {
+                left_out: 3980,
+                ..panel((0, 20))
+            }),
             panels,
         };
         let picture = Picture {
@@ -203,24 +218,27 @@ mod tests {
     }
 
     #[test]
-    fn a_standard_terminal_shows_rows_of_every_table_escaped() {
-        let screen = drawn(80, 24);
-        for number in 1..=7 {
-            assert!(screen.contains(&format!("{number}\\u{{1b}}")), "{screen}");
+    fn jobs_and_locks_come_first_escaped_and_with_the_number_left_out() {
+        for (lines, tables) in [(24, "0712"), (50, "07123456")] {
+            let screen = drawn(80, lines);
+            let place = |number| screen.find(&format!("{number}\\u{{1b}}")).expect(&screen);
+            assert!(tables.chars().map(place).is_sorted(), "{screen}");
         }
+        let screen = drawn(80, 24);
+        assert!(screen.contains("table 0, 3,997 more not shown"), "{screen}");
         assert!(screen.contains("7\\u{1b}\\u{202e}"), "{screen}");
         assert!(screen.contains("a:1 leads") && screen.contains("b:1: refused"));
         assert!(screen.contains("c:1 has not answered"));
     }
 
     #[test]
-    fn a_standard_terminal_has_room_for_labels_and_a_large_one_for_every_column() {
-        let screen = drawn(80, 24);
+    fn a_narrow_terminal_has_room_for_labels_and_a_standard_one_for_every_column() {
+        let screen = drawn(40, 24);
         assert!(
             screen.contains("host-7") && !screen.contains("exclusive"),
             "{screen}"
         );
-        let screen = drawn(80, 50);
+        let screen = drawn(80, 24);
         assert!(screen.contains("host-7 payments exclusive"), "{screen}");
     }
 
@@ -231,9 +249,13 @@ mod tests {
             title: "Held locks".into(),
             columns: vec!["key".into(), "label".into()],
             rows: vec![vec![format!("jobs/{}/7", "在".repeat(40)), url]],
+            left_out: 0,
+            more: false,
         };
         let mut terminal = Terminal::new(TestBackend::new(80, 4)).unwrap();
-        let draw = |frame: &mut Frame<'_>| frame.render_widget(table(&panel, 80), frame.area());
+        let draw = |frame: &mut Frame<'_>| {
+            frame.render_widget(table(&panel, frame.area(), true), frame.area())
+        };
         terminal.draw(draw).unwrap();
         let screen = terminal.backend().to_string();
         for part in ["│jobs/在", "/7 ", "https://ci.exam", "…/runs/4711│"] {

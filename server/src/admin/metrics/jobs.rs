@@ -1,0 +1,58 @@
+//! The metrics of jobs. Handles:
+//!
+//! - *A stale node that raises or clears an alert.* Only the serving leader reports them.
+//! - *A scrape without a token, which may see no key.* Jobs that are not named are summed up under
+//!   the empty key, so the alerts still fire, and each job counts in exactly one series.
+
+use engine::lock_table::JobState::{Failed, Interrupted, Ok, Overdue, Running};
+
+use super::page::Page;
+use crate::admin::job_rows::ListedJob;
+use crate::escape;
+
+/// Returns the text that follows the other metrics.
+pub(in crate::admin) fn page(jobs: &[ListedJob], is_visible: impl Fn(&str) -> bool) -> String {
+    let mut page = Page::default();
+    let count = |state| jobs.iter().filter(|job| job.state == state).count();
+    let states = [Ok, Failed, Running, Interrupted, Overdue].map(|state| state.as_str());
+    let counts = states.map(|state| (state, count(state)));
+    page.labelled_gauge("ticketing_jobs", "Jobs, by state.", "state", counts);
+
+    let is_named = |job: &&ListedJob| job.due_unix_ms.is_some() && is_visible(&job.key);
+    let (named, unnamed): (Vec<_>, Vec<_>) = jobs.iter().partition(is_named);
+    // Backslashes are doubled, so that no key gets the label of another that was escaped.
+    let label = |job: &&ListedJob| escape::inline(&job.key.replace('\\', r"\\"));
+    let labels = Vec::from_iter(named.iter().map(label));
+    let named = || labels.iter().map(String::as_str).zip(&named);
+
+    let mut flag = |name, help, is_set: fn(&ListedJob) -> bool| {
+        let others = unnamed.iter().filter(|job| is_set(job)).count();
+        let values = named().map(|(key, job)| (key, usize::from(is_set(job))));
+        page.labelled_gauge(name, help, "key", values.chain([("", others)]));
+    };
+    flag(
+        "ticketing_job_failed",
+        "1 from a failed or interrupted run until a success. The empty key counts unnamed jobs.",
+        |job| job.failing,
+    );
+    flag(
+        "ticketing_job_overdue",
+        "1 if the next run has not begun in time. The empty key counts unnamed jobs.",
+        ListedJob::is_overdue,
+    );
+    let mut time = |name, help, unix_ms: fn(&ListedJob) -> Option<u64>| {
+        let values = named().filter_map(|(key, job)| Some((key, unix_ms(job)? / 1000)));
+        page.labelled_gauge(name, help, "key", values);
+    };
+    time(
+        "ticketing_job_last_success_timestamp_seconds",
+        "The end of a scheduled job's last successful run.",
+        |job| job.last_success.as_ref()?.unix_ms,
+    );
+    time(
+        "ticketing_job_due_timestamp_seconds",
+        "The time at which a scheduled job's next run is due, without the grace.",
+        |job| job.due_unix_ms,
+    );
+    page.text()
+}
