@@ -14,6 +14,9 @@ use crate::cli::error::CliError;
 use crate::cli::runtime::block_on;
 use crate::cli::text_table::{brief, elapsed, grouped};
 
+/// A request waits for at most 255 s, so one above this may be only part of a longer wait.
+const REPEATED_FROM_MS: u64 = 254_000;
+
 /// The arguments of `inspect`.
 #[derive(Args, Debug)]
 pub struct InspectArgs {
@@ -58,6 +61,7 @@ struct InspectedHolder<'a> {
     held_ms: u64,
     remaining_ms: u64,
     sticky: Option<&'a ListedSticky>,
+    slot: Option<u16>,
 }
 
 impl<'a> From<&'a ListedLock> for InspectedHolder<'a> {
@@ -71,6 +75,7 @@ impl<'a> From<&'a ListedLock> for InspectedHolder<'a> {
             held_ms: lock.held_ms,
             remaining_ms: lock.remaining_ms,
             sticky: lock.sticky.as_ref(),
+            slot: lock.slot,
         }
     }
 }
@@ -162,6 +167,8 @@ fn grant(lock: &ListedLock) -> String {
     let (token, age, terms) = (lock.token, elapsed(lock.held_ms), terms(&lock.terms));
     let name = lock.name().map(|name| format!(" as {name:?}"));
     let name = name.unwrap_or_default();
+    let slot = lock.permit_slot().map(|slot| format!(", slot {slot}"));
+    let slot = slot.unwrap_or_default();
     let end = match lease_and_left(lock) {
         None => "without an end".to_owned(),
         Some((_, left)) if lock.is_record() => format!("remembered for another {left}"),
@@ -169,7 +176,7 @@ fn grant(lock: &ListedLock) -> String {
     };
     match lock.is_record() {
         true => format!("token {token}: written {age} ago by {holder}{terms}, {end}"),
-        false => format!("token {token}: granted {age} ago to {holder}{name}{terms}, {end}"),
+        false => format!("token {token}: granted {age} ago to {holder}{name}{terms}{slot}, {end}"),
     }
 }
 
@@ -186,12 +193,19 @@ fn terms(terms: &ListedTerms) -> String {
 /// Returns a line for each waiter, in the order in which they are served.
 fn queue(lock: &ListedLock) -> Vec<String> {
     let lines = (1..).zip(&lock.queue).map(|(place, waiter)| {
+        let urgency = if waiter.urgent { "urgent: " } else { "" };
+        let end = if waiter.endless {
+            "its wait has no end".to_owned()
+        } else if waiter.waited_ms.saturating_add(waiter.remaining_ms) > REPEATED_FROM_MS {
+            format!("retries or gives up in {}", brief(waiter.remaining_ms))
+        } else {
+            format!("gives up in {}", brief(waiter.remaining_ms))
+        };
         format!(
-            "  {place}. {}{} has waited for {}, and gives up in {}",
+            "  {place}. {urgency}{}{} has waited for {}, and {end}",
             waiter.client,
             terms(&waiter.terms),
             elapsed(waiter.waited_ms),
-            brief(waiter.remaining_ms)
         )
     });
     let unlisted = lock.waiters.saturating_sub(lock.queue.len() as u64);
@@ -222,12 +236,15 @@ mod tests {
             holder: Some(client("cron")),
             identity: None,
             sticky: None,
+            slot: None,
             terms: ListedTerms::default(),
             queue: vec![ListedWaiter {
                 client: client("web"),
                 terms: ListedTerms::default(),
                 waited_ms: 2_000,
                 remaining_ms: 500,
+                urgent: false,
+                endless: false,
             }],
         }
     }

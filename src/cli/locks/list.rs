@@ -104,8 +104,9 @@ fn lines(locks: &Locks) -> Vec<String> {
     if locks.locks.is_empty() {
         return vec!["no key is held".to_owned()];
     }
-    // Without sticky locks, the columns are those that scripts may rely on.
+    // Without sticky locks and permits, the columns are those that scripts may rely on.
     let has_names = locks.locks.iter().any(|lock| lock.name().is_some());
+    let has_slots = locks.locks.iter().any(|lock| lock.permit_slot().is_some());
     let columns = [
         ("KEY", Align::Left),
         ("TOKEN", Align::Right),
@@ -117,7 +118,8 @@ fn lines(locks: &Locks) -> Vec<String> {
         ("MODE", Align::Left),
     ];
     let names = has_names.then_some(("NAME", Align::Left));
-    let columns = columns.into_iter().chain(names);
+    let slots = has_slots.then_some(("SLOT", Align::Right));
+    let columns = columns.into_iter().chain(names).chain(slots);
     let mut table = TextTable::new(columns.chain([("LABEL", Align::Left)]));
     for lock in &locks.locks {
         let (lease, left) = lease_and_left(lock).unwrap_or(("forever".into(), "forever".into()));
@@ -133,6 +135,8 @@ fn lines(locks: &Locks) -> Vec<String> {
             lock.mode(),
         ];
         cells.extend(has_names.then(|| lock.name().unwrap_or("-").to_owned()));
+        let slot = lock.permit_slot().map(|slot| slot.to_string());
+        cells.extend(has_slots.then(|| slot.unwrap_or("-".to_owned())));
         cells.push(lock.terms.label.clone());
         table.row(cells);
     }
@@ -162,6 +166,7 @@ mod tests {
             holder: None,
             queue: Vec::new(),
             sticky: None,
+            slot: None,
             identity: key.is_ascii().then(|| "web".to_owned()),
             terms: ListedTerms {
                 label: key.to_owned(),

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use tokio::task::JoinHandle;
 
 use crate::harness::http::get;
-use crate::harness::process::{binary, output};
+use crate::harness::process::{Process, binary, output};
 use crate::harness::{Cluster, SETTLE, Server, eventually};
 
 /// A lease that outlasts any of these tests.
@@ -161,4 +161,37 @@ fn a_forced_release_of_a_shared_key_needs_a_token_or_all() {
     }
     assert!(tickets.iter().all(|ticket| ticket.renew().is_err()));
     assert_eq!(operate(&server, &["release", "pool", "1", "--all"]).0, 64);
+}
+
+#[test]
+fn slots_and_urgent_and_endless_waiters_are_shown() {
+    let (node, dir) = (Server::single(&[]), tempfile::tempdir().unwrap());
+    let mut callers = Vec::new();
+    for (flags, part) in [
+        ("--label a", r#"("a", 1 of 2), slot 0, "#),
+        ("--label b", r#"("b", 1 of 2), slot 1, "#),
+        ("--wait forever", "and its wait has no end"),
+        ("--wait 1h --urgent", "  1. urgent: default at"),
+    ] {
+        let mut command = binary();
+        let words = format!(
+            "acquire --addrs {} --lease 250 --permits 2 {flags} pool",
+            node.address
+        );
+        command.args(words.split(' '));
+        callers.push(Process::spawn(flags, command, &dir.path().join(flags)));
+        eventually(part, SETTLE, || {
+            operate(&node, &["inspect", "pool"]).1.find(part)
+        });
+    }
+    let shown = inspect(&node, "pool").unwrap();
+    assert_eq!(shown["holders"][1]["slot"], 1);
+    for (place, is_urgent) in [(0, true), (1, false)] {
+        let waiter = &shown["queue"][place];
+        assert!(
+            waiter["urgent"] == is_urgent && waiter["endless"] == !is_urgent,
+            "{waiter}"
+        );
+    }
+    assert!(operate(&node, &["locks"]).1.ends_with("1 of 2     1  b\n"));
 }

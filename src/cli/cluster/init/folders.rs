@@ -35,7 +35,7 @@ impl SharedFiles {
              name = \"clients\"\n\
              tokens = [\"{client_token}\"]\n\
              prefixes = [\"\"]\n\
-             rights = [\"acquire\", \"release\", \"read\", \"sticky\"]\n"
+             rights = [\"acquire\", \"release\", \"read\", \"sticky\", \"urgent\"]\n"
         );
         Ok(Self([
             authority.certificate.clone(),
