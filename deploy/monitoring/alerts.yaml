@@ -228,6 +228,32 @@ spec:
             description: >-
               It never expires, and may have been forgotten. `ticketing locks` shows its holder
               name and its waiters.
+        # Only the serving leader reports jobs, so a stale node has no effect. While no node does, as in
+        # a failover, the part after `or` keeps an alert firing, for up to an hour.
+        - alert: TicketingJobFailed
+          expr: >-
+            max by (namespace, job, key) (ticketing_job_failed) > 0
+            or max by (namespace, job, key) (ALERTS{alertname="TicketingJobFailed"})
+            and on (namespace, job) last_over_time(ticketing_jobs[1h])
+            unless on (namespace, job) ticketing_jobs
+          labels:
+            severity: warning
+          annotations:
+            summary: A job has failed
+            description: >-
+              The last run of {{ or $labels.key "a job" }} failed or was interrupted. See `ticketing jobs --check`.
+        - alert: TicketingJobOverdue
+          expr: >-
+            max by (namespace, job, key) (ticketing_job_overdue) > 0
+            or max by (namespace, job, key) (ALERTS{alertname="TicketingJobOverdue"})
+            and on (namespace, job) last_over_time(ticketing_jobs[1h])
+            unless on (namespace, job) ticketing_jobs
+          labels:
+            severity: warning
+          annotations:
+            summary: A job is overdue
+            description: >-
+              The next run of {{ or $labels.key "a job" }} has not begun in time. See `ticketing jobs --check`.
         - alert: TicketingAuthFailures
           expr: >-
             sum by (namespace, job)

@@ -349,3 +349,72 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, namespace: n, job: stuck}
             exp_annotations: *endless
+
+  # Node 0 leads until 3m, none until 12m, and then node 1. Node 0 is back at 20m, and both are seen once.
+  - name: failovers neither clear, double nor revive the alert of a job
+    interval: 1m
+    input_series:
+      - series: ticketing_jobs{namespace="n", job="j", pod="ticketing-0", state="ok"}
+        values: 1x3 stale _x15 1x10
+      - series: ticketing_jobs{namespace="n", job="j", pod="ticketing-1", state="ok"}
+        values: _x12 1x8 stale
+      - series: ticketing_job_failed{namespace="n", job="j", pod="ticketing-0", key="backup"}
+        values: 1x3 stale _x15 1 1 0x8
+      - series: ticketing_job_failed{namespace="n", job="j", pod="ticketing-1", key="backup"}
+        values: _x12 1x8 stale
+      - series: ticketing_job_failed{namespace="n", job="j", pod="ticketing-0", key="fixed"}
+        values: 1 1 0 0 stale
+      - series: ticketing_job_failed{namespace="n", job="j", pod="ticketing-0", key="retired"}
+        values: 1 1 stale
+      - series: ticketing_job_overdue{namespace="n", job="j", pod="ticketing-0", key="backup"}
+        values: 1x3 stale _x15 1 1 0x8
+      - series: ticketing_job_overdue{namespace="n", job="j", pod="ticketing-1", key="backup"}
+        values: _x12 1x8 stale
+      - series: ticketing_job_overdue{namespace="n", job="j", pod="ticketing-0", key="fixed"}
+        values: 1 1 0 0 stale
+      - series: ticketing_job_overdue{namespace="n", job="j", pod="ticketing-0", key="retired"}
+        values: 1 1 stale
+    alert_rule_test:
+      - eval_time: 3m
+        alertname: TicketingJobFailed
+        exp_alerts: &failed
+          - exp_labels: {severity: warning, namespace: n, job: j, key: backup}
+            exp_annotations:
+              summary: A job has failed
+              description: The last run of backup failed or was interrupted. See `ticketing jobs --check`.
+      - {eval_time: 4m, alertname: TicketingJobFailed, exp_alerts: *failed}
+      - {eval_time: 11m, alertname: TicketingJobFailed, exp_alerts: *failed}
+      - {eval_time: 12m, alertname: TicketingJobFailed, exp_alerts: *failed}
+      - {eval_time: 20m, alertname: TicketingJobFailed, exp_alerts: *failed}
+      - {eval_time: 22m, alertname: TicketingJobFailed, exp_alerts: []}
+      - eval_time: 3m
+        alertname: TicketingJobOverdue
+        exp_alerts: &overdue
+          - exp_labels: {severity: warning, namespace: n, job: j, key: backup}
+            exp_annotations:
+              summary: A job is overdue
+              description: The next run of backup has not begun in time. See `ticketing jobs --check`.
+      - {eval_time: 4m, alertname: TicketingJobOverdue, exp_alerts: *overdue}
+      - {eval_time: 11m, alertname: TicketingJobOverdue, exp_alerts: *overdue}
+      - {eval_time: 12m, alertname: TicketingJobOverdue, exp_alerts: *overdue}
+      - {eval_time: 20m, alertname: TicketingJobOverdue, exp_alerts: *overdue}
+      - {eval_time: 22m, alertname: TicketingJobOverdue, exp_alerts: []}
+
+  - name: a scrape without keys fires one alert, which ends an hour after its cluster
+    interval: 1m
+    input_series:
+      - series: ticketing_jobs{namespace="n", job="j", pod="ticketing-0", state="failed"}
+        values: 2 stale
+      - series: ticketing_job_failed{namespace="n", job="j", pod="ticketing-0"}
+        values: 2 stale
+      - series: ticketing_jobs{namespace="other", job="j", pod="ticketing-0", state="ok"}
+        values: 1x70
+    alert_rule_test:
+      - eval_time: 59m
+        alertname: TicketingJobFailed
+        exp_alerts:
+          - exp_labels: {severity: warning, namespace: n, job: j}
+            exp_annotations:
+              summary: A job has failed
+              description: The last run of a job failed or was interrupted. See `ticketing jobs --check`.
+      - {eval_time: 61m, alertname: TicketingJobFailed, exp_alerts: []}
