@@ -2,10 +2,9 @@
 //! re-exported under the paths that they had in this crate.
 
 pub mod cli;
-pub mod schedule;
 
 pub use conformance;
 pub use ticketing_server::{
-    VERSION, admin, config, driver, identities, reload, sessions as server, start as node,
+    VERSION, admin, config, driver, identities, reload, schedule, sessions as server, start as node,
 };
 use ticketing_server::{escape, input, logging};

@@ -12,6 +12,7 @@ pub mod identities;
 pub mod input;
 pub mod logging;
 pub mod reload;
+pub mod schedule;
 pub mod sessions;
 pub mod start;
 

@@ -1,0 +1,253 @@
+//! Names a run by the tick of its cron schedule, by its period or by an id, for the command line,
+//! HTTP and sessions alike. It reads no clock, and only [`zone`] reads files.
+//!
+//! Handles: hosts that call a little early, hours late, or on a day when the clocks change, and
+//! would take one run for two, or two for one. Every moment belongs to exactly one tick: the latest
+//! one, or the next if that is about to come.
+//!
+//! The ticks are those of Debian's cron, which has two rules about fields that begin with `*`:
+//!
+//! - If the minute or the hour does, the job follows the clock through a skipped or repeated hour.
+//!   Any other job runs once: right after the skipped hour, or in the first of the repeated ones.
+//! - If the day of the month or of the week does, both must match. Otherwise one is enough.
+
+use std::str::FromStr;
+use std::sync::LazyLock;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use croner::Cron;
+use croner::parser::{CronParser, FixedTimeRule};
+use jiff::tz::{TimeZone, TimeZoneDatabase};
+use jiff::{SignedDuration, Timestamp, ZonedDateTime};
+use wire::level3::STICKY_SECONDS_MAX;
+use wire::level4::TIME_MAX;
+
+/// The shortest default lifetime of a record. It covers the skew between hosts' clocks.
+pub const REMEMBER_MIN: Duration = Duration::from_secs(5 * 60);
+
+/// The longest lifetime of a record.
+pub const REMEMBER_MAX: Duration = Duration::from_secs(STICKY_SECONDS_MAX as u64);
+
+/// How early a call may come for its tick, if that is at most a quarter of the gap before it.
+const EARLY_MAX: SignedDuration = SignedDuration::from_secs(30);
+
+/// How early a call may come for its period, if that is at most a tenth of the period.
+const PERIOD_EARLY_MAX: Duration = Duration::from_secs(5);
+
+/// The default time for which a run with an id of the caller's is remembered.
+const REMEMBER_ID: Duration = Duration::from_secs(24 * 3600);
+
+const MACROS: [&str; 7] = [
+    "@hourly",
+    "@daily",
+    "@midnight",
+    "@weekly",
+    "@monthly",
+    "@yearly",
+    "@annually",
+];
+
+/// Five cron fields, or a macro.
+#[derive(Clone, Debug)]
+pub struct Schedule(Box<Cron>);
+
+/// The reason why a schedule names no run.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ScheduleError {
+    /// It is neither five fields nor a known macro.
+    #[error(
+        "expected five fields in quotes (minute, hour, day, month, weekday), such as '30 1 * * *', \
+         or one of {}", MACROS.join(", ")
+    )]
+    Shape,
+    /// A field is invalid.
+    #[error("{0} (the fields are minute 0-59, hour 0-23, day 1-31, month 1-12 and weekday 0-7)")]
+    Field(String),
+    /// It has no ticks, like one for 30 February.
+    #[error("the schedule never fires: no date and time matches all of its fields")]
+    NeverFires,
+    /// The time of the call is beyond the calendar.
+    #[error("the time is too far in the future")]
+    Time,
+}
+
+/// The run that a call belongs to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ScheduledRun {
+    /// When it was due.
+    pub tick: Timestamp,
+    /// When the following run is due, which is always after the call.
+    pub next: Timestamp,
+    /// How long its record should last.
+    pub remember: Duration,
+}
+
+impl ScheduledRun {
+    /// Returns the tick in UTC, such as `2027-03-28T23:30Z`.
+    pub fn id(&self) -> String {
+        self.tick.strftime("%Y-%m-%dT%H:%MZ").to_string()
+    }
+}
+
+impl FromStr for Schedule {
+    type Err = ScheduleError;
+
+    fn from_str(text: &str) -> Result<Self, ScheduleError> {
+        // Kubernetes also accepts a step without a range, such as `5/15`.
+        let mut parser = CronParser::builder().sloppy_ranges(true);
+        parser = parser.fixed_time_rule(FixedTimeRule::NoWildcard);
+        match Vec::from_iter(text.split_whitespace())[..] {
+            [name] if MACROS.iter().any(|it| it.eq_ignore_ascii_case(name)) => {}
+            // croner's own rules differ from Debian's for steps, such as `0-23/2` and `*/2`.
+            [minute, hour, day, _, weekday] => {
+                if !(minute.starts_with('*') || hour.starts_with('*')) {
+                    parser = parser.fixed_time_rule(FixedTimeRule::All);
+                }
+                parser = parser.dom_and_dow(day.starts_with('*') || weekday.starts_with('*'));
+            }
+            _ => return Err(ScheduleError::Shape),
+        }
+        match parser.build().parse(text) {
+            Ok(cron) => Ok(Self(Box::new(cron))),
+            Err(error) => Err(ScheduleError::Field(error.to_string())),
+        }
+    }
+}
+
+impl Schedule {
+    /// Returns the run of a call at `now`. To find that a schedule never fires, it searches
+    /// thousands of years, so a server must not call it on a thread that serves clients.
+    pub fn run_at(&self, now: Timestamp, zone: &TimeZone) -> Result<ScheduledRun, ScheduleError> {
+        let after = |time: &ZonedDateTime| {
+            let tick = self.0.find_next_occurrence(time, false);
+            tick.map_err(|_| ScheduleError::NeverFires)
+        };
+        let now = now.to_zoned_datetime(zone.clone());
+        let latest = self.0.find_previous_occurrence(&now, true);
+        let mut tick = latest.map_err(|_| ScheduleError::NeverFires)?;
+        let mut next = after(&tick)?;
+        if next.duration_since(&now) <= EARLY_MAX.min(next.duration_since(&tick) / 4) {
+            tick = next;
+            next = after(&tick)?;
+        }
+        let two_ticks = after(&next)?.duration_since(&tick).unsigned_abs();
+        Ok(ScheduledRun {
+            tick: tick.timestamp(),
+            next: next.timestamp(),
+            remember: two_ticks.clamp(REMEMBER_MIN, REMEMBER_MAX),
+        })
+    }
+}
+
+/// Returns the time zone of this name. It may read files.
+///
+/// The host's zone files come first, because its scheduler reads them too, and they are updated
+/// when a country changes its rules. The binary has a copy for hosts and images without them.
+pub fn zone(name: &str) -> Result<TimeZone, &'static str> {
+    static HOST: LazyLock<TimeZoneDatabase> = LazyLock::new(TimeZoneDatabase::from_env);
+    let unknown =
+        "expected the name of a time zone, such as Europe/Berlin, America/New_York or UTC";
+    // A client's text must not become a path, and `localtime` differs from node to node.
+    if name.starts_with('/') || name.contains('.') || name.eq_ignore_ascii_case("localtime") {
+        return Err(unknown);
+    }
+    let zone = HOST.get(name);
+    let zone = zone.or_else(|_| TimeZoneDatabase::bundled().get(name));
+    zone.ok().filter(|zone| !zone.is_unknown()).ok_or(unknown)
+}
+
+/// One run of a job, with the defaults that follow from how it was named.
+#[derive(Debug)]
+pub struct NamedRun {
+    /// The id of its record.
+    pub id: String,
+    /// The default lifetime of its record.
+    pub remember: Duration,
+    /// The default wait for the job's key; `None` has no end.
+    pub wait: Option<Duration>,
+    /// When the next run is due, in seconds from 1970.
+    pub due: Option<u64>,
+    /// True if callers may still name this run after the longest possible record has expired.
+    pub outlasts_record: bool,
+}
+
+impl NamedRun {
+    /// Returns the run of a call at `now`, or of a task that was scheduled for `at`. Like
+    /// [`Schedule::run_at`], it may take long.
+    pub fn of_schedule(
+        schedule: &Schedule,
+        zone: &TimeZone,
+        now: SystemTime,
+        at: Option<SystemTime>,
+    ) -> Result<Self, ScheduleError> {
+        let timestamp = |time| Timestamp::try_from(time).map_err(|_| ScheduleError::Time);
+        let now = timestamp(now)?;
+        // The due time follows the clock, so that a late task does not set it back.
+        let current = schedule.run_at(now, zone)?;
+        let due = current.next.as_second();
+        let run = match at {
+            Some(at) => schedule.run_at(timestamp(at)?, zone)?,
+            None => current,
+        };
+        Ok(Self {
+            id: run.id(),
+            remember: run.remember,
+            wait: Some(Duration::from_secs(due.abs_diff(now.as_second()))),
+            due: due.try_into().ok(),
+            outlasts_record: run.next.duration_since(run.tick).unsigned_abs() > REMEMBER_MAX,
+        })
+    }
+
+    /// Returns the run of a call at `now`. The period must be at least a second.
+    pub fn of_period(period: Duration, now: SystemTime) -> Self {
+        // A timer that fires a little early would otherwise find the record of the previous period.
+        let early = PERIOD_EARLY_MAX.min(period / 10);
+        let time = now.duration_since(UNIX_EPOCH).unwrap_or_default() + early;
+        let number = time.as_secs() / period.as_secs();
+        // The next run may begin at any time within its period.
+        let due = (number + 2).saturating_mul(period.as_secs());
+        Self {
+            id: number.to_string(),
+            remember: period.saturating_mul(2).clamp(REMEMBER_MIN, REMEMBER_MAX),
+            wait: Some(period),
+            due: (due <= TIME_MAX).then_some(due),
+            outlasts_record: period > REMEMBER_MAX,
+        }
+    }
+
+    /// Returns the run with an id that the caller has chosen.
+    pub fn of_id(id: String) -> Self {
+        Self {
+            id,
+            remember: REMEMBER_ID,
+            wait: None,
+            due: None,
+            outlasts_record: false,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn periods_have_the_ids_and_defaults_of_the_libraries() {
+        const DAY: u64 = 86_400;
+        for (period, now_ms, id, remember, due) in [
+            (1, 899, "0", 300, Some(2)),
+            (1, 900, "1", 300, Some(3)),
+            (20, 17_999, "0", 300, Some(40)),
+            (20, 18_000, "1", 300, Some(60)),
+            (3600, 3_594_999, "0", 7200, Some(7200)),
+            (3600, 3_595_000, "1", 7200, Some(10_800)),
+            (400 * DAY, 400_000 * DAY, "1", 366 * DAY, Some(1200 * DAY)),
+            (u64::MAX, 0, "0", 366 * DAY, None),
+        ] {
+            let period = Duration::from_secs(period);
+            let run = NamedRun::of_period(period, UNIX_EPOCH + Duration::from_millis(now_ms));
+            let seen = (&*run.id, run.remember.as_secs(), run.wait, run.due);
+            assert_eq!(seen, (id, remember, Some(period), due), "{now_ms} ms");
+        }
+    }
+}
