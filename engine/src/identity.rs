@@ -32,6 +32,8 @@ pub enum Right {
     Members,
     /// To hold sticky locks, and to keep the records of runs, for more than 250 s.
     Sticky,
+    /// To queue ahead of ordinary waiters, which can starve them.
+    Urgent,
 }
 
 /// The limits of one identity, over all its sessions.
@@ -68,11 +70,19 @@ pub struct Identity {
 impl Identity {
     /// Returns an identity with all rights for all keys, and without a quota.
     pub fn unrestricted(name: &str) -> Self {
-        use Right::{Acquire, ForceRelease, Members, Read, Release, Sticky};
+        use Right::{Acquire, ForceRelease, Members, Read, Release, Sticky, Urgent};
         Self {
             name: name.into(),
             prefixes: vec![String::new()],
-            rights: vec![Acquire, Release, Read, ForceRelease, Members, Sticky],
+            rights: vec![
+                Acquire,
+                Release,
+                Read,
+                ForceRelease,
+                Members,
+                Sticky,
+                Urgent,
+            ],
             quota: None,
             hold_seconds_max: None,
         }

@@ -11,6 +11,12 @@ pub trait Clock: Send + Sync + 'static {
     /// Nanoseconds since some fixed moment before this process started; never goes back.
     #[track_caller] // A test can tell the readers of its clock apart.
     fn now(&self) -> u64;
+
+    /// The wall clock, in milliseconds from 1970. It dates runs for people, and decides nothing.
+    fn unix_ms(&self) -> u64 {
+        let since = std::time::UNIX_EPOCH.elapsed().unwrap_or_default();
+        u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
+    }
 }
 
 /// `CLOCK_MONOTONIC_RAW`.

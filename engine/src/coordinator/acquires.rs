@@ -14,6 +14,12 @@
 //! replace does not count against it. All this only decides the order: whether a grant is replaced
 //! is decided by the table, from the attempt that is stored in the grant. The place at the front
 //! lasts only as long as that grant: see [`replacements`](super::replacements).
+//!
+//! # Urgent acquires
+//!
+//! An urgent acquire differs only in its place, so it ends no grant and passes no limit. It stays
+//! behind proposed acquires and replacements, and behind one whose turn was due on arrival. That
+//! one is not counted as a waiter, so it would otherwise wait unlisted and outside the limits.
 
 use std::sync::Arc;
 
@@ -23,6 +29,7 @@ use wire::{Key, Lease, Owner, Wait};
 use super::admission::CountedAs;
 use super::event::SessionId;
 use super::keys::ReleaseProgress;
+use super::options::Flags;
 use super::outcomes::Answer;
 use super::quotas::Charge;
 use super::serving::Serving;
@@ -49,11 +56,12 @@ pub(super) struct Arrival {
     /// An acquire of level 1 is an exclusive one without a claim.
     pub(super) applicant: Arc<Applicant>,
     pub(super) holder: Option<HolderName>,
+    pub(super) flags: Flags,
 }
 
 /// The reason why an acquire is not queued.
 enum Refusal {
-    Denied(Denial),
+    Denied(Right, Denial),
     Limit,
     Other(Cause),
 }
@@ -71,9 +79,10 @@ impl Serving {
             lease: arrival.lease,
             applicant: arrival.applicant,
             holder: arrival.holder,
+            flags: arrival.flags,
             deadline: arrival.arrived.saturating_add(wait),
             counted_as: CountedAs::InFlight,
-            place: self.waiters.last_place(),
+            place: self.waiters.last_place().ranked(arrival.flags.is_urgent),
             proposed: false,
         };
         match self.let_in(&mut waiter, disk_low, step) {
@@ -96,9 +105,9 @@ impl Serving {
                 self.metrics.turned_away(self.gauges().closed);
                 Cause::Limit
             }
-            Err(Refusal::Denied(denial)) => {
+            Err(Refusal::Denied(right, denial)) => {
                 let requester = Arc::clone(&waiter.requester);
-                step.deny(requester, Right::Acquire, &waiter.key, denial);
+                step.deny(requester, right, &waiter.key, denial);
                 match denial {
                     Denial::Keys | Denial::Waiters => Cause::Limit,
                     Denial::Right | Denial::Prefix | Denial::Hold => Cause::Forbidden,
@@ -132,7 +141,14 @@ impl Serving {
     ) -> Result<(), Refusal> {
         let identity = &waiter.requester.identity;
         let allowed = identity.check_acquire(waiter.key.as_str(), waiter.lease);
-        allowed.map_err(Refusal::Denied)?;
+        let denied = |right| move |denial| Refusal::Denied(right, denial);
+        allowed.map_err(denied(Right::Acquire))?;
+        if waiter.flags.is_urgent {
+            let allowed = identity.check_right(Right::Urgent);
+            allowed.map_err(denied(Right::Urgent))?;
+            // It may block an acquire without a wait, whose timeout only another batch can confirm.
+            self.stamp_due |= self.waiters.any_expired();
+        }
         self.check_name(waiter, step.now).map_err(Refusal::Other)?;
         // Releases and renewals go on: the log can still take them.
         if disk_low {
@@ -140,11 +156,13 @@ impl Serving {
         }
         let inherited = self.succeed(waiter, step)?;
         let is_due = self.is_due(waiter);
+        waiter.place = waiter.place.ranked(is_due || waiter.flags.is_urgent);
         waiter.counted_as = match inherited {
             Some(CountedAs::Waiter) => CountedAs::Waiter,
             _ => self.admit(waiter, is_due, step.now).ok_or(Refusal::Limit)?,
         };
-        self.check_quota(waiter, is_due).map_err(Refusal::Denied)
+        self.check_quota(waiter, is_due)
+            .map_err(denied(Right::Acquire))
     }
 
     /// Gives `waiter` the place of an earlier attempt under its claim. Returns the limit that
@@ -168,7 +186,8 @@ impl Serving {
         if held.is_some() || queued.is_some_and(|(_, earlier)| earlier.proposed) {
             waiter.place = Place::Holder;
         } else if let Some((_, earlier)) = queued {
-            waiter.place = earlier.place;
+            // A call that has only now become urgent stays behind the other urgent ones.
+            waiter.place = waiter.place.min(earlier.place);
         }
         let Some((id, earlier)) = queued.filter(|(_, earlier)| !earlier.proposed) else {
             return Ok(None);
@@ -181,7 +200,9 @@ impl Serving {
     /// Returns true if `waiter` will be the first in line, and its turn is due.
     fn is_due(&self, waiter: &Waiter) -> bool {
         self.keys.get(&waiter.key).is_none_or(|state| {
-            let is_first = state.queue.is_empty() || waiter.place == Place::Holder;
+            let passes = |(first, _): &(Place, _)| waiter.flags.is_urgent && waiter.place < *first;
+            let is_first =
+                waiter.place == Place::Holder || state.queue.keys().next().is_none_or(passes);
             is_first && state.has_room(waiter, ReleaseProgress::Pending)
         })
     }

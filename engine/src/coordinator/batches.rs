@@ -7,7 +7,7 @@
 
 use std::sync::Arc;
 
-use wire::level3::Level;
+use wire::level4::Level;
 
 use super::keys::ReleaseProgress;
 use super::serving::{BatchInFlight, RequestKind, Serving, TableRequest};
@@ -23,7 +23,6 @@ impl Serving {
         now: u64,
         commands_max: usize,
         sequence: u64,
-        level: Level,
         sessions: &mut Sessions,
     ) -> Option<(LeaderEpoch, Batch)> {
         let mut commands = Vec::new();
@@ -32,7 +31,7 @@ impl Serving {
         while room > 0
             && let Some(mut request) = self.pop_pending()
         {
-            let command = self.command(&mut request, &requests, now, level, sessions);
+            let command = self.command(&mut request, &requests, now, sessions);
             if self.mark_due(&request.key) {
                 self.pending.push_front(TableRequest::turn(&request.key));
             }
@@ -68,7 +67,6 @@ impl Serving {
         request: &mut TableRequest,
         ahead: &[TableRequest],
         now: u64,
-        level: Level,
         sessions: &mut Sessions,
     ) -> Option<Command> {
         let key = request.key.clone();
@@ -79,9 +77,10 @@ impl Serving {
                 let id = self.next_waiter(&key)?;
                 if let Some(token) = self.irreplaceable(self.waiters.get(id), self.clock.at(now)) {
                     request.kind = RequestKind::own_release(token, self.waiters.get(id).claim());
-                    return self.command(request, ahead, now, level, sessions);
+                    return self.command(request, ahead, now, sessions);
                 }
                 *chosen = Some(id);
+                let level = self.level;
                 Some(acquire_command(self.propose(id, sessions), level))
             }
             // The grant that was to be given back has ended by itself.
@@ -95,6 +94,7 @@ impl Serving {
                 token: Some(*token),
                 claim: *claim,
             }),
+            RequestKind::Retire => Some(Command::Retire { key }),
             RequestKind::Sticky(sticky) => {
                 Some(self.sticky_command(sticky, ahead, self.clock.at(now)))
             }
@@ -102,7 +102,7 @@ impl Serving {
                 token,
                 is_forced: true,
                 ..
-            } if level >= Level::Three => Some(Command::Force { key, token: *token }),
+            } if self.level >= Level::Three => Some(Command::Force { key, token: *token }),
             RequestKind::Release { token, .. } => Some(Command::Release {
                 key,
                 token: *token,
@@ -146,7 +146,7 @@ fn acquire_command(waiter: &Waiter, level: Level) -> Command {
     let (key, lease) = (waiter.key.clone(), waiter.lease);
     match level {
         Level::One => Command::Acquire { key, lease },
-        Level::Two | Level::Three => Command::AcquireAs {
+        _ => Command::AcquireAs {
             key,
             lease,
             applicant: Arc::clone(&waiter.applicant),

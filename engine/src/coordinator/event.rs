@@ -2,12 +2,14 @@
 
 use std::sync::Arc;
 
+use super::options::ScheduledCall;
 use crate::feed::{Activation, LeaderEpoch, Status};
 use crate::history::Waited;
 use crate::identity::{Denial, Requester, Right};
 use crate::lock_table::{Applicant, Applied, Tenure};
-use wire::level3::{Level, Reason, Reply, Request};
-use wire::{Key, Token};
+use wire::level3::{Reason, Reply, Request};
+use wire::level4::{Envelope, Level};
+use wire::{Key, Owner, Token};
 
 /// One authenticated client connection of this process; never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -27,8 +29,13 @@ pub enum Event {
         /// Monotonic time, in nanoseconds, at which the frame was complete: a wait counts from it.
         arrived: u64,
         /// The request.
-        request: Request,
+        request: Envelope<Request>,
     },
+    /// The wall clock, in milliseconds from 1970. It precedes each step of a run, whose command
+    /// carries it into the log. Nothing is decided by it.
+    WallClock(u64),
+    /// The reply to an [`Effect::Name`].
+    Named(SessionId, Envelope<Reply>),
     /// The session's input is over: no more requests will come. With `last` the input was
     /// malformed, or its auth token was withdrawn: what was asked before and needs no waiting is
     /// still answered, then `last` is sent. Without it the client closed its side: undecided
@@ -60,6 +67,8 @@ pub enum Event {
         /// The grant to end.
         token: Token,
     },
+    /// An operator removes the entry of a job.
+    Retire(Key),
     /// The apply stream: this process may serve.
     Activated(Activation),
     /// The apply stream: the log takes the commands of this level.
@@ -103,7 +112,9 @@ pub fn uses_release_lane(request: &Request) -> bool {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
     /// Put a reply into a session's outbox.
-    Reply(SessionId, Reply),
+    Reply(SessionId, Envelope<Reply>),
+    /// Name a run by its schedule, without delaying other events.
+    Name(Box<Naming>),
     /// Write what is in this session's outbox and then this last reply, and close it. The
     /// coordinator has forgotten the session.
     Finish(SessionId, Option<Reply>),
@@ -140,4 +151,18 @@ pub enum Effect {
     },
     /// Add a wait to the history. An acquire that did not queue behind others causes none.
     Waited(Waited),
+}
+
+/// A request to name a run. Answer it with one [`Event::Named`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Naming {
+    /// The requester.
+    pub session: SessionId,
+    /// The name of its identity.
+    pub identity: Arc<str>,
+    /// The schedule and the time.
+    pub call: ScheduledCall,
+    pub(super) owner: Owner,
+    pub(super) key: Key,
+    pub(super) durable: bool,
 }

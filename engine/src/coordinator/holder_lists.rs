@@ -41,7 +41,8 @@ impl HolderLists {
             .clone()
             .flat_map(|(token, label)| [token.get(), text_hash(label)]);
         let version = Version(fields.fold(1, chain).max(1));
-        let list = Arc::new(Holders::new(version, holders));
+        let slots = grants.iter().filter_map(|held| held.slot).collect();
+        let list = Arc::new(Holders::new(version, holders).with_slots(slots));
         if is_long_list(&list) {
             self.0.insert(key.clone(), Arc::clone(&list));
         }

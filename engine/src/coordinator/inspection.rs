@@ -32,6 +32,10 @@ pub struct InspectedWaiter {
     pub waited: u64,
     /// Time until its wait is over, in nanoseconds.
     pub remaining: u64,
+    /// True if it asked to go ahead of ordinary waiters.
+    pub is_urgent: bool,
+    /// True if its caller has announced that it retries without a deadline.
+    pub is_endless: bool,
 }
 
 impl Serving {
@@ -53,6 +57,8 @@ impl Serving {
             applicant: Arc::clone(&waiter.applicant),
             waited: now.saturating_sub(waiter.arrived),
             remaining: waiter.deadline.saturating_sub(now),
+            is_urgent: waiter.flags.is_urgent,
+            is_endless: waiter.flags.is_endless,
         });
         Inspection {
             holder: state.grant(token).and_then(MirroredGrant::requester),

@@ -20,7 +20,7 @@ use super::admission::Gate;
 use super::waiters::{Place, Waiter, WaiterId, Waiters};
 use crate::few::Few;
 use crate::identity::{DEFAULT_NAME, Requester};
-use crate::lock_table::{Applicant, Ends, Grant, Lock, Stamp, Sticky, Tenure, fits};
+use crate::lock_table::{Applicant, Ends, Grant, Lock, Slot, Stamp, Sticky, Tenure, fits};
 
 /// A map with fewer places than this is never shrunk, in keys.
 const KEYS_KEPT: usize = 1024;
@@ -29,6 +29,8 @@ const KEYS_KEPT: usize = 1024;
 #[derive(Clone, Debug)]
 pub(super) struct MirroredGrant {
     pub(super) grant: Grant,
+    /// `None` until the switch to format version 4.
+    pub(super) slot: Option<Slot>,
     /// When the holder got the key.
     pub(super) since: Stamp,
     pub(super) applicant: Arc<Applicant>,
@@ -53,6 +55,7 @@ impl MirroredGrant {
     pub(super) fn of(lock: Lock) -> Self {
         Self {
             grant: lock.grant,
+            slot: lock.slot,
             since: lock.since,
             applicant: lock.applicant,
             granted: None,
@@ -324,6 +327,18 @@ impl Keys {
         state.leave(held.limit(), &mut self.gate);
         self.ends.remove(held.grant);
         Some(held)
+    }
+
+    /// Numbers the grants of each key in order of token, as the table does at its format switch.
+    pub(super) fn assign_slots(&mut self) {
+        // The map has no fixed order, so this goes by the ends.
+        let mut ends = self.ends.clone();
+        while let Some((grant, key)) = ends.first() {
+            let grants = &mut self.states.get_mut(key).expect("it is held").grants;
+            let index = grants.partition_point(|held| held.grant.token < grant.token);
+            grants[index].slot = grants[index].slot.or(index.try_into().ok());
+            ends.remove(grant);
+        }
     }
 
     /// Returns the first grant whose lease has expired at cluster time `now`.

@@ -15,6 +15,7 @@
 use std::sync::Arc;
 
 use wire::level3::{Cause, Renew, Reply, Withdraw};
+use wire::level4::Envelope;
 use wire::{Key, Release, Token};
 
 use super::event::{Effect, SessionId};
@@ -119,7 +120,7 @@ impl Serving {
     }
 
     /// Answers a request that has been through the table, and gives its place back.
-    pub(super) fn leave_lane(&mut self, id: SessionId, reply: Reply, step: &mut Step) {
+    pub(super) fn leave_lane(&mut self, id: SessionId, reply: Envelope<Reply>, step: &mut Step) {
         self.releases -= 1;
         if let Some(session) = step.sessions.get_mut(id) {
             session.releases -= 1;

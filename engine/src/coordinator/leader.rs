@@ -35,7 +35,7 @@ impl LeaderAddress {
     /// Tells a new session who leads, if that is known.
     pub(super) fn tell(&self, serves: bool, id: SessionId, effects: &mut Vec<Effect>) {
         if let Some(address) = self.known(serves) {
-            effects.push(Effect::Reply(id, Reply::Leader(address.to_owned())));
+            effects.push(Effect::Reply(id, Reply::Leader(address.to_owned()).into()));
         }
     }
 
@@ -52,7 +52,7 @@ impl LeaderAddress {
         }
         let known = known.map(str::to_owned);
         if let Some(address) = &known {
-            let push = |id| Effect::Reply(id, Reply::Leader(address.clone()));
+            let push = |id| Effect::Reply(id, Reply::Leader(address.clone()).into());
             effects.extend(sessions.open_ids().map(push));
         }
         self.announced = known;

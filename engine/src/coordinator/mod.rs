@@ -21,8 +21,8 @@
 //! - **Every request is answered once.** An acquire is in its key's queue from its arrival until it
 //!   is answered. A session that ended is not answered, and a grant that comes out for it is
 //!   released by the coordinator itself.
-//! - **No waiter overtakes another.** Only the first in a key's queue is asked for, and only if it
-//!   fits beside the holders and those asked for before it.
+//! - **No waiter overtakes another, unless it is urgent.** Only the first in a key's queue is asked
+//!   for, and only if it fits beside the holders and those asked for before it.
 //! - **No waiter is stranded.** While a key has a queue, the first is proposed, or an acquire for
 //!   it is pending, or the key is held by the mirror; and whenever one of these ends, the next
 //!   begins. A held key ends by a stamp at the latest, and [`Coordinator::wakeup`] sees to stamps.
@@ -45,6 +45,7 @@
 //! |---|---|
 //! | `event` | what comes in and goes out |
 //! | `sessions`, `waiters`, `keys` | one record for each session, unanswered acquire and key |
+//! | `options` | the attributes of a request |
 //! | `admission` | limits, and what counts against which |
 //! | `quotas` | the same for each identity |
 //! | `inspection` | holders and queues, for people |
@@ -54,6 +55,8 @@
 //! | `replacements` | when a repeated claim may pass the queue |
 //! | `sticky` | requests about sticky grants and runs, and their outcomes |
 //! | `names` | what a name's grant means for an acquire or a release under that name |
+//! | `jobs` | the attributes of a run's steps and replies; retirement |
+//! | `naming` | requests that name a run by its schedule |
 //! | `watches`, `watch_table`, `holder_lists` | requests that wait for a change of holders |
 //! | `leader` | the address that sessions are told |
 //!
@@ -67,11 +70,14 @@ mod cluster_clock;
 mod event;
 mod holder_lists;
 mod inspection;
+mod jobs;
 mod keys;
 mod lane;
 mod leader;
 mod metrics;
 mod names;
+mod naming;
+mod options;
 mod outcomes;
 mod queue_lengths;
 mod quotas;
@@ -89,21 +95,24 @@ mod watches;
 use std::iter::repeat_n;
 use std::sync::Arc;
 
-use wire::level3::{Level, Reason, Reply, Request};
+use wire::level3::{Reason, Reply, Request};
+use wire::level4::{Envelope, Level};
 use wire::{Key, Token};
 
 use crate::feed::{Activation, LeaderEpoch, Status};
 use crate::lock_table::{Applicant, Batch};
 
 pub use admission::Limits;
-pub use event::{Effect, Event, SessionId, uses_release_lane};
+pub use event::{Effect, Event, Naming, SessionId, uses_release_lane};
 pub use holder_lists::is_long_list;
 pub use inspection::{InspectedWaiter, Inspection};
 pub use metrics::{BusyByGate, ClosedGates, CoordinatorGauges, CoordinatorMetrics};
+pub use options::{AttributeRefusal, ScheduledCall};
 pub use quotas::QuotaUsage;
 
 use acquires::Arrival;
 use leader::LeaderAddress;
+use options::Options;
 use serving::Serving;
 use sessions::{Input, Sessions};
 use step::Step;
@@ -120,6 +129,8 @@ pub struct Coordinator {
     disk_low: bool,
     /// The level whose commands the log takes. It never falls.
     level: Level,
+    /// The newest [`Event::WallClock`].
+    unix_ms: u64,
     /// The number of the newest batch; goes on from epoch to epoch.
     sequence: u64,
     /// There only while the coordinator is active.
@@ -140,6 +151,7 @@ impl Coordinator {
             stopping: false,
             disk_low: false,
             level: Level::One,
+            unix_ms: 0,
             sequence: 0,
             serving: None,
             metrics: CoordinatorMetrics::default(),
@@ -176,6 +188,15 @@ impl Coordinator {
                 arrived,
                 request,
             } => self.request(now, session, arrived, request, effects),
+            Event::WallClock(unix_ms) => self.unix_ms = unix_ms,
+            Event::Named(session, reply) => {
+                let mut step = Step {
+                    now,
+                    sessions: &mut self.sessions,
+                    effects,
+                };
+                step.named(session, reply);
+            }
             Event::Level(level) => self.raise_level(level, effects),
             Event::InputEnded { session, last } => self.input_ended(now, session, last, effects),
             Event::Silent(session) => {
@@ -205,6 +226,11 @@ impl Coordinator {
             Event::ForcedRelease { key, token } => {
                 if let Some(serving) = &mut self.serving {
                     serving.force_release(&key, token);
+                }
+            }
+            Event::Retire(key) => {
+                if let Some(serving) = &mut self.serving {
+                    serving.retire(key);
                 }
             }
             Event::Activated(activation) => self.activated(activation, effects),
@@ -241,7 +267,7 @@ impl Coordinator {
     pub fn take_batch(&mut self, now: u64, commands_max: usize) -> Option<(LeaderEpoch, Batch)> {
         let serving = self.serving.as_mut()?;
         let (sequence, sessions) = (self.sequence + 1, &mut self.sessions);
-        let taken = serving.take_batch(now, commands_max, sequence, self.level, sessions)?;
+        let taken = serving.take_batch(now, commands_max, sequence, sessions)?;
         self.sequence += 1;
         Some(taken)
     }
@@ -345,7 +371,13 @@ impl Coordinator {
         self.end_epoch(effects);
         let metrics = std::mem::take(&mut self.metrics);
         let durable = self.leader.is_cluster();
-        self.serving = Some(Serving::new(activation, self.limits, durable, metrics));
+        self.serving = Some(Serving::new(
+            activation,
+            self.level,
+            self.limits,
+            durable,
+            metrics,
+        ));
         self.announce(effects);
     }
 
@@ -379,7 +411,7 @@ impl Coordinator {
             let unanswered = session.unanswered();
             session.refused |= unanswered > 0;
             session.forget_requests();
-            let refusals = repeat_n(Effect::Reply(id, refusal.clone()), unanswered);
+            let refusals = repeat_n(Effect::Reply(id, refusal.clone().into()), unanswered);
             effects.extend(refusals);
             let finish = session.finish(id);
             let goes_on = finish.is_none();
@@ -405,9 +437,12 @@ impl Coordinator {
             return;
         }
         self.level = level;
+        if let Some(serving) = &mut self.serving {
+            serving.raise_level(level);
+        }
         let is_greeted = |id: &SessionId| self.sessions.get(*id).is_some_and(|open| open.greeted);
         let greeted = self.sessions.open_ids().filter(is_greeted);
-        effects.extend(greeted.map(|id| Effect::Reply(id, Reply::Level(level))));
+        effects.extend(greeted.map(|id| Effect::Reply(id, Envelope::offer(level))));
     }
 
     fn request(
@@ -415,12 +450,12 @@ impl Coordinator {
         now: u64,
         id: SessionId,
         arrived: u64,
-        request: Request,
+        request: Envelope<Request>,
         effects: &mut Vec<Effect>,
     ) {
         let is_active = self.is_active();
         let Some(session) = self.sessions.asking(id) else {
-            return effects.extend(uses_release_lane(&request).then_some(Effect::ReleaseSettled));
+            return effects.extend(settle(&request.message));
         };
         let offered = if session.greeted {
             self.level
@@ -429,24 +464,24 @@ impl Coordinator {
         };
         match &mut self.serving {
             // On any node, and without an effect on later requests.
-            _ if matches!(request, Request::Hello) => {
+            _ if matches!(request.message, Request::Hello) => {
                 session.greeted = true;
-                effects.push(Effect::Reply(id, Reply::Level(self.level)));
+                effects.push(Effect::Reply(id, Envelope::offer(self.level)));
                 return;
             }
             _ if request.level() > offered => {
                 self.input_ended(now, id, Some(Reason::BadOp), effects);
             }
             // It has no reply, so not even a follower refuses it.
-            _ if matches!(request, Request::Ping) => {}
+            _ if matches!(request.message, Request::Ping) => {}
             Some(_) if !session.refused => return self.serve(now, id, arrived, request, effects),
             _ => {
                 session.refused = true;
                 let refusal = self.leader.refusal(is_active, self.stopping);
-                effects.push(Effect::Reply(id, refusal));
+                effects.push(Effect::Reply(id, refusal.into()));
             }
         }
-        effects.extend(uses_release_lane(&request).then_some(Effect::ReleaseSettled));
+        effects.extend(settle(&request.message));
     }
 
     /// Passes a request that may be made to the epoch.
@@ -455,7 +490,7 @@ impl Coordinator {
         now: u64,
         id: SessionId,
         arrived: u64,
-        request: Request,
+        request: Envelope<Request>,
         effects: &mut Vec<Effect>,
     ) {
         let serving = self.serving.as_mut().expect("the coordinator serves");
@@ -464,10 +499,18 @@ impl Coordinator {
             sessions: &mut self.sessions,
             effects,
         };
+        let options = match Options::of(&request) {
+            Ok(options) => options,
+            Err(refusal) => {
+                step.reply(id, refusal.reply_to(&request.message));
+                return step.effects.extend(settle(&request.message));
+            }
+        };
+        let flags = options.flags;
         let requester = &step.sessions.get(id).expect("it may ask").requester;
         let name = &requester.identity.name;
         let mut holder = None;
-        let (applicant, wait, lease, owner, key) = match request {
+        let (applicant, wait, lease, owner, key) = match request.message {
             Request::Acquire(asked) => {
                 let applicant = Applicant::exclusive(name);
                 (applicant, asked.wait, asked.lease, asked.owner, asked.key)
@@ -482,9 +525,12 @@ impl Coordinator {
                 let applicant = Applicant::claiming(name, &asked);
                 (applicant, asked.wait, asked.lease, asked.owner, asked.key)
             }
-            Request::Stick(stick) => return serving.stick(id, *stick, step),
+            Request::Stick(stick) => return serving.stick(id, *stick, flags, step),
             Request::Unstick(unstick) => return serving.unstick(id, *unstick, step),
-            Request::Run(run) => return serving.run(id, *run, step),
+            Request::Run(run) => match options.scheduled {
+                Some(call) => return serving.name_run(id, &run, *call, step),
+                None => return serving.run(id, *run, &options, self.unix_ms, step),
+            },
             Request::Release(release) => return serving.release(id, release, step),
             Request::Renew(renew) => return serving.renew(id, renew, step),
             Request::Withdraw(withdraw) => return serving.withdraw(id, withdraw, step),
@@ -501,6 +547,7 @@ impl Coordinator {
             key,
             applicant: Arc::new(applicant),
             holder,
+            flags,
         };
         serving.acquire(arrival, self.disk_low, step);
     }
@@ -540,4 +587,9 @@ impl Coordinator {
             serving.closed(session, &mut step);
         }
     }
+}
+
+/// Returns the effect that frees the place of a request that does not enter the release lane.
+fn settle(request: &Request) -> Option<Effect> {
+    uses_release_lane(request).then_some(Effect::ReleaseSettled)
 }

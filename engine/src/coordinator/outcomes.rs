@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use wire::level3::{Cause, Reason, Reply};
+use wire::level4::{Attributes, Envelope, Level, name};
 use wire::{Key, Token};
 
 use super::admission::CountedAs;
@@ -17,7 +18,7 @@ use super::sessions::Input;
 use super::step::Step;
 use super::waiters::{Waiter, WaiterId};
 use crate::history::Waited;
-use crate::lock_table::{Applicant, Applied, Attempt, Outcome, Stamp, Sticky};
+use crate::lock_table::{Applicant, Applied, Attempt, Outcome, Slot, Stamp, Sticky};
 
 pub(super) const NANOS_PER_MILLISECOND: u64 = 1_000_000;
 
@@ -109,16 +110,18 @@ impl Serving {
     ) {
         let (session, reply) = match (kind, outcome) {
             (RequestKind::Acquire(Some(id)), Outcome::Acquired(attempt)) => {
+                // The old command is exclusive, and a switch may have overtaken it.
+                let slot = (self.level >= Level::Four).then_some(0);
                 return self.attempted(
                     id,
                     attempt,
-                    Applicant::unrecorded(),
+                    (Applicant::unrecorded(), slot),
                     (stamp, taken_at),
                     step,
                 );
             }
-            (RequestKind::Acquire(Some(id)), Outcome::AcquiredAs(attempt, applicant)) => {
-                return self.attempted(id, attempt, applicant, (stamp, taken_at), step);
+            (RequestKind::Acquire(Some(id)), Outcome::AcquiredAs(attempt, applicant, slot)) => {
+                return self.attempted(id, attempt, (applicant, slot), (stamp, taken_at), step);
             }
             (
                 RequestKind::Release {
@@ -178,13 +181,17 @@ impl Serving {
                 self.end_grant(&key, token, step);
                 return;
             }
-            (RequestKind::Sticky(request), outcome) => (
-                request.session,
-                self.sticky_decided(key, &request, outcome, stamp, step),
-            ),
+            (RequestKind::Sticky(request), outcome) => {
+                let reply = self.sticky_decided(key, &request, outcome, stamp, step);
+                return self.leave_lane(request.session, reply, step);
+            }
+            (RequestKind::Retire, Outcome::Retired(_)) => {
+                self.retirements -= 1;
+                return;
+            }
             (kind, outcome) => unreachable!("{outcome:?} is no outcome of {kind:?}"),
         };
-        self.leave_lane(session, reply, step);
+        self.leave_lane(session, reply.into(), step);
     }
 
     /// Adds a grant to the mirror, and counts it for the quota of its holder.
@@ -239,7 +246,7 @@ impl Serving {
         &mut self,
         id: WaiterId,
         attempt: Attempt,
-        applicant: Arc<Applicant>,
+        (applicant, slot): (Arc<Applicant>, Option<Slot>),
         (stamp, taken_at): (Stamp, u64),
         step: &mut Step,
     ) {
@@ -257,6 +264,7 @@ impl Serving {
             }
             let held = MirroredGrant {
                 grant,
+                slot,
                 since,
                 applicant,
                 granted: Some((Arc::clone(&waiter.requester), step.now)),
@@ -312,7 +320,7 @@ impl Serving {
                 },
             }));
         }
-        let id = waiter.session;
+        let (id, wants_details) = (waiter.session, waiter.flags.wants_details);
         let session = step.sessions.get(id);
         if let Answer::Granted(token, _) = answer
             && !session.is_some_and(|session| session.takes_grants())
@@ -336,9 +344,20 @@ impl Serving {
                     Reply::Error(Reason::NotActive)
                 }
             };
-            step.reply(id, reply);
+            step.reply(id, self.with_slot(reply, wants_details));
         }
         step.finish_if_done(id);
+    }
+
+    /// Adds the slot to a reply that names a grant, if the request has asked for details.
+    pub(super) fn with_slot(&self, reply: Reply, wants_details: bool) -> Envelope<Reply> {
+        if wants_details
+            && let Reply::Claimed { key, token, .. } | Reply::Sticky { key, token, .. } = &reply
+            && let Some(slot) = self.keys.get(key).and_then(|it| it.grant(*token)?.slot)
+        {
+            return Envelope::new(reply, Attributes::default().with(name::SLOT, slot));
+        }
+        reply.into()
     }
 
     /// Tokens are exhausted: refuses what else the session has asked for and not proposed. The

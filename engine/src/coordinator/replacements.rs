@@ -74,7 +74,7 @@ impl Serving {
             return;
         };
         let mut waiter = self.unqueue(id, step.sessions);
-        waiter.place = Place::Arrival(id);
+        waiter.place = Place::Arrival(id).ranked(waiter.flags.is_urgent);
         // The disk was checked on arrival.
         match self.let_in(&mut waiter, false, step) {
             Ok(()) => self.insert_waiter(step.now, waiter, step.sessions),

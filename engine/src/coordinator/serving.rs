@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use wire::level3::{Cause, Claim, HolderName, Limit, Renew, Reply, StickyLease, Withdraw};
+use wire::level4::Level;
 use wire::{Key, Owner, Token};
 
 use super::admission::{Admission, CountedAs, Limits};
@@ -48,7 +49,10 @@ impl TableRequest {
             RequestKind::GiveBack { token, claim } => {
                 *token == held.grant.token && held.has_claim(Some(*claim))
             }
-            RequestKind::Acquire(_) | RequestKind::Renew { .. } | RequestKind::Sticky(_) => false,
+            RequestKind::Acquire(_)
+            | RequestKind::Renew { .. }
+            | RequestKind::Sticky(_)
+            | RequestKind::Retire => false,
         }
     }
 
@@ -92,6 +96,8 @@ pub(super) enum RequestKind {
         claim: Claim,
     },
     Sticky(Box<StickyRequest>),
+    /// An operator removes the entry of a job.
+    Retire,
 }
 
 impl RequestKind {
@@ -118,6 +124,7 @@ pub(super) struct StickyRequest {
     pub(super) owner: Owner,
     pub(super) command: Command,
     pub(super) purpose: Purpose,
+    pub(super) wants_details: bool,
 }
 
 /// The terms that an acquire asks of the grant of its name.
@@ -149,7 +156,7 @@ impl StickyRequest {
     pub(super) fn unsettles(&self) -> Option<Token> {
         match &self.command {
             Command::Stick(stick) => stick.short.map(|(token, _)| token),
-            Command::Run(run) => Some(run.token),
+            Command::Run(run) | Command::RunWith(run, _) => Some(run.token),
             _ => None,
         }
     }
@@ -184,6 +191,8 @@ pub(super) struct BatchInFlight {
 #[derive(Clone, Debug)]
 pub(super) struct Serving {
     pub(super) epoch: LeaderEpoch,
+    /// The level whose commands the log takes.
+    pub(super) level: Level,
     /// In every batch of this process.
     pub(super) origin: u64,
     pub(super) keys: Keys,
@@ -204,12 +213,14 @@ pub(super) struct Serving {
     /// Only an activation sets a quarantine, so this is the table's.
     pub(super) quarantine_end: Stamp,
     /// In order of arrival. Bounded by the keys that have a record (one turn each), the grants (one
-    /// own release each) and the release lane.
+    /// own release each), the release lane and the limit on retirements.
     pub(super) pending: VecDeque<TableRequest>,
     /// In order of sequence, which is the order of the log.
     pub(super) in_flight: VecDeque<BatchInFlight>,
     /// Requests of the release lane that are not settled.
     pub(super) releases: usize,
+    /// Retirements of jobs that have no outcome yet.
+    pub(super) retirements: usize,
     /// A stamp is due, whether there are commands or not.
     pub(super) stamp_due: bool,
     /// Goes on from epoch to epoch.
@@ -219,12 +230,14 @@ pub(super) struct Serving {
 impl Serving {
     pub(super) fn new(
         activation: Activation,
+        level: Level,
         limits: Limits,
         durable: bool,
         metrics: CoordinatorMetrics,
     ) -> Self {
         let mut serving = Self {
             epoch: activation.epoch,
+            level,
             origin: activation.origin,
             admission: Admission::new(limits),
             quotas: Quotas::default(),
@@ -242,6 +255,7 @@ impl Serving {
             pending: VecDeque::new(),
             in_flight: VecDeque::new(),
             releases: 0,
+            retirements: 0,
             stamp_due: false,
             metrics,
         };
@@ -249,6 +263,15 @@ impl Serving {
             serving.hold(&lock.key.clone(), MirroredGrant::of(lock));
         }
         serving
+    }
+
+    /// Follows a format switch, which comes in log order.
+    pub(super) fn raise_level(&mut self, level: Level) {
+        self.level = level;
+        if level >= Level::Four {
+            self.keys.assign_slots();
+            self.holder_lists = HolderLists::default();
+        }
     }
 
     /// Takes in an acquire that has arrived by `now`.

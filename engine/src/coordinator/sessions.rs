@@ -39,6 +39,8 @@ pub(super) struct Session {
     pub(super) waiters_proposed: usize,
     /// Its requests in the release lane that are not answered.
     pub(super) releases: usize,
+    /// Its requests to name a run that are not answered.
+    pub(super) namings: usize,
     /// Its watches that are not answered.
     pub(super) watches: BTreeSet<WatchId>,
     /// It was given a long list of holders, and has not written it yet.
@@ -57,6 +59,7 @@ impl Session {
             queued: 0,
             waiters_proposed: 0,
             releases: 0,
+            namings: 0,
             watches: BTreeSet::new(),
             writes_list: false,
             greeted: false,
@@ -70,7 +73,7 @@ impl Session {
 
     /// Returns the number of requests that are not answered.
     pub(super) fn unanswered(&self) -> usize {
-        self.waiters.len() + self.releases + self.watches.len()
+        self.waiters.len() + self.releases + self.namings + self.watches.len()
     }
 
     /// Returns true if it can be told of a grant. No client waits for one at a closed input, and
@@ -85,6 +88,7 @@ impl Session {
         self.queued = 0;
         self.waiters_proposed = 0;
         self.releases = 0;
+        self.namings = 0;
         self.watches.clear();
     }
 

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use wire::Key;
 use wire::level3::Reply;
+use wire::level4::Envelope;
 
 use super::event::{Effect, SessionId};
 use super::sessions::Sessions;
@@ -20,8 +21,8 @@ pub(super) struct Step<'a> {
 
 impl Step<'_> {
     /// Sends `reply` to a session that is there.
-    pub(super) fn reply(&mut self, id: SessionId, reply: Reply) {
-        self.effects.push(Effect::Reply(id, reply));
+    pub(super) fn reply(&mut self, id: SessionId, reply: impl Into<Envelope<Reply>>) {
+        self.effects.push(Effect::Reply(id, reply.into()));
     }
 
     /// Has a request counted and logged that its identity may not make.

@@ -20,12 +20,15 @@ use std::sync::Arc;
 use wire::level3::{
     Cause, Claim, Label, Limit, Reply, Run, Stick, StickForm, StickyLease, Unstick,
 };
+use wire::level4::{Envelope, Level};
 use wire::{Key, Owner, Token};
 
 use super::event::SessionId;
+use super::jobs::{run_attributes, run_details};
 use super::keys::MirroredGrant;
 use super::lane::{NO_TOKEN, is_allowed, refuse};
 use super::names::no_change;
+use super::options::{Flags, Options};
 use super::outcomes::Answer;
 use super::quotas::Charge;
 use super::serving::{Demand, Purpose, RequestKind, Serving, StickyRequest, TableRequest};
@@ -53,7 +56,7 @@ impl Serving {
     }
 
     /// Handles an `s` in any of its forms.
-    pub(super) fn stick(&mut self, id: SessionId, stick: Stick, step: &mut Step) {
+    pub(super) fn stick(&mut self, id: SessionId, stick: Stick, flags: Flags, step: &mut Step) {
         let Stick {
             lease,
             owner,
@@ -64,7 +67,14 @@ impl Serving {
         } = stick;
         let (limit, short) = match StickForm::of(short) {
             StickForm::LookUp if is_allowed(id, Right::Release, &key, step) => {
-                return self.submit(id, owner, no_change(key), Purpose::LookUp(holder), step);
+                return self.submit(
+                    id,
+                    owner,
+                    no_change(key),
+                    Purpose::LookUp(holder),
+                    flags,
+                    step,
+                );
             }
             StickForm::LookUp => return refuse(id, owner, Cause::Forbidden, key, step),
             StickForm::Renew => (None, None),
@@ -101,7 +111,7 @@ impl Serving {
             hold_seconds_max: identity.hold_seconds_max,
         }));
         let purpose = demand.map_or(Purpose::Plain, Purpose::Acquire);
-        self.submit(id, owner, command, purpose, step);
+        self.submit(id, owner, command, purpose, flags, step);
     }
 
     /// Takes in a release by name of a session that may ask.
@@ -118,11 +128,18 @@ impl Serving {
         }
         let holder = Box::new((holder, requester(id, step).identity.name.to_string()));
         let command = Command::Unstick { key, token, holder };
-        self.submit(id, owner, command, Purpose::Plain, step);
+        self.submit(id, owner, command, Purpose::Plain, Flags::default(), step);
     }
 
     /// Takes in a step of a run of a session that may ask.
-    pub(super) fn run(&mut self, id: SessionId, run: Run, step: &mut Step) {
+    pub(super) fn run(
+        &mut self,
+        id: SessionId,
+        run: Run,
+        options: &Options,
+        unix_ms: u64,
+        step: &mut Step,
+    ) {
         let (job, record) = (run.key.job().clone(), run.key.record().clone());
         // The record's key begins with the job's, so it is within the same prefix.
         if !is_allowed(id, Right::Acquire, &job, step)
@@ -142,7 +159,7 @@ impl Serving {
         }
         self.quotas.add(identity.charged_name(), &record, charge);
         let is_known = self.unsettle(&job, (run.token, run.claim), &identity.name);
-        let command = Command::Run(Box::new(RunCommand {
+        let command = Box::new(RunCommand {
             step: run.step,
             job,
             token: if is_known { run.token } else { NO_TOKEN },
@@ -153,8 +170,13 @@ impl Serving {
             label: run.label,
             // The maximum hold bounds the job's grant, which no step extends.
             hold_seconds_max: None,
-        }));
-        self.submit(id, run.owner, command, Purpose::Plain, step);
+        });
+        let command = if self.level >= Level::Four {
+            Command::RunWith(command, Box::new(run_details(options, unix_ms)))
+        } else {
+            Command::Run(command)
+        };
+        self.submit(id, run.owner, command, Purpose::Plain, options.flags, step);
     }
 
     pub(super) fn grants(&self, key: &Key) -> impl Iterator<Item = &MirroredGrant> {
@@ -177,6 +199,7 @@ impl Serving {
         owner: Owner,
         command: Command,
         purpose: Purpose,
+        flags: Flags,
         step: &mut Step,
     ) {
         let key = command.key().clone();
@@ -187,6 +210,7 @@ impl Serving {
             owner,
             command,
             purpose,
+            wants_details: flags.wants_details,
         }));
         self.enter_lane(session, TableRequest { key, kind }, step);
     }
@@ -199,15 +223,17 @@ impl Serving {
         outcome: Outcome,
         now: Stamp,
         step: &mut Step,
-    ) -> Reply {
+    ) -> Envelope<Reply> {
         let owner = request.owner;
+        let mut of_run = None;
         if let Some(held) = request
             .unsettles()
             .and_then(|token| self.keys.grant_mut(&key, token))
         {
             held.unsettled -= 1;
         }
-        if let Command::Run(run) = &request.command {
+        if let Command::Run(run) | Command::RunWith(run, _) = &request.command {
+            of_run = request.wants_details.then(|| run_attributes(&outcome));
             let charge = Charge::grant(Limit::EXCLUSIVE);
             self.quotas
                 .remove(request.identity.charged_name(), &run.record, charge);
@@ -251,13 +277,17 @@ impl Serving {
         self.metrics.claims_released += u64::from(released.is_some());
         // Also without a release: a repeated claim may have waited for this outcome.
         self.end_grant(&key, released, step);
-        match &request.purpose {
+        let reply = match &request.purpose {
             Purpose::Plain => reply,
             Purpose::Acquire(demand) => self
                 .grant_of_name(&key, &demand.holder, &request.identity.name)
                 .and_then(|held| self.objection(held, demand, &request.identity, now))
                 .map_or(reply, |cause| request.refusal(cause)),
             Purpose::LookUp(holder) => self.look_up(&key, holder, request, now),
+        };
+        match of_run {
+            Some(attributes) => Envelope::new(reply, attributes),
+            None => self.with_slot(reply, request.wants_details),
         }
     }
 

@@ -24,6 +24,7 @@ use wire::{Key, Lease, Owner};
 
 use super::admission::CountedAs;
 use super::event::SessionId;
+use super::options::Flags;
 use crate::identity::Requester;
 use crate::lock_table::Applicant;
 
@@ -38,8 +39,21 @@ pub(super) enum Place {
     Proposed,
     /// Its claim holds the key, or an earlier attempt under it is proposed.
     Holder,
+    /// It is urgent, or its turn was due when it arrived. Behind all such that arrived before.
+    Ahead(WaiterId),
     /// Behind all that arrived before this one, which was the first attempt of its call.
     Arrival(WaiterId),
+}
+
+impl Place {
+    /// Returns the place of the same arrival, either ahead of ordinary waiters or among them.
+    pub(super) fn ranked(self, is_ahead: bool) -> Self {
+        match self {
+            Self::Arrival(id) if is_ahead => Self::Ahead(id),
+            Self::Ahead(id) if !is_ahead => Self::Arrival(id),
+            same => same,
+        }
+    }
 }
 
 /// An acquire that is not answered yet.
@@ -56,6 +70,7 @@ pub(super) struct Waiter {
     pub(super) applicant: Arc<Applicant>,
     /// The name for which its grant is to become sticky. The log does not learn it.
     pub(super) holder: Option<HolderName>,
+    pub(super) flags: Flags,
     /// Monotonic time at which its wait ends in `T`.
     pub(super) deadline: u64,
     pub(super) counted_as: CountedAs,
@@ -200,6 +215,11 @@ impl Waiters {
     /// True if the wait of one is over that no batch confirms which was taken so far.
     pub(super) fn need_batch(&self) -> bool {
         self.over.last().is_some_and(|id| *id >= self.next_at_batch)
+    }
+
+    /// Returns true if a waiter stays in its queue although its wait has expired.
+    pub(super) fn any_expired(&self) -> bool {
+        !self.over.is_empty()
     }
 
     /// A batch is taken. Once it is applied, [`confirm`](Self::confirm) the returned value.

@@ -5,8 +5,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use engine::coordinator::SessionId;
 use support::clock::Clock;
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::{Semaphore, mpsc, watch};
 use wire::level3::{Reason, Request};
+use wire::level4::{Envelope, Level};
 use wire::{Key, Token};
 
 use super::outbox::Outbox;
@@ -31,7 +32,7 @@ pub(crate) enum SessionMessage {
         /// When they were read: monotonic nanoseconds.
         arrived: u64,
         /// At least one.
-        requests: Vec<Request>,
+        requests: Vec<Envelope<Request>>,
     },
     /// No more requests will come; see [`Event::InputEnded`](engine::coordinator::Event).
     InputEnded {
@@ -79,6 +80,7 @@ pub(crate) struct Inbox {
     pub(crate) clock: Arc<dyn Clock>,
     /// Set by the driver after each round.
     pub(super) has_waiting_requests: Arc<AtomicBool>,
+    pub(super) level: watch::Receiver<Level>,
 }
 
 /// The driver has ended, so no request is answered any more.

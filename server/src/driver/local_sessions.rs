@@ -13,6 +13,7 @@ use std::task::{Context, Poll};
 use engine::coordinator::{SessionId, uses_release_lane};
 use tokio::sync::mpsc::error::TrySendError;
 use wire::level3::{Reason, Reply, Request};
+use wire::level4::{Envelope, Level};
 
 use super::inbox::{Inbox, SessionMessage};
 use super::outbox::Outbox;
@@ -35,15 +36,24 @@ impl LocalSessions {
         Self { inbox, next_id }
     }
 
-    /// Makes one request of either level. Returns `None` if its outcome is unknown.
-    pub(crate) async fn call(&self, client: ProvenClient, request: Request) -> Option<Reply> {
+    /// Returns the level of the protocol that this node offers.
+    pub(crate) fn level(&self) -> Level {
+        *self.inbox.level.borrow()
+    }
+
+    /// Makes one request of any level. Returns `None` if its outcome is unknown.
+    pub(crate) async fn call(
+        &self,
+        client: ProvenClient,
+        request: Envelope<Request>,
+    ) -> Option<Envelope<Reply>> {
         let arrived = self.inbox.clock.now();
-        let permit = match uses_release_lane(&request) {
+        let permit = match uses_release_lane(&request.message) {
             true => self.inbox.release_lane.acquire().await.ok(),
             false => None,
         };
         let Ok(mut places) = self.inbox.messages.reserve_many(2).await else {
-            return Some(Reply::Error(Reason::NotActive));
+            return Some(Reply::Error(Reason::NotActive).into());
         };
         let session = Session {
             id: SessionId(self.next_id.fetch_add(1, Ordering::Relaxed)),
@@ -59,7 +69,7 @@ impl LocalSessions {
             SessionMessage::Requests {
                 session: session.id,
                 arrived,
-                requests: vec![Request::Hello, request],
+                requests: vec![Request::Hello.into(), request],
             },
         ];
         for (message, place) in messages.into_iter().zip(&mut places) {
@@ -99,12 +109,12 @@ struct Session<'a> {
 }
 
 impl Session<'_> {
-    fn poll_reply(&self, cx: &mut Context<'_>) -> Poll<Option<Reply>> {
+    fn poll_reply(&self, cx: &mut Context<'_>) -> Poll<Option<Envelope<Reply>>> {
         loop {
             let mut next = None;
             let contents = self.outbox.take(cx, 1, |reply| next = Some(reply));
             match next {
-                Some(Reply::Leader(_) | Reply::Level(_)) => {}
+                Some(news) if matches!(news.message, Reply::Leader(_) | Reply::Level(_)) => {}
                 Some(reply) => return Poll::Ready(Some(reply)),
                 None if contents.ending => return Poll::Ready(None),
                 None => return Poll::Pending,

@@ -39,6 +39,7 @@
 mod inbox;
 mod local_sessions;
 mod metrics;
+mod namings;
 mod outbox;
 mod outboxes;
 mod pipeline;
@@ -65,10 +66,11 @@ use support::timer::LazyTimer;
 use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::time::Instant;
 use wire::level3::{Reason, Reply, Request};
-use wire::{Key, Token};
+use wire::level4::{Envelope, Level};
 
 use crate::history::History;
 use crate::identities::Identities;
+use namings::Namings;
 use outboxes::Outboxes;
 use pipeline::Pipeline;
 use queries::{INSPECTED_WAITERS_MAX, INSPECTED_WAITERS_PER_KEY_MAX, QUERIES_MAX, Query};
@@ -79,7 +81,7 @@ use task::{QUIESCE_TIMEOUT, StopPhase};
 pub(crate) use inbox::{DriverGone, Inbox, SessionMessage};
 pub(crate) use local_sessions::LocalSessions;
 pub use metrics::ReplyMetrics;
-pub(crate) use outbox::{Outbox, OutboxContents};
+pub(crate) use outbox::{Outbox, OutboxContents, SHORT_REPLY_BYTES_MAX};
 pub use queries::{DriverReport, KeyUsage, Queries};
 pub use requesters::IdentityReport;
 pub(crate) use requesters::ProvenClient;
@@ -122,6 +124,7 @@ pub(crate) fn start(
     let (query_sender, queries) = mpsc::channel(QUERIES_MAX);
     let (phase_sender, phase) = watch::channel(StopPhase::Serving);
     let (quiet_sender, quiet) = watch::channel(false);
+    let (level_sender, level) = watch::channel(Level::One);
     let release_lane = Arc::new(Semaphore::new(RELEASES_IN_FLIGHT_MAX));
     let has_waiting_requests = Arc::default();
     let driver = Driver {
@@ -131,6 +134,7 @@ pub(crate) fn start(
         release_lane: Arc::clone(&release_lane),
         has_waiting_requests: Arc::clone(&has_waiting_requests),
         outboxes: Outboxes::default(),
+        namings: Namings::default(),
         pipeline: Pipeline::default(),
         requesters: Requesters::new(identities),
         metrics: ReplyMetrics::default(),
@@ -138,8 +142,9 @@ pub(crate) fn start(
         phase: StopPhase::Serving,
         stopped: false,
         quiet: quiet_sender,
+        level: level_sender,
         effects: Vec::new(),
-        undelivered: Vec::new(),
+        follow_ups: Vec::new(),
         history,
         waits: Vec::new(),
     };
@@ -149,6 +154,7 @@ pub(crate) fn start(
         release_lane,
         clock,
         has_waiting_requests,
+        level,
     };
     let task = DriverTask::new(phase_sender, quiet, Queries(query_sender), task);
     (inbox, task)
@@ -161,6 +167,7 @@ struct Driver<C> {
     release_lane: Arc<Semaphore>,
     has_waiting_requests: Arc<AtomicBool>,
     outboxes: Outboxes,
+    namings: Namings,
     pipeline: Pipeline,
     requesters: Requesters,
     metrics: ReplyMetrics,
@@ -169,10 +176,11 @@ struct Driver<C> {
     /// True once the sessions were told to close. A new one is told so at once.
     stopped: bool,
     quiet: watch::Sender<bool>,
+    level: watch::Sender<Level>,
     /// Empty between two events; kept so that its memory is used again.
     effects: Vec<Effect>,
-    /// Grants that no outbox took.
-    undelivered: Vec<(Key, Token)>,
+    /// Events that effects have caused: grants that no outbox took, and refused namings.
+    follow_ups: Vec<Event>,
     history: Option<Arc<History>>,
     /// The waits that ended in this round.
     waits: Vec<Waited>,
@@ -182,6 +190,7 @@ struct Driver<C> {
 enum Wake {
     Messages,
     Query(Query),
+    Named(SessionId, Envelope<Reply>),
     Consensus,
     StopPhase,
     Timer,
@@ -207,6 +216,9 @@ impl<C: Consensus> Driver<C> {
                 () = self.consensus.news() => Wake::Consensus,
                 Ok(()) = phase.changed() => Wake::StopPhase,
                 Some(query) = queries.recv() => Wake::Query(query),
+                (session, reply) = self.namings.next(), if !self.namings.is_idle() => {
+                    Wake::Named(session, reply)
+                }
                 () = std::future::ready(()), if self.coordinator.has_due_watches() => Wake::Timer,
                 () = timer.wait(due), if due.is_some() => Wake::Timer,
             };
@@ -250,8 +262,10 @@ impl<C: Consensus> Driver<C> {
         for event in self.requesters.follow_reload() {
             self.handle(now, event);
         }
-        if let Wake::Query(query) = wake {
-            self.answer(now, query);
+        match wake {
+            Wake::Query(query) => self.answer(now, query),
+            Wake::Named(session, reply) => self.handle(now, Event::Named(session, reply)),
+            _ => {}
         }
         let mut requests = 0;
         for message in messages.drain(..) {
@@ -294,7 +308,10 @@ impl<C: Consensus> Driver<C> {
                 self.pipeline.applied(now, applied.sequence);
                 Event::Applied { epoch, applied }
             }
-            Feed::Level(level) => Event::Level(level),
+            Feed::Level(level) => {
+                self.level.send_modify(|known| *known = level.max(*known));
+                Event::Level(level)
+            }
         };
         self.handle(now, event);
     }
@@ -335,9 +352,20 @@ impl<C: Consensus> Driver<C> {
             Query::Locks {
                 prefix,
                 count_max,
+                with_records,
                 answer,
-            } => queries::answer_later(answer, self.consensus.list(now, prefix, count_max)),
+            } => queries::answer_later(
+                answer,
+                self.consensus.list(now, prefix, count_max, with_records),
+            ),
             Query::Census(answer) => queries::answer_later(answer, self.consensus.census()),
+            Query::Jobs(prefix, answer) => {
+                queries::answer_later(answer, self.consensus.jobs(now, prefix));
+            }
+            Query::Retire(key, answer) => {
+                self.handle(now, Event::Retire(key));
+                let _ = answer.send(());
+            }
             Query::Release { key, token, answer } => {
                 self.handle(now, Event::ForcedRelease { key, token });
                 let _ = answer.send(());
@@ -401,16 +429,19 @@ impl<C: Consensus> Driver<C> {
         now: u64,
         session: SessionId,
         arrived: u64,
-        requests: Vec<Request>,
+        requests: Vec<Envelope<Request>>,
     ) {
         // A session that was told to close gets no answers, so its requests are not carried out
         // either. Only the permits of its releases go back.
         if !self.outboxes.is_served(session) {
-            let in_lane = requests.iter().filter(|request| uses_release_lane(request));
+            let in_lane = requests.iter().filter(|it| uses_release_lane(&it.message));
             self.release_lane.add_permits(in_lane.count());
             return;
         }
         for request in requests {
+            if let Request::Run(_) = request.message {
+                self.handle(now, Event::WallClock(self.clock.unix_ms()));
+            }
             let event = Event::Request {
                 session,
                 arrived,
@@ -420,14 +451,13 @@ impl<C: Consensus> Driver<C> {
         }
     }
 
-    /// Lets the coordinator handle `event`, carries out its effects, and tells it of the grants
-    /// that no outbox took.
+    /// Lets the coordinator handle `event`, carries out its effects, and does the same for the
+    /// events that those cause.
     fn handle(&mut self, now: u64, event: Event) {
         self.coordinator.handle(now, event, &mut self.effects);
         self.carry_out_effects();
-        while let Some((key, token)) = self.undelivered.pop() {
-            self.coordinator
-                .handle(now, Event::Undelivered { key, token }, &mut self.effects);
+        while let Some(event) = self.follow_ups.pop() {
+            self.coordinator.handle(now, event, &mut self.effects);
             self.carry_out_effects();
         }
     }
@@ -437,9 +467,11 @@ impl<C: Consensus> Driver<C> {
         for effect in self.effects.drain(..) {
             match effect {
                 Effect::Reply(session, reply) => {
-                    self.metrics.count(&reply);
-                    self.recent_keys.add(&reply);
-                    self.undelivered.extend(self.outboxes.reply(session, reply));
+                    self.metrics.count(&reply.message);
+                    self.recent_keys.add(&reply.message);
+                    if let Some((key, token)) = self.outboxes.reply(session, reply) {
+                        self.follow_ups.push(Event::Undelivered { key, token });
+                    }
                 }
                 Effect::Finish(session, last) => self.outboxes.end(session, last),
                 Effect::Close(session) => {
@@ -464,6 +496,7 @@ impl<C: Consensus> Driver<C> {
                     self.requesters
                         .expired(&key, token, holder, &applicant, tenure);
                 }
+                Effect::Name(naming) => self.follow_ups.extend(self.namings.add(*naming)),
                 Effect::Waited(waited) => self.waits.push(waited),
             }
         }

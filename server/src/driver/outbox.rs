@@ -18,7 +18,9 @@ use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Waker};
 
+use wire::FRAME_BYTES_MAX;
 use wire::level3::Reply;
+use wire::level4::Envelope;
 
 use super::stalls::reply_bytes;
 
@@ -33,13 +35,16 @@ const READS_AHEAD_MAX: usize = 8;
 /// Room that an empty queue keeps: one burst does not hold memory forever.
 const REPLIES_KEPT_MAX: usize = 512;
 
+/// The maximum size of a reply that shares its write with others.
+pub(crate) const SHORT_REPLY_BYTES_MAX: usize = 256;
+
 /// The replies of one session on their way from the driver to the socket.
 #[derive(Debug, Default)]
 pub(crate) struct Outbox(Mutex<OutboxState>);
 
 #[derive(Debug, Default)]
 struct OutboxState {
-    replies: VecDeque<Reply>,
+    replies: VecDeque<Envelope<Reply>>,
     /// The memory of `replies`, by [`reply_bytes`].
     bytes: usize,
     /// The session had no room for a reply when it last came here.
@@ -74,10 +79,10 @@ pub(crate) struct OutboxContents {
 
 impl Outbox {
     /// Adds `reply`, without waking the session. Gives it back if the outbox takes none any more.
-    pub(crate) fn push(&self, reply: Reply) -> Result<(), Reply> {
+    pub(crate) fn push(&self, reply: Envelope<Reply>) -> Result<(), Reply> {
         let mut state = self.state();
         if state.ending || state.closed {
-            return Err(reply);
+            return Err(reply.message);
         }
         state.bytes += reply_bytes(&reply);
         state.replies.push_back(reply);
@@ -91,6 +96,7 @@ impl Outbox {
     pub(crate) fn finish(&self, last: Option<Reply>) {
         let mut state = self.state();
         if !state.ending && !state.closed {
+            let last = last.map(Envelope::from);
             state.bytes += last.as_ref().map_or(0, reply_bytes);
             state.replies.extend(last);
             state.ending = true;
@@ -135,21 +141,20 @@ impl Outbox {
     }
 
     /// Gives up to `count_max` replies to `each`, and wakes `cx` at the next [`wake`](Self::wake).
-    /// A list of holders is taken alone, because it may be longer than a write with a grant may be.
+    /// A long reply is taken alone, because a write with a grant must fit into one TLS record.
     /// A `count_max` of 0 means that the socket takes no more for now.
     pub(crate) fn take(
         &self,
         cx: &mut Context<'_>,
         count_max: usize,
-        each: impl FnMut(Reply),
+        each: impl FnMut(Envelope<Reply>),
     ) -> OutboxContents {
         let mut state = self.state();
-        let is_short = |reply: &&Reply| !matches!(reply, Reply::Holders { .. });
         let short = state
             .replies
             .iter()
             .take(count_max)
-            .take_while(is_short)
+            .take_while(|reply| is_short(reply))
             .count();
         let taken = short.max(1).min(state.replies.len()).min(count_max);
         // One by one: if `each` panics, the others are still there.
@@ -179,12 +184,13 @@ impl Outbox {
     }
 
     /// Takes no reply any more, and returns those that were not taken out.
-    pub(crate) fn close(&self) -> VecDeque<Reply> {
+    pub(crate) fn close(&self) -> Vec<Reply> {
         let mut state = self.state();
         state.closed = true;
         state.waker = None;
         (state.bytes, state.is_stalled) = (0, false);
-        std::mem::take(&mut state.replies)
+        let left = std::mem::take(&mut state.replies).into_iter();
+        left.map(|reply| reply.message).collect()
     }
 
     fn state(&self) -> MutexGuard<'_, OutboxState> {
@@ -192,6 +198,16 @@ impl Outbox {
         // state is consistent after each step.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+fn is_short(reply: &Envelope<Reply>) -> bool {
+    // Without a label or a list, every reply fits into a frame of level 1.
+    let label_bytes = match &reply.message {
+        Reply::Holders { .. } => return false,
+        Reply::Run { label, .. } => label.as_str().len(),
+        _ => 0,
+    };
+    FRAME_BYTES_MAX + 1 + label_bytes + reply.attributes.frames().len() <= SHORT_REPLY_BYTES_MAX
 }
 
 #[cfg(test)]
@@ -211,7 +227,7 @@ mod tests {
     fn take(outbox: &Outbox, count_max: usize) -> (Vec<Reply>, OutboxContents) {
         let mut replies = Vec::new();
         let mut cx = Context::from_waker(Waker::noop());
-        let contents = outbox.take(&mut cx, count_max, |reply| replies.push(reply));
+        let contents = outbox.take(&mut cx, count_max, |reply| replies.push(reply.message));
         (replies, contents)
     }
 
@@ -219,7 +235,7 @@ mod tests {
     fn replies_come_out_in_order_and_in_portions() {
         let outbox = Outbox::default();
         for token in 1..=3 {
-            outbox.push(reply(token)).unwrap();
+            outbox.push(reply(token).into()).unwrap();
         }
         let (replies, contents) = take(&outbox, 2);
         assert_eq!(replies, [reply(1), reply(2)]);
@@ -237,29 +253,42 @@ mod tests {
     }
 
     #[test]
-    fn a_list_of_holders_shares_no_write_with_other_replies() {
+    fn a_long_reply_shares_no_write_with_other_replies() {
         let holders = Reply::Holders {
             owner: wire::Owner(1),
             holders: std::sync::Arc::new(wire::level3::Holders::new(wire::level3::Version(1), [])),
             key: "job".parse().unwrap(),
         };
-        let outbox = Outbox::default();
-        for next in [reply(1), holders.clone(), reply(2), reply(3)] {
-            outbox.push(next).unwrap();
+        let record = Reply::Run {
+            owner: wire::Owner(1),
+            recorded: true,
+            durable: true,
+            key: "k".repeat(126).parse().unwrap(),
+            label: "l".repeat(128).parse().unwrap(),
+        };
+        let with = |token, bytes| {
+            let attributes = wire::level4::Attributes::default();
+            Envelope::new(reply(token), attributes.with("a", "v".repeat(bytes)))
+        };
+        for long in [holders.into(), record.into(), with(0, 128)] {
+            let outbox = Outbox::default();
+            for next in [reply(1).into(), long.clone(), with(2, 8), with(3, 8)] {
+                outbox.push(next).unwrap();
+            }
+            assert_eq!(take(&outbox, 64).0, [reply(1)]);
+            assert_eq!(take(&outbox, 0).0, []);
+            assert_eq!(take(&outbox, 64).0, [long.message]);
+            assert_eq!(take(&outbox, 64).0, [reply(2), reply(3)]);
         }
-        assert_eq!(take(&outbox, 64).0, [reply(1)]);
-        assert_eq!(take(&outbox, 0).0, []);
-        assert_eq!(take(&outbox, 64).0, [holders]);
-        assert_eq!(take(&outbox, 64).0, [reply(2), reply(3)]);
     }
 
     #[test]
     fn nothing_follows_the_last_reply() {
         let outbox = Outbox::default();
-        outbox.push(reply(1)).unwrap();
+        outbox.push(reply(1).into()).unwrap();
         outbox.finish(Some(Reply::Error(Reason::BadOp)));
         outbox.finish(Some(Reply::Error(Reason::BadKey)));
-        assert_eq!(outbox.push(reply(2)), Err(reply(2)));
+        assert_eq!(outbox.push(reply(2).into()), Err(reply(2)));
         let (replies, contents) = take(&outbox, 64);
         assert_eq!(replies, [reply(1), Reply::Error(Reason::BadOp)]);
         assert!(contents.ending);
@@ -268,9 +297,9 @@ mod tests {
     #[test]
     fn a_closed_outbox_gives_back_what_is_pushed_and_what_was_left() {
         let outbox = Outbox::default();
-        outbox.push(reply(1)).unwrap();
+        outbox.push(reply(1).into()).unwrap();
         assert_eq!(outbox.close(), [reply(1)]);
-        assert_eq!(outbox.push(reply(2)), Err(reply(2)));
+        assert_eq!(outbox.push(reply(2).into()), Err(reply(2)));
         assert_eq!(take(&outbox, 64).0, []);
     }
 
@@ -278,9 +307,9 @@ mod tests {
     fn an_outbox_that_is_never_emptied_ends_at_its_bound() {
         let outbox = Outbox::default();
         for token in 0..REPLIES_MAX as u64 {
-            outbox.push(reply(token)).unwrap();
+            outbox.push(reply(token).into()).unwrap();
         }
-        assert!(outbox.push(reply(0)).is_err());
+        assert!(outbox.push(reply(0).into()).is_err());
         let (_, contents) = take(&outbox, 64);
         assert!(contents.ending);
     }

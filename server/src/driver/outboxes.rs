@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use engine::coordinator::SessionId;
 use wire::level3::{Reason, Reply};
+use wire::level4::Envelope;
 use wire::{Key, Token};
 
 use super::outbox::Outbox;
@@ -75,8 +76,12 @@ impl Outboxes {
     }
 
     /// Queues `reply`. If that is not possible any more and it is a grant, returns the grant.
-    pub(super) fn reply(&mut self, session: SessionId, reply: Reply) -> Option<(Key, Token)> {
-        let list = match &reply {
+    pub(super) fn reply(
+        &mut self,
+        session: SessionId,
+        reply: Envelope<Reply>,
+    ) -> Option<(Key, Token)> {
+        let list = match &reply.message {
             Reply::Holders { holders, .. } => UnsentList::of(holders),
             _ => None,
         };
@@ -84,10 +89,10 @@ impl Outboxes {
         let undelivered = match self.changed(session) {
             Some(known) => {
                 known.list = list.or(known.list);
-                known.refused = reply == NOT_ACTIVE;
+                known.refused = reply.message == NOT_ACTIVE;
                 known.outbox.push(reply).err()?
             }
-            None => reply,
+            None => reply.message,
         };
         let (key, token) = undelivered.grant()?;
         Some((key.clone(), token))

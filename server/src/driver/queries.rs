@@ -1,5 +1,5 @@
-//! Queries of the running driver, for health, status and metrics, and the release of a lock by an
-//! operator.
+//! Queries of the running driver, for health, status and metrics, and an operator's requests to
+//! release a lock or to retire a job.
 //!
 //! Queries have a short queue of their own, so that many sessions can't hold them back, and a
 //! caller with too many queries only waits itself. Each is answered between two rounds, in time
@@ -7,9 +7,9 @@
 //! driver works.
 
 use engine::coordinator::{CoordinatorGauges, CoordinatorMetrics, Inspection};
-use engine::lock_table::{Census, Listing, Lock, Summary};
+use engine::lock_table::{Census, JobListing, Listing, Lock, Summary};
 use tokio::sync::{mpsc, oneshot};
-use wire::level3::Level;
+use wire::level4::Level;
 use wire::{Key, Token};
 
 use super::metrics::ReplyMetrics;
@@ -66,9 +66,12 @@ pub(super) enum Query {
     Locks {
         prefix: String,
         count_max: usize,
+        with_records: bool,
         answer: oneshot::Sender<Option<Listing>>,
     },
     Census(oneshot::Sender<Option<Census>>),
+    Jobs(String, oneshot::Sender<Option<JobListing>>),
+    Retire(Key, oneshot::Sender<()>),
     Release {
         key: Key,
         token: Token,
@@ -99,13 +102,26 @@ impl Queries {
     }
 
     /// Lists the first `count_max` held locks whose keys begin with `prefix`, in order of key.
-    pub async fn locks(&self, prefix: String, count_max: usize) -> Option<Listing> {
+    pub async fn locks(
+        &self,
+        prefix: String,
+        count_max: usize,
+        with_records: bool,
+    ) -> Option<Listing> {
         let query = |answer| Query::Locks {
             prefix,
             count_max,
+            with_records,
             answer,
         };
         self.ask(query).await.flatten()
+    }
+
+    /// Lists the jobs whose keys begin with `prefix`, in order of key.
+    pub async fn jobs(&self, prefix: String) -> Option<JobListing> {
+        self.ask(|answer| Query::Jobs(prefix, answer))
+            .await
+            .flatten()
     }
 
     /// Sums up the sticky grants and records.
@@ -118,6 +134,12 @@ impl Queries {
     pub async fn release(&self, key: Key, token: Token) -> Option<()> {
         self.ask(|answer| Query::Release { key, token, answer })
             .await
+    }
+
+    /// Has the coordinator remove the entry of the job `key`, if this node serves. The answer comes
+    /// when that has begun; the listing of jobs shows when it is done.
+    pub async fn retire(&self, key: Key) -> Option<()> {
+        self.ask(|answer| Query::Retire(key, answer)).await
     }
 
     async fn ask<T>(&self, query: impl FnOnce(oneshot::Sender<T>) -> Query) -> Option<T> {

@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 
 use engine::coordinator::{SessionId, is_long_list};
 use wire::level3::{Holders, Reply};
+use wire::level4::Envelope;
 
 /// The maximum memory of the replies of all stalled sessions.
 const STALLED_BYTES_MAX: usize = 32 << 20;
@@ -22,12 +23,12 @@ pub(super) const CHECK_AFTER_BYTES: usize = STALLED_BYTES_MAX / 4;
 const REPLY_BYTES: usize = 256;
 
 /// Returns the memory that `reply` has for itself, which leaves out a shared list.
-pub(super) fn reply_bytes(reply: &Reply) -> usize {
-    match reply {
+pub(super) fn reply_bytes(reply: &Envelope<Reply>) -> usize {
+    match &reply.message {
         Reply::Holders { holders, .. } if !is_long_list(holders) => {
             REPLY_BYTES + holders.frames().len()
         }
-        _ => REPLY_BYTES,
+        _ => REPLY_BYTES + reply.attributes.frames().len(),
     }
 }
 

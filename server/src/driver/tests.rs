@@ -6,7 +6,7 @@ use engine::SingleNode;
 use support::clock::ManualClock;
 use tokio::time::timeout;
 use wire::level3::Reply;
-use wire::{Acquire, AuthToken, Lease, Owner, Release, Wait};
+use wire::{Acquire, AuthToken, Lease, Owner, Release, Token, Wait};
 
 use super::*;
 
@@ -51,7 +51,7 @@ fn request(inbox: &Inbox, session: SessionId, requests: Vec<Request>) {
     let requests = SessionMessage::Requests {
         session,
         arrived: 0,
-        requests,
+        requests: requests.into_iter().map(Envelope::from).collect(),
     };
     inbox.messages.try_send(requests).unwrap();
 }
@@ -68,7 +68,7 @@ fn acquire(number: u64) -> Request {
 fn replies(outbox: &Outbox) -> Vec<Reply> {
     let mut replies = Vec::new();
     let mut cx = Context::from_waker(Waker::noop());
-    outbox.take(&mut cx, usize::MAX, |reply| replies.push(reply));
+    outbox.take(&mut cx, usize::MAX, |reply| replies.push(reply.message));
     replies
 }
 
@@ -167,4 +167,37 @@ async fn a_session_learns_of_its_waiters_and_can_have_them_dropped() {
     let replies = replies(&outbox);
     let is_dropped = matches!(replies[..], [Reply::Granted { .. }, Reply::Busy { .. }]);
     assert!(is_dropped, "{replies:?}");
+}
+
+#[tokio::test]
+async fn the_namings_of_one_identity_do_not_hold_up_those_of_another() {
+    let file = ["a", "b"].map(|name| {
+        let rights = "prefixes=['']\nrights=['acquire']";
+        format!("[[identity]]\nname='{name}'\ntokens=['{name:x<16}']\n{rights}\n")
+    });
+    let (inbox, _task) = start_for(Identities::parse(file.concat().as_bytes()).unwrap());
+    let sessions = LocalSessions::new(inbox);
+    let frame = [
+        &b"+schedule @daily\n+tz UTC\n+now 90000\nu\x01\0"[..],
+        &[1; 35],
+        b"job -\n",
+    ];
+    let decoded = wire::level4::decode_request(&frame.concat(), Level::Four);
+    let wire::level3::Decode::Complete(naming, _) = decoded else {
+        panic!("{decoded:?}")
+    };
+    let mut calls = tokio::task::JoinSet::new();
+    for name in "aaaaaaaab".chars() {
+        let (sessions, naming) = (sessions.clone(), naming.clone());
+        let client = ProvenClient {
+            address: ([127, 0, 0, 1], 1).into(),
+            token: AuthToken::new(format!("{name:x<16}").as_bytes()),
+        };
+        calls.spawn(async move {
+            let reply = sessions.call(client, naming).await.unwrap();
+            assert_eq!(reply.attributes.get("due"), Some("172800"));
+            name
+        });
+    }
+    assert_eq!(String::from_iter(calls.join_all().await), "abaaaaaaa");
 }

@@ -165,6 +165,9 @@ impl IdentityTable {
         if has(Right::Sticky) && !has(Right::Acquire) {
             return Err("the right sticky needs the right acquire".to_owned());
         }
+        if has(Right::Urgent) && !has(Right::Acquire) {
+            return Err("the right urgent needs the right acquire".to_owned());
+        }
         Ok(())
     }
 
@@ -301,6 +304,7 @@ max_keys = 3
             (FILE.replace("pay", "a b"), "identity 1: a name has"),
             (FILE.replace("pay", "admin"), "reserved"),
             (FILE.replace("acquire", "members"), "need the right read"),
+            (FILE.replace("acquire", "urgent"), "needs the right acquire"),
             (FILE.repeat(2), "name is used twice"),
             (renamed + FILE, "token is used twice"),
             (FILE.repeat(65), "1 to 64 identities"),

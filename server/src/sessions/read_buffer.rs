@@ -2,8 +2,10 @@
 
 use wire::HANDSHAKE_LINE_BYTES_MAX;
 use wire::level3::FRAME_BYTES_MAX;
+use wire::level4::ATTRIBUTES_BYTES_MAX;
 
-const _: () = assert!(FRAME_BYTES_MAX < BUFFER_BYTES);
+// A request is decoded together with its attributes.
+const _: () = assert!(ATTRIBUTES_BYTES_MAX + FRAME_BYTES_MAX < BUFFER_BYTES);
 
 /// Size of the buffer of a busy session.
 const BUFFER_BYTES: usize = 4096;

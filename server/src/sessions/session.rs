@@ -70,7 +70,8 @@ use engine::coordinator::{SessionId, uses_release_lane};
 use support::timer::LazyTimer;
 use tokio::io::ReadBuf;
 use tokio::sync::{AcquireError, OwnedSemaphorePermit, Semaphore};
-use wire::level3::{Decode, Level, Reason, Reply, Request, decode_request};
+use wire::level3::{Decode, Reason, Reply, Request};
+use wire::level4::{Envelope, Level, decode_request};
 use wire::{AuthToken, Key, Token};
 
 use super::metrics::{ClientFailure, ServerMetrics};
@@ -122,12 +123,12 @@ pub(super) struct Session<T> {
 
 /// A release that waits for a permit of the release lane.
 struct WaitingRelease {
-    release: Request,
+    release: Envelope<Request>,
     permit: Pin<Box<dyn Future<Output = Result<OwnedSemaphorePermit, AcquireError>> + Send>>,
 }
 
 impl WaitingRelease {
-    fn new(release: Request, release_lane: &Arc<Semaphore>) -> Self {
+    fn new(release: Envelope<Request>, release_lane: &Arc<Semaphore>) -> Self {
         Self {
             release,
             permit: Box::pin(Arc::clone(release_lane).acquire_owned()),
@@ -143,7 +144,7 @@ enum SessionEvent {
     /// The client closed its side.
     EndOfInput,
     /// The waiting release has its permit.
-    ReleasePermitted(Request, OwnedSemaphorePermit),
+    ReleasePermitted(Envelope<Request>, OwnedSemaphorePermit),
     /// A long list of holders is written.
     ListWritten,
     /// All replies are written, and none will follow.
@@ -292,7 +293,7 @@ impl<T: ClientStream> Session<T> {
     /// to wait for its permit.
     async fn send_requests(
         &mut self,
-        first: Option<(Request, OwnedSemaphorePermit)>,
+        first: Option<(Envelope<Request>, OwnedSemaphorePermit)>,
     ) -> Result<(), DriverGone> {
         let (first, mut permits) = first.unzip();
         let mut requests = Vec::from_iter(first);
@@ -321,30 +322,31 @@ impl<T: ClientStream> Session<T> {
     /// `permits`. Returns the reason if a frame is malformed.
     fn decode(
         &mut self,
-        requests: &mut Vec<Request>,
+        requests: &mut Vec<Envelope<Request>>,
         permits: &mut Option<OwnedSemaphorePermit>,
     ) -> Option<Reason> {
         loop {
             match decode_request(self.read_buffer.pending(), self.level) {
-                Decode::Complete(request, consumed) => {
+                Decode::Complete(envelope, consumed) => {
+                    let request = &envelope.message;
                     self.read_buffer.consume(consumed);
                     self.timeouts.frame.stop();
                     if matches!(request, Request::Hello) {
-                        self.level = Level::Three;
+                        self.level = Level::Four;
                     }
                     // The coordinator checks that the first ping is allowed. Later ones need not
                     // wake it.
                     if matches!(request, Request::Ping) && replace(&mut self.sends_pings, true) {
                         continue;
                     }
-                    if self.is_spare && !is_for_holders(&request) {
+                    if self.is_spare && !is_for_holders(request) {
                         self.timeouts.end_spare_within(SPARE_WAITER_TIMEOUT);
                         continue;
                     }
                     if matches!(request, Request::Watch(_)) && !replace(&mut self.watches, true) {
                         limit_unsent(&self.stream);
                     }
-                    if uses_release_lane(&request) {
+                    if uses_release_lane(request) {
                         let release_lane = &self.inbox.release_lane;
                         match Arc::clone(release_lane).try_acquire_owned() {
                             Ok(permit) => match permits {
@@ -352,13 +354,13 @@ impl<T: ClientStream> Session<T> {
                                 None => *permits = Some(permit),
                             },
                             Err(_) => {
-                                let waiting = WaitingRelease::new(request, release_lane);
+                                let waiting = WaitingRelease::new(envelope, release_lane);
                                 self.waiting_release = Some(waiting);
                                 return None;
                             }
                         }
                     }
-                    requests.push(request);
+                    requests.push(envelope);
                 }
                 Decode::Incomplete(keep_alives) => {
                     self.read_buffer.consume(keep_alives);
@@ -453,7 +455,7 @@ impl<T: ClientStream> Session<T> {
     fn poll_waiting_release(
         &mut self,
         cx: &mut Context<'_>,
-    ) -> Option<(Request, OwnedSemaphorePermit)> {
+    ) -> Option<(Envelope<Request>, OwnedSemaphorePermit)> {
         match self.waiting_release.as_mut()?.permit.as_mut().poll(cx) {
             Poll::Ready(permit) => {
                 let permit = permit.expect("the release lane is never closed");

@@ -16,16 +16,18 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use engine::coordinator::is_long_list;
-use wire::level3::{Holders, Reply, encode_holders_head, encode_reply};
-use wire::{FRAME_BYTES_MAX, Key, Token};
+use wire::level3::{Holders, Reply, encode_holders_head};
+use wire::level4::{Envelope, encode_reply};
+use wire::{Key, Token};
 
 use super::stream::{ACCEPTED_BYTES_MAX, ClientStream};
+use crate::driver::SHORT_REPLY_BYTES_MAX;
 
 /// Most replies in one write.
 pub(super) const REPLIES_PER_WRITE_MAX: usize = 64;
 
-// Only a list of holders is longer than a frame of level 1, and it has a write of its own.
-const _: () = assert!(REPLIES_PER_WRITE_MAX * (FRAME_BYTES_MAX + 1) <= ACCEPTED_BYTES_MAX);
+// A longer reply has a write of its own.
+const _: () = assert!(REPLIES_PER_WRITE_MAX * SHORT_REPLY_BYTES_MAX <= ACCEPTED_BYTES_MAX);
 
 /// The replies of one write.
 #[derive(Debug, Default)]
@@ -46,8 +48,8 @@ pub(super) struct WriteBuffer {
 
 impl WriteBuffer {
     /// Adds `reply` to the next write.
-    pub(super) fn add(&mut self, reply: Reply) {
-        match &reply {
+    pub(super) fn add(&mut self, reply: Envelope<Reply>) {
+        match &reply.message {
             Reply::Holders {
                 owner,
                 holders,
@@ -60,7 +62,7 @@ impl WriteBuffer {
             _ => encode_reply(&reply, &mut self.bytes),
         }
         self.replies += 1;
-        if let Some((key, token)) = reply.grant() {
+        if let Some((key, token)) = reply.message.grant() {
             self.grants.push((self.bytes.len(), key.clone(), token));
         }
     }
@@ -211,7 +213,7 @@ mod tests {
     /// Writes three grants to `stream`, as far as it takes them.
     fn write<T: ClientStream>(stream: &mut T) -> (WriteBuffer, Poll<io::Result<()>>) {
         let mut buffer = WriteBuffer::default();
-        (1..=3).for_each(|number| buffer.add(grant(number)));
+        (1..=3).for_each(|number| buffer.add(grant(number).into()));
         assert_eq!(buffer.replies(), 3);
         let flushed = buffer.poll_flush(stream, &mut Context::from_waker(Waker::noop()));
         (buffer, flushed)

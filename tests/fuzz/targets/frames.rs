@@ -3,6 +3,7 @@
 
 mod level2;
 mod level3;
+mod level4;
 mod naive;
 mod naive2;
 
@@ -15,6 +16,7 @@ fuzz_target!(|input: &[u8]| {
     compare(input, naive::REPLIES, wire::decode_reply, check_reply);
     level2::compare(input);
     level3::compare(input);
+    level4::compare(input);
 });
 
 /// Has both read one frame after the other, until one of them can't.

@@ -55,7 +55,7 @@ fn a_malformed_frame_ends_its_session_and_costs_others_nothing() {
         let mut replies = Vec::new();
         socket.read_to_end(&mut replies).unwrap();
         let refusal = [&b"b"[..], &[1; 8], b"\x07job\n"].concat();
-        let expected = [&b"H\x03\n"[..], &refusal.repeat(100), b"Eline_too_long\n"];
+        let expected = [&b"H\x04\n"[..], &refusal.repeat(100), b"Eline_too_long\n"];
         assert_eq!(replies, expected.concat());
     }
     assert!(holder.renew(&ticket));

@@ -9,6 +9,7 @@
 mod handshake;
 mod leader;
 mod level_2;
+mod level_4;
 mod limits;
 mod locks;
 mod malformed;

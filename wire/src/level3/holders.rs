@@ -14,6 +14,7 @@ pub struct Holders {
     pub(super) count: u16,
     /// `count` valid `e` frames.
     frames: Box<[u8]>,
+    slots: Box<[u16]>,
 }
 
 impl Holders {
@@ -38,7 +39,20 @@ impl Holders {
             version,
             count: u16::try_from(count).expect("a key has at most HOLDERS_MAX holders"),
             frames: frames.into(),
+            slots: Box::default(),
         }
+    }
+
+    /// Adds the slot of each holder, for a server's own use. The frames do not carry them.
+    #[must_use]
+    pub fn with_slots(mut self, slots: Vec<u16>) -> Self {
+        self.slots = slots.into();
+        self
+    }
+
+    /// Returns the slots that were [added](Self::with_slots), in order of token.
+    pub fn slots(&self) -> &[u16] {
+        &self.slots
     }
 
     /// Returns the number that differs whenever the holders differ.
@@ -85,6 +99,7 @@ impl Holders {
                     version,
                     count,
                     frames,
+                    slots: Box::default(),
                 },
                 key,
             )

@@ -90,7 +90,8 @@ impl Attributes {
         frames.map(|frame| split(&frame[1..]))
     }
 
-    pub(super) fn frames(&self) -> &str {
+    /// Returns the `+` frames.
+    pub fn frames(&self) -> &str {
         self.0.as_deref().map_or("", String::as_str)
     }
 
@@ -109,7 +110,7 @@ impl Attributes {
             });
             match pushed {
                 Decode::Complete((), bytes) if used + bytes <= ATTRIBUTES_BYTES_MAX => {
-                    used += bytes
+                    used += bytes;
                 }
                 Decode::Complete(..) => return Decode::Refused(Reason::LineTooLong),
                 Decode::Incomplete(_) => return Decode::Incomplete(0),

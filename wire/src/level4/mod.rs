@@ -17,6 +17,18 @@ pub use attributes::{ATTRIBUTES_BYTES_MAX, AttributeError, Attributes};
 pub use envelope::{Envelope, decode_reply, decode_request, encode_reply, encode_request};
 pub use outcome::RunOutcome;
 
+/// The latest time in an attribute, in seconds from 1970: the end of the year 9999.
+pub const TIME_MAX: u64 = 253_402_300_799;
+
+/// The maximum of [`name::GRACE`].
+pub const GRACE_SECONDS_MAX: u32 = level3::STICKY_SECONDS_MAX;
+
+/// The default of [`name::GRACE`].
+pub const GRACE_SECONDS_DEFAULT: u32 = 300;
+
+/// The maximum of [`name::MAX_ATTEMPTS`].
+pub const ATTEMPTS_MAX: u16 = 1_000;
+
 /// A level of the protocol. Each includes those below it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]

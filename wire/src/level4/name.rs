@@ -4,6 +4,8 @@
 pub const DETAILS: &str = "details";
 /// On an acquire: queues it ahead of ordinary waiters.
 pub const URGENT: &str = "urgent";
+/// On an acquire: its caller will retry without a deadline. Only listings of waiters use it.
+pub const FOREVER: &str = "forever";
 /// On a grant: the lowest number that no other holder of the key had.
 pub const SLOT: &str = "slot";
 /// On a `u`: the cron schedule whose current run the server is to name.
@@ -36,3 +38,8 @@ pub const LAST_SUCCESS: &str = "last_success";
 pub const CAUSE: &str = "cause";
 /// With a cause: its explanation, for people.
 pub const MESSAGE: &str = "message";
+
+/// A value of [`CAUSE`]: the server does not know an attribute.
+pub const UNKNOWN_ATTRIBUTE: &str = "unknown_attribute";
+/// A value of [`CAUSE`]: an attribute is invalid, or does not go with its request.
+pub const BAD_ATTRIBUTE: &str = "bad_attribute";

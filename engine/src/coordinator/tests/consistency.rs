@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use crate::lock_table::{Command, Lock, Stamp, Tenure, fits};
 use wire::level3::Limit;
+use wire::level4::Level;
 use wire::{Key, Owner, Token};
 
 use super::world::{IDENTITY, Node, World};
@@ -57,6 +58,8 @@ fn check_mirror(node: &Node, serving: &Serving, keys: &[Key]) {
         let mirrored = mirrored.map(|held| Lock {
             key: key.clone(),
             grant: held.grant,
+            // The world's table has slots even at level 1.
+            slot: held.slot.or((serving.level == Level::One).then_some(0)),
             since: held.since,
             applicant: held.applicant.clone(),
             tenure: held.tenure.clone(),
@@ -184,7 +187,7 @@ fn records_to_come(serving: &Serving, keys: &[Key]) -> usize {
         Tenure::Sticky(_) => None,
     });
     let asked = sticky_requests(serving).filter_map(|request| match &request.command {
-        Command::Run(run) => Some(&run.record),
+        Command::Run(run) | Command::RunWith(run, _) => Some(&run.record),
         _ => None,
     });
     let missing = reserved
@@ -308,7 +311,7 @@ pub(super) fn requesters_of_newest(world: &World) -> Vec<Requesters> {
                 Some(*session)
             }
             RequestKind::Sticky(request) => Some(request.session),
-            RequestKind::Acquire(_) | RequestKind::GiveBack { .. } => None,
+            RequestKind::Acquire(_) | RequestKind::GiveBack { .. } | RequestKind::Retire => None,
         },
     });
     requesters.collect()

@@ -29,7 +29,8 @@ fn acquire(session: u64, key: &str, wait: u8) -> Event {
             lease: Lease::from_seconds(250).expect("a lease"),
             owner: Owner(0),
             key: key.parse().expect("a key"),
-        }),
+        })
+        .into(),
     }
 }
 
@@ -172,7 +173,7 @@ pub(super) fn request(session: u64, request: Request) -> Event {
     Event::Request {
         session: SessionId(session),
         arrived: 0,
-        request,
+        request: request.into(),
     }
 }
 

@@ -22,7 +22,8 @@ fn acquire(world: &mut World, wait: u8) -> Vec<Effect> {
             lease: Lease::from_seconds(10).expect("a lease"),
             owner: OWNER,
             key: key(),
-        }),
+        })
+        .into(),
     })
 }
 
@@ -42,7 +43,7 @@ fn acquires_are_turned_away_and_releases_go_on_while_the_disk_is_low() {
     };
     for wait in [0, 60] {
         let effects = acquire(&mut world, wait);
-        assert_eq!(effects, [Effect::Reply(SESSION, busy.clone())]);
+        assert_eq!(effects, [Effect::Reply(SESSION, busy.clone().into())]);
     }
     assert!(world.node().coordinator.gauges().closed.disk);
     let release = Release {
@@ -52,7 +53,7 @@ fn acquires_are_turned_away_and_releases_go_on_while_the_disk_is_low() {
     world.handle(Event::Request {
         session: SESSION,
         arrived: 0,
-        request: Request::Release(release),
+        request: Request::Release(release).into(),
     });
     world.take(1).expect("there is a release");
     world.apply().expect("there is a batch");

@@ -25,7 +25,8 @@ fn waiting() -> World {
             lease: Lease::from_seconds(10).expect("a lease"),
             owner: Owner(5),
             key: "job".parse().expect("a key"),
-        }),
+        })
+        .into(),
     });
     world.take(1).expect("there is an acquire");
     world
@@ -96,7 +97,7 @@ fn the_outcome_itself_is_told() {
         key: "job".parse().expect("a key"),
     };
     let effects = feed(&mut world, 2, outcome());
-    assert_eq!(effects, [Effect::Reply(SESSION, granted)]);
+    assert_eq!(effects, [Effect::Reply(SESSION, granted.into())]);
     assert_eq!(feed(&mut world, 2, outcome()), [], "only once");
 }
 

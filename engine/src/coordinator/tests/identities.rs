@@ -59,14 +59,15 @@ fn acquire_within(world: &mut World, session: SessionId, name: &str, wait: Wait)
     match &world.handle(Event::Request {
         session,
         arrived,
-        request: Request::Acquire(acquire),
+        request: Request::Acquire(acquire).into(),
     })[..]
     {
         [] => None,
-        [
-            Effect::Denied { denial, .. },
-            Effect::Reply(_, Reply::Busy { .. }),
-        ] => Some(*denial),
+        [Effect::Denied { denial, .. }, Effect::Reply(_, reply)]
+            if matches!(reply.message, Reply::Busy { .. }) =>
+        {
+            Some(*denial)
+        }
         effects => panic!("{effects:?}"),
     }
 }
@@ -80,7 +81,7 @@ fn release(world: &mut World, name: &str, token: u64) -> Option<Denial> {
     match &world.handle(Event::Request {
         session: WEB,
         arrived: 0,
-        request: Request::Release(release),
+        request: Request::Release(release).into(),
     })[..]
     {
         [] => None,
@@ -119,7 +120,7 @@ fn a_denied_release_frees_nothing_and_does_not_overtake_a_grant_in_flight() {
         token: Token::new(token),
         key: key("pay/1"),
     };
-    let replies = [granted, kept(1), kept(0)].map(|reply| Effect::Reply(WEB, reply));
+    let replies = [granted, kept(1), kept(0)].map(|reply| Effect::Reply(WEB, reply.into()));
     assert_eq!(commit(&mut world), replies);
     assert_eq!(world.node().table().held()[0].grant.token, Token::new(1));
 }

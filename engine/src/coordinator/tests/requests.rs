@@ -6,6 +6,7 @@ use std::str::FromStr;
 
 use wire::level3::{self, Limit, Renew, Request, Version, Watch, Withdraw};
 use wire::level3::{Named, Run, RunKey, RunStep, Stick, StickForm, StickyLease, Unstick};
+use wire::level4::{Attributes, Envelope};
 use wire::{Acquire, Key, Lease, Owner, Release, Token, Wait};
 
 use crate::testscripts::claim;
@@ -15,7 +16,13 @@ pub(super) type Outcome<T> = Result<T, Box<dyn Error>>;
 type Arguments<'a> = BTreeMap<&'a str, &'a str>;
 
 /// Returns the request of the command `name`. A watch is by default for what follows `seen`.
-pub(super) fn parse(name: &str, key: Key, args: &mut Arguments, seen: Version) -> Outcome<Request> {
+/// Further arguments become attributes, with `yes` for a flag.
+pub(super) fn parse(
+    name: &str,
+    key: Key,
+    args: &mut Arguments,
+    seen: Version,
+) -> Outcome<Envelope<Request>> {
     let (wait, owner) = (
         Wait(number(args, "wait", 0)?),
         Owner(number(args, "owner", 0)?),
@@ -113,10 +120,11 @@ pub(super) fn parse(name: &str, key: Key, args: &mut Arguments, seen: Version) -
         }
         _ => return Err(format!("{name} needs a claim, or takes none").into()),
     };
-    match args.pop_first() {
-        Some((unknown, _)) => Err(format!("{name} takes no {unknown}").into()),
-        None => Ok(request),
+    let mut attributes = Attributes::default();
+    for (name, value) in args {
+        attributes.push(name, if *value == "yes" { "" } else { value })?;
     }
+    Ok(Envelope::new(request, attributes))
 }
 
 fn number<T: FromStr>(args: &mut Arguments, name: &str, default: T) -> Result<T, T::Err> {

@@ -26,6 +26,9 @@
 //!   `acquire_by_name SESSION KEY holder=NAME seconds=S [limit=N] [label=TEXT]`;
 //!   `look_up SESSION KEY holder=NAME seconds=S`;
 //!   `begin|begin_once|finish SESSION KEY id=ID token=N claim=N [seconds=S] [label=TEXT]`; `sticky`
+//! - level 4: `level_4`; or `format_3` first, and then `format_4`, which appends the switch
+//! - further arguments of a request are its attributes; `named` answers the oldest naming
+//! - `wall SECONDS`; `retire KEY`; `jobs`; `queue KEY`; `slots SESSION KEY`, of the last `holders`
 //! - `identity SESSION [name=NAME] [only=acquire|release] [max_keys=N] [max_hold=S]`: limits what a
 //!   session may do
 //! - `undelivered KEY token=N`, `force KEY token=N`
@@ -35,31 +38,37 @@
 //! - `foreign stamp=T|end`: another leader had come to this stamp, or to the last one there is
 //! - `gauges`, `metrics`, `wakeup`
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::error::Error;
 use std::fmt::Write as _;
+use std::sync::Arc;
 
 use crate::lock_table::{Batch, Command, STAMP_MAX, Stamp, TokenFloor};
 use crate::{LeaderEpoch, Leadership};
 use goldenscript::{ArgumentConsumer, Context, Runner};
-use wire::level3::{Reason, Reply, Request, Version};
+use wire::level3::{Holders, Reason, Reply, Request};
+use wire::level4::{Attributes, Envelope, Level};
 use wire::{Key, Owner, Token};
 
 use super::requests::{Outcome, parse};
 use super::world::{IDENTITY, ROOMY, World, opened, requester};
-use crate::coordinator::{Effect, Event, Limits, SessionId};
+use crate::coordinator::{Effect, Event, Limits, Naming, SessionId};
 use crate::identity::{Identity, Quota, Right};
 use crate::testscripts::{claim_number, parse_time, play, time};
 
-/// The world, and the newest version that each session was told for each key.
-pub(super) struct Script(World, BTreeMap<(SessionId, Key), Version>);
+/// The world, the newest list that each session got for each key, and the unanswered namings.
+pub(super) struct Script(
+    World,
+    BTreeMap<(SessionId, Key), Arc<Holders>>,
+    VecDeque<Naming>,
+);
 
 impl Script {
     pub(super) fn new() -> Self {
         let mut world = World::new(Some("me:1"), ROOMY, 65_536);
         world.lead(Leadership::Own);
         world.activate();
-        Self(world, BTreeMap::new())
+        Self(world, BTreeMap::new(), VecDeque::new())
     }
 
     fn start_over(&mut self, args: &mut ArgumentConsumer<'_>) -> Outcome<()> {
@@ -81,12 +90,12 @@ impl Script {
     }
 
     /// The event that a command stands for, if it is one.
-    fn event(&self, name: &str, args: &mut ArgumentConsumer<'_>) -> Outcome<Option<Event>> {
+    fn event(&mut self, name: &str, args: &mut ArgumentConsumer<'_>) -> Outcome<Option<Event>> {
         Ok(Some(match name {
             "acquire" | "release" | "renew" | "withdraw" | "watch" | "stick" | "unstick"
             | "acquire_by_name" | "look_up" | "begin" | "begin_once" | "finish" => {
                 let (session, key) = (session(args)?, key(args)?);
-                let seen = self.1.get(&(session, key.clone())).copied();
+                let seen = self.1.get(&(session, key.clone())).map(|it| it.version());
                 let mut args = BTreeMap::from_iter(std::iter::from_fn(|| args.next_key()));
                 Event::Request {
                     session,
@@ -125,16 +134,28 @@ impl Script {
                 key: key(args)?,
                 token: token(args)?,
             },
+            "named" => {
+                let naming = self.2.pop_front().ok_or("no naming waits")?;
+                let run = Attributes::default().with("id", naming.call.now);
+                Event::Named(naming.session, naming.reply(Ok(run)))
+            }
+            "wall" => Event::WallClock(positional(args)?.parse::<u64>()? * 1_000),
+            "retire" => Event::Retire(key(args)?),
+            "level_4" => Event::Level(Level::Four),
             "stop" => Event::Stopping,
             _ => return Ok(None),
         }))
     }
 
-    /// Describes effects, and remembers the versions in them.
+    /// Describes effects, and remembers the lists and namings in them.
     fn note(&mut self, effects: &[Effect]) -> String {
         for effect in effects {
-            if let Effect::Reply(id, Reply::Holders { holders, key, .. }) = effect {
-                self.1.insert((*id, key.clone()), holders.version());
+            if let Effect::Reply(id, reply) = effect
+                && let Reply::Holders { holders, key, .. } = &reply.message
+            {
+                self.1.insert((*id, key.clone()), Arc::clone(holders));
+            } else if let Effect::Name(naming) = effect {
+                self.2.push_back((**naming).clone());
             }
         }
         describe(effects)
@@ -160,10 +181,12 @@ impl Script {
     }
 
     fn apply(&mut self) -> Option<String> {
+        let version = self.0.node().version;
         let applied = self.0.apply()?;
         let effects = self.note(&applied.effects);
         Some(match applied.batch {
             Some((batch, _)) => format!("applied {}\n{effects}", batch.sequence),
+            None if self.0.node().version > version => format!("applied the switch\n{effects}"),
             None => format!("applied an activation\n{effects}"),
         })
     }
@@ -179,6 +202,28 @@ impl Script {
             output.extend(taken);
             output.extend(applied);
         }
+    }
+
+    fn queue(&self, key: &Key) -> String {
+        let inspection = self.0.node().coordinator.inspect(0, key, Token::new(0), 99);
+        let waiters = inspection.queue.iter().map(|waiter| {
+            let claim = waiter.applicant.claim.map_or(0, claim_number);
+            let urgent = if waiter.is_urgent { " urgent" } else { "" };
+            let endless = if waiter.is_endless { " forever" } else { "" };
+            format!("{claim}{urgent}{endless}")
+        });
+        format!("queue: [{}]", Vec::from_iter(waiters).join(", "))
+    }
+
+    fn jobs(&self) -> String {
+        let table = self.0.node().table();
+        let jobs = table.jobs("", table.now()).jobs.into_iter().map(|listed| {
+            let (job, state) = (&listed.job, listed.run_state().as_str());
+            let start = job.latest.started_at.map(|at| at.0);
+            let due = job.due.map(|due| (due.at.0, due.grace_seconds));
+            format!("{} {state} start={start:?} due={due:?}", job.key)
+        });
+        format!("jobs: [{}]", Vec::from_iter(jobs).join(", "))
     }
 
     fn gauges(&self) -> String {
@@ -247,15 +292,29 @@ impl Runner for Script {
                 None => self.0.revoke(),
             }),
             "switch" => describe(&self.0.switch()),
+            "format_4" => {
+                self.0.append_switch();
+                String::new()
+            }
+            "format_3" => {
+                self.0.begin_in_format_3();
+                String::new()
+            }
+            "slots" => format!(
+                "{:?}",
+                self.1[&(session(&mut args)?, key(&mut args)?)].slots()
+            ),
+            "queue" => self.queue(&key(&mut args)?),
+            "jobs" => self.jobs(),
             "hello" => self.each(&mut args, |session| Event::Request {
                 session,
                 arrived: 0,
-                request: Request::Hello,
+                request: Request::Hello.into(),
             })?,
             "ping" => self.each(&mut args, |session| Event::Request {
                 session,
                 arrived: 0,
-                request: Request::Ping,
+                request: Request::Ping.into(),
             })?,
             "silent" => self.each(&mut args, Event::Silent)?,
             "written" => self.each(&mut args, Event::ListWritten)?,
@@ -367,7 +426,10 @@ fn describe_batch(batch: &Batch) -> String {
             Command::Unstick { key, holder, .. } => {
                 write!(output, "{comma} unstick {key} {}", holder.0)
             }
-            Command::Run(run) => write!(output, "{comma} {:?} {}", run.step, run.record),
+            Command::Retire { key } => write!(output, "{comma} retire {key}"),
+            Command::Run(run) | Command::RunWith(run, _) => {
+                write!(output, "{comma} {:?} {}", run.step, run.record)
+            }
             Command::Renew { key, token, .. } => {
                 write!(output, "{comma} renew {key} token={token}")
             }
@@ -403,7 +465,8 @@ fn describe(effects: &[Effect]) -> String {
 
 fn describe_effect(effect: &Effect) -> String {
     match effect {
-        Effect::Reply(SessionId(id), reply) => format!("s{id}: {}", describe_reply(reply)),
+        Effect::Reply(SessionId(id), reply) => format!("s{id}: {}", describe_envelope(reply)),
+        Effect::Name(naming) => format!("name {:?}", naming.call),
         Effect::Finish(SessionId(id), None) => format!("s{id}: finish"),
         Effect::Finish(SessionId(id), Some(last)) => {
             format!("s{id}: finish after {}", describe_reply(last))
@@ -414,6 +477,14 @@ fn describe_effect(effect: &Effect) -> String {
         Effect::Waited(_) => unreachable!("it is not shown"),
         Effect::Denied { denial, .. } => format!("denied by {}", denial.as_str()),
     }
+}
+
+fn describe_envelope(reply: &Envelope<Reply>) -> String {
+    if let Some(level) = reply.offered() {
+        return format!("level {}", level as u8);
+    }
+    let frames = reply.attributes.frames().lines();
+    frames.fold(describe_reply(&reply.message), |all, it| all + " " + it)
 }
 
 fn describe_reply(reply: &Reply) -> String {
@@ -429,7 +500,7 @@ fn describe_reply(reply: &Reply) -> String {
         Reply::Busy { owner, key } => owned("busy", owner, key),
         Reply::Released { token, key } => format!("released {key} token={token}"),
         Reply::NotCurrent { token, key } => format!("not current {key} token={token}"),
-        Reply::Level(level) => format!("level {}", *level as u8),
+        Reply::Level(_) => unreachable!("only its envelope has the level"),
         Reply::Claimed {
             token,
             owner,

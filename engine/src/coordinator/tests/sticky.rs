@@ -1,5 +1,6 @@
 //! Sticky grants over weeks of virtual time, at their limit, and after a restore.
 
+use support::format_version::VERSION_MAX;
 use wire::level3::{
     Acquire, Cause, Label, Limit, Named, Reply, Request, Run, RunKey, RunStep, Stick, StickyLease,
     Unstick,
@@ -83,11 +84,11 @@ impl Cluster {
         let mut effects = self.0.handle(Event::Request {
             session,
             arrived,
-            request,
+            request: request.into(),
         });
         effects.extend(self.commit());
         let reply = effects.into_iter().find_map(|effect| match effect {
-            Effect::Reply(_, reply) => Some(reply),
+            Effect::Reply(_, reply) => Some(reply.message),
             _ => None,
         });
         reply.expect("nothing waits")
@@ -287,12 +288,12 @@ fn a_restored_table_keeps_sticky_grants_and_their_names_can_release_them() {
     cluster.hold("freeze", seconds(600));
     let runner = cluster.short("job");
     cluster.run(RunStep::Finish, "job", runner);
-    let mut table = LockTable::decode(&cluster.table().image().encode(3)).unwrap();
+    let mut table = LockTable::decode(&cluster.table().image().encode(VERSION_MAX)).unwrap();
     table.raise(TokenFloor {
         token: 1_000,
         quarantine_seconds: 250,
     });
-    let mut table = LockTable::decode(&table.image().encode(3)).unwrap();
+    let mut table = LockTable::decode(&table.image().encode(VERSION_MAX)).unwrap();
     let terms = |table: &LockTable| {
         Vec::from_iter(
             table

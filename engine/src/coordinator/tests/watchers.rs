@@ -32,7 +32,10 @@ fn watch(world: &mut World, session: u64, after: Version) -> Vec<Effect> {
 
 fn lists(effects: Vec<Effect>) -> Vec<(u64, Arc<Holders>)> {
     let list = |effect| match effect {
-        Effect::Reply(SessionId(id), Reply::Holders { holders, .. }) => Some((id, holders)),
+        Effect::Reply(SessionId(id), reply) => match reply.message {
+            Reply::Holders { holders, .. } => Some((id, holders)),
+            _ => None,
+        },
         _ => None,
     };
     effects.into_iter().filter_map(list).collect()
@@ -50,15 +53,10 @@ fn fill(world: &mut World, session: u64, after: Version) -> usize {
     loop {
         match &watch(world, session, after)[..] {
             [] => accepted += 1,
-            [
-                Effect::Reply(
-                    _,
-                    Reply::Refused {
-                        cause: Cause::Limit,
-                        ..
-                    },
-                ),
-            ] => return accepted,
+            [Effect::Reply(_, reply)] if let Reply::Refused { cause, .. } = reply.message => {
+                assert_eq!(cause, Cause::Limit);
+                return accepted;
+            }
             other => panic!("{other:?}"),
         }
     }

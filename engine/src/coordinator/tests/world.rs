@@ -13,7 +13,8 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use support::format_version::VERSION_MAX;
-use wire::level3::{Level, Reason};
+use wire::level3::Reason;
+use wire::level4::Level;
 
 use crate::applier::Applier;
 use crate::identity::{Identity, Quota, Requester};
@@ -86,6 +87,8 @@ struct Entry {
 #[derive(Clone)]
 enum EntryContent {
     Batch(Batch),
+    /// The switch to format version 4.
+    Switch,
     /// A process begins to lead.
     Activate {
         origin: u64,
@@ -98,6 +101,8 @@ enum EntryContent {
 pub(super) struct Node {
     pub(super) coordinator: Coordinator,
     applier: Applier,
+    /// The format version that it has applied.
+    pub(super) version: u8,
     /// True while the coordinator has heard of all that the table has applied since it was
     /// activated.
     pub(super) is_mirrored: bool,
@@ -120,7 +125,7 @@ impl Node {
 
 /// An entry that a node has applied.
 pub(super) struct AppliedEntry {
-    /// `None` where an epoch begins.
+    /// `None` where an epoch begins, and for a switch.
     pub(super) batch: Option<(Batch, Applied)>,
     /// The world's time when the entry was made.
     pub(super) made_at: u64,
@@ -181,6 +186,7 @@ impl World {
                 ),
                 is_mirrored: false,
                 applied: 0,
+                version: VERSION_MAX,
                 clock_ahead: CLOCKS_AHEAD[index],
                 origin: ORIGIN + index as u64,
                 epoch: LeaderEpoch(0),
@@ -255,6 +261,18 @@ impl World {
     /// This node applies the switch to format version 3.
     pub(super) fn switch(&mut self) -> Vec<Effect> {
         self.handle(Event::Level(Level::Three))
+    }
+
+    /// Lets all tables begin in format version 3, without slots or jobs.
+    pub(super) fn begin_in_format_3(&mut self) {
+        self.record(|| "format_3".to_owned());
+        self.nodes.iter_mut().for_each(|node| node.version = 3);
+    }
+
+    /// Appends the switch to format version 4.
+    pub(super) fn append_switch(&mut self) {
+        self.record(|| "format_4".to_owned());
+        self.append(EntryContent::Switch);
     }
 
     /// This node wins an election. What is in the log stays, and its epoch begins behind it.
@@ -397,7 +415,7 @@ impl World {
             EntryContent::Batch(batch) if batch.origin == node.origin => {
                 3 + (node.coordinator.sequence - batch.sequence) as usize
             }
-            EntryContent::Batch(_) => 2,
+            EntryContent::Batch(_) | EntryContent::Switch => 2,
         };
         let applied = usize::try_from(node.applied - self.purged);
         let behind = self.log.iter().skip(applied.expect("entries in memory"));
@@ -425,13 +443,18 @@ impl World {
         node.applied += 1;
         let (batch, event) = match content {
             EntryContent::Batch(batch) => {
-                let (applied, epoch) = node.applier.apply(now, term, VERSION_MAX, &batch);
+                let (applied, epoch) = node.applier.apply(now, term, node.version, &batch);
                 node.is_mirrored &= epoch.is_some();
                 let event = epoch.map(|epoch| Event::Applied {
                     epoch,
                     applied: applied.clone(),
                 });
                 (Some((batch, applied)), event)
+            }
+            EntryContent::Switch => {
+                node.version = VERSION_MAX;
+                node.applier.switch_to(VERSION_MAX);
+                (None, Some(Event::Level(Level::Four)))
             }
             EntryContent::Activate { origin, epoch } => {
                 let activated = node.applier.activate(term, origin, epoch, active_keys_max);
@@ -478,13 +501,14 @@ impl World {
         let clock_ahead = CLOCKS_AHEAD[(here + self.next_origin as usize) % NODES];
         let node = self.node_mut();
         let address = ADDRESSES[here].to_owned();
-        let snapshot = node.table().image().encode(VERSION_MAX);
+        let snapshot = node.table().image().encode(node.version);
         let table = LockTable::decode(&snapshot).expect("it was just encoded");
         *node = Node {
             coordinator: Coordinator::new(Some(address), limits),
             applier: Applier::new(now + clock_ahead, origin, table),
             is_mirrored: false,
             applied: node.applied,
+            version: node.version,
             clock_ahead,
             origin,
             epoch: LeaderEpoch(0),
@@ -508,12 +532,13 @@ impl World {
         if newest.applied == self.node().applied || self.leader() == Some(self.here) {
             return;
         }
-        let (applied, snapshot) = (newest.applied, newest.table().image().encode(VERSION_MAX));
+        let (applied, version) = (newest.applied, newest.version);
+        let snapshot = newest.table().image().encode(version);
         let now = self.clock();
         let node = self.node_mut();
         let table = LockTable::decode(&snapshot).expect("it was just encoded");
         node.applier.install(now, table);
-        node.applied = applied;
+        (node.applied, node.version) = (applied, version);
         node.is_mirrored = false;
         self.purge();
     }
@@ -566,7 +591,9 @@ fn describe(event: &Event) -> String {
         Event::Closed(session) => format!("close s{}", session.0),
         Event::Undelivered { key, token } => format!("undelivered {key} token={token}"),
         Event::ForcedRelease { key, token } => format!("force {key} token={token}"),
+        Event::Level(Level::Four) => "level_4".to_owned(),
         Event::Level(_) => "switch".to_owned(),
+        Event::WallClock(_) | Event::Named(..) | Event::Retire(_) => unreachable!("no life has it"),
         Event::Stopping => "stop".to_owned(),
         Event::Tick => "tick".to_owned(),
         Event::Activated(_) | Event::Applied { .. } | Event::Status(_) => {

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::future::ready;
 use std::sync::Mutex;
 
-use engine::lock_table::{Batch, Census, Listing, LockTable, Stamp, Summary};
+use engine::lock_table::{Batch, Census, JobListing, Listing, LockTable, Stamp, Summary};
 use engine::{Activation, Feed, LeaderEpoch, Leadership, Status};
 use tokio::sync::{Notify, mpsc};
 
@@ -60,7 +60,12 @@ impl Consensus for TestConsensus {
         _now: u64,
         _prefix: String,
         _count_max: usize,
+        _with_records: bool,
     ) -> impl Future<Output = Option<Listing>> + Send + 'static {
+        ready(None)
+    }
+
+    fn jobs(&self, _: u64, _: String) -> impl Future<Output = Option<JobListing>> + Send + 'static {
         ready(None)
     }
 

@@ -12,7 +12,7 @@ async fn greeted(server: &TestServer) -> TestClient<DuplexStream> {
     let mut hello = Vec::new();
     wire::level3::encode_request(&wire::level3::Request::Hello, &mut hello);
     client.send(hello).await;
-    client.expect(b"H\x03\n").await;
+    client.expect(b"H\x04\n").await;
     client
 }
 

@@ -19,7 +19,7 @@ fn watch() -> Vec<u8> {
 async fn greeted(server: &TestServer, room: usize) -> TestClient<DuplexStream> {
     let mut client = server.client(room).await;
     client.send(release("\0level2", 0)).await;
-    client.expect(b"H\x03\n").await;
+    client.expect(b"H\x04\n").await;
     client
 }
 

@@ -4,12 +4,14 @@ mod clients;
 
 use std::collections::BTreeMap;
 
-use wire::level3::{Acquire, Level, Reason, Reply};
+use wire::level3::{Acquire, Reason, Reply};
+use wire::level4::Level;
 use wire::{Key, Token};
 
 use super::callers;
 use super::observer::{Observer, is_repeat};
 use super::plan::{KEYS, LEADER, RECORDS, SECOND, Setup, Step};
+use crate::coordinator::admission::CountedAs;
 use crate::coordinator::tests::consistency;
 use crate::coordinator::tests::gates::Gates;
 use crate::coordinator::tests::world::{NODES, World};
@@ -69,7 +71,7 @@ impl Life {
     pub(super) fn new(setup: Setup) -> Self {
         let keys = match setup.level {
             Level::One | Level::Two => KEYS.to_vec(),
-            Level::Three => [&KEYS[..2], &RECORDS, &[callers::KEY]].concat(),
+            _ => [&KEYS[..2], &RECORDS, &[callers::KEY]].concat(),
         };
         let mut observer = Observer::default();
         observer.witness = Witness::new(setup.active_keys_max);
@@ -95,6 +97,9 @@ impl Life {
     pub(super) fn begin(&mut self) {
         if self.setup.is_time_short {
             self.world.append_foreign(Stamp(STAMP_MAX.0 - SECOND));
+        }
+        if self.setup.switches {
+            self.world.begin_in_format_3();
         }
         (0..NODES).for_each(|node| self.at(node).switch());
         let elect = Step::Elect { node: 0, lost: 0 };
@@ -151,8 +156,10 @@ impl Life {
             }
             Step::Install { node } => {
                 self.at(node).world.install();
+                self.switch();
                 self.look();
             }
+            Step::Switch => self.world.append_switch(),
             Step::FillDisk { node, is_low } => {
                 let effects = self.at(node).world.fill_disk(is_low);
                 self.observe(&effects);
@@ -177,8 +184,11 @@ impl Life {
     }
 
     fn switch(&mut self) {
-        if self.setup.level > Level::One {
-            self.world.switch();
+        if self.setup.level == Level::Four && self.world.node().version >= 4 {
+            self.handle(Event::Level(Level::Four));
+        } else if self.setup.level > Level::One {
+            let effects = self.world.switch();
+            self.observe(&effects);
         }
     }
 
@@ -191,7 +201,8 @@ impl Life {
     fn settle(&mut self, effects: &[Effect]) {
         self.look();
         for effect in effects {
-            if let Effect::Reply(id, Reply::Holders { holders, .. }) = effect
+            if let Effect::Reply(id, reply) = effect
+                && let Reply::Holders { holders, .. } = &reply.message
                 && is_long_list(holders)
             {
                 self.handle(Event::ListWritten(*id));
@@ -227,7 +238,17 @@ impl Life {
         let waiters = || consistency::unanswered(serving.expect("it has a batch"), &self.keys);
         for one in waiters().filter(|one| one.proposed && !is_repeat(one.claim(), one.owner.0)) {
             let mut queued = waiters().filter(|other| other.key == one.key && !other.proposed);
-            let ahead = queued.find(|other| other.owner < one.owner);
+            let is_new = requesters.iter().any(|it| it.acquire == Some(one.owner));
+            let ahead = queued.find(|other| {
+                let is_earlier = other.owner < one.owner;
+                let is_due =
+                    other.counted_as == CountedAs::InFlight && other.deadline > self.world.clock();
+                match (one.flags.is_urgent, other.flags.is_urgent) {
+                    (true, false) => is_earlier && is_due,
+                    (false, true) => is_earlier || is_new && one.counted_as == CountedAs::Waiter,
+                    _ => is_earlier,
+                }
+            });
             assert!(ahead.is_none(), "{one:?} overtook {ahead:?}");
         }
         self.observer.proposed(&batch, requesters);
@@ -249,8 +270,11 @@ impl Life {
             self.observer.committed(entry.made_at, &batch, &applied);
             self.note_grants();
         }
+        if entry.is_first && self.world.node().version >= 4 {
+            self.observer.check_slots(&self.world.node().table().held());
+        }
         // A record passes no gate, so it can take the last key from an acquire that was let in.
-        let is_right = self.setup.level == Level::Three || !entry.effects.iter().any(is_busy);
+        let is_right = self.setup.level >= Level::Three || !entry.effects.iter().any(is_busy);
         assert!(is_right, "let in and turned away");
         self.observe(&entry.effects);
         true
@@ -456,5 +480,5 @@ impl Life {
 }
 
 fn is_busy(effect: &Effect) -> bool {
-    matches!(effect, Effect::Reply(_, Reply::Busy { .. }))
+    matches!(effect, Effect::Reply(_, reply) if matches!(reply.message, Reply::Busy { .. }))
 }

@@ -36,7 +36,7 @@ use plan::{Plan, Step};
 const LIVES: u64 = 1_800;
 
 /// The kinds of reply and event that are counted. All occur within [`LIVES`].
-const KINDS: usize = 37;
+const KINDS: usize = 41;
 
 /// `SIMULATION_SEED` is the first seed. `SIMULATION_LIVES` or `SIMULATION_SECONDS` ends the run.
 #[test]

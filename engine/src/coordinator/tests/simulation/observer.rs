@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use wire::level3::{Claim, Holders, Reason, Reply, Request};
+use wire::level4::Envelope;
 use wire::{Key, Token};
 
 use super::callers::Callers;
@@ -54,6 +55,8 @@ pub(super) struct Observer {
     /// The requesters of each batch that was taken, by its origin and sequence.
     proposed: BTreeMap<(u64, u64), Vec<Requesters>>,
     pub(super) granted: BTreeMap<Token, Granted>,
+    /// The first slot that each grant had.
+    slots: BTreeMap<Token, u16>,
     owners_granted: BTreeSet<u64>,
     /// The grants that have become sticky.
     stuck: BTreeSet<Token>,
@@ -80,6 +83,21 @@ impl Observer {
             refusals: 0,
         };
         self.sessions.insert(id, session);
+    }
+
+    /// Checks that each grant keeps a slot of its own, below its limit.
+    pub(super) fn check_slots(&mut self, held: &[Lock]) {
+        let mut taken = BTreeSet::new();
+        for lock in held {
+            let slot = lock.slot.expect("the table has switched");
+            assert!(taken.insert((&lock.key, slot)), "{lock:?} shares its slot");
+            assert!(slot < lock.applicant.limit.get(), "{lock:?}");
+            match self.slots.insert(lock.grant.token, slot) {
+                Some(before) => assert_eq!(slot, before, "{lock:?} has moved"),
+                None if slot > 0 => self.count("slot from the switch"),
+                None => {}
+            }
+        }
     }
 
     fn asks(&self, id: SessionId) -> bool {
@@ -188,7 +206,10 @@ impl Observer {
                     assert!(!self.refused.contains(&owner), "{owner} was refused");
                     assert!(self.owners_granted.insert(owner), "{owner} has a grant");
                     let claim = match outcome {
-                        Outcome::AcquiredAs(_, applicant) => applicant.claim,
+                        Outcome::AcquiredAs(_, applicant, slot) => {
+                            self.slots.extend(slot.map(|slot| (grant.token, slot)));
+                            applicant.claim
+                        }
                         _ => None,
                     };
                     self.granted
@@ -232,6 +253,7 @@ impl Observer {
                     closed.insert(*id);
                 }
                 Effect::Denied { denial, .. } => assert_eq!(denial.as_str(), "max_hold_seconds"),
+                Effect::Name(_) => unreachable!("no life has a schedule"),
                 Effect::Expired { .. } | Effect::Waited(_) => {}
                 Effect::ReleaseSettled => {
                     let left = self.lane[world.here].checked_sub(1);
@@ -247,7 +269,8 @@ impl Observer {
         }
     }
 
-    fn observe_reply(&mut self, world: &World, id: SessionId, reply: &Reply, lost: bool) {
+    fn observe_reply(&mut self, world: &World, id: SessionId, sent: &Envelope<Reply>, lost: bool) {
+        let reply = &sent.message;
         let session = self.sessions.get(&id);
         let session = session.unwrap_or_else(|| panic!("{reply:?} to {id:?}, which is gone"));
         assert_eq!(session.node, world.here);
@@ -257,6 +280,8 @@ impl Observer {
                 return self.observe_refusal(id, lost);
             }
             Reply::Error(other) => panic!("{other:?} is not for the coordinator to say"),
+            // A switch is pushed. The hello has the number 0.
+            Reply::Level(_) if !self.asked.contains_key(&0) => return,
             Reply::Level(_) | Reply::Released { .. } | Reply::NotCurrent { .. } => {
                 let has_no_owner = |one: &_| matches!(one, Request::Hello | Request::Release(_));
                 (self.oldest(id, has_no_owner).expect("it was asked"), None)
@@ -280,6 +305,22 @@ impl Observer {
         }
         let kind = asked.judge(reply, world.now, &mut self.witness);
         self.count(kind);
+        let detail = sent
+            .attributes
+            .iter()
+            .next()
+            .filter(|_| sent.offered().is_none());
+        assert_eq!(
+            detail.map(|(name, _)| name),
+            asked.detail(reply),
+            "{sent:?}"
+        );
+        if let Reply::Claimed { token, .. } | Reply::Sticky { token, .. } = reply
+            && let Some(slot) = sent.attributes.parse::<u16>("slot")
+        {
+            assert_eq!(slot, self.slots[token]);
+            self.count(if slot == 0 { "slot 0" } else { "higher slot" });
+        }
         if let Some(grant) = reply.grant() {
             self.check_grant(world.here, grant, owner, &asked);
         }
@@ -314,12 +355,17 @@ impl Observer {
         assert!(token > self.newest_told[node], "tokens are told in order");
         self.newest_told[node] = token;
         self.told.insert(token, node);
-        let ahead = self.asked.range(..owner).find(|(_, other)| {
+        let mut passed = self.asked.range(..owner).filter(|(_, other)| {
             let is_rival = other.acquire().is_some_and(|(wanted, ..)| wanted == key);
             is_rival && self.asks(other.session) && self.sessions[&other.session].node == node
         });
+        let is_urgent = asked.has("urgent") && passed.clone().next().is_some();
+        let ahead = passed.find(|(_, other)| !is_urgent || other.has("urgent"));
         let may_pass = is_repeat(asked.claimed().map(|asked| asked.claim), owner);
         assert!(may_pass || ahead.is_none(), "{owner} overtook {ahead:?}");
+        if is_urgent {
+            self.count("urgent went first");
+        }
     }
 
     fn observe_finish(&mut self, id: SessionId, last: Option<&Reply>) {

@@ -7,7 +7,7 @@
 //! [swarm]: https://www.cs.utah.edu/~regehr/papers/swarm12.pdf
 
 use fastrand::Rng;
-use wire::level3::Level::{self, One, Three, Two};
+use wire::level4::Level::{self, Four, One, Three, Two};
 
 use super::callers::{Call, Flaw, NAMES};
 use crate::coordinator::Limits;
@@ -59,6 +59,7 @@ pub(super) enum Step {
     /// | `$grant`, `$claim` | the grant's key and token; its claim |
     /// | `$call`, `$limit`, `$attempt` | the call's key and claim; its limit; its highest attempt |
     /// | `$owner` | a number above all earlier claims and attempts |
+    /// | `+` | the start of the attributes, which are left out below level 4 |
     Request {
         session: usize,
         command: String,
@@ -100,6 +101,8 @@ pub(super) enum Step {
     Stop { node: usize },
     /// A node gets the state of the one that is ahead of all.
     Install { node: usize },
+    /// The switch to format version 4 is appended.
+    Switch,
     /// A disk gets full, or has room again.
     FillDisk { node: usize, is_low: bool },
 }
@@ -120,6 +123,8 @@ impl Step {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Setup {
     pub(super) level: Level,
+    /// The life begins in format version 3, and reaches level 4 by a [`Step::Switch`].
+    pub(super) switches: bool,
     pub(super) limits: Limits,
     pub(super) active_keys_max: u32,
     pub(super) hold_seconds_max: Option<u32>,
@@ -134,6 +139,7 @@ pub(super) struct Setup {
 impl Setup {
     pub(super) const PLAIN: Self = Self {
         level: One,
+        switches: false,
         limits: ROOMY,
         active_keys_max: 65_536,
         hold_seconds_max: None,
@@ -183,6 +189,18 @@ const REQUESTS: [([u32; 3], &str); 17] = [
     ([0, 0, 20], "begin|begin_once|finish $grant claim=$claim id=1|2 seconds=1|3|6 label=|p|q"),
 ];
 
+/// The attributes that level 4 adds to requests with a claim or a name.
+const ATTRIBUTES: [(&str, &str); 8] = [
+    ("acquire", "urgent=|yes details=|yes bogus=|||||||||||1"),
+    ("withdraw", "details=|yes bogus=|||||1"),
+    ("stick", "details=|yes"),
+    ("acquire_by_name", "details=|yes"),
+    ("look_up", "details=|yes"),
+    ("begin", "due=|9"),
+    ("begin_once", "max_attempts=|2|3"),
+    ("finish", "outcome=failed retry=|yes"),
+];
+
 /// Chooses the details of one kind of step.
 type Choose = fn(&mut Choices) -> Step;
 
@@ -229,11 +247,12 @@ impl Plan {
     /// The life that belongs to `seed`.
     pub(super) fn new(seed: u64) -> Self {
         let mut rng = Rng::with_seed(seed);
-        let level = [One, Two, Two, Three, Three, Three][rng.usize(..6)];
+        let level = [One, Two, Two, Three, Four, Four][rng.usize(..6)];
         // A late frame does harm only after several whole calls, so some lives consist of those.
-        let is_by_name = level == Three && rng.u8(..4) == 0;
+        let is_by_name = level >= Three && rng.u8(..4) == 0;
         let mut setup = Setup {
             level,
+            switches: level == Four && rng.bool(),
             hold_seconds_max: (level > One && rng.u8(..4) == 0).then_some(4),
             is_time_short: level == One && rng.u8(..) < 8,
             recovers: rng.u8(..8) < if level == One { 2 } else { 7 },
@@ -258,7 +277,7 @@ impl Plan {
         let (lengths, pauses) = match level {
             One if setup.is_time_short => (1..=STEPS_MAX / 3, &PAUSES[..2]),
             One => (1..=STEPS_MAX, PAUSES.as_slice()),
-            Two | Three => (STEPS_MAX / 2..=STEPS_MAX, &PAUSES[..3]),
+            _ => (STEPS_MAX / 2..=STEPS_MAX, &PAUSES[..3]),
         };
         let length = rng.usize(lengths);
         // Each kind is in here as many times as its rate.
@@ -268,7 +287,8 @@ impl Plan {
             .chain(KINDS.iter().map(|(rates, _)| rates))
             .enumerate()
         {
-            let rate = rates[level as usize - 1] * [0, 1, 1, 2, 5][rng.usize(..5)];
+            // Level 4 has the rates of level 3.
+            let rate = rates[level.min(Three) as usize - 1] * [0, 1, 1, 2, 5][rng.usize(..5)];
             kinds.extend((0..rate).map(|_| kind));
         }
         let mut choices = Choices {
@@ -282,6 +302,9 @@ impl Plan {
             kind if kind < REQUESTS.len() => choices.request(REQUESTS[kind].1),
             kind => KINDS[kind - REQUESTS.len()].1(&mut choices),
         }));
+        if setup.switches {
+            steps.insert(choices.rng.usize(..length), Step::Switch);
+        }
         steps.retain(|step| !setup.is_time_short || !matches!(step, Step::Wake { .. }));
         Self { setup, steps }
     }
@@ -328,14 +351,26 @@ impl Choices {
         Step::Call { name, call }
     }
 
-    fn request(&mut self, pattern: &str) -> Step {
+    fn words(&mut self, pattern: &str) -> Vec<String> {
         let words = pattern.split(' ').filter_map(|word| {
             let (name, values) = word.split_at(word.find('=').map_or(0, |at| at + 1));
             let value = self.alternative(values);
             (!value.is_empty()).then(|| [name, value].concat())
         });
+        words.collect()
+    }
+
+    fn request(&mut self, pattern: &str) -> Step {
+        let mut words = self.words(pattern);
+        if self.setup.level == Four
+            && pattern != REQUESTS[0].1
+            && let Some((_, attributes)) = ATTRIBUTES.iter().find(|(name, _)| *name == words[0])
+        {
+            words.push("+".to_owned());
+            words.extend(self.words(attributes));
+        }
         Step::Request {
-            command: Vec::from_iter(words).join(" "),
+            command: words.join(" "),
             session: self.session(),
             back: self.recent(),
             late: self.one_of(&[0, 0, 0, 0, MILLISECOND, 2 * SECOND]),

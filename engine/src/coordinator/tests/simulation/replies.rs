@@ -1,6 +1,7 @@
 //! The replies that each request may get, and what each promises.
 
 use wire::level3::{Cause, Limit, Reply, Request, RunStep, StickForm};
+use wire::level4::Attributes;
 use wire::{Key, Token, Wait};
 
 use super::plan::MILLISECOND;
@@ -15,6 +16,7 @@ const MARGIN: u64 = 100 * MILLISECOND;
 pub(super) struct Asked {
     pub(super) session: SessionId,
     pub(super) request: Request,
+    pub(super) attributes: Attributes,
     /// The world's time when it was read.
     pub(super) sent: u64,
     /// The place in the log at that time.
@@ -28,6 +30,22 @@ pub(super) struct Asked {
 }
 
 impl Asked {
+    pub(super) fn has(&self, attribute: &str) -> bool {
+        self.attributes.get(attribute).is_some()
+    }
+
+    /// Returns the first attribute that `reply` must have, if any.
+    pub(super) fn detail(&self, reply: &Reply) -> Option<&'static str> {
+        match reply {
+            _ if self.attributes.is_empty() => None,
+            _ if self.has("bogus") => Some("cause"),
+            Reply::Claimed { .. } | Reply::Sticky { .. } => Some("slot"),
+            Reply::Run { recorded: true, .. } => Some("outcome"),
+            Reply::Run { .. } if !self.has("retry") => Some("attempt"),
+            _ => None,
+        }
+    }
+
     /// Returns the terms of an acquire of any level.
     pub(super) fn acquire(&self) -> Option<(&Key, Wait, Limit)> {
         match &self.request {
@@ -132,7 +150,7 @@ impl Asked {
                 kind
             }
             (Run(run), Reply::Run { recorded, .. }) if run.step == RunStep::Finish => {
-                check(*recorded, "there is no record");
+                check(*recorded || self.has("retry"), "there is no record");
                 "finished"
             }
             (Run(_), Reply::Run { recorded, .. }) => either(*recorded, "skipped", "begun"),
@@ -148,6 +166,7 @@ impl Asked {
                         matches!(StickForm::of(stick.short), StickForm::Acquire(_))
                     }
                     (Stick(_), Cause::Forbidden) => self.is_bounded,
+                    (_, Cause::Forbidden) => self.has("bogus"),
                     _ => false,
                 };
                 check(is_possible, "the cause is wrong");

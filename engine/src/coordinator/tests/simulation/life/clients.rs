@@ -1,6 +1,7 @@
 //! The clients' side of a life: sessions, and the requests on them.
 
-use wire::level3::{Level, Reason, Request};
+use wire::level3::{Reason, Request};
+use wire::level4::{Envelope, Level};
 use wire::{Key, Owner};
 
 use super::super::replies::Asked;
@@ -35,7 +36,7 @@ impl Life {
         }
         if self.setup.level > Level::One {
             self.world.record(|| format!("hello s{}", id.0));
-            self.deliver(id, 0, Request::Hello, 0);
+            self.deliver(id, 0, Request::Hello.into(), 0);
         }
         id
     }
@@ -78,7 +79,11 @@ impl Life {
             grant.filter(|(token, _)| self.setup.level > Level::One || token.get() <= newest);
         let call = self.calls.iter().nth_back(back);
         let mut command = String::new();
-        for word in text.split(' ') {
+        let has_attributes = self.world.node().coordinator.level() == Level::Four;
+        let words = text
+            .split(' ')
+            .take_while(|it| has_attributes || *it != "+");
+        for word in words.filter(|it| *it != "+") {
             let (plain, variable) = word.split_once('$').unwrap_or((word, ""));
             let value = match variable {
                 "grant" if self.observer.granted.len() <= back => "a token=0".to_owned(),
@@ -134,6 +139,8 @@ impl Life {
                 let holders = &self.observer.holders[&watch.key];
                 assert_eq!(holders.version(), watch.after, "a change was not reported");
                 let held = held.iter().filter(|lock| lock.key == watch.key);
+                let slots = held.clone().filter_map(|lock| lock.slot);
+                assert_eq!(holders.slots(), Vec::from_iter(slots));
                 let tokens = held.map(|lock| lock.grant.token);
                 assert!(tokens.eq(holders.iter().map(|(token, _)| token)));
             }
@@ -150,7 +157,7 @@ impl Life {
         let seen = self.observer.holders.get(&key).map(|seen| seen.version());
         let args = args.split(' ').filter_map(|word| word.split_once('='));
         let request = parse(name, key, &mut args.collect(), seen.unwrap_or_default());
-        if let Ok(Request::Watch(watch)) = &request {
+        if let Ok(Request::Watch(watch)) = request.as_ref().map(|it| &it.message) {
             rest += &format!(" after={}", watch.after.0);
         }
         // What is due ends before the request is looked at.
@@ -160,10 +167,17 @@ impl Life {
         self.deliver(session, self.owners, request.expect(command), late)
     }
 
-    fn deliver(&mut self, session: SessionId, owner: u64, request: Request, late: u64) -> Asked {
+    fn deliver(
+        &mut self,
+        session: SessionId,
+        owner: u64,
+        request: Envelope<Request>,
+        late: u64,
+    ) -> Asked {
         let asked = Asked {
             session,
-            request: request.clone(),
+            request: request.message.clone(),
+            attributes: request.attributes.clone(),
             sent: self.world.now - late,
             place: self.observer.witness.place(),
             led: self.world.is_served_by_leader(),

@@ -1,0 +1,199 @@
+//! Checks the attributes of a request, and turns them into plain fields.
+//!
+//! Handles: *a client that counts on an attribute that has no effect.* Each kind of request takes
+//! the attributes that it uses, and whatever is left over refuses the request.
+
+use std::fmt::Display;
+use std::ops::RangeInclusive;
+use std::str::FromStr;
+
+use wire::level3::{Cause, Reply, Request, RunStep};
+use wire::level4::name::{
+    AT, BAD_ATTRIBUTE, CAUSE, DETAILS, DUE, FOREVER, GRACE, MAX_ATTEMPTS, MESSAGE, NOW, OUTCOME,
+    RETRY, SCHEDULE, TZ, UNKNOWN_ATTRIBUTE, URGENT,
+};
+use wire::level4::{ATTEMPTS_MAX, Attributes, Envelope, GRACE_SECONDS_MAX, RunOutcome, TIME_MAX};
+use wire::{Key, Owner};
+
+/// The maximum length of a refusal's message, which may quote the client's text.
+const MESSAGE_BYTES_MAX: usize = 400;
+
+/// The flags of a request. All are false if it has no attribute.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Flags {
+    /// The reply may have attributes.
+    pub(super) wants_details: bool,
+    pub(super) is_urgent: bool,
+    pub(super) is_endless: bool,
+}
+
+/// The attributes of a request.
+#[derive(Debug, Default)]
+pub(super) struct Options {
+    pub(super) flags: Flags,
+    pub(super) due: Option<u64>,
+    pub(super) grace: Option<u32>,
+    pub(super) max_attempts: Option<u16>,
+    pub(super) outcome: Option<RunOutcome>,
+    pub(super) retry: bool,
+    pub(super) scheduled: Option<Box<ScheduledCall>>,
+}
+
+/// A call whose run is to be named. Its texts are not checked yet, and times are seconds from 1970.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ScheduledCall {
+    /// The cron schedule.
+    pub schedule: String,
+    /// Its time zone.
+    pub tz: String,
+    /// The caller's clock.
+    pub now: u64,
+    /// The time for which a queued task was scheduled.
+    pub at: Option<u64>,
+}
+
+/// The `cause` and `message` with which an attribute is refused.
+#[derive(Debug)]
+pub struct AttributeRefusal(Attributes);
+
+impl AttributeRefusal {
+    /// Refuses the attribute `name` as invalid.
+    pub fn bad(name: &str, problem: impl Display) -> Self {
+        Self::new(BAD_ATTRIBUTE, name, problem)
+    }
+
+    fn new(cause: &str, name: &str, problem: impl Display) -> Self {
+        // Clients print the message.
+        let message = format!("{name}: {problem}").replace(char::is_control, " ");
+        let message = &message[..message.floor_char_boundary(MESSAGE_BYTES_MAX)];
+        let attributes = Attributes::default().with(CAUSE, cause);
+        Self(attributes.with(MESSAGE, message))
+    }
+
+    /// Refuses an attribute that its request does not use.
+    fn left_over(name: &str) -> Self {
+        let place = match name {
+            URGENT | FOREVER => "an acquire",
+            DUE => "the begin of a run, and not with a schedule",
+            GRACE => "due",
+            MAX_ATTEMPTS => "step 2 of a run",
+            OUTCOME => "the finish of a run",
+            RETRY => "the outcome failed",
+            SCHEDULE => "step 1 of a run",
+            TZ | NOW | AT => "a schedule",
+            _ => return Self::new(UNKNOWN_ATTRIBUTE, name, "this server has no such attribute"),
+        };
+        Self::bad(name, format_args!("it goes only with {place}"))
+    }
+
+    pub(super) fn reply(self, owner: Owner, key: &Key) -> Envelope<Reply> {
+        let (cause, key) = (Cause::Forbidden, key.clone());
+        Envelope::new(Reply::Refused { owner, cause, key }, self.0)
+    }
+
+    pub(super) fn reply_to(self, request: &Request) -> Envelope<Reply> {
+        match request {
+            Request::Claim(it) => self.reply(it.owner, &it.key),
+            Request::Named(it) => self.reply(it.acquire.owner, &it.acquire.key),
+            Request::Renew(it) => self.reply(it.owner, &it.key),
+            Request::Withdraw(it) => self.reply(it.owner, &it.key),
+            Request::Watch(it) => self.reply(it.owner, &it.key),
+            Request::Stick(it) => self.reply(it.owner, &it.key),
+            Request::Unstick(it) => self.reply(it.owner, &it.key),
+            Request::Run(it) => self.reply(it.owner, it.key.job()),
+            Request::Acquire(_) | Request::Release(_) | Request::Hello | Request::Ping => {
+                unreachable!("the decoder refuses attributes before these")
+            }
+        }
+    }
+}
+
+impl Options {
+    pub(super) fn of(request: &Envelope<Request>) -> Result<Self, AttributeRefusal> {
+        let mut options = Self::default();
+        if !request.attributes.is_empty() {
+            options.read(request)?;
+        }
+        Ok(options)
+    }
+
+    fn read(&mut self, request: &Envelope<Request>) -> Result<(), AttributeRefusal> {
+        let mut unread = Unread(request.attributes.iter().collect());
+        unread.flag(DETAILS)?;
+        self.flags.wants_details = true;
+        match &request.message {
+            Request::Claim(_) | Request::Named(_) => {
+                self.flags.is_urgent = unread.flag(URGENT)?;
+                self.flags.is_endless = unread.flag(FOREVER)?;
+            }
+            Request::Run(run) => self.read_step(run.step, &mut unread)?,
+            _ => {}
+        }
+        let left_over = unread.0.first();
+        left_over.map_or(Ok(()), |(name, _)| Err(AttributeRefusal::left_over(name)))
+    }
+
+    fn read_step(&mut self, step: RunStep, unread: &mut Unread) -> Result<(), AttributeRefusal> {
+        if step == RunStep::Finish {
+            self.outcome = match unread.text(OUTCOME).map(RunOutcome::from_name) {
+                None => None,
+                Some(end @ Some(RunOutcome::Ok | RunOutcome::Failed)) => end,
+                Some(_) => return Err(AttributeRefusal::bad(OUTCOME, "expected ok or failed")),
+            };
+            self.retry = self.outcome == Some(RunOutcome::Failed) && unread.flag(RETRY)?;
+        } else if step == RunStep::Begin
+            && let Some(schedule) = unread.text(SCHEDULE)
+        {
+            let missing = |name| move || AttributeRefusal::bad(name, "a schedule needs it");
+            self.scheduled = Some(Box::new(ScheduledCall {
+                schedule: schedule.to_owned(),
+                tz: unread.text(TZ).ok_or_else(missing(TZ))?.to_owned(),
+                now: unread.number(NOW, 0..=TIME_MAX)?.ok_or_else(missing(NOW))?,
+                at: unread.number(AT, 0..=TIME_MAX)?,
+            }));
+        } else {
+            self.due = unread.number(DUE, 0..=TIME_MAX)?;
+            if self.due.is_some() {
+                self.grace = unread.number(GRACE, 0..=GRACE_SECONDS_MAX)?;
+            }
+            if step == RunStep::BeginAtMostOnce {
+                self.max_attempts = unread.number(MAX_ATTEMPTS, 1..=ATTEMPTS_MAX)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The names and values that have not been taken yet.
+struct Unread<'a>(Vec<(&'a str, &'a str)>);
+
+impl<'a> Unread<'a> {
+    fn text(&mut self, name: &str) -> Option<&'a str> {
+        let index = self.0.iter().position(|(other, _)| *other == name)?;
+        Some(self.0.remove(index).1)
+    }
+
+    fn flag(&mut self, name: &str) -> Result<bool, AttributeRefusal> {
+        match self.text(name) {
+            None => Ok(false),
+            Some("") => Ok(true),
+            Some(_) => Err(AttributeRefusal::bad(name, "a flag has no value")),
+        }
+    }
+
+    fn number<T: FromStr + Ord + Display>(
+        &mut self,
+        name: &str,
+        range: RangeInclusive<T>,
+    ) -> Result<Option<T>, AttributeRefusal> {
+        match self.text(name).map(str::parse) {
+            None => Ok(None),
+            Some(Ok(number)) if range.contains(&number) => Ok(Some(number)),
+            Some(_) => {
+                let (min, max) = range.into_inner();
+                let problem = format!("expected a number from {min} to {max}");
+                Err(AttributeRefusal::bad(name, problem))
+            }
+        }
+    }
+}

@@ -1,0 +1,86 @@
+//! Names runs by their schedules, for clients that do not parse them.
+//!
+//! | handles | by |
+//! |---|---|
+//! | a schedule that never fires, or zone files on a slow disk | another thread, one request at a time |
+//! | a flood of requests | [`NAMINGS_MAX`] for each identity |
+//! | one identity whose flood delays the jobs of others | turns between identities |
+
+use std::collections::VecDeque;
+use std::time::{Duration, UNIX_EPOCH};
+
+use engine::coordinator::{AttributeRefusal, Event, Naming, SessionId};
+use support::machine::spawn_blocking;
+use tokio::task::JoinHandle;
+use wire::level3::Reply;
+use wire::level4::{Attributes, Envelope, name};
+
+use crate::schedule::{NamedRun, ScheduleError, zone};
+
+/// The maximum number of waiting requests of one identity.
+const NAMINGS_MAX: usize = 1_024;
+
+/// The same for all identities together. A request takes up to 1.5 KiB.
+const ALL_NAMINGS_MAX: usize = 4 * NAMINGS_MAX;
+
+type Answer = Result<Attributes, AttributeRefusal>;
+
+/// The requests that are not answered.
+#[derive(Default)]
+pub(super) struct Namings {
+    /// One queue for each identity, in the order of their turns. None is empty.
+    queues: VecDeque<VecDeque<Naming>>,
+    running: Option<(Naming, JoinHandle<Answer>)>,
+}
+
+impl Namings {
+    pub(super) fn is_idle(&self) -> bool {
+        self.running.is_none() && self.queues.is_empty()
+    }
+
+    /// Queues a request, or returns the event that refuses it.
+    pub(super) fn add(&mut self, naming: Naming) -> Option<Event> {
+        let has_room = self.queues.iter().map(VecDeque::len).sum::<usize>() < ALL_NAMINGS_MAX;
+        let mut queues = self.queues.iter_mut();
+        match queues.find(|queue| queue[0].identity == naming.identity) {
+            Some(queue) if has_room && queue.len() < NAMINGS_MAX => queue.push_back(naming),
+            None if has_room => self.queues.push_back([naming].into()),
+            _ => return Some(Event::Named(naming.session, naming.busy())),
+        }
+        None
+    }
+
+    /// Waits for the next reply; there must be a request. It may be dropped without loss.
+    pub(super) async fn next(&mut self) -> (SessionId, Envelope<Reply>) {
+        let (naming, task) = self.running.get_or_insert_with(|| {
+            let mut queue = self.queues.pop_front().expect("it is not idle");
+            let naming = queue.pop_front().expect("no queue is empty");
+            self.queues.extend((!queue.is_empty()).then_some(queue));
+            (naming.clone(), spawn_blocking(move || answer(&naming)))
+        });
+        let failed = |_| {
+            Err(AttributeRefusal::bad(
+                name::SCHEDULE,
+                "it cannot be evaluated",
+            ))
+        };
+        let answer = task.await.unwrap_or_else(failed);
+        let named = (naming.session, naming.reply(answer));
+        self.running = None;
+        named
+    }
+}
+
+fn answer(naming: &Naming) -> Answer {
+    let call = &naming.call;
+    let invalid = |error: ScheduleError| AttributeRefusal::bad(name::SCHEDULE, error);
+    let schedule = call.schedule.parse().map_err(invalid)?;
+    let zone = zone(&call.tz).map_err(|error| AttributeRefusal::bad(name::TZ, error))?;
+    let time = |seconds| UNIX_EPOCH + Duration::from_secs(seconds);
+    let run = NamedRun::of_schedule(&schedule, &zone, time(call.now), call.at.map(time));
+    let run = run.map_err(invalid)?;
+    Ok(Attributes::default()
+        .with(name::ID, run.id)
+        .with(name::REMEMBER, run.remember.as_secs())
+        .with(name::DUE, run.due.expect("the next tick is after 1970")))
+}

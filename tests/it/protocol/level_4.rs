@@ -1,0 +1,105 @@
+//! Section 12 in bytes. The coordinator's scripts have the rules of each attribute.
+
+use crate::harness::claims::{Claiming, Reply, Session, begin_run, renew, withdraw};
+use crate::harness::{Cluster, Server};
+
+/// Puts attributes, which `|` separates, before a frame.
+fn with(attributes: &str, frame: Vec<u8>) -> Vec<u8> {
+    let attributes = format!("+{}\n", attributes.replace('|', "\n+"));
+    [attributes.into_bytes(), frame].concat()
+}
+
+/// Sends bytes, and returns the next reply and its attributes.
+fn ask(session: &mut Session, request: Vec<u8>) -> (Reply, String) {
+    let (mut reply, mut attributes) = (session.ask(request), Vec::new());
+    while reply.op == '+' {
+        attributes.push(std::mem::replace(&mut reply, session.reply()).body);
+    }
+    (reply, attributes.join("|"))
+}
+
+fn naming(schedule: &str, rest: &str) -> Vec<u8> {
+    with(
+        &format!("schedule {schedule}|{rest}"),
+        begin_run("job", 9, 0),
+    )
+}
+
+#[test]
+fn an_urgent_waiter_gets_the_slot_that_becomes_free() {
+    let mut cluster = Cluster::start_with(1, &[]);
+    let mut session = Session::over(cluster.leader_session());
+    let permit = |number| Claiming {
+        limit: 2,
+        wait: 60,
+        ..Claiming::new("pool", number)
+    };
+    session.hold(permit(1));
+    let (second, slot) = ask(&mut session, with("details", permit(2).bytes()));
+    assert_eq!(slot, "slot 1");
+    session.send([permit(3).bytes(), with("urgent", permit(4).bytes())].concat());
+    assert_eq!(session.ask(withdraw("pool", 2, second.fields[0])).op, 'd');
+    let (next, slot) = ask(&mut session, Vec::new());
+    assert_eq!((next.op, next.fields[1], &*slot), ('g', 4, "slot 1"));
+}
+
+#[test]
+fn attributes_up_to_their_limit_are_refused_by_name_and_more_end_the_session() {
+    let server = Server::single(&[]);
+    let mut session = Session::connect(&server.address);
+    let (text, value) = ("k".repeat(128), "v".repeat(508));
+    let (frame, full) = (
+        Claiming::reader(&text, 1, &text),
+        format!("a {value}|b {value}"),
+    );
+    let (reply, attributes) = ask(&mut session, with(&full, frame.bytes()));
+    assert_eq!((reply.op, reply.fields[1]), ('b', 4));
+    assert!(attributes.starts_with("cause unknown_attribute|message a: "));
+    session.hold(frame);
+    let reply = session.ask(with(&(full + "|c"), frame.bytes()));
+    assert_eq!((reply.op, &*reply.body), ('E', "line_too_long"));
+}
+
+#[test]
+fn a_node_names_a_run_or_the_attribute_that_is_wrong() {
+    let server = Server::single(&[]);
+    let mut session = Session::connect(&server.address);
+    let mut name = |schedule: &str, rest: &str| ask(&mut session, naming(schedule, rest)).1;
+    let call = "tz Europe/Berlin|now 1806276590";
+    assert_eq!(
+        name("30 1 * * *", call),
+        "id 2027-03-28T23:30Z|remember 172800|due 1806363000"
+    );
+    let late = name("30 1 * * *", &format!("{call}|at 1806193800"));
+    assert_eq!(late, "id 2027-03-28T00:30Z|remember 169200|due 1806363000");
+    let long = format!("{} * * * *", "é".repeat(245));
+    for (schedule, rest, wrong) in [
+        ("daily", call, "schedule"),
+        ("0 0 30 2 *", call, "schedule"),
+        (&long, call, "schedule"),
+        ("@daily", "tz UTC|now 253402300799", "schedule"),
+        ("@daily", "tz Mars/Olympus|now 0", "tz"),
+        ("@daily", "tz Europe/../UTC|now 0", "tz"),
+        ("@daily", "tz localtime|now 0", "tz"),
+        ("@daily", "tz|now 0", "tz"),
+        ("@daily", "tz UTC", "now"),
+    ] {
+        let refusal = name(schedule, rest);
+        let expected = format!("cause bad_attribute|message {wrong}: ");
+        assert!(refusal.starts_with(&expected), "{rest}: {refusal}");
+    }
+}
+
+#[test]
+fn slow_schedules_meet_their_limit_and_a_renewal_overtakes_them() {
+    let server = Server::single(&[]);
+    let mut session = Session::connect(&server.address);
+    let token = session.hold(Claiming::new("held", 1));
+    session.send(naming("0 0 30 2 *", "tz UTC|now 1806276590").repeat(1_200));
+    session.send(renew("held", 1, token));
+    let replies = std::iter::repeat_with(|| ask(&mut session, Vec::new()).0);
+    let before = Vec::from_iter(replies.take_while(|reply| reply.op != 'k'));
+    assert!(before.iter().any(|reply| reply.fields[1] == 1), "no limit");
+    // More namings still wait than the release lane has places.
+    assert!(1_200 - before.len() > 512, "{}", before.len());
+}
