@@ -173,7 +173,7 @@ fn every_node_reports_a_follower_with_another_identities_file() {
         &path,
         original
             .replace("\"acquire\", ", "")
-            .replace(", \"sticky\"", ""),
+            .replace(", \"sticky\", \"urgent\"", ""),
     )
     .unwrap();
     await_warning(&site, &nodes, "the identities files differ");
