@@ -36,6 +36,9 @@ const RENEWALS_MAX: usize = 131_072;
 const WATCHES_MAX: usize = 768;
 pub(crate) const TICKET_WATCHES_MAX: usize = 256;
 
+/// The number of look-ups of holders in flight, including those whose caller is gone.
+const LOOK_UPS_MAX: usize = RELEASES_MAX;
+
 /// The free places under each limit.
 pub(crate) struct CallLimits {
     acquires_max: usize,
@@ -43,6 +46,7 @@ pub(crate) struct CallLimits {
     releases: Arc<Semaphore>,
     background_releases: Arc<Semaphore>,
     renewals: Arc<Semaphore>,
+    look_ups: Arc<Semaphore>,
     watches: Arc<Semaphore>,
     ticket_watches: Arc<Semaphore>,
     /// The client's runtime, see [`timeout_at`].
@@ -57,6 +61,7 @@ impl CallLimits {
             releases: Arc::new(Semaphore::new(RELEASES_MAX)),
             background_releases: Arc::new(Semaphore::new(BACKGROUND_RELEASES_MAX)),
             renewals: Arc::new(Semaphore::new(RENEWALS_MAX)),
+            look_ups: Arc::new(Semaphore::new(LOOK_UPS_MAX)),
             watches: Arc::new(Semaphore::new(WATCHES_MAX)),
             ticket_watches: Arc::new(Semaphore::new(TICKET_WATCHES_MAX)),
             runtime,
@@ -80,6 +85,11 @@ impl CallLimits {
             true => Error::Closed,
             false => Error::ClientCapacity,
         })
+    }
+
+    /// Waits for a place for one more look-up. Closing does not wait for it.
+    pub(crate) async fn admit_look_up(&self, deadline: Instant) -> Result<Permit, Error> {
+        self.admit(&self.look_ups, deadline).await
     }
 
     /// Waits for a place for one more poll of a watch.

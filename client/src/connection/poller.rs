@@ -148,8 +148,9 @@ fn may_pass(error: &Error, dispatcher: &Dispatcher) -> bool {
 /// Returns the current holders of `key`.
 pub(crate) async fn holders(dispatcher: &Dispatcher, key: Key) -> Result<Vec<Holder>, Error> {
     let deadline = Instant::now() + RELEASE_TIMEOUT;
-    // It is answered at once, so it shares the limit of releases and not that of long polls.
-    let permit = Arc::new(dispatcher.limits.admit_release(deadline).await?);
+    // Closing waits for this place. The future holds it, so an abandoned look-up delays nothing.
+    let _place = dispatcher.limits.admit_release(deadline).await?;
+    let permit = Arc::new(dispatcher.limits.admit_look_up(deadline).await?);
     let answer = submit(dispatcher, key, Version::NONE, deadline, permit);
     let state = dispatcher.receive(answer, deadline).await?;
     Ok(level2::Holders::from(&*state).holders)

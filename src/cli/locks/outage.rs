@@ -65,8 +65,6 @@ pub(super) async fn report(
 }
 
 async fn check_leader(client: &Client, key: &Key) -> Result<(), Error> {
-    // A look-up that is queued without a connection would delay the exit after a signal.
-    client.wait_ready(CHECK_TIMEOUT).await?;
     match timeout(CHECK_TIMEOUT, client.holders(key)).await {
         // Only a leader gives these refusals.
         Ok(Ok(_) | Err(Error::Forbidden | Error::Unsupported | Error::Busy)) => Ok(()),
