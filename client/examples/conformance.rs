@@ -11,8 +11,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use serde_json::{Value, json};
 use ticketing_client::{
-    Acquire, Client, Error, FOREVER, Holder, Once, OnceOutcome, ReleaseOutcome, StickyGrant,
-    Ticket, Token,
+    Acquire, Client, Error, FOREVER, Holder, Once, OnceOutcome, ReleaseOutcome, Ticket, Token,
 };
 use tokio::sync::mpsc::{self, UnboundedReceiver};
 use tokio::task::JoinSet;
@@ -99,6 +98,7 @@ async fn acquire(client: Client, call: String, instruction: Value, mut orders: O
     };
     let mut granted = remaining(ticket.remaining());
     granted["token"] = ticket.token().to_string().into();
+    granted["slot"] = ticket.slot().into();
     report(&call, "granted", granted);
     let (mut renewals, mut is_lost) = (JoinSet::new(), false);
     loop {
@@ -207,15 +207,11 @@ async fn sticky(client: Client, call: String, instruction: Value, mut orders: Or
         }
     };
     match granted {
-        Ok(StickyGrant {
-            token, remaining, ..
-        }) => {
-            let left = remaining.map(|left| left.as_millis() as u64);
-            report(
-                &call,
-                "granted",
-                json!({ "token": token.to_string(), "remaining_ms": left }),
-            );
+        Ok(grant) => {
+            let left = grant.remaining.map(|left| left.as_millis() as u64);
+            let token = grant.token.to_string();
+            let granted = json!({ "token": token, "remaining_ms": left, "slot": grant.slot });
+            report(&call, "granted", granted);
         }
         Err(error) => report_error(&client, &call, &error),
     }

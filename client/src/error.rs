@@ -4,6 +4,7 @@ use std::time::Duration;
 use std::{fmt, io};
 
 use wire::level3::Cause;
+use wire::level4::{Attributes, name};
 
 /// The reason why a call did not do what was asked.
 #[derive(Debug, thiserror::Error)]
@@ -31,16 +32,21 @@ pub enum Error {
     HeldByName,
     /// The identity lacks the right or the prefix, or the lease would outlast its maximum hold.
     /// That counts from the grant, also when a name repeats its acquire. A sticky lock or a record
-    /// of more than 250 s needs the right `sticky`. An old server reports this as [`Error::Busy`].
+    /// of more than 250 s needs the right `sticky`, and an urgent acquire the right `urgent`. An
+    /// old server reports this as [`Error::Busy`].
     #[error(
         "this identity lacks the right or the prefix, or the lease would outlast its maximum hold, \
          which counts from the grant (more than 250 s needs the right `sticky`)"
     )]
     Forbidden,
     /// The leader is an [old server](crate#older-servers), which lacks renewal, shared locks,
-    /// several keys and watches, or it lacks sticky locks and runs. Nothing was sent.
+    /// several keys and watches, or it lacks a later level that the call needs. Nothing was sent.
     #[error("the leader lacks the protocol level for this call: finish upgrading the cluster")]
     Unsupported,
+    /// The leader refused an option that it does not know, or gave a cause that this client does
+    /// not know. The text is its explanation. Nothing was changed.
+    #[error("the leader does not support this call: {0}")]
+    UnsupportedOption(String),
     /// The request may have reached a server, and its outcome is unknown. An acquire may have been
     /// granted: it is withdrawn in the background, or else its lease ends it. A release or a
     /// renewal may have been done.
@@ -57,14 +63,16 @@ pub enum Error {
     /// A duration is out of its range. Nothing was sent.
     #[error("{what} must be {}", describe_range(*min, *max))]
     UnsupportedDuration {
-        /// The name of the duration: `wait`, `lease`, `work budget`, `period` or `remember`.
+        /// The name of the duration: `wait`, `lease`, `work budget`, `period`, `remember` or
+        /// `grace`.
         what: &'static str,
         /// The shortest one.
         min: Duration,
         /// The longest one, or [`Duration::MAX`] if there is no limit.
         max: Duration,
     },
-    /// An argument other than a duration is invalid; the text says which and why. Nothing was sent.
+    /// An argument other than a duration is invalid; the text says which and why. Nothing was sent,
+    /// unless only a server can check the argument, as with a schedule.
     #[error("{0}")]
     InvalidInput(String),
     /// No server accepts the auth token.
@@ -123,6 +131,16 @@ fn describe_range(min: Duration, max: Duration) -> String {
 }
 
 impl Error {
+    /// Returns the error of a refusal that names its cause in an attribute.
+    pub(crate) fn of_refusal(attributes: &Attributes) -> Option<Self> {
+        let cause = attributes.get(name::CAUSE)?;
+        let message = attributes.get(name::MESSAGE).unwrap_or(cause).to_owned();
+        Some(match cause {
+            name::BAD_ATTRIBUTE => Self::InvalidInput(message),
+            _ => Self::UnsupportedOption(message),
+        })
+    }
+
     /// Returns whether the call surely changed nothing that lasts, and never will. After any other
     /// error the lock may stay held until its lease ends, by a grant that no caller got.
     pub fn is_definitive(&self) -> bool {

@@ -24,7 +24,7 @@
 //! - [`Acquire::shared`] and [`Acquire::permits`] let several holders work at a time.
 //! - [`Client::lock_all`] takes several keys without deadlocks.
 //! - [`Client::acquire_sticky`] takes a lock that belongs to a name and outlives the process.
-//! - [`Client::once`] runs a job on one of several hosts, once for each period or id.
+//! - [`Client::once`] runs a job on one of several hosts, once for each cron tick, period or id.
 //! - [`Client::elect`] elects one of several processes, and [`Client::leaders`] follows it.
 //! - [`Client::watch`] follows the holders of a key and their [labels](Acquire::label).
 //! - [`Acquire::detailed`] returns an error together with its causes.
@@ -61,6 +61,8 @@
 //!   because a restarted server may have given that token to the next holder.
 //!
 //! Sticky locks and [`Client::once`] need level 3, and fail with [`Error::Unsupported`] below it.
+//! [`Acquire::urgent`], [`Once::schedule`] and [`Once::max_attempts`] above 1 need level 4. Below
+//! it, a lock has no [slot](Ticket::slot), and a [`Run`] no attempt and no last success.
 //!
 //! # Waiting
 //!
@@ -131,7 +133,7 @@ pub use api::client::{ADDRESSES_MAX, Client, ClientBuilder};
 pub use api::election::{Leaders, Leadership};
 pub use api::once::{Once, OnceOutcome};
 pub use api::sticky::{FOREVER, StickyGrant};
-pub use api::ticket::Ticket;
+pub use api::ticket::{Run, Ticket};
 pub use api::ticket_set::{KEYS_MAX, TicketSet};
 pub use api::watch::Watch;
 pub use call::request::ReleaseOutcome;
@@ -148,4 +150,5 @@ pub use deprecated::names::{PERMITS_MAX, Tickets};
 pub use error::{AcquireError, BusyCause, Error, Obstacle};
 pub use lease::held::Loss;
 pub use wire::level3::{Claim, Holder, Label};
+pub use wire::level4::RunOutcome;
 pub use wire::{Key, KeyError, Token};

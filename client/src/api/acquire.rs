@@ -8,7 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
-use wire::level3::{HOLDERS_MAX, Label, Level, Limit};
+use wire::level3::{HOLDERS_MAX, Label, Limit};
+use wire::level4::Level;
 use wire::{Key, LEASE_SECONDS_MAX, Lease};
 
 use crate::call::attempts::{CheckedAcquire, FRAME_WAIT_MAX, OnRetry};
@@ -28,7 +29,7 @@ pub const DEFAULT_WAIT: Duration = Duration::from_secs(10);
 pub const DEFAULT_LEASE: Duration = Duration::from_secs(30);
 
 /// The time limit of an immediate try, which the server answers at once.
-const IMMEDIATE_TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const IMMEDIATE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A request for a lock, made by [`Client::lock`](crate::Client::lock). Awaiting it sends it and
 /// returns the [`Ticket`]. It borrows nothing, and a clone asks for the same once more.
@@ -78,6 +79,8 @@ pub(super) struct LockRequest {
     /// The lowest level that the server must have, whatever the options are.
     pub(super) level: Level,
     permits: usize,
+    is_urgent: bool,
+    announces_wait: bool,
     pub(super) renew: bool,
     max_hold: Option<Duration>,
     /// `None` unless the caller has chosen one.
@@ -122,6 +125,8 @@ impl<Held> Acquire<Held> {
             keeps_label: false,
             level: Level::One,
             permits: 1,
+            is_urgent: false,
+            announces_wait: false,
             renew: false,
             max_hold: None,
             loss_policy: None,
@@ -262,9 +267,24 @@ impl<Held> Acquire<Held> {
 
     /// Asks for one of `permits` places on the key: 1 to 1,024. Each holder has its own token and
     /// lease, and waiters are served in order. If holders name different numbers, the smallest one
-    /// counts.
+    /// counts. [`Ticket::slot`] tells which place the caller got.
     pub fn permits(mut self, permits: usize) -> Self {
         self.request.permits = permits;
+        self
+    }
+
+    /// Queues ahead of ordinary waiters, and behind earlier urgent ones. It never takes a lock from
+    /// its holder. It can starve others, so an identity needs the right `urgent`.
+    pub fn urgent(mut self) -> Self {
+        self.request.is_urgent = true;
+        self.request.level = Level::Four;
+        self
+    }
+
+    /// Reports a wait without an end in the first attempt, for `inspect`. The command line does so.
+    #[doc(hidden)]
+    pub fn announce_wait(mut self) -> Self {
+        self.request.announces_wait = true;
         self
     }
 }
@@ -477,7 +497,10 @@ impl LockRequest {
             };
             checked.grant(dispatcher, &key).await.map_err(Error::from)
         };
-        any_permit(keys, !checked.immediate, checked.terms.retries, ask).await
+        let mut grant = any_permit(keys, !checked.immediate, checked.terms.retries, ask).await?;
+        // Each holder has a key of its own, so all of them would have slot 0.
+        grant.slot = None;
+        Ok(grant)
     }
 
     pub(super) fn check(&self) -> Result<(&[Key], CheckedAcquire), Error> {
@@ -517,6 +540,9 @@ impl LockRequest {
                 .transpose()
                 .map_err(invalid)?,
             retries: self.retries,
+            is_urgent: self.is_urgent,
+            // A lock that is free is granted to the first attempt, which so needs no attribute.
+            forever_from: (wait == LONG_TIME).then_some(if self.announces_wait { 1 } else { 2 }),
         };
         let immediate = wait.is_zero();
         let checked = CheckedAcquire {

@@ -5,11 +5,12 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use wire::Key;
 use wire::level3::{LABEL_BYTES_MAX, Label, RunKey, STICKY_SECONDS_MAX};
+use wire::level4::{ATTEMPTS_MAX, GRACE_SECONDS_MAX, RunOutcome, TIME_MAX};
 
 use crate::api::acquire::{check_key, invalid};
 use crate::api::sticky::check_finite;
-use crate::api::ticket::CheckedRun;
-use crate::clock::LONG_TIME;
+use crate::api::ticket::{CheckedRun, Run};
+use crate::call::request::whole_seconds;
 use crate::{DEFAULT_LEASE, Error};
 
 /// The shortest default time for which the run of a period is remembered.
@@ -30,27 +31,31 @@ const EARLY_MAX: Duration = Duration::from_secs(5);
 /// ```
 /// # use std::time::Duration;
 /// # use ticketing_client::Once;
-/// let nightly = Once::per(Duration::from_secs(86_400)).retry_failed();
+/// let nightly = Once::schedule("30 1 * * *", "Europe/Berlin").retry_failed().max_attempts(3);
 /// let mail = Once::id("v2.1").at_most_once().remember(Duration::from_secs(30 * 86_400));
 /// assert_eq!(mail.record_key("announce").unwrap().as_str(), "announce@v2.1");
 /// ```
 #[derive(Clone, Debug)]
 #[must_use]
 pub struct Once {
-    id: RunId,
-    at: Option<SystemTime>,
-    remember: Duration,
+    pub(super) id: RunId,
+    pub(super) at: Option<SystemTime>,
+    pub(super) remember: Option<Duration>,
+    pub(super) due: Option<SystemTime>,
+    grace: Option<Duration>,
     pub(super) at_most_once: bool,
+    pub(super) max_attempts: Option<u16>,
     pub(crate) retry_failed: bool,
     label: Option<String>,
-    pub(super) wait: Duration,
+    pub(super) wait: Option<Duration>,
     pub(super) lease: Duration,
     work_budget: Option<Duration>,
     pub(super) max_hold: Option<Duration>,
 }
 
 #[derive(Clone, Debug)]
-enum RunId {
+pub(super) enum RunId {
+    Schedule { cron: String, tz: String },
     Period(Duration),
     Text(String),
 }
@@ -64,7 +69,31 @@ pub enum OnceOutcome<T> {
     Skipped(Label),
 }
 
+impl<T> OnceOutcome<T> {
+    /// Returns how the run ended, whichever caller did the work.
+    pub fn outcome(&self) -> RunOutcome {
+        match self {
+            Self::Ran(_) => RunOutcome::Ok,
+            Self::Skipped(label) => RunOutcome::of_label(label.as_str()),
+        }
+    }
+}
+
 impl Once {
+    /// Names the run by the latest tick of a cron schedule on the caller's clock: five fields or a
+    /// macro such as `@daily`, in a zone such as `Europe/Berlin` or `UTC`. A call up to 30 s before
+    /// a tick, and at most a quarter of the gap, belongs to it. Ticketing does not start the call.
+    ///
+    /// The leader parses both, and a mistake is [`Error::InvalidInput`]. That request is retried
+    /// within the [wait](Self::wait) if one is set, and otherwise for five minutes.
+    pub fn schedule(cron: impl Into<String>, tz: impl Into<String>) -> Self {
+        let (cron, tz) = (cron.into(), tz.into());
+        Self {
+            id: RunId::Schedule { cron, tz },
+            ..Self::id("")
+        }
+    }
+
     /// Names the run by the number of the current period, counted in whole seconds from 1970 (UTC)
     /// on the caller's clock. The period is a whole number of seconds, at least one. A call up to
     /// 5 s before a boundary, and at most a tenth of the period, belongs to the next period.
@@ -73,10 +102,12 @@ impl Once {
     pub fn per(period: Duration) -> Self {
         Self {
             id: RunId::Period(period),
-            remember: period
-                .saturating_mul(2)
-                .clamp(REMEMBER_PERIOD_MIN, REMEMBER_MAX),
-            wait: period,
+            remember: Some(
+                period
+                    .saturating_mul(2)
+                    .clamp(REMEMBER_PERIOD_MIN, REMEMBER_MAX),
+            ),
+            wait: Some(period),
             ..Self::id("")
         }
     }
@@ -87,29 +118,54 @@ impl Once {
         Self {
             id: RunId::Text(id.into()),
             at: None,
-            remember: REMEMBER_ID,
+            remember: None,
+            due: None,
+            grace: None,
             at_most_once: false,
+            max_attempts: None,
             retry_failed: false,
             label: None,
-            wait: LONG_TIME,
+            wait: None,
             lease: DEFAULT_LEASE,
             work_budget: None,
             max_hold: None,
         }
     }
 
-    /// Takes the period that contains `time`, and not the one in which the call begins. Pass
+    /// Takes the period or tick of `time`, and not the one in which the call begins. Pass
     /// the time that a queued task was scheduled for, and let [`remember`](Self::remember) cover
-    /// the longest backlog. There is no tolerance for an early `time`, and an id ignores it.
+    /// the longest backlog. A period has no tolerance for an early `time`, and an id ignores it.
     pub fn at(mut self, time: SystemTime) -> Self {
         self.at = Some(time);
         self
     }
 
-    /// Sets how long the record is kept: 1 s to 366 days. Unless set, it is two periods and at
-    /// least five minutes, or a day for an id. More than 250 s needs the right `sticky`.
+    /// Sets how long the record is kept: 1 s to 366 days. Unless set, it is two ticks or periods
+    /// and at least five minutes, or a day for an id. More than 250 s needs the right `sticky`.
     pub fn remember(mut self, remember: Duration) -> Self {
-        self.remember = remember;
+        self.remember = Some(remember);
+        self
+    }
+
+    /// Sets when the job's next run is due, for a caller with a calendar of its own. Unless set, it
+    /// is the next tick or the end of the next period, and a run with an id leaves it as it is.
+    pub fn due(mut self, due: SystemTime) -> Self {
+        self.due = Some(due);
+        self
+    }
+
+    /// Sets how long after its [due time](Self::due) the next run may begin before the cluster
+    /// reports the job as overdue: up to 366 days. It is five minutes unless set.
+    pub fn grace(mut self, grace: Duration) -> Self {
+        self.grace = Some(grace);
+        self
+    }
+
+    /// Lets all callers together start the run at most this often: 1 to 1,000 times. Another
+    /// attempt follows a crash, and with [`retry_failed`](Self::retry_failed) an error. Once they
+    /// are used up, callers skip the run, and [`OnceOutcome::outcome`] is not `Ok`.
+    pub fn max_attempts(mut self, attempts: u16) -> Self {
+        self.max_attempts = Some(attempts);
         self
     }
 
@@ -120,7 +176,8 @@ impl Once {
         self
     }
 
-    /// Leaves work that returns an error unrecorded, so that the next caller runs it.
+    /// Leaves work that returns an error unrecorded, so that the next caller runs it. The cluster
+    /// still reports the job as failed.
     pub fn retry_failed(mut self) -> Self {
         self.retry_failed = true;
         self
@@ -133,9 +190,9 @@ impl Once {
     }
 
     /// Sets how long the call waits while another runner holds the job's key. Unless set, it is one
-    /// period, or without a limit for an id.
+    /// period, until the next tick, or without a limit for an id.
     pub fn wait(mut self, wait: Duration) -> Self {
-        self.wait = wait;
+        self.wait = Some(wait);
         self
     }
 
@@ -167,8 +224,12 @@ impl Once {
     ///
     /// # Errors
     ///
-    /// [`Error::InvalidInput`], [`Error::UnsupportedDuration`]: the key or an option is invalid.
+    /// [`Error::InvalidInput`], [`Error::UnsupportedDuration`]: the key or an option is invalid,
+    /// or the run has a schedule, so that only a server knows its id.
     pub fn record_key(&self, key: impl TryInto<Key, Error: Display>) -> Result<Key, Error> {
+        if let RunId::Schedule { .. } = self.id {
+            return Err(invalid("only a server can name the run of a schedule"));
+        }
         let run = self.check(check_key(key).map_err(invalid)?)?;
         Ok(run.key.record().clone())
     }
@@ -183,11 +244,14 @@ impl Once {
         matches!(self.id, RunId::Period(period) if period > REMEMBER_MAX)
     }
 
+    /// Checks the options. The id of a schedule is `-` until a server has named the run.
     pub(super) fn check(&self, job: Key) -> Result<CheckedRun, Error> {
-        if self.at_most_once && self.retry_failed {
-            return Err(invalid("at_most_once and retry_failed exclude each other"));
-        }
+        let mut due = self.due.map(unix_seconds);
         let id = match &self.id {
+            RunId::Schedule { .. } => "-".to_owned(),
+            RunId::Text(_) if self.grace.is_some() && due.is_none() => {
+                return Err(invalid("grace needs a schedule, a period or a due time"));
+            }
             RunId::Text(text) => text.clone(),
             RunId::Period(period) if period.subsec_nanos() > 0 => {
                 return Err(invalid("a period is a whole number of seconds"));
@@ -200,19 +264,62 @@ impl Once {
                 });
             }
             RunId::Period(period) => {
-                let early = EARLY_MAX.min(*period / 10);
-                let time = self.at.unwrap_or_else(|| SystemTime::now() + early);
-                let time = time.duration_since(UNIX_EPOCH);
-                (time.unwrap_or_default().as_secs() / period.as_secs()).to_string()
+                let now = SystemTime::now() + EARLY_MAX.min(*period / 10);
+                let number = |time| unix_seconds(time) / period.as_secs();
+                // Counted from now, so that a run from a backlog does not set the due time back.
+                due = due.or((number(now) + 2).checked_mul(period.as_secs()));
+                number(self.at.unwrap_or(now)).to_string()
             }
         };
         let runner = self.label.clone().unwrap_or_else(host_and_process);
         Ok(CheckedRun {
+            max_attempts: self.check_attempts()?,
             key: RunKey::new(job, &id).map_err(invalid)?,
-            remember: check_finite(self.remember, "remember")?,
+            remember: check_finite(self.remember.unwrap_or(REMEMBER_ID), "remember")?,
             runner: label(&runner, "")?,
+            grace_seconds: self.grace.map(check_grace).transpose()?,
+            facts: Run {
+                id,
+                attempt: None,
+                last_success: None,
+                due: due.and_then(wall_time),
+            },
         })
     }
+
+    fn check_attempts(&self) -> Result<Option<u16>, Error> {
+        let conflict = |other| {
+            Err(invalid(format!(
+                "at_most_once and {other} exclude each other"
+            )))
+        };
+        match (self.at_most_once, self.max_attempts) {
+            (true, _) if self.retry_failed => conflict("retry_failed"),
+            (true, Some(_)) => conflict("max_attempts"),
+            (true, None) => Ok(Some(1)),
+            (false, None | Some(1..=ATTEMPTS_MAX)) => Ok(self.max_attempts),
+            (false, Some(_)) => Err(invalid(format!("max_attempts must be 1 to {ATTEMPTS_MAX}"))),
+        }
+    }
+}
+
+fn check_grace(grace: Duration) -> Result<u64, Error> {
+    let max = Duration::from_secs(GRACE_SECONDS_MAX.into());
+    let seconds = whole_seconds(grace).filter(|_| grace <= max);
+    seconds.ok_or(Error::UnsupportedDuration {
+        what: "grace",
+        min: Duration::ZERO,
+        max,
+    })
+}
+
+pub(super) fn unix_seconds(time: SystemTime) -> u64 {
+    time.duration_since(UNIX_EPOCH).map_or(0, |it| it.as_secs())
+}
+
+/// Returns the time that is `seconds` from 1970, unless that is too late for the protocol.
+pub(super) fn wall_time(seconds: u64) -> Option<SystemTime> {
+    (seconds <= TIME_MAX).then(|| UNIX_EPOCH + Duration::from_secs(seconds))
 }
 
 /// Returns `runner` and `suffix` as a label. If they are too long, the runner is cut.

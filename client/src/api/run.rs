@@ -11,16 +11,18 @@ use std::fmt::Display;
 use std::time::Duration;
 
 use tokio::time::Instant;
-use wire::level3::{Label, Level, Reply, Request, Run, RunStep};
+use wire::level3::{Label, Reply, Request, Run, RunStep};
+use wire::level4::{Attributes, Envelope, Level, RunOutcome, name};
 use wire::{Key, Owner};
 
 use crate::api::acquire::{check_key, invalid};
-use crate::api::once::label;
+use crate::api::once::{label, unix_seconds};
 use crate::api::run_log::{self, UnrecordedWarning};
 use crate::api::sticky::ask;
 use crate::api::ticket::CheckedRun;
-use crate::call::request::RELEASE_TIMEOUT;
-use crate::{Client, Error, Once, OnceOutcome, Ticket};
+use crate::call::request::{RELEASE_TIMEOUT, StickyAnswer};
+use crate::clock::LONG_TIME;
+use crate::{Client, Error, Once, OnceOutcome, ReleaseOutcome, Ticket};
 
 impl Client {
     /// Does `work` unless this run of the job `key` has a record. Of several callers one works,
@@ -82,8 +84,10 @@ impl Client {
     ) -> Result<OnceOutcome<(Ticket, UnrecordedWarning)>, Error> {
         let clock = self.0.settings.clock;
         let began = clock.now();
-        // The period is the one of this moment, however long the wait takes.
-        let run = once.check(key.map_err(invalid)?)?;
+        let job = key.map_err(invalid)?;
+        // The tick or period is the one of this moment, however long the wait takes.
+        let once = once.named(&self.0, &job).await?;
+        let mut run = once.check(job)?;
         let key = run.key.clone();
         let remember = Duration::from_secs(run.remember.seconds().expect("it is finite").into());
         let is_overdue = || clock.now().since(began) >= remember;
@@ -91,9 +95,12 @@ impl Client {
             run_log::long_period(&key);
         }
         let mut ticket = self.acquire_job(&run, &once).await?;
-        // An overdue caller will not work, so it must not record a start.
-        let writes_record = once.at_most_once && !is_overdue();
-        let ended = match ticket.begin(run, writes_record).await? {
+        // An overdue caller will not work, so it must not record a start. Its due time is stale.
+        if is_overdue() {
+            (run.max_attempts, run.facts.due) = (None, None);
+        }
+        let writes_record = run.max_attempts.is_some();
+        let ended = match ticket.begin(run).await? {
             Some(record) => {
                 run_log::skipped(&key, &record);
                 Ok(OnceOutcome::Skipped(record))
@@ -103,7 +110,7 @@ impl Client {
                 Err(Error::Timeout)
             }
             None => {
-                let warning = UnrecordedWarning::new(key, writes_record);
+                let warning = UnrecordedWarning::new(key, &once);
                 // Blocking work cannot be cancelled, so it must not start after a loss.
                 if ticket.is_lost() {
                     return Err(Error::LeaseOver);
@@ -121,8 +128,12 @@ impl Client {
         if let Some(max_hold) = once.max_hold {
             acquire = acquire.max_hold(max_hold);
         }
-        acquire.request.level = Level::Three;
-        let acquire = acquire.label(run.runner.as_str()).wait(once.wait);
+        acquire.request.level = match run.max_attempts {
+            Some(2..) => Level::Four,
+            _ => Level::Three,
+        };
+        let wait = once.wait.unwrap_or(LONG_TIME);
+        let acquire = acquire.label(run.runner.as_str()).wait(wait);
         tokio::select! {
             biased;
             ticket = acquire.renew().retry().await_answer() => ticket,
@@ -136,7 +147,7 @@ impl Ticket {
     /// [`Client::once`], for a caller that supervises the work itself. Returns the label of the
     /// run's record, or `None` if the caller is to do the work. It is tried until the lease ends.
     ///
-    /// Fix a period with [`Once::at`] before waiting for the lock. The options for the lock and
+    /// Fix the run with [`Once::at`] before waiting for the lock. The options for the lock and
     /// `retry_failed` are the caller's to apply. So is the check that it has not waited for longer
     /// than a record lasts. Neither half logs the outcome of the run.
     ///
@@ -145,13 +156,15 @@ impl Ticket {
     /// Those of [`Once::record_key`] and [`renew`](Self::renew), [`Error::StickyLimit`], and
     /// [`Error::Busy`]: the identity has no room for another key, or `key@id` is held as a lock.
     pub async fn begin_run(&mut self, once: Once) -> Result<Option<Label>, Error> {
-        let run = once.check(self.key().clone())?;
-        self.begin(run, once.at_most_once).await
+        let once = once.wait(self.remaining());
+        let once = once.named(&self.dispatcher, self.key()).await?;
+        self.begin(once.check(self.key().clone())?).await
     }
 
     /// Records the run that has [begun](Self::begin_run) and releases the lock, in one step. The
     /// `outcome` ends the record's label: `ok`, `failed`, `exit N` or `signal N`. It is tried until
-    /// 5 s after the lease ends. To leave a run unrecorded, [`release`](Self::release) the ticket.
+    /// 5 s after the lease ends. To leave a run unrecorded, call [`fail_run`](Self::fail_run), or
+    /// [`release`](Self::release) the ticket, which counts as an interruption.
     ///
     /// # Errors
     ///
@@ -159,13 +172,45 @@ impl Ticket {
     pub async fn finish_run(mut self, outcome: &str) -> Result<(), Error> {
         // The finish ends the grant, which the renewals would report as a loss.
         self.retire();
-        let finished = match &self.run {
-            Some(run) => self.step(run, RunStep::Finish, outcome).await,
-            None => Err(invalid("no run has begun under this ticket")),
+        let ended = match RunOutcome::of_label(outcome) {
+            RunOutcome::Ok => RunOutcome::Ok,
+            _ => RunOutcome::Failed,
         };
+        let attributes = Attributes::default().with(name::OUTCOME, ended);
+        // The grant can outlast the client's estimate, and a repeat confirms an earlier finish.
+        let timeout = self.remaining() + RELEASE_TIMEOUT;
+        let finished = self.finish(outcome, attributes, timeout).await;
+        let finished = finished.and_then(|answer| record(answer.reply));
         finished.map_err(|error| Error::NotRecorded(Box::new(error)))?;
         self.grant.disarm();
         Ok(())
+    }
+
+    /// Reports the run that has [begun](Self::begin_run) as failed, leaves it to the next caller,
+    /// and releases the lock. Under [`Once::max_attempts`], `outcome` ends the record's label:
+    /// `failed`, `exit N` or `signal N`. Below level 4 this only releases.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`release`](Self::release).
+    pub async fn fail_run(mut self, outcome: &str) -> Result<ReleaseOutcome, Error> {
+        self.retire();
+        let attributes = Attributes::default().with(name::OUTCOME, RunOutcome::Failed);
+        let finished = self.finish(outcome, attributes.with(name::RETRY, ""), RELEASE_TIMEOUT);
+        let answer = match finished.await {
+            Ok(answer) => answer,
+            // A release would wait for a leader again. The drop sends it in the background.
+            Err(error @ (Error::Indeterminate | Error::NoLeader | Error::NotConnected)) => {
+                return Err(error);
+            }
+            Err(_) => return self.release().await,
+        };
+        self.grant.disarm();
+        Ok(match answer.reply {
+            Reply::Run { .. } => ReleaseOutcome::Released,
+            _ if answer.is_repeat => ReleaseOutcome::Over,
+            _ => ReleaseOutcome::NotCurrent,
+        })
     }
 
     /// Ends the run of work that has returned.
@@ -181,27 +226,47 @@ impl Ticket {
             return Ok(());
         }
         // If the release fails, the lease ends the grant.
-        let _ = self.release().await;
+        let _ = self.fail_run("failed").await;
         Ok(())
     }
 
-    async fn begin(&mut self, run: CheckedRun, at_most_once: bool) -> Result<Option<Label>, Error> {
-        let step = match at_most_once {
-            true => RunStep::BeginAtMostOnce,
-            false => RunStep::Begin,
+    async fn begin(&mut self, mut run: CheckedRun) -> Result<Option<Label>, Error> {
+        let step = match run.max_attempts {
+            Some(_) => RunStep::BeginAtMostOnce,
+            None => RunStep::Begin,
         };
-        let record = self.step(&run, step, "started").await?;
+        let timeout = self.remaining().max(RELEASE_TIMEOUT);
+        let begun = self.step(&run, step, "started", begin_attributes(&run), timeout);
+        let answer = begun.await?;
+        let (record, details) = (record(answer.reply)?, answer.attributes.unwrap_or_default());
+        run.facts.attempt = details.parse(name::ATTEMPT);
+        run.facts.last_success = details.parse(name::LAST_SUCCESS);
         self.run = record.is_none().then(|| Box::new(run));
         Ok(record)
     }
 
-    /// Sends one step, and returns the label if there is a record.
+    async fn finish(
+        &self,
+        outcome: &str,
+        attributes: Attributes,
+        timeout: Duration,
+    ) -> Result<StickyAnswer, Error> {
+        let Some(run) = &self.run else {
+            return Err(invalid("no run has begun under this ticket"));
+        };
+        self.step(run, RunStep::Finish, outcome, attributes, timeout)
+            .await
+    }
+
+    /// Sends one step, whose label ends with `outcome`.
     async fn step(
         &self,
         run: &CheckedRun,
         step: RunStep,
         outcome: &str,
-    ) -> Result<Option<Label>, Error> {
+        attributes: Attributes,
+        timeout: Duration,
+    ) -> Result<StickyAnswer, Error> {
         if self.is_lost() {
             return Err(Error::LockLost);
         }
@@ -214,20 +279,32 @@ impl Ticket {
             key: run.key.clone(),
             label: label(run.runner.as_str(), &format!(" {outcome}"))?,
         }));
-        let timeout = match step {
-            // The grant can outlast the client's estimate, and a repeat confirms an earlier finish.
-            RunStep::Finish => self.remaining() + RELEASE_TIMEOUT,
-            _ => self.remaining().max(RELEASE_TIMEOUT),
-        };
-        let deadline = Instant::now() + timeout;
-        match ask(&self.dispatcher, self.key().clone(), request, deadline)
-            .await?
-            .reply
-        {
-            Reply::Run {
-                recorded, label, ..
-            } => Ok(recorded.then_some(label)),
-            _ => Err(Error::LockLost),
+        let (request, deadline) = (Envelope::new(request, attributes), Instant::now() + timeout);
+        Ok(ask(&self.dispatcher, self.key().clone(), request, deadline).await?)
+    }
+}
+
+fn begin_attributes(run: &CheckedRun) -> Attributes {
+    // A step without any attribute is taken for an old client's, and removes the due time.
+    let mut attributes = Attributes::default().with(name::DETAILS, "");
+    if let Some(due) = run.facts.due {
+        attributes = attributes.with(name::DUE, unix_seconds(due));
+        if let Some(grace) = run.grace_seconds {
+            attributes = attributes.with(name::GRACE, grace);
         }
+    }
+    match run.max_attempts {
+        Some(attempts @ 2..) => attributes.with(name::MAX_ATTEMPTS, attempts),
+        _ => attributes,
+    }
+}
+
+/// Returns the label in the reply to a step, if the run has a record.
+fn record(reply: Reply) -> Result<Option<Label>, Error> {
+    match reply {
+        Reply::Run {
+            recorded, label, ..
+        } => Ok(recorded.then_some(label)),
+        _ => Err(Error::LockLost),
     }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use wire::level3::{Label, RunKey};
 
 use crate::connection::dispatcher::Dispatcher;
-use crate::logging;
+use crate::{Once, logging};
 
 /// Far longer than a failover, which needs no attention.
 const NO_LEADER_WARNING_AFTER: Duration = Duration::from_secs(30);
@@ -17,13 +17,15 @@ const NO_LEADER_WARNING_AFTER: Duration = Duration::from_secs(30);
 pub(crate) struct UnrecordedWarning {
     key: Option<RunKey>,
     at_most_once: bool,
+    max_attempts: Option<u16>,
 }
 
 impl UnrecordedWarning {
-    pub(super) fn new(key: RunKey, at_most_once: bool) -> Self {
+    pub(super) fn new(key: RunKey, once: &Once) -> Self {
         Self {
             key: Some(key),
-            at_most_once,
+            at_most_once: once.at_most_once,
+            max_attempts: once.max_attempts,
         }
     }
 
@@ -37,6 +39,11 @@ impl Drop for UnrecordedWarning {
         let Some(key) = &self.key else { return };
         if self.at_most_once {
             return left_as_started(key);
+        }
+        if let Some(max_attempts) = self.max_attempts {
+            let record = key.record();
+            logging::warn!(%record, max_attempts, "a run has used an attempt without success");
+            return;
         }
         logging::warn!(record = %key.record(), "a run ended without a record, and may be repeated");
     }

@@ -16,14 +16,17 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 use wire::level3::{
-    Cause, HolderName, Level, Reply, Request, STICKY_SECONDS_MAX, Stick, StickForm, StickyLease,
+    Cause, HolderName, Limit, Reply, Request, STICKY_SECONDS_MAX, Stick, StickForm, StickyLease,
     Unstick,
 };
+use wire::level4::{Envelope, Level, name};
 use wire::{Key, Owner, Token};
 
 use crate::api::acquire::{check_key, invalid};
 use crate::call::carrier::Carrier as _;
-use crate::call::request::{Permit, RELEASE_TIMEOUT, Repeatable, StickyAnswer, whole_seconds};
+use crate::call::request::{
+    Permit, RELEASE_TIMEOUT, Repeatable, StickyAnswer, slot, whole_seconds,
+};
 use crate::connection::dispatcher::Dispatcher;
 use crate::{Acquire, AcquireError, Client, Error, ReleaseOutcome, logging};
 
@@ -42,6 +45,8 @@ pub struct StickyGrant {
     /// The time for which the lock was surely still held when the call returned, or `None` if it
     /// has no end.
     pub remaining: Option<Duration>,
+    /// The number of its permit; see [`Ticket::slot`](crate::Ticket::slot).
+    pub slot: Option<u16>,
 }
 
 impl Client {
@@ -103,7 +108,12 @@ impl Client {
             holder: holder.parse().map_err(invalid)?,
             label: None,
         };
-        let renewed = stick(self.dispatcher(), request, Instant::now() + RELEASE_TIMEOUT);
+        let renewed = stick(
+            self.dispatcher(),
+            request,
+            None,
+            Instant::now() + RELEASE_TIMEOUT,
+        );
         renewed.await?.ok_or(Error::LockLost)
     }
 
@@ -231,10 +241,10 @@ impl Acquire<StickyGrant> {
             label: (request.label.is_some() && !request.keeps_label)
                 .then(|| checked.terms.label.clone()),
         };
-        let mut deadline = checked.deadline;
+        let (limit, mut deadline) = (Some(checked.terms.limit), checked.deadline);
         // Each round waits for a grant, so the deadline of that wait ends the loop.
         loop {
-            if let Some(grant) = stick(dispatcher, by_name.clone(), deadline).await? {
+            if let Some(grant) = stick(dispatcher, by_name.clone(), limit, deadline).await? {
                 return Ok(grant);
             }
             let waited = checked.grant(dispatcher, &by_name.key).await;
@@ -248,7 +258,7 @@ impl Acquire<StickyGrant> {
                 short: short.claim.map(|claim| (short.token, claim)),
                 ..by_name.clone()
             };
-            if let Some(grant) = stick(dispatcher, convert, deadline).await? {
+            if let Some(grant) = stick(dispatcher, convert, limit, deadline).await? {
                 short.disarm();
                 return Ok(grant);
             }
@@ -265,13 +275,18 @@ impl IntoFuture for Acquire<StickyGrant> {
     }
 }
 
-/// Extends or converts a grant. Returns `None` if there is none.
+/// Extends or converts a grant. Returns `None` if there is none. A renewal knows no `limit`.
 async fn stick(
     dispatcher: &Dispatcher,
     request: Stick,
+    limit: Option<Limit>,
     deadline: Instant,
 ) -> Result<Option<StickyGrant>, AcquireError> {
     let (key, request) = (request.key.clone(), Request::Stick(Box::new(request)));
+    let (mut request, is_exclusive) = (Envelope::from(request), limit == Some(Limit::EXCLUSIVE));
+    if !is_exclusive {
+        request.attributes = request.attributes.with(name::DETAILS, "");
+    }
     let answer = ask(dispatcher, key, request, deadline).await?;
     let Reply::Sticky { token, left_ms, .. } = answer.reply else {
         return Ok(None);
@@ -279,14 +294,18 @@ async fn stick(
     let elapsed = dispatcher.settings.clock.now().since(answer.since);
     let left = Duration::from_millis(left_ms).saturating_sub(elapsed);
     let remaining = (left_ms != Reply::NO_END).then_some(left);
-    Ok(Some(StickyGrant { token, remaining }))
+    Ok(Some(StickyGrant {
+        token,
+        remaining,
+        slot: answer.attributes.and_then(|all| slot(&all, is_exclusive)),
+    }))
 }
 
 /// Sends an `s` or `u`, and warns once if the server would forget it in a restart.
 pub(super) async fn ask(
     dispatcher: &Dispatcher,
     key: Key,
-    request: Request,
+    request: Envelope<Request>,
     deadline: Instant,
 ) -> Result<StickyAnswer, AcquireError> {
     let permit = Arc::new(dispatcher.limits.admit_renewal()?);
@@ -306,12 +325,18 @@ pub(super) async fn ask(
 async fn send(
     dispatcher: &Dispatcher,
     key: Key,
-    request: Request,
+    request: impl Into<Envelope<Request>>,
     deadline: Instant,
     permit: Arc<Permit>,
 ) -> Result<StickyAnswer, AcquireError> {
     let (reply, answer) = oneshot::channel();
-    dispatcher.submit_repeatable(key, Repeatable::Sticky { request, reply }, deadline, permit);
+    let request = request.into();
+    let request = Repeatable::Sticky {
+        request: request.message,
+        attributes: request.attributes,
+        reply,
+    };
+    dispatcher.submit_repeatable(key, request, deadline, permit);
     let answer = dispatcher.receive(answer, deadline).await;
     let answer = answer.map_err(|error| AcquireError {
         obstacle: dispatcher.obstacle(),
@@ -320,6 +345,9 @@ async fn send(
     let Reply::Refused { cause, .. } = answer.reply else {
         return Ok(answer);
     };
+    if let Some(error) = answer.attributes.as_ref().and_then(Error::of_refusal) {
+        return Err(error.into());
+    }
     let error = match cause {
         Cause::Ended => return Ok(answer),
         // The name's grant is not the one that was asked for, whatever an earlier try did.

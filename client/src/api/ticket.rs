@@ -3,7 +3,7 @@
 use std::fmt;
 use std::future::Future;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use tokio::time::Instant;
 use wire::level3::{Claim, Label, Limit, RunKey, StickyLease};
@@ -34,6 +34,24 @@ pub(super) struct CheckedRun {
     pub(super) key: RunKey,
     pub(super) remember: StickyLease,
     pub(super) runner: Label,
+    pub(super) grace_seconds: Option<u64>,
+    /// With a limit, the begin writes the record, which counts the attempts.
+    pub(super) max_attempts: Option<u16>,
+    pub(super) facts: Run,
+}
+
+/// The run that a ticket's work belongs to, from [`Ticket::run`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Run {
+    /// Its id: the caller's text, the number of a period, or a tick such as `2027-03-28T23:30Z`.
+    pub id: String,
+    /// The number of this attempt, from 1. A cluster below level 4 does not count them.
+    pub attempt: Option<u32>,
+    /// The id of the job's last successful run, if the cluster knows one.
+    pub last_success: Option<String>,
+    /// The time at which the job's next run is due, if it has one.
+    pub due: Option<SystemTime>,
 }
 
 impl Ticket {
@@ -115,6 +133,19 @@ impl Ticket {
     /// must refuse a token that is less than one it has seen (see [`fencing`](crate::fencing)).
     pub fn token(&self) -> Token {
         self.grant.token
+    }
+
+    /// Returns the number of this [permit](crate::Acquire::permits): the lowest from 0 that no
+    /// other holder of the key had. An exclusive lock has 0. It is `None` below
+    /// [level 4](crate#older-servers). A paused holder can lose its slot like any lock, so what the
+    /// number selects must still check the [token](Self::token).
+    pub fn slot(&self) -> Option<u16> {
+        self.grant.slot
+    }
+
+    /// Returns the run that has begun under this lock, as in [`Client::once`](crate::Client::once).
+    pub fn run(&self) -> Option<&Run> {
+        self.run.as_ref().map(|run| &run.facts)
     }
 
     /// Returns the time for which the lock is surely still held. It is counted from before the

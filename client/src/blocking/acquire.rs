@@ -104,6 +104,12 @@ impl<Held> Acquire<Held> {
         self.request = self.request.permits(permits);
         self
     }
+
+    /// See [`crate::Acquire::urgent`].
+    pub fn urgent(mut self) -> Self {
+        self.request = self.request.urgent();
+        self
+    }
 }
 
 impl Acquire {

@@ -116,4 +116,13 @@ impl Ticket {
     pub fn finish_run(self, outcome: &str) -> Result<(), Error> {
         self.runtime.run(self.ticket.finish_run(outcome))
     }
+
+    /// Reports a failure, leaves the run to the next caller, and releases the lock.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`crate::Ticket::fail_run`].
+    pub fn fail_run(self, outcome: &str) -> Result<ReleaseOutcome, Error> {
+        self.runtime.run(self.ticket.fail_run(outcome))
+    }
 }

@@ -37,8 +37,8 @@ const REPEAT_AFTER: Duration = Duration::from_secs(250);
 const ROUNDING_MAX: Duration = Duration::from_secs(1);
 
 /// The pause after the first refusal by a busy server. It doubles up to [`BUSY_PAUSE_MAX`].
-const BUSY_PAUSE_FIRST: Duration = Duration::from_millis(50);
-const BUSY_PAUSE_MAX: Duration = Duration::from_secs(1);
+pub(crate) const BUSY_PAUSE_FIRST: Duration = Duration::from_millis(50);
+pub(crate) const BUSY_PAUSE_MAX: Duration = Duration::from_secs(1);
 
 type RetryListener = dyn Fn(&AcquireError) + Send + Sync;
 
@@ -179,7 +179,8 @@ impl<C: Carrier> Attempts<'_, C> {
     /// Returns the error of the whole call, given that of its last attempt.
     fn conclude(&self, state: RetryState, mut failure: AcquireError) -> AcquireError {
         // If an earlier attempt held the key, the last one would have replaced it and not waited.
-        let is_settled = matches!(failure.error, Error::Timeout | Error::Forbidden)
+        let is_settled = matches!(failure.error, Error::Timeout)
+            || failure.refusal == Some(Cause::Forbidden)
             || !self.claim.has_open_attempt();
         let is_closed = self.carrier.is_closing() && failure.error.is_temporary();
         failure.error = match state {

@@ -10,7 +10,8 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use wire::Key;
-use wire::level3::{CLAIM_BYTES, Cause, Claim, HolderName, Label, Level, Limit};
+use wire::level3::{CLAIM_BYTES, Cause, Claim, HolderName, Label, Limit};
+use wire::level4::{Attributes, Level, name};
 
 use crate::Error;
 
@@ -30,6 +31,28 @@ pub(crate) struct ClaimTerms {
     pub(crate) holder: Option<HolderName>,
     /// True if the caller sends another attempt when one gets no answer.
     pub(crate) retries: bool,
+    pub(crate) is_urgent: bool,
+    /// For a wait without an end: the first attempt that reports this even if it has no other
+    /// attribute.
+    pub(crate) forever_from: Option<u32>,
+}
+
+impl ClaimTerms {
+    /// Returns the attributes of an attempt. An ordinary lock has none.
+    pub(crate) fn attributes(&self, attempt: u32) -> Attributes {
+        let mut attributes = Attributes::default();
+        if self.is_urgent {
+            attributes = attributes.with(name::URGENT, "");
+        } else if self.limit != Limit::EXCLUSIVE {
+            attributes = attributes.with(name::DETAILS, "");
+        }
+        match self.forever_from {
+            Some(first) if attempt >= first || !attributes.is_empty() => {
+                attributes.with(name::FOREVER, "")
+            }
+            _ => attributes,
+        }
+    }
 }
 
 pub(crate) struct CallClaim {

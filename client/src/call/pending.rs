@@ -6,7 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
-use wire::level3::{Acquire, Level, Named, Request, encode_request};
+use wire::level3::{Acquire, Named, Request};
+use wire::level4::{Envelope, Level, encode_request};
 use wire::{Key, Lease, Owner};
 
 use crate::Error;
@@ -213,10 +214,13 @@ impl PendingAcquires {
             key,
             label: entry.claim.terms.label.clone(),
         };
-        let request = match entry.claim.terms.holder.clone() {
+        let mut request = Envelope::from(match entry.claim.terms.holder.clone() {
             Some(holder) => Request::Named(Box::new(Named { acquire, holder })),
             None => legacy.request(acquire),
-        };
+        });
+        if legacy.has_attributes() {
+            request.attributes = entry.claim.terms.attributes(call.attempt);
+        }
         let wait_over = now + Duration::from_secs(wait.0.into());
         let deadline = call.await_answer.then(|| wait_over.max(call.deadline));
         entry.sent = Some(sent);

@@ -10,6 +10,7 @@ use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tokio::time::Instant;
 use wire::level3::{Claim, Holders, Reply, Request, StickForm, Version};
+use wire::level4::{Attributes, Level, name};
 use wire::{Key, Lease, Owner, Token, Wait};
 
 use crate::Error;
@@ -209,9 +210,11 @@ pub(crate) enum Repeatable {
         after: Version,
         reply: oneshot::Sender<Result<Arc<Holders>, Error>>,
     },
-    /// An `s`, `x` or `u`, whose owner is set when it is written.
+    /// An `s`, `x` or `u`, whose owner is set when it is written. A server below level 4 gets it
+    /// without its attributes.
     Sticky {
         request: Request,
+        attributes: Attributes,
         reply: oneshot::Sender<Result<StickyAnswer, Error>>,
     },
 }
@@ -219,6 +222,8 @@ pub(crate) enum Repeatable {
 /// The server's reply to a [`Repeatable::Sticky`].
 pub(crate) struct StickyAnswer {
     pub(crate) reply: Reply,
+    /// `None` below level 4.
+    pub(crate) attributes: Option<Attributes>,
     /// The time at which the answered request was written.
     pub(crate) since: ClockReading,
     /// True if an earlier try may have taken effect.
@@ -226,6 +231,20 @@ pub(crate) struct StickyAnswer {
 }
 
 impl Repeatable {
+    /// Returns the lowest level of a server that may get the request.
+    pub(crate) fn level(&self) -> Level {
+        let Self::Sticky { attributes, .. } = self else {
+            return Level::Two;
+        };
+        // Without one of these, the frame would mean something else.
+        let essential = [name::SCHEDULE, name::MAX_ATTEMPTS, name::RETRY];
+        if attributes.iter().any(|(name, _)| essential.contains(&name)) {
+            Level::Four
+        } else {
+            Level::Three
+        }
+    }
+
     /// Answers the caller, if there is one.
     pub(crate) fn fail(self, error: Error) {
         match self {
@@ -270,6 +289,9 @@ impl RepeatableCall {
                 request: Request::Stick(stick),
                 ..
             } if StickForm::of(stick.short) == StickForm::LookUp => false,
+            Repeatable::Sticky { attributes, .. } if attributes.get(name::SCHEDULE).is_some() => {
+                false
+            }
             _ => self.sent,
         }
     }
@@ -282,6 +304,11 @@ impl RepeatableCall {
             false => error,
         });
     }
+}
+
+/// Returns the slot in a grant of level 4. An exclusive holder has slot 0 without asking.
+pub(crate) fn slot(attributes: &Attributes, is_exclusive: bool) -> Option<u16> {
+    attributes.parse(name::SLOT).or(is_exclusive.then_some(0))
 }
 
 /// Returns the duration in seconds, rounded up; `None` if that exceeds a `u64`.
@@ -307,6 +334,7 @@ pub(crate) struct Grant {
     pub(crate) token: Token,
     pub(crate) claim: Option<Claim>,
     pub(crate) validity: LeaseValidity,
+    pub(crate) slot: Option<u16>,
     armed: bool,
 }
 
@@ -324,6 +352,7 @@ impl Grant {
             token,
             claim,
             validity,
+            slot: None,
             armed: claim.is_none(),
         }
     }

@@ -21,7 +21,8 @@ use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 use tokio::task::yield_now;
 use tokio::time::{Instant, Sleep};
 use wire::decode_unknown_reason;
-use wire::level3::{Decode, REPLY_BYTES_MAX, Reason, Reply, decode_reply};
+use wire::level3::{Decode, REPLY_BYTES_MAX, Reason, Reply};
+use wire::level4::{ATTRIBUTES_BYTES_MAX, Envelope, decode_reply};
 
 use crate::call::carrier::Carrier as _;
 use crate::connection::dial::{Connection, Stream};
@@ -176,7 +177,7 @@ impl Session {
         loop {
             if self.filled == self.input.len() {
                 // No incomplete reply is that long.
-                self.input.resize(REPLY_BYTES_MAX, 0);
+                self.input.resize(ATTRIBUTES_BYTES_MAX + REPLY_BYTES_MAX, 0);
             }
             let mut buf = ReadBuf::new(&mut self.input[self.filled..]);
             match Pin::new(&mut self.stream).poll_read(cx, &mut buf) {
@@ -224,12 +225,12 @@ impl Session {
         Ok(replies)
     }
 
-    fn take_reply(&mut self, reply: Reply, now: Instant) -> Result<(), DisconnectReason> {
-        if !self.accepted && reply != Reply::Error(Reason::AuthFailed) {
+    fn take_reply(&mut self, reply: Envelope<Reply>, now: Instant) -> Result<(), DisconnectReason> {
+        if !self.accepted && reply.message != Reply::Error(Reason::AuthFailed) {
             self.accepted = true;
             self.dispatcher.accepted();
         }
-        match &reply {
+        match &reply.message {
             Reply::Moved(address) => self.dispatcher.moved(self.index, address),
             Reply::Error(Reason::NoLeader) => self.dispatcher.no_leader_known(),
             Reply::Busy { .. } => *self.dispatcher.busy_cause() = None,

@@ -9,7 +9,8 @@
 use std::time::Duration;
 
 use tokio::time::Instant;
-use wire::level3::{Acquire, HELLO_KEY, Level, Request};
+use wire::level3::{Acquire, HELLO_KEY, Request};
+use wire::level4::Level;
 
 use super::negotiation::{Negotiation, NegotiationPhase, Verdict};
 use crate::clock::ClockReading;
@@ -108,6 +109,11 @@ impl Adapter {
             }
         }
         Placement::Hold
+    }
+
+    /// Returns whether the server accepts attributes.
+    pub(crate) fn has_attributes(&self) -> bool {
+        self.negotiation.level >= Level::Four
     }
 
     /// Returns whether the next acquire keeps its claim.

@@ -6,6 +6,8 @@
 //! makes an acquire fail. It counts time with tokio's clock, so a test with paused time needs no
 //! real waiting.
 //!
+//! It parses no [schedule](crate::Once::schedule) and no zone: every schedule is `* * * * *`.
+//!
 //! ```
 //! use std::time::Duration;
 //! use ticketing_client::{Loss, testing::Server};
@@ -19,6 +21,7 @@
 //! # Ok(()) }
 //! ```
 
+mod jobs;
 mod table;
 
 use std::collections::VecDeque;
@@ -29,9 +32,8 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
 use tokio::sync::mpsc::unbounded_channel;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
-use wire::level3::{
-    Cause, Decode, Holder, Level, Reply, Request, StickForm, decode_request, encode_reply,
-};
+use wire::level3::{Cause, Decode, Holder, Reply, Request, StickForm};
+use wire::level4::{Envelope, Level, decode_request, encode_reply};
 use wire::{DIGEST_BYTES, NONCE_RANDOM_BYTES, Nonce};
 
 use self::table::LockTable;
@@ -147,9 +149,9 @@ impl Server {
                     self.change(|_| ());
                 }
             }
-            while let Decode::Complete(request, length) = decode_request(&input, Level::Three) {
+            while let Decode::Complete(request, length) = decode_request(&input, Level::Four) {
                 input.drain(..length);
-                let acquire = match &request {
+                let acquire = match &request.message {
                     Request::Claim(acquire) => Some((acquire.owner, &acquire.key)),
                     Request::Stick(stick) => match StickForm::of(stick.short) {
                         StickForm::Convert(..) => Some((stick.owner, &stick.key)),
@@ -160,7 +162,7 @@ impl Server {
                 match acquire.and_then(|acquire| Some((self.next_fault()?, acquire))) {
                     Some((Fault::Busy, (owner, key))) => {
                         let (cause, key) = (Cause::Limit, key.clone());
-                        write(&mut stream, &Reply::Refused { owner, cause, key }).await?;
+                        write(&mut stream, &Reply::Refused { owner, cause, key }.into()).await?;
                     }
                     Some((Fault::Indeterminate, _)) => {
                         // Earlier requests still get their replies.
@@ -179,7 +181,7 @@ impl Server {
     }
 }
 
-async fn write(stream: &mut DuplexStream, reply: &Reply) -> io::Result<()> {
+async fn write(stream: &mut DuplexStream, reply: &Envelope<Reply>) -> io::Result<()> {
     let mut frame = Vec::new();
     encode_reply(reply, &mut frame);
     stream.write_all(&frame).await

@@ -8,10 +8,13 @@ use std::time::Duration;
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::time::Instant;
 use wire::level3::{
-    Acquire, Cause, Claim, Holder, HolderName, Holders, Label, Level, Limit, RECORD_HOLDER, Reply,
+    Acquire, Cause, Claim, Holder, HolderName, Holders, Label, Limit, RECORD_HOLDER, Reply,
     Request, Run, RunStep, Stick, StickForm, StickyLease, Version, Watch,
 };
+use wire::level4::{Attributes, Envelope, Level, name};
 use wire::{Key, Lease, Release, Token, Wait};
+
+use super::jobs::{Job, name_run};
 
 /// How long before the end of its wait a request times out, as on a real server.
 const TIMEOUT_EARLY: Duration = Duration::from_millis(100);
@@ -20,11 +23,12 @@ const TIMEOUT_EARLY: Duration = Duration::from_millis(100);
 const WAITERS_MAX: usize = 2048;
 
 /// The replies of one connection. An error means that it is closed, which needs no handling.
-type Session = UnboundedSender<Reply>;
+type Session = UnboundedSender<Envelope<Reply>>;
 
 #[derive(Default)]
 pub(super) struct LockTable {
     locks: BTreeMap<Key, Lock>,
+    jobs: BTreeMap<Key, Job>,
     last_token: u64,
 }
 
@@ -37,6 +41,7 @@ struct Lock {
 
 struct Grant {
     token: Token,
+    slot: u16,
     limit: Limit,
     label: Label,
     /// `None` once the grant is sticky.
@@ -52,6 +57,8 @@ struct Sticky {
     lease: StickyLease,
     /// For a record: the last step that wrote it, and the runner's claim.
     written: Option<(RunStep, Claim)>,
+    /// For a record: the attempts that were made, and how many it allows.
+    attempts: (u16, u16),
 }
 
 impl Grant {
@@ -68,6 +75,7 @@ impl Grant {
             holder,
             lease,
             written: None,
+            attempts: (0, 0),
         });
         let until = lease
             .seconds()
@@ -86,6 +94,7 @@ struct Waiting<R> {
     request: R,
     /// The name in an acquire for a sticky grant.
     holder: Option<HolderName>,
+    is_urgent: bool,
     session: Session,
     since: Instant,
     until: Instant,
@@ -96,6 +105,7 @@ impl<R> Waiting<R> {
         Self {
             request,
             holder: None,
+            is_urgent: false,
             session: session.clone(),
             since: now,
             until: now + Duration::from_secs(wait.0.into()).saturating_sub(TIMEOUT_EARLY),
@@ -106,7 +116,9 @@ impl<R> Waiting<R> {
 impl Waiting<Acquire> {
     fn refuse(self, cause: Cause) {
         let Acquire { owner, key, .. } = self.request;
-        let _ = self.session.send(Reply::Refused { owner, cause, key });
+        let _ = self
+            .session
+            .send(Reply::Refused { owner, cause, key }.into());
     }
 }
 
@@ -122,21 +134,25 @@ impl LockTable {
     }
 
     /// Answers a request, or leaves it to [`Self::advance`].
-    pub(super) fn request(&mut self, request: Request, session: &Session, now: Instant) {
-        let reply = match request {
-            Request::Hello => Reply::Level(Level::Three),
+    pub(super) fn request(&mut self, request: Envelope<Request>, session: &Session, now: Instant) {
+        let (options, mut details) = (request.attributes, Attributes::default());
+        let waiting = |acquire: Acquire, holder| Waiting {
+            holder,
+            is_urgent: options.get(name::URGENT).is_some(),
+            ..Waiting::new(acquire.wait, acquire, session, now)
+        };
+        let reply = match request.message {
+            Request::Hello => return drop(session.send(Envelope::offer(Level::Four))),
             Request::Ping => return,
             Request::Acquire(_) => unreachable!("the client sends claims"),
             Request::Claim(request) => {
-                let lock = self.lock(&request.key);
-                return lock.enqueue(Waiting::new(request.wait, request, session, now));
+                return self.lock(&request.key).enqueue(waiting(request, None));
             }
             Request::Named(named) => {
-                let mut waiting = Waiting::new(named.acquire.wait, named.acquire, session, now);
-                waiting.holder = Some(named.holder);
-                return self.lock(&waiting.request.key).enqueue(waiting);
+                let lock = self.lock(&named.acquire.key);
+                return lock.enqueue(waiting(named.acquire, Some(named.holder)));
             }
-            Request::Stick(request) => self.lock(&request.key).stick(*request, now),
+            Request::Stick(request) => self.lock(&request.key).stick(*request, &mut details, now),
             Request::Unstick(request) => Reply::Withdrawn {
                 released: self.lock(&request.key).end(|grant| {
                     grant.is_held_by(&request.holder)
@@ -147,7 +163,7 @@ impl LockTable {
             },
             Request::Run(request) => {
                 let (owner, key) = (request.owner, request.key.job().clone());
-                match self.run(*request, now) {
+                match self.run(&request, &options, &mut details, now) {
                     Ok(record) => Reply::Run {
                         owner,
                         recorded: record.is_some(),
@@ -209,11 +225,21 @@ impl LockTable {
                 }
             }
         };
-        let _ = session.send(reply);
+        let _ = session.send(Envelope::new(reply, details));
     }
 
     /// Does a step of a run. Returns the record's label, unless the caller is to do the work.
-    fn run(&mut self, run: Run, now: Instant) -> Result<Option<Label>, Cause> {
+    fn run(
+        &mut self,
+        run: &Run,
+        options: &Attributes,
+        details: &mut Attributes,
+        now: Instant,
+    ) -> Result<Option<Label>, Cause> {
+        if let Some(named) = name_run(options) {
+            *details = named;
+            return Ok(None);
+        }
         let holder: HolderName = RECORD_HOLDER.parse().expect("it is a name");
         let is_runner = |grant: &Grant| (grant.token, grant.claim) == (run.token, Some(run.claim));
         let is_current = self.lock(run.key.job()).grants.iter().any(is_runner);
@@ -224,18 +250,32 @@ impl LockTable {
             .or_default()
             .grants;
         let record = records.first().filter(|grant| grant.is_held_by(&holder));
-        let is_repeat = record.is_some_and(|it| it.sticky.iter().any(|it| it.written == written));
+        let sticky = record.and_then(|record| record.sticky.as_ref());
+        let is_repeat = sticky.is_some_and(|sticky| sticky.written == written);
+        let limit = options.parse(name::MAX_ATTEMPTS).unwrap_or(1);
+        let (made, allowed) = sticky.map_or((0, limit), |sticky| sticky.attempts);
+        let is_retry = options.get(name::RETRY).is_some();
+        let job = self.jobs.entry(run.key.job().clone()).or_default();
         match (run.step, record) {
             (RunStep::Finish, Some(record)) if is_repeat => return Ok(Some(record.label.clone())),
             _ if !is_current => return Err(Cause::Ended),
             (_, None) if !records.is_empty() => return Err(Cause::Limit),
-            (RunStep::Begin, None) => return Ok(None),
+            (RunStep::Begin, None) => {
+                *details = job.begin(run, None);
+                return Ok(None);
+            }
+            (RunStep::Finish, None) if is_retry => {
+                self.lock(run.key.job()).end(is_runner);
+                return Ok(None);
+            }
             (RunStep::Finish, Some(_)) => {}
-            (_, Some(record)) => return Ok((!is_repeat).then(|| record.label.clone())),
+            (RunStep::BeginAtMostOnce, Some(_)) if is_repeat || made < allowed.min(limit) => {}
+            (_, Some(record)) => return Ok(Some(record.label.clone())),
             (_, None) => {
                 self.last_token += 1;
                 records.push(Grant {
                     token: Token::new(self.last_token),
+                    slot: 0,
                     limit: Limit::EXCLUSIVE,
                     label: Label::default(),
                     claim: None,
@@ -245,9 +285,19 @@ impl LockTable {
             }
         }
         records[0].label = run.label.clone();
-        records[0].extend(holder, run.remember, now).written = written;
-        let has_finished = run.step == RunStep::Finish && self.lock(run.key.job()).end(is_runner);
-        Ok(has_finished.then_some(run.label))
+        let sticky = records[0].extend(holder, run.remember, now);
+        sticky.written = written;
+        if run.step != RunStep::Finish {
+            sticky.attempts = (made + u16::from(!is_repeat), allowed.min(limit));
+            *details = job.begin(run, Some(sticky.attempts.0));
+            return Ok(None);
+        }
+        if !is_retry {
+            sticky.attempts = (made, 0);
+        }
+        job.finish(run);
+        self.lock(run.key.job()).end(is_runner);
+        Ok(Some(run.label.clone()))
     }
 
     /// Expires leases and waits, grants what can be granted, and answers the watches.
@@ -300,11 +350,15 @@ impl Lock {
         match self.queue.iter_mut().find(|one| one.request.claim == claim) {
             Some(earlier) => std::mem::replace(earlier, waiting).refuse(Cause::Superseded),
             None if is_full => waiting.refuse(Cause::Limit),
+            None if waiting.is_urgent => {
+                let ahead = self.queue.iter().take_while(|one| one.is_urgent).count();
+                self.queue.insert(ahead, waiting);
+            }
             None => self.queue.push_back(waiting),
         }
     }
 
-    fn stick(&mut self, request: Stick, now: Instant) -> Reply {
+    fn stick(&mut self, request: Stick, details: &mut Attributes, now: Instant) -> Reply {
         let (owner, key, holder) = (request.owner, request.key, request.holder);
         let form = StickForm::of(request.short);
         let grant = match self.grant_for(&holder, form) {
@@ -318,6 +372,7 @@ impl Lock {
                 grant.label = label;
             }
         }
+        *details = Attributes::default().with(name::SLOT, grant.slot);
         let left_ms = grant
             .until
             .and_then(|until| (until - now).as_millis().try_into().ok());
@@ -371,14 +426,19 @@ impl Lock {
                     .as_millis()
                     .try_into()
                     .unwrap_or_default();
-                let _ = waiting.session.send(Reply::Claimed {
+                let is_free = |slot: &u16| self.grants.iter().all(|grant| grant.slot != *slot);
+                let slot = (0..limit.get()).find(is_free).expect("the request fits");
+                let reply = Reply::Claimed {
                     token,
                     owner,
                     waited_ms,
                     key,
-                });
+                };
+                let details = Attributes::default().with(name::SLOT, slot);
+                let _ = waiting.session.send(Envelope::new(reply, details));
                 self.grants.push(Grant {
                     token,
+                    slot,
                     limit: waiting.request.limit,
                     label: waiting.request.label,
                     claim: Some(waiting.request.claim),
@@ -386,7 +446,7 @@ impl Lock {
                     until: Some(now + duration(waiting.request.lease)),
                 });
             } else if waiting.until <= now {
-                let _ = waiting.session.send(Reply::TimedOut { owner, key });
+                let _ = waiting.session.send(Reply::TimedOut { owner, key }.into());
             } else if !waiting.session.is_closed() {
                 self.queue.push_back(waiting);
             }
@@ -410,11 +470,12 @@ impl Lock {
                 .iter()
                 .map(|grant| (grant.token, grant.label.as_str()));
             let holders = Arc::new(Holders::new(version, holders));
-            let _ = waiting.session.send(Reply::Holders {
+            let reply = Reply::Holders {
                 owner,
                 holders,
                 key,
-            });
+            };
+            let _ = waiting.session.send(reply.into());
         }
     }
 }

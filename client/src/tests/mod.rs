@@ -6,6 +6,7 @@
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod acquire;
+mod attributes;
 mod batching;
 mod cancellation;
 mod claims;

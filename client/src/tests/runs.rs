@@ -119,6 +119,9 @@ async fn every_end_but_a_recorded_run_is_logged() {
     let _ = timeout(ms(1000), hang(&client, "started", once().at_most_once())).await;
     assert_logged("started", &[["WARN", "stays recorded as started"]]);
 
+    let _ = timeout(ms(1000), hang(&client, "counted", once().max_attempts(2))).await;
+    assert_logged("counted", &[["WARN", "max_attempts=2"]]);
+
     // A wait for a holder is no wait for a leader, however long it takes.
     let _holder = client.lock("late", ms(0)).lease(ms(100_000)).await.unwrap();
     let _ = succeed(&client, "late", once().remember(ms(5000))).await;

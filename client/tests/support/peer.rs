@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use wire::level3::{self, Level};
+use wire::level4::{self, Envelope};
 use wire::{
     Acquire, AuthToken, DIGEST_BYTES, Decode, Nonce, Release, Reply, Request, Token,
     decode_request, encode_reply, verify,
@@ -49,8 +50,16 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
 
     /// Does the same without a time limit. Returns `None` at the end of the stream.
     pub(crate) async fn next2(&mut self) -> Option<level3::Request> {
+        Some(self.next_at(level4::Level::Three).await?.message)
+    }
+
+    /// Does the same as a server of this level.
+    pub(crate) async fn next_at(
+        &mut self,
+        level: level4::Level,
+    ) -> Option<Envelope<level3::Request>> {
         loop {
-            match level3::decode_request(&self.buffer, Level::Three) {
+            match level4::decode_request(&self.buffer, level) {
                 level3::Decode::Complete(request, consumed) => {
                     self.buffer.drain(..consumed);
                     return Some(request);

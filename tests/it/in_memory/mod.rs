@@ -46,6 +46,8 @@ cases!(
     a_reader_does_not_pass_a_writer_until_that_gives_up,
     a_release_by_token_is_a_loss_and_shows_in_a_watch,
     several_keys_are_held_all_or_none,
+    a_permit_gets_the_lowest_free_slot_and_a_name_keeps_it,
+    urgent_waiters_pass_only_ordinary_ones,
     a_waiter_too_many_finds_the_server_busy,
 );
 
@@ -197,5 +199,44 @@ async fn a_waiter_too_many_finds_the_server_busy(connect: Connect<'_>) -> Result
         .expect("a task")
         .expect("no panic");
     assert!(first.is_err_and(|failure| failure.busy_cause == Some(BusyCause::Limit)));
+    Ok(())
+}
+
+async fn a_permit_gets_the_lowest_free_slot_and_a_name_keeps_it(
+    connect: Connect<'_>,
+) -> Result<(), Error> {
+    let client = connect();
+    let permit = || lock(&client, "k").permits(3);
+    let named = |key| client.acquire_sticky(key, "me", LONG);
+    let first = permit().await?;
+    let (second, third) = (named("k").permits(3).await?, permit().await?);
+    assert_eq!(
+        [first.slot(), second.slot, third.slot()],
+        [0, 1, 2].map(Some)
+    );
+    assert_eq!(first.release().await?, ReleaseOutcome::Released);
+    assert_eq!(named("k").permits(3).await?.slot, Some(1));
+    assert_eq!(client.renew_sticky("k", "me", None).await?.slot, Some(1));
+    assert_eq!(permit().await?.slot(), Some(0));
+    assert_eq!(named("exclusive").await?.slot, Some(0));
+    Ok(())
+}
+
+async fn urgent_waiters_pass_only_ordinary_ones(connect: Connect<'_>) -> Result<(), Error> {
+    let client = connect();
+    let request = || lock(&client, "k");
+    let holder = request().await?;
+    let token = async |request: Acquire| request.await.map(|ticket| ticket.token());
+    // One connection keeps the order of the requests.
+    let (ordinary, first, second, released) = tokio::try_join!(
+        token(request()),
+        token(request().urgent()),
+        token(request().urgent()),
+        async {
+            assert!(is_held(request().urgent()).await?);
+            holder.release().await
+        }
+    )?;
+    assert!(first < second && second < ordinary && released == ReleaseOutcome::Released);
     Ok(())
 }

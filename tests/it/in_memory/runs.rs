@@ -1,9 +1,9 @@
 //! The cases about jobs that run once.
 
 use std::future::pending;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use client::{Client, Error, Once, OnceOutcome, ReleaseOutcome, Ticket};
+use client::{Client, Error, Once, OnceOutcome, ReleaseOutcome, RunOutcome, Ticket};
 
 use super::{Connect, LONG, SECOND, is_held, lock};
 
@@ -15,6 +15,8 @@ cases!(
     a_runner_that_lost_its_lock_cannot_finish,
     a_long_label_is_cut_and_keeps_the_outcome,
     a_waiter_takes_over_from_work_that_reaches_its_maximum_hold,
+    attempts_are_counted_and_limited,
+    a_schedule_names_the_run_by_its_tick,
     invalid_runs_are_refused,
 );
 
@@ -154,6 +156,78 @@ async fn a_waiter_takes_over_from_work_that_reaches_its_maximum_hold(
     Ok(())
 }
 
+async fn attempts_are_counted_and_limited(connect: Connect<'_>) -> Result<(), Error> {
+    let client = connect();
+    // The run, its limit, the attempt and last success or the record that a caller finds, its end.
+    for (id, limit, expected, end) in [
+        ("a", None, Ok((1, None)), "crash"),
+        ("a", None, Ok((2, None)), "retry"),
+        ("a", None, Ok((3, None)), "ok"),
+        ("b", Some(3), Ok((1, Some("a"))), "crash"),
+        ("b", None, Err("me started"), ""),
+        ("b", Some(1), Err("me started"), ""),
+        ("b", Some(3), Ok((2, Some("a"))), "retry"),
+        ("b", Some(3), Ok((3, Some("a"))), "retry"),
+        ("b", Some(9), Err("me exit 1"), ""),
+        ("c", Some(3), Ok((1, Some("a"))), "failed"),
+        ("c", Some(3), Err("me failed"), ""),
+    ] {
+        let mut ticket = lock(&client, "job").await?;
+        let once = limit.into_iter().fold(Once::id(id), Once::max_attempts);
+        let record = ticket.begin_run(once.label("me")).await?;
+        let found = ticket
+            .run()
+            .and_then(|run| Some((run.attempt?, run.last_success.as_deref())));
+        let record = record.unwrap_or_default();
+        assert_eq!(found.ok_or(record.as_str()), expected, "{id}");
+        match end {
+            "ok" | "failed" => ticket.finish_run(end).await?,
+            "retry" => assert_eq!(ticket.fail_run("exit 1").await?, ReleaseOutcome::Released),
+            _ => drop(ticket),
+        }
+    }
+    for (id, outcome) in [("a", RunOutcome::Ok), ("b", RunOutcome::Failed)] {
+        assert_eq!(succeed(&client, Once::id(id)).await?.outcome(), outcome);
+    }
+    Ok(())
+}
+
+async fn a_schedule_names_the_run_by_its_tick(connect: Connect<'_>) -> Result<(), Error> {
+    let (client, started) = (connect(), SystemTime::now());
+    for (at, id) in [
+        (1_709_251_184, "2024-02-29T23:59Z"),
+        (1_709_251_185, "2024-03-01T00:00Z"),
+        (1_735_689_540, "2024-12-31T23:59Z"),
+        (1_735_689_600, "2025-01-01T00:00Z"),
+    ] {
+        let once = Once::schedule("* * * * *", "Asia/Tokyo").at(UNIX_EPOCH + at * SECOND);
+        let work = async |ticket: &Ticket| {
+            let run = ticket.run().expect("it has begun");
+            let next_tick = started..SystemTime::now() + 76 * SECOND;
+            assert!(run.due.is_some_and(|due| next_tick.contains(&due)));
+            Ok::<_, Error>(run.id.clone())
+        };
+        let ran = client.once("job", once.clone().label("me"), work).await?;
+        assert_eq!(ran, OnceOutcome::Ran(id.to_owned()));
+        assert_eq!(succeed(&client, once).await?, skipped("me ok"));
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_real_server_explains_a_wrong_schedule() {
+    let server = crate::harness::Server::single(&[]);
+    let client = Client::builder()
+        .addresses([&server.address])
+        .build()
+        .unwrap();
+    for (cron, tz, words) in [("", "UTC", "five fields"), ("@daily", "Mars", "time zone")] {
+        let refused = succeed(&client, Once::schedule(cron, tz)).await;
+        let explains = matches!(&refused, Err(Error::InvalidInput(text)) if text.contains(words));
+        assert!(explains, "{refused:?}");
+    }
+}
+
 async fn invalid_runs_are_refused(connect: Connect<'_>) -> Result<(), Error> {
     let client = connect();
     for once in [
@@ -165,6 +239,13 @@ async fn invalid_runs_are_refused(connect: Connect<'_>) -> Result<(), Error> {
         by("a\nb"),
         by("a").remember(client::FOREVER),
         by("a").at_most_once().retry_failed(),
+        by("a").at_most_once().max_attempts(2),
+        by("a").max_attempts(0),
+        by("a").max_attempts(1001),
+        by("a").grace(SECOND),
+        Once::per(LONG).grace(367 * 86_400 * SECOND),
+        Once::schedule("@daily\n+retry", "UTC"),
+        Once::schedule("@daily", "x".repeat(2000)),
     ] {
         let refused = succeed(&client, once.clone()).await;
         let is_invalid = matches!(

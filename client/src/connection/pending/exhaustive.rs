@@ -10,7 +10,8 @@ use std::sync::Mutex;
 use tokio::sync::oneshot::error::TryRecvError;
 use tokio::sync::{Semaphore, oneshot};
 use wire::Lease;
-use wire::level3::{Claim, Decode, Label, Level, Limit, Request, decode_request};
+use wire::level3::{Claim, Decode, Label, Limit, Request};
+use wire::level4::{Level, decode_request};
 
 use super::*;
 use crate::call::claim::{BackgroundWithdrawal, CallClaim, ClaimTerms};
@@ -172,6 +173,8 @@ impl Trial {
                 level: Level::One,
                 holder: None,
                 retries,
+                is_urgent: false,
+                forever_from: None,
             };
             CallClaim::draw(withdrawals.clone(), key(), terms).unwrap()
         });
@@ -399,7 +402,7 @@ impl Trial {
         };
         while let Decode::Complete(request, length) = decode_request(&bytes, self.level) {
             bytes.drain(..length);
-            match request {
+            match request.message {
                 Request::Acquire(acquire) => {
                     self.acquire(acquire.owner.0 as usize).note_frame(frame)
                 }

@@ -24,14 +24,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
-use wire::level3::{Cause, HELLO_KEY, Level, Reason, Reply};
+use wire::level3::{Cause, HELLO_KEY, Limit, Reason, Reply};
+use wire::level4::{Attributes, Envelope, Level};
 use wire::{Key, Owner, Token};
 
 use self::heartbeat::Heartbeat;
 use self::releases::PendingReleases;
 use self::repeatables::PendingRepeatables;
 use crate::call::pending::{AcquireCaller, PendingAcquires};
-use crate::call::request::{BackgroundRelease, Call, Grant, ReleaseOutcome, SentFrame};
+use crate::call::request::{BackgroundRelease, Call, Grant, ReleaseOutcome, SentFrame, slot};
 use crate::call::state::{AcquireAction, AcquireEvent, AcquireState, react};
 use crate::clock::{Clock, ClockReading, LeaseValidity};
 use crate::error::DisconnectReason;
@@ -144,10 +145,8 @@ impl PendingRequests {
             UnwrittenRequest::Release(number) if !self.releases.has_claim(number) => {
                 return self.queue.push_back(unwritten);
             }
-            UnwrittenRequest::Repeatable(owner) if self.repeatables.is_sticky(owner) => {
-                Level::Three
-            }
-            UnwrittenRequest::Release(_) | UnwrittenRequest::Repeatable(_) => Level::Two,
+            UnwrittenRequest::Release(_) => Level::Two,
+            UnwrittenRequest::Repeatable(owner) => self.repeatables.needed_level(owner),
         };
         let ask = asker(&mut self.releases, &mut self.queue, now);
         match self.legacy.place(needed, ask) {
@@ -263,7 +262,7 @@ impl PendingRequests {
                     self.acquires.encode(owner, out, now, sent, &self.legacy);
                 }
                 Some(UnwrittenRequest::Repeatable(owner)) => {
-                    self.repeatables.encode(owner, out, now, sent);
+                    self.repeatables.encode(owner, out, now, sent, &self.legacy);
                 }
                 Some(UnwrittenRequest::Release(number)) => {
                     if self.releases.encode(number, out, sent) {
@@ -325,11 +324,15 @@ impl PendingRequests {
     /// Takes a reply, and answers the call that it is for.
     pub(crate) fn reply(
         &mut self,
-        reply: Reply,
+        reply: impl Into<Envelope<Reply>>,
         now: Instant,
     ) -> Result<NodeNews, DisconnectReason> {
+        let reply = reply.into();
+        let offered = reply.offered();
+        let attributes = self.legacy.has_attributes().then_some(reply.attributes);
+        let reply = reply.message;
         match reply {
-            Reply::Granted { token, owner, key } => self.granted(token, owner, key, None)?,
+            Reply::Granted { token, owner, key } => self.granted(token, owner, key, None, None)?,
             Reply::Claimed {
                 token,
                 owner,
@@ -337,9 +340,12 @@ impl PendingRequests {
                 key,
             } => {
                 let waited = Duration::from_millis(waited_ms.into());
-                self.granted(token, owner, key, Some(waited))?;
+                self.granted(token, owner, key, Some(waited), attributes)?;
             }
             Reply::Refused { owner, cause, key } if self.acquires.contains(owner) => {
+                let error = attributes.as_ref().and_then(Error::of_refusal);
+                // A named cause is definitive, whatever the number beside it.
+                let cause = error.as_ref().map_or(cause, |_| Cause::Forbidden);
                 let event = match cause {
                     Cause::Limit | Cause::Quarantine | Cause::DiskFull => AcquireEvent::Busy,
                     Cause::Forbidden => AcquireEvent::Forbidden,
@@ -352,7 +358,7 @@ impl PendingRequests {
                         return Err(DisconnectReason::Protocol);
                     }
                 };
-                self.not_acquired(owner, &key, event, Some(cause))?;
+                self.not_acquired(owner, &key, event, Some(cause), error)?;
             }
             Reply::Refused { owner, key, .. } if !self.repeatables.contains(owner) => {
                 // The identity may not release. A release by token gets `N` for that.
@@ -378,9 +384,10 @@ impl PendingRequests {
             | Reply::Run { owner, ref key, .. }
             | Reply::Holders { owner, ref key, .. } => {
                 self.repeatables
-                    .answer(owner, key, &reply, self.clock, now)?;
+                    .answer(owner, key, &reply, attributes, self.clock, now)?;
             }
-            Reply::Level(level) => {
+            Reply::Level(_) => {
+                let level = offered.expect("an `H` offers a level");
                 let hello = HELLO_KEY.parse().expect("the hello's key is valid");
                 // An `H` that the server pushed answers nothing.
                 let _ = self
@@ -392,10 +399,10 @@ impl PendingRequests {
                 return Ok(NodeNews::Nothing);
             }
             Reply::TimedOut { owner, key } => {
-                self.not_acquired(owner, &key, AcquireEvent::TimedOut, None)?;
+                self.not_acquired(owner, &key, AcquireEvent::TimedOut, None, None)?;
             }
             Reply::Busy { owner, key } => {
-                self.not_acquired(owner, &key, AcquireEvent::Busy, None)?
+                self.not_acquired(owner, &key, AcquireEvent::Busy, None, None)?
             }
             Reply::Released { token, key } => {
                 self.release_answered(token, &key, ReleaseOutcome::Released)?;
@@ -432,6 +439,7 @@ impl PendingRequests {
         owner: Owner,
         key: Key,
         waited: Option<Duration>,
+        attributes: Option<Attributes>,
     ) -> Result<(), DisconnectReason> {
         let state = self.acquires.state(owner, &key);
         let state = state.filter(|state| *state != AcquireState::Unsent);
@@ -470,7 +478,9 @@ impl PendingRequests {
             clock: self.clock,
         };
         let claim = is_claimed.then(|| entry.claim.secret);
-        let grant = Grant::new(Arc::clone(&self.releaser), key, token, claim, validity);
+        let mut grant = Grant::new(Arc::clone(&self.releaser), key, token, claim, validity);
+        let is_exclusive = entry.claim.terms.limit == Limit::EXCLUSIVE;
+        grant.slot = attributes.and_then(|attributes| slot(&attributes, is_exclusive));
         drop(call.answer(Ok(grant)));
         Ok(())
     }
@@ -481,6 +491,7 @@ impl PendingRequests {
         key: &Key,
         event: AcquireEvent,
         cause: Option<Cause>,
+        error: Option<Error>,
     ) -> Result<(), DisconnectReason> {
         let state = self.acquires.state(owner, key);
         let action = react(state.ok_or(DisconnectReason::Protocol)?, event);
@@ -493,7 +504,7 @@ impl PendingRequests {
             if let Some(cause) = cause {
                 entry.claim.note_refusal(cause);
             }
-            entry.fail(failure.into());
+            entry.fail(error.unwrap_or_else(|| failure.into()));
         }
         Ok(())
     }
@@ -553,7 +564,7 @@ fn asker(
 mod tests {
     use tokio::sync::{Semaphore, oneshot};
     use wire::Lease;
-    use wire::level3::{Claim, Label, Limit};
+    use wire::level3::{Claim, Label};
 
     use super::*;
     use crate::call::claim::{BackgroundWithdrawal, CallClaim, ClaimTerms};
@@ -590,11 +601,13 @@ mod tests {
             level: Level::One,
             holder: None,
             retries: false,
+            is_urgent: false,
+            forever_from: None,
         };
         for owner in (1..=10_000).map(Owner) {
             if owner == Owner(5000) {
                 assert!(pending.held.len() <= 2 * LEFTOVERS_MAX);
-                pending.reply(Reply::Level(Level::Two), now).unwrap();
+                pending.reply(Envelope::offer(Level::Two), now).unwrap();
             }
             let claim = CallClaim::draw(Arc::new(NoReleases), "k".parse().unwrap(), terms.clone());
             let call = AcquireCall {

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use wire::level3::{Cause, Renew, Reply, Request, Watch, Withdraw, encode_request};
+use wire::level4::{Attributes, Level};
 use wire::{Key, Owner, Wait};
 
 use crate::Error;
@@ -18,6 +19,7 @@ use crate::call::request::{
 };
 use crate::clock::{Clock, LeaseValidity};
 use crate::error::DisconnectReason;
+use crate::legacy::Adapter;
 
 struct PendingRepeatable {
     key: Key,
@@ -68,12 +70,12 @@ impl PendingRepeatables {
         self.entries.contains_key(&owner)
     }
 
-    pub(super) fn is_sticky(&self, owner: Owner) -> bool {
+    pub(super) fn needed_level(&self, owner: Owner) -> Level {
         let call = self
             .entries
             .get(&owner)
             .and_then(|entry| entry.call.as_ref());
-        call.is_some_and(|call| matches!(call.request, Repeatable::Sticky { .. }))
+        call.map_or(Level::Two, |call| call.request.level())
     }
 
     pub(super) fn next_deadline(&self) -> Option<Instant> {
@@ -114,6 +116,7 @@ impl PendingRepeatables {
         out: &mut Vec<u8>,
         now: Instant,
         frame: SentFrame,
+        legacy: &Adapter,
     ) {
         let Some(mut entry) = self.remove(owner) else {
             return;
@@ -145,7 +148,14 @@ impl PendingRepeatables {
                 claim,
                 key,
             }),
-            Repeatable::Sticky { ref request, .. } => {
+            Repeatable::Sticky {
+                ref request,
+                ref attributes,
+                ..
+            } => {
+                if legacy.has_attributes() {
+                    out.extend_from_slice(attributes.frames().as_bytes());
+                }
                 patience = Some(RELEASE_TIMEOUT);
                 let mut request = request.clone();
                 match &mut request {
@@ -211,6 +221,7 @@ impl PendingRepeatables {
         owner: Owner,
         key: &Key,
         reply: &Reply,
+        attributes: Option<Attributes>,
         clock: Clock,
         now: Instant,
     ) -> Result<(), DisconnectReason> {
@@ -244,6 +255,7 @@ impl PendingRepeatables {
             (Repeatable::Sticky { reply: caller, .. }, reply) => {
                 let _ = caller.send(Ok(StickyAnswer {
                     reply: reply.clone(),
+                    attributes,
                     since,
                     is_repeat,
                 }));

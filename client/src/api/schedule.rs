@@ -1,0 +1,95 @@
+//! Lets the leader name the run of a cron schedule, so that all clients use the same parser.
+//!
+//! Handles: an outage that lasts past the next tick. The request carries the caller's clock from
+//! the start of the call, so every retry names the same run. It changes nothing on the server.
+
+use std::time::{Duration, SystemTime};
+
+use tokio::time::Instant;
+use wire::level3::{CLAIM_BYTES, Claim, Label, Request, Run, RunKey, RunStep, StickyLease};
+use wire::level4::{Attributes, Envelope, name};
+use wire::{Key, Owner, Token};
+
+use crate::api::acquire::{IMMEDIATE_TIMEOUT, invalid};
+use crate::api::once::{RunId, unix_seconds, wall_time};
+use crate::api::run_log;
+use crate::api::sticky::ask;
+use crate::call::attempts::{BUSY_PAUSE_FIRST, BUSY_PAUSE_MAX};
+use crate::call::carrier::Carrier as _;
+use crate::clock::LONG_TIME;
+use crate::connection::dispatcher::Dispatcher;
+use crate::{Error, Once};
+
+/// How long the request is retried if the caller has set no wait. No default record is shorter.
+const NAMING_TIMEOUT: Duration = Duration::from_secs(5 * 60);
+
+impl Once {
+    /// Replaces a schedule by the id and the defaults of its current run.
+    pub(super) async fn named(mut self, dispatcher: &Dispatcher, job: &Key) -> Result<Self, Error> {
+        let RunId::Schedule { cron, tz } = &self.id else {
+            return Ok(self);
+        };
+        let (now, started) = (SystemTime::now(), Instant::now());
+        let key = self.check(job.clone())?.key;
+        let mut question = Attributes::default().with(name::NOW, unix_seconds(now));
+        if let Some(at) = self.at {
+            question = question.with(name::AT, unix_seconds(at));
+        }
+        for (name, value) in [(name::SCHEDULE, cron), (name::TZ, tz)] {
+            let pushed = question.push(name, value);
+            pushed.map_err(|fault| invalid(format!("{name}: {fault}")))?;
+        }
+        let timeout = self.wait.unwrap_or(NAMING_TIMEOUT).min(LONG_TIME);
+        let answer = tokio::select! {
+            biased;
+            answer = ask_leader(dispatcher, &key, question, timeout) => answer?,
+            never = run_log::warn_without_leader(dispatcher, &key) => match never {},
+        };
+        let due = answer.parse(name::DUE).and_then(wall_time);
+        let remember = answer.parse(name::REMEMBER).map(Duration::from_secs);
+        let (Some(id), Some(due), Some(_)) = (answer.get(name::ID), due, remember) else {
+            return Err(Error::Protocol);
+        };
+        let until_due = due.duration_since(now).unwrap_or_default();
+        let wait = self.wait.unwrap_or(until_due);
+        self.id = RunId::Text(id.to_owned());
+        self.remember = self.remember.or(remember);
+        self.due = self.due.or(Some(due));
+        Ok(self.wait(wait.saturating_sub(started.elapsed())))
+    }
+}
+
+/// Sends the question until it has an answer other than busy. A `timeout` of 0 allows one try.
+async fn ask_leader(
+    dispatcher: &Dispatcher,
+    key: &RunKey,
+    question: Attributes,
+    timeout: Duration,
+) -> Result<Attributes, Error> {
+    let run = Run {
+        step: RunStep::Begin,
+        remember: StickyLease::from_seconds(1).expect("it is in range"),
+        owner: Owner::default(),
+        token: Token::new(0),
+        claim: Claim::new([1; CLAIM_BYTES]).expect("it is not zero"),
+        key: key.clone(),
+        label: Label::default(),
+    };
+    let request = Envelope::new(Request::Run(Box::new(run)), question);
+    let (end, mut pause) = (Instant::now() + timeout, BUSY_PAUSE_FIRST);
+    let deadline = if timeout.is_zero() {
+        end + IMMEDIATE_TIMEOUT
+    } else {
+        end
+    };
+    loop {
+        let answer = ask(dispatcher, key.job().clone(), request.clone(), deadline).await;
+        let next = Instant::now() + pause;
+        match answer.map_err(Error::from) {
+            // The next try needs time for its reply, too.
+            Err(Error::Busy) if next + BUSY_PAUSE_FIRST < end => dispatcher.pause_until(next).await,
+            answer => return Ok(answer?.attributes.unwrap_or_default()),
+        }
+        pause = (pause * 2).min(BUSY_PAUSE_MAX);
+    }
+}

@@ -1,0 +1,66 @@
+//! The jobs of the server in memory: their attempts, their last success, and their one schedule.
+
+use wire::level3::{Claim, Run};
+use wire::level4::{Attributes, RunOutcome, name};
+
+/// How early a call may come for its minute: a quarter of it, as on a real server.
+const EARLY_SECONDS: u64 = 15;
+
+/// The shortest default lifetime of a record on a real server.
+const REMEMBER_SECONDS: u64 = 300;
+
+#[derive(Default)]
+pub(super) struct Job {
+    /// The id, runner and number of the latest attempt, if that has left no record.
+    unrecorded: Option<(String, Claim, u16)>,
+    last_success: Option<String>,
+}
+
+impl Job {
+    /// Returns the attributes for a caller that is to work. A record may have `counted` it.
+    pub(super) fn begin(&mut self, run: &Run, counted: Option<u16>) -> Attributes {
+        let id = run.key.id();
+        let earlier = self.unrecorded.take().filter(|(other, ..)| other == id);
+        let attempt = counted.unwrap_or(match earlier {
+            Some((_, claim, attempt)) => attempt.saturating_add((claim != run.claim).into()),
+            None => 1,
+        });
+        self.unrecorded = counted.is_none().then(|| (id.into(), run.claim, attempt));
+        let attributes = Attributes::default().with(name::ATTEMPT, attempt);
+        match &self.last_success {
+            Some(id) => attributes.with(name::LAST_SUCCESS, id),
+            None => attributes,
+        }
+    }
+
+    /// Notes a finish that has written the record.
+    pub(super) fn finish(&mut self, run: &Run) {
+        self.unrecorded = None;
+        if RunOutcome::of_label(run.label.as_str()) == RunOutcome::Ok {
+            self.last_success = Some(run.key.id().into());
+        }
+    }
+}
+
+/// Names the run of `* * * * *`, if the attributes ask for that of any schedule.
+pub(super) fn name_run(question: &Attributes) -> Option<Attributes> {
+    let minute = |name| Some((question.parse::<u64>(name)? + EARLY_SECONDS) / 60);
+    let now = minute(name::NOW)?;
+    let answer = Attributes::default().with(name::ID, utc(minute(name::AT).unwrap_or(now)));
+    let answer = answer.with(name::REMEMBER, REMEMBER_SECONDS);
+    Some(answer.with(name::DUE, (now + 1) * 60))
+}
+
+/// Formats a number of minutes from 1970, with Howard Hinnant's `civil_from_days`.
+fn utc(minutes: u64) -> String {
+    // Years begin in March here, so that a leap day is their last. An era has 400 of them.
+    let days = minutes / 1440 + 719_468;
+    let (era, day) = (days / 146_097, days % 146_097);
+    let year = (day - day / 1460 + day / 36_524 - day / 146_096) / 365;
+    let day = day - (365 * year + year / 4 - year / 100);
+    let month = (5 * day + 2) / 153;
+    let day = day - (153 * month + 2) / 5 + 1;
+    let (year, month) = (era * 400 + year + month / 10, (month + 2) % 12 + 1);
+    let (hour, minute) = (minutes / 60 % 24, minutes % 60);
+    format!("{year}-{month:02}-{day:02}T{hour:02}:{minute:02}Z")
+}

@@ -1,0 +1,200 @@
+//! The attributes that calls send at level 4, and what they do without it.
+
+use std::time::UNIX_EPOCH;
+
+use wire::level4::{Envelope, Level};
+
+use super::level2::{Attempt, Cause, Reply2, Request};
+use super::*;
+use crate::{Once, OnceOutcome, Run};
+
+async fn accept(server: &mut Server, level: u8) -> Peer {
+    let mut peer = Peer::authenticate(server.connection().await).await;
+    assert_eq!(peer.request2().await, Request::Hello);
+    peer.raw(&[b'H', level, b'\n']).await;
+    peer
+}
+
+async fn connected_at(level: u8) -> (Server, Client, Peer) {
+    let mut server = Server::alone();
+    let client = server.client();
+    let peer = accept(&mut server, level).await;
+    (server, client, peer)
+}
+
+/// Starts work that returns its run.
+fn start(client: &Client, once: Once) -> JoinHandle<Result<OnceOutcome<Run>, Error>> {
+    let (client, work) = (client.clone(), async |it: &Ticket| {
+        Ok(it.run().unwrap().clone())
+    });
+    tokio::spawn(async move { client.once("k", once, work).await })
+}
+
+impl Peer {
+    async fn attributed(&mut self) -> (Request, String) {
+        loop {
+            let next = soon("a request", self.next_at(Level::Four)).await;
+            let Envelope {
+                message,
+                attributes,
+            } = next.unwrap();
+            if message != Request::Ping {
+                return (message, attributes.frames().replace('\n', ""));
+            }
+        }
+    }
+
+    async fn attempt_with(&mut self, expected: &str) -> Attempt {
+        match self.attributed().await {
+            (Request::Claim(attempt), sent) if sent == expected => attempt,
+            other => panic!("expected an acquire with {expected:?}, got {other:?}"),
+        }
+    }
+
+    async fn grant_job(&mut self) {
+        let attempt = self.attempt_with("").await;
+        self.grant_attempt(7, &attempt).await;
+    }
+
+    /// Answers a `u` with these attributes or this refusal, and returns its own attributes.
+    async fn answer_step(&mut self, answer: Result<&str, Cause>) -> String {
+        let (Request::Run(run), sent) = self.attributed().await else {
+            panic!("expected a `u`");
+        };
+        let (owner, key) = (run.owner, run.key.job().clone());
+        self.raw(answer.unwrap_or_default().as_bytes()).await;
+        let reply = match answer {
+            Ok(_) => Reply2::Run {
+                owner,
+                recorded: false,
+                durable: true,
+                key,
+                label: Default::default(),
+            },
+            Err(cause) => Reply2::Refused { owner, cause, key },
+        };
+        self.say2(reply).await;
+        sent
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_attempt_has_only_the_attributes_that_it_needs() {
+    type Set = fn(Acquire) -> Acquire;
+    let pool: Set = |it| it.permits(3).wait_forever();
+    let announced: Set = |it| it.wait_forever().announce_wait();
+    // The level, the request, its two attempts, the grant's attributes, and the slot.
+    for (level, set, sent, reply, slot) in [
+        (3, pool, ["", ""], "", None),
+        (3, announced, ["", ""], "", None),
+        (4, Acquire::retry, ["", ""], "", Some(0)),
+        (4, Acquire::wait_forever, ["", "+forever"], "", Some(0)),
+        (4, announced, ["+forever"; 2], "", Some(0)),
+        (4, Acquire::urgent, ["+urgent"; 2], "", Some(0)),
+        (4, Acquire::shared, ["+details"; 2], "", None),
+        (4, pool, ["+details+forever"; 2], "+x\n+slot 2\n", Some(2)),
+    ] {
+        let (mut server, client, mut peer) = connected_at(level).await;
+        let call = ask_with(&client, "k", 0, move |it| set(it).retry());
+        peer.attempt_with(sent[0]).await;
+        drop(peer);
+        let mut peer = accept(&mut server, level).await;
+        let attempt = peer.attempt_with(sent[1]).await;
+        peer.raw(reply.as_bytes()).await;
+        peer.grant_attempt(7, &attempt).await;
+        assert_eq!(outcome(call).await.unwrap().slot(), slot, "{sent:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_named_cause_ends_a_call_that_retries() {
+    for (cause, expected) in [
+        ("bad_attribute", r#"InvalidInput("why")"#),
+        ("of_tomorrow", r#"UnsupportedOption("why")"#),
+    ] {
+        let (_server, client, mut peer) = connected_at(4).await;
+        let call = ask_with(&client, "k", 0, |it| it.urgent().retry());
+        let attempt = peer.attempt_with("+urgent").await;
+        let attributes = format!("+cause {cause}\n+message why\n");
+        peer.raw(attributes.as_bytes()).await;
+        peer.refuse(attempt.owner, &attempt.key, Cause::Limit).await;
+        assert_eq!(format!("{:?}", failure(call).await), expected);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn level_3_is_sent_nothing_that_it_would_misread() {
+    let (_server, client, mut peer) = connected_at(3).await;
+    let urgent = ask_with(&client, "k", 0, Acquire::urgent);
+    peer.expect_probe().await;
+    assert_error!(failure(urgent).await, Error::Unsupported);
+    for once in [
+        Once::schedule("@daily", "UTC"),
+        Once::id("1").max_attempts(2),
+    ] {
+        assert_error!(start(&client, once).await.unwrap(), Err(Error::Unsupported));
+    }
+    peer.expect_silence(1000).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failure_that_is_to_be_retried_is_reported_or_else_released() {
+    for (level, begin) in [(3, ""), (4, "+details+due 200000000000+grace 2")] {
+        let (_server, client, mut peer) = connected_at(level).await;
+        let once = Once::per(Duration::from_secs(100_000_000_000)).grace(ms(1500));
+        let fail = async |_: &Ticket| Err::<(), _>(Error::Busy);
+        let (failed, ()) = tokio::join!(client.once("k", once.retry_failed(), fail), async {
+            peer.grant_job().await;
+            assert_eq!(peer.answer_step(Ok("")).await, begin);
+            if level == 4 {
+                return assert_eq!(peer.answer_step(Ok("")).await, "+outcome failed+retry");
+            }
+            peer.expect_probe().await;
+            peer.expect_claimed_release(7).await;
+        });
+        assert_error!(failed, Err(Error::Busy));
+        peer.expect_silence(60_000).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_schedule_is_named_through_a_failover_and_a_busy_leader() {
+    let (mut server, client, mut peer) = connected_at(4).await;
+    let call = start(&client, Once::schedule("@daily", "UTC").wait(ms(20_000)));
+    let (_, question) = peer.attributed().await;
+    assert!(question.ends_with("+schedule @daily+tz UTC"), "{question}");
+    tokio::time::sleep(ms(3000)).await;
+    drop(peer);
+    let mut peer = accept(&mut server, 4).await;
+    for answer in [Err(Cause::Limit), Ok("+id x\n+remember 300\n+due 9\n")] {
+        assert_eq!(peer.answer_step(answer).await, question);
+    }
+    let attempt = peer.attempt_with("").await;
+    assert_eq!(attempt.wait.0, 17, "naming counts towards the wait");
+    peer.grant_attempt(7, &attempt).await;
+    let begin = peer.answer_step(Ok("+attempt 2\n+last_success w\n"));
+    assert_eq!(begin.await, "+details+due 9");
+    assert_eq!(peer.answer_step(Ok("")).await, "+outcome ok");
+    let run = Run {
+        id: "x".into(),
+        attempt: Some(2),
+        last_success: Some("w".into()),
+        due: Some(UNIX_EPOCH + ms(9000)),
+    };
+    assert_eq!(call.await.unwrap().unwrap(), OnceOutcome::Ran(run));
+}
+
+#[tokio::test(start_paused = true)]
+async fn naming_gives_up_after_the_wait_or_five_minutes() {
+    let daily = || Once::schedule("@daily", "UTC");
+    for (once, seconds) in [
+        (daily(), 300),
+        (daily().wait(ms(0)), 5),
+        (daily().wait(ms(400_000)), 400),
+    ] {
+        let (client, started) = (Server::alone().client(), Instant::now());
+        let ended = start(&client, once).await.unwrap();
+        assert_error!(ended, Err(Error::NotConnected));
+        assert_eq!(started.elapsed().as_secs(), seconds);
+    }
+}
