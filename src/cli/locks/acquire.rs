@@ -67,6 +67,13 @@ pub struct AcquireArgs {
     key: String,
 }
 
+impl AcquireArgs {
+    /// Returns the slot to print. Only a semaphore's text gets a line for it.
+    fn printed_slot(&self, slot: Option<u16>) -> Option<u16> {
+        slot.filter(|_| self.request.has_permits() || self.format.get() == GrantFormat::Json)
+    }
+}
+
 /// Takes the lock and prints its token.
 pub fn run(args: &AcquireArgs) -> Result<(), CliError> {
     block_on(acquire(args))
@@ -116,6 +123,7 @@ async fn acquire(args: &AcquireArgs) -> Result<(), CliError> {
             print_grant(
                 &args.key,
                 ticket.token(),
+                args.printed_slot(ticket.slot()),
                 Some(lease),
                 Some(ticket.remaining()),
                 args.format.get(),
@@ -155,6 +163,7 @@ async fn acquire_sticky(
     Ok(print_grant(
         key,
         grant.token,
+        args.printed_slot(grant.slot),
         lease,
         grant.remaining,
         args.format.get(),
@@ -166,6 +175,7 @@ async fn acquire_sticky(
 pub(super) fn print_grant(
     key: &str,
     token: Token,
+    slot: Option<u16>,
     lease: Option<Duration>,
     remaining: Option<Duration>,
     format: GrantFormat,
@@ -187,16 +197,21 @@ pub(super) fn print_grant(
                 ),
                 None => "remaining-seconds forever".to_owned(),
             };
-            format!("key {key}\ntoken {token}\n{lease}{end}\n")
+            // Last, so that the other lines keep their numbers.
+            let slot = slot.map_or(String::new(), |slot| format!("slot {slot}\n"));
+            format!("key {key}\ntoken {token}\n{lease}{end}\n{slot}")
         }
         GrantFormat::Json => {
-            let grant = serde_json::json!({
+            let mut grant = serde_json::json!({
                 "key": key,
                 "token": token,
                 "lease_seconds": lease,
                 "remaining_seconds": remaining_seconds,
                 "valid_until_wall_clock": valid_until,
             });
+            if let Some(slot) = slot {
+                grant["slot"] = slot.into();
+            }
             format!("{grant}\n")
         }
         GrantFormat::Token => format!("{token}\n"),

@@ -46,10 +46,15 @@ pub(super) struct LockRequestArgs {
     /// Acquire a read lock: shared with other readers, never with an exclusive holder
     #[arg(long, conflicts_with = "permits")]
     shared: bool,
-    /// Use the lock as a semaphore with at most N holders at a time, 1 to 1024
+    /// Use the lock as a semaphore with at most N holders at a time, 1 to 1024. Each gets a slot
+    /// from 0 to N-1 that no other holder has
     #[arg(long, value_name = "N",
           value_parser = clap::value_parser!(u16).range(1..=i64::from(HOLDERS_MAX)))]
     permits: Option<u16>,
+    /// Queue ahead of ordinary waiters, and behind earlier urgent ones. The holder keeps its lock.
+    /// An identity needs the right `urgent`
+    #[arg(long)]
+    urgent: bool,
     /// Don't retry: exit with 69 if the connection is lost before the reply, as in a leader crash,
     /// and with 75 if the server is busy
     #[arg(long)]
@@ -84,6 +89,7 @@ impl LockRequestArgs {
             common,
             shared: false,
             permits: None,
+            urgent: false,
             no_retry: false,
             once: false,
         }
@@ -113,6 +119,11 @@ impl LockRequestArgs {
     /// Returns the exit code that the user chose for a wait that times out.
     pub(super) fn conflict_exit_code(&self) -> Option<u8> {
         self.common.conflict_exit_code
+    }
+
+    /// Returns true if the lock is used as a semaphore.
+    pub(super) fn has_permits(&self) -> bool {
+        self.permits.is_some()
     }
 
     /// Returns the number of holders that the request accepts.
@@ -328,11 +339,15 @@ impl LockRequest<'_> {
         wait: Duration,
         busy_cause: BusySender,
     ) -> Acquire<Held> {
-        let request = request
+        let mut request = request
             .wait(wait)
+            .announce_wait()
             .label(self.label.as_str())
             .permits(self.flags.limit().get().into())
             .await_answer();
+        if self.flags.urgent {
+            request = request.urgent();
+        }
         if !self.flags.retries() {
             return request;
         }
@@ -383,6 +398,10 @@ impl LockRequest<'_> {
             }
             (Error::Busy, Some(cause)) => format!(": {cause}"),
             (Error::Busy, None) => ", or this identity may not have it".to_owned(),
+            (Error::Forbidden, _) if self.flags.urgent => {
+                "; --urgent needs the right `urgent`".to_owned()
+            }
+            (Error::Unsupported, _) if self.flags.urgent => ", or leave out --urgent".to_owned(),
             (Error::InsufficientLease { .. }, _)
                 if self.max_hold.is_some() && self.keys.len() > 1 =>
             {

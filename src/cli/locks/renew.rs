@@ -68,6 +68,9 @@ async fn renew_sticky(args: &RenewArgs, holder: &str) -> Result<(), CliError> {
             Ok(print_grant(
                 key,
                 grant.token,
+                grant
+                    .slot
+                    .filter(|_| args.format.get() == GrantFormat::Json),
                 lease,
                 grant.remaining,
                 args.format.get(),
@@ -93,6 +96,7 @@ async fn renew(args: &RenewArgs, file: &Path, token: Token) -> Result<(), CliErr
         Ok(left) => Ok(print_grant(
             key,
             token,
+            None,
             Some(lease),
             Some(left),
             args.format.get(),

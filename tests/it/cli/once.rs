@@ -3,11 +3,12 @@
 use std::process::{Command, Stdio};
 
 use rustix::process::Signal;
+use serde_json::{Value, json};
 
 use super::outages::finish;
 use super::{Running, client, code, gone, ran, result_of, stubborn};
 use crate::harness::http::get;
-use crate::harness::process::on_terminal;
+use crate::harness::process::{on_terminal, released_version};
 use crate::harness::{SETTLE, Server, eventually};
 
 /// `once` for the job `job`. A single server's warning is turned off.
@@ -122,6 +123,88 @@ fn the_command_gets_the_id_of_its_run() {
     let (_, id, warning) = call("--per 100000d");
     assert_eq!(id, "0");
     assert!(warning.contains("at most 366 days"), "{warning}");
+}
+
+/// Runs a command that prints the variables of level 4, inside one that has set them all.
+fn nested(server: &Server, flags: &str, end: &str) -> (i32, String, String) {
+    let names = ["ATTEMPT", "LAST_SUCCESS", "SLOT", "SLOTS"].map(|it| format!("TICKETING_{it}"));
+    let script = format!("echo -n ${}; {end}", names.join(" $"));
+    let mut command = once(server, flags, &script);
+    command.envs(names.map(|name| (name, "outer")));
+    result_of(command)
+}
+
+fn job(server: &Server) -> Value {
+    get(&server.admin, "/v1/jobs").json()["jobs"][0].take()
+}
+
+#[test]
+fn attempts_are_counted_reported_and_limited() {
+    let server = Server::single(&[]);
+    let (a, b) = ("--id a --retry-failed", "--id b --max-attempts 2");
+    let c = "--id c --max-attempts 2 --retry-failed";
+    // The flags, the command's end; the exit code, output, message, and state of the job.
+    for (flags, end, code, output, message, state) in [
+        (a, "exit 3", 3, "1 0 0", "may repeat", "failed"),
+        (a, "true", 0, "2 0 0", "", "ok"),
+        (b, "kill $$", 143, "1 a 0 0", "may repeat", "interrupted"),
+        (b, "kill $$", 143, "2 a 0 0", "--forget", "interrupted"),
+        (b, "true", 1, "", "--forget --id b job", "interrupted"),
+        (c, "exit 3", 3, "1 a 0 0", "attempt 1 of 2", "failed"),
+        (c, "exit 3", 3, "2 a 0 0", "--forget", "failed"),
+        (c, "true", 1, "", "no further attempt", "failed"),
+    ] {
+        let (exit, out, error) = nested(&server, flags, end);
+        assert_eq!((exit, &*out), (code, output), "{flags}: {error}");
+        assert!(error.contains(message), "{flags}: {error}");
+        assert_eq!(job(&server)["state"], state, "{flags}");
+    }
+    for (id, outcome) in [("a", "ok"), ("b", "started"), ("c", "failed")] {
+        let shown = record(&server, &format!("--json --id {id}"));
+        assert_eq!(shown.parse::<Value>().unwrap()["outcome"], outcome);
+    }
+    assert_eq!(ran("once", &server.address, "--forget --id c job").0, 0);
+    assert_eq!(nested(&server, c, "true").1, "1 a 0 0");
+    assert!(!runs_again(&server, c));
+}
+
+#[test]
+fn the_next_run_is_due_at_the_next_tick_or_the_end_of_the_next_period() {
+    let server = Server::single(&[]);
+    let id = |flags| result_of(once(&server, flags, "printf $TICKETING_RUN")).1;
+    let due = || ["due_unix_ms", "grace_seconds"].map(|name| job(&server)[name].take());
+    let tick: jiff::Timestamp = id("--schedule @hourly --tz UTC").parse().unwrap();
+    assert_eq!(
+        json!(due()),
+        json!([tick.as_millisecond() + 3_600_000, 300])
+    );
+    let hour: u64 = id("--per 1h --grace 0").parse().unwrap();
+    // A run by hand leaves the due time as it is.
+    assert_eq!(id("--id extra"), "extra");
+    assert_eq!(json!(due()), json!([(hour + 2) * 3_600_000, 0]));
+}
+
+#[test]
+#[ignore = "needs the released version"]
+fn the_released_version_runs_jobs_without_attempts_and_slots() {
+    let mut server = Server::single(&[]);
+    server.kill();
+    server.set_binary(Some(&released_version()));
+    server.start();
+    for (flags, end, code) in [
+        ("--schedule @daily --tz UTC --grace 1h", "exit 3", 3),
+        ("--id a --retry-failed", "exit 3", 3),
+        ("--id a --max-attempts 2", "true", code::NO_SERVER),
+        ("--id a --max-attempts 1", "exit 4", 4),
+        ("--id a --max-attempts 1", "true", 1),
+    ] {
+        let (exit, out, error) = nested(&server, flags, end);
+        assert_eq!((exit, &*out), (code, ""), "{flags}: {error}");
+    }
+    let acquire = |words| ran("acquire", &server.address, words);
+    let (exit, out, _) = acquire("--permits 2 --wait forever --json k");
+    assert!(exit == 0 && !out.contains("slot"), "{out}");
+    assert_eq!(acquire("--urgent free").0, code::NO_SERVER);
 }
 
 #[test]
@@ -274,6 +357,10 @@ fn wrong_flags_are_refused_by_name_before_a_server_is_asked() {
         ("--per 0 job true", "--per"),
         ("--per 1month job true", "--schedule @monthly"),
         ("--per 1d --tz UTC job true", "--tz"),
+        ("--id a --grace 1m job true", "--grace"),
+        ("--per 1d --grace 367d job true", "366 days"),
+        ("--id a --max-attempts 0 job true", "--max-attempts"),
+        ("--id a --max-attempts 2 --at-most-once job true", "--max-"),
         ("--id a@b job true", "@"),
         (&too_long, "128"),
         (

@@ -9,8 +9,9 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use super::{Running, client, code, code_of, lock, ran};
+use crate::harness::http::get;
 use crate::harness::process::{binary, output};
-use crate::harness::{PATIENCE, SETTLE, Server};
+use crate::harness::{PATIENCE, SETTLE, Server, eventually};
 
 fn connect(server: &Server) -> Client {
     let builder = Client::builder().addresses([server.address.clone()]);
@@ -40,6 +41,39 @@ fn readers_and_permits_share_a_key_up_to_their_limit() {
         let rest = [wrong, &["job", "--", "true"]].concat();
         assert_eq!(code_of(lock(&server.address, &rest)), code::USAGE);
     }
+}
+
+#[test]
+fn scripts_and_commands_get_their_slots() {
+    let server = Server::single(&[]);
+    let call = |subcommand, words| ran(subcommand, &server.address, words).1;
+    assert!(!call("acquire", "exclusive").contains("slot"));
+    assert!(call("acquire", "--permits 3 --lease 250 b").ends_with("\nslot 0\n"));
+    assert!(call("acquire", "--permits 3 --lease 1h --holder me b").ends_with("\nslot 1\n"));
+    assert!(call("renew", "--holder me --json b").contains(r#""slot":1"#));
+    let both = "--permits 3 b --also a printenv TICKETING_SLOT TICKETING_SLOTS";
+    assert_eq!(call("lock", both), "2\n2 0\n");
+}
+
+#[test]
+fn an_urgent_freeze_passes_a_queued_deploy() {
+    let server = Server::single(&[]);
+    assert_eq!(ran("acquire", &server.address, "--lease 250 k").0, 0);
+    let queue = |subcommand, words: &str, urgent: bool| {
+        let words = Vec::from_iter(words.split(' '));
+        let running = Running::start(client(subcommand, &server.address, &words));
+        eventually("it is first in the queue", SETTLE, || {
+            let first = &get(&server.admin, "/v1/locks").json()["locks"][0]["queue"][0];
+            (first["urgent"] == urgent && first["endless"] == !urgent).then_some(())
+        });
+        running
+    };
+    let mut deploy = queue("lock", "--wait forever k printenv TICKETING_TOKEN", false);
+    let mut freeze = queue("acquire", "--wait 1h --urgent --holder ops k", true);
+    assert_eq!(ran("release", &server.address, "k 1").0, 0);
+    assert_eq!((freeze.code(), freeze.count("token 2")), (0, 1));
+    assert_eq!(ran("release", &server.address, "--holder ops k").0, 0);
+    assert_eq!((deploy.code(), deploy.count("3")), (0, 1));
 }
 
 #[test]

@@ -74,7 +74,10 @@ fn each_name_takes_one_permit_without_an_end() {
         ran("acquire", &server.address, &words)
     };
     let (_, first, warning) = reboot("a");
-    assert_eq!(first, "key reboot\ntoken 1\nremaining-seconds forever\n");
+    assert_eq!(
+        first,
+        "key reboot\ntoken 1\nremaining-seconds forever\nslot 0\n"
+    );
     assert!(warning.contains("a restart forgets this lock"), "{warning}");
     assert_eq!(reboot("a").1, first);
     assert_eq!((reboot("b").0, reboot("c").0), (0, code::NOT_ACQUIRED));

@@ -30,8 +30,8 @@ pub(in crate::cli) const NAME: &str = "lock-launch";
 /// A command with its arguments.
 #[derive(clap::Args, Clone, Debug)]
 pub(in crate::cli::locks) struct CommandArgs {
-    /// Command to run; TICKETING_KEY, TICKETING_TOKEN, TICKETING_KEYS, TICKETING_TOKENS and
-    /// TICKETING_LEASE_SECONDS are set for it
+    /// Command to run; TICKETING_KEY, TICKETING_TOKEN, TICKETING_SLOT, TICKETING_KEYS,
+    /// TICKETING_TOKENS, TICKETING_SLOTS and TICKETING_LEASE_SECONDS are set for it
     #[arg(required = true, trailing_var_arg = true, allow_hyphen_values = true)]
     pub(super) command: Vec<OsString>,
 }

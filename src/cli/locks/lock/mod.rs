@@ -32,7 +32,7 @@ pub(in crate::cli) mod supervisor;
 
 use std::time::Duration;
 
-use client::{Client, Key, Loss, TicketSet};
+use client::{Client, Error, Key, Loss, ReleaseOutcome, TicketSet};
 use rustix::process::Signal;
 use tokio::time::sleep;
 
@@ -222,7 +222,7 @@ pub fn run(args: &LockArgs) -> Result<(), CliError> {
             let _ = tickets.detach();
             return exit_with(end.code);
         }
-        job.release(tickets, end).await
+        job.exit(end, &tickets.release().await)
     })
 }
 
@@ -283,13 +283,13 @@ impl<'a> LockedJob<'a> {
     pub(super) async fn run_command(
         &mut self,
         tickets: &TicketSet,
-        variables: &[(&str, &str)],
+        variables: &[(&str, Option<String>)],
     ) -> Result<CommandEnd, CliError> {
         let (args, granted) = (self.args, SharedInstant::now());
         let mut command =
             SupervisedCommand::new(tickets, args.policy(), args.stop.signal, &args.command)?;
         set_environment(&mut command.process, args, &self.wanted, tickets);
-        command.process.envs(variables.iter().copied());
+        set_or_remove(&mut command.process, variables);
         let ran = command.run(&args.key, &mut self.signals).await?;
         let lease_end = ran.lease_end;
         let end = CommandEnd {
@@ -309,14 +309,13 @@ impl<'a> LockedJob<'a> {
         Ok(end)
     }
 
-    /// Releases the locks, and returns the exit code that the reply and the command's end give.
-    pub(super) async fn release(
+    /// Returns the exit code that the command's end and the reply to the release give.
+    pub(super) fn exit(
         &self,
-        tickets: TicketSet,
         end: CommandEnd,
+        released: &Result<ReleaseOutcome, Error>,
     ) -> Result<(), CliError> {
-        let released = tickets.release().await;
-        let (code, line) = exit_code(&self.args.key, end, &released);
+        let (code, line) = exit_code(&self.args.key, end, released);
         if let Some(line) = line {
             complain!("{line}");
         }
@@ -346,6 +345,26 @@ fn set_environment(
         // The command, and all that it starts, needs the locks' tokens and no other.
         .env_remove(AUTH_TOKEN_VARIABLE)
         .env_remove(ADMIN_TOKEN_VARIABLE);
+    let slot = |key: &Key| {
+        let ticket = tickets.iter().find(|ticket| ticket.key() == key)?;
+        Some(ticket.slot()?.to_string())
+    };
+    let slots: Option<Vec<_>> = wanted.keys.iter().map(slot).collect();
+    let variables = [
+        ("TICKETING_SLOT", slot(&wanted.keys[0])),
+        ("TICKETING_SLOTS", slots.map(|slots| slots.join(" "))),
+    ];
+    set_or_remove(process, &variables);
+}
+
+/// Removes the variables without a value, so that the command does not get an enclosing one's.
+fn set_or_remove(process: &mut std::process::Command, variables: &[(&str, Option<String>)]) {
+    for (name, value) in variables {
+        match value {
+            Some(value) => process.env(name, value),
+            None => process.env_remove(name),
+        };
+    }
 }
 
 /// Keeps the lock until then. Returns false if it is to be left to its lease, which a signal asks

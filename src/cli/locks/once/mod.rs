@@ -9,20 +9,24 @@
 //!
 //! Handles: a caller that waits for so long that the run's record is written and expires meanwhile.
 //! A missing record then proves nothing, so that caller fails.
+//!
+//! Handles: a job that takes its host down, and then each host that takes over. With
+//! `--max-attempts` the record is written before the command starts, and counts the attempts.
 
 mod naming;
 mod notices;
 mod records;
 mod zone;
 
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use clap::ArgGroup;
-use client::{Error, Label, Once, Ticket};
+use client::{Error, FOREVER, Label, Once, RunOutcome, Ticket};
 use rustix::process::Signal;
+use wire::level4::{ATTEMPTS_MAX, GRACE_SECONDS_MAX};
 
-use self::naming::{NamedRun, NamingArgs};
-use super::durations::{parse_long, parse_wait};
+use self::naming::NamingArgs;
+use super::durations::{parse_long, parse_wait, parse_whole};
 use super::lock::launch::CommandArgs;
 use super::lock::{CommandEnd, Ending, LockArgs, LockedJob, SharedInstant, StopArgs};
 use super::lock_request::{CommonLockArgs, LockRequestArgs, WaitStyle, check_visible};
@@ -34,6 +38,7 @@ use crate::cli::exit::{
 };
 use crate::cli::format::FormatArgs;
 use crate::cli::runtime::block_on;
+use crate::schedule::NamedRun;
 
 /// A command that dies of one of these was asked to stop. A service manager signals all processes
 /// of a unit, so the command may be gone before this process gets its own signal.
@@ -45,7 +50,8 @@ const STOP_SIGNALS: [Signal; 3] = [Signal::TERM, Signal::INT, Signal::HUP];
 #[command(group(ArgGroup::new("operator").args(["show", "forget"])))]
 #[command(mut_arg("command", |command| {
     command.required(false).required_unless_present("operator").conflicts_with("operator")
-        .help("Command to run; it gets the run's id in TICKETING_RUN, and the variables of `lock`")
+        .help("Command to run; it gets the run's id in TICKETING_RUN, TICKETING_ATTEMPT, \
+               TICKETING_LAST_SUCCESS, and the variables of `lock`")
 }))]
 #[command(mut_arg("output", |output| output.requires("show").help("Output format of --show")))]
 #[command(mut_arg("json", |json| json.requires("show")))]
@@ -58,12 +64,21 @@ pub struct OnceArgs {
     /// 5m, or 1d with --id]
     #[arg(long, value_name = "DURATION", value_parser = parse_long)]
     remember: Option<Duration>,
+    /// How late the next run may begin before `ticketing jobs` and the alerts report the job as
+    /// overdue. It is due at the next tick, or at the end of the next period [default: 5m]
+    #[arg(long, value_name = "DURATION", value_parser = parse_grace, conflicts_with = "id")]
+    grace: Option<Duration>,
     /// Leave a run that fails unrecorded, so that the next caller runs the command again
     #[arg(long, conflicts_with = "at_most_once")]
     retry_failed: bool,
     /// Record the run before the command starts, so that no one takes over if this host dies
     #[arg(long)]
     at_most_once: bool,
+    /// Start the run at most N times on all hosts together, 1 to 1000: after a crash, and with
+    /// --retry-failed after a failure. Exit with 1 if it has not succeeded and gets no more
+    #[arg(long, value_name = "N", conflicts_with = "at_most_once",
+          value_parser = clap::value_parser!(u16).range(1..=i64::from(ATTEMPTS_MAX)))]
+    max_attempts: Option<u16>,
     /// How long to wait while another run holds the key: seconds, a duration, or `forever`
     /// [default: until the next tick, one period with --per, or forever with --id]
     #[arg(long, value_name = "DURATION", value_parser = parse_wait)]
@@ -88,19 +103,56 @@ pub struct OnceArgs {
 }
 
 impl OnceArgs {
-    /// Returns the outcome for the record, or `None` if the run is left to the next caller.
-    fn outcome(&self, end: CommandEnd) -> Option<String> {
-        if end.is_interrupted || self.retry_failed && end.code != 0 {
-            return None;
+    /// Returns the options of the begin.
+    fn describe(&self, run: &NamedRun, label: &Label, is_too_late: bool) -> Once {
+        let mut once = Once::id(&run.id)
+            .remember(run.remember)
+            .label(label.as_str());
+        // A caller that will not start the command must not record a start, or a stale due time.
+        if is_too_late {
+            return once;
         }
-        let is_cause = |signal: &Signal| signal_code(signal.as_raw()) == end.code;
-        match end.ending {
-            Ending::NotStarted | Ending::Stopped => None,
-            Ending::Exited if end.code == 0 => Some("ok".to_owned()),
-            Ending::Exited => Some(format!("exit {}", end.code)),
-            Ending::Signalled if STOP_SIGNALS.iter().any(is_cause) => None,
-            Ending::Signalled => Some(format!("signal {}", end.code - EXIT_SIGNAL)),
+        if let Some(due) = run.due {
+            once = once.due(UNIX_EPOCH + Duration::from_secs(due));
+            if let Some(grace) = self.grace {
+                once = once.grace(grace);
+            }
         }
+        match self.max_attempts {
+            Some(attempts) => once.max_attempts(attempts),
+            None if self.at_most_once => once.at_most_once(),
+            None => once,
+        }
+    }
+
+    /// Reports a run that has begun, and that this caller does not record as ended.
+    fn report_unfinished(&self, run: &client::Run) {
+        match self.max_attempts {
+            // A cluster that does not count attempts accepts only a limit of 1.
+            Some(max) => notices::attempt_used(&self.key, &run.id, run.attempt.unwrap_or(1), max),
+            None => notices::unfinished(&self.key, &run.id, self.at_most_once),
+        }
+    }
+}
+
+fn parse_grace(text: &str) -> Result<Duration, String> {
+    let grace = parse_whole(text)?;
+    if grace.as_secs() > GRACE_SECONDS_MAX.into() {
+        return Err("it must be at most 366 days".to_owned());
+    }
+    Ok(grace)
+}
+
+/// Returns the end of the record's label, or `None` if the command did not end by itself.
+fn outcome(end: CommandEnd) -> Option<String> {
+    let is_cause = |signal: &Signal| signal_code(signal.as_raw()) == end.code;
+    match end.ending {
+        _ if end.is_interrupted => None,
+        Ending::NotStarted | Ending::Stopped => None,
+        Ending::Exited if end.code == 0 => Some("ok".to_owned()),
+        Ending::Exited => Some(format!("exit {}", end.code)),
+        Ending::Signalled if STOP_SIGNALS.iter().any(is_cause) => None,
+        Ending::Signalled => Some(format!("signal {}", end.code - EXIT_SIGNAL)),
     }
 }
 
@@ -116,7 +168,7 @@ pub fn run(args: &OnceArgs) -> Result<(), CliError> {
         return block_on(records::show_all(&args.connect, &args.key, args.format));
     };
     run.remember = args.remember.unwrap_or(run.remember);
-    run.wait = args.wait.unwrap_or(run.wait);
+    run.wait = args.wait.or(run.wait);
     if !(args.show || args.forget) {
         check_visible("the key", &args.key)?;
         check_visible("--id", &run.id)?;
@@ -140,7 +192,7 @@ async fn run_once(args: &OnceArgs, run: &NamedRun, record: &str) -> Result<(), C
              next run is due"
         );
     }
-    let request = LockRequestArgs::exclusive(run.wait, args.common.clone());
+    let request = LockRequestArgs::exclusive(run.wait.unwrap_or(FOREVER), args.common.clone());
     let lock = LockArgs::renewing(
         args.connect.clone(),
         request.clone(),
@@ -153,22 +205,25 @@ async fn run_once(args: &OnceArgs, run: &NamedRun, record: &str) -> Result<(), C
     let mut ticket = tickets.into_iter().next().expect("there is one key");
     let is_too_late = || called.elapsed() >= run.remember;
     let label = request.label(std::process::id(), None);
-    let mut once = Once::id(&run.id)
-        .remember(run.remember)
-        .label(label.as_str());
-    // A caller that will not start the command must not record it as started.
-    let records_start = args.at_most_once && !is_too_late();
-    if records_start {
-        once = once.at_most_once();
-    }
+    let was_too_late = is_too_late();
+    let once = args.describe(run, &label, was_too_late);
+    let has_succeeded = |record: &Label| RunOutcome::of_label(record.as_str()) == RunOutcome::Ok;
     let early_end = match begin(args, &mut job, &mut ticket, once).await {
         Ok(None) if is_too_late() => {
-            if records_start {
-                notices::unfinished(&args.key, &run.id, args.at_most_once);
+            if !was_too_late && (args.at_most_once || args.max_attempts.is_some()) {
+                args.report_unfinished(ticket.run().expect("it has begun"));
             }
             Some(Err(waited_too_long(record, run.remember)))
         }
         Ok(None) => None,
+        Ok(Some(label)) if args.max_attempts.is_some() && !has_succeeded(&label) => {
+            // A late caller has not asked for an attempt, so there may be one left.
+            Some(Err(if was_too_late {
+                waited_too_long(record, run.remember)
+            } else {
+                notices::no_attempt_left(&args.key, &run.id, label.as_str())
+            }))
+        }
         Ok(Some(label)) => {
             notices::skipped(&args.key, &run.id, label.as_str(), request.is_quiet());
             Some(Ok(()))
@@ -181,19 +236,34 @@ async fn run_once(args: &OnceArgs, run: &NamedRun, record: &str) -> Result<(), C
         return result;
     }
     request.warn_if_volatile(&job.client, "the record of this run");
+    work(args, &mut job, ticket, record).await
+}
+
+/// Runs the command of a run that has begun, and reports its end.
+async fn work(
+    args: &OnceArgs,
+    job: &mut LockedJob<'_>,
+    ticket: Ticket,
+    record: &str,
+) -> Result<(), CliError> {
+    let run = ticket.run().expect("it has begun").clone();
+    let variables = [
+        ("TICKETING_RUN", Some(run.id.clone())),
+        ("TICKETING_ATTEMPT", run.attempt.map(|it| it.to_string())),
+        ("TICKETING_LAST_SUCCESS", run.last_success.clone()),
+    ];
     let tickets = ticket.into();
-    let report_unfinished = || notices::unfinished(&args.key, &run.id, args.at_most_once);
-    let end = job
-        .run_command(&tickets, &[("TICKETING_RUN", &run.id)])
-        .await;
-    let end = end.inspect_err(|_| report_unfinished())?;
-    let Some(outcome) = args.outcome(end) else {
-        let result = job.release(tickets, end).await;
-        report_unfinished();
-        return result;
-    };
+    let end = job.run_command(&tickets, &variables).await;
+    let end = end.inspect_err(|_| args.report_unfinished(&run))?;
     let ticket = tickets.into_iter().next().expect("there is one key");
-    finish(args, &job, ticket, record, &outcome, end.code).await
+    let released = match outcome(end) {
+        Some(outcome) if args.retry_failed && end.code != 0 => ticket.fail_run(&outcome).await,
+        Some(outcome) => return finish(args, job, ticket, record, &outcome, end.code).await,
+        None => ticket.release().await,
+    };
+    let result = job.exit(end, &released);
+    args.report_unfinished(&run);
+    result
 }
 
 /// Records the outcome of a command that ended with `code`, and releases the key.
@@ -253,6 +323,9 @@ async fn begin(
         Error::Busy => {
             let hint = ": this identity needs room for a second key, and KEY@ID must not be a lock";
             (failure.code(), hint)
+        }
+        Error::Unsupported if args.max_attempts > Some(1) => {
+            (failure.code(), ", or leave out --max-attempts")
         }
         _ if error.is_lock_lost() => (EXIT_LEASE_OVER, ""),
         _ => (failure.code(), ""),

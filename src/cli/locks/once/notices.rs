@@ -1,5 +1,6 @@
 //! The messages of `once` about a run that it skips or leaves unfinished.
 
+use crate::cli::error::CliError;
 use crate::cli::output::is_watched;
 
 /// Reports a skip. That of a successful run is routine, and cron would mail every line.
@@ -19,6 +20,26 @@ pub(super) fn unfinished(key: &str, id: &str, is_at_most_once: bool) {
     } else {
         complain!("{record:?} was not recorded, so the next caller may repeat it");
     }
+}
+
+/// Reports an attempt under `--max-attempts` that did not succeed.
+pub(super) fn attempt_used(key: &str, id: &str, attempt: u32, max: u16) {
+    let record = format!("{key}@{id}");
+    let sequel = if attempt < max.into() {
+        "The next caller may repeat it".to_owned()
+    } else {
+        how_to_repeat(key, id)
+    };
+    complain!("attempt {attempt} of {max} at {record:?} did not succeed. {sequel}");
+}
+
+/// Returns the error of a caller with `--max-attempts` that may not repeat an unsuccessful run.
+pub(super) fn no_attempt_left(key: &str, id: &str, label: &str) -> CliError {
+    let (record, advice) = (format!("{key}@{id}"), how_to_repeat(key, id));
+    CliError::failure(format!(
+        "{record:?} has not succeeded, and gets no further attempt: it is recorded as {label:?}. \
+         {advice}"
+    ))
 }
 
 fn how_to_repeat(key: &str, id: &str) -> String {

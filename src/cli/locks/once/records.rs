@@ -1,6 +1,6 @@
 //! `ticketing once --show` and `--forget`: the records of runs, for operators.
 
-use client::{Client, Error, Key, ReleaseOutcome};
+use client::{Client, Error, Key, ReleaseOutcome, RunOutcome};
 use serde_json::json;
 use wire::level3::RECORD_HOLDER;
 
@@ -26,9 +26,12 @@ pub(super) async fn show(
         Ok(holders) => {
             let holder = holders.first().ok_or_else(|| missing(record.as_str()))?;
             let (key, label) = (record.as_str(), holder.label.as_str());
-            match format.is_json() {
-                true => say!("{:#}", json!({"key": key, "label": label})),
-                false => say!("{key} {label}"),
+            if format.is_json() {
+                let outcome = RunOutcome::of_label(label);
+                let record = json!({"key": key, "label": label, "outcome": outcome});
+                say!("{record:#}");
+            } else {
+                say!("{key} {label}");
             }
             Ok(())
         }
@@ -66,6 +69,7 @@ pub(super) async fn show_all(
             json!({
                 "key": lock.key,
                 "label": lock.terms.label,
+                "outcome": RunOutcome::of_label(&lock.terms.label),
                 "age_ms": lock.held_ms,
                 "remaining_ms": lock.remaining_ms,
             })

@@ -1,24 +1,14 @@
-//! Finds the time zone of a schedule.
-//!
-//! The host's zone files come first, because its scheduler reads them too, and they are updated
-//! when a country changes its rules. The binary has a copy for hosts and images without them.
+//! Finds the time zone of a schedule without `--tz`.
 
 use std::io::ErrorKind;
 
 use jiff::Timestamp;
-use jiff::tz::{Offset, TimeZone, TimeZoneDatabase};
+use jiff::tz::{Offset, TimeZone};
 
 use crate::cli::error::CliError;
+use crate::schedule;
 
 const HOST_ZONE_FILE: &str = "/etc/localtime";
-
-/// Returns the zone of this name.
-pub(super) fn parse(name: &str) -> Result<TimeZone, &'static str> {
-    let zone = TimeZoneDatabase::from_env().get(name);
-    let zone = zone.or_else(|_| TimeZoneDatabase::bundled().get(name));
-    let known = zone.ok().filter(|zone| !zone.is_unknown());
-    known.ok_or("expected the name of a time zone, such as Europe/Berlin, America/New_York or UTC")
-}
 
 /// Returns UTC if that is the host's zone. Any other default would let hosts in different zones
 /// name different runs.
@@ -47,7 +37,9 @@ fn is_utc(value: &str) -> bool {
             // The C library also takes a missing file for UTC.
             Err(error) => return error.kind() == ErrorKind::NotFound,
         },
-        name => parse(name).ok().or_else(|| TimeZone::posix(name).ok()),
+        name => schedule::zone(name)
+            .ok()
+            .or_else(|| TimeZone::posix(name).ok()),
     };
     let now = Timestamp::now();
     // London has the offset of UTC only until its next change of the clocks.
