@@ -1,5 +1,7 @@
 //! Builds the responses of `GET /v1/history`.
 
+use std::ops::RangeInclusive;
+
 use axum::http::StatusCode;
 use axum::response::Response;
 use engine::identity::{Identity, Right};
@@ -17,11 +19,12 @@ pub(super) struct Bounds {
     pub(super) bytes: usize,
 }
 
-/// Returns the grants of `key`.
+/// Returns the grants of `key`, or those that were held `during` a range of time.
 pub(super) async fn of_key(
     view: &NodeView,
     history: &History,
     key: &str,
+    during: Option<RangeInclusive<u64>>,
     bounds: Bounds,
 ) -> Response {
     let key = match key.parse::<Key>() {
@@ -34,7 +37,7 @@ pub(super) async fn of_key(
     let Some((held, now)) = view.holders(&key).await else {
         return no_listing();
     };
-    let mut answer = history.of_key(&key, &held, now, bounds.rows);
+    let mut answer = history.of_key(&key, &held, now, during.as_ref(), bounds.rows);
     let mut grants = std::mem::take(&mut answer.grants);
     let mut room = bounds.bytes.saturating_sub(json_bytes(&answer));
     answer.more |= keep_within(&mut grants, &mut room);

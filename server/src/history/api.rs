@@ -3,7 +3,7 @@
 //! Each node has its own history. They differ in how far they reach, and in the waits, which a node
 //! knows only from the time in which it led. So the answers of several nodes can be merged.
 
-use std::cmp::Reverse;
+use std::cmp::{Ordering, Reverse};
 use std::time::{Duration, UNIX_EPOCH};
 
 use serde::{Deserialize, Serialize};
@@ -22,10 +22,15 @@ pub struct KeyHistory {
     pub grants: Vec<PastGrant>,
     /// True if the history has older grants than these.
     pub more: bool,
-    /// The history has every grant of this key that ended after this time.
+    /// The history has every grant of this key that ended after this time. With `more`, they are
+    /// not all listed.
     pub complete_since_unix_ms: u64,
     /// The history has the last grant of every key that was held after this time.
     pub all_keys_since_unix_ms: u64,
+    /// Only for a range of time: true if the history reaches back to it, and each of `grants` was
+    /// surely held in it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub certain: Option<bool>,
 }
 
 /// A grant that has ended, or a current one.
@@ -55,6 +60,15 @@ pub struct PastGrant {
     /// The time that its acquire was queued, in milliseconds. Null if it did not queue, or if
     /// another node was the leader.
     pub waited_ms: Option<u64>,
+    /// Its slot; absent before the switch to format version 4.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub slot: Option<u16>,
+    /// The id of the run, if the holder called `once`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub run: Option<String>,
+    /// With `run`: `ok`, `failed`, `skipped`, `interrupted` or `running`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub outcome: Option<String>,
 }
 
 /// A time of day, by the clock of the node that was asked.
@@ -106,6 +120,12 @@ impl KeyHistory {
     /// Adds what another node knows, and keeps the first `limit` grants. This node's word counts
     /// for the current holders.
     pub fn merge(&mut self, other: Self, limit: usize) {
+        // An older node ignores a range, and a restarted one lists grants that may lie outside it.
+        match other.certain.cmp(&self.certain) {
+            Ordering::Greater => return *self = other,
+            Ordering::Less => return,
+            Ordering::Equal => {}
+        }
         for grant in other.grants {
             match self.grants.iter_mut().find(|own| own.token == grant.token) {
                 Some(own) => own.merge(grant),
@@ -134,6 +154,12 @@ impl PastGrant {
         };
         self.started = better(self.started, other.started);
         self.waited_ms = self.waited_ms.or(other.waited_ms);
+        self.slot = self.slot.or(other.slot);
+        // `running` must not stay with a grant that one of the nodes has seen end.
+        let rank = |grant: &Self| (grant.ended.is_some(), grant.outcome.is_some());
+        if rank(&other) > rank(self) {
+            (self.run, self.outcome) = (other.run, other.outcome);
+        }
         match (self.ended, other.ended) {
             (Some(own), Some(other)) => self.ended = Some(better(own, other)),
             (None, Some(_)) => {

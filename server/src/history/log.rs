@@ -101,6 +101,9 @@ fn write_line(key: &Key, grant: &PastGrant) {
         held_ms = grant.held_ms,
         waited_ms = grant.waited_ms,
         end = grant.end,
+        slot = grant.slot,
+        run = grant.run,
+        outcome = grant.outcome,
         "a grant ended"
     );
 }

@@ -19,8 +19,8 @@
 //!
 //! | part | at most |
 //! |---|---|
-//! | `grants` | 12 MiB, and 64 KiB for compaction |
-//! | notes on current grants | 0.8 MiB |
+//! | `grants` | 13 MiB, and 64 KiB for compaction |
+//! | notes on current grants | 0.8 MiB, and 0.5 MiB for runs |
 //! | `ranking` | 1 MiB |
 //! | `timeline` | 0.1 MiB |
 
@@ -35,11 +35,13 @@ mod timeline;
 
 use std::collections::HashMap;
 use std::fmt;
+use std::ops::RangeInclusive;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::UNIX_EPOCH;
 
 use engine::history::{AppliedBatch, End, Recorder, Timing, Waited};
-use engine::lock_table::{Lock, Stamp};
+use engine::lock_table::{Lock, Stamp, Verdict};
+use wire::level4::RunOutcome;
 use wire::{Key, Token};
 
 pub use api::{ContendedKey, Contention, KeyHistory, Moment, PastGrant};
@@ -48,12 +50,15 @@ use api::NANOS_PER_MS;
 use grants::Grants;
 use log::GrantLog;
 use ranking::Ranking;
-use record::Record;
+use record::{Outcome, Record};
 use timeline::{Reading, Timeline};
 
 /// The maximum number of notes: what a hash table of 32,768 slots holds at half its load, so that
 /// removed entries never make it grow.
 const NOTES_MAX: usize = 14_000;
+
+/// The maximum number of skips whose callers still hold the key. They release it at once.
+const SKIPS_MAX: usize = 1_700;
 
 /// The history of one node.
 pub struct History {
@@ -65,6 +70,8 @@ struct State {
     grants: Grants,
     /// Facts about current grants that the lock table does not keep.
     notes: HashMap<Token, Note>,
+    /// The skip or finish under a grant, with the key of the run's record, until that grant ends.
+    steps: HashMap<Token, (Key, Outcome)>,
     ranking: Ranking,
     timeline: Timeline,
     /// Every batch after this stamp was recorded.
@@ -88,6 +95,7 @@ impl History {
             state: Mutex::new(State {
                 grants: Grants::default(),
                 notes: HashMap::new(),
+                steps: HashMap::new(),
                 ranking: Ranking::default(),
                 timeline: Timeline::new(wall),
                 unbroken_since: Stamp(0),
@@ -110,28 +118,54 @@ impl History {
 
     /// Returns the newest `limit` grants of `key`. `held` are its current grants at cluster time
     /// `now`, and must have been listed before this call, so that no grant is missed between them.
-    pub(crate) fn of_key(&self, key: &Key, held: &[Lock], now: Stamp, limit: usize) -> KeyHistory {
+    /// With `during`, in milliseconds since 1970, only grants that may have been held then count.
+    pub(crate) fn of_key(
+        &self,
+        key: &Key,
+        held: &[Lock],
+        now: Stamp,
+        during: Option<&RangeInclusive<u64>>,
+        limit: usize,
+    ) -> KeyHistory {
         let state = self.state();
         let (bucket, timeline) = (state.grants.copy_bucket(key), state.timeline.clone());
         let all_since = state.unbroken_since.max(state.grants.forgotten_until());
         let unbroken_since = state.unbroken_since;
         let current = held.iter().rev().map(|lock| {
             let note = state.notes.get(&lock.grant.token);
-            Record::of(lock, now, None, note.and_then(|note| note.waited_ms))
+            Record::of(lock, now, None, note.and_then(|note| note.waited_ms), None)
         });
         let mut records = Vec::from_iter(current);
         drop(state);
 
+        // A time that is not exact is an upper bound. Such an end can rule a grant out, and such a
+        // start can only confirm it.
+        let is_possible = |record: &Record<'_>| {
+            during.is_none_or(|during| {
+                let (start, end) = (timeline.moment(record.since), timeline.moment(record.until));
+                (!start.exact || start.unix_ms <= *during.end())
+                    && (record.end.is_none() || end.unix_ms >= *during.start())
+            })
+        };
         let (ended, kept_since) = bucket.of_key(key);
-        records.retain(|held| ended.iter().all(|ended| ended.token != held.token));
+        let ended = Vec::from_iter(ended.filter(is_possible).take(limit + 1));
+        records.retain(|held| is_possible(held) && ended.iter().all(|it| it.token != held.token));
         records.extend(ended);
-        let shown = records.iter().take(limit);
+        let grants = Vec::from_iter(records.iter().take(limit).map(|it| it.shown(&timeline)));
+        let complete_since_unix_ms = timeline.moment(unbroken_since.max(kept_since)).unix_ms;
+        let certain = during.map(|during| {
+            let is_sure = |grant: &PastGrant| {
+                grant.started.unix_ms <= *during.end() && grant.ended.is_none_or(|end| end.exact)
+            };
+            complete_since_unix_ms < *during.start() && grants.iter().all(is_sure)
+        });
         KeyHistory {
             key: key.to_string(),
-            grants: shown.map(|record| record.shown(&timeline)).collect(),
+            grants,
             more: records.len() > limit,
-            complete_since_unix_ms: timeline.moment(unbroken_since.max(kept_since)).unix_ms,
+            complete_since_unix_ms,
             all_keys_since_unix_ms: timeline.moment(all_since).unix_ms,
+            certain,
         }
     }
 
@@ -184,11 +218,13 @@ impl History {
         for (token, hold_end) in batch.capped() {
             state.note(token).hold_end = hold_end;
         }
+        state.note_steps(&batch);
         let expired = batch.applied.ended.iter().map(|lock| (lock, End::Expired));
         let endings = batch.endings.iter().map(|one| (&one.lock, one.end));
         let mut lines = Vec::new();
         for (lock, end) in expired.chain(endings) {
-            let record = state.ended(lock, end, now);
+            let step = take_note(&mut state.steps, lock);
+            let record = state.ended(lock, end, now, step.as_ref());
             state.grants.push(&record);
             if !is_replayed && self.log.admits(&lock.key, lines.len()) {
                 lines.push((lock.key.clone(), record.shown(&state.timeline)));
@@ -217,20 +253,47 @@ impl State {
         self.notes.entry(token).or_default()
     }
 
+    /// Notes the skips and finishes of a batch. A finish ends its grant in the same batch, so
+    /// starting over loses only skips.
+    fn note_steps(&mut self, batch: &AppliedBatch<'_>) {
+        if self.steps.len() >= SKIPS_MAX {
+            self.steps.clear();
+        }
+        for (run, change) in batch.steps() {
+            let outcome = match change.verdict {
+                Some(Verdict::Skip) => Outcome::Skipped,
+                Some(Verdict::Ended { outcome, .. }) => match outcome {
+                    RunOutcome::Ok => Outcome::Ok,
+                    _ => Outcome::Failed,
+                },
+                _ => continue,
+            };
+            self.steps.insert(run.token, (run.record.clone(), outcome));
+        }
+    }
+
     /// Makes the record of a grant that a batch ended at cluster time `now`.
-    fn ended<'a>(&mut self, lock: &'a Lock, end: End, now: Stamp) -> Record<'a> {
-        let note = match self.notes.is_empty() {
-            true => Note::default(),
-            false => self.notes.remove(&lock.grant.token).unwrap_or_default(),
-        };
+    fn ended<'a>(
+        &mut self,
+        lock: &'a Lock,
+        end: End,
+        now: Stamp,
+        step: Option<&'a (Key, Outcome)>,
+    ) -> Record<'a> {
+        let note = take_note(&mut self.notes, lock).unwrap_or_default();
         let deadline = lock.grant.deadline;
         let (until, end) = match end {
             End::Expired if deadline == note.hold_end => (deadline, End::MaxHold),
             End::Expired => (deadline, end),
             _ => (now, end),
         };
-        Record::of(lock, until, Some(end), note.waited_ms)
+        Record::of(lock, until, Some(end), note.waited_ms, step)
     }
+}
+
+/// Removes the note on a grant. The table is usually empty, and then no hash is computed.
+fn take_note<T>(notes: &mut HashMap<Token, T>, lock: &Lock) -> Option<T> {
+    (!notes.is_empty()).then(|| notes.remove(&lock.grant.token))?
 }
 
 impl Recorder for History {
@@ -243,6 +306,7 @@ impl Recorder for History {
         let (wall, mut state) = (wall_clock(), self.state());
         state.timeline.skip_to(Reading { now, wall }, stamp);
         state.notes.clear();
+        state.steps.clear();
         (state.unbroken_since, state.has_log_gap) = (stamp, true);
     }
 }

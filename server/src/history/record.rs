@@ -1,17 +1,18 @@
 //! One grant in the history, and its bytes in memory.
 //!
-//! A record is its four texts and then a trailer of fixed size. The lengths come last, because
+//! A record is its five texts and then a trailer of fixed size. The lengths come last, because
 //! records are read from the newest to the oldest.
 
 use engine::history::End;
-use engine::lock_table::{Lock, Stamp};
+use engine::lock_table::{Lock, Stamp, Tenure};
+use wire::Key;
 use wire::level3::RECORD_HOLDER;
 
 use super::api::{NANOS_PER_MS, PastGrant};
 use super::timeline::Timeline;
 
 /// The size of a record without its texts.
-pub(super) const TRAILER_BYTES: usize = 40;
+pub(super) const TRAILER_BYTES: usize = 44;
 
 // The offsets of the fields in the trailer.
 const TOKEN: usize = 0;
@@ -22,10 +23,15 @@ const TAG: usize = 28;
 const LIMIT: usize = 32;
 const END: usize = 34;
 const IS_OLDEST: usize = 35;
-const LENGTHS: usize = 36;
+const SLOT: usize = 36;
+const OUTCOME: usize = 38;
+const LENGTHS: usize = 39;
 
 /// Stands for no known wait.
 const NO_WAIT: u32 = u32::MAX;
+
+/// Stands for a grant that ended before slots existed.
+const NO_SLOT: u16 = u16::MAX;
 
 /// Every kind of end in the order of its declaration, with its name in the API and the log.
 const ENDS: [(End, &str); 7] = [
@@ -38,6 +44,27 @@ const ENDS: [(End, &str); 7] = [
     (End::Finished, "finished"),
 ];
 
+/// The result of a call of `once` for the grant under which it was made.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Outcome {
+    Ok,
+    Failed,
+    /// The run had a record, so this caller did not work.
+    Skipped,
+    /// The grant ended between the begin and the finish.
+    Interrupted,
+    Running,
+}
+
+/// As [`ENDS`], for outcomes.
+const OUTCOMES: [(Outcome, &str); 5] = [
+    (Outcome::Ok, "ok"),
+    (Outcome::Failed, "failed"),
+    (Outcome::Skipped, "skipped"),
+    (Outcome::Interrupted, "interrupted"),
+    (Outcome::Running, "running"),
+];
+
 /// A grant, with texts that are borrowed from the lock table or from a bucket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Record<'a> {
@@ -46,7 +73,11 @@ pub(super) struct Record<'a> {
     pub(super) label: &'a str,
     /// The holder name of a sticky grant, or empty.
     pub(super) name: &'a str,
+    /// The id of the run that `outcome` is about, or empty.
+    pub(super) run: &'a str,
+    pub(super) outcome: Option<Outcome>,
     pub(super) token: u64,
+    pub(super) slot: Option<u16>,
     pub(super) limit: u16,
     pub(super) since: Stamp,
     /// When it ended, or the present if it has not.
@@ -61,18 +92,32 @@ pub(super) struct Record<'a> {
 pub(super) struct Trailer<'a>(&'a [u8; TRAILER_BYTES]);
 
 impl<'a> Record<'a> {
+    /// `step` is the skip or finish under this grant, with the key of the run's record.
     pub(super) fn of(
         lock: &'a Lock,
         until: Stamp,
         end: Option<End>,
         waited_ms: Option<u32>,
+        step: Option<&'a (Key, Outcome)>,
     ) -> Self {
+        // The lock table marks a runner's grant, so this also holds after a snapshot.
+        let run = match (lock.tenure.as_deref(), end) {
+            (Some(Tenure::Reserving(run)), None) => Some((run, Outcome::Running)),
+            (Some(Tenure::Reserving(run)), Some(end)) if end != End::Finished => {
+                Some((run, Outcome::Interrupted))
+            }
+            _ => step.map(|(run, outcome)| (run, *outcome)),
+        };
+        let id = run.and_then(|(run, _)| run.as_str().rsplit('@').next());
         Self {
             key: lock.key.as_str(),
             identity: lock.applicant.identity(),
             label: lock.applicant.label(),
             name: lock.sticky().map_or("", |sticky| sticky.holder.as_str()),
+            run: id.unwrap_or_default(),
+            outcome: run.map(|(_, outcome)| outcome),
             token: lock.grant.token.get(),
+            slot: lock.slot,
             limit: lock.applicant.limit.get(),
             since: lock.since,
             until,
@@ -83,7 +128,8 @@ impl<'a> Record<'a> {
 
     /// Returns the size of its encoding.
     pub(super) fn len(&self) -> usize {
-        self.key.len() + self.identity.len() + self.label.len() + self.name.len() + TRAILER_BYTES
+        let holder = self.identity.len() + self.label.len() + self.name.len();
+        self.key.len() + holder + self.run.len() + TRAILER_BYTES
     }
 
     /// Appends an ended grant to `bytes`, with `tag` from the hash of its key.
@@ -96,7 +142,9 @@ impl<'a> Record<'a> {
         trailer[TAG..LIMIT].copy_from_slice(&tag.to_le_bytes());
         trailer[LIMIT..END].copy_from_slice(&self.limit.to_le_bytes());
         trailer[END] = self.end.map_or(u8::MAX, |end| end as u8);
-        let texts = [self.key, self.identity, self.label, self.name];
+        trailer[SLOT..OUTCOME].copy_from_slice(&self.slot.unwrap_or(NO_SLOT).to_le_bytes());
+        trailer[OUTCOME] = self.outcome.map_or(u8::MAX, |outcome| outcome as u8);
+        let texts = [self.key, self.identity, self.label, self.name, self.run];
         for (text, length) in texts.into_iter().zip(&mut trailer[LENGTHS..]) {
             *length = u8::try_from(text.len()).expect("each text has at most 128 bytes");
             if !text.is_empty() {
@@ -110,18 +158,22 @@ impl<'a> Record<'a> {
     pub(super) fn last_of(bytes: &'a [u8]) -> Self {
         let trailer = Trailer::last_of(bytes);
         let mut texts = &bytes[bytes.len() - trailer.record_len()..];
-        let [key, identity, label, name] = trailer.field(LENGTHS).map(|length| {
+        let [key, identity, label, name, run] = trailer.field(LENGTHS).map(|length| {
             let text = texts.split_off(..length.into());
             let text = text.and_then(|text| str::from_utf8(text).ok());
             text.expect("it was encoded from a text")
         });
+        let outcome = OUTCOMES.get(usize::from(trailer.0[OUTCOME]));
         let waited_ms = u32::from_le_bytes(trailer.field(WAITED));
         Self {
             key,
             identity,
             label,
             name,
+            run,
+            outcome: outcome.map(|(outcome, _)| *outcome),
             token: u64::from_le_bytes(trailer.field(TOKEN)),
+            slot: Some(u16::from_le_bytes(trailer.field(SLOT))).filter(|slot| *slot != NO_SLOT),
             limit: u16::from_le_bytes(trailer.field(LIMIT)),
             since: Stamp(u64::from_le_bytes(trailer.field(SINCE))),
             until: trailer.until(),
@@ -146,6 +198,9 @@ impl<'a> Record<'a> {
             end: self.end.map(|end| ENDS[end as usize].1.to_owned()),
             held_ms: self.until.0.saturating_sub(self.since.0) / NANOS_PER_MS,
             waited_ms: self.waited_ms.map(u64::from),
+            slot: self.slot,
+            run: text(self.run),
+            outcome: self.outcome.map(|it| OUTCOMES[it as usize].1.to_owned()),
         }
     }
 }
@@ -167,7 +222,7 @@ impl<'a> Trailer<'a> {
     }
 
     pub(super) fn record_len(self) -> usize {
-        let lengths = self.field::<4>(LENGTHS).map(usize::from);
+        let lengths = self.field::<5>(LENGTHS).map(usize::from);
         lengths.iter().sum::<usize>() + TRAILER_BYTES
     }
 

@@ -74,9 +74,16 @@ impl Node {
     }
 
     fn of(&self, name: &str) -> KeyHistory {
+        self.at(name, None)
+    }
+
+    fn at(&self, name: &str, second: Option<u64>) -> KeyHistory {
+        let unix_ms = second.map(|second| (WALL + second * SECOND) / NANOS_PER_MS);
+        let during = unix_ms.map(|from| from..=from + 999);
         let (key, mut held) = (key(name), self.table.held());
         held.retain(|lock| lock.key == key);
-        self.history.of_key(&key, &held, self.table.now(), 100_000)
+        self.history
+            .of_key(&key, &held, self.table.now(), during.as_ref(), 100_000)
     }
 
     /// Returns the start of each grant of `name`, in seconds, oldest first.
@@ -166,15 +173,19 @@ fn stick(hold_seconds_max: Option<u32>) -> Command {
 }
 
 fn finish() -> Command {
+    step(RunStep::Finish, 1, "ok")
+}
+
+fn step(step: RunStep, token: u64, label: &str) -> Command {
     Command::Run(Box::new(RunCommand {
-        step: RunStep::Finish,
+        step,
         job: key("job"),
-        token: Token::new(1),
+        token: Token::new(token),
         claim: claim(),
         identity: "web".to_owned(),
         record: key("job@1"),
         remember: 60.try_into().unwrap(),
-        label: "ok".parse().unwrap(),
+        label: label.parse().unwrap(),
         hold_seconds_max: None,
     }))
 }
@@ -230,6 +241,72 @@ fn a_current_grant_comes_first_and_a_record_is_marked() {
     assert_eq!(found, [(3, false, 2000), (1, true, 0)]);
     let record = &node.of("job@1").grants[0];
     assert!(record.record && record.name.is_none());
+}
+
+#[test]
+fn a_run_has_its_outcome_and_a_skip_is_no_run() {
+    let begin = |token| step(RunStep::Begin, token, "host-7 started");
+    let fail = step(RunStep::Finish, 1, "host-7 exit 3");
+    let skip = vec![finish(), acquire("job", 1), begin(3), release("job", 3)];
+    for (commands, now, end, outcome) in [
+        (vec![release("job", 1)], 5, Some("released"), None),
+        (vec![begin(1)], 5, None, Some("running")),
+        (vec![begin(1)], 20, Some("expired"), Some("interrupted")),
+        (
+            vec![begin(1), release("job", 1)],
+            5,
+            Some("released"),
+            Some("interrupted"),
+        ),
+        (vec![begin(1), finish()], 5, Some("finished"), Some("ok")),
+        (vec![fail, finish()], 5, Some("finished"), Some("failed")),
+        (skip, 5, Some("released"), Some("skipped")),
+    ] {
+        let mut node = Node::new();
+        node.apply(1, [acquire("job", 1)]);
+        let mut merged = node.of("job");
+        for command in commands {
+            node.apply(2, [command]);
+        }
+        node.apply(now, []);
+        merged.merge(node.of("job"), 9);
+        let grant = &merged.grants[0];
+        assert_eq!(
+            (grant.end.as_deref(), grant.outcome.as_deref()),
+            (end, outcome)
+        );
+        assert_eq!(grant.run.as_deref(), outcome.map(|_| "1"));
+        assert!(node.history.state().steps.is_empty());
+    }
+}
+
+#[test]
+fn a_time_finds_its_holder_on_a_busy_key_or_is_reported_as_uncertain() {
+    let (mut node, mut restarted) = (Node::new(), Node::new());
+    (1..=80_000).for_each(|token| node.hold("busy", token * 3));
+    node.apply(300_000, [acquire("busy", 1)]);
+    let found = |history: KeyHistory| {
+        let tokens = history.grants.iter().map(|grant| grant.token);
+        (Vec::from_iter(tokens), history.certain.unwrap())
+    };
+    for (second, expected) in [
+        (3, (vec![], false)),
+        (60_000, (vec![20_000], true)),
+        (60_002, (vec![], true)),
+        (300_005, (vec![80_001], true)),
+    ] {
+        assert_eq!(found(node.at("busy", Some(second))), expected);
+    }
+    (restarted.timing, restarted.lag) = (Timing::Replayed, 50_000 * SECOND);
+    restarted.hold("busy", 20_000);
+    let [sure, unsure] = [&node, &restarted].map(|node| node.at("busy", Some(60_000)));
+    assert_eq!(found(unsure.clone()), (vec![1], false));
+    for (mut first, second) in [(sure.clone(), unsure.clone()), (unsure, sure.clone())] {
+        first.merge(second, 9);
+        // An older node ignores the time.
+        first.merge(restarted.of("busy"), 9);
+        assert_eq!(first, sure);
+    }
 }
 
 #[test]
@@ -320,7 +397,10 @@ fn push_longest(node: &Node, key: &str, token: u64) {
         identity: &TEXT[..64],
         label: TEXT,
         name: &TEXT[..64],
+        run: "",
+        outcome: None,
         token,
+        slot: None,
         limit: 1,
         since: Stamp(token * SECOND),
         until: Stamp(token * SECOND),
@@ -344,10 +424,11 @@ fn busy_keys_keep_their_newest_grants_and_push_out_no_quiet_key() {
     let history = node.of("busy/0");
     let tokens = Vec::from_iter(history.grants.iter().map(|grant| grant.token));
     let newest = (10_000..74_000).rev().filter(|token| token % 32 == 0);
-    assert!((3..400).contains(&tokens.len()), "{}", tokens.len());
+    assert!((100..1000).contains(&tokens.len()), "{}", tokens.len());
     assert_eq!(tokens, Vec::from_iter(newest.take(tokens.len())));
     let since = seconds(history.complete_since_unix_ms);
-    assert_eq!(Some(&since), tokens.last());
+    // It lies between the newest grant that was dropped and the oldest that was kept.
+    assert!((since..=since + 32).contains(tokens.last().unwrap()));
     assert_eq!(seconds(history.all_keys_since_unix_ms), 0);
 }
 

@@ -3,7 +3,10 @@
 //! A node that has restarted has a shorter history than the others, and only a former leader knows
 //! the waits of its time. So the answers of all ready nodes are merged.
 
+use std::ops::RangeInclusive;
+
 use clap::Args;
+use jiff::Timestamp;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -17,6 +20,8 @@ use crate::cli::error::CliError;
 use crate::cli::runtime::block_on;
 use crate::cli::text_table::{Align, TextTable, elapsed, grouped};
 
+const DAY_MS: i64 = 86_400_000;
+
 /// The arguments of `history`.
 #[derive(Args, Debug)]
 pub struct HistoryArgs {
@@ -24,6 +29,12 @@ pub struct HistoryArgs {
     admin: AdminArgs,
     /// The lock's name; without it, keys are ranked by time waited
     key: Option<String>,
+    /// Only show who held the key in this minute or second, such as 03:12 (the latest one),
+    /// 03:12:45 or 2027-03-28T03:12+02:00. Without an offset it is UTC. Exits with 1 if the
+    /// history cannot tell
+    #[arg(long, value_name = "TIME", requires = "key", conflicts_with = "prefix",
+          value_parser = |text: &str| parse_time(text, Timestamp::now()))]
+    at: Option<RangeInclusive<u64>>,
     /// Only rank keys with this prefix
     #[arg(long, conflicts_with = "key")]
     prefix: Option<String>,
@@ -40,9 +51,16 @@ pub fn run(args: &HistoryArgs) -> Result<(), CliError> {
     let encoded = |text| utf8_percent_encode(text, NON_ALPHANUMERIC);
     block_on(async {
         if let Some(key) = &args.key {
-            let query = format!("limit={limit}&key={}", encoded(key));
+            let mut query = format!("limit={limit}&key={}", encoded(key));
+            if let Some(during) = &args.at {
+                query += &format!("&from={}&to={}", during.start(), during.end());
+            }
             let merge = |all: &mut KeyHistory, one| all.merge(one, limit);
-            show(&ask(&client, &query, merge).await?, grant_lines, output);
+            let history = ask(&client, &query, merge).await?;
+            match &args.at {
+                Some(during) => show_holders(&history, during, output)?,
+                None => show(&history, history_lines, output),
+            }
         } else {
             // A key's total may come from several nodes, so each must list more than is shown.
             let prefix = encoded(args.prefix.as_deref().unwrap_or_default());
@@ -54,6 +72,31 @@ pub fn run(args: &HistoryArgs) -> Result<(), CliError> {
         }
         Ok(())
     })
+}
+
+/// Returns the minute, second or millisecond that `text` names, in milliseconds since 1970.
+fn parse_time(text: &str, now: Timestamp) -> Result<RangeInclusive<u64>, &'static str> {
+    const EXPECTED: &str = "expected a time such as 03:12, 03:12:45 or 2027-03-28T03:12+02:00";
+    let (text, now) = (text.trim().to_ascii_uppercase(), now.as_millisecond());
+    let dated = text.split_once(['T', ' ']);
+    let (date, time) = dated.unwrap_or(("1970-01-01", &text));
+    let offset_at = time.find(['Z', '+', '-']);
+    let (clock, offset) = offset_at.map_or((time, "Z"), |at| time.split_at(at));
+    let length_ms = match clock.matches([':', '.']).count() {
+        0 => return Err(EXPECTED),
+        1 => 60_000,
+        2 => 1000,
+        _ => 1,
+    };
+    let start = format!("{date}T{clock:0>5}{offset}").parse::<Timestamp>();
+    let mut start = start.map_err(|_| EXPECTED)?.as_millisecond();
+    if dated.is_none() {
+        start = now - (now - start).rem_euclid(DAY_MS);
+    } else if start > now {
+        return Err("that is in the future; a time without an offset is UTC");
+    }
+    let start = u64::try_from(start).map_err(|_| EXPECTED)?;
+    Ok(start..=start + length_ms - 1)
 }
 
 /// Merges the answers of the ready nodes, the leader's first. Fails only if none has one.
@@ -91,7 +134,7 @@ async fn ask<T: DeserializeOwned>(
     merged.ok_or_else(|| failure.expect("at least one node was asked"))
 }
 
-fn show<T: Serialize>(answer: &T, lines: fn(&T) -> Vec<String>, output: OutputFormat) {
+fn show<T: Serialize>(answer: &T, lines: impl Fn(&T) -> Vec<String>, output: OutputFormat) {
     if output == OutputFormat::Json {
         let text = serde_json::to_string_pretty(answer);
         say!("{}", text.expect("plain data always encodes"));
@@ -102,42 +145,90 @@ fn show<T: Serialize>(answer: &T, lines: fn(&T) -> Vec<String>, output: OutputFo
     }
 }
 
-fn grant_lines(history: &KeyHistory) -> Vec<String> {
-    let mut table = TextTable::new([
-        ("TOKEN", Align::Right),
-        ("START", Align::Left),
-        ("HELD", Align::Right),
-        ("END", Align::Left),
-        ("WAITED", Align::Right),
-        ("HOLDER", Align::Left),
-        ("LABEL", Align::Left),
-    ]);
-    for grant in &history.grants {
-        let bound = if grant.started.exact { "" } else { "≤" };
-        table.row(vec![
-            grant.token.to_string(),
-            format!("{bound}{}", grant.started.rfc3339()),
-            elapsed(grant.held_ms),
-            grant.end.clone().unwrap_or("still held".to_owned()),
-            grant.waited_ms.map_or("-".to_owned(), elapsed),
-            holder(grant),
-            grant.label.clone(),
-        ]);
-    }
-    let mut lines = match history.grants.is_empty() {
-        true => vec![format!("no grant of {:?} is known", history.key)],
-        false => table.lines(),
+/// Shows the answer to `--at`. An empty list must not pass for "it was free", so doubt is an error.
+fn show_holders(
+    history: &KeyHistory,
+    during: &RangeInclusive<u64>,
+    output: OutputFormat,
+) -> Result<(), CliError> {
+    let too_old = || CliError::unavailable("--at needs a node of version 0.3.0 or later");
+    let is_certain = history.certain.ok_or_else(too_old)?;
+    let range = format!(
+        "between {} and {}",
+        time(*during.start()),
+        time(*during.end())
+    );
+    let summary = match (history.grants.is_empty(), history.more) {
+        _ if !is_certain => None,
+        (true, _) => Some(format!("no one held {:?} {range}", history.key)),
+        (_, true) => Some(format!("and more {range}: raise --limit, or narrow --at")),
+        _ => Some(format!("these are all holders {range}")),
     };
-    if history.more {
-        lines.push("and older ones: --limit shows up to 1,000".to_owned());
+    let lines =
+        |history: &KeyHistory| [grant_lines(history), Vec::from_iter(summary.clone())].concat();
+    show(history, lines, output);
+    let reason = match history.complete_since_unix_ms {
+        _ if is_certain => return Ok(()),
+        since if since < *during.start() => "the nodes lack the exact times of some grants".into(),
+        since => format!("the history of this key begins at {}", time(since)),
+    };
+    Err(CliError::failure(format!(
+        "the holders {range} are not known for sure: {reason}. For a lasting record, set \
+         HISTORY_LOG_PREFIXES on the nodes"
+    )))
+}
+
+fn history_lines(history: &KeyHistory) -> Vec<String> {
+    let (mut lines, since) = (grant_lines(history), time(history.complete_since_unix_ms));
+    if lines.is_empty() {
+        lines.push(format!("no grant of {:?} is known", history.key));
     }
-    if history.grants.iter().any(|grant| !grant.started.exact) {
+    lines.push(if history.more {
+        format!("and older ones: --limit shows up to 1,000, and --at TIME reaches back to {since}")
+    } else {
+        format!("the history of this key is complete since {since}")
+    });
+    lines
+}
+
+/// Returns the table of grants. It leaves out the columns in which no grant has a value.
+fn grant_lines(history: &KeyHistory) -> Vec<String> {
+    type Cell = fn(&PastGrant) -> Option<String>;
+    let mut columns: Vec<(&str, Align, Cell)> = vec![
+        ("TOKEN", Align::Right, |it| Some(it.token.to_string())),
+        ("START", Align::Left, |it| {
+            let bound = if it.started.exact { "" } else { "≤" };
+            Some(format!("{bound}{}", it.started.rfc3339()))
+        }),
+        ("HELD", Align::Right, |it| Some(elapsed(it.held_ms))),
+        ("END", Align::Left, |it| {
+            it.end.clone().or(Some("still held".into()))
+        }),
+        ("WAITED", Align::Right, |it| {
+            Some(it.waited_ms.map_or("-".into(), elapsed))
+        }),
+        ("SLOT", Align::Right, |it| {
+            Some(it.slot.filter(|_| it.limit > 1)?.to_string())
+        }),
+        ("RUN", Align::Left, |it| it.run.clone()),
+        ("OUTCOME", Align::Left, |it| it.outcome.clone()),
+        ("HOLDER", Align::Left, |it| Some(holder(it))),
+        ("LABEL", Align::Left, |it| Some(it.label.clone())),
+    ];
+    let grants = &history.grants;
+    if grants.is_empty() {
+        return Vec::new();
+    }
+    columns.retain(|(.., cell)| grants.iter().any(|grant| cell(grant).is_some()));
+    let mut table = TextTable::new(columns.iter().map(|&(name, side, _)| (name, side)));
+    for grant in grants {
+        let cells = columns.iter().map(|(.., cell)| cell(grant));
+        table.row(cells.map(|cell| cell.unwrap_or("-".into())).collect());
+    }
+    let mut lines = table.lines();
+    if grants.iter().any(|grant| !grant.started.exact) {
         lines.push("≤: at or before this time; the node learned of the grant later".to_owned());
     }
-    lines.push(format!(
-        "the history of this key is complete since {}",
-        time(history.complete_since_unix_ms)
-    ));
     lines
 }
 
@@ -188,4 +279,29 @@ fn ranking_lines(ranking: &Contention) -> Vec<String> {
 fn time(unix_ms: u64) -> String {
     let exact = true;
     Moment { unix_ms, exact }.rfc3339()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_time_is_in_the_past_and_as_long_as_its_last_unit() {
+        let parse = |text| parse_time(text, "2027-03-28T09:00Z".parse().unwrap());
+        for (text, start, length_ms) in [
+            ("3:12", "28T03:12:00.000", 60_000),
+            ("09:00", "28T09:00:00.000", 60_000),
+            ("09:00:01", "27T09:00:01.000", 1000),
+            ("01:12+02:00", "27T23:12:00.000", 60_000),
+            ("2027-03-01 03:12-05", "01T08:12:00.000", 60_000),
+            ("2027-03-28T03:12:45.678Z", "28T03:12:45.678", 1),
+        ] {
+            let range = parse(text).unwrap();
+            assert_eq!(time(*range.start()), format!("2027-03-{start}Z"));
+            assert_eq!(range.count(), length_ms, "{text}");
+        }
+        for bad in ["", "0312", "25:00", "2027-03-28", "2027-03-28T09:01"] {
+            assert!(parse(bad).is_err(), "{bad}");
+        }
+    }
 }

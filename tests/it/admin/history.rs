@@ -1,6 +1,6 @@
 //! The history of grants: at the admin endpoint, on the command line and in the log.
 
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use serde_json::{Value, json};
 
@@ -86,6 +86,34 @@ fn an_expired_lease_names_its_holder_in_the_history_and_the_log() {
 }
 
 #[test]
+fn a_time_reaches_past_the_newest_grants_and_a_cut_list_is_not_called_complete() {
+    let server = Server::single(&[]);
+    let mut session = Raw::connect(&server.address);
+    let first = session.ask(acquire("job", 0, 250, 1)).token();
+    // The two waits put this moment well inside the first grant.
+    session.ask(acquire("job", 1, 250, 2));
+    let time = humantime::format_rfc3339_millis(SystemTime::now()).to_string();
+    session.ask(acquire("job", 1, 250, 3));
+    session.ask(release("job", first));
+    for owner in 4..3000 {
+        let token = session.ask(acquire("job", 0, 250, owner)).token();
+        session.ask(release("job", token));
+    }
+    for (flag, value, code, lines, end) in [
+        ("--at", &*time, 0, 3, "these are all holders between"),
+        ("--at", "2020-01-01T03:12", 1, 1, "this key begins at"),
+        ("--limit", "1000", 0, 1002, "--at TIME reaches back to"),
+    ] {
+        let (seen, shown) = operate(&server, &["history", "job", flag, value]);
+        assert_eq!((seen, shown.lines().count()), (code, lines), "{shown}");
+        assert!(
+            shown.contains(end) && !shown.contains("complete"),
+            "{shown}"
+        );
+    }
+}
+
+#[test]
 fn waits_are_ranked_and_an_identity_sees_only_its_prefixes() {
     let file = IdentitiesFile::new();
     let server = Server::single_with_open_admin(&file.flags());
@@ -121,6 +149,8 @@ fn waits_are_ranked_and_an_identity_sees_only_its_prefixes() {
         ("nobody", "", 401),
         ("platform", "?key=a%20b", 400),
         ("platform", "?limit=0", 400),
+        ("platform", "?key=a&from=1", 400),
+        ("platform", "?key=a&from=2&to=1", 400),
     ] {
         assert_eq!(ask(name, query).status, status, "{name} {query}");
     }
