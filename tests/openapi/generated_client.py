@@ -3,7 +3,15 @@
 import sys
 
 from ticketing_api import AuthenticatedClient, models
-from ticketing_api.api.default import acquire, holders, ready, release, renew
+from ticketing_api.api.default import (
+    acquire,
+    finish,
+    holders,
+    once,
+    ready,
+    release,
+    renew,
+)
 
 client = AuthenticatedClient(sys.argv[1], token=sys.argv[2], raise_on_unexpected_status=True)
 assert ready.sync(client=client).ready
@@ -21,3 +29,8 @@ grant = acquire.sync(client=client, body=models.AcquireRequest.from_dict({**name
 assert grant.lease_ms is None, grant
 assert renew.sync(client=client, body=models.RenewByName(**name)).token == grant.token
 assert release.sync(client=client, body=models.ReleaseByName(**name, token=grant.token)).released
+
+job = models.OnceRequest(key="generated", id="1")
+run = once.sync(client=client, body=job)
+assert finish.sync(client=client, body=models.FinishRequest(handle=run.handle, ok=True)).outcome == "ok"
+assert once.sync(client=client, body=job).record.outcome == "ok"

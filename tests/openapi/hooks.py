@@ -4,17 +4,21 @@ import schemathesis
 
 # A string that has a digit may be a number or a duration. The server's own tests cover which ones are.
 NUMERIC_TEXT = {"type": "string", "pattern": "[0-9]"}
+NUMBERS = ("lease", "wait", "limit", "attempt", "per", "grace", "remember", "max_attempts")
+BOOLEAN_TEXT = {"type": "string", "pattern": "[Tt][Rr][Uu][Ee]|[Ff][Aa][Ll][Ss][Ee]"}
 
 
 @schemathesis.hook
 def before_load_schema(_context: schemathesis.HookContext, description: dict) -> None:
-    """Allows null for optional fields, and numbers as strings. In the schemas, these would clutter generated clients."""
-    for name in ("AcquireRequest", "RenewByHandle", "RenewByName", "ReleaseByHandle", "ReleaseByName"):
-        body = description["components"]["schemas"][name]
-        for field, schema in body["properties"].items():
-            if field not in body["required"]:
-                is_number = field in ("lease", "wait", "limit", "attempt")
-                body["properties"][field] = {"anyOf": [schema, {"type": "null"}, *[NUMERIC_TEXT] * is_number]}
+    """Allows null for optional fields, and values as strings. In the schemas, these would clutter generated clients."""
+    for body in description["components"]["schemas"].values():
+        # Only the bodies of requests are closed.
+        if body.get("additionalProperties") is False:
+            for field, schema in body["properties"].items():
+                others = [{"type": "null"}] * (field not in body["required"])
+                others += [NUMERIC_TEXT] * (field in NUMBERS) + [BOOLEAN_TEXT] * (schema.get("type") == "boolean")
+                if others:
+                    body["properties"][field] = {"anyOf": [schema, *others]}
 
 
 @schemathesis.hook

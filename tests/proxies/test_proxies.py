@@ -147,6 +147,8 @@ class Proxies(unittest.TestCase):
         self.start_proxy(name, block("reference/HTTP.md", "Proxies", index))
         handle = self.leave_the_queue()
         await_that("the caller has left the queue", lambda: self.waiters() == 0)
+        run = self.call(self.proxy, "/v1/once", {"key": "job", "id": "1", "lease": 250, "wait": 30})[1]
+        finish = {"handle": json.loads(run)["handle"], "ok": True}
 
         # Only the next node can answer for one that is frozen or dead. A proxy takes the nodes in turn.
         for fault in (self.cluster.pause, self.cluster.kill):
@@ -156,6 +158,7 @@ class Proxies(unittest.TestCase):
             leader = self.cluster.leader()
             fault(leader)
             self.assertEqual([self.call(self.proxy, "/v1/renew", handle)[0] for _ in range(4)], [200] * 4, fault)
+            self.assertEqual([self.call(self.proxy, "/v1/finish", finish)[0] for _ in range(3)], [200] * 3, fault)
             if leader in self.cluster.paused:
                 self.cluster.resume(leader)
         for _ in self.ports:

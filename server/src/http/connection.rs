@@ -213,7 +213,8 @@ impl Connection {
             checked => checked?,
         };
         let body = read(body).await?;
-        let next_probe = (route == Route::Acquire).then(|| Instant::now() + FIRST_CHECK);
+        let may_queue = matches!(route, Route::Acquire | Route::Once);
+        let next_probe = may_queue.then(|| Instant::now() + FIRST_CHECK);
         self.state().phase = Phase::Serving(next_probe);
         route.serve(shared, &caller, &head.uri, &body).await
     }

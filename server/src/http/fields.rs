@@ -10,8 +10,9 @@ use std::ops::RangeInclusive;
 use axum::extract::Query;
 use hyper::Uri;
 use serde_json::{Map, Value};
-use wire::Wait;
 use wire::level3::{CLAIM_BYTES, Claim, HOLDERS_MAX, Limit};
+use wire::level4::{Attributes, name};
+use wire::{LEASE_SECONDS_MAX, Lease, Wait};
 
 use super::problem::{Code, Problem};
 use crate::input::duration::{self, Unit};
@@ -101,6 +102,32 @@ impl Fields {
     /// Returns the field `wait`, or its default.
     pub(super) fn wait(&self) -> Result<Wait, Problem> {
         Ok(Wait(self.seconds("wait", 0..=u8::MAX)?.unwrap_or(0)))
+    }
+
+    /// Returns the field `lease` of a grant with a handle, or its default.
+    pub(super) fn lease(&self) -> Result<Lease, Problem> {
+        let seconds = self.seconds("lease", 1..=LEASE_SECONDS_MAX)?;
+        let lease = Lease::from_seconds(seconds.unwrap_or(LEASE_SECONDS_DEFAULT));
+        Ok(lease.expect("it is within the bounds"))
+    }
+
+    /// Returns the attributes that the field `urgent` gives an acquire.
+    pub(super) fn urgency(&self) -> Result<Attributes, Problem> {
+        Ok(match self.flag("urgent")? {
+            Some(true) => Attributes::default().with(name::URGENT, ""),
+            _ => Attributes::default(),
+        })
+    }
+
+    /// Returns a boolean, which may be quoted; `None` if the field is absent.
+    pub(super) fn flag(&self, name: &str) -> Result<Option<bool>, Problem> {
+        match self.values.get(name) {
+            None => Ok(None),
+            Some(Value::Bool(value)) => Ok(Some(*value)),
+            _ if self.is(name, "true") => Ok(Some(true)),
+            _ if self.is(name, "false") => Ok(Some(false)),
+            _ => Err(bad(format_args!("`{name}` must be true or false"))),
+        }
     }
 
     /// Returns the field `limit`, or its default.
@@ -243,7 +270,7 @@ pub(super) fn draw_claim() -> Result<Claim, Problem> {
     drawn.ok_or_else(|| Code::Limit.because("this node has no random bytes for a claim"))
 }
 
-fn bad(detail: impl Display) -> Problem {
+pub(super) fn bad(detail: impl Display) -> Problem {
     Code::BadRequest.because(detail.to_string())
 }
 

@@ -10,7 +10,6 @@
 
 use std::mem::take;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use engine::coordinator::uses_release_lane;
@@ -19,12 +18,13 @@ use raft::node::TunnelError;
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
-use wire::level3::{Level, Reason, Reply, Request, Withdraw};
+use wire::level3::{Limit, Reason, Reply, Request, Withdraw};
+use wire::level4::{Attributes, Envelope, Level, name};
 use wire::{Owner, Wait};
 
 use super::metrics::HttpMetrics;
 use super::relay::{Caller, Follower};
-use crate::driver::{LocalSessions, Queries};
+use crate::driver::LocalSessions;
 
 /// Each request has a session of its own, so one owner does for all.
 pub(super) const OWNER: Owner = Owner(1);
@@ -65,12 +65,12 @@ pub(super) enum Failure {
     Unknown,
 }
 
+/// The leader's reply, or the reason why there is none.
+pub(super) type Outcome = Result<Reply, Failure>;
+
 /// See the [module](self).
 pub(super) struct Gateway {
     local: LocalSessions,
-    queries: Queries,
-    /// True once this node was seen to offer level 3, which it then does for good.
-    has_level_3: AtomicBool,
     /// `None` in single mode.
     follower: Option<Follower>,
     withdrawals: Arc<Semaphore>,
@@ -82,15 +82,12 @@ pub(super) struct Gateway {
 impl Gateway {
     pub(super) fn new(
         local: LocalSessions,
-        queries: Queries,
         node: Option<Arc<Node>>,
         metrics: Arc<HttpMetrics>,
         stop: watch::Receiver<()>,
     ) -> Self {
         Self {
             local,
-            queries,
-            has_level_3: AtomicBool::new(false),
             follower: node.map(Follower::new),
             withdrawals: Arc::new(Semaphore::new(WITHDRAWALS_MAX)),
             metrics,
@@ -99,24 +96,29 @@ impl Gateway {
     }
 
     /// Returns the leader's reply. The `waited_ms` of a grant counts from this call.
-    pub(super) async fn call(
-        &self,
-        caller: &Caller,
-        mut request: Request,
-    ) -> Result<Reply, Failure> {
+    pub(super) async fn call(&self, caller: &Caller, mut request: Request) -> Outcome {
         let wait = wait_of(&mut request).map_or(Wait(0), |wait| *wait);
-        self.call_within(caller, request, wait).await
+        self.call_with(caller, request.into(), wait).await.0
     }
 
-    /// Like [`call`](Self::call), and waits as long for a leader as a request with this `wait`.
-    pub(super) async fn call_within(
+    /// Like [`call`](Self::call), with attributes in both directions. It waits as long for a leader
+    /// as a request with this `wait`. A request with attributes needs level 4.
+    pub(super) async fn call_with(
         &self,
         caller: &Caller,
-        request: Request,
+        request: Envelope<Request>,
         wait: Wait,
-    ) -> Result<Reply, Failure> {
+    ) -> (Outcome, Attributes) {
         let patience = Duration::from_secs(wait.0.into()).max(LEADER_WAIT_MIN);
-        self.retry(caller, request, patience).await
+        match self.retry(caller, request, patience).await {
+            Ok(reply) => (Ok(reply.message), reply.attributes),
+            Err(failure) => (Err(failure), Attributes::default()),
+        }
+    }
+
+    /// Returns true if the cluster has switched to level 4, as far as this node knows.
+    pub(super) fn has_slots(&self) -> bool {
+        self.local.level() >= Level::Four
     }
 
     /// Returns true if this node is in contact with a leader, or leads with a quorum.
@@ -134,7 +136,7 @@ impl Gateway {
         let (gateway, caller) = (Arc::clone(self), Arc::clone(caller));
         runtime.spawn(async move {
             let _permit = permit;
-            let request = Request::Withdraw(what);
+            let request = Request::Withdraw(what).into();
             let _ = gateway.retry(&caller, request, WITHDRAWAL_TIMEOUT).await;
         });
     }
@@ -143,25 +145,27 @@ impl Gateway {
     async fn retry(
         &self,
         caller: &Caller,
-        request: Request,
+        request: Envelope<Request>,
         mut patience: Duration,
-    ) -> Result<Reply, Failure> {
+    ) -> Result<Envelope<Reply>, Failure> {
         let (started, mut pause) = (Instant::now(), PAUSE_MIN);
-        let changes_a_grant = uses_release_lane(&request);
+        let changes_a_grant = uses_release_lane(&request.message);
         let (mut may_have_run, mut switch_due) = (false, None);
         let (mut is_first, limit) = (true, started + patience + ANSWER_TIMEOUT);
         loop {
             let delay = started.elapsed();
             let tried = self.try_in_time(caller, delayed(&request, delay), limit);
             let failure = match tried.await {
-                Ok(Reply::Error(Reason::AuthFailed)) => return Err(Failure::Unauthorized),
-                Ok(Reply::Error(Reason::BadOp)) => Failure::NotUpgraded,
-                Ok(Reply::Moved(_) | Reply::Error(_)) => {
-                    // A leader that steps down also refuses the renewals that it has proposed.
-                    may_have_run |= changes_a_grant;
-                    Failure::NoLeader
-                }
-                Ok(reply) => return Ok(counted_from_call(reply, delay)),
+                Ok(reply) => match reply.message {
+                    Reply::Error(Reason::AuthFailed) => return Err(Failure::Unauthorized),
+                    Reply::Error(Reason::BadOp) => Failure::NotUpgraded,
+                    Reply::Moved(_) | Reply::Error(_) => {
+                        // A leader that steps down also refuses the renewals that it has proposed.
+                        may_have_run |= changes_a_grant;
+                        Failure::NoLeader
+                    }
+                    _ => return Ok(counted_from_call(reply, delay)),
+                },
                 Err(Failure::Unknown) if !is_repeatable(&request) => {
                     return Err(Failure::Unknown);
                 }
@@ -199,10 +203,11 @@ impl Gateway {
     async fn try_in_time(
         &self,
         caller: &Caller,
-        mut request: Request,
+        mut request: Envelope<Request>,
         limit: Instant,
-    ) -> Result<Reply, Failure> {
-        let wait = Duration::from_nanos(wait_of(&mut request).map_or(0, |wait| wait.nanos()));
+    ) -> Result<Envelope<Reply>, Failure> {
+        let wait = wait_of(&mut request.message).map_or(0, |wait| wait.nanos());
+        let wait = Duration::from_nanos(wait);
         let limit = limit.min(Instant::now() + wait + ANSWER_TIMEOUT);
         let stopped = async {
             let _ = self.stop.clone().changed().await;
@@ -216,7 +221,11 @@ impl Gateway {
         }
     }
 
-    async fn try_once(&self, caller: &Caller, request: Request) -> Result<Reply, Failure> {
+    async fn try_once(
+        &self,
+        caller: &Caller,
+        request: Envelope<Request>,
+    ) -> Result<Envelope<Reply>, Failure> {
         let reply = match &self.follower {
             Some(follower) if !follower.leads() => {
                 let link = follower.link().await.map_err(|error| match error {
@@ -224,13 +233,14 @@ impl Gateway {
                     TunnelError::Unreachable => Failure::NoLeader,
                 })?;
                 // A leader of an earlier release would close the tunnel, which others wait in.
-                if request.level() == Level::Three && !self.offers_level_3().await {
+                if request.level() > self.local.level().max(Level::Two) {
                     return Err(Failure::NotUpgraded);
                 }
+                let request = self.asking_for_slot(request);
                 let relayed = async {
                     self.metrics.relayed.add_one();
-                    if let Request::Watch(watch) = &request {
-                        return Ok(link.watch(caller, watch).await);
+                    if let Request::Watch(watch) = &request.message {
+                        return Ok(link.watch(caller, watch).await.map(Envelope::from));
                     }
                     let call = link.send(caller, &request).ok_or(Failure::NoLeader)?;
                     Ok(call.reply().await)
@@ -241,19 +251,25 @@ impl Gateway {
                     () = follower.outdated(&link), if is_repeatable(&request) => None,
                 }
             }
-            _ => self.local.call(caller.proven(), request).await,
+            _ => {
+                let request = self.asking_for_slot(request);
+                self.local.call(caller.proven(), request).await
+            }
         };
         reply.ok_or(Failure::Unknown)
     }
 
-    async fn offers_level_3(&self) -> bool {
-        if !self.has_level_3.load(Ordering::Relaxed)
-            && let Some(report) = self.queries.report().await
-            && report.level >= Level::Three
-        {
-            self.has_level_3.store(true, Ordering::Relaxed);
+    /// Adds `details` if the reply can have a slot other than 0. Each try decides anew, because a
+    /// node that has just started learns its level together with its leader.
+    fn asking_for_slot(&self, mut request: Envelope<Request>) -> Envelope<Request> {
+        let has_slot = match &request.message {
+            Request::Claim(acquire) => acquire.limit != Limit::EXCLUSIVE,
+            other => matches!(other, Request::Stick(_)),
+        };
+        if has_slot && request.attributes.is_empty() && self.has_slots() {
+            request.attributes = request.attributes.with(name::DETAILS, "");
         }
-        self.has_level_3.load(Ordering::Relaxed)
+        request
     }
 
     async fn leader_changed(&self) {
@@ -264,9 +280,24 @@ impl Gateway {
     }
 }
 
+/// A grant that the caller does not have yet. Dropping this sends its withdrawal, if it has one.
+pub(super) struct Undelivered<'a> {
+    pub(super) gateway: &'a Arc<Gateway>,
+    pub(super) caller: &'a Arc<Caller>,
+    pub(super) withdrawal: Option<Withdraw>,
+}
+
+impl Drop for Undelivered<'_> {
+    fn drop(&mut self) {
+        if let Some(withdrawal) = self.withdrawal.take() {
+            self.gateway.withdraw_in_background(self.caller, withdrawal);
+        }
+    }
+}
+
 /// Returns true if `request` may be sent again after an unknown outcome.
-fn is_repeatable(request: &Request) -> bool {
-    !matches!(request, Request::Claim(_) | Request::Named(_))
+fn is_repeatable(request: &Envelope<Request>) -> bool {
+    !matches!(request.message, Request::Claim(_) | Request::Named(_))
 }
 
 fn wait_of(request: &mut Request) -> Option<&mut Wait> {
@@ -279,9 +310,9 @@ fn wait_of(request: &mut Request) -> Option<&mut Wait> {
 }
 
 /// Returns `request` with the wait that is left after `delay`.
-fn delayed(request: &Request, delay: Duration) -> Request {
+fn delayed(request: &Envelope<Request>, delay: Duration) -> Envelope<Request> {
     let mut request = request.clone();
-    if let Some(wait) = wait_of(&mut request) {
+    if let Some(wait) = wait_of(&mut request.message) {
         *wait = wait_after(*wait, delay);
     }
     request
@@ -299,8 +330,8 @@ pub(super) fn sure_millis(delay: Duration) -> u32 {
 }
 
 /// Adds the time before the successful try to the `waited_ms` of a grant.
-fn counted_from_call(mut reply: Reply, delay: Duration) -> Reply {
-    if let Reply::Claimed { waited_ms, .. } = &mut reply {
+fn counted_from_call(mut reply: Envelope<Reply>, delay: Duration) -> Envelope<Reply> {
+    if let Reply::Claimed { waited_ms, .. } = &mut reply.message {
         *waited_ms = waited_ms.saturating_add(sure_millis(delay));
     }
     reply

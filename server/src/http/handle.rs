@@ -2,14 +2,18 @@
 //!
 //! The server keeps no record of handles, so each is valid on every node. It needs no signature
 //! either: the lock table acts only if token and claim both match, and the claim is a secret.
+//! The handle of a run also has the terms of its record, which the leader checks as any client's.
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use wire::level3::Claim;
+use wire::level3::{Claim, Label, RunKey, StickyLease};
 use wire::{Key, Token};
 
 /// The first byte, so that the layout can change.
 const LAYOUT: u8 = 1;
+
+/// The first byte for a run. After the key come its id, lifetime and runner, each after a space.
+const RUN_LAYOUT: u8 = 2;
 
 /// A grant, as its holder names it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -19,23 +23,54 @@ pub(super) struct Handle {
     pub(super) key: Key,
 }
 
+/// The terms of a run's record.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct RunTerms {
+    pub(super) key: RunKey,
+    pub(super) remember: StickyLease,
+    pub(super) runner: Label,
+}
+
 impl Handle {
     pub(super) fn encode(&self) -> String {
-        let (token, claim) = (self.token.get().to_be_bytes(), self.claim.to_bytes());
-        URL_SAFE_NO_PAD.encode([&[LAYOUT], &token[..], &claim, self.key.as_bytes()].concat())
+        self.encode_as(LAYOUT, b"")
     }
 
-    pub(super) fn decode(text: &str) -> Option<Self> {
+    pub(super) fn encode_run(&self, run: &RunTerms) -> String {
+        let (id, seconds) = (run.key.id(), u32::from(run.remember));
+        let terms = format!(" {id} {seconds} {}", run.runner.as_str());
+        self.encode_as(RUN_LAYOUT, terms.as_bytes())
+    }
+
+    fn encode_as(&self, layout: u8, terms: &[u8]) -> String {
+        let (token, claim) = (self.token.get().to_be_bytes(), self.claim.to_bytes());
+        URL_SAFE_NO_PAD.encode([&[layout], &token[..], &claim, self.key.as_bytes(), terms].concat())
+    }
+
+    /// Reads a handle of either layout.
+    pub(super) fn decode(text: &str) -> Option<(Self, Option<RunTerms>)> {
         let bytes = URL_SAFE_NO_PAD.decode(text).ok()?;
-        let (token, rest) = bytes.strip_prefix(&[LAYOUT])?.split_first_chunk()?;
-        let (claim, key) = rest.split_first_chunk()?;
+        let (layout, rest) = bytes.split_first()?;
+        let (token, rest) = rest.split_first_chunk()?;
+        let (claim, rest) = rest.split_first_chunk()?;
+        let mut words = str::from_utf8(rest).ok()?.splitn(4, ' ');
         // In a withdrawal, token 0 would mean any grant of the claim.
         let token = Some(u64::from_be_bytes(*token)).filter(|token| *token != 0)?;
-        Some(Self {
+        let handle = Self {
             token: Token::new(token),
             claim: Claim::new(*claim)?,
-            key: Key::from_bytes(key).ok()?,
-        })
+            key: words.next()?.parse().ok()?,
+        };
+        let run = match (*layout, words.next()) {
+            (LAYOUT, None) => None,
+            (RUN_LAYOUT, Some(id)) => Some(RunTerms {
+                key: RunKey::new(handle.key.clone(), id).ok()?,
+                remember: StickyLease::from_seconds(words.next()?.parse().ok()?).ok()?,
+                runner: words.next()?.parse().ok()?,
+            }),
+            _ => return None,
+        };
+        Some((handle, run))
     }
 }
 
@@ -55,7 +90,15 @@ mod tests {
     fn the_layout_is_fixed_because_handles_outlive_an_upgrade() {
         let text = "AQAAAAAAAAAH-_v7-_v7-_v7-_v7-_v7-2EvYg";
         assert_eq!(handle(7).encode(), text);
-        assert_eq!(Handle::decode(text), Some(handle(7)));
+        assert_eq!(Handle::decode(text), Some((handle(7), None)));
+        let run = RunTerms {
+            key: RunKey::new(handle(7).key, "42").unwrap(),
+            remember: StickyLease::from_seconds(300).unwrap(),
+            runner: "a b".parse().unwrap(),
+        };
+        let text = "AgAAAAAAAAAH-_v7-_v7-_v7-_v7-_v7-2EvYiA0MiAzMDAgYSBi";
+        assert_eq!(handle(7).encode_run(&run), text);
+        assert_eq!(Handle::decode(text), Some((handle(7), Some(run))));
     }
 
     #[test]

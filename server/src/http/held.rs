@@ -99,7 +99,7 @@ impl Lookups {
     /// Returns the first `count` grants of `key` in this node's lock table, in order of token.
     async fn locks(&self, key: &Key, count: usize) -> Vec<Lock> {
         let queries = self.queries.lock().await;
-        let listing = queries.locks(key.as_str().to_owned(), count).await;
+        let listing = queries.locks(key.as_str().to_owned(), count, true).await;
         let listed = listing.into_iter().flat_map(|listing| listing.locks);
         let locks = listed.map(|listed| listed.lock);
         locks.filter(|lock| lock.key == *key).collect()

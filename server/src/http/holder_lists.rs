@@ -24,14 +24,17 @@ const SHORT_LIST_BYTES_MAX: usize = 512;
 /// The number of bodies that are kept for later requests.
 const RECENT_MAX: usize = 16;
 
-/// The maximum size of all bodies of long lists. One has 170 kB, or 830 kB if every character of
+/// The maximum size of all bodies of long lists. One has 180 kB, or 840 kB if every character of
 /// every label needs an escape.
 const BODY_BYTES_MAX: usize = 16 << 20;
+
+/// The version of a list and its number of slots, which a format switch adds under one version.
+type Edition = (Version, usize);
 
 /// The bodies of the long lists on this node.
 pub(super) struct HolderLists {
     /// Newest first.
-    recent: Mutex<VecDeque<(Key, Version, Bytes)>>,
+    recent: Mutex<VecDeque<(Key, Edition, Bytes)>>,
     budget: Arc<Semaphore>,
 }
 
@@ -61,8 +64,8 @@ impl HolderLists {
             return Ok(render(holders).into());
         }
         let mut recent = self.recent.lock().unwrap_or_else(PoisonError::into_inner);
-        let version = holders.version();
-        if let Some((.., body)) = recent.iter().find(|(k, v, _)| *v == version && *k == key) {
+        let edition = (holders.version(), holders.slots().len());
+        if let Some((.., body)) = recent.iter().find(|(k, e, _)| *e == edition && *k == key) {
             return Ok(body.clone());
         }
         let bytes = render(holders).into_boxed_slice();
@@ -76,7 +79,7 @@ impl HolderLists {
             recent.pop_back().ok_or_else(full)?;
         };
         let body = Bytes::from_owner(CountedBody { bytes, _part });
-        recent.push_front((key, version, body.clone()));
+        recent.push_front((key, edition, body.clone()));
         Ok(body)
     }
 }
@@ -85,6 +88,8 @@ fn render(holders: &Holders) -> Vec<u8> {
     #[derive(Serialize)]
     struct Holder<'a> {
         label: &'a str,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        slot: Option<u16>,
         token: String,
     }
     #[derive(Serialize)]
@@ -92,8 +97,10 @@ fn render(holders: &Holders) -> Vec<u8> {
         holders: Vec<Holder<'a>>,
         version: String,
     }
+    let mut slots = holders.slots().iter().copied();
     let listed = holders.iter().map(|(token, label)| Holder {
         label,
+        slot: slots.next(),
         token: token.get().to_string(),
     });
     let list = List {

@@ -7,6 +7,7 @@
 //! | `access`, `hosts` | bearer tokens and connection quotas; keeps web pages out |
 //! | `routes` | turns an HTTP request into a request of protocol level 2, and the reply into JSON |
 //! | `sticky` | the same for a lock that belongs to a holder name, at level 3 |
+//! | `once`, `run_plan` | the same for the runs of a job, at level 4; the run that a request names |
 //! | `fields`, `handle` | the input, and the handle of a grant |
 //! | `problem`, `outcomes` | the errors, and the one that each refusal or failure becomes |
 //! | `held` | names the holders when an acquire finds its key held |
@@ -28,12 +29,14 @@ mod holder_lists;
 pub(crate) mod hosts;
 mod listener;
 mod metrics;
+mod once;
 mod outcomes;
 mod own_lease;
 mod problem;
 mod relay;
 pub(crate) mod request_head;
 mod routes;
+mod run_plan;
 mod shared;
 mod sticky;
 
@@ -86,13 +89,7 @@ impl Http {
         }
         if let Some(port) = port {
             let queries = view.driver().clone();
-            let gateway = Gateway::new(
-                local,
-                queries.clone(),
-                node,
-                Arc::clone(&metrics),
-                stop.clone(),
-            );
+            let gateway = Gateway::new(local, node, Arc::clone(&metrics), stop.clone());
             let shared = Arc::new(Shared {
                 access: Access::new(view.clone(), port.hosts),
                 gateway: Arc::new(gateway),

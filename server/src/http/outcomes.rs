@@ -1,15 +1,16 @@
 //! Words the outcomes of a request that are no success.
 
 use wire::level3::{Cause, Reply};
+use wire::level4::{Attributes, name};
 
-use super::gateway::Failure;
+use super::gateway::{Failure, Outcome};
 use super::problem::{Code, Problem};
 
 pub(super) const ENDED: &str =
     "the grant has ended: it was released or replaced, or its lease expired";
 
 /// Words an outcome that is no success.
-pub(super) fn problem(outcome: Result<Reply, Failure>) -> Problem {
+pub(super) fn problem(outcome: Outcome) -> Problem {
     match outcome {
         Ok(Reply::TimedOut { .. }) => Code::Held.because("the key is held, and the wait expired"),
         Ok(Reply::Refused { cause, .. }) => refusal(cause),
@@ -23,6 +24,19 @@ pub(super) fn problem(outcome: Result<Reply, Failure>) -> Problem {
         Ok(_) | Err(Failure::Unknown) => {
             Code::OutcomeUnknown.because("the leader did not answer; it is safe to retry")
         }
+    }
+}
+
+/// Like [`problem`], for a step of a run and the attributes of its reply.
+pub(super) fn run_problem((outcome, attributes): (Outcome, Attributes)) -> Problem {
+    if let Some(message) = attributes.get(name::MESSAGE) {
+        return Code::BadRequest.because(message.to_owned());
+    }
+    let problem = problem(outcome);
+    match problem.code {
+        Code::NotUpgraded => not_upgraded(4),
+        Code::Forbidden => problem.and(". A `remember` above 250 s needs the right `sticky`"),
+        _ => problem,
     }
 }
 

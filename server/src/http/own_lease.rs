@@ -24,7 +24,7 @@ pub(super) async fn own_lease(queries: &Queries, handle: &Handle) -> Option<Leas
         // Most keys have one holder, and a longer listing would continue with other keys.
         for count_max in [1, HOLDERS_MAX.into()] {
             let listing = queries
-                .locks(handle.key.as_str().to_owned(), count_max)
+                .locks(handle.key.as_str().to_owned(), count_max, true)
                 .await?;
             let grants = listing.locks.iter();
             let mut grants = grants

@@ -1,5 +1,5 @@
 //! The routes: each makes one request of protocol level 2, and words its reply. Requests with
-//! a holder name go to [`sticky`].
+//! a holder name go to [`sticky`], and runs to [`once`].
 //!
 //! Fault handled: *a request that a proxy or `curl --retry` sends twice.* Without a claim the two
 //! are separate acquires. With one they have the same attempt, so the lock table refuses the later.
@@ -11,18 +11,19 @@ use std::sync::Arc;
 use hyper::body::Bytes;
 use hyper::{Method, Uri};
 use serde_json::{Value, json};
-use wire::level3::{Acquire, Label, Renew, Reply, Request, Version, Watch, Withdraw};
-use wire::{Key, LEASE_SECONDS_MAX, Lease};
+use wire::level3::{Acquire, Label, Limit, Renew, Reply, Request, Version, Watch, Withdraw};
+use wire::level4::{Envelope, name};
+use wire::{Key, Lease};
 
-use super::fields::{Fields, LEASE_SECONDS_DEFAULT, draw_claim, parse_claim, refuse_query};
+use super::fields::{Fields, draw_claim, parse_claim, refuse_query};
 use super::gateway::{Failure, Gateway, OWNER};
 use super::handle::Handle;
-use super::outcomes::{ENDED, problem};
+use super::outcomes::{ENDED, not_upgraded, problem};
 use super::own_lease::own_lease;
 use super::problem::{Code, Problem};
 use super::relay::Caller;
 use super::shared::Shared;
-use super::sticky;
+use super::{once, sticky};
 use crate::input::key::check_visible;
 
 const DESCRIPTION: &str = include_str!("openapi.json");
@@ -33,6 +34,8 @@ pub(super) enum Route {
     Acquire,
     Renew,
     Release,
+    Once,
+    Finish,
     Holders,
     Description,
     Ready,
@@ -44,6 +47,8 @@ impl Route {
             "/v1/acquire" => Some(Self::Acquire),
             "/v1/renew" => Some(Self::Renew),
             "/v1/release" => Some(Self::Release),
+            "/v1/once" => Some(Self::Once),
+            "/v1/finish" => Some(Self::Finish),
             "/v1/holders" => Some(Self::Holders),
             "/openapi.json" => Some(Self::Description),
             "/readyz" => Some(Self::Ready),
@@ -53,14 +58,14 @@ impl Route {
 
     pub(super) fn method(self) -> Method {
         match self {
-            Self::Acquire | Self::Renew | Self::Release => Method::POST,
+            Self::Acquire | Self::Renew | Self::Release | Self::Once | Self::Finish => Method::POST,
             Self::Holders | Self::Description | Self::Ready => Method::GET,
         }
     }
 
     /// Returns true for the requests that a node serves even above its connection limits.
     pub(super) fn is_for_holders(self) -> bool {
-        matches!(self, Self::Renew | Self::Release)
+        matches!(self, Self::Renew | Self::Release | Self::Finish)
     }
 
     /// Returns `route` if there is one and it takes `method`.
@@ -105,6 +110,9 @@ impl Route {
             Self::Acquire => acquire(shared, caller, body).await,
             Self::Renew => renew(shared, caller, body).await,
             Self::Release => release(gateway, caller, body).await,
+            // Boxed, so that the future of every other request does not grow.
+            Self::Once => Box::pin(once::begin(shared, caller, body)).await,
+            Self::Finish => once::finish(gateway, caller, body).await,
             Self::Holders => return holders(shared, caller, uri).await,
             Self::Description | Self::Ready => return self.serve_public(shared, uri),
         };
@@ -131,11 +139,12 @@ fn ready(shared: &Shared) -> Result<Bytes, Problem> {
 
 async fn acquire(shared: &Shared, caller: &Arc<Caller>, body: &[u8]) -> Result<Value, Problem> {
     let known = [
-        "key", "lease", "wait", "label", "limit", "claim", "attempt", "holder",
+        "key", "lease", "wait", "label", "limit", "claim", "attempt", "holder", "urgent",
     ];
     let fields = Fields::of_body(body, &known)?;
     fields.required("key", check_visible)?;
     fields.text("holder", check_visible)?;
+    let is_urgent = fields.flag("urgent")? == Some(true);
     let gateway = &shared.gateway;
     let outcome = match fields.has("holder") {
         true => sticky::acquire(gateway, caller, &fields).await,
@@ -147,6 +156,11 @@ async fn acquire(shared: &Shared, caller: &Arc<Caller>, body: &[u8]) -> Result<V
             let named = Box::pin(shared.lookups.refusal(gateway, caller, key, limit));
             Err(named.await.unwrap_or(held))
         }
+        Err(problem) if is_urgent => Err(match problem.code {
+            Code::NotUpgraded => not_upgraded(4).and(". `urgent` needs that version"),
+            Code::Forbidden => problem.and(". `urgent` needs the right `urgent`"),
+            _ => problem,
+        }),
         outcome => outcome,
     }
 }
@@ -160,11 +174,12 @@ async fn acquire_with_claim(
     let chosen = fields.text("claim", parse_claim)?;
     let attempt = fields.attempt()?;
     let (lease, claim) = (lease(fields)?, chosen.map_or_else(draw_claim, Ok)?);
+    let (wait, limit) = (fields.wait()?, fields.limit()?);
     let request = Request::Claim(Acquire {
-        wait: fields.wait()?,
+        wait,
         lease,
         owner: OWNER,
-        limit: fields.limit()?,
+        limit,
         claim,
         attempt,
         key: key.clone(),
@@ -172,7 +187,9 @@ async fn acquire_with_claim(
             .text("label", str::parse::<Label>)?
             .unwrap_or_default(),
     });
-    match gateway.call(caller, request).await {
+    let request = Envelope::new(request, fields.urgency()?);
+    let (outcome, attributes) = gateway.call_with(caller, request, wait).await;
+    let mut grant = match outcome {
         Ok(Reply::Claimed {
             token, waited_ms, ..
         }) => Ok(json!({
@@ -195,7 +212,13 @@ async fn acquire_with_claim(
                 .because("the lock may have been granted, and is being withdrawn: retry"))
         }
         other => Err(problem(other)),
+    }?;
+    // The only holder of a key has slot 0, so an ordinary lock needs no attribute.
+    let implied = (limit == Limit::EXCLUSIVE && gateway.has_slots()).then_some(0_u16);
+    if let Some(slot) = attributes.parse(name::SLOT).or(implied) {
+        grant["slot"] = slot.into();
     }
+    Ok(grant)
 }
 
 async fn renew(shared: &Shared, caller: &Caller, body: &[u8]) -> Result<Value, Problem> {
@@ -259,11 +282,8 @@ async fn holders(shared: &Shared, caller: &Caller, uri: &Uri) -> Result<Bytes, P
 }
 
 fn lease(fields: &Fields) -> Result<Lease, Problem> {
-    let seconds = fields.seconds("lease", 1..=LEASE_SECONDS_MAX);
     let hint = "; a longer lease needs a lock that is acquired with `holder`";
-    let seconds = seconds.map_err(|problem| problem.and(hint))?;
-    let lease = Lease::from_seconds(seconds.unwrap_or(LEASE_SECONDS_DEFAULT));
-    Ok(lease.expect("it is within the bounds"))
+    fields.lease().map_err(|problem| problem.and(hint))
 }
 
 /// Returns true if a renewal or a release names its grant by key and holder, not by a handle.
@@ -275,5 +295,5 @@ fn is_by_name(fields: &Fields) -> Result<bool, Problem> {
 
 fn handle(fields: &Fields) -> Result<Handle, Problem> {
     let parse = |text: &str| Handle::decode(text).ok_or("it is not a handle from /v1/acquire");
-    fields.required("handle", parse)
+    Ok(fields.required("handle", parse)?.0)
 }

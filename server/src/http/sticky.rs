@@ -22,10 +22,11 @@ use wire::level3::{
     Acquire, Cause, HolderName, Label, Named, Reply, Request, STICKY_SECONDS_MAX, Stick, StickForm,
     StickyLease, Unstick, Withdraw,
 };
-use wire::{Key, LEASE_SECONDS_MAX, Lease, Token};
+use wire::level4::{Attributes, Envelope, name};
+use wire::{Key, LEASE_SECONDS_MAX, Lease, Token, Wait};
 
 use super::fields::{Fields, LEASE_SECONDS_DEFAULT, draw_claim};
-use super::gateway::{Failure, Gateway, OWNER, sure_millis, wait_after};
+use super::gateway::{Failure, Gateway, OWNER, Outcome, Undelivered, sure_millis, wait_after};
 use super::outcomes;
 use super::problem::{Code, Problem};
 use super::relay::Caller;
@@ -60,13 +61,13 @@ pub(super) async fn acquire(
     let in_form = |form: StickForm| {
         let mut request = by_name.clone();
         request.short = form.short();
-        Request::Stick(request)
+        Request::Stick(request).into()
     };
     for _ in 0..ROUNDS_MAX {
         let (delay, request) = (started.elapsed(), in_form(StickForm::Acquire(limit)));
-        match gateway.call_within(caller, request, wait_left()).await {
-            outcome if is_refused(&outcome, Cause::Ended) => {}
-            outcome => return acquired(outcome, delay),
+        match gateway.call_with(caller, request, wait_left()).await {
+            (outcome, _) if is_refused(&outcome, Cause::Ended) => {}
+            answer => return acquired(answer, delay),
         }
         let claim = draw_claim()?;
         let acquire = Acquire {
@@ -81,13 +82,14 @@ pub(super) async fn acquire(
         };
         let holder = by_name.holder.clone();
         let request = Request::Named(Box::new(Named { acquire, holder }));
+        let request = Envelope::new(request, fields.urgency()?);
         let withdrawal = || Withdraw {
             owner: OWNER,
             token: None,
             claim,
             key: by_name.key.clone(),
         };
-        let token = match gateway.call(caller, request).await {
+        let token = match gateway.call_with(caller, request, wait_left()).await.0 {
             Ok(Reply::Claimed { token, .. }) => token,
             outcome if is_refused(&outcome, Cause::HeldByName) => continue,
             Err(Failure::Unknown) => {
@@ -99,18 +101,18 @@ pub(super) async fn acquire(
             }
             other => return Err(problem(other)),
         };
-        let mut short = ShortGrant {
+        let mut short = Undelivered {
             gateway,
             caller,
             withdrawal: Some(withdrawal()),
         };
         let (delay, convert) = (started.elapsed(), in_form(StickForm::Convert(token, claim)));
-        let outcome = gateway.call(caller, convert).await;
+        let (outcome, attributes) = gateway.call_with(caller, convert, Wait(0)).await;
         if matches!(outcome, Ok(Reply::Sticky { .. })) {
             short.withdrawal = None;
         }
         if !is_refused(&outcome, Cause::Ended) {
-            return acquired(outcome, delay);
+            return acquired((outcome, attributes), delay);
         }
     }
     Err(Code::OutcomeUnknown.because(UNKNOWN))
@@ -123,7 +125,8 @@ pub(super) async fn renew(
     fields: &Fields,
 ) -> Result<Value, Problem> {
     let request = Request::Stick(by_name(fields, lease(fields)?)?);
-    granted(gateway.call(caller, request).await, Duration::ZERO)
+    let answer = gateway.call_with(caller, request.into(), Wait(0)).await;
+    granted(answer, Duration::ZERO)
 }
 
 /// Serves a release that has a `key` and a `holder`.
@@ -165,21 +168,6 @@ pub(super) async fn release(
     }
 }
 
-/// A short grant, which is withdrawn when this is dropped, unless it was converted.
-struct ShortGrant<'a> {
-    gateway: &'a Arc<Gateway>,
-    caller: &'a Arc<Caller>,
-    withdrawal: Option<Withdraw>,
-}
-
-impl Drop for ShortGrant<'_> {
-    fn drop(&mut self) {
-        if let Some(withdrawal) = self.withdrawal.take() {
-            self.gateway.withdraw_in_background(self.caller, withdrawal);
-        }
-    }
-}
-
 /// Returns the request that extends the grant of the name in `fields`.
 fn by_name(fields: &Fields, lease: Option<StickyLease>) -> Result<Box<Stick>, Problem> {
     Ok(Box::new(Stick {
@@ -214,19 +202,22 @@ fn parse_token(text: &str) -> Result<Token, &'static str> {
     number.map(Token::new).ok_or("it is not a fencing token")
 }
 
-fn is_refused(outcome: &Result<Reply, Failure>, expected: Cause) -> bool {
+fn is_refused(outcome: &Outcome, expected: Cause) -> bool {
     matches!(outcome, Ok(Reply::Refused { cause, .. }) if *cause == expected)
 }
 
-fn acquired(outcome: Result<Reply, Failure>, delay: Duration) -> Result<Value, Problem> {
-    match outcome {
-        Err(Failure::Unknown) => Err(Code::OutcomeUnknown.because(UNKNOWN)),
+fn acquired(answer: (Outcome, Attributes), delay: Duration) -> Result<Value, Problem> {
+    match answer {
+        (Err(Failure::Unknown), _) => Err(Code::OutcomeUnknown.because(UNKNOWN)),
         other => granted(other, delay),
     }
 }
 
 /// Words the outcome of an `s` that was sent `delay` after the HTTP request arrived.
-fn granted(outcome: Result<Reply, Failure>, delay: Duration) -> Result<Value, Problem> {
+fn granted(
+    (outcome, attributes): (Outcome, Attributes),
+    delay: Duration,
+) -> Result<Value, Problem> {
     let Ok(Reply::Sticky {
         token,
         left_ms,
@@ -237,10 +228,15 @@ fn granted(outcome: Result<Reply, Failure>, delay: Duration) -> Result<Value, Pr
         return Err(problem(outcome));
     };
     let lease_ms = (left_ms != Reply::NO_END).then(|| left_ms + u64::from(sure_millis(delay)));
-    Ok(json!({ "token": token.get().to_string(), "lease_ms": lease_ms, "durable": durable }))
+    let token = token.get().to_string();
+    let mut grant = json!({ "token": token, "lease_ms": lease_ms, "durable": durable });
+    if let Some(slot) = attributes.parse::<u16>(name::SLOT) {
+        grant["slot"] = slot.into();
+    }
+    Ok(grant)
 }
 
-fn problem(outcome: Result<Reply, Failure>) -> Problem {
+fn problem(outcome: Outcome) -> Problem {
     match outcome {
         Err(Failure::NotUpgraded) => outcomes::not_upgraded(3).and(". `holder` needs that version"),
         _ if is_refused(&outcome, Cause::Ended) => Code::Ended.because(NOT_HELD),

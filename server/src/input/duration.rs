@@ -71,6 +71,12 @@ pub fn count(value: &str, unit: Unit, bounds: &RangeInclusive<u64>) -> Result<u6
     }
 }
 
+/// Returns true if `value` counts months or years, which [`parse`] takes at their average length.
+pub fn has_calendar_unit(value: &str) -> bool {
+    let mut units = value.split(|letter: char| !letter.is_ascii_alphabetic());
+    units.any(|unit| unit.starts_with(['M', 'y']) || unit.starts_with("mon"))
+}
+
 /// Returns [`count`] as the parser of a flag.
 pub fn counter(
     unit: Unit,

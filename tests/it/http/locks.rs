@@ -62,7 +62,7 @@ fn a_grant_is_renewed_listed_and_released(api: &str, _: &Server, key: &str) {
     let listed = ok(watcher.get(&format!("/v1/holders?key={key}")));
     assert_eq!(
         listed["holders"],
-        json!([{"token": grant["token"], "label": label}])
+        json!([{"token": grant["token"], "label": label, "slot": 0}])
     );
     let version = listed["version"].as_str().expect("it is there");
     let poll = format!("/v1/holders?key={key}&after={version}&wait=");

@@ -8,7 +8,9 @@ mod held;
 mod input;
 mod locks;
 mod long_polls;
+mod once;
 mod readiness;
+mod slots;
 mod sticky;
 
 use std::io::{BufRead, BufReader, Read, Write};

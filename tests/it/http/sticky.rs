@@ -64,7 +64,7 @@ fn a_name_acquires_again_renews_and_releases(api: &str, _: &Server, key: &str) {
     assert_eq!(ok(caller.post("renew", named(key, "me"))), grant);
     assert_eq!(
         ok(caller.get(&format!("/v1/holders?key={key}")))["holders"],
-        json!([{"token": grant["token"], "label": "a freeze"}])
+        json!([{"token": grant["token"], "label": "a freeze", "slot": 0}])
     );
     problem(caller.post("acquire", named(key, "other")), 409, "held");
     problem(caller.post("renew", named(key, "other")), 410, "ended");

@@ -12,6 +12,7 @@ use raft::{Node, Status};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep};
 use wire::level3::{Reply, Request, Watch};
+use wire::level4::Envelope;
 
 use super::messages::{self, Answer, Caller, ToLeader};
 use super::polls::SharedPolls;
@@ -117,7 +118,7 @@ pub(in crate::http) struct Link {
     next_id: AtomicU64,
     polls: SharedPolls,
     /// `None` once the tunnel has ended.
-    pending: Mutex<Option<BTreeMap<u64, oneshot::Sender<Reply>>>>,
+    pending: Mutex<Option<BTreeMap<u64, oneshot::Sender<Envelope<Reply>>>>>,
 }
 
 impl Link {
@@ -178,12 +179,18 @@ impl Link {
 
     /// Returns the reply to a watch, which equal watches share; `None` if the tunnel has failed.
     pub(in crate::http) async fn watch(&self, caller: &Caller, watch: &Watch) -> Option<Reply> {
-        let call = |request| async move { self.send(caller, &request)?.reply().await };
+        let call = |request: Request| async move {
+            Some(self.send(caller, &request.into())?.reply().await?.message)
+        };
         self.polls.watch(call, caller, watch).await
     }
 
     /// Sends a request. Returns `None` if it was surely not sent.
-    pub(in crate::http) fn send(&self, caller: &Caller, request: &Request) -> Option<Call<'_>> {
+    pub(in crate::http) fn send(
+        &self,
+        caller: &Caller,
+        request: &Envelope<Request>,
+    ) -> Option<Call<'_>> {
         // The second place is kept for the message with which the call may have to end.
         let (first, last) = (
             self.queue.try_reserve().ok()?,
@@ -205,7 +212,7 @@ impl Link {
         })
     }
 
-    fn pending(&self) -> MutexGuard<'_, Option<BTreeMap<u64, oneshot::Sender<Reply>>>> {
+    fn pending(&self) -> MutexGuard<'_, Option<BTreeMap<u64, oneshot::Sender<Envelope<Reply>>>>> {
         self.pending.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -214,13 +221,13 @@ impl Link {
 pub(in crate::http) struct Call<'a> {
     link: &'a Link,
     id: u64,
-    reply: oneshot::Receiver<Reply>,
+    reply: oneshot::Receiver<Envelope<Reply>>,
     last: Option<mpsc::Permit<'a, ToLeader>>,
 }
 
 impl Call<'_> {
     /// Waits for the reply. Returns `None` if the outcome is unknown.
-    pub(in crate::http) async fn reply(mut self) -> Option<Reply> {
+    pub(in crate::http) async fn reply(mut self) -> Option<Envelope<Reply>> {
         let reply = (&mut self.reply).await;
         self.last = None;
         reply.ok()
@@ -246,7 +253,10 @@ impl Drop for Call<'_> {
     }
 }
 
-fn give_back(reply: &Reply) -> Option<ToLeader> {
-    let reply = reply.grant().map(|_| messages::encode_reply(reply))?;
+fn give_back(reply: &Envelope<Reply>) -> Option<ToLeader> {
+    let reply = reply
+        .message
+        .grant()
+        .map(|_| messages::encode_reply(reply))?;
     Some(ToLeader::GiveBack { reply })
 }

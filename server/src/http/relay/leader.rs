@@ -10,6 +10,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::timeout;
 use wire::level3::{Reason, Reply, Request};
+use wire::level4::Envelope;
 
 use super::messages::{self, Answer, ToLeader};
 use crate::driver::LocalSessions;
@@ -30,12 +31,15 @@ pub(in crate::http) struct Leader {
     stop: watch::Receiver<()>,
 }
 
+/// The id of a request, and its reply if the outcome is known.
+type Ended = (u64, Option<Envelope<Reply>>);
+
 /// The requests of one tunnel that are not answered.
 #[derive(Default)]
 struct Calls {
-    tasks: JoinSet<(u64, Option<Reply>)>,
+    tasks: JoinSet<Ended>,
     /// Kept apart, so that a renewal's answer does not queue behind long lists of holders.
-    watches: JoinSet<(u64, Option<Reply>)>,
+    watches: JoinSet<Ended>,
     /// Removing an entry cancels its request.
     wanted: BTreeMap<u64, oneshot::Sender<Infallible>>,
 }
@@ -46,7 +50,7 @@ impl Calls {
     }
 
     /// Waits for a request to end, and prefers any other to a watch. `None` if there are none.
-    async fn next(&mut self) -> Option<Result<(u64, Option<Reply>), JoinError>> {
+    async fn next(&mut self) -> Option<Result<Ended, JoinError>> {
         tokio::select! {
             biased;
             Some(ended) = self.tasks.join_next() => Some(ended),
@@ -79,7 +83,7 @@ impl Leader {
                 calls.wanted.clear();
                 while let Some(ended) = calls.next().await {
                     if let Ok((_, Some(reply))) = ended {
-                        leader.local.give_back(&reply);
+                        leader.local.give_back(&reply.message);
                     }
                 }
             });
@@ -98,7 +102,7 @@ impl Leader {
                         let reply = reply.as_ref().map(messages::encode_reply);
                         tunnel.queue(&messages::encode(&Answer { id, reply })).ok()?;
                     } else if let Some(reply) = reply {
-                        self.local.give_back(&reply);
+                        self.local.give_back(&reply.message);
                     }
                 }
                 received = tunnel.receive() => {
@@ -127,13 +131,13 @@ impl Leader {
                 let (wanted, cancelled) = oneshot::channel();
                 calls.wanted.insert(id, wanted);
                 let local = self.local.clone();
-                let tasks = match request {
+                let tasks = match request.message {
                     Request::Watch(_) => &mut calls.watches,
                     _ => &mut calls.tasks,
                 };
                 tasks.spawn(async move {
                     if !is_known {
-                        return (id, Some(Reply::Error(Reason::AuthFailed)));
+                        return (id, Some(Reply::Error(Reason::AuthFailed).into()));
                     }
                     tokio::select! {
                         biased;
@@ -143,7 +147,9 @@ impl Leader {
                 });
             }
             ToLeader::Cancel { id } => drop(calls.wanted.remove(&id)),
-            ToLeader::GiveBack { reply } => self.local.give_back(&messages::decode_reply(&reply)?),
+            ToLeader::GiveBack { reply } => self
+                .local
+                .give_back(&messages::decode_reply(&reply)?.message),
         }
         Some(())
     }

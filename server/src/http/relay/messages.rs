@@ -1,5 +1,8 @@
 //! The messages in a tunnel. They belong to format version 2. Requests and replies inside them are
 //! frames of the client protocol.
+//!
+//! From version 4 they may have attributes, and the slots of a list of holders follow its frames.
+//! Neither exists before the switch, so an earlier release gets the bytes that it knows.
 
 use std::net::SocketAddr;
 
@@ -7,12 +10,13 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use support::codec;
 use wire::AuthToken;
-use wire::level3::{self, Decode, Level, REPLY_BYTES_MAX, Reply, Request};
+use wire::level3::{Decode, HOLDERS_MAX, Holders, REPLY_BYTES_MAX, Reply, Request};
+use wire::level4::{self, Envelope, Level};
 
 use crate::driver::ProvenClient;
 
 /// Room for the longest reply, and for the longest token that fits into the head of a request.
-const MESSAGE_BYTES_MAX: usize = REPLY_BYTES_MAX + 1024;
+const MESSAGE_BYTES_MAX: usize = REPLY_BYTES_MAX + HOLDERS_MAX as usize * size_of::<u16>() + 1024;
 
 /// The sender of a request, whose token the node that it reached has accepted.
 #[derive(Clone, Serialize, Deserialize)]
@@ -61,30 +65,40 @@ pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
     codec::decode(bytes, MESSAGE_BYTES_MAX).ok()
 }
 
-pub(super) fn encode_request(request: &Request) -> Vec<u8> {
+pub(super) fn encode_request(request: &Envelope<Request>) -> Vec<u8> {
     let mut frame = Vec::new();
-    level3::encode_request(request, &mut frame);
+    level4::encode_request(request, &mut frame);
     frame
 }
 
-pub(super) fn decode_request(frame: &[u8]) -> Option<Request> {
-    match level3::decode_request(frame, Level::Three) {
+pub(super) fn decode_request(frame: &[u8]) -> Option<Envelope<Request>> {
+    match level4::decode_request(frame, Level::Four) {
         Decode::Complete(request, _) => Some(request),
         _ => None,
     }
 }
 
-pub(super) fn encode_reply(reply: &Reply) -> Vec<u8> {
+pub(super) fn encode_reply(reply: &Envelope<Reply>) -> Vec<u8> {
     let mut frame = Vec::new();
-    level3::encode_reply(reply, &mut frame);
+    level4::encode_reply(reply, &mut frame);
+    if let Reply::Holders { holders, .. } = &reply.message {
+        frame.extend(holders.slots().iter().flat_map(|slot| slot.to_be_bytes()));
+    }
     frame
 }
 
-pub(super) fn decode_reply(frame: &[u8]) -> Option<Reply> {
-    match level3::decode_reply(frame) {
-        Decode::Complete(reply, _) => Some(reply),
-        _ => None,
+pub(super) fn decode_reply(frame: &[u8]) -> Option<Envelope<Reply>> {
+    let Decode::Complete(mut reply, used) = level4::decode_reply(frame) else {
+        return None;
+    };
+    let (slots, _) = frame[used..].as_chunks();
+    if let Reply::Holders { holders, .. } = &mut reply.message
+        && slots.len() == holders.len()
+    {
+        let slots = slots.iter().copied().map(u16::from_be_bytes).collect();
+        *holders = Holders::clone(holders).with_slots(slots).into();
     }
+    Some(reply)
 }
 
 #[cfg(test)]

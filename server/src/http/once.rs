@@ -1,0 +1,209 @@
+//! The routes that run a job once. The node acquires the job's key and begins the run as a client
+//! of protocol level 4 does. The handle has all that the finish needs, so any node can send that.
+//!
+//! | fault | what happens |
+//! |---|---|
+//! | a begin is sent twice | each copy draws its own claim, so it waits like another caller |
+//! | its caller leaves before the response | the grant is withdrawn |
+//! | its response is lost | the grant ends with its lease, and the run counts as interrupted |
+//! | the leader dies during the wait | a higher attempt replaces whatever the last one got |
+//! | the wait outlasts `remember` | a missing record proves nothing, so the caller gets no handle |
+//! | a finish is sent twice | the record knows the claim that wrote it, and keeps its outcome |
+
+use std::sync::Arc;
+
+use serde_json::{Value, json};
+use tokio::time::Instant;
+use wire::level3::{Acquire, LABEL_BYTES_MAX, Limit, Reply, Request, Run, RunStep, Withdraw};
+use wire::level4::{Attributes, Envelope, RunOutcome, name};
+use wire::{Token, Wait};
+
+use super::fields::{Fields, bad, draw_claim};
+use super::gateway::{Failure, Gateway, OWNER, Undelivered, sure_millis, wait_after};
+use super::handle::{Handle, RunTerms};
+use super::outcomes::run_problem;
+use super::problem::{Code, Problem};
+use super::relay::Caller;
+use super::run_plan::RunPlan;
+use super::shared::Shared;
+
+/// The maximum number of acquires for one request: another follows each lost leader.
+const ACQUIRES_MAX: u32 = 16;
+
+const TOO_LATE: &str = "this request has waited longer than `remember`, so the job may have run \
+                        and been forgotten meanwhile";
+
+/// Serves `/v1/once`.
+pub(super) async fn begin(
+    shared: &Shared,
+    caller: &Arc<Caller>,
+    body: &[u8],
+) -> Result<Value, Problem> {
+    let known = [
+        "key",
+        "id",
+        "per",
+        "schedule",
+        "tz",
+        "grace",
+        "remember",
+        "max_attempts",
+        "lease",
+        "wait",
+        "label",
+    ];
+    let (fields, started) = (Fields::of_body(body, &known)?, Instant::now());
+    let (gateway, wait, lease) = (&shared.gateway, fields.wait()?, fields.lease()?);
+    let plan = RunPlan::of(gateway, caller, &fields).await?;
+    let (terms, due) = (&plan.terms, plan.attributes.parse::<u64>(name::DUE));
+    let (key, claim) = (terms.key.job().clone(), draw_claim()?);
+    let request = Acquire {
+        wait,
+        lease,
+        owner: OWNER,
+        limit: Limit::EXCLUSIVE,
+        claim,
+        attempt: 1,
+        key: key.clone(),
+        label: terms.runner.clone(),
+    };
+    let mut grant = Undelivered {
+        gateway,
+        caller,
+        withdrawal: None,
+    };
+    let (token, lease_ms) = match acquire(&mut grant, request, started).await {
+        Err(held) if held.code == Code::Held => {
+            let named = shared
+                .lookups
+                .refusal(gateway, caller, key, Limit::EXCLUSIVE);
+            return Err(named.await.unwrap_or(held));
+        }
+        outcome => outcome?,
+    };
+    let check_in_time = || {
+        let is_in_time = started.elapsed().as_secs() < u64::from(u32::from(terms.remember));
+        is_in_time.then_some(()).ok_or(Code::Held.because(TOO_LATE))
+    };
+    // A caller that will not work must not use up an attempt.
+    check_in_time()?;
+    let handle = Handle { token, claim, key };
+    let request = step(&handle, terms, plan.step, RunOutcome::Started);
+    let request = Envelope::new(request, plan.attributes);
+    // An election may take the rest of the wait, but the grant is of no use after its lease.
+    let patience = Wait(wait_after(wait, started.elapsed()).0.min(lease.seconds()));
+    let (outcome, details) = gateway.call_with(caller, request, patience).await;
+    let Ok(Reply::Run {
+        recorded,
+        durable,
+        label,
+        ..
+    }) = outcome
+    else {
+        return Err(run_problem((outcome, details)));
+    };
+    let due_unix_ms = due.map(|seconds| seconds * 1000);
+    let mut run = json!({ "id": terms.key.id(), "due_unix_ms": due_unix_ms, "durable": durable });
+    if recorded {
+        run["record"] = json!({ "label": label.as_str(), "outcome": details.get(name::OUTCOME) });
+        // Released before the response, or the caller's next request could find the key held.
+        if let Some(release) = grant.withdrawal.clone().map(Request::Withdraw)
+            && gateway.call(caller, release).await.is_ok()
+        {
+            grant.withdrawal = None;
+        }
+        return Ok(run);
+    }
+    check_in_time()?;
+    grant.withdrawal = None;
+    run["handle"] = handle.encode_run(terms).into();
+    run["token"] = token.get().to_string().into();
+    run["lease_ms"] = lease_ms.into();
+    run["attempt"] = details.parse::<u32>(name::ATTEMPT).into();
+    run["last_success"] = details.get(name::LAST_SUCCESS).into();
+    Ok(run)
+}
+
+/// Acquires the job's key, and leaves the withdrawal of any possible grant in `grant`. Returns the
+/// token, and the milliseconds of its lease from `started`.
+async fn acquire(
+    grant: &mut Undelivered<'_>,
+    mut request: Acquire,
+    started: Instant,
+) -> Result<(Token, u64), Problem> {
+    let (gateway, caller, wait) = (grant.gateway, grant.caller, request.wait);
+    loop {
+        let delay = started.elapsed();
+        request.wait = wait_after(wait, delay);
+        // The attribute makes a cluster below level 4 refuse now, and not after the wait.
+        let details = Attributes::default().with(name::DETAILS, "");
+        let sent = Envelope::new(Request::Claim(request.clone()), details);
+        let answer = gateway.call_with(caller, sent, request.wait).await;
+        let withdrawal = |token| Withdraw {
+            owner: OWNER,
+            token,
+            claim: request.claim,
+            key: request.key.clone(),
+        };
+        match answer.0 {
+            Ok(Reply::Claimed {
+                token, waited_ms, ..
+            }) => {
+                grant.withdrawal = Some(withdrawal(Some(token)));
+                let waited_ms = u64::from(waited_ms) + u64::from(sure_millis(delay));
+                return Ok((token, waited_ms + 1000 * u64::from(request.lease.seconds())));
+            }
+            Err(Failure::Unknown) => grant.withdrawal = Some(withdrawal(None)),
+            _ => return Err(run_problem(answer)),
+        }
+        if request.attempt == ACQUIRES_MAX || wait_after(wait, started.elapsed()).0 == 0 {
+            return Err(run_problem(answer));
+        }
+        request.attempt += 1;
+    }
+}
+
+/// Serves `/v1/finish`.
+pub(super) async fn finish(
+    gateway: &Gateway,
+    caller: &Caller,
+    body: &[u8],
+) -> Result<Value, Problem> {
+    let fields = Fields::of_body(body, &["handle", "ok", "retry_failed"])?;
+    let (handle, terms) = fields.required("handle", |text| match Handle::decode(text) {
+        Some((handle, Some(terms))) => Ok((handle, terms)),
+        _ => Err("it is not a handle from /v1/once"),
+    })?;
+    let outcome = match fields.flag("ok")? {
+        Some(true) => RunOutcome::Ok,
+        Some(false) => RunOutcome::Failed,
+        None => return Err(bad("`ok` is required")),
+    };
+    let mut attributes = Attributes::default().with(name::OUTCOME, outcome);
+    if fields.flag("retry_failed")? == Some(true) && outcome == RunOutcome::Failed {
+        attributes = attributes.with(name::RETRY, "");
+    }
+    let request = Envelope::new(step(&handle, &terms, RunStep::Finish, outcome), attributes);
+    match gateway.call_with(caller, request, Wait(0)).await {
+        (Ok(Reply::Run { .. }), record) => {
+            Ok(json!({ "outcome": record.get(name::OUTCOME).unwrap_or(outcome.as_str()) }))
+        }
+        other => Err(run_problem(other)),
+    }
+}
+
+/// Returns a step of a run. Its label ends with `outcome`, where released programs read it.
+fn step(handle: &Handle, terms: &RunTerms, step: RunStep, outcome: RunOutcome) -> Request {
+    let mut ends = (0..LABEL_BYTES_MAX - outcome.as_str().len()).rev();
+    let runner = ends.find_map(|end| terms.runner.as_str().get(..end));
+    let label = format!("{} {outcome}", runner.unwrap_or_default());
+    Request::Run(Box::new(Run {
+        step,
+        remember: terms.remember,
+        owner: OWNER,
+        token: handle.token,
+        claim: handle.claim,
+        key: terms.key.clone(),
+        label: label.parse().expect("it was cut to fit"),
+    }))
+}

@@ -1,0 +1,122 @@
+//! Reads which run a request to `/v1/once` is for, and on which terms.
+//!
+//! This node's clock names the run when the request arrives, however long it then waits.
+
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use wire::level3::{Label, Reply, Request, Run, RunKey, RunStep, STICKY_SECONDS_MAX, StickyLease};
+use wire::level4::{ATTEMPTS_MAX, Attributes, Envelope, GRACE_SECONDS_MAX, name};
+use wire::{Key, Token};
+
+use super::fields::{Fields, bad, draw_claim};
+use super::gateway::{Failure, Gateway, OWNER};
+use super::handle::RunTerms;
+use super::outcomes::{problem, run_problem};
+use super::problem::Problem;
+use super::relay::Caller;
+use crate::input::duration::has_calendar_unit;
+use crate::input::key::check_visible;
+use crate::schedule::NamedRun;
+
+/// A run's id, the default lifetime of its record, and when the next run is due, in seconds.
+type Naming = (String, u64, Option<u64>);
+
+/// A run, and the step that begins it.
+pub(super) struct RunPlan {
+    pub(super) terms: RunTerms,
+    pub(super) step: RunStep,
+    pub(super) attributes: Attributes,
+}
+
+impl RunPlan {
+    pub(super) async fn of(
+        gateway: &Gateway,
+        caller: &Caller,
+        fields: &Fields,
+    ) -> Result<Self, Problem> {
+        fields.required("key", check_visible)?;
+        fields.exclude("id", &["per", "schedule", "tz", "grace"])?;
+        fields.exclude("per", &["schedule", "tz"])?;
+        let key = fields.required("key", str::parse::<Key>)?;
+        let remember = fields.seconds("remember", 1..=u64::from(STICKY_SECONDS_MAX))?;
+        let grace = fields.seconds("grace", 0..=u64::from(GRACE_SECONDS_MAX))?;
+        let attempts_max = fields.number("max_attempts", 1..=u64::from(ATTEMPTS_MAX))?;
+        // `ticketing jobs` should name the runner even if it gave no label.
+        let address = || caller.address.ip().to_canonical().to_string().parse().ok();
+        let runner = fields.text("label", str::parse::<Label>)?.or_else(address);
+        let (id, lifetime, due) = if fields.has("schedule") {
+            by_schedule(gateway, caller, fields, key.clone()).await?
+        } else {
+            by_id_or_period(fields)?
+        };
+        let mut attributes = Attributes::default().with(name::DETAILS, "");
+        for (name, value) in [
+            (name::DUE, due),
+            (name::GRACE, grace),
+            (name::MAX_ATTEMPTS, attempts_max),
+        ] {
+            if let Some(value) = value {
+                attributes = attributes.with(name, value);
+            }
+        }
+        Ok(Self {
+            terms: RunTerms {
+                key: RunKey::new(key, &id).map_err(bad)?,
+                remember: StickyLease::from_seconds(remember.unwrap_or(lifetime)).map_err(bad)?,
+                runner: runner.unwrap_or_default(),
+            },
+            step: attempts_max.map_or(RunStep::Begin, |_| RunStep::BeginAtMostOnce),
+            attributes,
+        })
+    }
+}
+
+fn by_id_or_period(fields: &Fields) -> Result<Naming, Problem> {
+    if fields.text("per", |text| Ok::<_, &str>(has_calendar_unit(text))) == Ok(Some(true)) {
+        return Err(bad(
+            "months and years vary in length: use `schedule` instead of `per`",
+        ));
+    }
+    let id = fields.text("id", |id| check_visible(id).map(|()| id.to_owned()))?;
+    // A longer period would outlast its record, and run twice.
+    let period = fields.seconds("per", 1..=u64::from(STICKY_SECONDS_MAX))?;
+    let run = match (id, period) {
+        (Some(id), _) => NamedRun::of_id(id),
+        (_, Some(seconds)) => NamedRun::of_period(Duration::from_secs(seconds), SystemTime::now()),
+        _ => return Err(bad("one of `id`, `per` and `schedule` is required")),
+    };
+    Ok((run.id, run.remember.as_secs(), run.due))
+}
+
+/// Asks the leader, which reads schedules off its serving thread and within one limit for all.
+async fn by_schedule(
+    gateway: &Gateway,
+    caller: &Caller,
+    fields: &Fields,
+    key: Key,
+) -> Result<Naming, Problem> {
+    let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
+    let mut attributes = Attributes::default().with(name::NOW, now);
+    for name in [name::SCHEDULE, name::TZ] {
+        fields.required(name, |text| attributes.push(name, text.trim()))?;
+    }
+    let request = Request::Run(Box::new(Run {
+        step: RunStep::Begin,
+        remember: StickyLease::from_seconds(1).expect("it is within the bounds"),
+        owner: OWNER,
+        token: Token::new(0),
+        claim: draw_claim()?,
+        key: RunKey::new(key, "-").map_err(bad)?,
+        label: Label::default(),
+    }));
+    let request = Envelope::new(request, attributes);
+    let (outcome, named) = gateway.call_with(caller, request, fields.wait()?).await;
+    match (outcome, named.parse(name::ID), named.parse(name::REMEMBER)) {
+        (Ok(Reply::Run { .. }), Some(id), Some(lifetime)) => {
+            Ok((id, lifetime, named.parse(name::DUE)))
+        }
+        // This request changes nothing, even if it has arrived.
+        (Err(Failure::Unknown), ..) => Err(problem(Err(Failure::NoLeader))),
+        (other, ..) => Err(run_problem((other, named))),
+    }
+}
