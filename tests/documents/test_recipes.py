@@ -129,6 +129,43 @@ class Recipes(ServerTest):
         self.assertEqual(ended.returncode, 69, ended)
         self.assertIn(self.cluster.addresses[0], ended.stderr)
 
+    def test_a_monitor_notices_a_failed_job(self) -> None:
+        (check,) = re.findall("`(ticketing jobs --check.*?)`", (ROOT / "docs/guide/RECIPES.md").read_text())
+        line = self.follow("cron")
+        self.environment["TICKETING_ADMIN_ADDRS"] = ",".join(f"127.0.0.1:{port}" for port in self.cluster.admin_ports)
+        for code in (0, 1):
+            self.script("make-report", f"exit {code}")
+            self.assertEqual((self.code(line.replace("cron/", f"cron/{code}")), self.code(check)), (code, code))
+
+    def test_curl_runs_a_job_once_and_reports_a_failure(self) -> None:
+        require("curl or jq", shutil.which("curl") and shutil.which("jq"))
+        recipe = block("guide/RECIPES.md", "A job with curl")
+        avoid_tick(recipe)
+        scripts = [recipe.replace("lock1.example.net:8225", f"127.0.0.1:{port}") for port in self.cluster.http_ports]
+        for code in (0, 1):
+            self.script("make-report", f"echo {code} >>runs; exit {code}")
+            hosts = [self.start(script.replace("http/", f"http/{code}")) for script in scripts]
+            self.assertEqual(sorted(host.wait(PATIENCE) for host in hosts), [0, 0, code])
+        # The command line names the same run.
+        self.assertEqual((self.code(command_of("cron").replace("cron/", "http/0")), self.runs()), (0, [0, 1]))
+
+    def test_pipelines_get_different_environments_and_reuse_a_free_one(self) -> None:
+        require("jq", shutil.which("jq"))
+        self.use_settings(block("guide/RECIPES.md", "A lock across CI steps"))
+        acquire, test, release = commands_of("A pool of test environments", "- run: ")
+        self.script("smoke-test.sh", 'echo "${1#staging-}" >>runs')
+        for pipeline, more in [("a", []), ("b", []), ("c", []), ("b", [release]), ("d", [])]:
+            for step in (acquire, test, *more):
+                self.assertEqual(self.code(f"export GITHUB_RUN_ID={pipeline}; {step}"), 0, step)
+        self.assertEqual(self.runs(), [0, 1, 2, 1, 1])
+
+    def test_replicas_get_different_worker_ids(self) -> None:
+        self.script("worker", f'echo "$2" >>runs; {UNTIL_DONE}')
+        for _ in range(3):
+            self.start(f"exec {command_of('A worker id for each replica')}")
+        await_that("all three run", lambda: len(self.runs()) == 3)
+        self.assertEqual(sorted(self.runs()), [0, 1, 2])
+
     def test_a_pod_that_replaces_a_failed_one_runs_the_job(self) -> None:
         self.script("make-report", "exit 3")
         self.assertEqual([self.code(self.follow("Kubernetes jobs")) for _ in range(2)], [3, 3])
@@ -152,9 +189,10 @@ class Recipes(ServerTest):
         deploy = self.start(f"exec {command_of('CI deploys')}")
         self.assertIn("waiting for", deploy.stderr.readline())
         self.assertIn("freeze-audit until", deploy.stderr.readline())
-        # The page's warning: a further freeze does not overtake that deploy.
-        self.assertEqual((self.code(freezes[0].replace("--wait 1h", "--wait 0")), self.runs()), (75, []))
-        self.assertEqual((self.code(thaws[1]), deploy.wait(PATIENCE), len(self.runs())), (0, 0, 1))
+        # A further freeze overtakes that deploy.
+        self.assertEqual([self.code(line) for line in (freezes[0], thaws[1])], [0, 0])
+        self.assertEqual((deploy.poll(), self.runs()), (None, []))
+        self.assertEqual((self.code(thaws[0]), deploy.wait(PATIENCE), len(self.runs())), (0, 0, 1))
 
     def test_a_blocked_caller_learns_the_name_of_a_freeze_and_the_time_left(self) -> None:
         freeze, _ = block("guide/RECIPES.md", "A deploy freeze").splitlines()
