@@ -342,6 +342,7 @@ part_recipes() {
     conda_tool tofu opentofu=1.11 || true
     install systemd-analyze systemd || true
     install curl curl || true
+    install jq jq || true
     install /usr/share/zoneinfo/UTC tzdata
     export PYTHONPATH=$target/boto3
     python3 -c 'import boto3' || run python3 -m pip install --quiet --target "$PYTHONPATH" boto3 || true

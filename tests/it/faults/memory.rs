@@ -9,9 +9,9 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
 use super::flood::raise_file_limit;
-use crate::harness::claims::{Claiming, Session, renew, watch, withdraw};
+use crate::harness::claims::{Claiming, Session, renew, run_step, watch, withdraw};
 use crate::harness::container::Containers;
-use crate::harness::http::send;
+use crate::harness::http::{get, send};
 use crate::harness::metrics::Page;
 use crate::harness::ports::Ports;
 use crate::harness::{Raw, SETTLE, Server, eventually};
@@ -23,6 +23,8 @@ const MEMORY_BYTES: u64 = 512 << 20;
 const CONNECTIONS_MAX: usize = 1_024;
 const KEYS_MAX: u64 = 65_536;
 const WAITERS_MAX: u64 = 16_384;
+const JOBS_MAX: u64 = 4_096;
+const RECORDS_MAX: u64 = 16_384;
 /// Of the readers of a key, and of the watches of a session.
 const LIST_MAX: u64 = 1_024;
 
@@ -101,6 +103,7 @@ fn reach_all_limits(leader: &Server, apis: [&str; 2]) -> u64 {
         })
     };
     let mut filler = Session::connect(&leader.address);
+    fill_jobs_and_records(&mut filler);
     let readers = fill_table_and_queues(&mut filler);
     assert!(metric("ticketing_active_keys") >= KEYS_MAX * 9 / 10);
     assert!(metric("ticketing_waiters") >= WAITERS_MAX * 9 / 10);
@@ -151,6 +154,14 @@ fn reach_all_limits(leader: &Server, apis: [&str; 2]) -> u64 {
         }
     }
     assert!(refused > 0, "the watches are at their limit");
+    for path in ["/v1/jobs", "/metrics"] {
+        let took = eventually("a page with the last job", SETTLE, || {
+            let sent = Instant::now();
+            let (page, took) = (get(&leader.admin, path), sent.elapsed());
+            page.body.contains(&job_key(JOBS_MAX - 1)).then_some(took)
+        });
+        println!("{path} took {took:?}");
+    }
     assert_eq!(read_list(&mut expiring[0], None), versions[0]);
     let mut socket_bytes = 0;
     let mut sample = || socket_bytes = socket_bytes.max(unsent_bytes(&[&leader.address, apis[0]]));
@@ -175,6 +186,35 @@ fn reach_all_limits(leader: &Server, apis: [&str; 2]) -> u64 {
         (status(leader)["snapshot_index"].as_u64() > applied).then_some(())
     });
     socket_bytes
+}
+
+/// Runs as many scheduled jobs as the table keeps, until their records have taken all places.
+fn fill_jobs_and_records(session: &mut Session) {
+    const WINDOW: u64 = 128;
+    let label = &format!("{:0125} ok", 0);
+    for first in (1..=RECORDS_MAX).step_by(WINDOW as usize) {
+        for number in first..first + WINDOW {
+            let key = job_key(number);
+            let runner = Claiming::new(&key, number);
+            session.send(Claiming { label, ..runner }.bytes());
+        }
+        for grant in Vec::from_iter((0..WINDOW).map(|_| session.reply())) {
+            assert_eq!(grant.op, 'g');
+            let (token, number) = (grant.fields[0], grant.fields[1]);
+            let body = format!("{} {number:017} {label}", job_key(number));
+            let [begin, finish] = [1, 3].map(|step| run_step(step, &body, number, token));
+            session.send([b"+due 4000000000\n".to_vec(), begin, finish].concat());
+        }
+        let replies = std::iter::repeat_with(|| session.reply()).filter(|reply| reply.op != '+');
+        for reply in replies.take(2 * WINDOW as usize) {
+            assert_eq!(reply.op, 'U', "{reply:?}");
+        }
+    }
+}
+
+/// Returns the longest key that leaves room for the id of a tick.
+fn job_key(number: u64) -> String {
+    format!("job-{:0106}", number % JOBS_MAX)
 }
 
 /// Takes grants, and then places in queues, until both are refused. Returns the number and the
