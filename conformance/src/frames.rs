@@ -1,4 +1,4 @@
-//! What both sides need to know about frames.
+//! Helpers for attributes and replies, shared by the cases for clients and for servers.
 
 use wire::Owner;
 use wire::level3::Reply;

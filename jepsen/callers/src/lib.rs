@@ -12,6 +12,7 @@ mod cancellations;
 mod dial;
 mod drive;
 mod idle_session;
+mod jobs;
 mod last_client;
 mod level2;
 mod level3;
@@ -72,6 +73,10 @@ pub enum Workload {
     Sticky,
     /// Hosts with different wall clocks that run two jobs once in every period
     Once,
+    /// Urgent waiters among ordinary ones, for a lock and for a pool of permits
+    Pools,
+    /// Runners whose jobs fail, are cancelled, miss periods and use up their attempts
+    Jobs,
 }
 
 impl Workload {
@@ -101,6 +106,8 @@ impl Workload {
             Self::Holders => level2::holders(clients),
             Self::Sticky => level3::sticky::start(clients),
             Self::Once => once::start(clients),
+            Self::Pools => level2::pools(clients),
+            Self::Jobs => jobs::start(clients),
         }
     }
 }

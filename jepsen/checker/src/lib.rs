@@ -16,5 +16,5 @@ mod error;
 pub mod history;
 pub mod report;
 
-pub use checkers::{Violation, check};
+pub use checkers::{Judged, Violation, check};
 pub use error::Error;

@@ -58,4 +58,8 @@ impl Clock for ServerClock {
     fn now(&self) -> u64 {
         self.offset + (now_ms() - self.lost_ms.load(Ordering::Relaxed)) * MS
     }
+
+    fn unix_ms(&self) -> u64 {
+        now_ms()
+    }
 }

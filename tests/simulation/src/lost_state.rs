@@ -102,6 +102,12 @@ impl LostState {
     pub(crate) fn excuse(&self, history: &mut History) {
         history.sticky.retain(|(at, _)| *at < self.time.start);
         history.once.retain(|(at, _)| *at < self.time.start);
+        history.jobs.retain(|(at, _)| *at < self.time.start);
+        history.job_reports.retain(|(at, _)| *at < self.time.start);
+        // A backup from before the format switch numbers its grants anew.
+        history
+            .slots
+            .retain(|(at, told)| *at < self.time.start || told.token > self.token_max);
         let sightings = &mut history.sightings;
         sightings.retain(|(at, seen)| *at < self.time.start || seen.since >= self.time.end);
         let operations = history.operations.iter_mut();

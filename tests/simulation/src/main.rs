@@ -63,6 +63,10 @@ use settings::{Settings, WORKLOADS};
 /// More than any run takes, on a machine that is busy with other things.
 const STUCK_AFTER: Duration = Duration::from_secs(900);
 
+/// The time between two kills or pauses of the runners of `--workload jobs`. What the seed draws
+/// would spare them in most short runs.
+const RUNNER_FAULT_PAUSE_MS: Range<u64> = 500..3_000;
+
 /// Most violations of one run that are printed.
 const PRINTED_MAX: usize = 5;
 
@@ -90,6 +94,9 @@ struct Args {
     /// Runs one kind of fault, and checks the time to recover from it.
     #[arg(long, conflicts_with_all = ["faults", "workload", "periods", "report"])]
     scenario: Option<Scenario>,
+    /// The format version that nodes read before an update. Only `simulation-next` uses it.
+    #[arg(long)]
+    older_version: Option<u8>,
     /// Ends at the first seed that fails.
     #[arg(long, conflicts_with = "seed")]
     fail_fast: bool,
@@ -108,8 +115,12 @@ impl Args {
     fn settings(&self, seed: u64) -> Settings {
         let mut settings = Settings::draw(seed);
         settings.faults.clone_from(&self.faults);
+        settings.older_version = self.older_version.unwrap_or(settings.older_version);
         if let Some(workload) = self.workload {
             settings.workloads = vec![workload];
+        }
+        if self.workload == Some(Workload::Jobs) {
+            settings.client_pause_ms = RUNNER_FAULT_PAUSE_MS;
         }
         if let Some(periods) = self.periods {
             settings.with_periods(periods)
@@ -125,6 +136,7 @@ impl Args {
         let mut arguments = vec![format!("--seed={seed}")];
         arguments.extend(self.brief.then(|| "--brief".to_owned()));
         arguments.extend(self.periods.map(|periods| format!("--periods={periods}")));
+        arguments.extend(self.older_version.map(|it| format!("--older-version={it}")));
         let scenario = self.scenario.and_then(|one| one.to_possible_value());
         arguments.extend(scenario.map(|one| format!("--scenario={}", one.get_name())));
         arguments.extend(self.faults.iter().map(|name| format!("--faults={name}")));
@@ -244,7 +256,7 @@ fn print(report: &Report) {
     let (run, counts) = (&report.verdict.run, &report.verdict.counts);
     println!(
         "seed {}: {} nodes, {} s, {} faults, {} calls, {} grants, {} renewals, \
-         {} sticky events, {} job events, {:016x}",
+         {} sticky events, {} job events{}, {:016x}",
         run.seed,
         run.nodes,
         counts.seconds,
@@ -254,6 +266,7 @@ fn print(report: &Report) {
         counts.renewals,
         report.history.sticky.len(),
         report.history.once.len(),
+        counts.judged.text(),
         report.fingerprint
     );
     for violation in report.verdict.violations.iter().take(PRINTED_MAX) {

@@ -11,7 +11,7 @@ use raft::Node;
 use raft::node::{Overview, Role};
 use raft::type_config::Peer;
 use storage::{Crash, SimulatedDisk, Storage};
-use support::format_version::{VERSION_MAX, VERSION_MIN};
+use support::format_version::VERSION_MAX;
 use ticketing_server::config::{Config, PeerAddress, Setting, Source};
 
 use crate::context::{HostId, ServerClock, enter, now_ms};
@@ -77,6 +77,8 @@ pub(crate) struct NodeHost {
     pub(crate) token_floor: TokenFloor,
     /// The greatest format version that its build reads.
     pub(crate) version_read: u8,
+    /// The same for the build before an update.
+    pub(crate) older_version: u8,
     /// True if it had a newer build before, so that the cluster may have gone on without it.
     pub(crate) is_downgraded: bool,
     /// The first vote or acknowledgement that it sent before it was durable.
@@ -111,8 +113,9 @@ impl NodeHost {
             cluster_id: None,
             is_clone: false,
             token_floor: TokenFloor::default(),
+            older_version: settings.older_version,
             version_read: if id.0 < settings.nodes {
-                VERSION_MIN
+                settings.older_version
             } else {
                 VERSION_MAX
             },

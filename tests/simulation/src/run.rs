@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use callers::{ClientSetup, Connector};
+use callers::{ClientSetup, Connector, Workload};
 use checker::Violation;
 use checker::history::{History, HistoryRecords, Recorder, RunInfo};
 use checker::report::{Judgement, Verdict};
@@ -18,7 +18,7 @@ use crate::client_hosts::ClientHosts;
 use crate::cluster::Cluster;
 use crate::context::{HostId, moment, now_ms, set_now_ms};
 use crate::faults::Faults;
-use crate::inspect::{FormatSwitch, Inspector, LOOK_MS};
+use crate::inspect::{FormatSwitch, Inspector, LOOK_MS, jobs};
 use crate::network::Network;
 use crate::node::peer;
 use crate::settings::Settings;
@@ -49,6 +49,7 @@ struct Life {
     faults: Faults,
     inspector: Inspector,
     switch: FormatSwitch,
+    reads_jobs: bool,
     leader: watch::Sender<Option<String>>,
     stop_clients: watch::Sender<bool>,
 }
@@ -75,6 +76,8 @@ impl Life {
             faults: Faults::new(settings.clone(), Rc::clone(&cluster), setup, random.fork()),
             inspector: Inspector::default(),
             switch: FormatSwitch::default(),
+            // Runs of level 3 have no due time, which the checker does not model.
+            reads_jobs: settings.workloads.contains(&Workload::Jobs) && settings.older_version != 3,
             network,
             cluster,
             leader,
@@ -141,6 +144,9 @@ impl Life {
                     .send_replace(cluster.leader.map(|host| peer(host).client));
             }
             self.switch.look(&cluster);
+            if self.reads_jobs && now_ms().is_multiple_of(jobs::READ_MS) {
+                jobs::read(&cluster);
+            }
             self.inspector.check(&cluster)?;
         }
         if !cluster.is_idle {

@@ -4,6 +4,7 @@ use std::ops::Range;
 
 use callers::{Workload, once};
 use fastrand::Rng;
+use support::format_version::VERSION_MIN;
 
 use crate::network::Latency;
 
@@ -18,7 +19,7 @@ const BRIEF_MS: u64 = 8_000;
 
 /// The workloads that seeds draw from. A register would not outlive its process, and a crowd would
 /// only take time.
-pub(crate) const WORKLOADS: [Workload; 15] = [
+pub(crate) const WORKLOADS: [Workload; 17] = [
     Workload::Mutex,
     Workload::Uncontended,
     Workload::Expiry,
@@ -34,7 +35,12 @@ pub(crate) const WORKLOADS: [Workload; 15] = [
     Workload::Holders,
     Workload::Sticky,
     Workload::Once,
+    Workload::Pools,
+    Workload::Jobs,
 ];
+
+/// Odd seeds draw from only this many, so that a pinned one keeps its workloads.
+const WORKLOADS_OF_ODD_SEEDS: usize = 15;
 
 /// The settings of one run.
 #[derive(Clone, Debug)]
@@ -69,6 +75,8 @@ pub(crate) struct Settings {
     /// end early by that much, which the product does not promise to prevent.
     pub(crate) clock_slow_permille_max: u64,
     pub(crate) waiters_per_key_max: usize,
+    /// The greatest format version that the build before an update reads.
+    pub(crate) older_version: u8,
 }
 
 impl Settings {
@@ -93,6 +101,7 @@ impl Settings {
     pub(crate) fn with_periods(self, periods: u64) -> Self {
         Self {
             periods: Some(periods),
+            workloads: vec![Workload::Once],
             faults_ms: periods * once::PERIOD_MS,
             fault_pause_ms: 1..15_000,
             fault_ms: 1..4_000,
@@ -148,8 +157,12 @@ impl Settings {
             seed,
             nodes,
             faults: Vec::new(),
-            workloads: WORKLOADS.to_vec(),
+            workloads: match seed % 2 {
+                0 => WORKLOADS.to_vec(),
+                _ => WORKLOADS[..WORKLOADS_OF_ODD_SEEDS].to_vec(),
+            },
             periods: None,
+            older_version: VERSION_MIN,
             calm_ms: [0, 0, 10_000, 30_000][random.usize(..4)],
             clock_slow_permille_max: [0, 0, 1, 10][random.usize(..4)],
             waiters_per_key_max: [1, 2, 2048, 2048, 2048][random.usize(..5)],

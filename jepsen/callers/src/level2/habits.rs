@@ -18,6 +18,7 @@ pub(super) struct Habits {
     pub(super) rest_ms: Range<u64>,
     /// How often it lets a grant expire instead of releasing it.
     pub(super) expiry_percent: u8,
+    pub(super) urgent_percent: u8,
 }
 
 /// The choices for one call.
@@ -37,6 +38,8 @@ impl Habits {
                 limit: self.limits[worker.random.usize(..self.limits.len())],
                 claim: worker.setup.connector.new_claim(),
                 attempt: 0,
+                // Without a draw at 0, so that pinned seeds keep their choices.
+                urgent: self.urgent_percent > 0 && worker.chance(self.urgent_percent),
             },
         }
     }

@@ -118,7 +118,7 @@ pub(super) async fn acquire(
         session: 0,
         terms,
     };
-    let body = json!({
+    let mut body = json!({
         "key": key.as_str(),
         "wait": wait_s,
         "lease": lease_s,
@@ -127,10 +127,15 @@ pub(super) async fn acquire(
         "claim": format!("{:032x}", u128::from_be_bytes(claim_bytes(terms.claim))),
         "attempt": terms.attempt,
     });
+    if terms.urgent {
+        body["urgent"] = true.into();
+    }
     let mut promised = 0;
     let granted = |body: &Value, valid_until: Option<u64>| {
         promised = valid_until?;
         let token = token(body)?;
+        let slot = body["slot"].as_u64().map(|slot| slot as u16);
+        worker.setup.connector.recorder.slot(key, token, slot);
         Some(Answer::Granted { token, valid_until })
     };
     let response = post(worker, connection, call, body, granted).await;

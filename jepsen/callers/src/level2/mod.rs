@@ -43,6 +43,7 @@ pub(crate) fn renewals(clients: &mut Clients) -> Result<(), Error> {
             hold_ms: 500..6_000,
             rest_ms: 10..500,
             expiry_percent: 50,
+            urgent_percent: 0,
         };
         clients.spawn(|worker| ticket_holder::run(worker, client.clone(), habits.clone()));
         clients.spawn(|worker| claimant::run(worker, habits.clone()));
@@ -58,6 +59,7 @@ pub(crate) fn renewals(clients: &mut Clients) -> Result<(), Error> {
         hold_ms: 500..2_000,
         rest_ms: 2_500..6_000,
         expiry_percent: 30,
+        urgent_percent: 0,
     };
     watchers::start(clients, &client, &alone.key);
     clients.spawn(|worker| claimant::run(worker, alone));
@@ -77,6 +79,7 @@ pub(crate) fn claims(clients: &mut Clients) -> Result<(), Error> {
             hold_ms: 0..if number == 0 { 30 } else { 300 },
             rest_ms: 1..100,
             expiry_percent: 0,
+            urgent_percent: 0,
         };
         clients.spawn(|worker| ticket_holder::run(worker, client.clone(), habits.clone()));
         watchers::start(clients, &client, &habits.key);
@@ -106,6 +109,7 @@ pub(crate) fn shared(clients: &mut Clients) -> Result<(), Error> {
             hold_ms: 10..1_200,
             rest_ms: 1..400,
             expiry_percent: 5,
+            urgent_percent: 0,
         };
         for _ in 0..2 {
             clients.spawn(|worker| ticket_holder::run(worker, client.clone(), habits.clone()));
@@ -123,6 +127,30 @@ pub(crate) fn shared(clients: &mut Clients) -> Result<(), Error> {
     Ok(())
 }
 
+/// Long queues with urgent waiters, for an exclusive key and for a pool of permits. Urgency needs
+/// level 4.
+pub(crate) fn pools(clients: &mut Clients) -> Result<(), Error> {
+    let client = clients.setup.official_client()?;
+    for (number, limits) in [&[1][..], &[2, 3, 3, 3, 4]].into_iter().enumerate() {
+        let habits = Habits {
+            key: format!("pool-{number}"),
+            limits,
+            wait_s: 0..9,
+            lease_s: 2..5,
+            hold_ms: 10..500,
+            rest_ms: 1..400,
+            expiry_percent: 3,
+            urgent_percent: 30,
+        };
+        clients.spawn(|worker| ticket_holder::run(worker, client.clone(), habits.clone()));
+        clients.spawn(|worker| http_caller::run(worker, habits.clone()));
+        for _ in 0..3 {
+            clients.spawn(|worker| claimant::run(worker, habits.clone()));
+        }
+    }
+    Ok(())
+}
+
 /// HTTP callers that compete with other clients, for one exclusive key and one with two permits.
 pub(crate) fn http(clients: &mut Clients) -> Result<(), Error> {
     let client = clients.setup.official_client()?;
@@ -135,6 +163,7 @@ pub(crate) fn http(clients: &mut Clients) -> Result<(), Error> {
             hold_ms: 0..1_500,
             rest_ms: 10..400,
             expiry_percent: 30,
+            urgent_percent: 0,
         };
         for _ in 0..2 {
             clients.spawn(|worker| http_caller::run(worker, habits.clone()));
@@ -162,6 +191,7 @@ pub(crate) fn holders(clients: &mut Clients) -> Result<(), Error> {
         hold_ms: 5_000..60_000,
         rest_ms: 10..500,
         expiry_percent: 0,
+        urgent_percent: 0,
     };
     for number in 0..TICKET_HOLDERS {
         let client = clients.setup.official_client()?;

@@ -69,6 +69,9 @@ async fn acquire(
     if is_automatic {
         request = request.renew();
     }
+    if terms.urgent {
+        request = request.urgent();
+    }
     if worker.random.bool() {
         request = request.on_retry(|failure| {
             if !failure.error.is_definitive() {
@@ -91,7 +94,11 @@ async fn acquire(
         return None;
     };
     recorder.finish(op, official::acquired(&result, || recorder.now()));
-    result.ok()
+    let ticket = result.ok()?;
+    if terms.limit > 1 {
+        recorder.slot(key, ticket.token().get(), ticket.slot());
+    }
+    Some(ticket)
 }
 
 /// Records the extensions of a ticket until it is lost or `hold_ms` have passed.

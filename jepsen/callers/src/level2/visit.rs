@@ -148,6 +148,7 @@ impl Visit {
             hold_ms: 0..1,
             rest_ms: 1..2_000,
             expiry_percent: 0,
+            urgent_percent: 0,
         }
     }
 }

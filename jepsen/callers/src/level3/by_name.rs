@@ -35,6 +35,7 @@ enum Told {
     Held {
         token: u64,
         remaining_ns: u64,
+        slot: Option<u16>,
     },
     Lost,
     HeldByName,
@@ -127,6 +128,7 @@ impl NamedCaller<'_> {
                 Told::Held {
                     token,
                     remaining_ns,
+                    slot,
                 },
                 _,
             ) => {
@@ -139,6 +141,7 @@ impl NamedCaller<'_> {
                     limit,
                 };
                 self.note(worker, held);
+                worker.setup.connector.recorder.slot(self.key, token, slot);
                 return Some(token);
             }
             (Told::Lost, None) => self.note(worker, StickyStep::Lost { called }),
@@ -162,6 +165,7 @@ impl Told {
         match result {
             Ok(grant) => Self::Held {
                 token: grant.token.get(),
+                slot: grant.slot,
                 remaining_ns: nanoseconds(grant.remaining.unwrap_or(FOREVER)),
             },
             Err(client::Error::LockLost) => Self::Lost,
@@ -176,6 +180,7 @@ impl Told {
                 let token = body["token"].as_str().and_then(|token| token.parse().ok());
                 Self::Held {
                     token: token.expect("a grant has a token"),
+                    slot: body["slot"].as_u64().map(|slot| slot as u16),
                     remaining_ns: body["lease_ms"].as_u64().map_or(u64::MAX, |ms| ms * MS),
                 }
             }

@@ -150,6 +150,7 @@ impl Lock {
                     limit: Some(limit),
                 };
                 caller.note(&worker, held);
+                recorder.slot(self.key, token, ticket.slot());
                 worker.pause_for(1..100).await;
                 caller.note(&worker, StickyStep::Releasing { token: Some(token) });
                 official::give_back(ticket).await;

@@ -9,9 +9,9 @@ use std::time::Duration;
 use checker::history::{Call, ClientKind, Outcome, Terms, UnknownReason};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
-use wire::level2::{
-    Acquire, CLAIM_BYTES, Claim, Holders, Level, Limit, Renew, Request, Version, Watch, Withdraw,
-};
+use wire::level2::Holders;
+use wire::level3::{Acquire, CLAIM_BYTES, Claim, Limit, Renew, Request, Version, Watch, Withdraw};
+use wire::level4::Level;
 use wire::{Owner, Token, Wait};
 
 use super::replies::{Expected, PendingCalls};

@@ -7,7 +7,9 @@ use std::sync::Arc;
 
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
-use wire::level2::{Cause, Holders, Level, Reason, Reply};
+use wire::level2::Holders;
+use wire::level3::{Cause, Reason, Reply};
+use wire::level4::{Envelope, Level, name};
 use wire::{Key, Owner, Token};
 
 use checker::history::{Answer, EventKind, MS, OpId, Outcome, Recorder, Refusal, S, UnknownReason};
@@ -177,9 +179,14 @@ impl PendingCalls {
     }
 
     /// Takes in the next reply.
-    pub(super) fn receive(&mut self, reply: Reply) {
+    pub(super) fn receive(&mut self, envelope: Envelope<Reply>) {
         if self.is_closed {
             return;
+        }
+        let (level, reply) = (envelope.offered(), envelope.message);
+        if let Some((key, token)) = reply.grant() {
+            let slot = envelope.attributes.parse(name::SLOT);
+            self.recorder.slot(key.as_str(), token.get(), slot);
         }
         let was_expected = match &reply {
             Reply::Granted { owner, .. }
@@ -192,11 +199,11 @@ impl PendingCalls {
             Reply::Holders { owner, holders, .. } => {
                 let watcher = self.watches.remove(owner);
                 watcher
-                    .map(|watcher| watcher.send(Arc::clone(holders)))
+                    .map(|watcher| watcher.send(Arc::new(Holders::from(&**holders))))
                     .is_some()
             }
             // A level never falls.
-            Reply::Level(level) => self.level.send_replace(Some(*level)) <= Some(*level),
+            Reply::Level(_) => self.level.send_replace(level) <= level,
             Reply::Released { token, key } => self.released(*token, key, Answer::Released),
             Reply::NotCurrent { token, key } => self.released(*token, key, Answer::NotCurrent),
             Reply::Leader(address) => {
@@ -222,7 +229,7 @@ impl PendingCalls {
                 self.close(UnknownReason::Lost);
                 true
             }
-            Reply::Error(_) => false,
+            Reply::Error(_) | Reply::Sticky { .. } | Reply::Run { .. } => false,
         };
         if !was_expected {
             self.record_stray(format!("{reply:?}"));
@@ -286,7 +293,7 @@ mod tests {
         let mut pending = PendingCalls::new(1, Arc::clone(&recorder));
         calls(&mut pending);
         for reply in replies {
-            pending.receive(reply);
+            pending.receive(reply.into());
         }
         recorder.flush().unwrap();
         History::of(records.take()).unwrap()

@@ -12,7 +12,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf, split};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout};
-use wire::level2::{Decode, Level, Request, decode_reply, encode_request};
+use wire::level3::{Decode, Request};
+use wire::level4::{Attributes, Envelope, Level, decode_reply, encode_request, name};
 use wire::{Acquire, Key, Lease, Owner, Release, Token, Wait};
 
 use super::replies::{Caller, Expected, PendingCalls};
@@ -66,7 +67,7 @@ struct SharedConnection {
 
 /// Something for the writer.
 enum Outgoing {
-    Request(Request),
+    Request(Envelope<Request>),
     /// Nothing follows: the node is told that its input has ended.
     End,
 }
@@ -245,11 +246,17 @@ impl Session {
     ) -> SentCall {
         let (caller, outcome) = oneshot::channel();
         let recorder = &self.connection.recorder;
+        let level = self.pending().level.borrow().unwrap_or(Level::One);
+        let mut attributes = Attributes::default();
+        if call.is_urgent() {
+            attributes = attributes.with(name::URGENT, "");
+        } else if level >= Level::Four && call.terms().is_some_and(|terms| terms.limit > 1) {
+            attributes = attributes.with(name::DETAILS, "");
+        }
         let op = recorder.invoke(self.client, call);
-        let request = request(op);
+        let request = Envelope::new(request(op), attributes);
         let is_sent = {
             let mut pending = self.pending();
-            let level = pending.level.borrow().unwrap_or(Level::One);
             let unsupported = (request.level() > level).then_some(Refusal::Unsupported);
             let refusal = pending.is_over.then_some(Refusal::Unsent).or(unsupported);
             if let Some(refusal) = refusal {
@@ -274,9 +281,9 @@ impl Session {
     }
 
     /// Hands a request to the writer. Without one, all calls have ended.
-    pub(super) async fn write(&self, request: Request) {
+    pub(super) async fn write(&self, request: impl Into<Envelope<Request>>) {
         let requests = &self.connection.requests;
-        let _ = requests.send(Outgoing::Request(request)).await;
+        let _ = requests.send(Outgoing::Request(request.into())).await;
     }
 
     /// Waits for the end of a call.

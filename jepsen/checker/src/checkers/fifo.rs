@@ -14,6 +14,7 @@
 //! That holds for any limits, so no reader overtakes a writer. The attempts of a claim share one
 //! place: `b` counts only if its claim is new, and if `a` was superseded by the next attempt on the
 //! same session, that one has to be served before `b`.
+//! The one exception is an urgent `b` behind an ordinary `a`, which `urgent` judges.
 //!
 //! Where arrival is not proven, the order of the calls counts, over many pairs: of two acquires at
 //! one node, called [`APART_NS_MIN`] or more after each other in quiet times, the earlier one
@@ -52,7 +53,9 @@ fn turned_round(history: &History) -> Option<Violation> {
     let mut in_order = 0;
     let mut turned = Vec::new();
     for operations in history.by_key().into_values() {
-        let waiters = operations.into_iter().filter(|op| quiet.contain_call(op));
+        let waiters = operations
+            .into_iter()
+            .filter(|op| quiet.contain_call(op) && !op.call.is_urgent());
         let waiters: Vec<(&Operation, &str, u64)> = waiters.filter_map(queued).collect();
         for pair in waiters.windows(2) {
             let [(first, node, token), (second, second_node, second_token)] = pair else {
@@ -155,6 +158,7 @@ fn overtakes(first: &Operation, second: &Operation) -> bool {
         return false;
     };
     match (first.grant(), first.outcome) {
+        _ if second.call.is_urgent() && !first.call.is_urgent() => false,
         (Some(grant), _) => grant.token > granted.token,
         (None, Outcome::Fail(Refusal::TimedOut)) if *wait_s > 0 => {
             let waited_until = first.called + u64::from(*wait_s) * S - EARLY_NS_MAX;
@@ -192,6 +196,20 @@ mod tests {
             .arrived(5)
             .grant("k", 10, 6, 400, 1);
         assert_eq!(count(build), 1);
+    }
+
+    #[test]
+    fn an_urgent_waiter_passes_only_ordinary_ones() {
+        let found = |(first, second)| {
+            let build = HistoryBuilder::default()
+                .grant("k", 10, 0, 500, 2)
+                .urgent(first);
+            count(build.arrived(5).grant("k", 10, 6, 400, 1).urgent(second))
+        };
+        assert_eq!(
+            [(false, true), (true, true), (true, false)].map(found),
+            [0, 1, 1]
+        );
     }
 
     #[test]

@@ -18,6 +18,7 @@ pub(super) fn check(history: &History) -> Vec<Violation> {
     let quiet = QuietPeriods::of(history);
     let refused = history.operations.iter().filter(|op| {
         op.outcome == Outcome::Fail(Refusal::Unsupported)
+            && !op.call.is_urgent()
             && op.called > first.op.ended + ANNOUNCED_NS_MAX
             && quiet.contain_call(op)
     });

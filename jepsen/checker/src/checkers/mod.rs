@@ -18,6 +18,7 @@ mod fencing;
 mod fifo;
 mod hold_times;
 mod holding;
+mod jobs;
 mod levels;
 mod linearizable;
 mod lost_wakeup;
@@ -34,11 +35,13 @@ mod responsive;
 mod sample;
 mod service;
 mod session_order;
+mod slots;
 mod stale_leader;
 mod sticky;
 mod tenures;
 mod terms;
 mod token_order;
+mod urgent;
 mod validity;
 mod violation;
 mod watches;
@@ -50,8 +53,8 @@ pub(crate) use fencing::lost_updates;
 pub(crate) use quiet::quiet_time;
 pub(crate) use sample::sampled_keys;
 pub(crate) use validity::problems;
-pub use violation::Violation;
 pub(crate) use violation::describe;
+pub use violation::{Judged, Violation};
 
 /// Violations of one kind that are reported; there may be thousands of one cause.
 const VIOLATIONS_PER_CHECKER_MAX: usize = 20;
@@ -69,6 +72,15 @@ const CHECKERS: &[Checker] = &[
     ("watches", watches::check),
     ("sticky", sticky::check),
     ("once", once::check),
+    ("slots", |history| {
+        slots::check(history, &mut Judged::default())
+    }),
+    ("urgent", |history| {
+        urgent::check(history, &mut Judged::default())
+    }),
+    ("jobs", |history| {
+        jobs::check(history, &mut Judged::default())
+    }),
     ("levels", levels::check),
     ("holding", holding::check),
     ("answers", answers::check),
@@ -93,6 +105,15 @@ const CHECKERS: &[Checker] = &[
 pub fn check(history: &History) -> Vec<Violation> {
     let all = CHECKERS.iter();
     all.flat_map(|checker| run(checker, history)).collect()
+}
+
+/// Counts the rare situations that a history gives its checkers to judge.
+pub(crate) fn judged(history: &History) -> Judged {
+    let mut judged = Judged::default();
+    for check in [slots::check, urgent::check, jobs::check] {
+        check(history, &mut judged);
+    }
+    judged
 }
 
 /// Returns what the checker with this name finds.

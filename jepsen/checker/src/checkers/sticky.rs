@@ -20,12 +20,12 @@ use super::violation::{Violation, ms};
 use crate::history::{History, StickyEvent, StickyStep};
 
 /// The time in which a grant surely held its key.
-struct Hold<'a> {
+pub(super) struct Hold<'a> {
     holder: &'a str,
     /// The smallest that an acquire was promised; `u16::MAX` if only renewals saw the grant.
-    limit: u16,
-    from: u64,
-    until: u64,
+    pub(super) limit: u16,
+    pub(super) from: u64,
+    pub(super) until: u64,
     /// The latest end that was promised. A release can bring `until` forward from it.
     promised: u64,
     /// When a release that covers the grant first had an answer.
@@ -80,7 +80,7 @@ fn releases<'a>(
 }
 
 /// Returns the grants of one key by their tokens.
-fn holds<'a>(events: &[&'a (u64, StickyEvent)]) -> BTreeMap<u64, Hold<'a>> {
+pub(super) fn holds<'a>(events: &[&'a (u64, StickyEvent)]) -> BTreeMap<u64, Hold<'a>> {
     let mut holds = BTreeMap::new();
     for (at, event) in events {
         if let StickyStep::Held {

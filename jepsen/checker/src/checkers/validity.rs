@@ -6,11 +6,14 @@
 //! - clients got grants, and a register without a check behind the same lock lost updates, if there
 //!   was one: else nothing ever outlived its lease, and the register with the check shows nothing;
 //! - the workloads `sticky` and `once`, if they ran, got a sticky lock and a record;
+//! - `pools` and `jobs` gave their checkers something to judge;
 //! - the run came to its end: healed, every node's state seen.
 
 use std::collections::BTreeMap;
 
 use super::fencing::lost_updates;
+use super::violation::Judged;
+use super::{jobs, slots, urgent};
 use crate::history::{History, OnceStep, StickyEvent, StickyStep};
 
 /// Fewer grants than this show nothing.
@@ -20,7 +23,7 @@ const GRANTS_MIN: usize = 50;
 const REGISTER: &str = "register";
 
 /// Returns why the run is invalid; nothing if it is valid.
-pub(crate) fn problems(history: &History) -> Vec<String> {
+pub(crate) fn problems(history: &History, judged: &Judged) -> Vec<String> {
     let mut problems = Vec::new();
     let grants = history.grants().count();
     if grants < GRANTS_MIN {
@@ -39,12 +42,12 @@ pub(crate) fn problems(history: &History) -> Vec<String> {
         problems
             .push("the register without a check lost no update: no work outlived its lease".into());
     }
-    level3(history, &mut problems);
+    workloads(history, judged, &mut problems);
     faults(history, &mut problems);
     problems
 }
 
-fn level3(history: &History, problems: &mut Vec<String>) {
+fn workloads(history: &History, judged: &Judged, problems: &mut Vec<String>) {
     let has = |workload| history.info.workloads.iter().any(|name| name == workload);
     let mut sticky = history.sticky.iter();
     if has("sticky") && !sticky.any(|(_, event)| is_sticky_grant(event)) {
@@ -53,6 +56,15 @@ fn level3(history: &History, problems: &mut Vec<String>) {
     let mut steps = history.once.iter().map(|(_, event)| event.step);
     if has("once") && !steps.any(|step| matches!(step, OnceStep::Recorded { .. })) {
         problems.push("no run of a job was recorded".into());
+    }
+    for (workload, kind) in [
+        ("pools", slots::PAIRS),
+        ("pools", urgent::GRANTS),
+        ("jobs", jobs::ATTEMPTS),
+    ] {
+        if has(workload) && !judged.0.contains_key(kind) {
+            problems.push(format!("there were no {kind}"));
+        }
     }
 }
 
@@ -126,12 +138,19 @@ mod tests {
         let mut history = build.history();
         history.info.faults = vec!["kill".into()];
         history.info.workloads = vec![REGISTER.into()];
-        problems(&history)
+        problems(&history, &Judged::default())
     }
 
     #[test]
     fn a_good_run_is_valid() {
         assert_eq!(judged(good()), Vec::<String>::new());
+    }
+
+    #[test]
+    fn a_workload_whose_checkers_were_idle_is_not() {
+        let mut history = good().history();
+        history.info.workloads = vec!["pools".into(), "jobs".into()];
+        assert_eq!(problems(&history, &Judged::default()).len(), 3);
     }
 
     #[test]

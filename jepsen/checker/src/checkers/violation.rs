@@ -1,8 +1,31 @@
 //! The report of a checker.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 use crate::history::{Call, MS, OpId, Operation, Outcome, Terms};
+
+/// How many situations of each kind the checkers have judged. A check that met none shows nothing.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Judged(pub(crate) BTreeMap<String, usize>);
+
+impl Judged {
+    pub(crate) fn add(&mut self, kind: &str, count: usize) {
+        if count > 0 {
+            *self.0.entry(kind.to_owned()).or_default() += count;
+        }
+    }
+
+    /// Lists the kinds that occurred, each after a comma.
+    pub fn text(&self) -> String {
+        let kinds = self
+            .0
+            .iter()
+            .map(|(kind, count)| format!(", {count} {kind}"));
+        Vec::from_iter(kinds).concat()
+    }
+}
 
 /// A promise that was broken.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -67,8 +90,11 @@ pub(crate) fn describe(op: &Operation) -> String {
             terms,
             ..
         } => format!(
-            "acquire wait {wait_s} s lease {lease_s} s limit {} claim {} attempt {}",
-            terms.limit, terms.claim, terms.attempt
+            "acquire wait {wait_s} s lease {lease_s} s limit {} claim {} attempt {}{}",
+            terms.limit,
+            terms.claim,
+            terms.attempt,
+            if terms.urgent { " urgent" } else { "" }
         ),
         Call::Renew {
             token,

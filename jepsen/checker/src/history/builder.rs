@@ -124,6 +124,14 @@ impl HistoryBuilder {
         self
     }
 
+    /// Makes the acquire that was added last an urgent one, or an ordinary one.
+    pub fn urgent(mut self, urgent: bool) -> Self {
+        if let Call::Acquire { terms, .. } = &mut self.last().call {
+            terms.urgent = urgent;
+        }
+        self
+    }
+
     /// Gives the acquire that was added last a limit.
     pub fn limit(mut self, limit: u16) -> Self {
         if let Call::Acquire { terms, .. } = &mut self.last().call {

@@ -6,6 +6,7 @@ use std::ops::Range;
 use serde::{Deserialize, Serialize};
 
 use super::level3::{OnceEvent, StickyEvent};
+use super::level4::{JobEvent, JobReport, SlotEvent};
 use super::name::Name;
 
 /// Nanoseconds of a millisecond.
@@ -46,6 +47,12 @@ pub enum EventKind {
     Sticky(StickyEvent),
     /// A caller did or learned something about the run of a job.
     Once(OnceEvent),
+    /// A caller learned its slot.
+    Slot(SlotEvent),
+    /// A runner of the workload `jobs` did or learned something.
+    Job(JobEvent),
+    /// A node was asked for the state of all jobs.
+    Jobs(JobReport),
     /// A call begins that may take tokens, and is not written down as an operation.
     Unlisted,
     /// These clients send nothing more, and their connections were not closed.
@@ -135,7 +142,7 @@ pub enum ClientKind {
     Http,
 }
 
-/// The fields that level 2 adds to an acquire. Every acquire at level 1 has the default.
+/// The fields that later levels add to an acquire. Every acquire at level 1 has the default.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Terms {
     /// The number of holders that it accepts, itself included.
@@ -145,6 +152,8 @@ pub struct Terms {
     pub claim: u32,
     /// 0 for the official client, which does not reveal its attempts.
     pub attempt: u8,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub urgent: bool,
 }
 
 impl Default for Terms {
@@ -153,6 +162,7 @@ impl Default for Terms {
             limit: 1,
             claim: 0,
             attempt: 0,
+            urgent: false,
         }
     }
 }
@@ -247,6 +257,11 @@ impl Call {
         }
     }
 
+    /// Returns true for an urgent acquire.
+    pub fn is_urgent(&self) -> bool {
+        self.terms().is_some_and(|terms| terms.urgent)
+    }
+
     /// Returns the terms of an acquire.
     pub fn terms(&self) -> Option<Terms> {
         match self {
@@ -289,7 +304,7 @@ pub enum Refusal {
     Superseded,
     /// `b held_by_name`.
     HeldByName,
-    /// It needs level 2, which the node did not offer.
+    /// It needs a level that the node did not offer.
     Unsupported,
     /// `M`.
     Moved,

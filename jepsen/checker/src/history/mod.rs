@@ -14,6 +14,7 @@
 
 mod event;
 mod level3;
+mod level4;
 mod name;
 mod operation;
 mod reader;
@@ -28,6 +29,7 @@ pub use event::{
     NodeStatus, OpId, Probe, Refusal, RegisterAccess, RunInfo, S, Sighting, Terms, UnknownReason,
 };
 pub use level3::{OnceEvent, OnceStep, REMEMBER_SECONDS, StickyEvent, StickyStep};
+pub use level4::{JobEvent, JobReport, JobStep, ReportedJob, SlotEvent};
 pub use name::Name;
 pub use operation::{Grant, Operation, Outcome};
 pub use reader::{DamagedNode, Death, History};

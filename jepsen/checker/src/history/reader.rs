@@ -10,6 +10,7 @@ use super::event::{
     Call, Damage, Event, EventKind, NodeStatus, Probe, RegisterAccess, RunInfo, Sighting,
 };
 use super::level3::{OnceEvent, StickyEvent};
+use super::level4::{JobEvent, JobReport, SlotEvent};
 use super::name::Name;
 use super::operation::{FaultPeriod, Grant, NEVER, Operation};
 use super::sink::Record;
@@ -27,6 +28,9 @@ pub struct History {
     pub probes: Vec<(u64, Probe)>,
     pub sticky: Vec<(u64, StickyEvent)>,
     pub once: Vec<(u64, OnceEvent)>,
+    pub slots: Vec<(u64, SlotEvent)>,
+    pub jobs: Vec<(u64, JobEvent)>,
+    pub job_reports: Vec<(u64, JobReport)>,
     /// When calls began that may take tokens, and are not among the operations.
     pub unlisted: Vec<u64>,
     /// When which clients vanished with their host.
@@ -197,6 +201,9 @@ impl Reader {
             EventKind::Probe(probe) => history.probes.push((at, probe)),
             EventKind::Sticky(event) => history.sticky.push((at, event)),
             EventKind::Once(event) => history.once.push((at, event)),
+            EventKind::Slot(event) => history.slots.push((at, event)),
+            EventKind::Job(event) => history.jobs.push((at, event)),
+            EventKind::Jobs(report) => history.job_reports.push((at, report)),
             EventKind::Unlisted => history.unlisted.push(at),
             EventKind::Vanished { clients } => history.vanished.push((at, clients)),
             EventKind::Began(begin) => {
@@ -255,6 +262,7 @@ mod tests {
                 limit: 3,
                 claim: 4,
                 attempt: 5,
+                urgent: true,
             },
         }
     }

@@ -5,6 +5,7 @@ use std::io;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use super::event::{Call, Event, EventKind, OpId, RunInfo, UnknownReason};
+use super::level4::SlotEvent;
 use super::name::Name;
 use super::operation::{Operation, Outcome};
 use super::sink::{Record, Sink};
@@ -64,6 +65,14 @@ impl Recorder {
         let mut sink = lock(&self.sink);
         let at = self.now();
         sink.write(Record::Event(Event { at, kind }));
+    }
+
+    /// Records the slot that a caller was told, if any.
+    pub fn slot(&self, key: &str, token: u64, slot: Option<u16>) {
+        if let Some(slot) = slot {
+            let key = key.into();
+            self.write(EventKind::Slot(SlotEvent { key, token, slot }));
+        }
     }
 
     /// Takes down the beginning of a call, and numbers it. Nothing of it may have been sent yet.

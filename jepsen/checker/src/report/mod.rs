@@ -13,7 +13,7 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
-use crate::checkers::{self, Violation};
+use crate::checkers::{self, Judged, Violation};
 use crate::error::Error;
 use crate::history::{Answer, Call, History, Operation, Outcome, RunInfo, S, UnknownReason};
 
@@ -76,6 +76,8 @@ pub struct RunCounts {
     pub snapshots_taken: usize,
     pub snapshots_installed: u64,
     pub lost_updates_without_check: usize,
+    #[serde(default)]
+    pub judged: Judged,
 }
 
 impl RunCounts {
@@ -98,6 +100,9 @@ impl RunCounts {
         self.snapshots_taken += other.snapshots_taken;
         self.snapshots_installed += other.snapshots_installed;
         self.lost_updates_without_check += other.lost_updates_without_check;
+        for (kind, count) in &other.judged.0 {
+            self.judged.add(kind, *count);
+        }
     }
 
     /// Puts it into words.
@@ -106,7 +111,7 @@ impl RunCounts {
             "{} s, {} of them quiet, {} calls, {} acquires (median {} a second), \
              {} grants, {} renewals, {} of unknown outcome, {} of {} keys judged in full, \
              {} faults{}, {} changes of leader, {} snapshots taken, {} installed, \
-             {} updates lost without a check",
+             {} updates lost without a check{}",
             self.seconds,
             self.quiet_seconds,
             self.calls,
@@ -123,6 +128,7 @@ impl RunCounts {
             self.snapshots_taken,
             self.snapshots_installed,
             self.lost_updates_without_check,
+            self.judged.text(),
         )
     }
 
@@ -155,7 +161,8 @@ impl Verdict {
     /// Judges a history. A violation is one, even in a run that is invalid otherwise.
     pub fn new(history: &History) -> Self {
         let violations = checkers::check(history);
-        let problems = checkers::problems(history);
+        let counts = count(history);
+        let problems = checkers::problems(history, &counts.judged);
         let judgement = if !violations.is_empty() {
             Judgement::Violation
         } else if !problems.is_empty() {
@@ -166,7 +173,7 @@ impl Verdict {
         Self {
             judgement,
             run: history.info.clone(),
-            counts: count(history),
+            counts,
             violations,
             problems,
         }
@@ -264,6 +271,7 @@ fn count(history: &History) -> RunCounts {
         snapshots_taken: snapshots.len(),
         snapshots_installed: history.snapshots_installed,
         lost_updates_without_check: checkers::lost_updates(history, false).len(),
+        judged: checkers::judged(history),
     }
 }
 

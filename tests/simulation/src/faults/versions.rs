@@ -3,7 +3,7 @@
 //! A build that reads one format version has no older one to play, and only restarts its nodes.
 //! `simulation-next` has two (`two-versions.patch`).
 
-use support::format_version::{VERSION_MAX, VERSION_MIN};
+use support::format_version::VERSION_MAX;
 
 use super::fault::Fault;
 use super::process::restart_each;
@@ -21,7 +21,7 @@ pub(super) async fn update(mut fault: Fault) {
 
 fn install(fault: &mut Fault, node: usize) {
     let version = match fault.random.u8(..DOWNGRADE_ONE_IN) {
-        0 => VERSION_MIN,
+        0 => fault.node(node).older_version,
         _ => VERSION_MAX,
     };
     fault.node(node).install(version);

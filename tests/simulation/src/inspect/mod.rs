@@ -4,6 +4,7 @@
 mod agreement;
 mod durability;
 mod format_switch;
+pub(crate) mod jobs;
 mod quorum;
 mod readiness;
 

@@ -10,11 +10,13 @@ fn simulate(arguments: &[&str]) -> Output {
     output.expect("the program was built with this test")
 }
 
-fn assert_clean(run: &str) {
+/// Returns the output of a run, which must be clean.
+fn assert_clean(run: &str) -> String {
     let output = simulate(&run.split(' ').collect::<Vec<_>>());
     let said = String::from_utf8_lossy(&output.stdout);
     println!("{said}");
     assert!(output.status.success(), "{run}: {said}");
+    said.into_owned()
 }
 
 #[test]

@@ -3,14 +3,18 @@
 
 use crate::assert_clean;
 
-/// Makes a test of each run, so that they spread over all cores.
+/// Makes a test of each run, so that they spread over all cores. After `=>` come the situations
+/// that its checkers must have judged.
 macro_rules! clean_runs {
-    ($($name:ident: $arguments:literal,)*) => {
+    ($($name:ident: $arguments:literal $(=> $kinds:expr)?,)*) => {
         $(
             #[test]
             #[ignore = "needs an optimised build"]
             fn $name() {
-                assert_clean($arguments);
+                let _said = assert_clean($arguments);
+                $(for kind in $kinds {
+                    assert!(_said.contains(kind), "it judged no {kind}");
+                })?
             }
         )*
     };
@@ -65,12 +69,21 @@ clean_runs! {
 
 // Sticky locks, and jobs that run once.
 clean_runs! {
-    sticky_locks: "--seed=2 --faults=kill,power --workload=sticky",
+    sticky_locks: "--seed=2 --faults=kill,power --workload=sticky" => ["repeated slots"],
     // `acquire-in-quarantine`
     sticky_locks_in_quarantine: "--seed=2 --faults=restore,recover --workload=sticky",
     jobs: "--seed=2 --faults=kill,power --workload=once",
     a_hundred_periods: "--seed=2 --faults=kill,power --periods=100",
     a_hundred_periods_on_five_nodes: "--seed=4 --faults=kill,power,deposed-leader --periods=100",
+}
+
+// Slots, urgent waiters and the state of jobs.
+clean_runs! {
+    pools: "--seeds=2..6 --faults=kill,connections-reset --workload=pools"
+        => ["pairs of slots", "replaced slots"],
+    urgent_waiters: "--seeds=21..26 --workload=pools" => ["waiters to pass"],
+    job_states: "--seeds=2..6 --faults=kill,power --workload=jobs"
+        => ["as ok", "as failed", "as running", "as interrupted", "as overdue", "last attempts"],
 }
 
 // Time limits.
