@@ -12,6 +12,7 @@ import ticketing.Ticket;
 /** The Java client, as benches/callers/README.md describes. */
 public final class Caller {
     private static final long RUN_NANOS = 1_500_000_000L;
+    private static final int WARM_UPS = 10;
     private static final AcquireOptions OPTIONS = AcquireOptions.DEFAULT.withMaxWait(Duration.ofSeconds(30));
 
     private Caller() {}
@@ -62,7 +63,7 @@ public final class Caller {
             if (arguments[0].equals("hold")) {
                 System.out.println(hold(client, arguments[1]));
             } else {
-                rate(client, Integer.parseInt(arguments[1]));
+                for (int round = 0; round < WARM_UPS; round++) rate(client, Integer.parseInt(arguments[1]));
                 System.out.println(rate(client, Integer.parseInt(arguments[1])));
             }
         }

@@ -45,7 +45,7 @@ fn codec() -> impl FnMut() {
             token,
         };
         frames.push((
-            Request::Acquire(acquire),
+            Request::Acquire(acquire).into(),
             Reply::Granted {
                 key: key.clone(),
                 owner,
@@ -130,11 +130,13 @@ fn coordinator() -> impl FnMut() {
                 coordinator.handle(now, event, &mut effects);
             }
             for effect in effects.drain(..) {
-                if let Effect::Reply(_, level3::Reply::Granted { key, token, .. }) = effect {
+                if let Effect::Reply(_, reply) = effect
+                    && let level3::Reply::Granted { key, token, .. } = reply.message
+                {
                     events.push(Event::Request {
                         session,
                         arrived: now,
-                        request: level3::Request::Release(Release { key, token }),
+                        request: level3::Request::Release(Release { key, token }).into(),
                     });
                 }
             }
