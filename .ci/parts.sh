@@ -112,6 +112,8 @@ part_next_version() {
     run tests/it/next_version/build
     end_to_end next_version
     run "$target/debug/simulation-next" --brief --seeds "$seed..$((seed + 3))" --faults update,kill
+    # Permits that are held across the switch from the last released format.
+    run "$target/debug/simulation-next" --brief --seeds "$seed..$((seed + 5))" --faults update,kill --older-version 3 --workload sticky
 }
 
 # A rolling upgrade from the released server, and the rollback.
