@@ -77,6 +77,13 @@ class Leaders(unittest.IsolatedAsyncioTestCase):
             server.send(b"Enot_active\n")
             self.assertEqual((await first, contact), ([], [False, True]))
 
+    async def test_a_watch_gets_a_list_that_is_always_late(self):
+        async with Server(level=2) as server, ticketing.Client([server.address]) as client:
+            answer, loop = server._answer_poll, asyncio.get_running_loop()
+            server._answer_poll = lambda *poll: loop.call_later(0.3, answer, *poll)
+            with mock.patch("ticketing._api.client.CONTACT_TIMEOUT", 0.1):
+                self.assertEqual(await asyncio.wait_for(client.watch("a").__anext__(), 30), [])
+
 
 class Dials(unittest.IsolatedAsyncioTestCase):
     async def test_a_holder_pauses_briefly_and_a_call_ends_the_long_pause_of_an_idle_client(self):

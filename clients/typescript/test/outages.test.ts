@@ -176,6 +176,20 @@ test("a watch reports lost and regained contact", async () => {
   assert.deepEqual([contact, cluster.warnings.length], [[false, true, false], 2]);
 });
 
+test("a watch gets a list that always takes 3 s to arrive", async () => {
+  const cluster = new Cluster(1, 2);
+  const peer = cluster.connect(0);
+  const contact: boolean[] = [];
+  void cluster.client.watch("k", { onContact: (has) => contact.push(has) }).next();
+  for (let polls = 0; polls < 2; polls += 1) {
+    const { owner } = peer.next("o");
+    cluster.time.pass(3000);
+    peer.say("h", [owner, 5n, "0000"], "k");
+    for (let turn = 0; turn < 10; turn += 1) await undefined;
+  }
+  assert.deepEqual(contact, [false, true]);
+});
+
 /** Starts a connector whose dials all fail. Returns it with their times, and a function that lets time pass. */
 function dialInVain({ dispatcher, time }: Cluster, index: number, isInDemand: () => boolean) {
   const options = { authToken: "", tls: undefined };

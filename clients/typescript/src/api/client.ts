@@ -245,6 +245,8 @@ export class BaseClient {
           onContact?.(false);
         }
         hasContact = false;
+        // On a slow link, a long list would otherwise be late every time.
+        limits.contactMs = Math.min(2 * limits.contactMs, WATCH_WAIT_SECONDS * 1000);
         if (error.code === "busy") await this.pause(WATCH_RETRY_PAUSE_MS, signal);
         continue;
       }
@@ -253,6 +255,7 @@ export class BaseClient {
         onContact?.(true);
       }
       hasContact = true;
+      limits.contactMs = CONTACT_TIMEOUT_MS;
       if (state.version === known) continue;
       known = state.version;
       yield state.holders;

@@ -337,12 +337,12 @@ class Client:
 
     async def _watch(self, key: str) -> AsyncGenerator[list[Holder] | bool, None]:
         """Yields each new list of holders, and each change of contact."""
-        name, known, has_contact = _request.check_key(key), 0, True
+        name, known, has_contact, patience = _request.check_key(key), 0, True, CONTACT_TIMEOUT
         while True:
             try:
                 # No state has version 0, so a leader replies to that at once.
                 asked = known if has_contact else 0
-                state = await self._binding.backend().poll(name, asked, WATCH_WAIT, math.inf, CONTACT_TIMEOUT)
+                state = await self._binding.backend().poll(name, asked, WATCH_WAIT, math.inf, patience)
             except Forbidden:
                 raise
             except (Busy, NoLeader) as error:
@@ -351,7 +351,10 @@ class Client:
                     has_contact = False
                     yield False
                 await asyncio.sleep(WATCH_RETRY_PAUSE if isinstance(error, Busy) else 0)
+                # On a slow link, a long list would otherwise be late every time.
+                patience = min(2 * patience, WATCH_WAIT)
                 continue
+            patience = CONTACT_TIMEOUT
             if not has_contact:
                 _log.info("the watch of %r has contact again", key)
                 has_contact = True
