@@ -102,10 +102,15 @@ impl Applier {
     /// Applies a floor that had come by `now`; see [`LockTable::raise`].
     pub fn raise(&mut self, now: u64, floor: TokenFloor) {
         if self.table.raise(floor) {
-            // The time since the last stamp would otherwise count as quarantine. Cluster time may
-            // always stand still.
-            self.moved_at = now;
+            // The time since the last stamp would otherwise count as quarantine.
+            self.stand_still_until(now);
         }
+    }
+
+    /// Leaves the time from the last stamp to `now` out of cluster time, which may always stand
+    /// still.
+    pub fn stand_still_until(&mut self, now: u64) {
+        self.moved_at = now;
     }
 
     /// Returns the nanoseconds of quarantine that are left at `now`.

@@ -159,6 +159,11 @@ impl StateMachine {
         Duration::from_nanos(self.applier.quarantine_left(self.clock.now()))
     }
 
+    /// Counts what is left of the quarantine at the last stamp from now on.
+    pub(crate) fn resume_quarantine(&mut self) {
+        self.applier.stand_still_until(self.clock.now());
+    }
+
     /// Returns the last applied entry, and the lock table after it.
     pub(crate) fn image(&self) -> (Option<LogId>, Image) {
         (self.last_applied, self.applier.table().image())

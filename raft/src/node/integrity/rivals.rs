@@ -9,6 +9,8 @@
 //!
 //! - *Two new clusters check at once.* Each asks only after it has a leader itself, and says so
 //!   while it is held back. So at least one of the two sees the other.
+//! - *A rival that grants after this node has started, and is gone before it is asked.* The
+//!   quarantine counts from the end of the first check.
 //! - *A rival that appears during the quarantine.* The checks continue until just before its end.
 //! - *A rival that restarts, or is stopped while its leases run.* The node waits for a whole
 //!   quarantine after the last sighting, and at least [`SILENCE_TIMEOUTS`] election timeouts. The
@@ -102,7 +104,7 @@ async fn pass(
     let quarantine = Duration::from_secs(check.quarantine_seconds.into());
     let silence = quarantine.max(context.election_timeout * SILENCE_TIMEOUTS);
     let mut last_seen = check.has_seen_rival.then(Instant::now);
-    let mut is_there = false;
+    let (mut is_first, mut is_there) = (true, false);
     let mut status = context.leadership.status();
     // Else a slow name server would make every rival look unreachable.
     let peers = context.other_peers().into_iter();
@@ -114,6 +116,13 @@ async fn pass(
         // An error means that the node is gone.
         let _ = status.wait_for(|status| status.leader.is_some()).await;
         let mut rivals = survey::clusters(anonymous, context.other_peers()).await;
+        if std::mem::take(&mut is_first) {
+            let resumed = context
+                .raft
+                .with_state_machine(|machine| Box::pin(async { machine.resume_quarantine() }));
+            // An error means that Raft has stopped, and then nothing is granted.
+            let _ = resumed.await;
+        }
         let own = context.identity.cluster_id();
         rivals.retain(|seen| seen.has_leader && Some(seen.cluster) != own);
         // A rival that the previous check saw may have granted until just now.
