@@ -27,8 +27,10 @@ pub async fn acquire_every_key(setup: &ClientSetup) -> Result<(), Error> {
     let official_client = setup.official_client()?;
     let mut tasks = JoinSet::new();
     for key in setup.connector.recorder.keys() {
-        if tasks.len() >= LAST_KEYS_MAX {
-            tasks.join_next().await;
+        // One key without a grant fails the run. A dead cluster would cost a whole wait for each
+        // further set of keys.
+        if tasks.len() >= LAST_KEYS_MAX && matches!(tasks.join_next().await, Some(Ok(false))) {
+            break;
         }
         let (official_client, recorder) = (
             official_client.clone(),
@@ -44,9 +46,10 @@ pub async fn acquire_every_key(setup: &ClientSetup) -> Result<(), Error> {
                     official::release(&recorder, LAST_CLIENT, ticket).await;
                 }
                 if !matches!(outcome, Outcome::Info(_)) {
-                    return;
+                    return outcome.token().is_some();
                 }
             }
+            false
         });
     }
     tasks.join_all().await;
