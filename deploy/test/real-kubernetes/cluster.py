@@ -64,6 +64,12 @@ def uids() -> set[str]:
     return {pod["metadata"]["uid"] for pod in pods().values() if "deletionTimestamp" not in pod["metadata"]}
 
 
+def delete_pods(*arguments: str) -> None:
+    """Deletes pods, and waits until they are gone. The wait of kubectl 1.34 can take a successor for the old pod."""
+    run("kubectl", "delete", "pods", *arguments, "--wait=false")
+    until("the pods are gone", lambda: all("deletionTimestamp" not in pod["metadata"] for pod in pods().values()))
+
+
 def ticketing(pod: str, *arguments: str) -> subprocess.CompletedProcess[str]:
     return attempt("kubectl", "exec", pod, "--", "/usr/local/bin/ticketing", *arguments)
 
@@ -94,5 +100,5 @@ def give_vote(pod: int) -> None:
 
 def lose_volume(pod: int, *deletion: str) -> None:
     run("kubectl", "delete", "persistentvolumeclaim", f"data-ticketing-{pod}", "--wait=false")
-    run("kubectl", "delete", "pod", f"ticketing-{pod}", *deletion)
+    delete_pods(f"ticketing-{pod}", *deletion)
     await_ready(2)

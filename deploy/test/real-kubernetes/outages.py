@@ -1,7 +1,7 @@
 """Crashes that take the quorum away."""
 
 import control_plane
-from cluster import await_ready, freeze, leader, pods, ticketing, uids
+from cluster import await_ready, delete_pods, freeze, leader, pods, ticketing, uids
 from shell import run, until
 
 
@@ -11,7 +11,7 @@ def crash(*numbers: int) -> None:
     run("kubectl", "cordon", control_plane.NODE)
     for number in numbers:
         freeze(number)
-    run("kubectl", "delete", "pods", *(f"ticketing-{number}" for number in numbers), "--grace-period=1")
+    delete_pods(*(f"ticketing-{number}" for number in numbers), "--grace-period=1")
     until("the pods have successors", lambda: len(uids() - before) == len(numbers))
 
 

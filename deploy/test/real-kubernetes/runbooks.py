@@ -3,7 +3,7 @@
 import re
 
 import control_plane
-from cluster import MANIFESTS, await_ready, pods, take_lock
+from cluster import MANIFESTS, await_ready, delete_pods, pods, take_lock
 from shell import run, until
 
 REPLACE, INSPECT, RECOVER, SAVE, RESTORE = range(1, 6)
@@ -24,7 +24,7 @@ def replace_a_node() -> None:
 
 def recover_from_two_lost_volumes() -> None:
     run("kubectl", "delete", "persistentvolumeclaims", "data-ticketing-1", "data-ticketing-2", "--wait=false")
-    run("kubectl", "delete", "pods", "ticketing-1", "ticketing-2")
+    delete_pods("ticketing-1", "ticketing-2")
     for _ in range(2):
         control_plane.add_volume()
     until("both pods are back, empty", lambda: [pod["status"]["phase"] for pod in pods().values()] == ["Running"] * 3)

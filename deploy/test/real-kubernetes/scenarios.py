@@ -18,6 +18,7 @@ from cluster import (
     SECRETS,
     address,
     await_ready,
+    delete_pods,
     freeze,
     give_vote,
     leader,
@@ -136,7 +137,7 @@ def check_liveness() -> None:
 
 
 def deleted_leader() -> None:
-    run("kubectl", "delete", "pod", f"ticketing-{leader()}")
+    delete_pods(f"ticketing-{leader()}")
     await_ready(3)
 
 
