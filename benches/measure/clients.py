@@ -8,10 +8,11 @@ from servers import PATIENCE, Servers
 
 from . import callers, report
 from .others import Redis
-from .ticketing import Cluster
+from .ticketing import Cluster, Single
 
 ROUNDS = 2
 TASKS = (1, 64)
+PAIRS = 9
 
 
 def measure(command: list[str], servers: Servers, tasks: int) -> tuple[float, float]:
@@ -34,8 +35,18 @@ def compare(ours: Servers, redis: Servers) -> None:
     report.table("clients", ["client", *head], rows)
 
 
+def compare_python(ours: Servers, redis: Servers) -> None:
+    """Without a disk, the client's own CPU decides the rate of one thread."""
+    setups = [([*callers.PYTHON, "blocking"], ours), ([*callers.PYTHON, "redis"], redis)]
+    pairs = [[measure(*setup, 1)[0] for setup in setups] for _ in range(PAIRS)]
+    row = [*map(statistics.median, zip(*pairs)), statistics.median(blocking / other for blocking, other in pairs)]
+    report.table("python", ["", "Python, blocking", "redis-py", "ratio"], [["operations a second", *row]])
+
+
 def run() -> None:
     callers.commands()
     with Cluster() as cluster, Redis("--appendonly", "yes", "--appendfsync", "always") as redis:
         cluster.settle()
         compare(cluster, redis)
+    with Single() as single, Redis() as redis:
+        compare_python(single, redis)
