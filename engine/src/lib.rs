@@ -1,8 +1,8 @@
 //! Everything that decides about locks, as plain data.
 //!
 //! A lock service is asked one question again and again: may *this* process do the thing that must
-//! never be done twice? This crate answers it. It reads no clock, opens no socket, draws no random
-//! number and iterates no hash map, so whatever it decides can be decided again: in a test, in a
+//! never be done twice? This crate answers it. It reads no clock, opens no socket, decides nothing
+//! at random and iterates no hash map, so whatever it decides can be decided again: in a test, in a
 //! simulation, and on every node of a cluster, with the same result.
 //!
 //! # The words
@@ -167,6 +167,7 @@ pub mod feed;
 mod few;
 pub mod history;
 pub mod identity;
+mod key_map;
 pub mod lock_table;
 pub mod single;
 #[cfg(test)]

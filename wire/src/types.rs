@@ -41,7 +41,9 @@ impl<'de> Deserialize<'de> for Key {
             }
 
             fn visit_str<E: serde::de::Error>(self, text: &str) -> Result<Key, E> {
-                self.visit_bytes(text.as_bytes())
+                // The deserializer has checked that it is UTF-8.
+                Key::check(text.as_bytes()).map_err(E::custom)?;
+                Ok(Key(text.into()))
             }
 
             fn visit_bytes<E: serde::de::Error>(self, bytes: &[u8]) -> Result<Key, E> {
@@ -85,6 +87,13 @@ impl Key {
     /// assert!(Key::from_bytes(b"order 1").is_err());
     /// ```
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, KeyError> {
+        Self::check(bytes)?;
+        let text = std::str::from_utf8(bytes).map_err(|_| KeyError::NotUtf8)?;
+        Ok(Self(text.into()))
+    }
+
+    /// Checks everything but the encoding.
+    fn check(bytes: &[u8]) -> Result<(), KeyError> {
         if bytes.is_empty() {
             return Err(KeyError::Empty);
         }
@@ -94,8 +103,7 @@ impl Key {
         if bytes.iter().any(|b| matches!(b, b' ' | b'\n')) {
             return Err(KeyError::Separator);
         }
-        let text = std::str::from_utf8(bytes).map_err(|_| KeyError::NotUtf8)?;
-        Ok(Self(text.into()))
+        Ok(())
     }
 
     /// Returns the key as text.

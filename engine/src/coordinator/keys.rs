@@ -9,8 +9,8 @@
 //! active keys: so a key that may come to be held is counted before it is. Shared grants and the
 //! acquires for them take one place each, the first of which is the record's.
 
+use std::collections::BTreeMap;
 use std::collections::hash_map::Entry;
-use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use wire::level3::{Claim, HolderName, Limit};
@@ -20,6 +20,7 @@ use super::admission::Gate;
 use super::waiters::{Place, Waiter, WaiterId, Waiters};
 use crate::few::Few;
 use crate::identity::{DEFAULT_NAME, Requester};
+use crate::key_map::KeyMap;
 use crate::lock_table::{Applicant, Ends, Grant, Lock, Slot, Stamp, Sticky, Tenure, fits};
 
 /// A map with fewer places than this is never shrunk, in keys.
@@ -222,7 +223,7 @@ impl KeyState {
 #[derive(Clone, Debug)]
 pub(super) struct Keys {
     /// Looked up, never walked.
-    states: HashMap<Key, KeyState>,
+    states: KeyMap<KeyState>,
     ends: Ends,
     /// The gate for new keys and shared grants.
     gate: Gate,
@@ -232,7 +233,7 @@ impl Keys {
     /// No records, and room for `active_keys_max`.
     pub(super) fn new(active_keys_max: usize) -> Self {
         Self {
-            states: HashMap::new(),
+            states: KeyMap::default(),
             ends: Ends::default(),
             gate: Gate::new(active_keys_max),
         }

@@ -4,13 +4,14 @@
 //! much as the rest of the command. So only listing uses the tree. A key that became free stays in
 //! both for a while, because the same keys are usually taken again and again.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::BTreeSet;
 use std::ops::Bound;
 
 use wire::Key;
 
 use super::command::Held;
 use crate::few::Few;
+use crate::key_map::KeyMap;
 
 /// The number of times that keys become free before the free ones are removed.
 const FREED_MAX: usize = 256;
@@ -20,7 +21,7 @@ const FREED_MAX: usize = 256;
 pub(super) struct KeyTable {
     /// The grants of a key in order of token. Looked up, never walked. The largest limit bounds
     /// each list, and so each search in it.
-    grants: HashMap<Key, Few<Held>>,
+    grants: KeyMap<Few<Held>>,
     /// The same keys, in an order that is equal on every node.
     order: BTreeSet<Key>,
     /// Includes every key without grants.

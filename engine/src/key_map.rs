@@ -1,0 +1,75 @@
+//! The hash map of the lock table and the coordinator. An operation looks its key up about thirty
+//! times in a cluster, so the hash is a large part of its cost.
+//!
+//! Handles: *keys that are chosen to collide.* This is the standard library's SipHash-1-3 with a
+//! random secret, but in one pass, which takes half the instructions for a short key. No map is
+//! iterated, so the secret changes no outcome.
+
+use std::collections::HashMap;
+use std::hash::{BuildHasher, Hasher, RandomState};
+
+use siphasher::sip::SipHasher13;
+use wire::Key;
+
+pub(crate) type KeyMap<V> = HashMap<Key, V, Secret>;
+
+/// The secret of one map.
+#[derive(Clone, Copy)]
+pub(crate) struct Secret([u64; 2]);
+
+impl Default for Secret {
+    fn default() -> Self {
+        let random = RandomState::new();
+        Self([0, 1].map(|half: u8| random.hash_one(half)))
+    }
+}
+
+impl BuildHasher for Secret {
+    type Hasher = KeyHasher;
+
+    #[inline]
+    fn build_hasher(&self) -> KeyHasher {
+        KeyHasher(self.0)
+    }
+}
+
+/// Begins as the secret. Each write replaces the first half with the hash so far.
+pub(crate) struct KeyHasher([u64; 2]);
+
+impl Hasher for KeyHasher {
+    #[inline]
+    fn write(&mut self, bytes: &[u8]) {
+        self.0[0] = SipHasher13::new_with_keys(self.0[0], self.0[1]).hash(bytes);
+    }
+
+    /// Skips the byte that ends a string. It only separates the fields of a larger value.
+    #[inline]
+    fn write_u8(&mut self, _: u8) {}
+
+    #[inline]
+    fn finish(&self) -> u64 {
+        self.0[0]
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    #[test]
+    fn the_hash_depends_on_the_whole_key_and_on_the_map() {
+        let secrets = [Secret::default(), Secret::default()];
+        let mut hashes = BTreeSet::new();
+        for length in 1..=wire::KEY_BYTES_MAX {
+            for last in ["a", "b"] {
+                let key: Key = format!("{last:x>length$}").parse().unwrap();
+                for secret in &secrets {
+                    assert_eq!(secret.hash_one(&key), secret.hash_one(key.clone()));
+                    assert!(hashes.insert(secret.hash_one(&key)), "{key}");
+                }
+            }
+        }
+    }
+}
