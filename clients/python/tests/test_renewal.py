@@ -336,22 +336,29 @@ class Forks(unittest.IsolatedAsyncioTestCase):
 class Withdrawal(unittest.IsolatedAsyncioTestCase):
     async def test_an_interrupt_that_ends_the_program_withdraws_the_call(self):
         program = """
-            import signal, threading
+            import signal, threading, time
             signal.signal(signal.SIGINT, signal.default_int_handler)
-            def interrupt():
-                os.read(0, 1)
+            client = ticketing.blocking.Client(ADDRESSES)
+            def stall(seconds):
                 signal.pthread_kill(threading.main_thread().ident, signal.SIGINT)
+                time.sleep(seconds)
+                asyncio.get_running_loop().call_soon(time.sleep, seconds)
+            def interrupt():
+                seconds = float(os.read(0, 8))
+                client._runner.submit(lambda: stall(seconds))
             threading.Thread(target=interrupt, daemon=True).start()
-            ticketing.blocking.Client(ADDRESSES).elect("a", "me")
+            client.elect("a", "me")
         """
-        async with Server(level=2) as server:
-            server.granting.clear()
-            process = await start(program, server)
-            await until(lambda: server.asked)
-            process.stdin.write(b"\n")
-            _, errors = await finish(process)
-            self.assertIn("KeyboardInterrupt", errors)
-            self.assertEqual(server.claimed["w"], server.claimed["a"])
+        # A stalled thread learns of the interrupt and of the exit in one turn, and its next turn is late too.
+        for stall in (b"0", b"0.5"):
+            async with Server(level=2) as server:
+                server.granting.clear()
+                process = await start(program, server)
+                await until(lambda: server.asked)
+                process.stdin.write(stall)
+                _, errors = await finish(process)
+                self.assertIn("KeyboardInterrupt", errors)
+                self.assertEqual(server.claimed["w"], server.claimed["a"])
 
     async def test_a_call_that_ends_with_its_event_loop_is_withdrawn_quietly(self):
         program = """

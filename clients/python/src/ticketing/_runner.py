@@ -6,7 +6,8 @@ Faults handled:
 - A caller can be interrupted at any moment, also when its result is ready. So a call can be undone afterwards.
 - A call that races with ``stop`` must end. It is either submitted before the loop is told to stop, and then
   completes or is cancelled, or it is refused.
-- The thread is a daemon, so the program could exit before a release is sent. An exit handler waits for it.
+- The thread is a daemon, so the program could exit before a release is sent. An exit handler waits for it, and
+  first for interrupted calls, which withdraw their requests only when the cancellation reaches them.
 """
 
 from __future__ import annotations
@@ -34,6 +35,9 @@ CALLER: contextvars.ContextVar[weakref.ref[Any]] = contextvars.ContextVar("ticke
 #: sockets from the epoll instance that both processes share.
 INHERITED: list[object] = []
 
+#: Seconds for which a program that exits waits for its interrupted calls. They usually end in the loop's next turn.
+UNDO_TIMEOUT = 5.0
+
 _RUNNERS: weakref.WeakSet[Runner] = weakref.WeakSet()
 
 
@@ -49,6 +53,8 @@ class Runner:
         self._running: tuple[asyncio.AbstractEventLoop, Callable[[], object]] | None = None
         #: The calls in progress. Only the thread uses this.
         self._flows: set[asyncio.Future[Any]] = set()
+        #: Those that were cancelled and are not undone yet.
+        self._undoing: set[asyncio.Future[Any]] = set()
         _RUNNERS.add(self)
 
     def submit(self, callback: Callable[[], object]) -> None:
@@ -87,6 +93,12 @@ class Runner:
                     loop.call_soon_threadsafe(loop.stop)
         join()
 
+    async def _before_exit(self) -> None:
+        if self._undoing:
+            await asyncio.wait(self._undoing, timeout=UNDO_TIMEOUT)
+        if self._drain is not None:
+            await self._drain()
+
 
 class Call(Generic[Result]):
     """One coroutine, from the caller's thread to the runner's and back."""
@@ -122,6 +134,7 @@ class Call(Generic[Result]):
         """Cancels the call. If it has a result all the same, ``give_back`` gets that, in the runner's thread."""
 
         def on_done(task: asyncio.Future[Result]) -> None:
+            self._runner._undoing.discard(task)
             if not task.cancelled() and task.exception() is None:
                 give_back(task.result())
 
@@ -129,6 +142,7 @@ class Call(Generic[Result]):
             if not hasattr(self, "_flow"):
                 return
             if self._flow.cancel():
+                self._runner._undoing.add(self._flow)
                 self._flow.add_done_callback(on_done)
             else:
                 on_done(self._flow)
@@ -155,13 +169,13 @@ def _drain_at_exit() -> None:
     for runner in list(_RUNNERS):
         if runner._running is not None and runner._drain is not None:
             with contextlib.suppress(Closed):
-                runner.run(runner._drain)
+                runner.run(runner._before_exit)
 
 
 def _forget_threads_in_child() -> None:
     for runner in _RUNNERS:
         INHERITED.append((runner._running, runner._flows))
-        runner._mutex, runner._running, runner._flows = RLock(), None, set()
+        runner._mutex, runner._running, runner._flows, runner._undoing = RLock(), None, set(), set()
 
 
 if hasattr(os, "register_at_fork"):
