@@ -45,7 +45,7 @@ fn codec() -> impl FnMut() {
             token,
         };
         frames.push((
-            Request::Acquire(acquire).into(),
+            Request::Acquire(acquire),
             Reply::Granted {
                 key: key.clone(),
                 owner,
@@ -122,7 +122,7 @@ fn coordinator() -> impl FnMut() {
         let arrive = |acquire| Event::Request {
             session,
             arrived: now,
-            request: level3::Request::Acquire(acquire),
+            request: level3::Request::Acquire(acquire).into(),
         };
         events.extend(acquires.iter().cloned().map(arrive));
         while !events.is_empty() {
