@@ -136,8 +136,11 @@ fn reach_all_limits(leader: &Server, apis: [&str; 2]) -> u64 {
     let [mut waiting, mut expiring, mut at_once, mut deaf] =
         [READ_KEYS as usize, 4, 4, DEAF_SESSIONS].map(connect);
     let admit = || Raw::try_connect(&leader.address, "").ok();
-    let idle: Vec<_> = std::iter::from_fn(admit).take(CONNECTIONS_MAX).collect();
-    assert!(idle.len() < CONNECTIONS_MAX);
+    // On a busy machine no connect fails, because the spare slots expire faster than they fill.
+    let turned_away = || metric("ticketing_connections_turned_away_total");
+    assert_eq!(turned_away(), 0);
+    let _idle: Vec<_> = std::iter::from_fn(admit).take(CONNECTIONS_MAX).collect();
+    assert!(turned_away() > 0, "the connections are at their limit");
     assert!(metric("ticketing_connections") >= CONNECTIONS_MAX as u64 * 9 / 10);
 
     for (key, session) in (0..).zip(&mut at_once) {
