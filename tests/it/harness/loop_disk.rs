@@ -7,8 +7,8 @@ use std::process::Command;
 
 use tempfile::NamedTempFile;
 
-/// The smallest size that `mkfs.xfs` accepts, in bytes.
-const IMAGE_BYTES: u64 = 300 << 20;
+/// Room for the file system, a new node and a copy of its files, in bytes.
+const IMAGE_BYTES: u64 = 400 << 20;
 
 /// A mounted file system. Dropping it unmounts it.
 pub(crate) struct LoopDisk {

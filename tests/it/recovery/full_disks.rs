@@ -9,9 +9,6 @@ use crate::harness::loop_disk::{self, LoopDisk};
 use crate::harness::metrics::Page;
 use crate::harness::release;
 
-/// Less than the preallocated files of a node have, in bytes.
-const PREALLOCATED_BYTES: u64 = 84 << 20;
-
 /// Starts a cluster whose first node is on its own disk, and waits for that node's reserve.
 fn start_on_xfs(size: u16, flags: &[&str]) -> (Cluster, LoopDisk) {
     let mut cluster = prepare(size, flags);
@@ -25,14 +22,22 @@ fn start_on_xfs(size: u16, flags: &[&str]) -> (Cluster, LoopDisk) {
     (cluster, disk)
 }
 
-/// Copies the node's files within its file system, so that they share their blocks.
-fn copy(node: &Server) {
-    fs::create_dir(node.data_dir().join("copy")).expect("there is room");
+/// Copies the node's files within its file system, so that they share their blocks. Returns their
+/// size in bytes, rounded down to a MiB.
+fn copy(node: &Server) -> u64 {
+    let copy = node.data_dir().join("copy");
+    fs::create_dir(&copy).expect("there is room");
     loop_disk::run(
         Command::new("cp")
             .args(["-a", "--reflink=always", "wal", "meta", "copy"])
             .current_dir(node.data_dir()),
     );
+    let folders = ["wal", "meta"].map(|name| fs::read_dir(copy.join(name)).expect("it is copied"));
+    let sizes = folders.into_iter().flatten().map(|file| {
+        let found = file.and_then(|file| file.metadata());
+        found.expect("it is readable").len()
+    });
+    sizes.sum::<u64>() >> 20 << 20
 }
 
 /// Has the only node write snapshots and more than a segment of log, restart, renew and grant.
@@ -70,9 +75,10 @@ fn a_copy_of_a_stopped_node_on_xfs_leaves_it_its_reserve() {
 fn a_copy_of_a_running_node_on_xfs_leaves_it_its_reserve() {
     let (mut cluster, disk) = start_on_xfs(1, &["--snapshot-entries", "50"]);
     let free_bytes = disk.free_bytes();
-    copy(&cluster.nodes[0]);
+    let copied_bytes = copy(&cluster.nodes[0]);
+    assert!(copied_bytes < free_bytes, "the disk has room for the copy");
     eventually("the node has its own blocks", SETTLE, || {
-        (disk.free_bytes() < free_bytes - PREALLOCATED_BYTES).then_some(())
+        (disk.free_bytes() <= free_bytes - copied_bytes).then_some(())
     });
     disk.fill();
     assert_serves(&mut cluster);
