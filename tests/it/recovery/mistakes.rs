@@ -1,7 +1,9 @@
 //! The mistakes of a tired operator cause neither a second holder nor an outage.
 
 use std::fs;
-use std::time::Instant;
+use std::io::{ErrorKind, Read};
+use std::net::TcpListener;
+use std::time::{Duration, Instant};
 
 use super::*;
 use crate::faults::wiped::copy;
@@ -113,6 +115,30 @@ fn a_recovered_node_is_held_back_when_the_old_majority_returns_in_its_quarantine
     cluster.nodes[1..].iter_mut().for_each(Server::start);
     await_not_ready(&cluster.nodes[0], RIVAL);
     cluster.nodes[1..].iter().for_each(await_ready);
+}
+
+#[test]
+fn the_quarantine_counts_from_the_end_of_the_first_check_for_rivals() {
+    let mut cluster = stopped_cluster();
+    begin_cluster(&cluster, 0, &["recover", "--quarantine", "2", "--yes"]);
+    // An old node that does not answer may still grant until the check gives up on it.
+    let silent = TcpListener::bind(&cluster.nodes[1].peer_address).expect("its node is stopped");
+    silent.set_nonblocking(true).expect("it is open");
+    let mut last_seen_open = Instant::now();
+    cluster.nodes[0].start();
+    let (mut check, _) = eventually("the first check", SETTLE, || silent.accept().ok());
+    drop(silent);
+    check.set_nonblocking(true).expect("it is open");
+    eventually("the check gives up", SETTLE, || {
+        let before = Instant::now();
+        match check.read_to_end(&mut Vec::new()) {
+            Err(error) if error.kind() == ErrorKind::WouldBlock => last_seen_open = before,
+            _ => return Some(()),
+        }
+        None
+    });
+    grant(&mut cluster, "after");
+    assert!(last_seen_open.elapsed() >= Duration::from_secs(2));
 }
 
 #[test]
