@@ -127,7 +127,6 @@ fn the_quarantine_counts_from_the_end_of_the_first_check_for_rivals() {
     let mut last_seen_open = Instant::now();
     cluster.nodes[0].start();
     let (mut check, _) = eventually("the first check", SETTLE, || silent.accept().ok());
-    drop(silent);
     check.set_nonblocking(true).expect("it is open");
     eventually("the check gives up", SETTLE, || {
         let before = Instant::now();
