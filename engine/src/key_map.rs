@@ -2,7 +2,7 @@
 //! times in a cluster, so the hash is a large part of its cost.
 //!
 //! Handles: *keys that are chosen to collide.* This is the standard library's SipHash-1-3 with a
-//! random secret, but in one pass, which takes half the instructions for a short key. No map is
+//! random secret, but in one pass, which takes fewer instructions for a short key. No map is
 //! iterated, so the secret changes no outcome.
 
 use std::collections::HashMap;
