@@ -163,12 +163,12 @@ part_python_client() {
     # By its path, because a version manager may have a shim of that name that only fails.
     newer=$(realpath --canonicalize-missing "$target/tools/python3.13")
     if [ -x "$newer/bin/python3.13" ] || obtain python3.13 from_conda "$newer" python=3.13; then
-        run env -C clients/python "$newer/bin/python3.13" -B -m unittest tests.test_runtime tests.test_once
+        run env -C clients/python "$newer/bin/python3.13" -B -m unittest tests.test_runtime tests.test_once tests.test_loop
     fi
     # The oldest supported version, whose tasks do not count their cancellations.
     older=$(realpath --canonicalize-missing "$target/tools/python3.9")
     if [ -x "$older/bin/python3.9" ] || obtain python3.9 from_conda "$older" python=3.9; then
-        run env -C clients/python "$older/bin/python3.9" -B -m unittest tests.test_once
+        run env -C clients/python "$older/bin/python3.9" -B -m unittest tests.test_once tests.test_loop
     fi
 }
 

@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import itertools
+import ssl
 import unittest
 from unittest import mock
 
@@ -11,7 +12,8 @@ import ticketing.blocking
 from ticketing import _eager
 from ticketing._connection import timers
 
-from .server import Server, until
+from .server import CERTIFICATE, Server, until
+from .test_runtime import finish, start
 
 LOCKS = 50
 
@@ -53,6 +55,29 @@ class Cost(unittest.IsolatedAsyncioTestCase):
                 turns, *others = await asyncio.to_thread(count, server.address)
                 self.assertLessEqual(turns, 4)
                 self.assertEqual(others, [0, 0])
+
+    async def test_a_read_allocates_no_large_buffer(self):
+        # In a process of its own, because the server's reads do allocate one.
+        program = """
+            import tracemalloc
+            client = ticketing.blocking.Client(ADDRESSES)
+            client.acquire("a", wait=60).release()
+            tracemalloc.start()
+            client.acquire("a", wait=60).release()
+            _, peak = tracemalloc.get_traced_memory()
+            assert peak < 128 * 1024, peak
+        """
+        async with Server(level=2) as server:
+            self.assertEqual(await finish(await start(program, server)), (0, ""))
+
+    async def test_replies_may_be_longer_than_the_read_buffer(self):
+        for tls in (None, ssl.create_default_context(cafile=CERTIFICATE)):
+            with mock.patch("ticketing._connection.session.READ_BYTES_MAX", 50):
+                async with Server(level=2, tls=tls) as server, ticketing.Client([server.address], tls=tls) as client:
+                    keys = ["k" * length for length in range(1, 129)]
+                    tickets = await asyncio.gather(*(client.acquire(key, wait=60) for key in keys))
+                    self.assertEqual({ticket.key: ticket.token for ticket in tickets}, server.held)
+                    await asyncio.gather(*(ticket.release() for ticket in tickets))
 
     async def test_a_flow_ends_like_a_task(self):
         async def wait(answer):

@@ -23,23 +23,28 @@ class Owner:
         return lambda *_: None
 
 
+def receive(session, data):
+    session.get_buffer(-1)[: len(data)] = data
+    session.buffer_updated(len(data))
+
+
 class Cancellation(unittest.IsolatedAsyncioTestCase):
     async def test_a_grant_that_comes_in_the_moment_of_the_cancellation_is_given_back(self):
         for is_granted_first in (True, False):
             owner = Owner()
             session = Session(owner, 0, b"")
-            session.data_received(b"SHA-256 aB3dEf_g\n")
+            receive(session, b"SHA-256 aB3dEf_g\n")
             session.level = 1
             request = _request.check(session._loop.time(), 60, 30, 0, {})
             call = asyncio.ensure_future(session.acquire(Claim(b"a", None), request))
             await asyncio.sleep(0)
             grant = b"A" + (7).to_bytes(8, "big") + next(iter(session._acquires)).to_bytes(8, "big") + b"a\n"
             if is_granted_first:
-                session.data_received(grant)
+                receive(session, grant)
                 call.cancel()
             else:
                 call.cancel()
-                session.data_received(grant)
+                receive(session, grant)
             with self.assertRaises(asyncio.CancelledError):
                 await call
             self.assertEqual(owner.given_back, [(b"a", 7)])

@@ -21,9 +21,9 @@ class Frames(unittest.TestCase):
         for end in range(len(frame)):
             self.assertIsNone(_wire.decode(bytearray(frame[:end]), 0)[0], end)
         reply, rest = _wire.decode(bytearray(frame + b"Lhost:1\n"), 0)
-        self.assertEqual(reply, ("A", (token, owner), b"k", (), {}))
+        self.assertEqual(reply, _wire.Reply("A", (token, owner), b"k", (), {}))
         reply, rest = _wire.decode(bytearray(frame + b"Lhost:1\n"), rest)
-        self.assertEqual(reply, ("L", (), b"host:1", (), {}))
+        self.assertEqual(reply, _wire.Reply("L", (), b"host:1", (), {}))
 
     def test_attributes_belong_to_the_next_frame(self):
         frames = bytearray(b"+message a b\n+new\nLhost:1\n")
@@ -71,7 +71,7 @@ class Frames(unittest.TestCase):
         frames = head + bytes.fromhex("65 0000000000000007 612062 0a  65 0000000000000008 0a")
         for end in range(len(frames)):
             self.assertEqual(_wire.decode(frames[:end], 0), (None, 0))
-        reply = "h", (10, 0x33, 2), b"job", ((7, "a b"), (8, "")), {}
+        reply = _wire.Reply("h", (10, 0x33, 2), b"job", ((7, "a b"), (8, "")), {})
         self.assertEqual(_wire.decode(frames, 0), (reply, len(frames)))
         for faulty in (head + b"Lhost:1\n", frames[len(head) :], b"b" + bytes(8) + b"\x0bjob\n", b"H\0\n"):
             with self.assertRaises(_wire.MalformedFrame):

@@ -23,10 +23,25 @@ class Future(asyncio.Future[Result]):
 
     _listeners: tuple[Callable[[Any], object], ...] = ()
 
-    def settle(self, result: Result) -> None:
-        """Like ``set_result``, but the caller must then call :meth:`resume`."""
-        self.remove_done_callback(Future.resume)
-        self.set_result(result)
+    #: Like ``set_result``, but the caller must then call :meth:`resume`.
+    settle = asyncio.Future.set_result
+
+    def set_result(self, result: Result) -> None:
+        self._resume_through_loop()
+        super().set_result(result)
+
+    def set_exception(self, exception: type | BaseException) -> None:
+        self._resume_through_loop()
+        super().set_exception(exception)
+
+    def cancel(self, msg: object = None) -> bool:
+        self._resume_through_loop()
+        return super().cancel(msg)
+
+    def _resume_through_loop(self) -> None:
+        # Only now, because nearly all futures end with `settle` and need no callback.
+        if self._listeners and not self.done():
+            self.add_done_callback(Future.resume)
 
     def resume(self) -> None:
         listeners, self._listeners = self._listeners, ()
@@ -36,22 +51,23 @@ class Future(asyncio.Future[Result]):
 
 def when_done(future: asyncio.Future[Any], callback: Callable[[Any], object]) -> None:
     """Like ``add_done_callback``, for a callback that does not raise and may run in any context."""
-    if not isinstance(future, Future):
-        return future.add_done_callback(callback)
-    if not future._listeners:
-        future.add_done_callback(Future.resume)
-    future._listeners += (callback,)
+    if isinstance(future, Future) and not future.done():
+        future._listeners += (callback,)
+    else:
+        future.add_done_callback(callback)
 
 
 class Flow(Future[Result]):
     """Runs a coroutine from :meth:`start` on, and is cancelled like a task. Its creator must keep it alive."""
 
-    _awaited: asyncio.Future[Any] | None = None
-    _is_started = _must_cancel = False
+    __slots__ = ("_awaited", "_context", "_is_started", "_listeners", "_must_cancel", "_steps")
 
     def __init__(self, steps: Coroutine[Any, Any, Result], loop: asyncio.AbstractEventLoop) -> None:
         super().__init__(loop=loop)
         self._steps = steps
+        self._listeners = ()
+        self._awaited: asyncio.Future[Any] | None = None
+        self._is_started = self._must_cancel = False
         self._context = contextvars.copy_context()
 
     def start(self) -> None:

@@ -101,8 +101,8 @@ class Adapter:
 
     def translate(self, reply: wire.Reply) -> wire.Reply:
         """Returns the reply as a current server would have sent it."""
-        op, numbers, key, _, _ = reply
-        if op.islower() and self._connection.level < 2:
+        op, numbers, key = reply.op, reply.numbers, reply.body
+        if self._connection.level < 2 and op.islower():
             raise wire.MalformedFrame("a frame of a level that was not offered")
         if op not in "ABT":
             return reply

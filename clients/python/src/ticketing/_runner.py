@@ -25,6 +25,7 @@ from typing import Any, Generic, TypeVar
 
 from . import _eager, _threads
 from ._errors import Closed
+from ._loop import Loop
 
 Result = TypeVar("Result")
 
@@ -50,7 +51,7 @@ class Runner:
         # A signal handler may call the client while its thread holds this. gevent does not patch this class.
         self._mutex = RLock()
         #: The loop, and a function that waits for its thread.
-        self._running: tuple[asyncio.AbstractEventLoop, Callable[[], object]] | None = None
+        self._running: tuple[Loop, Callable[[], object]] | None = None
         #: The calls in progress. Only the thread uses this.
         self._flows: set[asyncio.Future[Any]] = set()
         #: Those that were cancelled and are not undone yet.
@@ -63,9 +64,9 @@ class Runner:
             if self._is_stopped:
                 raise Closed("the client is closed")
             if self._running is None:
-                loop = _threads.new_loop()
+                loop = Loop()
                 self._running = loop, _threads.start("ticketing", lambda: _serve(loop, self._flows))
-            self._running[0].call_soon_threadsafe(callback)
+            self._running[0].submit(callback)
 
     def run(self, start: Callable[[], Coroutine[Any, Any, Result]]) -> Result:
         """Runs a coroutine and returns its result. An interrupt cancels it."""
@@ -90,7 +91,7 @@ class Runner:
             with self._mutex:
                 if not self._is_stopped:
                     self._is_stopped = True
-                    loop.call_soon_threadsafe(loop.stop)
+                    loop.submit(loop.stop)
         join()
 
     async def _before_exit(self) -> None:
@@ -110,25 +111,24 @@ class Call(Generic[Result]):
         self._start = start
 
     def run(self) -> Result:
-        wait, wake = _threads.latch()
-        caller = weakref.ref(threading.current_thread())
-
-        def begin() -> None:
-            CALLER.set(caller)
-            self._flow = _eager.Flow(self._start(), asyncio.get_running_loop())
-            self._runner._flows.add(self._flow)
-            _eager.when_done(self._flow, end)
-            self._flow.start()
-
-        def end(flow: asyncio.Future[Result]) -> None:
-            self._runner._flows.remove(flow)
-            wake()
-
-        self._runner.submit(begin)
+        wait, self._wake = _threads.latch()
+        self._caller = weakref.ref(threading.current_thread())
+        self._runner.submit(self._begin)
         wait()
         if self._flow.cancelled():
             raise Closed("the client is closed")
         return self._flow.result()
+
+    def _begin(self) -> None:
+        CALLER.set(self._caller)
+        flow = self._flow = _eager.Flow(self._start(), asyncio.get_running_loop())
+        self._runner._flows.add(flow)
+        _eager.when_done(flow, self._end)
+        flow.start()
+
+    def _end(self, flow: asyncio.Future[Result]) -> None:
+        self._wake()
+        self._runner._flows.remove(flow)
 
     def undo(self, give_back: Callable[[Result], object]) -> None:
         """Cancels the call. If it has a result all the same, ``give_back`` gets that, in the runner's thread."""

@@ -6,10 +6,8 @@ reports it as running in all other greenlets. Django then refuses queries, and n
 
 from __future__ import annotations
 
-import asyncio
 import functools
 import importlib
-import selectors
 import sys
 import threading
 from collections.abc import Callable
@@ -19,19 +17,19 @@ from typing import Any
 _GREENLET_WAIT = 60
 
 
-def _is_patched() -> bool:
+def is_patched() -> bool:
     monkey = sys.modules.get("gevent.monkey")
     return monkey is not None and bool(monkey.is_module_patched("threading"))
 
 
 def original(module: str, name: str) -> Any:
     """Returns a function or class of the standard library as it was before gevent patched it."""
-    return sys.modules["gevent.monkey"].get_original(module, name) if _is_patched() else vars(sys.modules[module])[name]
+    return sys.modules["gevent.monkey"].get_original(module, name) if is_patched() else vars(sys.modules[module])[name]
 
 
 def start(name: str, run: Callable[[], object]) -> Callable[[], object]:
     """Starts a daemon thread. Returns a function that waits for its end, unless gevent is in use."""
-    if _is_patched():
+    if is_patched():
         original("_thread", "start_new_thread")(run, ())
         return lambda: None
     thread = threading.Thread(target=run, name=name, daemon=True)
@@ -39,14 +37,9 @@ def start(name: str, run: Callable[[], object]) -> Callable[[], object]:
     return thread.join
 
 
-def new_loop() -> asyncio.AbstractEventLoop:
-    """Returns an event loop for such a thread. It ignores the program's loop policy: uvloop does not survive a fork."""
-    return asyncio.SelectorEventLoop(original(selectors.__name__, "DefaultSelector")())
-
-
 def latch() -> tuple[Callable[[], object], Callable[[], object]]:
     """Returns a function that blocks this thread or greenlet, and one with which any thread unblocks it, once."""
-    if not _is_patched():
+    if not is_patched():
         lock = threading.Lock()
         lock.acquire()
         return lock.acquire, lock.release

@@ -42,15 +42,19 @@ class Nesting:
             self._held = {place: grants for place, grants in self._held.items() if self._in_use(place)}
             self._sweep_at = SWEEP_MIN + 2 * len(self._held)
         place = grant.key, _caller()
-        self._held[place] = [*map(weakref.ref, self._in_use(place)), weakref.ref(grant)]
+        self._held[place] = [*self._in_use(place), weakref.ref(grant)]
 
     def waiting(self, key: bytes, request: Request) -> contextlib.AbstractContextManager[None]:
         """Surrounds an acquire. If its caller holds the key, the wait is logged and a timeout names that cause."""
         caller = _caller()
         return self._nested(key, caller, request) if self._in_use((key, caller)) else _NOT_NESTED
 
-    def _in_use(self, place: tuple[bytes, object]) -> list[Grant]:
-        return [grant for reference in self._held.get(place, ()) if (grant := reference()) and grant.in_use]
+    def _in_use(self, place: tuple[bytes, object]) -> list[weakref.ref[Grant]]:
+        in_use = []
+        for reference in self._held.get(place, ()):
+            if (grant := reference()) and grant.in_use:
+                in_use.append(reference)
+        return in_use
 
     @contextlib.contextmanager
     def _nested(self, key: bytes, caller: object, request: Request) -> Iterator[None]:
@@ -58,7 +62,8 @@ class Nesting:
 
         def own_limit() -> int:
             """Returns the strictest limit among the caller's tickets, or 0 without any."""
-            return min((grant.limit for grant in self._in_use((key, caller)) if not grant.loss()), default=0)
+            grants = (reference() for reference in self._in_use((key, caller)))
+            return min((grant.limit for grant in grants if grant and not grant.loss()), default=0)
 
         def cause() -> str:
             itself = f"this thread or task holds {key.decode()!r} itself"

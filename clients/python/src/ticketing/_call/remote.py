@@ -190,7 +190,7 @@ class Remote:
     ) -> asyncio.Future[ReleaseOutcome]:
         steps = self._release(key, token, grant, self._loop.time() + RELEASE_TIMEOUT)
         task = _eager.Flow(steps, self._loop) if is_awaited else self._loop.create_task(steps)
-        self._track(task, f"releasing {key.decode(errors='replace')!r} with token {token}")
+        self._track(task, lambda: f"releasing {key.decode(errors='replace')!r} with token {token}")
         return task
 
     async def _release(self, key: bytes, token: int, grant: Grant | None, deadline: float) -> ReleaseOutcome:
@@ -235,7 +235,7 @@ class Remote:
         # loop closes before the answers, which asyncio would report as a bug in the program.
         with contextlib.suppress(AttributeError):
             task._log_destroy_pending = False  # type: ignore[attr-defined]
-        self._track(task, f"withdrawing from {claim.key.decode()!r}")
+        self._track(task, lambda: f"withdrawing from {claim.key.decode()!r}")
 
     async def _withdraw(self, claim: Claim) -> None:
         deadline = self._loop.time() + RELEASE_TIMEOUT
@@ -247,14 +247,14 @@ class Remote:
         if reply.op == "b":
             raise refusal(reply.numbers[1])
 
-    def _track(self, task: asyncio.Future[Any], what: str) -> None:
+    def _track(self, task: asyncio.Future[Any], what: Callable[[], str]) -> None:
         self._cleanups.add(task)
         _eager.when_done(task, functools.partial(self._cleanup_ended, what))
 
-    def _cleanup_ended(self, what: str, task: asyncio.Future[Any]) -> None:
+    def _cleanup_ended(self, what: Callable[[], str], task: asyncio.Future[Any]) -> None:
         self._cleanups.remove(task)
         if not task.cancelled() and task.exception() is not None:
-            _log.warning("%s failed; its lease will end it: %s", what, task.exception())
+            _log.warning("%s failed; its lease will end it: %s", what(), task.exception())
         if not self._cleanups:
             self._connections.notify()
 

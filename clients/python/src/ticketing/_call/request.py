@@ -65,23 +65,17 @@ def check(now: float, wait: float | None, lease: float, work_budget: float, opti
     wait_s = _check_wait(math.inf if wait is None else wait, retry)
     if not 0 < lease <= wire.LEASE_SECONDS_MAX:
         raise ValueError(f"lease must be 1 to {wire.LEASE_SECONDS_MAX} seconds, not {lease}")
-    if work_budget > math.ceil(lease):
+    lease_s = math.ceil(lease)
+    if work_budget > lease_s:
         raise ValueError("the lease does not cover the work budget")
     if max_hold is not None and not renew:
         raise ValueError("max_hold needs renew=True")
     if max_hold is not None and not max_hold > 0:
         raise ValueError(f"max_hold must be a positive number of seconds, not {max_hold}")
-    return Request(
-        deadline=now + (wait_s or TRY_TIMEOUT),
-        is_immediate=wait_s == 0,
-        lease_s=math.ceil(lease),
-        work_budget=work_budget,
-        label=_check_label(options.get("label", "")),
-        limit=_check_limit(options.get("shared", False), options.get("permits")),
-        renew=renew,
-        max_hold=max_hold or math.inf,
-        retry=retry,
-    )
+    label = _check_label(options["label"]) if "label" in options else b""
+    limit = _check_limit(options.get("shared", False), options.get("permits"))
+    deadline, is_immediate = now + (wait_s or TRY_TIMEOUT), wait_s == 0
+    return Request(deadline, is_immediate, lease_s, work_budget, label, limit, renew, max_hold or math.inf, retry)
 
 
 def check_names(options: Iterable[str], known: frozenset[str]) -> None:

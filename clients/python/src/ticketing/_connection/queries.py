@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import dataclasses
 from collections.abc import Callable
-from typing import NamedTuple, Optional, Protocol
+from typing import Optional, Protocol
 
 from .. import _eager
 from .._call.claim import Claim
@@ -47,7 +48,8 @@ class Connection(Protocol):
     def end_as_silent(self) -> None: ...
 
 
-class _Query(NamedTuple):
+@dataclasses.dataclass
+class _Query:
     key: bytes
     #: The op of its answer, unless that is a refusal.
     op: str

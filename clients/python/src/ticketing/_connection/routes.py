@@ -169,7 +169,7 @@ class Routes(Generic[Session]):
         return (None, until) if session is None else (session, None)
 
     def _choose_node(self, now: float) -> tuple[int | None, float | None]:
-        if len(self._nodes) == 1 and self.is_connected():
+        if len(self._nodes) == 1 and self._nodes[0].session is not None:
             return 0, None
         known = self._connected_leader()
         if known is None:

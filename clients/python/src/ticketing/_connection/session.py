@@ -49,6 +49,10 @@ LEADER_CHECK_KEY = b"leader"
 #: Seconds before the end of a frame's wait at which a longer call sends its next attempt, to keep its place.
 REPEAT_AHEAD = 5.0
 
+#: The size of a session's read buffer. Without one, asyncio allocates 256 KiB for each read, which the C library
+#: often maps and unmaps: three system calls and two page faults for a reply of 30 bytes.
+READ_BYTES_MAX = 64 * 1024
+
 #: Numbers the requests of all sessions.
 _OWNERS = itertools.count(1)
 
@@ -148,7 +152,7 @@ class _Release:
         self.sent_at = clock.now()
 
 
-class Session(asyncio.Protocol):
+class Session(asyncio.BufferedProtocol):
     """One connection. Its methods are called in the event loop that made it."""
 
     def __init__(self, owner: SessionOwner, index: int, auth_token: bytes) -> None:
@@ -176,6 +180,8 @@ class Session(asyncio.Protocol):
         self._transport: asyncio.WriteTransport | None = None
         self._connected_at = 0.0
         self._round_trip = 0.0
+        # A view, because asyncio's TLS reads into slices of it.
+        self._read_buffer = memoryview(bytearray(READ_BYTES_MAX))
         self._input = bytearray()
         self._output = bytearray()
         self._acquires: dict[int, _Acquire] = {}
@@ -196,10 +202,13 @@ class Session(asyncio.Protocol):
     def connection_lost(self, exc: Exception | None) -> None:
         self.end(EndReason.LOST, str(exc or ""))
 
-    def data_received(self, data: bytes) -> None:
+    def get_buffer(self, sizehint: int) -> memoryview:
+        return self._read_buffer
+
+    def buffer_updated(self, nbytes: int) -> None:
         if self.end_reason is not None:
             return
-        self._input += data
+        self._input += self._read_buffer[:nbytes]
         try:
             if not self.opened.done() and not self._take_challenge():
                 return
@@ -250,7 +259,7 @@ class Session(asyncio.Protocol):
         del self._input[:start]
 
     def _take_reply(self, reply: wire.Reply) -> None:
-        op, numbers, body, _, _ = reply
+        op, numbers, body = reply.op, reply.numbers, reply.body
         self.replies += 1
         if op == "g":
             self._granted(reply)
@@ -281,7 +290,7 @@ class Session(asyncio.Protocol):
             self._owner.served(self)
 
     def deliver(self, answer: _eager.Future[Any], result: object) -> None:
-        """Answers a call, which continues at the end of :meth:`data_received`."""
+        """Answers a call, which continues at the end of :meth:`buffer_updated`."""
         answer.settle(result)
         self._delivered.append(answer)
 
@@ -329,7 +338,7 @@ class Session(asyncio.Protocol):
         if call.is_late or call.answer.done():
             call.claim.grant_unused(token)
             return _fail(call.answer, Indeterminate("the grant came after the end of the wait"))
-        waited = min(waited_ms / 1000, clock.passed(call.sent_at))
+        waited = min(waited_ms / 1000, clock.passed(call.sent_at)) if waited_ms else 0
         grant = Grant(call.claim, token, call.request.lease_s, call.sent_at, waited)
         grant.slot = wire.slot(reply, self.level, is_exclusive=call.request.limit == 1)
         self.deliver(call.answer, grant)
@@ -388,13 +397,14 @@ class Session(asyncio.Protocol):
             if request.limit > 1:
                 frame = wire.encode_attributes(wire.DETAILS, self.level) + frame
         call = self._acquires[owner] = _Acquire(claim, request, sent_at, now + wait_s, _eager.Future(loop=self._loop))
+        if self._ping is None and self.level >= 3:
+            self._send_ping()
+        self.write(frame)
+        # After the write, so that this overlaps with the server's work.
         if claim.is_stored and left > wire.WAIT_SECONDS_MAX:
             call.timer = self._loop.call_at(call.due - REPEAT_AHEAD, self._give_up, owner, call)
         else:
             call.timer = self._timers.call_at(call.due if wait_s else request.deadline, self._wait_over, owner, call)
-        if self._ping is None and self.level >= 3:
-            self._send_ping()
-        self.write(frame)
         try:
             return await call.answer
         except asyncio.CancelledError:
@@ -498,17 +508,19 @@ class Session(asyncio.Protocol):
     def write(self, frame: bytes) -> None:
         """Writes the frame together with others of this turn of the event loop. The only request in flight is written
         at once, which saves a lone caller one turn."""
-        if not self._output and len(self._acquires) + len(self._releases) + len(self.queries) <= 1:
-            self._output += frame
-            return self._flush()
         if not self._output:
+            if len(self._acquires) + len(self._releases) + len(self.queries) <= 1:
+                return self._send(frame)
             self._loop.call_soon(self._flush)
         self._output += frame
 
     def _flush(self) -> None:
-        if self._transport is not None and not self._transport.is_closing():
-            self._transport.write(bytes(self._output))
+        self._send(bytes(self._output))
         self._output.clear()
+
+    def _send(self, data: bytes) -> None:
+        if self._transport is not None and not self._transport.is_closing():
+            self._transport.write(data)
 
     def end_as_silent(self) -> None:
         self.end(EndReason.LOST, "no answer in time")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+import dataclasses
 import enum
 import hashlib
 import struct
@@ -118,7 +119,8 @@ class MalformedFrame(Exception):
     """The server does not speak the protocol."""
 
 
-class Reply(NamedTuple):
+@dataclasses.dataclass
+class Reply:
     """A frame from a server."""
 
     op: str
@@ -128,7 +130,7 @@ class Reply(NamedTuple):
     body: bytes
     #: The tokens and labels that follow an ``h``.
     holders: tuple[tuple[int, str], ...] = ()
-    attributes: Attributes = MappingProxyType({})
+    attributes: Attributes = dataclasses.field(default_factory=dict)
 
 
 def number(attributes: Attributes, name: str) -> int | None:
@@ -168,7 +170,8 @@ def encode_claimed(
     holder: bytes = b"",
 ) -> bytes:
     header = struct.pack(">BBQH16sI", wait_s, lease_s, owner, limit, claim, attempt)
-    return (b"n" if holder else b"a") + header + b" ".join(filter(None, (key, holder, label))) + b"\n"
+    frame = b"n" + header + key + b" " + holder if holder else b"a" + header + key
+    return frame + b" " + label + b"\n" if label else frame + b"\n"
 
 
 def encode_renew(lease_s: int, owner: int, token: int, claim: bytes, key: bytes) -> bytes:
@@ -199,7 +202,7 @@ def decode(buffer: bytearray, start: int) -> tuple[Reply | None, int]:
     if reply is None:
         return None, start
     if attributes:
-        reply = reply._replace(attributes=attributes)
+        reply.attributes = attributes
     if not _is_valid(reply):
         raise MalformedFrame(f"an invalid frame {reply.op}")
     if reply.op != "h":
@@ -212,7 +215,8 @@ def decode(buffer: bytearray, start: int) -> tuple[Reply | None, int]:
         if entry.op != "e":
             raise MalformedFrame("a list of holders is incomplete")
         holders.append((entry.numbers[0], entry.body.decode(errors="replace")))
-    return reply._replace(holders=tuple(holders)), end
+    reply.holders = tuple(holders)
+    return reply, end
 
 
 def _decode_frame(buffer: bytearray, start: int) -> tuple[Reply | None, int]:

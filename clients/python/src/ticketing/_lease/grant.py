@@ -63,7 +63,7 @@ class Grant:
 
     def remaining(self) -> float:
         """Returns the seconds that are surely left of the lease, within the maximum hold; 0 once it is lost."""
-        left = min(_left(self._term), _left(self._hold))
+        left = _left(self._term) if self._hold[1] == math.inf else min(_left(self._term), _left(self._hold))
         if left <= self.margin and self._until_signal(left) <= 0:
             self._lose(Loss.EXPIRED if self.is_extendable() else Loss.MAX_HOLD)
         return left if self._loss is None else 0.0

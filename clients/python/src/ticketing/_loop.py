@@ -1,0 +1,111 @@
+"""The event loop of the client's own thread, and how other threads hand it a call.
+
+``call_soon_threadsafe`` costs three system calls, an exception and two handles. On Linux, the selector runs a submitted
+callback itself after one write to an eventfd. Elsewhere, under gevent and before Python 3.10, asyncio's way is used.
+
+Handles:
+
+- A lost wake-up. Each callback is queued before its own write, and each write wakes an edge-triggered epoll.
+- A call that overtakes what an earlier one has scheduled. A callback runs at once only if the loop has nothing ready.
+- A write that races with closing, and could reach a file that reuses the descriptor. The last user closes it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import contextvars
+import os
+import select
+import selectors
+import weakref
+from collections import deque
+from collections.abc import Callable, Mapping
+from typing import Any
+
+from . import _threads
+
+
+class Loop(asyncio.SelectorEventLoop):
+    """Ignores the program's loop policy, because uvloop does not survive a fork."""
+
+    #: Has the loop run a callback in the caller's context. Any thread may call this until the loop is closed.
+    submit: Callable[[Callable[[], object]], object]
+
+    def __init__(self) -> None:
+        if hasattr(os, "eventfd") and hasattr(select, "epoll") and not _threads.is_patched():
+            selector = _Selector()
+            super().__init__(selector)
+            self.submit = selector.submit
+        else:
+            super().__init__(_threads.original(selectors.__name__, "DefaultSelector")())
+            self.submit = self.call_soon_threadsafe
+
+
+class _Wakeup:
+    """An eventfd. It is never read, because its 64-bit counter cannot fill up."""
+
+    def __init__(self) -> None:
+        self.fd = os.eventfd(0)
+        # The exit handler that sends the last releases still needs it.
+        weakref.finalize(self, os.close, self.fd).atexit = False
+
+
+class _Selector(selectors.BaseSelector):
+    """Waits for descriptors, which asyncio passes as numbers, and for submitted callbacks."""
+
+    def __init__(self) -> None:
+        self._epoll = select.epoll()
+        self._keys: dict[Any, selectors.SelectorKey] = {}
+        self._submitted: deque[tuple[Callable[[], object], contextvars.Context]] = deque()
+        self._wakeup: _Wakeup | None = _Wakeup()
+        self._epoll.register(self._wakeup.fd, select.EPOLLIN | select.EPOLLET)
+
+    def submit(self, callback: Callable[[], object]) -> None:
+        wakeup = self._wakeup
+        if wakeup is None:
+            raise RuntimeError("the event loop is closed")
+        self._submitted.append((callback, contextvars.copy_context()))
+        os.eventfd_write(wakeup.fd, 1)
+
+    def select(self, timeout: float | None = None) -> list[tuple[selectors.SelectorKey, int]]:
+        ready = []
+        for fd, flags in self._epoll.poll(timeout, len(self._keys) + 1):
+            if key := self._keys.get(fd):
+                # An error or a hang-up counts as both.
+                readable = selectors.EVENT_READ if flags != select.EPOLLOUT else 0
+                writable = selectors.EVENT_WRITE if flags != select.EPOLLIN else 0
+                ready.append((key, (readable | writable) & key.events))
+        # Those that arrive meanwhile wait for the next turn, so that busy callers cannot hold up a renewal.
+        for _ in range(len(self._submitted)):
+            callback, context = self._submitted.popleft()
+            if timeout == 0:
+                asyncio.get_running_loop().call_soon(callback, context=context)
+                continue
+            try:
+                context.run(callback)
+            except Exception as error:  # noqa: BLE001
+                asyncio.get_running_loop().call_exception_handler({"message": "a callback failed", "exception": error})
+        return ready
+
+    def register(self, fileobj: Any, events: int, data: Any = None) -> selectors.SelectorKey:
+        readable = select.EPOLLIN if events & selectors.EVENT_READ else 0
+        writable = select.EPOLLOUT if events & selectors.EVENT_WRITE else 0
+        self._epoll.register(fileobj, readable | writable)
+        key = self._keys[fileobj] = selectors.SelectorKey(fileobj, fileobj, events, data)
+        return key
+
+    def unregister(self, fileobj: Any) -> selectors.SelectorKey:
+        key = self._keys.pop(fileobj)
+        # Closing a descriptor has removed it already.
+        with contextlib.suppress(OSError):
+            self._epoll.unregister(fileobj)
+        return key
+
+    def get_map(self) -> Mapping[Any, selectors.SelectorKey]:
+        return self._keys
+
+    def close(self) -> None:
+        self._epoll.close()
+        self._keys.clear()
+        self._wakeup = None
