@@ -55,6 +55,20 @@ impl Options {
     fn preallocated_bytes(&self) -> u64 {
         (2 + SPARE_SEGMENTS as u64) * u64::from(self.segment_bytes) + 2 * self.snapshot_bytes
     }
+
+    /// Shrinks the files to a tenth if `TEST_SMALL_FILES` is 1. Tests start hundreds of nodes, and
+    /// would mostly wait for their zeros to be written. A shipped server lacks this code.
+    #[cfg(feature = "simulation")]
+    fn or_small_files(self) -> Options {
+        if std::env::var_os("TEST_SMALL_FILES").is_none_or(|value| value != "1") {
+            return self;
+        }
+        Options {
+            segment_bytes: self.segment_bytes.min(1 << 20),
+            snapshot_bytes: 0,
+            ..self
+        }
+    }
 }
 
 impl Default for Options {
@@ -83,6 +97,8 @@ impl Storage {
     /// that everything acknowledged is there. Draws the node id at the first start. Blocks on the
     /// disk.
     pub fn open(dir: &Path, options: Options) -> Result<Storage, Error> {
+        #[cfg(feature = "simulation")]
+        let options = options.or_small_files();
         if !(SEGMENT_BYTES_MIN..=SEGMENT_BYTES_MAX).contains(&options.segment_bytes) {
             let bytes = options.segment_bytes;
             return Err(Error::Refused(format!("segments of {bytes} bytes")));

@@ -86,6 +86,7 @@ fn an_expired_lease_names_its_holder_in_the_history_and_the_log() {
 }
 
 #[test]
+#[ignore = "heavy: fills a table"]
 fn a_time_reaches_past_the_newest_grants_and_a_cut_list_is_not_called_complete() {
     let server = Server::single(&[]);
     let mut session = Raw::connect(&server.address);

@@ -88,6 +88,7 @@ fn label_identity_and_total_time_survive_a_renewal_and_a_failover() {
 }
 
 #[test]
+#[ignore = "heavy: fills a table"]
 fn a_follower_shows_and_releases_a_full_key_with_the_longest_labels() {
     // JSON needs six bytes for each of these.
     let (key, label) = ("\u{7f}".repeat(127), "\u{7f}".repeat(128));

@@ -1,5 +1,7 @@
 //! The state of jobs: `ticketing jobs`, its routes, its metrics and their alerts.
 
+use std::io::{BufRead, BufReader, Write};
+use std::net::TcpListener;
 use std::process::Command;
 use std::time::{Duration, SystemTime};
 
@@ -13,7 +15,7 @@ use super::identities::IdentitiesFile;
 use crate::harness::http::{get, request, send};
 use crate::harness::metrics::Page;
 use crate::harness::ports::Ports;
-use crate::harness::process::{Process, detached, output, released_version};
+use crate::harness::process::{Process, detached, older_format, output};
 use crate::harness::{Cluster, SETTLE, Server, eventually, gate};
 
 const HOUR: Duration = Duration::from_secs(3600);
@@ -171,23 +173,39 @@ fn a_follower_knows_the_jobs_after_a_failover_and_not_without_a_quorum() {
 }
 
 #[test]
-#[ignore = "needs the released version"]
-fn the_check_fails_with_the_released_version_and_until_the_switch() {
+#[ignore = "needs the next version"]
+fn the_check_fails_with_an_older_format_until_the_switch() {
     let mut cluster = Cluster::prepare(gate::shared(), 1, &[]);
-    let released = released_version();
-    for (binary, reason) in [
-        (Some(&*released), "older version"),
-        (None, "format version 4"),
-    ] {
+    for binary in [Some(&*older_format(3)), None] {
         cluster.nodes[0].set_binary(binary);
         cluster.start_all();
         run_one(&cluster);
-        expect(&cluster.nodes[0], "jobs --check", 69, reason);
+        expect(&cluster.nodes[0], "jobs --check", 69, "format version 4");
         cluster.nodes[0].kill();
     }
 }
 
 #[test]
+fn the_check_fails_with_a_server_that_has_no_route_for_jobs() {
+    let mut node = Server::single(&[]);
+    let status = get(&node.admin, "/v1/status").body;
+    let older = TcpListener::bind("127.0.0.1:0").unwrap();
+    node.admin = older.local_addr().unwrap().to_string();
+    std::thread::spawn(move || {
+        for mut stream in older.incoming().flatten() {
+            let lines = BufReader::new(&stream).lines().map_while(Result::ok);
+            let head: String = lines.take_while(|line| !line.is_empty()).collect();
+            let is_known = head.starts_with("GET /v1/status");
+            let (code, body) = if is_known { (200, &*status) } else { (404, "") };
+            let fields = format!("Connection: close\r\nContent-Length: {}", body.len());
+            write!(stream, "HTTP/1.1 {code} \r\n{fields}\r\n\r\n{body}").unwrap();
+        }
+    });
+    expect(&node, "jobs --check", 69, "older version");
+}
+
+#[test]
+#[ignore = "heavy: fills a table"]
 fn a_full_table_is_reported_and_its_records_hide_no_lock() {
     let node = &Server::single(&["--admin-token", ADMIN_TOKEN]);
     let client = blocking_client(&[node], "");

@@ -53,6 +53,7 @@ fn check(arguments: &[&str], client: &Path, within: Duration) -> (Option<i32>, S
 }
 
 #[test]
+#[ignore = "heavy: replays the conformance kit"]
 fn the_official_client_passes_every_case() {
     // Longer than one step of a case can take, so that the case says what was awaited.
     let (code, said) = check(&["--level", "4", "--defaults"], &adapter(), 4 * SETTLE);

@@ -101,7 +101,7 @@ fn all_gone(nodes: &[u32]) {
 
 #[test]
 fn it_starts_three_nodes_reports_an_end_and_stops_all_on_interrupt() {
-    let mut dev = Dev::start();
+    let mut dev = Dev::start_with(&[("TEST_SMALL_FILES", "0")]);
     let nodes = dev.nodes();
     assert_eq!(nodes.len(), 3);
     dev.until(&format!("  http://127.0.0.1:{}/", dev.port + 2000));

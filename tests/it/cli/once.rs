@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::outages::finish;
 use super::{Running, client, code, gone, ran, result_of, stubborn};
 use crate::harness::http::get;
-use crate::harness::process::{on_terminal, released_version};
+use crate::harness::process::{older_format, on_terminal};
 use crate::harness::{SETTLE, Server, eventually};
 
 /// `once` for the job `job`. A single server's warning is turned off.
@@ -185,12 +185,12 @@ fn the_next_run_is_due_at_the_next_tick_or_the_end_of_the_next_period() {
 }
 
 #[test]
-#[ignore = "needs the released version"]
-fn the_released_version_runs_jobs_without_attempts_and_slots() {
-    let mut server = Server::single(&[]);
-    server.kill();
-    server.set_binary(Some(&released_version()));
-    server.start();
+#[ignore = "needs the next version"]
+fn a_cluster_of_an_older_format_runs_jobs_without_attempts_and_slots() {
+    let mut cluster = crate::recovery::prepare(1, &[]);
+    cluster.nodes[0].set_binary(Some(&older_format(3)));
+    cluster.start_all();
+    let server = &cluster.nodes[0];
     for (flags, end, code) in [
         ("--schedule @daily --tz UTC --grace 1h", "exit 3", 3),
         ("--id a --retry-failed", "exit 3", 3),
@@ -198,7 +198,7 @@ fn the_released_version_runs_jobs_without_attempts_and_slots() {
         ("--id a --max-attempts 1", "exit 4", 4),
         ("--id a --max-attempts 1", "true", 1),
     ] {
-        let (exit, out, error) = nested(&server, flags, end);
+        let (exit, out, error) = nested(server, flags, end);
         assert_eq!((exit, &*out), (code, ""), "{flags}: {error}");
     }
     let acquire = |words| ran("acquire", &server.address, words);

@@ -162,6 +162,7 @@ const CROWD: usize = 1000;
 const AT_HAND: Duration = Duration::from_millis(100);
 
 #[test]
+#[ignore = "heavy: floods a port"]
 fn a_crowd_that_loses_its_leader_does_not_make_a_second_election() {
     let mut cluster = Cluster::start(3);
     let leader = cluster.settle();

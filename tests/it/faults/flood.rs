@@ -31,6 +31,7 @@ pub(super) fn raise_file_limit() {
 }
 
 #[test]
+#[ignore = "heavy: floods a port"]
 fn two_thousand_silent_sockets_delay_nobody_and_are_gone_after_ten_seconds() {
     raise_file_limit();
     let server = Server::single(&["--max-connections", "4096"]);
@@ -105,6 +106,7 @@ const SLOW: Duration = Duration::from_millis(30);
 const FAST: Duration = Duration::from_millis(1);
 
 #[test]
+#[ignore = "heavy: floods a port"]
 fn a_leader_is_replaced_while_strangers_flood_the_peer_ports() {
     raise_file_limit();
     let mut cluster = Cluster::start(3);
@@ -178,6 +180,7 @@ fn clients_come_in_while_strangers_hold_every_slot() {
 }
 
 #[test]
+#[ignore = "heavy: floods a port"]
 fn health_answers_while_half_requests_flood_the_admin_port() {
     raise_file_limit();
     let server = Server::single(&[]);

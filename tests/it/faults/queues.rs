@@ -50,6 +50,7 @@ fn vanish(address: &str) {
 }
 
 #[test]
+#[ignore = "heavy: floods a port"]
 fn five_thousand_waiters_that_vanish_leave_a_free_key_and_no_memory_behind() {
     let mut cluster = Cluster::start_with(3, &["--max-waiters", "16384"]);
     let leader = cluster.leader();

@@ -110,6 +110,12 @@ pub(crate) fn watch(key: &str, owner: u64, wait: u8, version: u64) -> Vec<u8> {
     )
 }
 
+/// Puts attributes, which `|` separates, before a frame.
+pub(crate) fn with(attributes: &str, frame: Vec<u8>) -> Vec<u8> {
+    let attributes = format!("+{}\n", attributes.replace('|', "\n+"));
+    [attributes.into_bytes(), frame].concat()
+}
+
 fn claim(number: u64) -> [u8; 16] {
     u128::from(number).to_be_bytes()
 }

@@ -331,6 +331,14 @@ impl Cluster {
         }
     }
 
+    /// Gives the nodes files of the real sizes, for a test that is about disks.
+    pub(crate) fn with_real_files(mut self) -> Self {
+        for node in &mut self.nodes {
+            node.set_variable("TEST_SMALL_FILES", "0");
+        }
+        self
+    }
+
     /// Starts every node that does not run and waits until all name one leader.
     pub(crate) fn start_all(&mut self) {
         for node in &mut self.nodes {

@@ -34,24 +34,15 @@ pub(crate) fn next_version() -> PathBuf {
 
 /// The path of the server of the last release.
 pub(crate) fn released_version() -> PathBuf {
-    built_from("bae2010")
-}
-
-/// The path of the server of the last release that has only levels 1 and 2.
-pub(crate) fn level_2_version() -> PathBuf {
-    built_from("f291808")
-}
-
-/// The path of the server of the last release that has only level 1.
-pub(crate) fn level_1_version() -> PathBuf {
-    built_from("5f3f836")
-}
-
-fn built_from(commit: &str) -> PathBuf {
-    let name = format!("ticketing-{commit}");
-    let path = Path::new(env!("CARGO_BIN_EXE_ticketing")).with_file_name(name);
+    let path = Path::new(env!("CARGO_BIN_EXE_ticketing")).with_file_name("ticketing-4cd49f37");
     assert!(path.exists(), "run tests/it/released_version/build first");
     path
+}
+
+/// The path of a server that reads no format above this version, so that its cluster offers no
+/// higher protocol level. It is [`next_version`] under a name that tells it so.
+pub(crate) fn older_format(version: u8) -> PathBuf {
+    next_version().with_file_name(format!("ticketing-format-{version}"))
 }
 
 /// The binary under test in a session of its own: without the terminal that the tests may have.
@@ -101,7 +92,8 @@ fn heeding(program: &str) -> Command {
     command
 }
 
-/// Takes the caller's settings out of a command's environment, and switches the admin endpoint off.
+/// Takes the caller's settings out of a command's environment, switches the admin endpoint off, and
+/// asks for small files.
 pub(crate) fn clean(mut command: Command) -> Command {
     let inherited = [
         "PATH",
@@ -117,6 +109,7 @@ pub(crate) fn clean(mut command: Command) -> Command {
         }
     }
     command.env("ADMIN_BIND", "off");
+    command.env("TEST_SMALL_FILES", "1");
     command
 }
 

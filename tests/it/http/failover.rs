@@ -8,7 +8,7 @@ use serde_json::json;
 use super::{
     attempt, await_waiters, cluster, ok, prepare_cluster, problem, single, token, waiting,
 };
-use crate::harness::process::level_1_version;
+use crate::harness::process::older_format;
 use crate::harness::{SETTLE, eventually};
 
 #[test]
@@ -148,10 +148,10 @@ fn a_stop_answers_waiters_and_does_not_wait_for_idle_connections() {
 }
 
 #[test]
-#[ignore = "needs the released version"]
-fn beside_the_released_version_it_reports_that_the_cluster_is_not_upgraded() {
+#[ignore = "needs the next version"]
+fn beside_an_older_format_it_reports_that_the_cluster_is_not_upgraded() {
     let mut with = prepare_cluster();
-    with.servers.nodes[0].set_binary(Some(&level_1_version()));
+    with.servers.nodes[0].set_binary(Some(&older_format(1)));
     with.servers.start_all();
     for node in [1, 2] {
         problem(

@@ -6,7 +6,7 @@ use super::access::write_identity;
 use super::sticky::named;
 use super::{Caller, await_waiters, cluster, ok, prepare_cluster, problem, single, waiting};
 use crate::harness::http::{get, request};
-use crate::harness::process::released_version;
+use crate::harness::process::older_format;
 use crate::harness::{SETTLE, eventually};
 
 const ADMIN_TOKEN: &str = "the-token-of-the-operator";
@@ -85,12 +85,12 @@ fn a_missing_right_is_named() {
 }
 
 #[test]
-#[ignore = "needs the released version"]
-fn the_relay_works_in_both_directions_beside_the_released_version() {
+#[ignore = "needs the next version"]
+fn the_relay_works_in_both_directions_beside_an_older_format() {
     let mut with = prepare_cluster();
     for node in &mut with.servers.nodes {
         node.set_variable("ADMIN_TOKEN", ADMIN_TOKEN);
-        node.set_binary(Some(&released_version()));
+        node.set_binary(Some(&older_format(3)));
     }
     with.servers.start_all();
     let old = with.servers.settle();
@@ -122,7 +122,7 @@ fn the_relay_works_in_both_directions_beside_the_released_version() {
         assert_eq!(slots(&json!(grants)), json!([]));
         assert_eq!(caller.hold(&format!("{key}/alone")).get("slot"), None);
         assert_eq!(watched_slots(&mut caller, key), json!([]));
-        // A released leader would close the tunnel at an attribute, and drop this waiter.
+        // A leader of level 3 would close the tunnel at an attribute, and drop this waiter.
         caller.send("acquire", waiting(key));
         await_waiters(&with.servers.nodes[leader], 1);
         for (route, body) in [

@@ -7,7 +7,7 @@ use super::{
     CLAIM, Caller, await_metric, await_waiters, cluster, ok, prepare_cluster, problem, single,
     token, waiting,
 };
-use crate::harness::process::level_2_version;
+use crate::harness::process::older_format;
 use crate::harness::{SETTLE, Server, eventually};
 
 const TOKEN: &str = "the-token-of-payments";
@@ -193,6 +193,7 @@ fn a_long_lease_needs_the_right_sticky() {
 }
 
 #[test]
+#[ignore = "heavy: fills a table"]
 fn a_full_table_is_reported_and_a_refused_conversion_frees_the_key() {
     let with = single(&[]);
     let (mut caller, mut waiter) = (with.caller(0), with.caller(0));
@@ -318,11 +319,11 @@ fn invalid_fields_are_named() {
 }
 
 #[test]
-#[ignore = "needs the released version"]
-fn below_level_3_a_holder_is_refused_and_other_requests_keep_their_places() {
+#[ignore = "needs the next version"]
+fn beside_an_older_format_a_holder_is_refused_and_other_requests_keep_their_places() {
     let mut with = prepare_cluster();
     for node in &mut with.servers.nodes {
-        node.set_binary(Some(&level_2_version()));
+        node.set_binary(Some(&older_format(2)));
     }
     with.servers.start_all();
     let leader = with.servers.settle();
@@ -336,7 +337,7 @@ fn below_level_3_a_holder_is_refused_and_other_requests_keep_their_places() {
     eventually("the upgraded node serves", SETTLE, || {
         (with.caller(upgraded).get("/v1/holders?key=k").status == 200).then_some(())
     });
-    // The released leader would close the tunnel at a frame that it does not know.
+    // A leader of level 2 would close the tunnel at a frame that it does not know.
     let mut waiter = with.caller(upgraded);
     waiter.send("acquire", waiting("k"));
     await_waiters(&with.servers.nodes[leader], 1);

@@ -1,13 +1,7 @@
 //! Section 12 in bytes. The coordinator's scripts have the rules of each attribute.
 
-use crate::harness::claims::{Claiming, Reply, Session, begin_run, renew, withdraw};
+use crate::harness::claims::{Claiming, Reply, Session, begin_run, renew, with, withdraw};
 use crate::harness::{Cluster, Server};
-
-/// Puts attributes, which `|` separates, before a frame.
-fn with(attributes: &str, frame: Vec<u8>) -> Vec<u8> {
-    let attributes = format!("+{}\n", attributes.replace('|', "\n+"));
-    [attributes.into_bytes(), frame].concat()
-}
 
 /// Sends bytes, and returns the next reply and its attributes.
 fn ask(session: &mut Session, request: Vec<u8>) -> (Reply, String) {

@@ -38,7 +38,7 @@ pub(crate) fn inject(node: &Server, call: &str, what: &str, files: &[&str]) -> P
 fn a_leader_whose_disk_fails_ends_with_one_line_and_comes_back_while_the_others_serve() {
     // Three of them are long enough for a busy machine.
     let election_timeout = Duration::from_secs(3);
-    let mut cluster = start(&[
+    let mut cluster = start_with_real_files(&[
         "--snapshot-entries",
         "50",
         "--cluster-election-timeout-ms",
@@ -92,7 +92,7 @@ fn a_leader_whose_disk_fails_ends_with_one_line_and_comes_back_while_the_others_
 #[test]
 #[ignore = "needs strace"]
 fn a_leader_whose_syncs_take_200_ms_gives_the_lead_away() {
-    let mut cluster = start(&[]);
+    let mut cluster = start_with_real_files(&[]);
     let clients = start_clients(&cluster);
     let slow = cluster.settle();
     let node = &cluster.nodes[slow];
@@ -129,7 +129,7 @@ fn damage(path: &Path, offset: u64) {
 
 #[test]
 fn damage_on_all_nodes_is_repaired_before_they_restart() {
-    let mut cluster = start(&["--cluster-scrub-seconds", "1"]);
+    let mut cluster = start_with_real_files(&["--cluster-scrub-seconds", "1"]);
     let (key, token) = grant(&mut cluster, "held");
     let found =
         |node: &Server| Page::of(&node.admin).get("ticketing_notices_total{topic=\"damage\"}");
@@ -161,7 +161,7 @@ fn damage_on_all_nodes_is_repaired_before_they_restart() {
 
 #[test]
 fn a_node_that_finds_damage_at_its_start_fetches_everything_from_the_others() {
-    let mut cluster = start(&["--cluster-rebuild", "auto"]);
+    let mut cluster = start_with_real_files(&["--cluster-rebuild", "auto"]);
     let (key, token) = grant(&mut cluster, "held");
     cluster.nodes.iter().for_each(await_ready);
     let node = &mut cluster.nodes[0];
@@ -183,7 +183,7 @@ fn a_node_that_finds_damage_at_its_start_fetches_everything_from_the_others() {
 #[test]
 fn damaged_data_stays_where_it_is_if_the_leader_has_no_quorum_without_it() {
     // The leader still counts on the follower when that one is back.
-    let mut cluster = start(&["--cluster-rebuild", "auto"]);
+    let mut cluster = start_with_real_files(&["--cluster-rebuild", "auto"]);
     let leader = cluster.settle();
     cluster.nodes.iter().for_each(await_ready);
     cluster.nodes[(leader + 1) % 3].kill();
@@ -199,7 +199,7 @@ fn damaged_data_stays_where_it_is_if_the_leader_has_no_quorum_without_it() {
 #[test]
 #[ignore = "needs strace"]
 fn a_leader_goes_on_when_it_has_no_room_to_recycle_a_purged_segment() {
-    let mut cluster = start(&["--snapshot-entries", "50"]);
+    let mut cluster = start_with_real_files(&["--snapshot-entries", "50"]);
     let (key, _) = grant(&mut cluster, "held");
     let leader = cluster.settle();
     let strace = inject(

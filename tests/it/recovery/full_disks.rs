@@ -11,7 +11,7 @@ use crate::harness::release;
 
 /// Starts a cluster whose first node is on its own disk, and waits for that node's reserve.
 fn start_on_xfs(size: u16, flags: &[&str]) -> (Cluster, LoopDisk) {
-    let mut cluster = prepare(size, flags);
+    let mut cluster = prepare(size, flags).with_real_files();
     let disk = LoopDisk::new(cluster.nodes[0].data_dir());
     cluster.start_all();
     cluster.nodes.iter().for_each(await_ready);

@@ -57,6 +57,12 @@ fn start(flags: &[&str]) -> Cluster {
     cluster
 }
 
+fn start_with_real_files(flags: &[&str]) -> Cluster {
+    let mut cluster = prepare(3, flags).with_real_files();
+    cluster.start_all();
+    cluster
+}
+
 pub(crate) fn start_clients(cluster: &Cluster) -> Clients {
     let addresses: Vec<_> = cluster
         .nodes

@@ -9,6 +9,7 @@ use client::Token;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use super::jobs::Jobs;
 use super::{ADMIN_TOKEN, CURRENT, releases, run};
 use crate::harness::claims::{Claiming, Session, renew, watch};
 use crate::harness::holder::Holder;
@@ -48,6 +49,9 @@ pub(super) struct State {
     /// The ids of the recorded runs of [`JOB`].
     #[serde(default)]
     runs: Vec<String>,
+    /// The rest is there since the release with level 4.
+    #[serde(default)]
+    jobs: Jobs,
 }
 
 impl State {
@@ -104,7 +108,8 @@ fn ask(session: &mut Raw, request: Vec<u8>) -> Frame {
 /// Checks that the node holds exactly the locks of `state`, and releases them.
 fn assert_holds(node: &Server, session: &mut Raw, state: &State) {
     let grants = state.locks.len() + state.readers.len() + state.sticky.len() + state.runs.len();
-    assert_eq!(status(node)["active_keys"], grants);
+    assert_eq!(status(node)["active_keys"], grants + state.jobs.grants());
+    state.jobs.assert_kept(node);
     let holder = Holder::connect(std::slice::from_ref(node));
     for (key, token) in &state.sticky {
         assert_eq!(holder.token_of(key, HOLDER).map(Token::get), Some(*token));
@@ -157,8 +162,9 @@ fn the_data_directory_of_each_release_opens_whole() {
         }
         assert_holds(node, &mut session, &state);
         let token = ask(&mut session, acquire("new", 0, 1, 1)).token();
-        // Each run that was skipped has taken its job's key.
-        assert_eq!(token, state.tokens_granted + state.runs.len() as u64 + 1);
+        // Each run that was skipped or repeated has taken its job's key.
+        let runs = state.runs.len() + state.jobs.unfinished_runs();
+        assert_eq!(token, state.tokens_granted + runs as u64 + 1);
     }
 }
 
@@ -204,7 +210,7 @@ fn the_backup_of_each_release_can_be_restored() {
 /// Has `binary` write a data directory with a snapshot, a log tail and held locks into `folder`,
 /// and a backup if it can make one.
 pub(super) fn record(binary: &Path, folder: &Path) {
-    let mut cluster = prepare();
+    let mut cluster = prepare().with_real_files();
     let node = &mut cluster.nodes[0];
     node.set_binary(Some(binary));
     let mut session = start(node);
@@ -232,16 +238,18 @@ pub(super) fn record(binary: &Path, folder: &Path) {
     };
     // Likewise a sticky lock and a record for each.
     let (mut sticky, mut runs) = (BTreeMap::new(), Vec::new());
+    let mut jobs = Jobs::default();
     let mut keep = |node: &Server, name: &str| {
         let holder = Holder::connect(std::slice::from_ref(node));
         let token = holder.try_hold_as(name, HOLDER).expect("it is free");
         sticky.insert(name.to_owned(), token.get());
         assert!(holder.try_run(JOB, name).expect("the node serves"));
         runs.push(name.to_owned());
+        jobs.record(binary, node, name);
     };
     read(node, 1);
     keep(node, "snapshot");
-    (1..=60).for_each(|number| grant(&mut session, number));
+    (1..=44).for_each(|number| grant(&mut session, number));
     eventually("the log is purged behind a snapshot", SETTLE, || {
         status(node)["purged_index"].as_u64()
     });
@@ -250,7 +258,7 @@ pub(super) fn record(binary: &Path, folder: &Path) {
     let mut session = start(node);
     read(node, 2);
     keep(node, "tail");
-    (61..=68).for_each(|number| grant(&mut session, number));
+    (45..=52).for_each(|number| grant(&mut session, number));
 
     let status = status(node);
     let number = |name: &str| status[name].as_u64().expect("the status has it");
@@ -265,6 +273,7 @@ pub(super) fn record(binary: &Path, folder: &Path) {
         readers,
         sticky,
         runs,
+        jobs,
     };
     let json = serde_json::to_string_pretty(&state).expect("plain data");
     fs::write(folder.join("state.json"), json + "\n").expect("it can be written");

@@ -1,10 +1,13 @@
-//! Lists the replies to the frames of levels 2 and 3, as facts of the [`surface`](super::surface).
+//! Lists the replies to the frames of levels 2 to 4, as facts of the [`surface`](super::surface).
 
 use super::surface::Facts;
 use crate::harness::claims::{
-    Claiming, Session, begin_run, convert, release_by_name, renew, renew_by_name, watch, withdraw,
+    Claiming, Session, begin_run, convert, release_by_name, renew, renew_by_name, run_step, watch,
+    with, withdraw,
 };
 use crate::harness::{acquire, release};
+
+const NAMING: &str = "schedule 30 1 * * *|tz Europe/Berlin|now 1806276590";
 
 /// Plays to a new server that allows one waiter for a key.
 pub(super) fn probe(address: &str, facts: &mut Facts) {
@@ -21,7 +24,7 @@ pub(super) fn probe(address: &str, facts: &mut Facts) {
         limit: 2,
         ..Claiming::new("pool", number)
     };
-    // A name, a request, and the number of frames that it causes.
+    // A name, a request, and the number of replies that it causes.
     let steps = [
         ("acquire", job(1).bytes(), 1),
         ("repeated attempt", job(1).bytes(), 1),
@@ -59,6 +62,14 @@ pub(super) fn probe(address: &str, facts: &mut Facts) {
         ("repeated release by name", release_by_name("pool", "me"), 1),
         ("begin of a run", begin_run("pool", 10, 6), 1),
         ("begin without the grant", begin_run("pool", 9, 5), 1),
+        ("slot", with("details", permit(12).bytes()), 1),
+        ("urgency", with("urgent", job(13).bytes()), 1),
+        (
+            "attempt",
+            with("max_attempts 2", run_step(2, "job 1 me", 13, 8)),
+            1,
+        ),
+        ("naming", with(NAMING, begin_run("job", 14, 0)), 1),
     ];
     let mut session = Session::connect(address);
     for (name, request, replies) in steps {
@@ -85,6 +96,10 @@ pub(super) fn probe(address: &str, facts: &mut Facts) {
 
 fn add_reply(name: &str, session: &mut Session, facts: &mut Facts) {
     let mut reply = session.reply();
+    while reply.op == '+' {
+        facts.insert(format!("frames, {name}: attribute {}", reply.body));
+        reply = session.reply();
+    }
     // The time waited differs between runs, and a version is opaque.
     match reply.op {
         'g' => reply.fields[2] = 0,

@@ -5,8 +5,10 @@
 //! | file | content | guard |
 //! |---|---|---|
 //! | `data.tar.gz`, `state.json`, `backup` | a data directory and a backup that the commit's binary wrote, and what they hold | [`data`] |
-//! | `surface.txt` | its subcommands, flags, variables, exit codes, frames, routes, JSON fields and metrics | [`surface`] |
 //! | `program.rs` | a program against its Rust API | [`programs`] |
+//!
+//! `fixtures/surface.txt` lists the subcommands, flags, variables, exit codes, frames, routes, JSON
+//! fields and metrics of all releases together, and [`surface`] guards them.
 //!
 //! The programs for the other clients are in `clients/compat`.
 //!
@@ -15,6 +17,7 @@
 mod data;
 mod frames;
 mod http_api;
+mod jobs;
 mod migration;
 mod programs;
 mod surface;
@@ -38,7 +41,8 @@ fn fixtures() -> PathBuf {
 /// Returns the folders of all releases.
 fn releases() -> Vec<PathBuf> {
     let folders = fs::read_dir(fixtures()).expect("the fixtures are there");
-    let releases: Vec<_> = folders.flatten().map(|folder| folder.path()).collect();
+    let paths = folders.flatten().map(|entry| entry.path());
+    let releases: Vec<_> = paths.filter(|path| path.is_dir()).collect();
     assert!(releases.len() >= 2, "{releases:?}");
     releases
 }
@@ -61,5 +65,5 @@ fn record_release() {
     let binary = PathBuf::from(variable("RELEASED_BINARY"));
     let folder = fixtures().join(variable("RELEASED_COMMIT"));
     data::record(&binary, &folder);
-    surface::record(&binary, &folder);
+    surface::record(&binary);
 }

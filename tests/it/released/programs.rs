@@ -23,3 +23,4 @@ program!(
     "fixtures/f291808/maximum_hold.rs"
 );
 program!(commit_bae2010, "fixtures/bae2010/program.rs");
+program!(commit_4cd49f37, "fixtures/4cd49f37/program.rs");

@@ -11,13 +11,16 @@ use std::path::Path;
 
 use serde_json::Value;
 
-use super::{ADMIN_TOKEN, CURRENT, frames, http_api, releases, run};
+use super::{ADMIN_TOKEN, CURRENT, fixtures, frames, http_api, run};
 use crate::harness::http::request;
 use crate::harness::ports::Ports;
 use crate::harness::{Cluster, SETTLE, acquire, eventually, gate};
 use crate::recovery::await_ready;
 
 pub(super) type Facts = BTreeSet<String>;
+
+/// The facts of all releases together.
+const FILE: &str = "surface.txt";
 
 /// Probes before a fact counts as missing: on a busy machine a command may meet an election.
 const ATTEMPTS_MAX: usize = 3;
@@ -36,6 +39,9 @@ const ROUTES: &[&str] = &[
     "GET /v1/top",
     "GET /v1/history",
     "GET /v1/history?key=job",
+    "GET /v1/jobs",
+    "GET /v1/jobs?prefix=daily",
+    "POST /v1/jobs/retire?key=daily",
     "GET /v1/snapshot",
     "GET /leader/v1/status",
     "POST /v1/locks/release?key=held&token=1&reason=test",
@@ -73,6 +79,19 @@ const COMMANDS: &[&str] = &[
     "once --id 1 --show --json job",
     "once --id 1 --forget job",
     "once --per 1d --at-most-once job false",
+    "once --schedule @yearly --tz UTC --grace 1h daily env",
+    "once --id 1 --max-attempts 2 --retry-failed tried false",
+    "once --id 1 --max-attempts 2 tried true",
+    "once --id 2 tried env",
+    "once --id 1 --show --json tried",
+    "jobs --admin ADMIN --json",
+    "jobs daily --check --admin ADMIN",
+    "jobs --check --admin ADMIN",
+    "jobs --retire tried --yes --admin ADMIN",
+    "acquire pool --permits 2 --urgent --lease 250 --json",
+    "inspect pool --admin ADMIN --json",
+    "lock --permits 2 pool env",
+    "history tried --admin ADMIN --json",
     "history job --admin ADMIN --json",
     "history --admin ADMIN --json",
     "lock --renew --max-hold 1h --wait forever g --also h env",
@@ -116,31 +135,28 @@ const OPEN_LABELS: &[&str] = &["le", "peer", "version"];
 
 #[test]
 fn the_surface_of_each_release_is_still_there() {
-    let mut missing = BTreeSet::new();
-    for release in releases() {
-        let text = fs::read_to_string(release.join("surface.txt")).expect("each release has it");
-        assert!(text.lines().count() > 100, "{}", release.display());
-        let commit = release.file_name().unwrap().display().to_string();
-        missing.extend(text.lines().map(|fact| (fact.to_owned(), commit.clone())));
-    }
+    let mut missing = released_facts();
+    assert!(missing.len() > 100, "{missing:?}");
     for _ in 0..ATTEMPTS_MAX {
-        let facts = probe(Path::new(CURRENT));
-        missing.retain(|(fact, _)| !facts.contains(fact));
+        missing = &missing - &probe(Path::new(CURRENT));
         if missing.is_empty() {
             return;
         }
     }
-    let lines = missing
-        .iter()
-        .map(|(fact, commit)| format!("\n{commit}: {fact}"));
-    panic!("released, and gone:{}", lines.collect::<String>());
+    panic!("released, and gone: {missing:#?}");
 }
 
-/// Writes the facts of `binary` into `folder`. Those that depend on the run are left out.
-pub(super) fn record(binary: &Path, folder: &Path) {
+fn released_facts() -> Facts {
+    let text = fs::read_to_string(fixtures().join(FILE)).expect("it is a fixture");
+    text.lines().map(str::to_owned).collect()
+}
+
+/// Adds the facts of `binary` to the released ones. Those that depend on the run are left out.
+pub(super) fn record(binary: &Path) {
     let stable = &probe(binary) & &probe(binary);
-    let text: String = stable.into_iter().map(|fact| fact + "\n").collect();
-    fs::write(folder.join("surface.txt"), text).expect("it can be written");
+    let facts = &released_facts() | &stable;
+    let text: String = facts.into_iter().map(|fact| fact + "\n").collect();
+    fs::write(fixtures().join(FILE), text).expect("it can be written");
 }
 
 fn probe(binary: &Path) -> Facts {

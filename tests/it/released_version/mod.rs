@@ -2,6 +2,9 @@
 //!
 //! `build` makes that server from the history of the repository. These tests guard every format
 //! that two builds share: the data directory, Raft's messages, snapshots and control requests.
+//!
+//! The releases before it are not built. For the switch from their formats, which their stored data
+//! still needs, a current server plays an older one.
 
 use std::path::Path;
 use std::process::Command;
@@ -10,7 +13,7 @@ use client::Error;
 
 use crate::harness::clients::Clients;
 use crate::harness::holder::Holder;
-use crate::harness::process::{binary, clean, level_1_version, level_2_version, released_version};
+use crate::harness::process::{binary, clean, older_format, released_version};
 use crate::harness::{Cluster, Frame, SETTLE, Server, acquire, eventually, release};
 use crate::recovery::jobs::{await_jobs, call, slot_of};
 use crate::recovery::{
@@ -23,8 +26,20 @@ const SNAPSHOT_ENTRIES: u64 = 50;
 #[test]
 #[ignore = "needs the released version"]
 fn a_cluster_is_upgraded_and_rolled_back_under_load_without_losing_a_lock() {
-    let released = released_version();
-    let mut cluster = start_released(&released);
+    upgrade_with_sticky_locks_and_records(&released_version(), |_| ());
+}
+
+#[test]
+#[ignore = "needs the released version"]
+fn a_cluster_of_level_3_is_upgraded_and_rolled_back_too() {
+    upgrade_with_sticky_locks_and_records(&older_format(3), |cluster| {
+        await_status(cluster, "runs an older version");
+    });
+}
+
+/// Upgrades, rolls back and upgrades for good. `while_mixed` runs before each of the last restarts.
+fn upgrade_with_sticky_locks_and_records(released: &Path, while_mixed: impl Fn(&Cluster)) {
+    let mut cluster = start_released(released);
     let holder = Holder::connect(&cluster.nodes);
     let ticket = holder.try_hold("renewed").unwrap();
     let token = holder.try_hold_as("freeze", "ops").unwrap();
@@ -42,10 +57,10 @@ fn a_cluster_is_upgraded_and_rolled_back_under_load_without_losing_a_lock() {
             assert_eq!(holder.try_run("job", &id.to_string()).unwrap(), id == runs);
         }
     };
-    upgrade_and_roll_back(&mut cluster, &released, &mut assert_all_is_kept);
+    upgrade_and_roll_back(&mut cluster, released, &mut assert_all_is_kept);
 
     for index in 0..3 {
-        await_status(&cluster, "runs an older version");
+        while_mixed(&cluster);
         cluster.nodes[index].set_variable("CLUSTER_DOWNGRADE_MINUTES", "0");
         restart_with(&mut cluster.nodes[index], None);
     }
@@ -64,7 +79,7 @@ fn a_cluster_is_upgraded_and_rolled_back_under_load_without_losing_a_lock() {
 fn jobs_and_slots_begin_at_the_switch_and_include_those_of_released_clients() {
     let released = released_version();
     let old = || clean(Command::new(&released));
-    let mut cluster = start_released(&released);
+    let mut cluster = start_released(&older_format(3));
     let assert_each_skips_the_other = |cluster: &Cluster, id: &str| {
         for (key, programs) in [("old", [old(), binary()]), ("new", [binary(), old()])] {
             let line = format!("once --id {id} {key} -- echo ran");
@@ -126,7 +141,7 @@ fn await_equal_states(cluster: &Cluster) {
 #[test]
 #[ignore = "needs the released version"]
 fn a_cluster_of_level_2_is_upgraded_and_rolled_back_too() {
-    let released = level_2_version();
+    let released = older_format(2);
     let mut cluster = start_released(&released);
     let holder = Holder::connect(&cluster.nodes);
     let ticket = holder.try_hold("renewed").unwrap();
@@ -149,7 +164,7 @@ fn assert_level_3_is_refused(holder: &Holder) {
 #[test]
 #[ignore = "needs the released version"]
 fn an_upgraded_cluster_offers_level_3_after_the_switch_and_can_no_longer_roll_back() {
-    let released = level_2_version();
+    let released = older_format(2);
     let mut cluster = start_released(&released);
     let (clients, holder) = (start_clients(&cluster), Holder::connect(&cluster.nodes));
     let ticket = holder.try_hold("renewed").unwrap();
@@ -197,7 +212,7 @@ fn an_upgraded_cluster_offers_level_3_after_the_switch_and_can_no_longer_roll_ba
 #[test]
 #[ignore = "needs the released version"]
 fn a_cluster_of_level_1_is_upgraded_and_rolled_back_too() {
-    let released = level_1_version();
+    let released = older_format(1);
     upgrade_and_roll_back(&mut start_released(&released), &released, || ());
 }
 
@@ -251,7 +266,7 @@ fn upgrade_and_roll_back(
 #[ignore = "needs the released version"]
 fn empty_nodes_of_both_builds_form_one_cluster() {
     // The first node initiates the bootstrap, so each build has both roles once.
-    let cases = [released_version(), level_2_version(), level_1_version()]
+    let cases = [released_version(), older_format(2), older_format(1)]
         .map(|old| [(old.clone(), 0..1), (old, 1..3)]);
     for (released, released_nodes) in cases.concat() {
         let mut cluster = prepare(3, &[]);
@@ -267,7 +282,7 @@ fn empty_nodes_of_both_builds_form_one_cluster() {
 #[test]
 #[ignore = "needs the released version"]
 fn an_upgraded_cluster_offers_level_2_after_the_switch_to_clients_that_stay_connected() {
-    let released = level_1_version();
+    let released = older_format(1);
     let mut cluster = prepare(3, &["--cluster-downgrade-minutes", "0"]);
     for node in &mut cluster.nodes {
         node.set_binary(Some(&released));
@@ -307,7 +322,7 @@ fn an_upgraded_cluster_offers_level_2_after_the_switch_to_clients_that_stay_conn
 #[test]
 #[ignore = "needs the released version"]
 fn a_session_of_level_1_gets_the_bytes_that_the_released_server_sends() {
-    let released = level_1_version();
+    let released = released_version();
     let [old, new] = [Some(&*released), None].map(|binary| {
         let mut cluster = prepare(1, &["--max-waiters", "1"]);
         cluster.nodes[0].set_binary(binary);
@@ -398,9 +413,9 @@ fn replace(cluster: &mut Cluster, index: usize) {
 
 #[test]
 #[ignore = "needs the released version"]
-fn sticky_calls_are_unsupported_by_the_released_server() {
+fn sticky_calls_are_unsupported_by_a_cluster_of_level_2() {
     let mut cluster = prepare(1, &[]);
-    cluster.nodes[0].set_binary(Some(&level_2_version()));
+    cluster.nodes[0].set_binary(Some(&older_format(2)));
     cluster.start_all();
     await_ready(&cluster.nodes[0]);
     let builder = client::Client::builder().addresses([&cluster.nodes[0].address]);

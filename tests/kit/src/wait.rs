@@ -3,8 +3,9 @@
 use std::fmt::Display;
 use std::time::Duration;
 
-/// Pause between two checks in a thread. These are often requests to another process.
-const THREAD_POLL: Duration = Duration::from_millis(5);
+/// Shortest and longest pause between two checks in a thread.
+const THREAD_POLL_MIN: Duration = Duration::from_millis(5);
+const THREAD_POLL_MAX: Duration = Duration::from_millis(50);
 
 /// Pause between two checks in a task.
 const TASK_POLL: Duration = Duration::from_millis(2);
@@ -14,11 +15,13 @@ const TASK_POLL: Duration = Duration::from_millis(2);
 pub fn eventually<T>(what: &str, within: Duration, mut check: impl FnMut() -> Option<T>) -> T {
     let start = std::time::Instant::now();
     loop {
+        let checked = std::time::Instant::now();
         if let Some(value) = check() {
             return value;
         }
         assert!(start.elapsed() < within, "not within {within:?}: {what}");
-        std::thread::sleep(THREAD_POLL);
+        // A check that starts a process must not take the CPU from the servers that it waits for.
+        std::thread::sleep((4 * checked.elapsed()).clamp(THREAD_POLL_MIN, THREAD_POLL_MAX));
     }
 }
 
