@@ -266,6 +266,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(4000))]
 
     #[test]
+    #[cfg_attr(debug_assertions, ignore = "heavy: searches many states")]
     fn no_node_that_knows_better_helps_an_old_copy_to_lose_entries(
         size in prop_oneof![Just(3_usize), Just(5)],
         events in prop::collection::vec(event(), 0..120),

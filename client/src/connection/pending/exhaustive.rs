@@ -617,6 +617,7 @@ impl Drop for Trial {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(debug_assertions, ignore = "heavy: searches many states")]
 async fn in_every_order_of_events_each_caller_is_told_the_truth_in_time() {
     let depth = std::env::var("SIMULATION_DEPTH").map_or(DEPTH, |depth| depth.parse().unwrap());
     for level in [Level::One, Level::Two] {

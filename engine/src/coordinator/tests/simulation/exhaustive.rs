@@ -220,6 +220,7 @@ fn depth() -> usize {
 
 /// `SIMULATION_DEPTH` is the number of steps.
 #[test]
+#[cfg_attr(debug_assertions, ignore = "heavy: searches many states")]
 fn two_sessions_and_a_key_reach_no_bad_state() {
     let mut steps = moves();
     for session in 0..2 {
@@ -238,6 +239,7 @@ fn two_sessions_and_a_key_reach_no_bad_state() {
 
 /// The node is deposed, hears of it or not, and leads again, while a session asks for two keys.
 #[test]
+#[cfg_attr(debug_assertions, ignore = "heavy: searches many states")]
 fn a_session_and_changes_of_leader_reach_no_bad_state() {
     let mut steps = moves();
     steps.extend([acquire(0, 0, 0), acquire(0, 1, 1), release(0)]);

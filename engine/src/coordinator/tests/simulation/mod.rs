@@ -40,6 +40,7 @@ const KINDS: usize = 41;
 
 /// `SIMULATION_SEED` is the first seed. `SIMULATION_LIVES` or `SIMULATION_SECONDS` ends the run.
 #[test]
+#[cfg_attr(debug_assertions, ignore = "heavy: searches many states")]
 fn clusters_keep_their_promises() {
     let number = |name: &str| env::var(name).ok().map(|text| text.parse().expect(name));
     let first: u64 = number("SIMULATION_SEED").unwrap_or_else(|| fastrand::u64(..u64::MAX / 2));
@@ -62,6 +63,7 @@ fn clusters_keep_their_promises() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "heavy: searches many states")]
 fn each_neglected_duty_gives_two_holders_and_a_script_that_plays() {
     for flaw in [
         Flaw::AcquiresByRenewal,
