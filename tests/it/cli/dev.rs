@@ -7,7 +7,7 @@ use tempfile::TempDir;
 
 use crate::harness::ports::Ports;
 use crate::harness::process::{
-    Process, children, detached, detached_shell, is_alive, output, show,
+    Process, binary_path, children, detached, detached_shell, is_alive, output, show,
 };
 use crate::harness::{PATIENCE, SETTLE, eventually, gate};
 
@@ -114,7 +114,7 @@ fn it_starts_three_nodes_reports_an_end_and_stops_all_on_interrupt() {
     let mut shell = std::process::Command::new("sh");
     let line = shown
         .trim()
-        .replacen("ticketing", env!("CARGO_BIN_EXE_ticketing"), 1);
+        .replacen("ticketing", &binary_path().display().to_string(), 1);
     shell.args(["-c", &line]);
     let said = output(shell, SETTLE);
     assert!(said.status.success(), "{said:?}");

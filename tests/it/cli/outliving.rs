@@ -6,7 +6,7 @@ use super::{
     Running, client, code, code_of, gone, lock, result_of, send, stubborn, stubborn_tree, tree,
     with_tree,
 };
-use crate::harness::process::is_alive;
+use crate::harness::process::{binary_path, is_alive};
 use crate::harness::{Frame, Raw, Server, acquire};
 
 fn start_tree(server: &Server) -> Running {
@@ -140,8 +140,9 @@ fn a_daemon_that_a_command_started_is_left_alone() {
 fn a_lock_inside_a_lock_ends_with_it() {
     let server = Server::single(&[]);
     let script = stubborn("inner");
+    let program = binary_path().display().to_string();
     let inner = [
-        env!("CARGO_BIN_EXE_ticketing"),
+        &program,
         "lock",
         "--addrs",
         &server.address,

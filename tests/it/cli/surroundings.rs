@@ -7,7 +7,7 @@ use std::process::Command;
 use super::{Running, code, code_of, send, stubborn_tree, tree, with_tree};
 use crate::harness::metrics::Page;
 use crate::harness::ports::Ports;
-use crate::harness::process::{Process, detached_shell, is_alive};
+use crate::harness::process::{Process, binary_path, detached_shell, is_alive};
 use crate::harness::{PATIENCE, Raw, SETTLE, Server, acquire, eventually, release};
 
 /// `ticketing lock` of `job` with this command, started by a process that ignores its children.
@@ -87,7 +87,7 @@ fn a_program_that_was_replaced_during_the_wait_still_runs_its_command() {
     let server = Server::single(&[]);
     let dir = tempfile::tempdir().expect("a temporary directory");
     let program = dir.path().join("ticketing");
-    std::fs::copy(env!("CARGO_BIN_EXE_ticketing"), &program).expect("it can be copied");
+    std::fs::copy(binary_path(), &program).expect("it can be copied");
     let mut holder = Raw::connect(&server.address);
     let token = holder.ask(acquire("job", 0, 250, 1)).token();
     let line = format!(

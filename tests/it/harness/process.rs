@@ -20,7 +20,7 @@ pub(crate) fn binary() -> Command {
 }
 
 /// The one that cargo built, or SHIPPED_BINARY.
-fn binary_path() -> PathBuf {
+pub(crate) fn binary_path() -> PathBuf {
     let shipped = std::env::var_os("SHIPPED_BINARY");
     shipped.map_or_else(|| env!("CARGO_BIN_EXE_ticketing").into(), PathBuf::from)
 }
@@ -55,7 +55,7 @@ pub(crate) fn detached() -> Command {
 /// A shell's line in a session of its own; `$0` is the binary under test.
 pub(crate) fn detached_shell(line: &str) -> Command {
     let mut command = heeding("setsid");
-    command.args(["sh", "-c", line, env!("CARGO_BIN_EXE_ticketing")]);
+    command.args(["sh", "-c", line]).arg(binary_path());
     command
 }
 
@@ -68,7 +68,7 @@ pub(crate) fn on_terminal(line: &str) -> Command {
         .args(["exec bash -mc \"$LINE\" \"$BINARY\"", "/dev/null"])
         .env("SHELL", "/bin/sh")
         .env("LINE", line)
-        .env("BINARY", env!("CARGO_BIN_EXE_ticketing"))
+        .env("BINARY", binary_path())
         .stdin(Stdio::piped());
     command
 }
@@ -79,7 +79,8 @@ pub(crate) fn contained() -> Command {
     let mut command = heeding("unshare");
     command
         .args(["--user", "--map-root-user", "--pid", "--fork"])
-        .args(["--mount-proc", env!("CARGO_BIN_EXE_ticketing")]);
+        .arg("--mount-proc")
+        .arg(binary_path());
     command
 }
 

@@ -10,11 +10,12 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::jobs::Jobs;
-use super::{ADMIN_TOKEN, CURRENT, releases, run};
+use super::{ADMIN_TOKEN, releases, run};
 use crate::harness::claims::{Claiming, Session, renew, watch};
 use crate::harness::holder::Holder;
 use crate::harness::http::try_get;
 use crate::harness::loop_disk;
+use crate::harness::process::binary_path;
 use crate::harness::{Cluster, Frame, Raw, SETTLE, Server, acquire, eventually, gate, release};
 
 /// The only member of each stored cluster. A node refuses data with another address than its own,
@@ -197,7 +198,7 @@ fn the_backup_of_each_release_can_be_restored() {
         let (state, mut cluster) = (State::of(&release), prepare());
         let mut arguments = vec!["snapshot", "restore", "backup", "--quarantine=0", "--yes"];
         arguments.extend(cluster.nodes[0].flags().iter().map(String::as_str));
-        let restored = run(Path::new(CURRENT), &release, &arguments, &[]);
+        let restored = run(&binary_path(), &release, &arguments, &[]);
         assert!(restored.status.success(), "{restored:?}");
 
         let node = &mut cluster.nodes[0];

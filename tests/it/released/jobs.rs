@@ -7,9 +7,10 @@ use std::process::Output;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::{CURRENT, run};
+use super::run;
 use crate::harness::Server;
 use crate::harness::http::get;
+use crate::harness::process::binary_path;
 
 /// Grants that one call of [`Jobs::record`] leaves: two records and a permit.
 const GRANTS: usize = 3;
@@ -17,7 +18,7 @@ const GRANTS: usize = 3;
 /// The arguments of a run that fails, and prints the number of its attempt.
 const FAILING: &str = "once --id 1 --max-attempts 3 --retry-failed --remember 366d";
 
-/// What level 4 adds to the stored state.
+/// The part of the stored state that level 4 adds.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct Jobs {
     /// The jobs, as the release listed them.
@@ -99,8 +100,8 @@ impl Jobs {
             assert!(includes(now, stored), "{now:#} was {stored:#}");
         }
         for (name, stored) in &self.slots {
-            assert_eq!(slot(Path::new(CURRENT), node, name, "second"), *stored);
-            assert_eq!(attempt(Path::new(CURRENT), node, name), b"2\n");
+            assert_eq!(slot(&binary_path(), node, name, "second"), *stored);
+            assert_eq!(attempt(&binary_path(), node, name), b"2\n");
         }
     }
 }

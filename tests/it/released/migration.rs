@@ -9,8 +9,9 @@ use raft::recovery::StoredState;
 use storage::{Options, Storage};
 
 use super::data::{State, prepare, unpack};
-use super::{CURRENT, fixtures, run};
+use super::{fixtures, run};
 use crate::harness::loop_disk::LoopDisk;
+use crate::harness::process::binary_path;
 use crate::harness::{SETTLE, Server, eventually};
 
 const SEGMENT: &str = "wal/0000000000000001.log";
@@ -68,7 +69,8 @@ fn kill_at(node: &mut Server, call: &str, count: u32) -> bool {
     // With -D the server, not strace, is the child of the test.
     let text = format!(
         "#!/bin/sh\nexec strace -D -f -o /dev/null {paths} -e trace={call} \
-         -e inject={call}:signal=KILL:when={count} '{CURRENT}' \"$@\"\n"
+         -e inject={call}:signal=KILL:when={count} '{}' \"$@\"\n",
+        binary_path().display()
     );
     // By another process: a child that another test forks meanwhile would keep the file busy.
     let write = [
@@ -260,12 +262,7 @@ fn inspecting_an_old_directory_does_not_migrate_it() {
     let dir = tempfile::tempdir().unwrap();
     reset(dir.path());
     let before = checksums(dir.path());
-    let inspected = run(
-        Path::new(CURRENT),
-        dir.path(),
-        &["data", "inspect", "."],
-        &[],
-    );
+    let inspected = run(&binary_path(), dir.path(), &["data", "inspect", "."], &[]);
     let errors = String::from_utf8_lossy(&inspected.stderr);
     assert!(errors.contains("`ticketing serve` migrates it"), "{errors}");
     assert_eq!(checksums(dir.path()), before);

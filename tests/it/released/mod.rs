@@ -31,9 +31,6 @@ use crate::harness::process::{clean, output};
 
 const ADMIN_TOKEN: &str = "operator";
 
-/// The binary under test.
-const CURRENT: &str = env!("CARGO_BIN_EXE_ticketing");
-
 fn fixtures() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/it/released/fixtures")
 }

@@ -11,9 +11,10 @@ use std::path::Path;
 
 use serde_json::Value;
 
-use super::{ADMIN_TOKEN, CURRENT, fixtures, frames, http_api, run};
+use super::{ADMIN_TOKEN, fixtures, frames, http_api, run};
 use crate::harness::http::request;
 use crate::harness::ports::Ports;
+use crate::harness::process::binary_path;
 use crate::harness::{Cluster, SETTLE, acquire, eventually, gate};
 use crate::recovery::await_ready;
 
@@ -138,7 +139,7 @@ fn the_surface_of_each_release_is_still_there() {
     let mut missing = released_facts();
     assert!(missing.len() > 100, "{missing:?}");
     for _ in 0..ATTEMPTS_MAX {
-        missing = &missing - &probe(Path::new(CURRENT));
+        missing = &missing - &probe(&binary_path());
         if missing.is_empty() {
             return;
         }
