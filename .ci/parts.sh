@@ -3,6 +3,9 @@
 
 server=$target/debug/ticketing
 
+# The tests of jepsen and the models. With `ticketing` among them, they share the features and the build of `cargo test`.
+checking_tools=(--package={ticketing,jepsen,callers,checker,workload,models} --lib --bin jepsen --test bugs)
+
 # The gate's own logic.
 part_gate() {
     install python3 python3
@@ -49,9 +52,12 @@ part_build() {
     install python3 python3 || true
     run cargo --locked ticketing --version
     run cargo test --locked --no-run
+    run cargo test --locked --no-run "${checking_tools[@]}"
     # A feature that only one of the README's two commands turns on would compile the server twice.
     [ "$(server_library build --example ticketing)" = "$(server_library test --no-run)" ] ||
         { echo "\`cargo ticketing\` and \`cargo test\` do not share their build" && false; }
+    [ "$(server_library test --no-run "${checking_tools[@]}")" = "$(server_library test --no-run)" ] ||
+        { echo "jepsen turns on a feature that \`cargo test\` lacks" && false; }
 }
 
 # server_library ARGUMENT...: prints the file of the server's crate that this cargo command uses.
@@ -60,7 +66,7 @@ server_library() {
         echo "none for $*"
 }
 
-# The next version and the released ones, for the parts that update a cluster.
+# The next version and the last released one, for the parts that update a cluster.
 part_other_versions() {
     run tests/it/next_version/build
     optional "the history of the repository" tests/it/released_version/build
@@ -74,6 +80,26 @@ part_tests() {
     run cargo test --no-fail-fast
 }
 
+# Prints the names of the tests that `cargo test` leaves to the gate, which have `ignore = "heavy: WHY"`.
+heavy_tests() {
+    git grep -h --after-context 4 'ignore = "heavy: ' -- '*.rs' |
+        awk '/"heavy: / { is_next = 1 } is_next && sub(/^ *(async )?fn /, "") { sub(/\(.*/, ""); print; is_next = 0 }'
+}
+
+# Two at a time, because most of them keep a core busy, and some have time limits.
+part_heavy_tests() {
+    mapfile -t names < <(heavy_tests)
+    run cargo test --tests --locked --no-fail-fast -- --ignored --test-threads 2 "${names[@]}"
+    # A filter that matches nothing is a success to cargo.
+    marked=$(git grep 'ignore = "heavy: ' -- '*.rs' | wc -l)
+    passed=$(grep -c '^test .* \.\.\. ok$' "$logs/$part.log")
+    [ "$passed" = "$marked" ] || { echo "$marked tests are marked as heavy, but $passed ran" && false; }
+}
+
+part_checking_tools() {
+    run cargo test --locked --no-fail-fast "${checking_tools[@]}"
+}
+
 # require_tests NAME: fails if no ignored end-to-end test has that name, which cargo would count as a success.
 require_tests() {
     cargo test --quiet --test it --locked -- --ignored --list "$@" | grep ': test$' >/dev/null ||
@@ -83,7 +109,7 @@ require_tests() {
 # end_to_end NAME: runs end-to-end tests that need more than Rust, and are left out by default.
 end_to_end() {
     require_tests "$@"
-    run cargo test --test it --locked -- --ignored "$@"
+    run cargo test --test it --locked -- --ignored --test-threads 4 "$@"
 }
 
 # All tests that are ignored by default, except for those of other parts and those that are only helpers.
@@ -95,7 +121,8 @@ part_tests_with_tools() {
     install ip iproute2
     install nft nftables
     install faketime faketime
-    run cargo test --tests --locked --no-fail-fast -- --ignored \
+    mapfile -t names < <(heavy_tests)
+    run cargo test --tests --locked --no-fail-fast -- --ignored --test-threads 4 "${names[@]/#/--skip=}" \
         --skip next_version --skip released_version --skip web_page --skip containers --skip on_xfs \
         --skip child_that --skip write_fixture --skip record_release --skip prometheus_scrapes --skip cronsim
 }
@@ -116,8 +143,9 @@ part_next_version() {
     run "$target/debug/simulation-next" --brief --seeds "$seed..$((seed + 5))" --faults update,kill --older-version 3 --workload sticky
 }
 
-# A rolling upgrade from the released server, and the rollback.
+# A rolling upgrade from the released server, and the rollback. The next version plays the older formats.
 part_released_version() {
+    run tests/it/next_version/build
     if tests/it/released_version/build; then
         end_to_end released_version
     else
@@ -232,19 +260,27 @@ under_faults() {
     install iptables iptables
     install mkfs.xfs xfsprogs
     install mkfs.ext4 e2fsprogs
-    until_conclusive "$seed" '^  invalid: ' "$target/debug/jepsen" run --shared-machine --out "$target/jepsen" "$@"
+    until_conclusive "$seed" '^  invalid: ' "$target/debug/jepsen" run --out "$target/jepsen" "$@"
 }
 
 # The faults are named, so that the run does not depend on which tools and builds the machine has.
 part_short_faults() {
-    under_faults --minutes 2 --nodes 3 --faults kill,pause-short,partition-alone
+    under_faults --shared-machine --minutes 2 --nodes 3 --faults kill,pause-short,partition-alone
 }
 
 # The seed decides which faults. Some nodes may run the next version, which an earlier part has built.
 part_faults() {
     install strace strace
     install faketime faketime
-    under_faults --minutes 5
+    under_faults --shared-machine --minutes 5
+}
+
+# The promises about time, which `--shared-machine` switches off. These faults expose the bugs that are planted for
+# `responsive` and `stale_leader`. One light workload leaves the machine idle enough for them to be judged.
+part_timed_faults() {
+    under_faults --minutes 3 --nodes 3 --faults stuck-disk,strangers,partition-alone --workload reconnects \
+        --settings CLUSTER_ELECTION_TIMEOUT_MS=1000,MAX_CONNECTIONS=32
+    grep -qE '[0-9] s, [1-9][0-9]+ of them quiet' "$logs/$part.log" || not_run "ten quiet seconds"
 }
 
 # Power cuts of whole clusters. Exit code 1: something was lost, or a node refused to start.
@@ -401,6 +437,9 @@ part_release() {
     conda_tool llvm-profdata-22 llvm-tools=22.1.2 || true
     run deploy/release/binary.sh "$target/dist/ticketing"
     run env SHIPPED_BINARY="$(realpath "$target/dist/ticketing")" cargo test --test it --locked
+    mapfile -t names < <(heavy_tests)
+    run env SHIPPED_BINARY="$(realpath "$target/dist/ticketing")" cargo test --test it --locked -- \
+        --ignored --test-threads 2 "${names[@]}"
 }
 
 # A type check of the binary for macOS.

@@ -28,5 +28,13 @@ jobs:
       - uses: mamba-org/setup-micromamba@v3
         with:
           init-shell: none
+      # Keeps the compiled dependencies. Each gate has a cache of its own, because the full one builds more.
+      - uses: Swatinem/rust-cache@v2
+        with:
+          key: gate-${{ env.GATE }}
+          cache-on-failure: true
       # As root, because the fault tests need namespaces and loop mounts.
-      - run: sudo --preserve-env env CI=true "PATH=$PATH:$HOME/micromamba-bin" .ci/run ${GATE:+"$GATE"}
+      - run: sudo --preserve-env env CI=true "HOME=$HOME" "PATH=$PATH:$HOME/micromamba-bin" .ci/run ${GATE:+"$GATE"}
+      # The cache is saved by the runner's user.
+      - if: always()
+        run: sudo chown --recursive "$USER" target ~/.cargo

@@ -433,6 +433,7 @@ fn busy_keys_keep_their_newest_grants_and_push_out_no_quiet_key() {
 }
 
 #[test]
+#[ignore = "heavy: fills a table"]
 fn an_idle_history_is_empty_and_a_million_keys_fit_into_16_mib() {
     let mut node = Node::new();
     node.apply(0, []);

@@ -138,6 +138,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "heavy: fills a table"]
     fn unread_bodies_are_bounded_and_written_ones_are_not_counted() {
         let lists = HolderLists::new();
         let unread = (1..1000).map_while(|version| body(&lists, "a", version).ok());

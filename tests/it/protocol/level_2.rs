@@ -7,6 +7,7 @@ use crate::harness::holder::Holder;
 use crate::harness::{Cluster, Frame, Raw, SETTLE, Server, acquire, release};
 
 #[test]
+#[ignore = "heavy: fills a table"]
 fn a_renewal_succeeds_while_every_limit_refuses_acquires() {
     let mut cluster = Cluster::start_with(1, &["--max-waiters", "2", "--max-total-waiters", "4"]);
     let holder = Holder::connect(&cluster.nodes);

@@ -211,6 +211,7 @@ fn each(raw: &mut Raw, numbers: std::ops::Range<u64>, request: impl Fn(u64) -> V
 }
 
 #[test]
+#[ignore = "heavy: fills a table"]
 fn active_keys_close_at_nine_tenths_and_open_below_three_quarters() {
     let mut cluster = Cluster::start(1);
     let mut raw = cluster.leader_session();

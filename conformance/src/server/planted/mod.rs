@@ -212,6 +212,7 @@ async fn the_model_passes_every_case() {
 }
 
 #[tokio::test]
+#[ignore = "heavy: replays the conformance kit"]
 async fn every_case_finds_its_planted_bugs() {
     let mut plays = JoinSet::new();
     for case in cases() {

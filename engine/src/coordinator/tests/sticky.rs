@@ -232,6 +232,7 @@ fn a_lock_without_an_end_outlives_restarts_and_needs_no_stamps() {
 }
 
 #[test]
+#[ignore = "heavy: fills a table"]
 fn at_the_end_of_the_reserve_the_next_is_refused_and_a_run_that_has_begun_finishes() {
     let mut cluster = Cluster::new();
     let (begun, once, late) = (

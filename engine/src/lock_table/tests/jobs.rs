@@ -19,6 +19,7 @@ fn run(runners: &mut Runners, job: &str, details: RunDetails) -> bool {
 }
 
 #[test]
+#[ignore = "heavy: fills a table"]
 fn a_full_table_evicts_only_unscheduled_jobs_and_reports_a_scheduled_one_without_room() {
     let runners = &mut Runners::new();
     let (scheduled, plain) = (runners.details(Some(9)), RunDetails::LEVEL_3);
