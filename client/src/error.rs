@@ -6,6 +6,10 @@ use std::{fmt, io};
 use wire::level3::Cause;
 use wire::level4::{Attributes, name};
 
+const UNKNOWN: &str = "the outcome is unknown";
+const LEASE_OVER: &str = "the lease ended before the work did";
+const LOCK_LOST: &str = "the lock was lost before the work was done";
+
 /// The reason why a call did not do what was asked.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
@@ -50,7 +54,10 @@ pub enum Error {
     /// The request may have reached a server, and its outcome is unknown. An acquire may have been
     /// granted: it is withdrawn in the background, or else its lease ends it. A release or a
     /// renewal may have been done.
-    #[error("the outcome is unknown")]
+    #[error(
+        "{UNKNOWN} (an acquire survives a failover with `.retry()`; repeat a `release_sticky` \
+         until it has an answer, and only then acquire under that name again)"
+    )]
     Indeterminate,
     /// The lease does not cover the work budget. The lock was not acquired.
     #[error("the lease does not cover the work budget")]
@@ -80,16 +87,16 @@ pub enum Error {
     Auth,
     /// The lock was lost before the work under it was done, so the work was cancelled.
     /// [`is_lock_lost`](Self::is_lock_lost) covers this and [`Error::LockLost`].
-    #[error("the lease ended before the work did")]
+    #[error("{LEASE_OVER} (work that can outlast its lease needs `.renew()`)")]
     LeaseOver,
     /// The work under a lock was done, but the lock may have been lost before its end: another
     /// client released it by its token, or the work blocked its thread until the lease was over.
     /// For a renewal: the lock is lost.
-    #[error("the lock was lost before the work was done")]
+    #[error("{LOCK_LOST} (work that can outlast its lease needs `.renew()`)")]
     LockLost,
     /// The work of [`Client::once`](crate::Client::once) was done, but writing its record failed
     /// with this error. It may run again.
-    #[error("the work was done but not recorded, and may run again: {0}")]
+    #[error("the work was done but not recorded, and may run again: {}", .0.without_remedy())]
     NotRecorded(Box<Error>),
     /// No server could be reached in time. Nothing was sent.
     #[error("no server could be reached")]
@@ -139,6 +146,18 @@ impl Error {
             name::BAD_ATTRIBUTE => Self::InvalidInput(message),
             _ => Self::UnsupportedOption(message),
         })
+    }
+
+    /// Returns the message without the methods of this crate that would have helped. For the
+    /// command line, and no part of the public API.
+    #[doc(hidden)]
+    pub fn without_remedy(&self) -> String {
+        match self {
+            Self::Indeterminate => UNKNOWN.to_owned(),
+            Self::LeaseOver => LEASE_OVER.to_owned(),
+            Self::LockLost => LOCK_LOST.to_owned(),
+            _ => self.to_string(),
+        }
     }
 
     /// Returns whether the call surely changed nothing that lasts, and never will. After any other
@@ -317,6 +336,8 @@ pub(crate) enum DisconnectReason {
     /// The address cannot be reached, or the connection was lost, or an answer did not come in
     /// time. What was sent may have been done.
     Lost,
+    /// As [`Self::Lost`]: it is still open, but a probe got no answer.
+    Dead,
     /// The server refused the whole session: it granted no request that is unanswered, and never
     /// will. A release may have been done.
     Refused,
@@ -354,6 +375,7 @@ impl From<DisconnectReason> for Error {
                 sent: false,
             },
             DisconnectReason::Lost
+            | DisconnectReason::Dead
             | DisconnectReason::Refused
             | DisconnectReason::NotLeading
             | DisconnectReason::Closed => Self::NotConnected,

@@ -6,12 +6,12 @@
 //!
 //! # async fn example() -> Result<(), ticketing_client::Error> {
 //! let client = Client::builder().addresses(["127.0.0.1:5225"]).token("secret").build()?;
-//! let budget = Duration::from_secs(10); // The longest time that the work can take.
+//! let budget = Duration::from_secs(10); // The time that the work needs to stop.
 //! let ticket = client
 //!     .lock("order-1", budget)
-//!     .wait(Duration::from_secs(5))
-//!     .lease(Duration::from_secs(30))
-//!     .retry()
+//!     .wait(Duration::from_secs(60))
+//!     .retry() // The wait survives a failover.
+//!     .renew() // The work may take longer than the lease.
 //!     .await?;
 //! // The work, with `ticket.token()` as the fencing token of every write.
 //! ticket.release().await?;
@@ -78,7 +78,8 @@
 //! - A call that no server which leads took ends with [`Error::NoLeader`] or
 //!   [`Error::NotConnected`]. [`Error::Timeout`] always means that others held the lock.
 //! - When a leader crashes, the calls that it has end with [`Error::Indeterminate`]. With
-//!   [`retry`](Acquire::retry) they retry on the next leader.
+//!   [`retry`](Acquire::retry) they retry on the next leader. The same holds when a connection
+//!   dies silently, which the client notices within 8 s.
 //!
 //! # Features
 //!

@@ -112,9 +112,9 @@ async fn explain(args: &ConnectArgs, client: &Client, error: &Error) -> String {
     let follows = args.follows() == Ok(true);
     match (error, unlisted_leader(client).filter(|_| !follows)) {
         (Error::NotConnected | Error::NoLeader, Some(leader)) => return leader,
-        (_, Some(leader)) => return format!("{error}: {leader}"),
+        (_, Some(leader)) => return format!("{}: {leader}", error.without_remedy()),
         (Error::NotConnected | Error::NoLeader | Error::Protocol, None) => {}
-        (_, None) => return error.to_string(),
+        (_, None) => return error.without_remedy(),
     }
     let mut faults = examine_all(args, client.unlisted_leader().filter(|_| follows)).await;
     faults.remove(&Finding::Answers);

@@ -370,6 +370,7 @@ impl PendingAcquires {
             }
             DisconnectReason::Auth => AcquireEvent::AuthRefused,
             DisconnectReason::Lost
+            | DisconnectReason::Dead
             | DisconnectReason::Certificate
             | DisconnectReason::Protocol
             | DisconnectReason::UnknownReason(_)

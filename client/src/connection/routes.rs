@@ -56,6 +56,8 @@ pub(crate) enum SessionMessage {
     Cancel(Owner),
     /// Another node leads now.
     Superseded,
+    /// Another connection was found dead, and this one may be dead too.
+    ReplaceIfIdle,
     /// The client is being closed: no caller waits for an acquire any more.
     Close,
     /// End the session.
@@ -263,6 +265,7 @@ impl Routes {
             reason,
             DisconnectReason::Refused | DisconnectReason::NotLeading
         );
+        let is_dead = reason == DisconnectReason::Dead;
         if reason.is_about_credentials() {
             self.refusal = Some(reason.clone());
         }
@@ -274,6 +277,11 @@ impl Routes {
         }
         if self.leader == Some(index) {
             self.leader = self.announced_leader();
+        }
+        // A firewall that forgot one connection has probably forgotten all, unless another one has
+        // brought news of a leader. Finding them dead one by one would take seconds for each.
+        if is_dead && self.connected_leader().is_none() {
+            self.tell_all(|| SessionMessage::ReplaceIfIdle);
         }
         self.update_leaderless(now);
     }

@@ -189,6 +189,7 @@ impl Session {
                         return Err(DisconnectReason::Lost);
                     }
                     self.filled += count;
+                    self.pending.received();
                 }
             }
             replies += self.decode()?;
@@ -258,6 +259,7 @@ impl Session {
     }
 
     fn take_messages(&mut self, cx: &mut Context<'_>) -> Result<(), DisconnectReason> {
+        let mut is_suspect = false;
         while let Poll::Ready(1..) = self.messages.poll_recv_many(cx, &mut self.taken, MESSAGES) {
             let now = Instant::now();
             for message in self.taken.drain(..) {
@@ -269,6 +271,7 @@ impl Session {
                             self.dispatcher.submit(call);
                         }
                     }
+                    SessionMessage::ReplaceIfIdle => is_suspect = true,
                     SessionMessage::Close => {
                         self.pending.close(now);
                         self.closing = true;
@@ -278,7 +281,11 @@ impl Session {
                 }
             }
         }
-        Ok(())
+        // Only now, so that the calls in the same batch of messages are not dropped.
+        match is_suspect && self.pending.is_idle() {
+            true => Err(DisconnectReason::Lost),
+            false => Ok(()),
+        }
     }
 
     fn write(&mut self, cx: &mut Context<'_>, now: Instant) -> Result<(), DisconnectReason> {
@@ -351,11 +358,18 @@ impl Session {
 
     /// Tells the dispatcher, so that it sends no more calls here, and hands on those that are left.
     fn end(mut self, reason: DisconnectReason, generation: u64) -> SessionEnd {
-        logging::info!(
-            address = self.dispatcher.address(self.index),
-            ?reason,
-            "connection ended"
-        );
+        if reason == DisconnectReason::Dead {
+            logging::warn!(
+                address = self.dispatcher.address(self.index),
+                "no reply to a probe for 5 s, reconnecting"
+            );
+        } else {
+            logging::info!(
+                address = self.dispatcher.address(self.index),
+                ?reason,
+                "connection ended"
+            );
+        }
         let reported = self.dispatcher.settings.dialer.review(&reason, generation);
         self.dispatcher.disconnected(self.index, reported);
         self.messages.close();

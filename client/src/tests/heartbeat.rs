@@ -21,7 +21,8 @@ async fn pings_are_sent_only_while_an_acquire_has_no_answer() {
             assert_eq!(peer.request2().await, Request::Ping);
         }
         let attempt = peer.attempt().await;
-        for ping in 1..=10 {
+        // Probes take the places of the second and the eighth.
+        for ping in [1, 3, 4, 5, 6, 7, 9, 10] {
             assert_eq!(peer.request2().await, Request::Ping);
             assert_eq!(started.elapsed(), ms(500 * ping));
         }

@@ -23,6 +23,7 @@ mod leadership;
 mod lease;
 mod level2;
 mod limits;
+mod liveness;
 mod losses;
 mod negotiation;
 mod network;

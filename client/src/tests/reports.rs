@@ -140,10 +140,13 @@ async fn a_watch_reports_an_outage_and_an_overdue_answer_but_no_short_gap() {
     assert_eq!(reports.recv().await, Some(true));
 
     let started = Instant::now();
-    assert_eq!(
-        (reports.recv().await, started.elapsed()),
-        (Some(false), ms(35_000))
-    );
+    // The server answers probes, but not the poll.
+    let report = async { (reports.recv().await, started.elapsed()) };
+    let (report, ()) = tokio::join!(report, async {
+        peer.poll().await;
+        peer.expect_silence(34_000).await;
+    });
+    assert_eq!(report, (Some(false), ms(35_000)));
     assert!(!watching.is_finished(), "nothing has changed");
 }
 

@@ -175,8 +175,10 @@ async fn a_run_that_waits_at_a_leader_with_another_name_does_not_warn() {
     let mut peer = Peer::authenticate(server.connection().await).await;
     peer.offer(wire::level3::Level::Three).await;
     peer.say(Reply::Leader("alias:1".into())).await;
-    timeout(ms(100_000), succeed(&client, "alias", Once::id("1")))
-        .await
-        .unwrap_err();
+    let run = timeout(ms(100_000), succeed(&client, "alias", Once::id("1")));
+    tokio::select! {
+        run = run => drop(run.unwrap_err()),
+        () = async { while peer.next2().await.is_some() {} } => panic!("the connection was closed"),
+    }
     assert_logged("alias", &[]);
 }

@@ -26,6 +26,7 @@ pub(crate) async fn soon<T>(what: &str, future: impl Future<Output = T>) -> T {
 pub(crate) struct Peer<S> {
     stream: S,
     buffer: Vec<u8>,
+    offered: Option<Level>,
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
@@ -40,9 +41,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
     pub(crate) async fn offer(&mut self, level: Level) {
         assert_eq!(self.request2().await, level3::Request::Hello);
         self.say2(level3::Reply::Level(level)).await;
+        self.offered = Some(level);
     }
 
-    /// Returns the next request of either level.
+    /// Returns the next request of either level. It answers a repeated hello itself.
     pub(crate) async fn request2(&mut self) -> level3::Request {
         let request = soon("a request", self.next2()).await;
         request.expect("the client closed the connection")
@@ -50,10 +52,18 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
 
     /// Does the same without a time limit. Returns `None` at the end of the stream.
     pub(crate) async fn next2(&mut self) -> Option<level3::Request> {
-        Some(self.next_at(level4::Level::Three).await?.message)
+        loop {
+            let request = self.next_at(level4::Level::Three).await?.message;
+            match (request, self.offered) {
+                (level3::Request::Hello, Some(level)) => {
+                    self.say2(level3::Reply::Level(level)).await;
+                }
+                (request, _) => return Some(request),
+            }
+        }
     }
 
-    /// Does the same as a server of this level.
+    /// Returns the very next request, as a server of this level decodes it.
     pub(crate) async fn next_at(
         &mut self,
         level: level4::Level,
@@ -95,6 +105,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
         Self {
             stream,
             buffer: Vec::new(),
+            offered: None,
         }
     }
 

@@ -395,6 +395,8 @@ impl Trial {
     fn write(&mut self) {
         let (now, offset, mut bytes) = (self.now, self.last_write.end, Vec::new());
         self.table().encode(&mut bytes, usize::MAX, offset, now);
+        // Its ticks would use up the steps that lead to deadlines, and it can only end the session.
+        self.table().liveness = Liveness::default();
         self.last_write = offset..offset + bytes.len() as u64;
         let frame = SentFrame {
             at: self.table().clock.now(),

@@ -16,6 +16,7 @@
 #[cfg(test)]
 mod exhaustive;
 mod heartbeat;
+mod liveness;
 mod releases;
 mod repeatables;
 
@@ -29,6 +30,7 @@ use wire::level4::{Attributes, Envelope, Level};
 use wire::{Key, Owner, Token};
 
 use self::heartbeat::Heartbeat;
+use self::liveness::Liveness;
 use self::releases::PendingReleases;
 use self::repeatables::PendingRepeatables;
 use crate::call::pending::{AcquireCaller, PendingAcquires};
@@ -66,6 +68,7 @@ pub(crate) struct PendingRequests {
     clock: Clock,
     legacy: Adapter,
     heartbeat: Heartbeat,
+    liveness: Liveness,
     queue: VecDeque<UnwrittenRequest>,
     /// The requests that wait for the negotiation.
     held: VecDeque<UnwrittenRequest>,
@@ -92,6 +95,7 @@ impl PendingRequests {
             clock,
             legacy: Adapter::new(legacy, now),
             heartbeat: Heartbeat::default(),
+            liveness: Liveness::default(),
             queue: VecDeque::new(),
             held: VecDeque::new(),
             acquires: PendingAcquires::new(round_trip),
@@ -223,6 +227,11 @@ impl PendingRequests {
         self.acquires.len() > 0 && !self.acquires.has_callers() && !self.has_others()
     }
 
+    /// Returns whether no request is unanswered.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.acquires.len() == 0 && !self.has_others()
+    }
+
     /// Returns whether there are requests other than acquires.
     fn has_others(&self) -> bool {
         self.releases.len() + self.repeatables.len() > 0
@@ -231,7 +240,9 @@ impl PendingRequests {
     /// Returns whether there is anything to write at `now`.
     pub(crate) fn has_output(&self, now: Instant) -> bool {
         let timers = [self.next_legacy_tick(), self.next_ping()];
-        !self.queue.is_empty() || timers.into_iter().flatten().any(|due| due <= now)
+        !self.queue.is_empty()
+            || self.liveness.is_probe_due()
+            || timers.into_iter().flatten().any(|due| due <= now)
     }
 
     /// Appends the frames of the queued requests to `out`, until that has about `bytes_max` bytes.
@@ -260,9 +271,15 @@ impl PendingRequests {
             match self.queue.pop_front() {
                 Some(UnwrittenRequest::Acquire(owner)) => {
                     self.acquires.encode(owner, out, now, sent, &self.legacy);
+                    if self.legacy.sends_claims() {
+                        self.liveness.start(now);
+                    }
                 }
                 Some(UnwrittenRequest::Repeatable(owner)) => {
                     self.repeatables.encode(owner, out, now, sent, &self.legacy);
+                    if self.repeatables.is_watch(owner) {
+                        self.liveness.start(now);
+                    }
                 }
                 Some(UnwrittenRequest::Release(number)) => {
                     if self.releases.encode(number, out, sent) {
@@ -272,6 +289,7 @@ impl PendingRequests {
                 None => break,
             }
         }
+        self.liveness.encode(out);
         let is_ping_due = self.next_ping().is_some_and(|due| due <= now);
         self.heartbeat.finish(out, is_ping_due, now);
     }
@@ -297,7 +315,8 @@ impl PendingRequests {
         let legacy = self.next_legacy_tick().filter(|due| *due > now);
         let ping = self.next_ping().filter(|due| *due > now);
         let repeatable = self.repeatables.next_deadline();
-        [acquire, release, repeatable, legacy, ping]
+        let liveness = self.liveness.next_tick();
+        [acquire, release, repeatable, legacy, ping, liveness]
             .into_iter()
             .flatten()
             .min()
@@ -305,6 +324,8 @@ impl PendingRequests {
 
     /// Ends or changes the requests whose deadline has passed at `now`.
     pub(crate) fn tick(&mut self, now: Instant) -> Result<(), DisconnectReason> {
+        let is_waiting = || self.acquires.len() > 0 || self.repeatables.has_watches();
+        self.liveness.tick(now, is_waiting)?;
         let ticked = self.acquires.tick(now, self.has_others());
         let ticked = ticked.and_then(|()| self.releases.tick(now));
         let ticked = ticked.and_then(|()| self.repeatables.tick(now));
@@ -314,6 +335,11 @@ impl PendingRequests {
             _ => Ok(()),
         });
         ticked.inspect_err(|_| logging::info!("no answer in time, closing the connection"))
+    }
+
+    /// Notes that bytes have arrived, even if they complete no reply.
+    pub(crate) fn received(&mut self) {
+        self.liveness.received();
     }
 
     /// Notes that the server may have announced itself as the leader.

@@ -44,6 +44,11 @@ impl PendingRepeatable {
         call.into_iter().chain(overdue).min()
     }
 
+    fn is_watch(&self) -> bool {
+        let request = self.call.as_ref().map(|call| &call.request);
+        matches!(request, Some(Repeatable::Watch { .. }))
+    }
+
     /// Takes the call out, to end it or to try it elsewhere, and notes whether it was sent here.
     fn take_call(&mut self, bytes_taken: u64) -> Option<RepeatableCall> {
         let mut call = self.call.take()?;
@@ -68,6 +73,16 @@ impl PendingRepeatables {
 
     pub(super) fn contains(&self, owner: Owner) -> bool {
         self.entries.contains_key(&owner)
+    }
+
+    pub(super) fn is_watch(&self, owner: Owner) -> bool {
+        self.entries
+            .get(&owner)
+            .is_some_and(PendingRepeatable::is_watch)
+    }
+
+    pub(super) fn has_watches(&self) -> bool {
+        self.entries.values().any(PendingRepeatable::is_watch)
     }
 
     pub(super) fn needed_level(&self, owner: Owner) -> Level {

@@ -83,10 +83,11 @@ pub(super) fn exit_code(
         }
         Ok(ReleaseOutcome::Over) => (end.code, stopped),
         Err(error) if stopped.is_none() && end.lease_over.is_some() => {
-            let lost = lost(key, end);
+            let (lost, error) = (lost(key, end), error.without_remedy());
             (EXIT_LOCK_LOST, Some(format!("{lost} (release: {error})")))
         }
         Err(error) => {
+            let error = error.without_remedy();
             let release = format!("release: {error}; the lock ends with its lease");
             let line = stopped.map_or(release.clone(), |stopped| format!("{stopped}; {release}"));
             (end.code, Some(line))

@@ -1,0 +1,86 @@
+//! The check that a connection with a waiting request still reaches its server.
+//!
+//! Handles: a connection that died without a reset, as when a firewall has forgotten it. A queued
+//! acquire or a watch expects no reply for minutes, and pings have none. So a quiet connection
+//! repeats its hello as a probe. Every server from level 2 on answers that at once, without a
+//! commit and whatever the identity's rights. At level 1 the adapter's own probes do this job.
+//!
+//! Handles: a false alarm, which would fail the calls that do not retry. Any received byte counts
+//! as an answer, so a server with a backlog keeps its connection. And the silence is counted in
+//! ticks, not read from a clock, so a pause of this process counts as one tick however long it is.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+use wire::level3::{PING_INTERVAL, Request, encode_request};
+
+use crate::error::DisconnectReason;
+
+/// The same as the interval of pings, so that a probe takes the place of a ping.
+const TICK: Duration = PING_INTERVAL;
+
+/// The quiet ticks before a probe: 3 s. Every probe costs the leader a write.
+const PROBE_AFTER_TICKS: u32 = 6;
+
+/// The same for the first request after an idle time, during which the connection may have died.
+const FIRST_PROBE_AFTER_TICKS: u32 = 2;
+
+/// The ticks for which the answer is awaited: 5 s, as long as a release is tried.
+const ANSWER_TICKS: u32 = 10;
+
+/// The probes of one connection.
+#[derive(Default)]
+pub(super) struct Liveness {
+    /// `None` while no request waits.
+    next_tick: Option<Instant>,
+    quiet_ticks: u32,
+    is_probe_due: bool,
+}
+
+impl Liveness {
+    /// Notes that a request was sent whose reply may take long.
+    pub(super) fn start(&mut self, now: Instant) {
+        if self.next_tick.is_none() {
+            self.next_tick = Some(now + TICK);
+            self.quiet_ticks = PROBE_AFTER_TICKS - FIRST_PROBE_AFTER_TICKS;
+        }
+    }
+
+    /// Notes that bytes have arrived.
+    pub(super) fn received(&mut self) {
+        (self.quiet_ticks, self.is_probe_due) = (0, false);
+    }
+
+    pub(super) fn next_tick(&self) -> Option<Instant> {
+        self.next_tick
+    }
+
+    /// Counts a tick if one is due. `is_waiting` returns whether a long request is unanswered.
+    pub(super) fn tick(
+        &mut self,
+        now: Instant,
+        is_waiting: impl FnOnce() -> bool,
+    ) -> Result<(), DisconnectReason> {
+        if self.next_tick.take_if(|due| *due <= now).is_none() || !is_waiting() {
+            return Ok(());
+        }
+        self.next_tick = Some(now + TICK);
+        self.quiet_ticks += 1;
+        self.is_probe_due |= self.quiet_ticks == PROBE_AFTER_TICKS;
+        match self.quiet_ticks < PROBE_AFTER_TICKS + ANSWER_TICKS {
+            true => Ok(()),
+            false => Err(DisconnectReason::Dead),
+        }
+    }
+
+    pub(super) fn is_probe_due(&self) -> bool {
+        self.is_probe_due
+    }
+
+    /// Appends the probe if it is due. Its `H` needs no bookkeeping: a server may push one anyway.
+    pub(super) fn encode(&mut self, out: &mut Vec<u8>) {
+        if std::mem::take(&mut self.is_probe_due) {
+            encode_request(&Request::Hello, out);
+        }
+    }
+}
