@@ -9,7 +9,7 @@ from unittest import mock
 
 import ticketing
 import ticketing.blocking
-from ticketing._connection import connections, session
+from ticketing._connection import connections, heartbeat, session
 
 from .server import CERTIFICATE, Server, until
 from .test_renewal import clock_at
@@ -19,7 +19,7 @@ from .test_runtime import in_thread
 
 class Waiters(unittest.IsolatedAsyncioTestCase):
     async def test_a_waiter_pings_only_at_level_3_and_only_while_it_waits(self):
-        with mock.patch.object(session, "PING_INTERVAL", 0.01):
+        with mock.patch.object(heartbeat, "TICK", 0.01), mock.patch.object(heartbeat, "ANSWER_TICKS", 6000):
             for level in (2, 3):
                 async with Server(level=level) as server, ticketing.Client([server.address]) as client:
                     server.granting.clear()

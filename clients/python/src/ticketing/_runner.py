@@ -8,6 +8,11 @@ Faults handled:
   completes or is cancelled, or it is refused.
 - The thread is a daemon, so the program could exit before a release is sent. An exit handler waits for it, and
   first for interrupted calls, which withdraw their requests only when the cancellation reaches them.
+- A finalizer can call the client where no answer can come. Daemon threads have stopped once the interpreter shuts down,
+  so calls are refused then. The garbage collector also runs in the thread itself, which must never wait: a release or
+  a close continues in the background, and other calls are refused. And it runs in a caller that holds a lock which the
+  thread needs, such as a log handler's, so the wait for a release or a close has a limit.
+- The thread can fail. It then ends the calls that wait for it, and later ones are refused.
 """
 
 from __future__ import annotations
@@ -17,6 +22,7 @@ import atexit
 import contextlib
 import contextvars
 import os
+import sys
 import threading
 import weakref
 from _thread import RLock
@@ -24,7 +30,7 @@ from collections.abc import Callable, Coroutine
 from typing import Any, Generic, TypeVar
 
 from . import _eager, _threads
-from ._errors import Closed
+from ._errors import Closed, Indeterminate
 from ._loop import Loop
 
 Result = TypeVar("Result")
@@ -39,6 +45,15 @@ INHERITED: list[object] = []
 #: Seconds for which a program that exits waits for its interrupted calls. They usually end in the loop's next turn.
 UNDO_TIMEOUT = 5.0
 
+#: Seconds for which a caller waits for a release or a close. The longest, a release by name, is tried for 10 s.
+CLEANUP_TIMEOUT = 15.0
+
+#: Has the attribute ``is_runner`` in the thread of any runner. Two of them could otherwise wait for each other.
+_THREAD = _threads.original("_thread", "_local")()
+
+_CLOSED = "the client is closed"
+_CANNOT_WAIT = "the client's own thread, in which finalizers and log handlers can run, must not wait"
+
 _RUNNERS: weakref.WeakSet[Runner] = weakref.WeakSet()
 
 
@@ -47,7 +62,8 @@ class Runner:
 
     def __init__(self, drain: Callable[[], Coroutine[Any, Any, None]] | None = None) -> None:
         self._drain = drain
-        self._is_stopped = False
+        #: The reason why calls are refused; empty until they are.
+        self._refusal = ""
         # A signal handler may call the client while its thread holds this. gevent does not patch this class.
         self._mutex = RLock()
         #: The loop, and a function that waits for its thread.
@@ -56,16 +72,21 @@ class Runner:
         self._flows: set[asyncio.Future[Any]] = set()
         #: Those that were cancelled and are not undone yet.
         self._undoing: set[asyncio.Future[Any]] = set()
+        #: The calls whose callers have not been woken. Whoever removes one wakes its caller.
+        self._waiting: dict[Call[Any], Callable[[], object]] = {}
         _RUNNERS.add(self)
 
     def submit(self, callback: Callable[[], object]) -> None:
         """Has the thread call ``callback``."""
+        # Before the mutex, which a stopped thread may hold.
+        if sys.is_finalizing():
+            raise Closed("the interpreter is shutting down, which stops the client: locks end with their leases")
         with self._mutex:
-            if self._is_stopped:
-                raise Closed("the client is closed")
+            if self._refusal:
+                raise Closed(self._refusal)
             if self._running is None:
                 loop = Loop()
-                self._running = loop, _threads.start("ticketing", lambda: _serve(loop, self._flows))
+                self._running = loop, _threads.start("ticketing", lambda: self._serve(loop))
             self._running[0].submit(callback)
 
     def run(self, start: Callable[[], Coroutine[Any, Any, Result]]) -> Result:
@@ -77,22 +98,63 @@ class Runner:
             call.undo(lambda _: None)
             raise
 
+    def clean_up(self, start: Callable[[], Coroutine[Any, Any, Result]]) -> Result:
+        """Like :meth:`run`, for a release or a close. If the caller cannot wait for its end, it continues in the
+        background, and :class:`Indeterminate` is raised."""
+        call = Call(self, start)
+        try:
+            wait = call.submit()
+            if not _is_runner() and wait(timeout=CLEANUP_TIMEOUT):
+                return call.result()
+        except BaseException:
+            call.undo(lambda _: None)
+            raise
+        cause = _CANNOT_WAIT if _is_runner() else f"the client's thread has not answered for {CLEANUP_TIMEOUT:g} s"
+        raise Indeterminate(f"{cause}, so this call continues in the background")
+
     def stop(self, close: Callable[[], Coroutine[Any, Any, None]]) -> None:
         """Runs ``close`` if the thread was started, and ends the thread."""
+        if sys.is_finalizing():
+            # The exit handler has sent the last releases, and the system closes the connections.
+            return
+        if _is_runner():
+            # Not through `threading`, whose locks the code that the collector has interrupted may hold.
+            _threads.original("_thread", "start_new_thread")(self.stop, (close,))
+            return
         with self._mutex:
             if self._running is None:
-                self._is_stopped = True
+                self._refusal = _CLOSED
                 return
             loop, join = self._running
         try:
             with contextlib.suppress(Closed):
-                self.run(close)
+                self.clean_up(close)
+        except Indeterminate:
+            # The thread is stuck, so waiting for its end would hang.
+            return
         finally:
             with self._mutex:
-                if not self._is_stopped:
-                    self._is_stopped = True
+                if not self._refusal:
+                    self._refusal = _CLOSED
                     loop.submit(loop.stop)
         join()
+
+    def _serve(self, loop: Loop) -> None:
+        _THREAD.is_runner = True
+        try:
+            loop.run_forever()
+            loop.run_until_complete(_cancel_other_tasks(self._flows))
+            loop.close()
+        except BaseException as error:
+            # First, so that a new call is either refused or woken below.
+            self._refusal = f"the client's thread has failed: {error!r}"
+            for call in list(self._waiting):
+                self._wake(call)
+            raise
+
+    def _wake(self, call: Call[Any]) -> None:
+        if wake := self._waiting.pop(call, None):
+            wake()
 
     async def _before_exit(self) -> None:
         if self._undoing:
@@ -111,12 +173,25 @@ class Call(Generic[Result]):
         self._start = start
 
     def run(self) -> Result:
-        wait, self._wake = _threads.latch()
+        if _is_runner():
+            raise RuntimeError(f"{_CANNOT_WAIT}: only a release or a close is possible here")
+        self.submit()()
+        return self.result()
+
+    def submit(self) -> Callable[..., bool]:
+        """Starts the call. Returns a function that waits for its end."""
         self._caller = weakref.ref(threading.current_thread())
-        self._runner.submit(self._begin)
-        wait()
-        if self._flow.cancelled():
-            raise Closed("the client is closed")
+        wait, self._runner._waiting[self] = _threads.latch()
+        try:
+            self._runner.submit(self._begin)
+        except BaseException:
+            self._runner._waiting.pop(self, None)
+            raise
+        return wait
+
+    def result(self) -> Result:
+        if not hasattr(self, "_flow") or not self._flow.done() or self._flow.cancelled():
+            raise Closed(self._runner._refusal or _CLOSED)
         return self._flow.result()
 
     def _begin(self) -> None:
@@ -127,7 +202,7 @@ class Call(Generic[Result]):
         flow.start()
 
     def _end(self, flow: asyncio.Future[Result]) -> None:
-        self._wake()
+        self._runner._wake(self)
         self._runner._flows.remove(flow)
 
     def undo(self, give_back: Callable[[Result], object]) -> None:
@@ -151,10 +226,8 @@ class Call(Generic[Result]):
             self._runner.submit(cancel)
 
 
-def _serve(loop: asyncio.AbstractEventLoop, flows: set[asyncio.Future[Any]]) -> None:
-    loop.run_forever()
-    loop.run_until_complete(_cancel_other_tasks(flows))
-    loop.close()
+def _is_runner() -> bool:
+    return hasattr(_THREAD, "is_runner")
 
 
 async def _cancel_other_tasks(flows: set[asyncio.Future[Any]]) -> None:
@@ -168,13 +241,14 @@ async def _cancel_other_tasks(flows: set[asyncio.Future[Any]]) -> None:
 def _drain_at_exit() -> None:
     for runner in list(_RUNNERS):
         if runner._running is not None and runner._drain is not None:
-            with contextlib.suppress(Closed):
-                runner.run(runner._before_exit)
+            with contextlib.suppress(Closed, Indeterminate):
+                runner.clean_up(runner._before_exit)
 
 
 def _forget_threads_in_child() -> None:
     for runner in _RUNNERS:
-        INHERITED.append((runner._running, runner._flows))
+        INHERITED.append((runner._running, runner._flows, runner._waiting))
+        runner._waiting = {}
         runner._mutex, runner._running, runner._flows, runner._undoing = RLock(), None, set(), set()
 
 

@@ -16,10 +16,13 @@ from typing import Any
 #: Seconds for which a greenlet waits at a time. Without a timer, gevent would report the wait as a deadlock.
 _GREENLET_WAIT = 60
 
+#: Any of these, once patched, ties an ordinary event loop to the gevent hub of the thread that created it.
+_PATCHED_MODULES = ("threading", "selectors", "select", "socket")
+
 
 def is_patched() -> bool:
     monkey = sys.modules.get("gevent.monkey")
-    return monkey is not None and bool(monkey.is_module_patched("threading"))
+    return monkey is not None and any(map(monkey.is_module_patched, _PATCHED_MODULES))
 
 
 def original(module: str, name: str) -> Any:
@@ -37,16 +40,19 @@ def start(name: str, run: Callable[[], object]) -> Callable[[], object]:
     return thread.join
 
 
-def latch() -> tuple[Callable[[], object], Callable[[], object]]:
-    """Returns a function that blocks this thread or greenlet, and one with which any thread unblocks it, once."""
+def latch() -> tuple[Callable[..., bool], Callable[[], object]]:
+    """Returns a function that blocks this thread or greenlet, and one with which any thread unblocks it, once. The
+    first takes an optional ``timeout`` in seconds, and returns False if that has expired."""
     if not is_patched():
         lock = threading.Lock()
         lock.acquire()
         return lock.acquire, lock.release
     event = importlib.import_module("gevent.event").Event()
 
-    def wait() -> None:
-        while not event.wait(_GREENLET_WAIT):
-            pass
+    def wait(timeout: float | None = None) -> bool:
+        while not event.wait(timeout or _GREENLET_WAIT):
+            if timeout:
+                return False
+        return True
 
     return wait, functools.partial(sys.modules["gevent"].get_hub().loop.run_callback_threadsafe, event.set)

@@ -3,7 +3,7 @@
 ::
 
     with ticketing.blocking.Client(["127.0.0.1:5225"], auth_token="secret") as client:
-        with client.lock("order-1", wait=5, lease=30, retry=True) as ticket:
+        with client.lock("order-1", wait=60, retry=True, renew=True) as ticket:
             ...  # the work, with ticket.token as the fencing token of every write
 
 A client has one thread, in which an event loop runs the asyncio client. That thread renews leases while the caller
@@ -31,7 +31,7 @@ from ._call.deferred import check_result
 from ._call.job import Job, OnceOptions
 from ._call.once import OnceCall, Recorded
 from ._call.request import Options
-from ._errors import Closed, LockLost, LockTimeout, NotRecorded
+from ._errors import Closed, Indeterminate, LockLost, LockTimeout, NotRecorded
 from ._lease.grant import Loss
 from ._runner import Call, Runner
 
@@ -222,7 +222,7 @@ class Client:
         """Releases the lock of the name ``holder``; with ``token``, only that grant. After an error, repeat the
         release until it has an answer before you acquire under that name again, see
         :meth:`ticketing.Client.release_sticky`."""
-        return self._runner.run(lambda: self._client.release_sticky(key, holder, token))
+        return self._runner.clean_up(lambda: self._client.release_sticky(key, holder, token))
 
     def acquire_all(
         self,
@@ -284,7 +284,7 @@ class Client:
 
     def release(self, key: str, token: int) -> ReleaseOutcome:
         """Releases a grant by its token. It is tried for 5 s."""
-        return self._runner.run(lambda: self._client.release(key, token))
+        return self._runner.clean_up(lambda: self._client.release(key, token))
 
     def wait_ready(self, timeout: float = 5.0) -> None:
         """Returns once a leader serves, see :meth:`ticketing.Client.wait_ready`."""
@@ -373,15 +373,15 @@ class _Hold:
 
     def release(self) -> ReleaseOutcome:
         """Releases the lock. It is tried for 5 s. After an error the lock ends with its lease."""
-        return self._runner.run(self._ticket.release)
+        return self._runner.clean_up(self._ticket.release)
 
     def __repr__(self) -> str:
         return repr(self._ticket)
 
     def _finish(self) -> bool:
         try:
-            return self._runner.run(self._ticket._finish)
-        except Closed:
+            return self._runner.clean_up(self._ticket._finish)
+        except (Closed, Indeterminate):
             return self.loss is None
 
     def _lock_lost(self) -> LockLost:

@@ -150,6 +150,10 @@ def test_two_clients_and_django_work_under_gevent(start):
     assert start("gevent_app").wait(PATIENCE) == 0
 
 
+def test_gevent_may_leave_threads_unpatched(start):
+    assert start("gevent_threads_app").wait(PATIENCE) == 0
+
+
 def test_uvloop_resolves_names_and_reports_a_tls_failure(ticketing_server):
     addresses = [address.replace("127.0.0.1", "localhost") for address in ticketing_server.addresses]
 

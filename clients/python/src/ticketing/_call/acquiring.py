@@ -55,6 +55,7 @@ async def _acquire(kind: type[AnyHold], binding: Binding, keys: list[bytes], req
             if request.renew:
                 hold._start_renewing(request)
             for grant in grants:
+                grant.is_renewed = request.renew
                 binding.nesting.add(grant)
             return hold
         except (Exception, asyncio.CancelledError):

@@ -141,7 +141,9 @@ class Remote:
                     raise
             except Busy as error:
                 pause = await self._pause_or_raise(error, request, pause)
-            except (Indeterminate, UnknownReason):
+            except (Indeterminate, UnknownReason) as error:
+                if isinstance(error, Indeterminate) and not request.retry and self._closing is None:
+                    raise Indeterminate(f"{error}: pass retry=True to continue after a failover") from None
                 if not request.retry or self._left(request.deadline) <= 0:
                     raise
             else:

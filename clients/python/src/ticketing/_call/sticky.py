@@ -100,4 +100,8 @@ async def release(backend: Backend, command: wire.Command) -> ReleaseOutcome:
         token = command.token
     if token is None or command.token not in (0, token):
         return ReleaseOutcome.NOT_CURRENT
-    return await backend.unstick(command._replace(token=token), now() + TRY_TIMEOUT)
+    try:
+        return await backend.unstick(command._replace(token=token), now() + TRY_TIMEOUT)
+    except Indeterminate as error:
+        remedy = "repeat release_sticky until it has an answer, and only then acquire under that name again"
+        raise Indeterminate(f"{error}: {remedy}") from error

@@ -254,6 +254,7 @@ class Connections:
             cause = str(_failure_of(session, address))
             # A node that stays down is reported once. A refusal is part of every change of leader.
             is_news = cause != logged and not isinstance(connector.failure, NoLeader) and not self._is_closed
+            is_news &= session.end_reason is not EndReason.REPLACED
             _dial_log.log(logging.WARNING if is_news else logging.DEBUG, "no connection: %s", cause)
             logged = cause
             longest = min(PAUSE_MAX, PAUSE_FIRST * 2 ** min(max(0, failures - 1), 16))
@@ -372,6 +373,15 @@ class Connections:
     def suspect(self, session: Session) -> None:
         for other in self._sessions - {session}:
             other.ask_if_leading()
+
+    def found_dead(self, session: Session) -> None:
+        _log.warning("no reply to a probe for 5 s, reconnecting to %s", self._routes.address(session.index))
+        session.end(EndReason.REPLACED, "no answer in time")
+        # A firewall that forgot one connection has probably forgotten all, unless another one has brought news of a
+        # leader. Finding them dead one by one would take seconds for each.
+        if self._routes.leader() is None:
+            for other in [each for each in self._sessions if each.is_idle()]:
+                other.end(EndReason.REPLACED)
 
     def found_leading(self, session: Session) -> None:
         self.leader_announced(session, self._routes.address(session.index))

@@ -13,6 +13,7 @@ from .._errors import BadAttribute, Busy, Error, Forbidden, HeldByName, Indeterm
 from .._lease import clock
 from .._lease.grant import Grant, Loss
 from . import wire
+from .heartbeat import Heartbeat
 from .timers import Timer, Timers
 
 #: Seconds after which a connection is closed on which a request that does not wait has no answer.
@@ -35,6 +36,7 @@ class Connection(Protocol):
     #: The number of replies so far.
     replies: int
     level: int
+    heartbeat: Heartbeat
 
     def new_owner(self) -> int: ...
 
@@ -71,6 +73,9 @@ class Queries:
     def __len__(self) -> int:
         return len(self._sent)
 
+    def has_watches(self) -> bool:
+        return any(query.op == "h" for query in self._sent.values())
+
     def renew(self, grant: Grant) -> Answer:
         sent_at, owner, lease_s = clock.now(), self._connection.new_owner(), grant.next_lease_s()
 
@@ -100,6 +105,7 @@ class Queries:
     def poll(self, key: bytes, version: int, wait_s: int) -> Answer:
         owner = self._connection.new_owner()
         frame = wire.encode_watch(wait_s, owner, version, key)
+        self._connection.heartbeat.start()
         return self._send(owner, key, frame, "h", lambda _: None, wait_s).answer
 
     def command(self, command: wire.Command) -> Answer:

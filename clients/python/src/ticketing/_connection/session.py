@@ -10,8 +10,6 @@ definitive:
   server's queue.
 
 A lease counts from before its request was sent, plus the time that the grant reports as waited.
-
-While an acquire is unanswered, the session pings, so that the server can drop the waiters of a frozen client.
 """
 
 from __future__ import annotations
@@ -30,6 +28,7 @@ from .._errors import Error, Indeterminate, LockTimeout, NoLeader, UnknownReason
 from .._lease import clock
 from .._lease.grant import Grant
 from . import wire
+from .heartbeat import Heartbeat
 from .queries import ANSWER_TIMEOUT, Queries, named_refusal, refusal
 from .timers import Timer, Timers
 
@@ -39,9 +38,6 @@ ROUND_TRIP_MAX = 0.5
 #: Seconds for which the answer to a request without a caller is awaited before the connection is closed.
 #: They begin no earlier than the end of the server's wait.
 LATE_ANSWER_TIMEOUT = 1.5
-
-#: Seconds between two pings. The server drops a session's waiters after 3 s without a byte.
-PING_INTERVAL = 0.5
 
 #: The key in a release of token 0, which changes nothing and which only a leader answers. Any key would do.
 LEADER_CHECK_KEY = b"leader"
@@ -62,6 +58,8 @@ class EndReason(enum.Enum):
 
     #: It was lost, or an answer did not come in time. What was sent may have been done.
     LOST = enum.auto()
+    #: As LOST: it was found dead, or was idle beside one that was.
+    REPLACED = enum.auto()
     #: The server refused all that is unanswered. A release may have been done.
     REFUSED = enum.auto()
     #: As REFUSED, by a node that never led on this connection. No release was done either.
@@ -112,6 +110,9 @@ class SessionOwner(Protocol):
 
     def suspect(self, session: Session) -> None:
         """Looks for another leader, because this one does not answer a renewal."""
+
+    def found_dead(self, session: Session) -> None:
+        """Replaces a connection whose probe got no answer."""
 
     def found_leading(self, session: Session) -> None: ...
 
@@ -167,6 +168,7 @@ class Session(asyncio.BufferedProtocol):
         self.replies = 0
         self._timers = Timers()
         self.queries = Queries(self, self._timers)
+        self.heartbeat = Heartbeat(self)
         self.legacy = _legacy.Adapter(self, owner.release_in_background)
         #: The time at which the newest answered release was sent.
         self.answered: clock.Reading | None = None
@@ -190,7 +192,6 @@ class Session(asyncio.BufferedProtocol):
         self._delivered: deque[_eager.Future[Any]] = deque()
         self._has_sent_hello = False
         self._may_have_led = False
-        self._ping: asyncio.TimerHandle | None = None
 
     # What the event loop calls.
 
@@ -208,6 +209,7 @@ class Session(asyncio.BufferedProtocol):
     def buffer_updated(self, nbytes: int) -> None:
         if self.end_reason is not None:
             return
+        self.heartbeat.received()
         self._input += self._read_buffer[:nbytes]
         try:
             if not self.opened.done() and not self._take_challenge():
@@ -260,7 +262,8 @@ class Session(asyncio.BufferedProtocol):
 
     def _take_reply(self, reply: wire.Reply) -> None:
         op, numbers, body = reply.op, reply.numbers, reply.body
-        self.replies += 1
+        # A node whose lock table is stuck still answers probes, so they must not count as progress.
+        self.replies += op != "H" or not self.level
         if op == "g":
             self._granted(reply)
         elif op == "T":
@@ -397,8 +400,7 @@ class Session(asyncio.BufferedProtocol):
             if request.limit > 1:
                 frame = wire.encode_attributes(wire.DETAILS, self.level) + frame
         call = self._acquires[owner] = _Acquire(claim, request, sent_at, now + wait_s, _eager.Future(loop=self._loop))
-        if self._ping is None and self.level >= 3:
-            self._send_ping()
+        self.heartbeat.before_acquire()
         self.write(frame)
         # After the write, so that this overlaps with the server's work.
         if claim.is_stored and left > wire.WAIT_SECONDS_MAX:
@@ -411,10 +413,17 @@ class Session(asyncio.BufferedProtocol):
             self._withdraw(owner, call)
             raise
 
-    def _send_ping(self) -> None:
-        self._ping = self._loop.call_later(PING_INTERVAL, self._send_ping) if self._acquires else None
-        if self._acquires:
-            self.write(wire.PING)
+    def has_acquires(self) -> bool:
+        return bool(self._acquires)
+
+    def has_watches(self) -> bool:
+        return self.queries.has_watches()
+
+    def is_idle(self) -> bool:
+        return not (self._acquires or self._releases or self.queries)
+
+    def found_dead(self) -> None:
+        self._owner.found_dead(self)
 
     def _wait_over(self, owner: int, call: _Acquire) -> None:
         call.is_late = True
@@ -532,13 +541,12 @@ class Session(asyncio.BufferedProtocol):
         self.end_reason, self.detail = reason, detail
         if self._transport is not None:
             self._flush()
-            if reason is EndReason.LOST:
+            if reason in (EndReason.LOST, EndReason.REPLACED):
                 # The other end may be gone, and never take what is not sent yet.
                 self._transport.abort()
             else:
                 self._transport.close()
-        if self._ping is not None:
-            self._ping.cancel()
+        self.heartbeat.stop()
         self.legacy.end()
         self._owner.session_ended(self)
         for call in self._acquires.values():

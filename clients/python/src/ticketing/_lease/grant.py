@@ -43,6 +43,8 @@ class Grant:
         self.slot: int | None = None
         #: Seconds before the deadline at which the lock counts as lost, so that the work has time to stop.
         self.margin = 0.0
+        #: False once its caller has got it without automatic renewal.
+        self.is_renewed = True
         #: Returns what keeps renewals from a leader, if anything does.
         self.obstacle: Callable[[], str] = str
         #: Describes the loss, once there is one.
@@ -128,8 +130,9 @@ class Grant:
 
     def _lose(self, loss: Loss, explanation: str = "") -> None:
         if self._loss is None:
-            obstacle = self.obstacle() if loss is Loss.EXPIRED else ""
-            self.explanation = explanation or (f"{loss.value}: {obstacle}" if obstacle else loss.value)
+            remedy = "" if self.is_renewed else "pass renew=True for work that can outlast its lease"
+            detail = (self.obstacle() or remedy) if loss is Loss.EXPIRED else ""
+            self.explanation = explanation or (f"{loss.value}: {detail}" if detail else loss.value)
             self._loss = loss
             self.report(self.explanation)
 

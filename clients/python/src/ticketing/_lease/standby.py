@@ -13,6 +13,7 @@ from collections import deque
 from collections.abc import Callable
 
 from .._backend import Backend
+from .._errors import Closed
 from .._runner import Runner
 from .grant import Grant
 from .renewal import Renewal
@@ -44,18 +45,18 @@ class Standby:
         if not self._is_collecting:
             self._is_collecting = self._is_used = True
             # Some versions of Python start no thread once the main thread has returned.
-            with contextlib.suppress(RuntimeError):
+            with contextlib.suppress(RuntimeError, Closed):
                 _RUNNER.submit(lambda: asyncio.get_running_loop().call_later(COLLECT_FOR, self._take_new))
 
     def start(self, watchdog: Watchdog) -> None:
         """Runs a watchdog in the thread. If that cannot start, it renews nothing either."""
-        with contextlib.suppress(RuntimeError):
+        with contextlib.suppress(RuntimeError, Closed):
             _RUNNER.submit(watchdog.check)
 
     def close(self) -> None:
         """Closes the connections in the background. No grant may be wanted any more."""
         if self._is_used:
-            with contextlib.suppress(RuntimeError):
+            with contextlib.suppress(RuntimeError, Closed):
                 _RUNNER.submit(self._close)
 
     def _close(self) -> None:

@@ -1,0 +1,22 @@
+"""A program under gevent that keeps the system's threads. It exits with 0 if all of it works."""
+
+from gevent import monkey
+
+monkey.patch_all(thread=False)
+
+from concurrent.futures import ThreadPoolExecutor
+
+import gevent
+
+import ticketing.blocking
+
+
+def work():
+    with client.lock("job", wait=60):
+        gevent.sleep(0.01)
+
+
+with ticketing.blocking.Client.from_env() as client:
+    gevent.joinall([gevent.spawn(work) for _ in range(3)], raise_error=True)
+    with ThreadPoolExecutor() as pool:
+        pool.submit(work).result()
