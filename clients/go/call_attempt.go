@@ -84,7 +84,7 @@ func (s *session) sendAcquire(owner uint64, r request, claim *claim) *acquireCal
 		call.claim = claim
 		claim.attempts++
 		claim.open++
-		s.keepAlive()
+		s.beforeAcquire()
 		s.sendAttributes(askForSlot(r.limit))
 		s.output = appendClaimedAcquire(s.output, wait, owner, r, claim.id, claim.attempts)
 	}

@@ -151,6 +151,7 @@ func (s *session) send(q question) *query {
 		return sent
 	case q.answerOp == 'h':
 		s.watches++
+		s.startHeartbeat()
 	}
 	s.client.owners++
 	if id := (releaseID{q.token, q.key}); q.answerOp == 'R' {

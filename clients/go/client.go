@@ -3,9 +3,9 @@
 //	client, err := ticketing.New(ticketing.Config{Addresses: []string{"127.0.0.1:5225"}})
 //	...
 //	defer client.Close()
-//	options := ticketing.Options{Wait: 5 * time.Second, Lease: 30 * time.Second, Retry: true}
+//	options := ticketing.Options{Wait: time.Minute, Lease: 30 * time.Second, Retry: true, Renew: true}
 //	err = client.WithLock(ctx, "order-1", options, func(ctx context.Context, ticket *ticketing.Ticket) error {
-//		// The work, with ticket.Token() as the fencing token of every write. ctx ends with the lease.
+//		// The work, with ticket.Token() as the fencing token of every write. ctx ends if the lock is lost.
 //	})
 //
 // An outcome is never guessed: IsDefinitive tells whether it is certain that nothing is held.
@@ -86,7 +86,7 @@ func New(config Config) (*Client, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Client{backend: connect(config), log: log}, nil
+	return &Client{backend: connect(config, log), log: log}, nil
 }
 
 // Acquire acquires the lock key. A deadline of ctx shortens the wait, on the server too. The end of ctx withdraws the

@@ -31,8 +31,8 @@ type Config struct {
 	// FollowLeader lets the client dial a leader that a node names, so one address is enough. A client that verifies TLS
 	// does that by default. Without TLS, an attacker on the path can then decide where the client connects.
 	FollowLeader bool
-	// Logger receives all messages. If it is nil, warnings about lost, forgotten and nested locks, watches and runs go to
-	// the standard logger, and nothing is logged about connections.
+	// Logger receives all messages. If it is nil, warnings about lost, forgotten and nested locks, watches, runs and dead
+	// connections go to the standard logger, and nothing else is logged.
 	Logger Logger
 	// TokenFile has the auth token in its first line that is neither blank nor a comment. Surrounding whitespace and
 	// quotes are removed. It is read if AuthToken is empty, and again after each refusal.

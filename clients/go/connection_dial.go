@@ -83,7 +83,7 @@ func (c *connections) keepConnected(node *connector) {
 		}
 		// A node that stays down is reported once. A refusal is part of every change of leader.
 		log := c.config.Logger.Debug
-		if failure.Error() != logged && failure != ErrNoLeader {
+		if failure.Error() != logged && failure != ErrNoLeader && failure != errReplaced {
 			log = c.config.Logger.Warn
 		}
 		log("ticketing: no connection", "address", node.address, "error", failure)

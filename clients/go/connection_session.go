@@ -14,8 +14,6 @@ const (
 	// releaseAnswerTimeout is the time after which a connection is closed on which a release or a hello has no
 	// answer. The host may be gone, or the process may have been stopped.
 	releaseAnswerTimeout = 6500 * time.Millisecond
-	// pingInterval is the time between two pings while acquires wait. The server drops them after 3 s of silence.
-	pingInterval = 500 * time.Millisecond
 	// readyKey is the key in a release of token 0. Any would do: that token never holds a key.
 	readyKey = "ready"
 	// readBytes is the most that is read at once.
@@ -28,6 +26,8 @@ type endReason int
 const (
 	// endLost: it was lost, or an answer did not come in time. What was sent may have been done.
 	endLost endReason = iota
+	// endReplaced: as endLost. It was found dead, or was idle beside one that was.
+	endReplaced
 	// endRefused: the server refused all that is unanswered. A release may have been done.
 	endRefused
 	// endNotLeading: as endRefused, by a node that never led on this connection. No release was done either.
@@ -63,8 +63,7 @@ type session struct {
 	releases   map[releaseID][]*query
 	// answered is the time at which the newest answered release or withdrawal was sent.
 	answered reading
-	// ping is set while acquires wait at level 3.
-	ping *time.Timer
+	heartbeat
 	legacySession
 
 	// level is 0 until the hello is answered.
@@ -135,6 +134,7 @@ func (s *session) read(input []byte) {
 	buffer := make([]byte, readBytes)
 	for {
 		s.client.mu.Lock()
+		s.quietTicks = 0
 		input = s.takeReplies(input)
 		isEnded := s.isEnded
 		s.client.mu.Unlock()
@@ -268,22 +268,6 @@ func (s *session) refused() {
 	} else {
 		s.end(endNotLeading, "")
 	}
-}
-
-// keepAlive pings with the first acquire, and then until none is unanswered. That lets the server drop the waiters of a
-// frozen process.
-func (s *session) keepAlive() {
-	if s.level < 3 || s.ping != nil || len(s.acquires) == 0 {
-		return
-	}
-	s.output = append(s.output, pingFrame...)
-	s.wake()
-	s.ping = time.AfterFunc(pingInterval, func() {
-		s.client.mu.Lock()
-		defer s.client.mu.Unlock()
-		s.ping = nil
-		s.keepAlive()
-	})
 }
 
 // lose ends a session whose connection is broken. The caller does not have the client's lock.

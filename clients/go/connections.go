@@ -18,9 +18,13 @@ const (
 	releaseTimeout = 5 * time.Second
 )
 
+var errReplaced = errors.New("no answer in time")
+
 // connections is the backend for real servers: one connection to each node, and the way of a request through them.
 type connections struct {
 	config Config
+	// log gets what a program should know even if it has set no Logger.
+	log Logger
 	// closing is closed when acquires must end; running ends when the connections must.
 	closing chan struct{}
 	running context.Context
@@ -59,9 +63,10 @@ type need struct {
 	isLasting bool
 }
 
-func connect(config Config) *connections {
+func connect(config Config, log Logger) *connections {
 	c := &connections{
 		config:     config,
+		log:        log,
 		closing:    make(chan struct{}),
 		routes:     newRoutes(config.Addresses),
 		connectors: make([]*connector, len(config.Addresses)+followedMax),
@@ -405,6 +410,8 @@ func (c *connections) disconnected(index int, reason endReason, text string) {
 		failure = &UnknownReasonError{Reason: text}
 	case endRefused, endNotLeading:
 		failure = ErrNoLeader
+	case endReplaced:
+		failure = errReplaced
 	default:
 		if text == "" {
 			text = "the connection was lost"

@@ -129,7 +129,7 @@ func (t *holding) remaining() time.Duration {
 	if t.isAtMaxHold() {
 		t.end(ErrMaxHold)
 	} else if obstacle := t.backend.obstacle(); obstacle != nil && t.stopRenewals != nil {
-		t.end(&causedError{ErrLeaseOver, obstacle})
+		t.end(&causedError{&subError{ErrLeaseOver, leaseOverText}, obstacle})
 	} else {
 		t.end(ErrLeaseOver)
 	}
@@ -168,7 +168,7 @@ func (t *holding) releaseOnce() (release *pendingRelease, isFirst bool) {
 		t.firstRelease = startRelease(t.backend, isLost, func() (ReleaseOutcome, error) {
 			outcome, err := t.backend.release(t.grant, isLost)
 			if outcome == NotCurrent && !isLost {
-				t.logLoss(ErrLockLost)
+				t.logLoss(&subError{ErrLockLost, lockLostText})
 			}
 			return outcome, err
 		})

@@ -2,6 +2,7 @@ package ticketing
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
 )
@@ -24,7 +25,7 @@ func (c *Client) ReleaseSticky(ctx context.Context, key, holder string, token ui
 	}
 	done := make(chan struct{})
 	c.stickyReleases.Store(done, stickyName{key, holder})
-	return startRelease(c.backend, false, func() (ReleaseOutcome, error) {
+	outcome, err := startRelease(c.backend, false, func() (ReleaseOutcome, error) {
 		defer close(done)
 		defer c.stickyReleases.Delete(done)
 		outcome, err := c.backend.releaseName(ctx, key, holder, token)
@@ -35,6 +36,10 @@ func (c *Client) ReleaseSticky(ctx context.Context, key, holder string, token ui
 			"identity's token, or release it by force", holder, key))
 		return NotCurrent, nil
 	}).wait(ctx)
+	if errors.Is(err, ErrIndeterminate) {
+		err = fmt.Errorf("%w: repeat ReleaseSticky until it has an answer, and only then acquire under that name again", err)
+	}
+	return outcome, err
 }
 
 // awaitReleases waits for this client's releases of the name. One that continues in the background would otherwise end

@@ -1,0 +1,86 @@
+package ticketing
+
+import "time"
+
+const (
+	// tickInterval is the time between two ticks, and so between two pings. The server drops a session's waiters after
+	// 3 s of silence.
+	tickInterval = 500 * time.Millisecond
+	// probeAfterTicks is the number of quiet ticks before a probe, which takes the place of a ping: 3 s. Every probe
+	// costs the leader a write.
+	probeAfterTicks = 6
+	// firstProbeAfterTicks is the same for the first request after an idle time, during which the connection may have
+	// died.
+	firstProbeAfterTicks = 2
+	// answerTicks is the number of ticks for which the answer is awaited: 5 s, as long as a release is tried.
+	answerTicks = 10
+)
+
+// A heartbeat gives the signs of life in both directions of a session on which an acquire or a watch waits. It handles:
+//
+//   - A frozen client, whose acquires would each block their key for a lease. It pings, so the server can drop them.
+//   - A connection that died without a reset, as when a firewall has forgotten it. Pings have no reply, so a quiet
+//     connection repeats its hello as a probe. Every server from level 2 on answers that at once, without a commit and
+//     whatever the identity's rights. At level 1 the probes of legacy.go do this job.
+//   - A false alarm, which would fail the calls that do not retry. Any received byte counts as an answer, so a server
+//     with a backlog keeps its connection. The silence is counted in ticks, so a pause of this process counts as one.
+type heartbeat struct {
+	isTicking, isPinging bool
+	quietTicks           int
+}
+
+// beforeAcquire pings unless that is being done anyway, and starts the heartbeat.
+func (s *session) beforeAcquire() {
+	if s.level >= 3 && !s.isPinging {
+		s.isPinging = true
+		s.output = append(s.output, pingFrame...)
+	}
+	s.startHeartbeat()
+}
+
+// startHeartbeat notes a request whose reply may take long.
+func (s *session) startHeartbeat() {
+	if !s.isTicking {
+		s.isTicking, s.quietTicks = true, probeAfterTicks-firstProbeAfterTicks
+		time.AfterFunc(tickInterval, s.tick)
+	}
+}
+
+func (s *session) tick() {
+	s.client.mu.Lock()
+	defer s.client.mu.Unlock()
+	s.isPinging = s.level >= 3 && len(s.acquires) > 0
+	if s.isTicking = !s.isEnded && len(s.acquires)+s.watches > 0; !s.isTicking {
+		return
+	}
+	switch s.quietTicks++; {
+	case s.quietTicks >= probeAfterTicks+answerTicks:
+		s.client.foundDead(s)
+		return
+	case s.quietTicks == probeAfterTicks:
+		// Its 'H' needs no bookkeeping: a server may push one anyway.
+		s.output = appendRelease(s.output, 0, helloKey)
+		s.wake()
+	case s.isPinging:
+		s.output = append(s.output, pingFrame...)
+		s.wake()
+	}
+	time.AfterFunc(tickInterval, s.tick)
+}
+
+// foundDead replaces a connection whose probe got no answer.
+func (c *connections) foundDead(dead *session) {
+	// The logger may block, or call the client.
+	go c.log.Warn("ticketing: no reply to a probe for 5 s, reconnecting", "address", c.connectors[dead.index].address)
+	dead.end(endReplaced, "")
+	if c.routes.leaderSession() != nil {
+		return
+	}
+	// A firewall that forgot one connection has probably forgotten all, as none has brought news of a leader. Finding
+	// them dead one by one would take seconds for each.
+	for index := range c.routes.nodes {
+		if s := c.routes.nodes[index].session; s != nil && len(s.acquires)+len(s.queries)+len(s.releases) == 0 {
+			s.end(endReplaced, "")
+		}
+	}
+}
