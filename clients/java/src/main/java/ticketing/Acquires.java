@@ -222,8 +222,7 @@ final class Acquires implements Session.AcquireEvents {
             case FAIL_TIMEOUT -> fail(call, new TicketingException(TicketingException.Reason.TIMEOUT));
             case FAIL_BUSY -> fail(call, new TicketingException(TicketingException.Reason.BUSY));
             case FAIL_AUTH -> fail(call, new TicketingException(TicketingException.Reason.AUTH));
-            case FAIL_INDETERMINATE ->
-                    fail(call, new TicketingException(TicketingException.Reason.INDETERMINATE, detail));
+            case FAIL_INDETERMINATE -> fail(call, lostRequest(call, detail));
             case FAIL_UNSERVED -> fail(call, dispatcher.unserved());
             case FORGET -> {
                 withdrawOnce(call);
@@ -247,6 +246,14 @@ final class Acquires implements Session.AcquireEvents {
             case DELIVER, GIVE_BACK, REROUTE ->
                     throw new IllegalStateException(event + " is handled where it comes from");
         }
+    }
+
+    /** Returns the exception of an acquire that ends with its connection. */
+    private TicketingException lostRequest(Call.Acquire call, String detail) {
+        TicketingException lost = new TicketingException(TicketingException.Reason.INDETERMINATE, detail);
+        if (call.request.options().retry() || isClosing) return lost;
+        String remedy = "use AcquireOptions.withRetry() to continue after a failover";
+        return new TicketingException(lost.reason(), lost.getMessage(), remedy);
     }
 
     /** Ends a grant that no caller has. */

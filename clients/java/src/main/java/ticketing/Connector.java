@@ -91,7 +91,8 @@ final class Connector implements Runnable {
             // A node that stays down is reported once. A refusal is part of every change of leader.
             String cause = Objects.toString(reason.detail(), reason.kind().name());
             String message = "no connection to " + (cause.startsWith(address) ? cause : address + ": " + cause);
-            Connections.LOG.log(message.equals(logged) || reason.isRefusal() ? Level.DEBUG : Level.WARNING, message);
+            boolean isReported = message.equals(logged) || reason.kind() == DisconnectReason.Kind.REPLACED;
+            Connections.LOG.log(isReported || reason.isRefusal() ? Level.DEBUG : Level.WARNING, message);
             logged = message;
             isStale = reason.isCredentialFault();
             rest(failures, ThreadLocalRandom.current().nextDouble());

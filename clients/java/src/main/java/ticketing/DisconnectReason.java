@@ -8,6 +8,8 @@ record DisconnectReason(Kind kind, String detail) {
     enum Kind {
         /** The connection was lost or can't be made. What was sent may have been done. */
         LOST,
+        /** As LOST: it was found dead, or was idle beside one that was. */
+        REPLACED,
         /** The server refused the whole session: it granted nothing that is unanswered, and never will. */
         REFUSED,
         /** As REFUSED, by a node that did not lead during this connection. So it released nothing. */
@@ -55,7 +57,7 @@ record DisconnectReason(Kind kind, String detail) {
         return switch (kind) {
             case REFUSED, NOT_LEADING -> AcquireState.Event.SESSION_REFUSED;
             case AUTH -> AcquireState.Event.AUTH_REFUSED;
-            case LOST, PROTOCOL, TLS, CLOSED -> AcquireState.Event.SESSION_LOST;
+            case LOST, REPLACED, PROTOCOL, TLS, CLOSED -> AcquireState.Event.SESSION_LOST;
         };
     }
 }

@@ -352,13 +352,29 @@ final class Dispatcher implements Backend, Session.Events {
         if (call instanceof Call.Acquire acquire) acquires.fail(acquire, failure);
         if (!(call instanceof Call.Query query)) return;
         boolean isUnknown = query.mayChangeState() && (query.wasTried || query.session != null);
-        if (isUnknown) failure = new TicketingException(TicketingException.Reason.INDETERMINATE, failure.getMessage());
+        String remedy = query.kind == Call.Query.Kind.NAME_RELEASE ? ": " + NameRelease.REMEDY : "";
+        if (isUnknown) {
+            failure = new TicketingException(TicketingException.Reason.INDETERMINATE, failure.getMessage() + remedy);
+        }
         query.answer.completeExceptionally(failure);
     }
 
     @Override
     public void suspected() {
         routes.hurry();
+    }
+
+    @Override
+    public void foundDead(Session session) {
+        Threads.warn("no reply to a probe for 5 s, reconnecting to " + routes.address(session.index));
+        DisconnectReason replaced = new DisconnectReason(DisconnectReason.Kind.REPLACED, "no answer in time");
+        session.end(replaced);
+        // A firewall that forgot one connection has probably forgotten all, unless another one has brought news of a
+        // leader. Finding them dead one by one would take seconds for each.
+        if (routes.isLeaderKnown()) return;
+        for (Session other : routes.sessions()) {
+            if (other.isIdle()) other.end(replaced);
+        }
     }
 
     @Override

@@ -216,6 +216,9 @@ final class Lease {
         isEnded = true;
         TicketingException obstacle = reason == Loss.EXPIRED && renewer != null ? backend.obstacle() : null;
         whyLost = reason.description + (obstacle == null ? "" : ": " + obstacle.getMessage());
+        if (reason == Loss.EXPIRED && renewer == null) {
+            whyLost += ": use AcquireOptions.withRenew() for work that can outlast its lease";
+        }
         warnOfLoss();
         loss.complete(reason);
         owner.accept(reason);

@@ -10,6 +10,10 @@ import java.util.concurrent.CompletableFuture;
  * closed socket. By then the name may have a later grant, which a release without a token would end.
  */
 final class NameRelease {
+    /** What a caller must do after an unknown outcome. */
+    static final String REMEDY =
+            "repeat releaseSticky until it has an answer, and only then acquire under that name again";
+
     private final Dispatcher dispatcher;
     private final String key;
     private final String holder;

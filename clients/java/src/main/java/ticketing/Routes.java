@@ -360,7 +360,7 @@ final class Routes<S> {
         return leader != NONE && nodes.get(leader).isConnected() ? leader : NONE;
     }
 
-    private boolean isLeaderKnown() {
+    boolean isLeaderKnown() {
         return connectedLeader() != NONE || served != NONE;
     }
 

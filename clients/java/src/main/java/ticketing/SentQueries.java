@@ -66,10 +66,21 @@ final class SentQueries {
         Sent query = new Sent(call, at);
         query.overdue = time.after(call.patience, () -> suspect(query));
         (call.kind.answerType == Reply.Released.class ? releases : sent).put(owner, query);
-        if (call.kind.isWatch()) watches++;
+        if (call.kind.isWatch()) {
+            watches++;
+            session.heartbeat.start();
+        }
         call.session = session;
         if (session.level >= 4) out.put(call.attributes.bytes());
         call.frame.accept(out, owner);
+    }
+
+    boolean isEmpty() {
+        return sent.isEmpty() && releases.isEmpty();
+    }
+
+    boolean hasWatches() {
+        return watches > 0;
     }
 
     boolean hasReleases() {

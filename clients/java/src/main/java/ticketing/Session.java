@@ -19,9 +19,6 @@ import java.util.function.Consumer;
  * in a loop.
  */
 final class Session {
-    /** The time between two pings while acquires wait. A server at level 3 drops them after 3 s of silence. */
-    private static final long PING_INTERVAL = 500_000_000L;
-
     /** The key in a release of token 0. Any would do: that token never holds a key. */
     static final String READY_KEY = "ready";
 
@@ -57,6 +54,9 @@ final class Session {
 
         /** A renewal is overdue, so the session is about to be closed. */
         void suspected();
+
+        /** Replaces a connection whose probe got no answer. */
+        void foundDead(Session session);
 
         /** A frame shows that the node accepts the credentials. */
         void accepted(Session session);
@@ -95,6 +95,7 @@ final class Session {
 
     final SentQueries queries;
     final Legacy legacy;
+    final Heartbeat heartbeat;
 
     /** The older attempts of acquires that have no answer, by owner. */
     private final Map<Long, Call.Acquire> setAside = new HashMap<>();
@@ -125,9 +126,6 @@ final class Session {
     /** The key of the release of token 0 that the next write begins with, or null. */
     private String dueCheck;
 
-    private boolean isPinging;
-    private boolean isPingDue;
-
     Session(int index, long roundTrip, Link link, Time time, Events events, AcquireEvents acquireEvents) {
         this.index = index;
         this.roundTrip = roundTrip;
@@ -137,11 +135,12 @@ final class Session {
         this.acquireEvents = acquireEvents;
         queries = new SentQueries(this, time, events);
         legacy = new Legacy(this, time);
+        heartbeat = new Heartbeat(this, time, events);
     }
 
     /** Sends the session's own frames, and calls from the front of {@code queue}, unless it is sending. */
     void write(Collection<Call> queue) {
-        if (isWriting || endReason != null || queue.isEmpty() && dueCheck == null && !isPingDue) return;
+        if (isWriting || endReason != null || queue.isEmpty() && dueCheck == null && !heartbeat.isDue()) return;
         long now = time.now();
         ClockReading at = time.read();
         out.clear();
@@ -150,9 +149,8 @@ final class Session {
             dueCheck = Frames.HELLO_KEY;
         }
         if (dueCheck != null) queries.put(out, Call.Query.release(Call.Query.Kind.CHECK, dueCheck, 0), at);
-        if (isPingDue) Frames.putPing(out);
         dueCheck = null;
-        isPingDue = false;
+        heartbeat.put(out);
         // The callers of these may change the queue.
         List<Runnable> failures = new ArrayList<>();
         Iterator<Call> calls = queue.iterator();
@@ -167,11 +165,7 @@ final class Session {
             } else if (call instanceof Call.Acquire acquire) {
                 // Its timer ends it in this moment.
                 if (acquire.request.deadline() <= now) continue;
-                if (level >= 3 && !isPinging) {
-                    isPinging = true;
-                    Frames.putPing(out);
-                    time.after(PING_INTERVAL, this::keepPinging);
-                }
+                heartbeat.beforeAcquire(out);
                 acquires.put(acquire.owner, acquire);
                 acquire.put(out, this, now, at);
                 acquireEvents.sent(acquire);
@@ -211,12 +205,9 @@ final class Session {
         isGreeted = false;
     }
 
-    /** Pings until no acquire is unanswered. That lets the server drop the waiters of a frozen process. */
-    private void keepPinging() {
-        isPinging = isPingDue = endReason == null && !acquires.isEmpty();
-        if (!isPinging) return;
-        time.after(PING_INTERVAL, this::keepPinging);
-        write(List.of());
+    /** Returns whether no request is unanswered. */
+    boolean isIdle() {
+        return acquires.isEmpty() && setAside.isEmpty() && queries.isEmpty();
     }
 
     /** The bytes of the last write are sent. */
@@ -228,6 +219,7 @@ final class Session {
 
     /** Takes the frames that have arrived whole out of {@code bytes}. */
     void received(ByteBuffer bytes) {
+        heartbeat.received();
         try {
             while (endReason == null) {
                 Reply reply = Frames.take(bytes);

@@ -147,7 +147,8 @@ public class ClaimTest {
         Cluster current = new Cluster(1, 3);
         Peer node = current.connect(0);
         Call.Acquire call = current.ask("k", 60);
-        current.time.passMs(1000);
+        // A probe takes the place of the second ping.
+        current.time.passMs(1500);
         List<Request> sent = node.take();
         Check.equal(sent.stream().map(Request::op).toList(), List.of('p', 'a', 'p', 'p'));
         node.deny(sent.get(1), Cause.SILENT);

@@ -33,6 +33,11 @@ final class ManualTime implements Time {
         return timer;
     }
 
+    /** Lets this time pass while the process stands still. */
+    void freezeMs(long ms) {
+        now += ms * 1_000_000;
+    }
+
     /** Lets this time pass, and all that happens in it. */
     void passMs(long ms) {
         long end = now + ms * 1_000_000;

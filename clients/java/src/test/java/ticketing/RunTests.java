@@ -16,6 +16,8 @@ public final class RunTests {
                     DispatcherTest.class,
                     ClaimTest.class,
                     RenewalTest.class,
+                    HeartbeatTest.class,
+                    RemedyTest.class,
                     BrokerTest.class,
                     RandomTest.class,
                     ClientTest.class,

@@ -1,0 +1,92 @@
+package ticketing;
+
+import java.nio.ByteBuffer;
+import java.util.List;
+
+/**
+ * The signs of life in both directions of a session on which an acquire or a watch waits. All methods need the
+ * dispatcher's lock. It handles:
+ *
+ * <ul>
+ *   <li>A frozen client, whose acquires would each block their key for a lease. It pings, so the server can drop them.
+ *   <li>A connection that died without a reset, as when a firewall has forgotten it. Pings have no reply, so a quiet
+ *       connection repeats its hello as a probe. Every server from level 2 on answers that at once, without a commit
+ *       and whatever the identity's rights. At level 1 the probes of {@link Legacy} do this job.
+ *   <li>A false alarm, which would fail the calls that do not retry. Any received byte counts as an answer, so a server
+ *       with a backlog keeps its connection. The silence is counted in ticks, so a pause of this process counts as one.
+ * </ul>
+ */
+final class Heartbeat {
+    /** The ns between two ticks, and so between two pings. The server drops waiters after 3 s of silence. */
+    private static final long TICK = 500_000_000L;
+
+    /** The quiet ticks before a probe, which takes the place of a ping: 3 s. Every probe costs the leader a write. */
+    private static final int PROBE_AFTER_TICKS = 6;
+
+    /** The same for the first request after an idle time, during which the connection may have died. */
+    private static final int FIRST_PROBE_AFTER_TICKS = 2;
+
+    /** The ticks for which the answer is awaited: 5 s, as long as a release is tried. */
+    private static final int ANSWER_TICKS = 10;
+
+    private final Session session;
+    private final Time time;
+    private final Session.Events events;
+    private boolean isTicking;
+    private boolean isPinging;
+    private boolean isPingDue;
+    private boolean isProbeDue;
+    private int quietTicks;
+
+    Heartbeat(Session session, Time time, Session.Events events) {
+        this.session = session;
+        this.time = time;
+        this.events = events;
+    }
+
+    /** Appends a ping unless the session pings anyway, and starts the heartbeat. */
+    void beforeAcquire(ByteBuffer out) {
+        if (session.level >= 3 && !isPinging) {
+            isPinging = true;
+            Frames.putPing(out);
+        }
+        start();
+    }
+
+    /** Notes a request whose reply may take long. */
+    void start() {
+        if (isTicking || session.level < 2) return;
+        isTicking = true;
+        quietTicks = PROBE_AFTER_TICKS - FIRST_PROBE_AFTER_TICKS;
+        time.after(TICK, this::tick);
+    }
+
+    void received() {
+        quietTicks = 0;
+    }
+
+    boolean isDue() {
+        return isPingDue || isProbeDue;
+    }
+
+    /** Appends the frame that is due. The {@code H} for a probe needs no bookkeeping: a server may push one anyway. */
+    void put(ByteBuffer out) {
+        if (isProbeDue) Frames.putRelease(out, 0, Frames.keyBytes(Frames.HELLO_KEY));
+        else if (isPingDue) Frames.putPing(out);
+        isPingDue = isProbeDue = false;
+    }
+
+    private void tick() {
+        boolean hasAcquires = !session.acquires().isEmpty();
+        isPinging = isPingDue = hasAcquires && session.level >= 3;
+        isTicking = session.endReason == null && (hasAcquires || session.queries.hasWatches());
+        if (!isTicking) return;
+        if (++quietTicks >= PROBE_AFTER_TICKS + ANSWER_TICKS) {
+            events.foundDead(session);
+            return;
+        }
+        isProbeDue |= quietTicks == PROBE_AFTER_TICKS;
+        time.after(TICK, this::tick);
+        session.write(List.of());
+    }
+}

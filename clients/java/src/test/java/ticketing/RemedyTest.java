@@ -1,0 +1,39 @@
+package ticketing;
+
+import java.util.concurrent.CompletableFuture;
+
+/** The exceptions of a plain lock name the option that would have avoided them. */
+public class RemedyTest {
+    private static void checkFailsWith(CompletableFuture<?> answer, String words) {
+        String message = answer.handle((value, failure) -> String.valueOf(failure)).getNow("no answer");
+        Check.equal(message.contains(words), true, message);
+    }
+
+    public void testALostAcquireNamesRetry() {
+        Cluster cluster = new Cluster(1, 2);
+        Peer peer = cluster.connect(0);
+        Call.Acquire asked = cluster.ask("k", 60);
+        peer.next('a');
+        peer.lose();
+        checkFailsWith(asked.answer, "withRetry()");
+    }
+
+    public void testAnExpiredLeaseNamesRenew() {
+        Cluster cluster = new Cluster(1, 2);
+        Peer peer = cluster.connect(0);
+        Call.Acquire asked = cluster.ask("k", 60);
+        peer.grant(7, peer.next('a'));
+        Lease lease = new Lease(asked.answer.join(), cluster.dispatcher);
+        cluster.time.passMs(30_000);
+        checkFailsWith(lease.startRenewal(), "withRenew()");
+    }
+
+    public void testAnUnansweredReleaseByNameSaysToRepeatIt() {
+        Cluster cluster = new Cluster(1, 3);
+        Peer peer = cluster.connect(0);
+        CompletableFuture<?> released = cluster.dispatcher.releaseName("k", "host", 0);
+        peer.stuck(7, peer.next('s'));
+        cluster.time.passMs(5000);
+        checkFailsWith(released, "repeat releaseSticky until");
+    }
+}
