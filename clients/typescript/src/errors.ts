@@ -156,6 +156,8 @@ export interface DisconnectReason {
   readonly kind:
     /** The connection was lost or can't be made. What was sent may have been done. */
     | "lost"
+    /** As `lost`: it was found dead, or was idle beside one that was. */
+    | "replaced"
     /** The server refused the whole session: it granted nothing that is unanswered, and never will. */
     | "refused"
     /** As `refused`, by a node that did not lead during this connection. So it released nothing. */

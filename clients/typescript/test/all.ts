@@ -3,6 +3,7 @@
 import "./acquire-state.test.js";
 import "./by-name.test.js";
 import "./client.test.js";
+import "./dead-connection.test.js";
 import "./dispatcher.test.js";
 import "./imports.test.js";
 import "./input.test.js";
@@ -13,5 +14,6 @@ import "./once.test.js";
 import "./outages.test.js";
 import "./protocol.test.js";
 import "./random.test.js";
+import "./remedies.test.js";
 import "./runtime.test.js";
 import "./settings.test.js";

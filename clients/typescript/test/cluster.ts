@@ -34,6 +34,11 @@ class ManualTime implements Time {
     return { cancel: () => (this.timers = this.timers.filter((other) => other !== timer)) };
   }
 
+  /** Lets this time pass while the process stands still. */
+  freeze(ms: number): void {
+    this.ms += ms;
+  }
+
   /** Lets this time pass, and all that happens in it. */
   pass(ms: number): void {
     const end = this.ms + ms;
@@ -136,6 +141,9 @@ export function fourBytes(number: number): string {
 /** The server's end of a connection. It answers a hello by itself. */
 export class Peer implements Link {
   isClosed = false;
+  /** True if nothing that the client sends arrives. */
+  isDead = false;
+  hellos = 0;
   session!: Session;
   private readonly requests: Request[] = [];
 
@@ -145,7 +153,8 @@ export class Peer implements Link {
   ) {}
 
   send(bytes: Uint8Array): void {
-    for (const request of requestsIn(Buffer.from(bytes))) {
+    for (const request of this.isDead ? [] : requestsIn(Buffer.from(bytes))) {
+      this.hellos += Number(request.key === HELLO_KEY);
       if (request.key !== HELLO_KEY) this.requests.push(request);
       else this.time.after(0, () => (this.level ? this.say("H", [`0${this.level}`], "") : this.answer("N", request)));
     }

@@ -31,7 +31,8 @@ test("a waiter pings only at level 3, and only while it waits", () => {
     cluster.ask("k", 60);
     const requests = peer.take();
     assert.equal(requests.map(({ op }) => op).join(""), first);
-    cluster.time.pass(1000);
+    // A probe takes the place of the second ping.
+    cluster.time.pass(1500);
     assert.equal(ops(peer), later);
     for (const request of requests.slice(-1)) peer.grant(1n, request);
     cluster.time.pass(5000);

@@ -74,6 +74,9 @@ export class Acquisition {
       const mayPass = ![undefined, "forbidden", "sticky_limit"].includes(answer.busyCause);
       if (mayPass && !this.request.isImmediate) return this.retryAfterPause(answer, leftMs);
     }
+    if (answer.code === "indeterminate" && !this.request.retries) {
+      answer = new TicketingError("indeterminate", "set `retry: true` to continue after a failover", answer.message);
+    }
     this.end(this.explain(answer));
   }
 

@@ -276,6 +276,16 @@ export class Dispatcher implements SessionEvents, Attempts {
     for (const other of this.routes.sessions()) if (other !== session) other.askIfLeading();
   }
 
+  foundDead(session: Session): void {
+    this.options.logger?.warn(`ticketing: no reply to a probe for 5 s, reconnecting to ${this.address(session.index)}`);
+    const replaced = { kind: "replaced", detail: "no answer in time" } as const;
+    session.end(replaced);
+    // A firewall that forgot one connection has probably forgotten all, unless another one has brought news
+    // of a leader. Finding them dead one by one would take seconds for each.
+    if (this.routes.leaderSession()) return;
+    for (const other of this.routes.sessions()) if (other.isIdle()) other.end(replaced);
+  }
+
   foundLeading(session: Session): void {
     this.leaderAnnounced(session, this.address(session.index));
   }

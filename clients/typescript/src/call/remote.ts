@@ -77,6 +77,10 @@ export class Remote implements Backend {
 
   private releaseByName(command: Command, timeoutMs: number, answer: Answer<ReleaseOutcome>): void {
     const query = execution(command, "d", (reply) => {
+      if (reply instanceof TicketingError && !reply.definitive) {
+        const remedy = "repeat releaseSticky until it has an answer, and only then acquire under that name again";
+        return answer(new TicketingError(reply.code, remedy, reply.message));
+      }
       if (reply instanceof TicketingError) return answer(reply);
       answer(reply.isReleased ? "released" : reply.wasTried ? "over" : "not_current");
     });

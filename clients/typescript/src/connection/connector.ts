@@ -70,7 +70,8 @@ export class Connector {
       // A node that stays down is reported once. A refusal is part of every change of leader.
       const cause = (reason.detail ?? reason.kind).replace(`${this.address}: `, "");
       const message = `ticketing: no connection to ${this.address}: ${cause}`;
-      this.logger[message === logged || isRefusal(reason) ? "debug" : "warn"](message);
+      const isReported = message === logged || reason.kind === "replaced";
+      this.logger[isReported || isRefusal(reason) ? "debug" : "warn"](message);
       logged = message;
       await this.rest(pauseMs(failures, Math.random()));
       if (isDistrust(reason)) this.dispatcher.reread();

@@ -1,8 +1,7 @@
 /**
  * One connection: what was sent on it and has no answer yet.
  *
- * A lease counts from before its request was sent, plus the time that the grant reports as waited. While
- * an acquire is unanswered, the session pings, so that the server can drop the waiters of a frozen client.
+ * A lease counts from before its request was sent, plus the time that the grant reports as waited.
  *
  * The level is negotiated when the connection gets its first call. An older node that does not lead
  * refuses a hello, so one on every new connection would end each of them.
@@ -14,7 +13,6 @@ import { type DisconnectReason, TicketingError, namedRefusal, refusalError } fro
 import {
   HELLO_KEY,
   MalformedFrame,
-  PING,
   type QueryReply,
   type Reply,
   ReplyDecoder,
@@ -25,12 +23,10 @@ import {
   withAttributes,
   withdrawFrame,
 } from "./frames.js";
+import { Heartbeat } from "./heartbeat.js";
 import { Adapter } from "../legacy.js";
 import { Grant } from "../lease/grant.js";
 import { type ClockReading, type Time, type Timer, elapsed, later } from "../lease/time.js";
-
-/** The interval between two pings. The server drops a session's waiters after 3 s without a byte. */
-const PING_INTERVAL_MS = 500;
 
 /** The time that a server has to answer a request that does not wait, before the connection is lost. */
 const RELEASE_ANSWER_MS_MAX = 6500;
@@ -63,6 +59,8 @@ export interface SessionEvents {
   unsupported(call: Call): void;
   /** A renewal has no answer, so another node may lead. */
   suspect(session: Session): void;
+  /** Replaces a connection whose probe got no answer. */
+  foundDead(session: Session): void;
   /** The node has shown that it leads, though another one counts as the leader. */
   foundLeading(session: Session): void;
   releaseAnswered(call: ReleaseCall, outcome: ReleaseOutcome): void;
@@ -104,8 +102,7 @@ export class Session {
   /** True if a release of token 0 is to be sent, whose answer shows whether the node leads. */
   private wantsCheck = false;
   private isAskedIfLeading = false;
-  private wantsPing = false;
-  private pingTimer: Timer | undefined;
+  private readonly heartbeat: Heartbeat;
   /** The number of replies so far. */
   replies = 0;
   private readonly legacy: Adapter;
@@ -138,17 +135,19 @@ export class Session {
     private readonly events: SessionEvents,
   ) {
     this.legacy = new Adapter(this, time, (key, token) => events.strayGrant(key, token));
+    this.heartbeat = new Heartbeat(this, time);
   }
 
   /** Sends calls from the front of the queues, and a ping or a check if one is due, unless bytes are on their way. */
   write(...queues: Set<Call>[]): void {
     const hasCalls = queues.some((queue) => queue.size > 0);
-    if (this.isWriting || this.endReason || !(hasCalls || this.wantsCheck || this.wantsPing)) return;
+    const { heartbeat } = this;
+    if (this.isWriting || this.endReason || !(hasCalls || this.wantsCheck || heartbeat.due)) return;
     const [now, at] = [this.time.now(), this.time.read()];
-    const frames: Buffer[] = this.wantsPing ? [PING] : [];
+    const frames: Buffer[] = heartbeat.due ? [heartbeat.due] : [];
     if (this.wantsCheck) frames.push(this.releaseFrame(LEADER_CHECK_KEY, 0n, undefined, now, at));
     if (hasCalls && !this.hasSentHello) frames.push(this.releaseFrame(HELLO_KEY, 0n, undefined, now, at));
-    this.wantsCheck = this.wantsPing = false;
+    [this.wantsCheck, heartbeat.due] = [false, undefined];
     this.hasSentHello ||= hasCalls;
     const unsupported: Call[] = [];
     let bytes = 0;
@@ -168,10 +167,8 @@ export class Session {
           unsupported.push(call);
           continue;
         }
-        if (call instanceof AcquireCall && this.level >= 3 && !this.pingTimer) {
-          frames.push(PING);
-          this.pingTimer = this.time.after(PING_INTERVAL_MS, () => this.ping());
-        }
+        if (call instanceof AcquireCall) heartbeat.beforeAcquire(frames);
+        else if (call instanceof QueryCall && call.query.op === "h") heartbeat.start();
         const frame = this.frameOf(call, now, at);
         bytes += frame.length;
         frames.push(frame);
@@ -196,10 +193,17 @@ export class Session {
     this.write();
   }
 
-  private ping(): void {
-    this.wantsPing = this.acquires.size > 0;
-    this.pingTimer = this.wantsPing ? this.time.after(PING_INTERVAL_MS, () => this.ping()) : undefined;
-    this.write();
+  hasWatches(): boolean {
+    for (const { call } of this.queries.values()) if (call.query.op === "h") return true;
+    return false;
+  }
+
+  isIdle(): boolean {
+    return this.acquires.size + this.queries.size + this.releases.size === 0;
+  }
+
+  foundDead(): void {
+    this.events.foundDead(this);
   }
 
   /** The bytes of the last write are sent. */
@@ -211,6 +215,7 @@ export class Session {
 
   /** Bytes have arrived. */
   received(bytes: Buffer): void {
+    this.heartbeat.received();
     try {
       for (const reply of this.decoder.decode(bytes)) {
         if (this.endReason) return;
@@ -227,7 +232,7 @@ export class Session {
     if (this.endReason) return;
     this.endReason = reason;
     this.releaseTimer?.cancel();
-    this.pingTimer?.cancel();
+    this.heartbeat.stop();
     this.legacy.end();
     for (const { timers } of this.queries.values()) for (const timer of timers) timer.cancel();
     this.link.close();
@@ -319,7 +324,8 @@ export class Session {
   }
 
   private take(reply: Reply): void {
-    this.replies += 1;
+    // A node whose lock table is stuck still answers probes, so they must not count as progress.
+    if (reply.op !== "H" || this.level === 0) this.replies += 1;
     switch (reply.op) {
       case "g":
         return this.takeGrant(reply);

@@ -46,6 +46,8 @@ export class Grant {
   marginMs = 0;
   /** One work budget from the start of the work. During it, the margin does not apply to a maximum hold. */
   grace: Term | undefined;
+  /** True while it is renewed automatically. */
+  isRenewed = false;
   /** Returns what keeps renewals from a leader. */
   obstacle: (() => string) | undefined;
   /** Describes the loss, once there is one. */
@@ -128,7 +130,9 @@ export class Grant {
   private lose(loss: Loss): void {
     if (this.lostBy) return;
     this.lostBy = loss;
-    this.explanation = loss === "expired" && this.obstacle ? `${LOSSES[loss]}: ${this.obstacle()}` : LOSSES[loss];
+    const remedy = this.isRenewed ? undefined : "set `renew: true` for work that can outlast its lease";
+    const detail = loss === "expired" && (this.obstacle?.() ?? remedy);
+    this.explanation = detail ? `${LOSSES[loss]}: ${detail}` : LOSSES[loss];
     this.report(this.explanation);
   }
 

@@ -1,0 +1,90 @@
+/**
+ * The signs of life in both directions of a connection on which an acquire or a watch waits. It handles:
+ *
+ * - A frozen client, whose acquires would each block their key for a lease. It pings, so the server can
+ *   drop them.
+ * - A connection that died without a reset, as when a firewall has forgotten it. Pings have no reply, so a
+ *   quiet connection repeats its hello as a probe. Every server from level 2 on answers that at once,
+ *   without a commit and whatever the identity's rights. At level 1 the adapter's own probes do this job.
+ * - A false alarm, which would fail the calls that do not retry. Any received byte counts as an answer, so
+ *   a server with a backlog keeps its connection. The silence is counted in ticks, so a blocked event loop
+ *   counts as one.
+ */
+
+import { HELLO_KEY, PING, releaseFrame } from "./frames.js";
+import type { Time, Timer } from "../lease/time.js";
+
+/** The time between two ticks, and so between two pings. The server drops waiters after 3 s without a byte. */
+const TICK_MS = 500;
+
+/** The quiet ticks before a probe, which takes the place of a ping: 3 s. Every probe costs the leader a write. */
+const PROBE_AFTER_TICKS = 6;
+
+/** The same for the first request after an idle time, during which the connection may have died. */
+const FIRST_PROBE_AFTER_TICKS = 2;
+
+/** The ticks for which the answer is awaited: 5 s, as long as a release is tried. */
+const ANSWER_TICKS = 10;
+
+/** Its `H` needs no bookkeeping: a server may push one anyway. */
+const PROBE = releaseFrame(0n, HELLO_KEY);
+
+/** A session, as its heartbeat sees it. */
+export interface Connection {
+  readonly level: number;
+  readonly acquires: { readonly size: number };
+  hasWatches(): boolean;
+  /** Sends what is due. */
+  write(): void;
+  foundDead(): void;
+}
+
+export class Heartbeat {
+  /** The ping or probe that the next write begins with. */
+  due: Buffer | undefined;
+  private timer: Timer | undefined;
+  private isPinging = false;
+  private quietTicks = 0;
+
+  constructor(
+    private readonly connection: Connection,
+    private readonly time: Time,
+  ) {}
+
+  /** Appends a ping unless the session pings anyway, and starts the heartbeat. */
+  beforeAcquire(frames: Buffer[]): void {
+    if (this.connection.level >= 3 && !this.isPinging) {
+      this.isPinging = true;
+      frames.push(PING);
+    }
+    this.start();
+  }
+
+  /** Notes a request whose reply may take long. */
+  start(): void {
+    if (this.timer || this.connection.level < 2) return;
+    this.quietTicks = PROBE_AFTER_TICKS - FIRST_PROBE_AFTER_TICKS;
+    this.timer = this.time.after(TICK_MS, () => this.tick(), "background");
+  }
+
+  received(): void {
+    this.quietTicks = 0;
+  }
+
+  stop(): void {
+    this.timer?.cancel();
+  }
+
+  private tick(): void {
+    const { connection } = this;
+    this.timer = undefined;
+    this.isPinging = connection.level >= 3 && connection.acquires.size > 0;
+    if (connection.acquires.size === 0 && !connection.hasWatches()) return;
+    this.quietTicks += 1;
+    if (this.quietTicks >= PROBE_AFTER_TICKS + ANSWER_TICKS) return connection.foundDead();
+    if (this.quietTicks === PROBE_AFTER_TICKS) this.due = PROBE;
+    else if (this.isPinging) this.due ??= PING;
+    this.timer = this.time.after(TICK_MS, () => this.tick(), "background");
+    connection.write();
+  }
+}

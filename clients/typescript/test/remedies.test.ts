@@ -1,0 +1,33 @@
+/** The errors of a plain lock name the option that would have avoided them. */
+
+import assert from "node:assert/strict";
+import test from "node:test";
+
+import { MemoryClient } from "../src/index.js";
+import { Cluster } from "./cluster.js";
+
+test("a lost acquire names retry", async () => {
+  const cluster = new Cluster(1, 3);
+  const peer = cluster.connect(0);
+  const asked = cluster.client.acquire("k");
+  peer.next("a");
+  peer.lose();
+  await assert.rejects(asked, { code: "indeterminate", message: /`retry: true`/ });
+});
+
+test("an expired lease names renew unless it was set", async () => {
+  for (const [renew, message] of [[false, /`renew: true`/], [true, /the lease expired$/]] as const) {
+    const client = new MemoryClient();
+    await assert.rejects(client.withLock("k", { renew }, () => client.expire("k")), { message });
+  }
+});
+
+test("an unanswered release by name says to repeat it", async () => {
+  const cluster = new Cluster(1, 3);
+  const peer = cluster.connect(0);
+  const released = cluster.client.releaseSticky("k", "host");
+  peer.say("S", [peer.next("s").owner, 7n, 1000n, "01"], "k");
+  peer.next("x");
+  cluster.time.pass(5000);
+  await assert.rejects(released, { code: "indeterminate", message: /repeat releaseSticky until/ });
+});
