@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 use wire::level4::Level;
 
 use super::case::Case;
-use super::{cases, level2, level3, level4, sticky_cases};
+use super::{cases, dead_connections, defaults, level2, level3, level4, sticky_cases};
 use crate::result::name_at;
 
 /// All cases by level. Each level repeats cases of the one before it, and then has its own.
@@ -26,3 +26,7 @@ pub static CASES: LazyLock<Vec<Case>> = LazyLock::new(|| {
     all.extend(level4::CASES);
     all
 });
+
+/// The cases for what the official clients share beyond the protocol. They need level 3.
+pub static DEFAULTS: LazyLock<Vec<Case>> =
+    LazyLock::new(|| [&defaults::cases(), dead_connections::CASES].concat());

@@ -3,8 +3,6 @@
 //!
 //! `once_options` checks the id and `remember` of every frame, and `calls` the wait.
 
-use std::sync::LazyLock;
-
 use super::case::Answer::{Grant, WaitOver};
 use super::case::Outcome::{Cancelled, Lost, NotRecorded, Refused, Skipped, TimedOut, Working};
 use super::case::Step::{
@@ -22,8 +20,9 @@ use super::sticky_words::Verdict::{NoRecord, Recorded};
 const DAY_S: u64 = 86_400;
 
 /// The cases for the defaults of `once`. They need level 3.
-pub static DEFAULTS: LazyLock<Vec<Case>> =
-    LazyLock::new(|| [naming(), recording(), timing()].concat());
+pub(super) fn cases() -> Vec<Case> {
+    [naming(), recording(), timing()].concat()
+}
 
 /// Makes the options of a run by id, except for these fields.
 macro_rules! with {

@@ -9,13 +9,14 @@
 //! them: plain data, events in and actions out. `service` answers requests for the nodes. `calls`,
 //! `sticky_call` and `outcomes` check what holds in every case, whatever the steps say: no request
 //! is sent twice, no client claims more of a lease than there is, no refusal is made up. `run` adds
-//! real connections and the process of the client. `defaults` has further cases, which only the
-//! official clients must pass.
+//! real connections and the process of the client. `defaults` and `dead_connections` have further
+//! cases, which only the official clients must pass.
 
 mod calls;
 mod case;
 mod cases;
 mod catalog;
+mod dead_connections;
 mod defaults;
 mod engine;
 mod event;
@@ -38,8 +39,7 @@ mod timeline;
 mod watches;
 
 pub use case::Case;
-pub use catalog::CASES;
-pub use defaults::DEFAULTS;
+pub use catalog::{CASES, DEFAULTS};
 pub use run::run_cases;
 
 #[cfg(test)]

@@ -36,7 +36,8 @@ struct ClientArgs {
     /// Skip the cases that send the adapter this instruction; can be repeated
     #[arg(long, value_name = "INSTRUCTION")]
     without: Vec<String>,
-    /// Also check the rules and defaults of `once` that the official clients share. Needs --level 3
+    /// Also check what the official clients share beyond the protocol: the defaults of `once`, and
+    /// replacing dead connections. Needs --level 3
     #[arg(long)]
     defaults: bool,
     /// The command that starts the client, once for each case

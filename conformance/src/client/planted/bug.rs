@@ -87,4 +87,8 @@ pub(super) enum Bug {
     AttributesAtLevel3,
     SlotZeroIfAbsent,
     IgnoresCause,
+    NeverProbes,
+    ProbesOnce,
+    ProbesOnlyForAcquires,
+    ProbesImpatiently,
 }

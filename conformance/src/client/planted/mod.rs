@@ -12,6 +12,7 @@ mod job;
 
 mod model;
 
+mod probes;
 mod sticky;
 
 mod replies;
@@ -24,7 +25,7 @@ use self::bug::Bug;
 use self::model::{Forms, Model};
 use super::case::Case;
 use super::engine::{Engine, Progress};
-use super::{CASES, level2, level3, level4, sticky_cases};
+use super::{CASES, dead_connections, level2, level3, level4, sticky_cases};
 
 /// The step of the simulated clock.
 const TICK: Duration = Duration::from_millis(2);
@@ -142,6 +143,11 @@ const PLANTED: &[(&str, Bug, &str)] = &[
     ("4/cause", Bug::IgnoresCause, "Says"),
     ("4/once-reports-a-failure", Bug::SendsNoAttributes, "due time"),
     ("4/once-reports-a-failure", Bug::IgnoresRetryFailed, "is missing"),
+    ("3/dead-connections-of-a-waiter", Bug::NeverProbes, "Asked"),
+    ("3/dead-connections-of-a-waiter", Bug::ProbesOnce, "Asked"),
+    ("3/dead-connection-of-a-watch", Bug::ProbesOnlyForAcquires, "Shows"),
+    ("3/dead-connection-while-idle", Bug::NeverProbes, "Says"),
+    ("3/slow-leader", Bug::ProbesImpatiently, "Indeterminate"),
 ];
 
 /// The bugs that only a client with look-ups can have.
@@ -152,7 +158,7 @@ const IN_LOOK_UPS: [Bug; 4] = [
     Bug::NeedsLookUp,
 ];
 
-/// Returns the cases that levels 2 to 4 add.
+/// Returns the cases that levels 2 to 4 add, and those about dead connections.
 fn own_cases() -> impl Iterator<Item = &'static Case> {
     let level_3 = level3::CASES.iter().chain(sticky_cases::CASES);
     level2::CASES
@@ -160,6 +166,7 @@ fn own_cases() -> impl Iterator<Item = &'static Case> {
         .flatten()
         .chain(level_3)
         .chain(level4::CASES)
+        .chain(dead_connections::CASES)
 }
 
 /// Plays a case to the model. Returns why it failed, with all that happened.
@@ -183,6 +190,7 @@ fn play(case: &'static Case, bug: Option<Bug>, forms: Forms) -> Result<(), (Stri
 #[test]
 fn the_model_passes_every_case() {
     let higher = CASES.iter().filter(|case| case.level() >= Level::Three);
+    let higher = higher.chain(dead_connections::CASES);
     for case in level2::CASES.into_iter().flatten().chain(higher) {
         if let Err((why, seen)) = play(case, None, Forms::All) {
             panic!("{}: {why}\n{seen}", case.name);

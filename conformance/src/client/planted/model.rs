@@ -67,6 +67,9 @@ pub(super) struct Link {
     pub(super) is_follower: bool,
     pub(super) level: Option<Level>,
     pinged_at: Option<Duration>,
+    /// The time of the last bytes, or at which no request waited.
+    pub(super) quiet_since: Duration,
+    pub(super) probed_at: Option<Duration>,
 }
 
 pub(super) struct Call {

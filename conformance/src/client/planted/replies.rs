@@ -37,6 +37,7 @@ impl Model {
         self.drive_jobs();
         self.send_background();
         self.keep_pinging();
+        self.keep_probing();
         std::mem::take(&mut self.events)
     }
 
@@ -50,6 +51,7 @@ impl Model {
             return;
         };
         link.input.extend(bytes);
+        link.quiet_since = self.now;
         if !link.is_proven {
             let wire::Decode::Complete(nonce, consumed) = decode_challenge(&link.input) else {
                 return;
