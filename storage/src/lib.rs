@@ -4,9 +4,9 @@
 //! in a term. If nodes forget entries that they acknowledged, a leader can be elected that never
 //! had them. So the promises here are few and plain:
 //!
-//! 1. **Durable before acknowledged.** A vote is durable before [`save_vote`] returns, entries
-//!    before the append's callback, everything else before the call returns. They become durable in
-//!    order, and none overtakes another.
+//! 1. **Durable before acknowledged.** The term and the candidate of a vote are durable before
+//!    [`save_vote`] returns, entries before the append's callback, everything else before the call
+//!    returns. They become durable in order, and none overtakes another.
 //! 2. **Whole or refused.** An opened store has at least everything that was acknowledged.
 //!    Otherwise it refuses to open, in one line that names the file, the place in it, and the way
 //!    to go on.

@@ -15,6 +15,12 @@
 //! purge do not: they acknowledge nothing, the next append's sync covers them (they come before it
 //! in the same file), and a crash before it leaves the state in which Raft asked for them.
 //!
+//! **The end of an election** is saved without waiting. openraft saves a vote twice: when it is
+//! cast, and again, marked as committed, when its candidate has won. Raft's safety needs only the
+//! term and the candidate (figure 2 of <https://raft.github.io/raft.pdf>), and those are durable by
+//! then. A second wait would block the winner and its voters for another sync, and on slow disks
+//! their election timers would expire before the first heartbeat.
+//!
 //! **The committed log id** is written with the next write and causes none of its own. After a
 //! crash an older one makes the node wait until its leader says again what is committed. It is
 //! written after all entries that were submitted before it, so a log that ends before it has lost
@@ -66,6 +72,8 @@ const FAILED_READ_PAUSE: Duration = Duration::from_millis(100);
 pub struct LogStore<C: LogTypes> {
     directory: Arc<DataDirectory>,
     submitted: Arc<Mutex<SubmittedLog<C>>>,
+    /// See [`LogStore::without_known_leader`].
+    hides_leader: bool,
 }
 
 /// An entry that could not be read from its segment.
@@ -79,6 +87,7 @@ impl<C: LogTypes> Clone for LogStore<C> {
         LogStore {
             directory: Arc::clone(&self.directory),
             submitted: Arc::clone(&self.submitted),
+            hides_leader: self.hides_leader,
         }
     }
 }
@@ -99,6 +108,20 @@ impl<C: LogTypes> LogStore<C> {
         LogStore {
             directory,
             submitted,
+            hides_leader: false,
+        }
+    }
+
+    /// Returns a handle that reads the vote as if its election were still undecided.
+    ///
+    /// openraft starts with this one. From a committed vote it would conclude that the leader may
+    /// still hold a lease, and neither vote nor campaign for an election timeout. That protects
+    /// reads from a lease, which are never made, and would lengthen every restart of a majority.
+    /// It is the state that a crash leaves just before the end of an election is durable.
+    pub fn without_known_leader(self) -> Self {
+        LogStore {
+            hides_leader: true,
+            ..self
         }
     }
 
@@ -259,7 +282,11 @@ where
     }
 
     async fn read_vote(&mut self) -> io::Result<Option<VoteOf<C>>> {
-        Ok(self.lock().vote.clone())
+        let vote = self.lock().vote.clone();
+        Ok(vote.map(|vote| match self.hides_leader {
+            true => RaftVote::from_leader_id(*vote.leader_id(), false),
+            false => vote,
+        }))
     }
 }
 
@@ -291,6 +318,7 @@ where
                 let what = format!("vote {vote} after {current:?}");
                 return Err(Error::Refused(what).into());
             }
+            let is_cast = current.is_some_and(|current| current.leader_id() == vote.leader_id());
             let numbered = NumberedVote {
                 number: log.vote_number + 1,
                 bytes,
@@ -299,8 +327,15 @@ where
                 ops: vec![Op::Vote(numbered.clone())],
                 done: Completion::new(move |result| drop(done.send(result))),
             };
-            self.directory.wal.queue().submit(request)?;
+            let queue = self.directory.wal.queue();
+            let op = queue.submit(request)?;
             log.vote_number = numbered.number;
+            // When this call returns, openraft also takes all earlier writes for durable.
+            if is_cast && queue.durable() >= op - 1 {
+                // The copy in the metadata has this term and candidate already.
+                log.vote = Some(vote.clone());
+                return Ok(());
+            }
             numbered
         };
         durable.await.map_err(io::Error::other)??;

@@ -16,8 +16,8 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 type Vote = openraft::Vote<LeaderId<u64, u64>>;
 type LogId = openraft::LogId<CommittedLeaderId<u64>>;
 type Membership<N> = openraft::Membership<u64, N>;
-type Entry<D, N> = openraft::Entry<CommittedLeaderId<u64>, EntryPayload<D, u64, N>>;
-type SnapshotMeta<N> = openraft::storage::SnapshotMeta<CommittedLeaderId<u64>, u64, N>;
+type Entry<D, N> = openraft::Entry<CommittedLeaderId<u64>, EntryPayload<D, Membership<N>>>;
+type SnapshotMeta<N> = openraft::storage::SnapshotMeta<CommittedLeaderId<u64>, Membership<N>>;
 
 /// The types of a Raft log that can be stored.
 pub trait LogTypes:
@@ -158,8 +158,11 @@ impl<N: Node> HasFormat for Membership<N> {
     }
 
     fn from_format(format: Self::Format) -> Result<Self, InvalidValue> {
+        if format.voters.iter().any(BTreeSet::is_empty) {
+            return Err(InvalidValue("an empty set of voters"));
+        }
         Self::new(format.voters, format.nodes)
-            .map_err(|_| InvalidValue("an empty set of voters, or a voter that is not a member"))
+            .map_err(|_| InvalidValue("a voter that is not a member"))
     }
 }
 

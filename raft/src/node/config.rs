@@ -47,9 +47,9 @@ const PAYLOAD_ENTRIES_MAX: u64 = 32;
 /// their own, so a stalled transfer delays only the node that waits for it.
 const SNAPSHOT_TIMEOUT_MS: u64 = 60_000;
 
-/// Election timeouts for which a leader without a quorum pauses its heartbeats, and then sends them
-/// again. A follower campaigns at most two timeouts after the last heartbeat; the third is for its
-/// election.
+/// Election timeouts for which a leader without a quorum sends its followers nothing, and then
+/// tries again. A follower campaigns at most two timeouts after the last heartbeat; the third is
+/// for its election.
 const QUIET_TIMEOUTS: u64 = 3;
 
 /// The permission of an empty node to bootstrap a cluster.
@@ -125,9 +125,6 @@ impl Config {
             // Heartbeats renew a follower's lease, during which it neither votes nor campaigns. A
             // leader that reaches only a minority must not keep those followers from the others.
             quorum_loss_probe_interval: Some(self.election_timeout_ms * QUIET_TIMEOUTS),
-            // A restarted leader would otherwise lead on in its old term with its old first entry,
-            // and "an entry of this term that this process proposed" would lose its meaning.
-            enable_leader_restore: Some(false),
             ..RaftConfig::default()
         }
         .validate()

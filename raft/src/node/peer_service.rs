@@ -18,7 +18,8 @@ use super::membership::admission;
 use super::operator::relay;
 use super::peers::control::{Answer, Request};
 use super::shared::context::NodeContext;
-use crate::transport::{PeerHandler, PeerIdentity, Tunnel};
+use super::shared::stall::{Stage, Stall};
+use crate::transport::{PeerHandler, PeerIdentity, SLOW_ANSWER_MAX, Tunnel};
 
 /// The node as the transport sees it. It exists before Raft does, because the transport has to be
 /// there first; until [`open`](Self::open) it answers that the node is starting.
@@ -87,6 +88,18 @@ impl PeerHandler for PeerService {
 
     fn admits_entries(&self, bytes: usize) -> bool {
         self.reserve.has_room(bytes)
+    }
+
+    fn until_disk_works(&self) -> BoxFuture<'static, ()> {
+        let stall = self.node.get().map(|node| node.context.stall.subscribe());
+        let hangs = |stall: Stall| stall.stage == Stage::Log && stall.duration >= SLOW_ANSWER_MAX;
+        async move {
+            if let Some(mut stall) = stall {
+                // An error means that the node has stopped, and so will the connection.
+                let _ = stall.wait_for(|stall| !stall.is_some_and(hangs)).await;
+            }
+        }
+        .boxed()
     }
 
     fn admits_vote(&self) -> bool {

@@ -9,8 +9,6 @@
 //! - *Entries with a gap, or of a term before the last one.* openraft relies on their order, so it
 //!   is checked here.
 
-use std::time::Duration;
-
 use openraft::EntryPayload;
 use openraft::entry::RaftEntry;
 use openraft::raft::AppendEntriesRequest;
@@ -20,11 +18,6 @@ use storage::raft_formats::{self, Formatted, HasFormat};
 use super::error::Error;
 use super::messages::{check_leader_vote, decode};
 use crate::type_config::{LogEntry, LogId, TypeConfig, Vote};
-
-/// Maximum time between two answers of a follower whose disk is slow. After it, the disk or the
-/// connection is considered to hang. An append may wait for two syncs: the one in progress, and its
-/// own.
-pub(super) const SLOW_APPEND_MAX: Duration = Duration::from_secs(5);
 
 /// Encoded entries after which a request is divided, in bytes. A larger entry is sent alone. A
 /// follower takes a part whole or not at all, so it is small beside the reserve of its log.

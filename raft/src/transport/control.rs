@@ -33,6 +33,9 @@ pub trait PeerHandler: Send + Sync + 'static {
     /// Returns true if the log can take entries of so many bytes now.
     fn admits_entries(&self, bytes: usize) -> bool;
 
+    /// Waits while this node's disk hangs. A disk that is only slow causes no wait.
+    fn until_disk_works(&self) -> BoxFuture<'static, ()>;
+
     /// Returns the peer addresses that a node may be at: its own if it is a member, else all that
     /// are known. Its certificate must be for the host of one. `None` while that is not known yet.
     fn peer_addresses(&self, node_id: u64) -> Option<Vec<String>>;

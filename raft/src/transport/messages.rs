@@ -8,7 +8,7 @@
 //!   itself: the node id in a vote must be the one that the handshake proved.
 
 use bytes::Bytes;
-use openraft::raft::{TransferLeaderRequest, VoteRequest};
+use openraft::raft::TransferLeaderRequest;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use storage::raft_formats;
@@ -123,8 +123,8 @@ pub(super) async fn ask<Q: Serialize, A: DeserializeOwned>(
 }
 
 /// Decodes a vote or pre-vote request of the peer `from`.
-pub(super) fn decode_vote(from: u64, content: &[u8]) -> Result<VoteRequest<TypeConfig>, Error> {
-    let request = VoteRequest::from(decode::<Candidacy>(content)?);
+pub(super) fn decode_vote(from: u64, content: &[u8]) -> Result<Candidacy, Error> {
+    let request: Candidacy = decode(content)?;
     if request.vote.committed || request.vote.leader_id.voted_for != from {
         return Err(Error::Malformed(
             "a vote that is not the peer's own candidacy",
@@ -189,6 +189,7 @@ pub(super) fn check_leader_vote(from: u64, vote: &Vote) -> Result<(), Error> {
 
 #[cfg(test)]
 mod tests {
+    use openraft::raft::VoteRequest;
     use proptest::prelude::*;
 
     use super::*;

@@ -5,7 +5,7 @@
 //! | kind | carries | time limits |
 //! |---|---|---|
 //! | control | requests that the node defines; the only kind before a node has a cluster | the caller's |
-//! | Raft | append streams (many requests in flight), votes, transfers of leadership | openraft's `soft_ttl`; for an append at least 500 ms, and up to 5 s while heartbeats are answered |
+//! | Raft | append streams (many requests in flight), votes, transfers of leadership | openraft's `soft_ttl`; for a vote 5 s; for an append at least 500 ms, and up to 5 s while heartbeats are answered |
 //! | snapshot | snapshots, in chunks that are answered one by one | a chunk 10 s, installing 60 s |
 //! | tunnel | messages of the nodes' owners: HTTP requests on their way to the leader | 5 s of silence |
 //!
@@ -54,8 +54,8 @@
 //! - Dead and stopped peers: a timeout on every answer, and keep-alive on idle connections. Nothing
 //!   is retried here: openraft repeats unanswered requests, and it may, because appends and votes
 //!   are idempotent.
-//! - Slow disks: heartbeats do not wait for them (`server/acknowledged.rs`), and appends get more
-//!   time (`network`).
+//! - Slow disks: votes and appends get more time (`network`). A disk that hangs stops the answers
+//!   to heartbeats too (`server/raft_connection.rs`).
 //! - Slow name servers: `resolver`.
 //! - A leader whose process died: the end of its append streams is reported
 //!   (`server/leader_streams.rs`). It is a hint only.
@@ -98,6 +98,7 @@ pub use dialer::{Dialer, ProbeResult};
 pub use error::{Error, Refusal};
 pub use frame::FrameTooLong;
 pub use identity::{ClusterIdDiffers, Identity, PeerIdentity};
+pub(crate) use network::SLOW_ANSWER_MAX;
 pub use network::{PeerClient, PeerMetrics, PeerNetwork};
 pub use server::{LeaderStreamEnded, PeerServer};
 pub use tls::{PeerTls, TlsMode};

@@ -5,7 +5,7 @@
 //! `tests/formats.rs` pins the bytes.
 
 use openraft::raft::{
-    AppendEntriesResponse, TransferLeaderError, TransferLeaderRequest, TransferLeaderResponse,
+    AppendError, AppendResult, TransferLeaderError, TransferLeaderRequest, TransferLeaderResponse,
     VoteRequest, VoteResponse,
 };
 use serde::{Deserialize, Serialize};
@@ -23,13 +23,13 @@ pub(super) enum AppendAnswer {
     HigherVote(#[serde(with = "raft_formats")] Vote),
 }
 
-impl From<AppendEntriesResponse<TypeConfig>> for AppendAnswer {
-    fn from(response: AppendEntriesResponse<TypeConfig>) -> Self {
-        match response {
-            AppendEntriesResponse::Success => Self::Success,
-            AppendEntriesResponse::PartialSuccess(last) => Self::PartialSuccess(last),
-            AppendEntriesResponse::Conflict => Self::Conflict,
-            AppendEntriesResponse::HigherVote(vote) => Self::HigherVote(vote),
+impl From<AppendResult<TypeConfig>> for AppendAnswer {
+    fn from(result: AppendResult<TypeConfig>) -> Self {
+        match result {
+            // A follower takes a request whole or not at all.
+            Ok(_) => Self::Success,
+            Err(AppendError::Conflict { .. }) => Self::Conflict,
+            Err(AppendError::HigherVote(vote)) => Self::HigherVote(vote),
         }
     }
 }
@@ -38,7 +38,7 @@ impl From<AppendEntriesResponse<TypeConfig>> for AppendAnswer {
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct Candidacy {
     #[serde(with = "raft_formats")]
-    vote: Vote,
+    pub(super) vote: Vote,
     #[serde(with = "raft_formats")]
     last_log_id: Option<LogId>,
     /// True if the leader asked for this election, so that its lease does not apply.
@@ -50,17 +50,27 @@ impl From<VoteRequest<TypeConfig>> for Candidacy {
         Self {
             vote: request.vote,
             last_log_id: request.last_log_id,
-            is_transfer: request.leadership_transfer,
+            is_transfer: request.leadership_transfer_from.is_some(),
         }
     }
 }
 
-impl From<Candidacy> for VoteRequest<TypeConfig> {
-    fn from(candidacy: Candidacy) -> Self {
-        Self {
-            vote: candidacy.vote,
-            last_log_id: candidacy.last_log_id,
-            leadership_transfer: candidacy.is_transfer,
+impl Candidacy {
+    /// Returns the request for a voter whose vote is `own_vote`. A pre-vote needs none.
+    ///
+    /// openraft overrides the lease only of the leader that asked for the election, and wants that
+    /// leader's vote, which the message lacks. But a successor campaigns only while it follows that
+    /// leader, and in the next term, and a term has one leader. So the voter's leader is the one
+    /// that asked exactly if it leads the term before the candidate's.
+    pub(super) fn into_request(self, own_vote: Option<Vote>) -> VoteRequest<TypeConfig> {
+        let term_before = self.vote.leader_id.term.checked_sub(1);
+        let has_asked = |leader: &Vote| {
+            self.is_transfer && leader.committed && Some(leader.leader_id.term) == term_before
+        };
+        VoteRequest {
+            vote: self.vote,
+            last_log_id: self.last_log_id,
+            leadership_transfer_from: own_vote.filter(has_asked),
         }
     }
 }

@@ -10,15 +10,12 @@
 //!   more or less than announced is refused.
 //! - *Many at once*: the receiver accepts a bounded number and refuses the others.
 //! - *A sender or receiver that stops*: each step has a timeout.
-//! - *A receiver that has all of it in its log, but not on its disk yet.* Raft then answers at
-//!   once. After a crash the node would lack entries that it acknowledged, and be taken for an old
-//!   copy. So the last answer also waits until the log is durable.
 
 use std::time::Duration;
 
 use bytes::Bytes;
 use openraft::Raft;
-use openraft::raft::{AppendEntriesRequest, SnapshotResponse};
+use openraft::raft::SnapshotResponse;
 use openraft::storage::{RaftStateMachine, Snapshot};
 use openraft::type_config::alias::SnapshotOf;
 use tokio::sync::Semaphore;
@@ -117,16 +114,7 @@ where
             snapshot: data,
         };
         let installing = async {
-            let installed = raft.install_full_snapshot(begin.vote, snapshot).await;
-            // Answered when all that was appended before is durable.
-            let nothing = AppendEntriesRequest {
-                vote: begin.vote,
-                prev_log_id: None,
-                entries: Vec::new(),
-                leader_commit: None,
-            };
-            let is_durable = raft.append_entries(nothing).await.is_ok();
-            let installed = installed.ok().filter(|_| is_durable);
+            let installed = raft.install_full_snapshot(begin.vote, snapshot).await.ok();
             if installed
                 .as_ref()
                 .is_some_and(|answer| answer.vote == begin.vote)

@@ -17,7 +17,7 @@ const CACHE_BYTES_MAX: usize = 4 << 20;
 
 /// The log as Raft has asked for it.
 pub(crate) struct SubmittedLog<C: LogTypes> {
-    /// The newest durable vote.
+    /// The newest vote whose term and candidate are durable.
     pub(super) vote: Option<VoteOf<C>>,
     /// Number of the newest submitted vote.
     pub(super) vote_number: u64,

@@ -107,6 +107,21 @@ async fn a_store_is_empty_until_it_has_a_vote_an_entry_or_a_snapshot() {
 }
 
 #[tokio::test]
+async fn a_handle_without_a_known_leader_changes_only_what_it_reads() {
+    let dir = machine::fast_directory();
+    let open = || machine::open(dir.path()).unwrap().log_store::<Config>();
+    let vote = machine::vote(5, 2);
+    let won = RaftVote::from_leader_id(*vote.leader_id(), true);
+    let mut log = open().unwrap().without_known_leader();
+    log.save_vote(&vote).await.unwrap();
+    log.save_vote(&won).await.unwrap();
+    let found = log.get_log_reader().await.read_vote().await.unwrap();
+    assert_eq!(found, Some(vote));
+    drop(log);
+    assert_eq!(open().unwrap().read_vote().await.unwrap(), Some(won));
+}
+
+#[tokio::test]
 async fn a_vote_does_not_go_back_on_disk_or_in_memory() {
     async fn check(mut log: impl RaftLogStorage<Config>) {
         let vote = machine::vote(5, 2);

@@ -297,6 +297,12 @@ impl NodeHost {
         }
     }
 
+    /// Returns true if the server's log has records that wait for the disk.
+    pub(crate) fn has_unwritten(&self) -> bool {
+        let storage = self.server.as_ref().and_then(ServerProcess::storage);
+        storage.is_some_and(|storage| storage.reserve().has_unwritten())
+    }
+
     /// Ends the server at once. What the next one finds depends on the kind of crash.
     pub(crate) fn crash(&mut self, crash: Crash) {
         if crash == Crash::PowerCut {

@@ -1,7 +1,7 @@
 //! Checks how long a failover or a takeover takes. In virtual time a busy machine changes nothing.
 //!
-//! Each scenario has one kind of fault, default timers, and a fast network and disk. The seed only
-//! varies the order of events.
+//! Each scenario has one kind of fault, default timers, and a fast network, and otherwise fast disks.
+//! The seed only varies the order of events.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
@@ -12,6 +12,7 @@ use checker::history::{HistoryRecords, Recorder, RunInfo};
 use clap::ValueEnum;
 use client::Client;
 use fastrand::Rng;
+use raft::node::ELECTION_TIMEOUT_MS;
 use storage::Crash;
 use tokio::time::sleep;
 
@@ -48,6 +49,19 @@ const SUCCESSION_MS_MAX: u64 = 100;
 /// How long three connected nodes of five may need to replace a leader that reaches one of them.
 const STRANDED_MS_MAX: u64 = 5_000;
 
+/// The time for each sync of a slow disk. It is more than the shortest election timer.
+const SLOW_SYNC_MS: u64 = 600;
+
+/// How long nodes with such disks may need to replace a killed leader. One election takes three
+/// syncs until its winner serves, so this allows for a few that fail.
+const SLOW_ELECTION_MS_MAX: u64 = 10_000;
+
+/// How long a follower whose disk hangs may count as reachable: 5 s, and a sample of its progress.
+const HUNG_MS_MAX: u64 = 5_500;
+
+/// How long nodes that all start at once may need for a leader. Raft's timers would need 0.5 s.
+const RESTART_MS_MAX: u64 = 400;
+
 /// A fault, with a limit on the time to recover from it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Scenario {
@@ -56,6 +70,9 @@ pub(crate) enum Scenario {
     RollingRestarts,
     KilledHolder,
     StrandedLeader,
+    SlowDisks,
+    HungFollowers,
+    RestartOfAll,
 }
 
 /// The observations of the clients.
@@ -73,6 +90,8 @@ struct World {
     clients: Vec<Process<()>>,
     client_host: HostId,
     observed: Arc<Observed>,
+    /// If set, every sync of a log takes so many milliseconds.
+    sync_ms: Option<u64>,
 }
 
 impl Scenario {
@@ -91,6 +110,9 @@ impl Scenario {
             }
             Self::KilledHolder => kill_holder(&mut world),
             Self::StrandedLeader => strand_leader(&mut world),
+            Self::SlowDisks => kill_leaders_on_slow_disks(&mut world),
+            Self::HungFollowers => hang_followers(&mut world),
+            Self::RestartOfAll => restart_all(&mut world),
         }
     }
 
@@ -156,6 +178,59 @@ fn strand_leader(world: &mut World) -> Result<u64, String> {
     })
 }
 
+/// Returns the longest time from a leader's death to the next leader.
+fn kill_leaders_on_slow_disks(world: &mut World) -> Result<u64, String> {
+    world.sync_ms = Some(SLOW_SYNC_MS);
+    let mut longest = 0;
+    for _ in 0..ROUNDS {
+        let leader = world.leader();
+        let host = &mut world.cluster.nodes[leader];
+        host.kept_down += 1;
+        host.crash(Crash::Kill);
+        longest = longest.max(
+            world.until("another leader", SLOW_ELECTION_MS_MAX, |world| {
+                world.cluster.leader.is_some_and(|next| next.0 != leader)
+            })?,
+        );
+        world.cluster.nodes[leader].kept_down = 0;
+        // A start has many syncs.
+        world.pass(PATIENCE_MS);
+    }
+    Ok(longest)
+}
+
+/// Returns the time for which the leader keeps a quorum whose disks hang. The holder's renewals
+/// give them something to write.
+fn hang_followers(world: &mut World) -> Result<u64, String> {
+    let leader = world.leader();
+    for follower in (0..world.cluster.size).filter(|node| *node != leader) {
+        world
+            .cluster
+            .network
+            .stall_disk(HostId(follower), PATIENCE_MS);
+    }
+    let ms_max = LEASE_MS + HUNG_MS_MAX + ELECTION_TIMEOUT_MS;
+    world.until("the loss of the quorum", ms_max, |world| {
+        world.cluster.leader.is_none()
+    })
+}
+
+/// Returns the time from the start of all nodes to their first leader.
+fn restart_all(world: &mut World) -> Result<u64, String> {
+    let size = world.cluster.size;
+    for host in &mut world.cluster.nodes[..size] {
+        host.kept_down += 1;
+        host.crash(Crash::Kill);
+    }
+    world.pass(CALM_MS);
+    for host in &mut world.cluster.nodes[..size] {
+        host.kept_down = 0;
+    }
+    world.until("a leader", RESTART_MS_MAX, |world| {
+        world.cluster.leader.is_some()
+    })
+}
+
 impl World {
     fn new(settings: &Settings) -> Self {
         let mut random = Rng::with_seed(settings.seed);
@@ -167,6 +242,7 @@ impl World {
             clients: Vec::new(),
             client_host: HostId(settings.node_hosts()),
             observed: Arc::default(),
+            sync_ms: None,
         }
     }
 
@@ -193,6 +269,13 @@ impl World {
     }
 
     fn step(&mut self) {
+        if let Some(ms) = self.sync_ms {
+            // The stall of an idle disk moves along, so it ends that long after a write arrives.
+            let hosts = self.cluster.nodes.iter();
+            for host in hosts.filter(|host| !host.has_unwritten()) {
+                self.cluster.network.stall_disk(host.id, ms);
+            }
+        }
         self.cluster.network.deliver();
         self.cluster.step();
         if now_ms().is_multiple_of(LOOK_MS) {

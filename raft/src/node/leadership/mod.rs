@@ -58,7 +58,6 @@ pub(crate) mod tunnels;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use openraft::TokioInstant;
 use support::clock::Clock;
 use support::format_version::WrittenVersion;
 use tokio::sync::{mpsc, watch};
@@ -83,8 +82,6 @@ pub(crate) struct Inputs {
     pub(crate) origin: u64,
     pub(crate) heartbeat_ms: u64,
     pub(crate) clock: Arc<dyn Clock>,
-    /// When Raft started.
-    pub(crate) started: TokioInstant,
     pub(crate) written: WrittenVersion,
     pub(crate) progress: watch::Receiver<Progress>,
     pub(crate) metrics: Arc<ProposalMetrics>,
@@ -112,7 +109,7 @@ pub(crate) fn spawn(
         token_floor: context.token_floor,
         identity: Arc::clone(&context.identity),
         clock: inputs.clock,
-        started: inputs.started,
+        role_changes: context.role_changes.clone(),
         election_timeout: context.election_timeout,
         period: Duration::from_millis((inputs.heartbeat_ms / LOOKS_PER_HEARTBEAT).max(1)),
         progress: inputs.progress,

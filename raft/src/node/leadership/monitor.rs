@@ -28,8 +28,7 @@ pub(crate) struct Monitor {
     pub(crate) identity: Arc<Identity>,
     /// The clock that [`LeadershipRecord::expire`] is asked with.
     pub(crate) clock: Arc<dyn Clock>,
-    /// When this process started. What was heard before names no leader.
-    pub(crate) started: TokioInstant,
+    pub(crate) role_changes: watch::Receiver<()>,
     pub(crate) election_timeout: Duration,
     /// Time between two looks when nothing seems to change.
     pub(crate) period: Duration,
@@ -43,7 +42,6 @@ pub(crate) struct Monitor {
 impl Monitor {
     /// Runs until Raft has stopped, then ends every epoch.
     pub(crate) async fn run(mut self) {
-        let mut server = self.raft.server_metrics();
         let mut data = self.raft.data_metrics();
         let mut term = 0;
         loop {
@@ -68,7 +66,7 @@ impl Monitor {
             }
             tokio::select! {
                 () = tokio::time::sleep(self.period) => {}
-                changed = server.changed() => if changed.is_err() { break },
+                changed = self.role_changes.changed() => if changed.is_err() { break },
                 changed = data.changed(), if waits_for_quorum => if changed.is_err() { break },
                 // Not at once: a proposal that Raft refuses again and again must not spin.
                 () = self.leadership.ended() => tokio::time::sleep(self.period / 4).await,
@@ -88,8 +86,7 @@ impl Monitor {
         let heard = if leading {
             leads_until.is_some()
         } else {
-            core.heard
-                .is_some_and(|at| self.is_recent(at) && at > self.started)
+            core.heard.is_some_and(|at| self.is_recent(at))
         };
         let leader = core.leader.filter(|_| heard);
         let client = leader.and_then(|id| self.client_address(id));

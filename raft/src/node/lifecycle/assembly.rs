@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use engine::feed::Feed;
 use openraft::storage::RaftLogStorage as _;
-use openraft::{Instant, TokioInstant};
 use support::net::BoundPort;
 use tokio::sync::{mpsc, watch};
 
@@ -24,6 +23,7 @@ use crate::node::shared::context::NodeContext;
 use crate::node::shared::durable_values::DurableValues;
 use crate::node::shared::leadership_record::LeadershipRecord;
 use crate::node::shared::notices::Notices;
+use crate::node::shared::role_changes;
 use crate::node::shared::stall::Pulse;
 use crate::node::shared::tasks::Tasks;
 use crate::node::{disk, integrity, leadership, membership, operator, versions};
@@ -68,7 +68,6 @@ struct Core {
     feed: mpsc::Receiver<Feed>,
     progress: watch::Receiver<Progress>,
     metric_sources: MetricSources,
-    started: TokioInstant,
 }
 
 /// Puts the node together on the current runtime and starts its tasks.
@@ -84,7 +83,6 @@ pub(crate) async fn assemble(config: Config, origin: u64) -> Result<Assembled, E
         origin,
         heartbeat_ms,
         clock,
-        started: core.started,
         written: storage.written_version().clone(),
         progress: progress.clone(),
         metrics: Arc::clone(&core.metric_sources.proposals),
@@ -177,9 +175,9 @@ async fn start_raft(config: Config, origin: u64) -> Result<Core, Error> {
             has_caught_up: Box::new(move || leadership.has_caught_up()),
         });
     }
+    let log = log.without_known_leader();
     let raft = RaftHandle::new(id, raft_config, network, log, state_machine).await;
     let raft = raft.map_err(|error| Error::Consensus(error.to_string()))?;
-    let started = TokioInstant::now();
     peers.server.serve_raft(raft.clone());
 
     let context = NodeContext {
@@ -200,6 +198,7 @@ async fn start_raft(config: Config, origin: u64) -> Result<Core, Error> {
         values,
         identity,
         dialer: peers.network.dialer().clone(),
+        role_changes: role_changes::watch(&raft),
         raft,
         hashes: Arc::clone(&metric_sources.hashes),
         leadership,
@@ -212,7 +211,6 @@ async fn start_raft(config: Config, origin: u64) -> Result<Core, Error> {
         feed,
         progress,
         metric_sources,
-        started,
     })
 }
 

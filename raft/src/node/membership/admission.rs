@@ -124,7 +124,7 @@ fn decide(
     }
     if !known {
         let stale = at_address(false);
-        if membership.learner_ids().count() >= LEARNERS_MAX + stale.len() {
+        if membership.non_write_voter_ids().count() >= LEARNERS_MAX + stale.len() {
             return wait("the cluster has the maximum number of learners");
         }
         // An earlier learner at this address is gone: the address reaches the new one.

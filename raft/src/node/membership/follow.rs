@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use openraft::async_runtime::watch::WatchReceiver;
 use support::admission::ConnectionSlots;
 use tokio::time::{sleep, timeout};
 
@@ -19,10 +18,10 @@ const LOOK_UP_PERIOD_MIN: Duration = Duration::from_secs(1);
 
 /// Finishes the change that an earlier leader began. Returns when Raft has stopped.
 pub(crate) async fn follow_membership(context: Arc<NodeContext>) {
-    let mut server = context.raft.server_metrics();
+    let mut changes = context.role_changes.clone();
     loop {
         finish_joint(&context);
-        if let Ok(Err(_)) = timeout(context.election_timeout, server.changed()).await {
+        if let Ok(Err(_)) = timeout(context.election_timeout, changes.changed()).await {
             return;
         }
     }
@@ -35,13 +34,13 @@ pub(crate) async fn follow_membership(context: Arc<NodeContext>) {
 /// and the first connection between the two may be the one that asks for a vote. So the names are
 /// looked up beforehand, and again from time to time, because a member's address may change.
 pub(crate) async fn look_up_members(context: Arc<NodeContext>, slots: ConnectionSlots) {
-    let mut server = context.raft.server_metrics();
+    let mut changes = context.role_changes.clone();
     loop {
-        let mut names: BTreeSet<String> = {
-            let metrics = server.borrow_and_update();
+        changes.mark_unchanged();
+        let mut names: BTreeSet<String> = context.read_metrics(|metrics| {
             let members = metrics.membership_config.nodes();
             members.map(|(_, peer)| peer.raft.clone()).collect()
-        };
+        });
         names.extend(context.peers.iter().map(|peer| peer.raft.clone()));
         for name in names {
             for host in context.dialer.ip_addresses(&name).await {
@@ -49,7 +48,7 @@ pub(crate) async fn look_up_members(context: Arc<NodeContext>, slots: Connection
             }
         }
         sleep(LOOK_UP_PERIOD_MIN).await;
-        if let Ok(Err(_)) = timeout(LOOK_UP_PERIOD_MAX, server.changed()).await {
+        if let Ok(Err(_)) = timeout(LOOK_UP_PERIOD_MAX, changes.changed()).await {
             return;
         }
     }

@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::future::pending;
 use std::time::Duration;
 
-use openraft::async_runtime::watch::WatchReceiver;
 use storage::Storage;
 use tokio::time::sleep;
 
@@ -103,12 +102,12 @@ async fn remember_voter(context: &NodeContext) -> Result<(), Error> {
 async fn await_doubt(context: &NodeContext) -> Result<(), RaftStopped> {
     let silence = replaceable_after(context.election_timeout);
     let mut status = context.leadership.status();
-    let mut server = context.raft.server_metrics();
+    let mut role_changes = context.role_changes.clone();
     loop {
         let silent = status.borrow().leader.is_none();
         tokio::select! {
             changed = status.changed() => changed.map_err(|_| RaftStopped)?,
-            changed = server.changed() => changed.map_err(|_| RaftStopped)?,
+            changed = role_changes.changed() => changed.map_err(|_| RaftStopped)?,
             () = sleep(silence), if silent => return Ok(()),
         }
         if !is_settled_voter(context) {

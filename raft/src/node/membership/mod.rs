@@ -9,8 +9,9 @@
 //! | [`presence`] | which members answer right now |
 //! | [`follow`] | what each node does when the membership has changed |
 //!
-//! Changes are Raft's joint consensus (section 6 of the paper, <https://raft.github.io/raft.pdf>),
-//! which openraft carries out. This folder decides *which* change is made, and when.
+//! openraft carries the changes out: in one entry if every majority of the old voters overlaps with
+//! every majority of the new ones, and otherwise by joint consensus (section 6 of the paper,
+//! <https://raft.github.io/raft.pdf>). This folder decides *which* change is made, and when.
 //!
 //! # Which faults this answers
 //!

@@ -51,7 +51,11 @@ pub(crate) fn limit<'a>(
         .unwrap_or_else(PoisonError::into_inner);
     let committed = metrics.committed_membership_config.membership();
     if let [voters] = &committed.get_joint_config()[..] {
-        limit.observe(Instant::now(), voters.clone(), committed.learner_ids());
+        limit.observe(
+            Instant::now(),
+            voters.clone(),
+            committed.non_write_voter_ids(),
+        );
     }
     limit
 }
@@ -117,7 +121,7 @@ pub(crate) async fn watch(context: Arc<NodeContext>) -> Option<Error> {
 fn needless(metrics: &RaftMetrics, recent: Duration) -> Option<u64> {
     check_quorum(metrics, recent).filter(|_| !is_membership_changing(metrics))?;
     let runs = |id| runs(metrics, id, recent);
-    let mut learners = metrics.membership_config.membership().learner_ids();
+    let mut learners = metrics.membership_config.membership().non_write_voter_ids();
     learners.find(|id| !runs(*id) && replaced_by(metrics, *id).into_iter().any(runs))
 }
 
@@ -137,6 +141,6 @@ fn notice(limit: &ReplacementLimit, metrics: &RaftMetrics) -> Option<String> {
             left.as_secs()
         ))
     };
-    let texts: Vec<String> = members.learner_ids().filter_map(describe).collect();
+    let texts: Vec<String> = members.non_write_voter_ids().filter_map(describe).collect();
     (!texts.is_empty()).then(|| texts.join(". "))
 }

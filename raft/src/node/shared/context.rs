@@ -38,6 +38,8 @@ pub(crate) struct NodeContext {
     pub(crate) identity: Arc<transport::Identity>,
     pub(crate) dialer: Dialer,
     pub(crate) raft: RaftHandle,
+    /// See [`role_changes`](super::role_changes).
+    pub(crate) role_changes: watch::Receiver<()>,
     pub(crate) hashes: Arc<StateHashes>,
     pub(crate) leadership: Arc<LeadershipRecord>,
     pub(crate) notices: Notices,

@@ -6,6 +6,7 @@
 //! | [`tasks`] | the tasks that the node can't do without |
 //! | [`leadership_record`] | which leader epoch may propose, and which have ended |
 //! | [`leader_history`] | the latest changes of the leader |
+//! | [`role_changes`] | a signal for changes of the vote, the role or the membership |
 //! | [`new_hosts`] | the hosts that an operator has admitted |
 //! | [`notices`] | the conditions that an operator should know of |
 //! | [`stall`] | how long the node has had work without finishing any |
@@ -19,5 +20,6 @@ pub(crate) mod leadership_record;
 pub(crate) mod new_hosts;
 pub(crate) mod notices;
 pub(crate) mod replacement_limit;
+pub(crate) mod role_changes;
 pub(crate) mod stall;
 pub(crate) mod tasks;

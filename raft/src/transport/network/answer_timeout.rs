@@ -9,7 +9,10 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::transport::append_entries::SLOW_APPEND_MAX;
+/// Maximum time for the next answer of a node whose disk is slow. After it, the disk or the
+/// connection is considered to hang. An append or a vote may wait for two syncs: the one in
+/// progress, and its own.
+pub(crate) const SLOW_ANSWER_MAX: Duration = Duration::from_secs(5);
 
 /// Minimum time for the answer to a request with entries.
 const APPEND_TIMEOUT_MIN: Duration = Duration::from_millis(500);
@@ -35,7 +38,7 @@ impl AnswerTimeout {
     /// Returns the limits for requests with entries.
     pub(super) fn of_entries(heartbeat_interval: Duration) -> Self {
         let silent = APPEND_TIMEOUT_MIN.max(heartbeat_interval * 2);
-        let max = silent.max(SLOW_APPEND_MAX);
+        let max = silent.max(SLOW_ANSWER_MAX);
         Self { silent, max }
     }
 

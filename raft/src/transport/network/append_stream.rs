@@ -21,7 +21,7 @@ use std::task::{Context, Poll};
 
 use futures_util::{Stream, StreamExt};
 use openraft::LogIdOptionExt;
-use openraft::raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult};
+use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult};
 use support::timer::LazyTimer;
 use tokio::time::Instant;
 
@@ -160,7 +160,7 @@ where
         &mut self,
         connection: &mut PooledConnection,
         cx: &mut Context<'_>,
-    ) -> Poll<Result<Option<StreamAppendResult<TypeConfig>>, Error>> {
+    ) -> Poll<Result<Option<AppendResult<TypeConfig>>, Error>> {
         self.queue_requests(connection, cx)?;
         // Writing does not hold back reading: else both sides could wait for ever for the other to
         // read.
@@ -196,7 +196,7 @@ where
         &self,
         answer: AppendAnswer,
         request: &InFlightAppend,
-    ) -> Result<StreamAppendResult<TypeConfig>, Error> {
+    ) -> Result<AppendResult<TypeConfig>, Error> {
         Ok(match answer {
             AppendAnswer::Success => {
                 let index = request.last.map(|last| last.index);
@@ -204,7 +204,7 @@ where
                     .acknowledge(self.follower, request.term, index);
                 Ok(request.last)
             }
-            AppendAnswer::HigherVote(vote) => Err(StreamAppendError::HigherVote(vote)),
+            AppendAnswer::HigherVote(vote) => Err(AppendError::HigherVote(vote)),
             AppendAnswer::Conflict if request.is_prev_acknowledged => {
                 self.progress.report_lost_entries(self.follower);
                 return Err(Error::EntriesLost);
@@ -213,7 +213,11 @@ where
                 let prev = request
                     .prev
                     .ok_or(Error::Malformed("a conflict before the first entry"))?;
-                Err(StreamAppendError::Conflict(prev))
+                // The answer has no room for openraft's hint, so the leader bisects the log.
+                Err(AppendError::Conflict {
+                    log_id: prev,
+                    hint: None,
+                })
             }
             AppendAnswer::PartialSuccess(_) => {
                 return Err(Error::Malformed("a partial success, which is never sent"));
@@ -226,7 +230,7 @@ impl<S> Stream for AppendStream<'_, S>
 where
     S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin,
 {
-    type Item = Result<StreamAppendResult<TypeConfig>, RpcError>;
+    type Item = Result<AppendResult<TypeConfig>, RpcError>;
 
     fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let this = self.get_mut();

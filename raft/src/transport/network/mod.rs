@@ -3,16 +3,13 @@
 //! openraft asks [`PeerNetwork`] for a [`PeerClient`] for each of its tasks; a client sends append
 //! requests as an [`AppendStream`](append_stream::AppendStream). Faults answered:
 //!
-//! - *A peer that is down.* Refused and unanswered dials are `Unreachable`, so openraft waits
-//!   between attempts: 20 to 100 ms, far shorter than its default of up to a second.
-//! - *An address at which another node answers* (one that is about to replace the old one).
-//!   openraft's own pause does not hold back a stream that cannot be set up, so a leader under load
-//!   would dial as often as it proposes. Therefore each dial after a failed one waits as well, in
-//!   the same steps.
+//! - *A peer that is down, or another node at its address.* Failed dials are `Unreachable`, so
+//!   openraft waits between attempts: 20 to 100 ms, far shorter than its default of up to a second.
 //! - *A large transfer before a heartbeat.* Heartbeats, replication and snapshots have connections
 //!   of their own.
 //! - *A slow disk taken for a dead peer.* A heartbeat gets openraft's `soft_ttl`. An append gets
-//!   more time while heartbeats show that the peer is alive ([`answer_timeout`]).
+//!   more time while heartbeats show that the peer is alive ([`answer_timeout`]). A vote
+//!   gets [`SLOW_ANSWER_MAX`], because openraft counts it for as long as its election lasts.
 //! - *A follower that lags for long* and so keeps the log from being purged, because openraft is
 //!   about to send it those entries: [`PeerNetwork::stop_sending_up_to`] ends such streams.
 
@@ -38,6 +35,7 @@ use connection_pool::ConnectionPool;
 use peer_client::SharedState;
 use progress::ReplicationProgress;
 
+pub(crate) use answer_timeout::SLOW_ANSWER_MAX;
 pub use metrics::PeerMetrics;
 pub use peer_client::PeerClient;
 

@@ -13,6 +13,7 @@
 //!   not answer is closed: one from before a partition was healed would only cost time.
 //! - *A pre-vote without an answer* is an error, never a grant.
 
+use std::iter;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -24,7 +25,7 @@ use openraft::network::{
     Backoff, NetBackoff, NetSnapshot, NetStreamAppend, NetTransferLeader, NetVote, RPCOption,
 };
 use openraft::raft::{
-    AppendEntriesRequest, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::type_config::alias::SnapshotOf;
@@ -33,7 +34,7 @@ use serde::de::DeserializeOwned;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
-use super::answer_timeout::AnswerTimeout;
+use super::answer_timeout::{AnswerTimeout, SLOW_ANSWER_MAX};
 use super::append_stream::AppendStream;
 use super::commit_delay::CommitDelay;
 use super::connection_pool::{ConnectionPool, PooledConnection};
@@ -71,8 +72,6 @@ pub struct PeerClient {
     is_for_entries: bool,
     connection: Option<PooledConnection>,
     dial: Option<RunningDial>,
-    /// Dials that failed since the last successful one.
-    failed_dials: usize,
 }
 
 /// The result of a dial that goes on between calls.
@@ -93,7 +92,6 @@ impl PeerClient {
             is_for_entries: false,
             connection: None,
             dial: None,
-            failed_dials: 0,
         }
     }
 
@@ -139,26 +137,18 @@ impl PeerClient {
         let connection = dialled
             .map_err(|_| Error::unexpected_end("the connection attempt was cancelled"))
             .flatten();
-        self.failed_dials = match connection {
-            Ok(_) => 0,
-            Err(_) => {
-                self.shared.metrics.dials_failed.add_one();
-                self.failed_dials.saturating_add(1)
-            }
-        };
+        if connection.is_err() {
+            self.shared.metrics.dials_failed.add_one();
+        }
         Ok(PooledConnection::new(connection?))
     }
 
-    /// Starts a dial in a task of its own, after a pause if earlier ones failed.
+    /// Starts a dial in a task of its own.
     fn start_dial(&self) -> RunningDial {
         let (shared, address) = (Arc::clone(&self.shared), self.address.clone());
         let (kind, node_id) = (self.kind, self.node_id);
-        let pause = backoff_after(self.failed_dials);
         let (result, dial) = oneshot::channel();
         tokio::spawn(async move {
-            if !pause.is_zero() {
-                tokio::time::sleep(pause).await;
-            }
             let dialled = shared.dialer.dial(&address, kind, Some(node_id)).await;
             // The client may be gone by now; then the next one gets the connection.
             if let Err(Ok(connection)) = result.send(dialled)
@@ -176,9 +166,8 @@ impl PeerClient {
         &mut self,
         kind: MessageKind,
         request: &Q,
-        option: &RPCOption,
+        time_limit: Duration,
     ) -> Result<A, RpcError> {
-        let time_limit = option.soft_ttl();
         let deadline = Instant::now() + time_limit;
         // The connection is not in its field meanwhile, so it is closed if this call is dropped
         // half-way.
@@ -234,18 +223,11 @@ impl Drop for PeerClient {
     }
 }
 
-/// Returns the pause before the next attempt after so many failed ones.
-fn backoff_after(failed: usize) -> Duration {
-    let last = BACKOFF_MS.len() - 1;
-    let pause = failed
-        .checked_sub(1)
-        .map_or(0, |earlier| BACKOFF_MS[earlier.min(last)]);
-    Duration::from_millis(pause)
-}
-
 impl NetBackoff<TypeConfig> for PeerClient {
     fn backoff(&self) -> Option<Backoff> {
-        Some(Backoff::new((1..).map(backoff_after)))
+        let [.., longest] = BACKOFF_MS;
+        let pauses = BACKOFF_MS.into_iter().chain(iter::repeat(longest));
+        Some(Backoff::new(pauses.map(Duration::from_millis)))
     }
 }
 
@@ -254,10 +236,7 @@ impl NetStreamAppend<TypeConfig> for PeerClient {
         &'s mut self,
         input: S,
         option: RPCOption,
-    ) -> BoxFuture<
-        's,
-        Result<BoxStream<'s, Result<StreamAppendResult<TypeConfig>, RpcError>>, RpcError>,
-    >
+    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<AppendResult<TypeConfig>, RpcError>>, RpcError>>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
     {
@@ -293,7 +272,9 @@ impl NetVote<TypeConfig> for PeerClient {
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
         promises::vote(&rpc.vote);
         let request = Candidacy::from(rpc);
-        let answer: VoteAnswer = self.ask(MessageKind::Vote, &request, &option).await?;
+        // The voter syncs before it answers.
+        let time_limit = option.soft_ttl().max(SLOW_ANSWER_MAX);
+        let answer: VoteAnswer = self.ask(MessageKind::Vote, &request, time_limit).await?;
         Ok(answer.into())
     }
 
@@ -302,8 +283,8 @@ impl NetVote<TypeConfig> for PeerClient {
         rpc: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
-        let request = Candidacy::from(rpc);
-        let answer: VoteAnswer = self.ask(MessageKind::PreVote, &request, &option).await?;
+        let (request, time_limit) = (Candidacy::from(rpc), option.soft_ttl());
+        let answer: VoteAnswer = self.ask(MessageKind::PreVote, &request, time_limit).await?;
         Ok(answer.into())
     }
 }
@@ -315,7 +296,7 @@ impl NetTransferLeader<TypeConfig> for PeerClient {
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, RpcError> {
         let (kind, request) = (MessageKind::TransferLeader, Transfer::from(req));
-        let answer: TransferAnswer = self.ask(kind, &request, &option).await?;
+        let answer: TransferAnswer = self.ask(kind, &request, option.soft_ttl()).await?;
         Ok(answer.into())
     }
 }

@@ -11,7 +11,6 @@
 //! - *Garbage*: the connection is closed, and the log gets at most a line a second about it.
 //! - *Shutdown*: the listener and every socket are closed at once, so that peers notice at once.
 
-mod acknowledged;
 mod leader_streams;
 mod raft_connection;
 
@@ -40,7 +39,6 @@ use super::snapshot;
 use super::tls::{self, TlsMode};
 use super::tunnel::Tunnel;
 use crate::type_config::{TypeConfig, Vote};
-use acknowledged::Acknowledged;
 use leader_streams::LeaderStreams;
 use raft_connection::RaftConnection;
 
@@ -87,7 +85,6 @@ where
     handler: Arc<dyn PeerHandler>,
     raft: OnceLock<Raft<TypeConfig, SM>>,
     leader_streams: LeaderStreams,
-    acknowledged: Acknowledged,
     slots: ConnectionSlots,
     turned_away: Arc<Semaphore>,
     snapshot_permits: Semaphore,
@@ -113,7 +110,6 @@ where
             handler,
             raft: OnceLock::new(),
             leader_streams,
-            acknowledged: Acknowledged::default(),
             slots: ConnectionSlots::new(SlotLimits {
                 connections_max: HANDSHAKES_MIN + AUTHENTICATED_MAX,
                 established_max: AUTHENTICATED_MAX,
@@ -291,17 +287,9 @@ where
             (ConnectionKind::Raft, Some(raft)) => {
                 let (raft, handler) = (raft.clone(), Arc::clone(&self.handler));
                 let streams = self.leader_streams.clone();
-                RaftConnection::new(
-                    *connection,
-                    node_id,
-                    raft,
-                    handler,
-                    streams,
-                    self.acknowledged.clone(),
-                    IDLE_TIMEOUT,
-                )
-                .serve()
-                .await
+                RaftConnection::new(*connection, node_id, raft, handler, streams, IDLE_TIMEOUT)
+                    .serve()
+                    .await
             }
             (ConnectionKind::Snapshot, Some(raft)) => {
                 let permits = &self.snapshot_permits;

@@ -10,7 +10,9 @@
 //!   and nothing is read while either bound is reached.
 //! - *Entries that come faster than a full disk is purged* are denied. To the leader that is a lost
 //!   request, which it repeats after a pause. Heartbeats have no entries and are answered.
-//! - *A slow disk*: heartbeats do not wait for it, see [`Acknowledged`].
+//! - *A disk that hangs.* openraft answers heartbeats without waiting for the disk, so that a slow
+//!   one does not cost the leader its quorum. One that hangs must not look healthy, so then the
+//!   answers are held back. Raft still gets the heartbeats, and does not campaign.
 //! - *A peer that is gone without a word*: the connection ends when nothing has come for a while.
 
 use std::collections::VecDeque;
@@ -21,12 +23,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use openraft::Raft;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
+use openraft::raft::{AppendEntriesRequest, VoteResponse};
 use openraft::storage::RaftStateMachine;
 use support::timer::LazyTimer;
 use tokio::time::Instant;
 
-use super::acknowledged::Acknowledged;
 use super::leader_streams::{LeaderStream, LeaderStreams};
 use crate::transport::append_entries::decode_append;
 use crate::transport::connection::Connection;
@@ -34,7 +35,7 @@ use crate::transport::control::PeerHandler;
 use crate::transport::error::Error;
 use crate::transport::messages::{self, Answer, Denial, MessageKind};
 use crate::transport::promises;
-use crate::transport::raft_messages::{AppendAnswer, TransferAnswer, VoteAnswer};
+use crate::transport::raft_messages::{AppendAnswer, Candidacy, TransferAnswer, VoteAnswer};
 use crate::type_config::{TypeConfig, Vote};
 
 /// Requests of one connection that Raft works on at the same time.
@@ -59,7 +60,6 @@ where
     raft: Raft<TypeConfig, SM>,
     handler: Arc<dyn PeerHandler>,
     leader_streams: LeaderStreams,
-    acknowledged: Acknowledged,
     idle_timeout: Duration,
     idle_until: Instant,
     timer: LazyTimer,
@@ -108,7 +108,6 @@ where
         raft: Raft<TypeConfig, SM>,
         handler: Arc<dyn PeerHandler>,
         leader_streams: LeaderStreams,
-        acknowledged: Acknowledged,
         idle_timeout: Duration,
     ) -> Self {
         Self {
@@ -120,7 +119,6 @@ where
             raft,
             handler,
             leader_streams,
-            acknowledged,
             idle_timeout,
             idle_until: Instant::now() + idle_timeout,
             timer: LazyTimer::new(),
@@ -170,9 +168,9 @@ where
                 if !request.entries.is_empty() && !self.handler.admits_entries(self.request_bytes) {
                     return Ok(Request::Answered(RaftAnswer::Append(Err(Denial::NoRoom))));
                 }
-                let acknowledged = self.acknowledged.clone();
+                let handler = Arc::clone(&self.handler);
                 Ok(Request::in_progress(async move {
-                    RaftAnswer::Append(append(&raft, &acknowledged, request).await)
+                    RaftAnswer::Append(append(&raft, &*handler, request).await)
                 }))
             }
             MessageKind::Vote | MessageKind::PreVote if !self.handler.admits_vote() => {
@@ -183,18 +181,13 @@ where
                 }))
             }
             MessageKind::Vote => {
-                let request = messages::decode_vote(self.from, &content)?;
+                let candidacy = messages::decode_vote(self.from, &content)?;
                 Ok(Request::in_progress(async move {
-                    let vote = request.vote;
-                    let answer = raft.vote(request).await;
-                    if answer.as_ref().is_ok_and(|answer| answer.vote_granted) {
-                        promises::vote(&vote);
-                    }
-                    RaftAnswer::Vote(answer.map(Into::into).map_err(|_| Denial::Stopped))
+                    RaftAnswer::Vote(vote(&raft, candidacy).await.map(Into::into))
                 }))
             }
             MessageKind::PreVote => {
-                let request = messages::decode_vote(self.from, &content)?;
+                let request = messages::decode_vote(self.from, &content)?.into_request(None);
                 Ok(Request::in_progress(async move {
                     let answer = raft.pre_vote(request).await;
                     RaftAnswer::PreVote(answer.map(Into::into).map_err(|_| Denial::Stopped))
@@ -247,38 +240,42 @@ where
     }
 }
 
-/// Hands an append request to Raft and returns the answer. A request without entries that only
-/// repeats an acknowledgement does not wait for the disk.
+/// Hands an append request to Raft and returns the answer.
 async fn append<SM>(
     raft: &Raft<TypeConfig, SM>,
-    acknowledged: &Acknowledged,
+    handler: &dyn PeerHandler,
     request: AppendEntriesRequest<TypeConfig>,
 ) -> Answer<AppendAnswer>
 where
     SM: RaftStateMachine<TypeConfig, SnapshotData = Bytes>,
 {
-    let vote = request.vote;
-    let last_entry = request.entries.last().map(|entry| entry.log_id);
-    let last = last_entry.or(request.prev_log_id);
-    let is_repeated = last_entry.is_none() && acknowledged.covers(vote, last);
-    let still_follows = async {
-        let current = raft.with_raft_state(|state| *state.vote_ref()).await;
-        current.is_ok_and(|current| current == vote)
-    };
-    let answer = tokio::select! {
-        // Raft gets the request before the question, and its own answer counts if it has one.
-        biased;
-        answer = raft.append_entries(request) => {
-            let answer = answer.map_err(|_| Denial::Stopped)?;
-            if answer == AppendEntriesResponse::Success {
-                acknowledged.record(vote, last);
-            }
-            answer.into()
+    let (vote, is_heartbeat) = (request.vote, request.entries.is_empty());
+    let result = raft.append_entries(request).await;
+    let result = result.map_err(|_| Denial::Stopped)?;
+    if let Ok(last) = result {
+        if is_heartbeat {
+            handler.until_disk_works().await;
         }
-        true = still_follows, if is_repeated => AppendAnswer::Success,
-    };
-    if matches!(answer, AppendAnswer::Success) {
         promises::entries(&vote, last);
     }
-    Ok(answer)
+    Ok(result.into())
+}
+
+/// Hands a request for a vote to Raft and returns the answer.
+async fn vote<SM>(
+    raft: &Raft<TypeConfig, SM>,
+    candidacy: Candidacy,
+) -> Answer<VoteResponse<TypeConfig>>
+where
+    SM: RaftStateMachine<TypeConfig, SnapshotData = Bytes>,
+{
+    let own_vote = raft.with_raft_state(|state| *state.vote_ref()).await;
+    // If the vote changes before Raft gets the request, Raft finds that the two differ.
+    let request = candidacy.into_request(Some(own_vote.map_err(|_| Denial::Stopped)?));
+    let vote = request.vote;
+    let response = raft.vote(request).await.map_err(|_| Denial::Stopped)?;
+    if response.vote_granted {
+        promises::vote(&vote);
+    }
+    Ok(response)
 }

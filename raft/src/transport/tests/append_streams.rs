@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures_util::{StreamExt, stream};
 use openraft::errors::RPCError;
 use openraft::network::NetStreamAppend;
-use openraft::raft::{AppendEntriesRequest, StreamAppendError, VoteRequest};
+use openraft::raft::{AppendEntriesRequest, AppendError, VoteRequest};
 
 use super::nodes::*;
 use super::scripted::*;
@@ -53,7 +53,10 @@ async fn entries_that_are_to_be_purged_are_not_sent() {
     leader.network.stop_sending_up_to(4);
     let error = first_answer(4).await.unwrap_err();
     assert!(error.to_string().contains("lags"), "{error}");
-    let conflict = Err(StreamAppendError::Conflict(log_id(LEADER, 4)));
+    let conflict = Err(AppendError::Conflict {
+        log_id: log_id(LEADER, 4),
+        hint: None,
+    });
     assert_eq!(first_answer(5).await.unwrap(), conflict);
     // Replication that cannot read its next entry sends none, and must not delay the purge either.
     let error = heartbeat(&mut client, Duration::from_secs(4)).await;
@@ -155,7 +158,10 @@ async fn a_conflict_and_a_higher_vote_end_the_stream_and_keep_the_connection() {
     let mut client = ScriptedLeader::new().client(follower.address()).await;
 
     let answers = append_all(&mut client, [append(5), append(6)]).await;
-    let conflict = StreamAppendError::Conflict(log_id(LEADER, 4));
+    let conflict = AppendError::Conflict {
+        log_id: log_id(LEADER, 4),
+        hint: None,
+    };
     assert_eq!(answers, [Ok(Err(conflict))]);
 
     heartbeat(&mut client, Duration::from_secs(4))
@@ -164,7 +170,7 @@ async fn a_conflict_and_a_higher_vote_end_the_stream_and_keep_the_connection() {
     let vote = Vote::new_committed(2, LEADER);
     let older = AppendEntriesRequest { vote, ..append(0) };
     let answers = append_all(&mut client, [older]).await;
-    let higher = StreamAppendError::HigherVote(leader_vote(LEADER));
+    let higher = AppendError::HigherVote(leader_vote(LEADER));
     assert_eq!(answers, [Ok(Err(higher))]);
 
     // Streams of both votes went over one connection, and it is open still.

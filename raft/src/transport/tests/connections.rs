@@ -1,5 +1,6 @@
 //! When connections are reused, replaced and given up.
 
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use openraft::errors::RPCError;
@@ -7,10 +8,12 @@ use tokio::sync::oneshot;
 
 use super::nodes::*;
 use super::scripted::*;
-use crate::transport::error::RpcError;
+use crate::transport::connection::Connection;
+use crate::transport::error::{Refusal, RpcError};
+use crate::transport::handshake;
 use crate::transport::messages::{self, MessageKind};
 use crate::transport::raft_messages::AppendAnswer::{HigherVote, Success};
-use crate::type_config::Vote;
+use crate::type_config::{Payload, Peer, Vote};
 
 /// Longer than a heartbeat takes.
 const LONG: Duration = Duration::from_secs(4);
@@ -143,21 +146,39 @@ async fn a_dial_longer_than_a_heartbeat_is_finished_for_a_later_one() {
 #[tokio::test]
 async fn a_peer_that_turns_away_is_dialled_with_growing_pauses() {
     let follower = ScriptedFollower::start().await;
-    let mut client = ScriptedLeader::new().client(&follower.address).await;
+    let leader = node(LEADER, true).await;
+    let members = BTreeMap::from([(LEADER, leader.peer())]);
+    leader.raft.initialize(members).await.unwrap();
+    // Only replication dials, under a load that would have it dial for each entry.
+    leader.raft.runtime_config().heartbeat(false);
+    eventually("it leads", || leader.raft.is_leader()).await;
+    let write = || leader.raft.client_write(Payload::default());
+    write().await.unwrap();
+    let peer = Peer {
+        client: String::new(),
+        raft: follower.address.clone(),
+    };
     let began = Instant::now();
-    let mut dials = 0;
-    while dials < 6 {
-        tokio::select! {
-            // Accepted and closed at once, before any handshake.
-            socket = follower.accept_socket() => {
-                drop(socket);
-                dials += 1;
-            }
-            failed = heartbeat(&mut client, Duration::from_millis(50)) => {
-                assert!(failed.is_err(), "no peer answers there");
-            }
+    leader
+        .raft
+        .add_learner(FOLLOWER, peer, false)
+        .await
+        .unwrap();
+    let writing = async { while write().await.is_ok() {} };
+    let turning_away = async {
+        for _ in 0..6 {
+            let socket = follower.accept_socket().await;
+            let mut connection = Connection::accepted(socket.into(), None).await.unwrap();
+            handshake::turn_away(&mut connection, Refusal::Busy)
+                .await
+                .unwrap();
         }
+    };
+    tokio::select! {
+        () = writing => panic!("the leader has stopped"),
+        () = turning_away => {}
     }
     // The sixth dial comes after pauses of 20, 40, 80, 100 and 100 ms.
     assert!(began.elapsed() >= Duration::from_millis(340));
+    leader.stop().await;
 }

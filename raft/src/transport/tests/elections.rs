@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use openraft::errors::RPCError;
 use openraft::network::{NetVote, RPCOption};
-use openraft::raft::{VoteRequest, VoteResponse};
+use openraft::raft::{AppendEntriesRequest, VoteRequest, VoteResponse};
 use tokio::sync::oneshot;
 
 use super::nodes::*;
@@ -117,5 +117,49 @@ async fn requests_for_votes_do_not_reach_raft_until_the_node_admits_them() {
     admits_votes.store(true, Ordering::SeqCst);
     let answer = client.vote(candidacy(52), patient()).await.unwrap();
     assert!(answer.vote_granted);
+    follower.stop().await;
+}
+
+#[tokio::test]
+async fn a_vote_that_waits_for_a_slow_disk_is_still_received() {
+    let follower = ScriptedFollower::start().await;
+    let hard_limit = Duration::from_millis(20);
+    let answering = async {
+        let mut connection = follower.accept().await;
+        connection.receive().await;
+        tokio::time::sleep(hard_limit * 2).await;
+        connection
+            .answer(MessageKind::Vote, response(4, true))
+            .await;
+        connection
+    };
+    let election = async {
+        let mut client = ScriptedLeader::new().client(&follower.address).await;
+        let answer = client.vote(candidacy(4), RPCOption::new(hard_limit)).await;
+        assert!(answer.unwrap().vote_granted);
+    };
+    join(answering, election).await;
+}
+
+#[tokio::test]
+async fn a_transfer_overrides_only_the_lease_of_the_leader_that_asked_for_it() {
+    let follower = node(FOLLOWER, false).await;
+    let mut client = ScriptedLeader::new().client(follower.address()).await;
+    // The follower's leader is node 9, in term 3. The heartbeat renews its lease.
+    let heartbeat = AppendEntriesRequest {
+        vote: leader_vote(9),
+        entries: Vec::new(),
+        ..append(0)
+    };
+    for (asking_term, is_granted) in [(2, false), (4, false), (3, true)] {
+        let renewed = follower.raft.append_entries(heartbeat.clone()).await;
+        renewed.unwrap().unwrap();
+        let request = VoteRequest {
+            leadership_transfer_from: Some(Vote::new_committed(asking_term, 9)),
+            ..candidacy(asking_term + 1)
+        };
+        let answer = client.vote(request, patient()).await.unwrap();
+        assert_eq!(answer.vote_granted, is_granted, "term {asking_term}");
+    }
     follower.stop().await;
 }

@@ -8,7 +8,7 @@ use std::fmt::Debug;
 
 use bytes::Bytes;
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, TransferLeaderError, TransferLeaderRequest,
+    AppendEntriesRequest, AppendError, TransferLeaderError, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{EntryPayload, Membership, StoredMembership};
@@ -135,6 +135,11 @@ fn values_that_no_build_writes_are_refused() {
     let no_nodes = bytes(&[ID_9, "02000000", voter_7, "0000000000000000"]);
     let error = codec::decode::<Formatted<LogEntry>>(&no_nodes, 100).unwrap_err();
     assert!(error.to_string().contains("not a member"), "{error}");
+
+    let empty_set = "0100000000000000 0000000000000000";
+    let no_voters = bytes(&[ID_9, "02000000", empty_set, "0000000000000000"]);
+    let error = codec::decode::<Formatted<LogEntry>>(&no_voters, 100).unwrap_err();
+    assert!(error.to_string().contains("an empty set"), "{error}");
 }
 
 #[test]
@@ -173,11 +178,12 @@ fn appends() {
     let received = decode_append(7, &sent).unwrap();
     assert_eq!(format!("{received:?}"), format!("{request:?}"));
 
-    let higher = AppendEntriesResponse::HigherVote(candidate_vote());
+    let (log_id, hint) = (id(9), None);
+    let higher = AppendError::HigherVote(candidate_vote());
     for (response, hex) in [
-        (AppendEntriesResponse::Success, &["00000000"][..]),
-        (AppendEntriesResponse::Conflict, &["02000000"]),
-        (higher, &["03000000", CANDIDATE_VOTE]),
+        (Ok(Some(id(10))), &["00000000"][..]),
+        (Err(AppendError::Conflict { log_id, hint }), &["02000000"]),
+        (Err(higher), &["03000000", CANDIDATE_VOTE]),
     ] {
         pinned(AppendAnswer::from(response), hex);
     }
@@ -186,9 +192,13 @@ fn appends() {
 #[test]
 fn elections() {
     let mut request = VoteRequest::<TypeConfig>::new(candidate_vote(), Some(id(9)));
-    pinned_as::<Candidacy, _>(request.clone(), &[CANDIDATE_VOTE, "01", ID_9, "00"]);
-    request.leadership_transfer = true;
-    pinned_as::<Candidacy, _>(request, &[CANDIDATE_VOTE, "01", ID_9, "01"]);
+    let pinned_request = |request: &VoteRequest<TypeConfig>, hex| {
+        let received = pinned(Candidacy::from(request.clone()), hex);
+        assert_eq!(received.into_request(Some(leader_vote())), *request);
+    };
+    pinned_request(&request, &[CANDIDATE_VOTE, "01", ID_9, "00"]);
+    request.leadership_transfer_from = Some(leader_vote());
+    pinned_request(&request, &[CANDIDATE_VOTE, "01", ID_9, "01"]);
 
     let granted = VoteResponse::<TypeConfig>::new(candidate_vote(), None, true);
     pinned_as::<VoteAnswer, _>(granted, &[CANDIDATE_VOTE, "01 00"]);

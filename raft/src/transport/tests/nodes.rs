@@ -18,7 +18,7 @@ use openraft::vote::RaftLeaderId;
 use openraft::{Config, EntryPayload, OptionalSend, Raft, RaftSnapshotBuilder};
 use storage::memory::LogStore;
 use testkit::wait::until;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 
 use crate::transport::{
     Identity, LeaderStreamEnded, PeerHandler, PeerIdentity, PeerNetwork, PeerServer,
@@ -130,6 +130,7 @@ impl RaftStateMachine<TypeConfig> for TestStateMachine {
 pub(super) struct EchoHandler {
     pub(super) admits_votes: AtomicBool,
     pub(super) admits_entries: AtomicBool,
+    pub(super) disk_hangs: watch::Sender<bool>,
 }
 
 impl PeerHandler for EchoHandler {
@@ -147,6 +148,11 @@ impl PeerHandler for EchoHandler {
 
     fn admits_entries(&self, _bytes: usize) -> bool {
         self.admits_entries.load(Ordering::SeqCst)
+    }
+
+    fn until_disk_works(&self) -> BoxFuture<'static, ()> {
+        let mut hangs = self.disk_hangs.subscribe();
+        async move { drop(hangs.wait_for(|hangs| !hangs).await) }.boxed()
     }
 
     fn admits_vote(&self) -> bool {
@@ -173,6 +179,7 @@ pub(super) fn server(identity: &Arc<Identity>) -> TestServer {
     let handler = Arc::new(EchoHandler {
         admits_votes: AtomicBool::new(true),
         admits_entries: AtomicBool::new(true),
+        disk_hangs: watch::Sender::new(false),
     });
     let started = PeerServer::start(listener, identity.clone(), handler.clone());
     let (peer_server, ended) = started.unwrap();

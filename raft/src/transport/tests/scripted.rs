@@ -6,7 +6,7 @@ use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use openraft::RaftNetworkFactory;
 use openraft::network::{NetStreamAppend, RPCOption};
-use openraft::raft::{AppendEntriesRequest, StreamAppendResult};
+use openraft::raft::{AppendEntriesRequest, AppendResult};
 use serde::Serialize;
 use tokio::net::{TcpListener, TcpStream};
 
@@ -91,7 +91,7 @@ pub(super) fn append(index: u64) -> AppendEntriesRequest<TypeConfig> {
 pub(super) async fn append_all(
     client: &mut PeerClient,
     requests: impl IntoIterator<Item = AppendEntriesRequest<TypeConfig>>,
-) -> Vec<Result<StreamAppendResult<TypeConfig>, RpcError>> {
+) -> Vec<Result<AppendResult<TypeConfig>, RpcError>> {
     let requests: Vec<_> = requests.into_iter().collect();
     let answers = client
         .stream_append(stream::iter(requests), patient())

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use openraft::RaftLogReader;
-use openraft::raft::{AppendEntriesRequest, StreamAppendError, VoteRequest};
+use openraft::raft::{AppendEntriesRequest, AppendError, VoteRequest};
 use tokio::time::timeout;
 
 use super::nodes::*;
@@ -54,6 +54,21 @@ async fn heartbeats_are_answered_during_a_sync_but_promise_nothing_about_it() {
 }
 
 #[tokio::test]
+async fn heartbeats_are_not_answered_while_the_disk_hangs() {
+    let follower = node(FOLLOWER, false).await;
+    let mut client = ScriptedLeader::new().client(follower.address()).await;
+    append_all(&mut client, [append(0)]).await;
+
+    follower.server.handler.disk_hangs.send_replace(true);
+    let mut beating = pin!(append_all(&mut client, [heartbeat_after(0)]));
+    let early = timeout(Duration::from_millis(200), &mut beating).await;
+    assert!(early.is_err(), "{early:?}");
+    follower.server.handler.disk_hangs.send_replace(false);
+    assert_eq!(beating.await, [Ok(Ok(Some(log_id(LEADER, 0))))]);
+    follower.stop().await;
+}
+
+#[tokio::test]
 async fn a_follower_that_has_voted_for_another_node_repeats_no_acknowledgement() {
     let follower = node(FOLLOWER, false).await;
     let mut client = ScriptedLeader::new().client(follower.address()).await;
@@ -61,11 +76,11 @@ async fn a_follower_that_has_voted_for_another_node_repeats_no_acknowledgement()
 
     let vote = Vote::new(4, 9);
     let request = VoteRequest {
-        leadership_transfer: true,
+        leadership_transfer_from: Some(leader_vote(LEADER)),
         ..VoteRequest::new(vote, Some(log_id(LEADER, 0)))
     };
     assert!(follower.raft.vote(request).await.unwrap().vote_granted);
     let answers = append_all(&mut client, [heartbeat_after(0)]).await;
-    assert_eq!(answers, [Ok(Err(StreamAppendError::HigherVote(vote)))]);
+    assert_eq!(answers, [Ok(Err(AppendError::HigherVote(vote)))]);
     follower.stop().await;
 }

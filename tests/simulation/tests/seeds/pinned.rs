@@ -94,4 +94,7 @@ clean_runs! {
     rolling_restarts_delay_no_client: "--seed=1 --scenario=rolling-restarts",
     a_killed_holder_is_succeeded_in_time: "--seed=1 --scenario=killed-holder",
     a_stranded_leader_is_replaced_in_time: "--seed=1 --scenario=stranded-leader",
+    slow_disks_elect_a_leader: "--seed=1 --scenario=slow-disks",
+    hung_followers_are_no_quorum: "--seed=1 --scenario=hung-followers",
+    restarted_nodes_elect_at_once: "--seed=1 --scenario=restart-of-all",
 }
