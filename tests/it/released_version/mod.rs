@@ -6,6 +6,8 @@
 //! The releases before it are not built. For the switch from their formats, which their stored data
 //! still needs, a current server plays an older one.
 
+mod mixed;
+
 use std::path::Path;
 use std::process::Command;
 
