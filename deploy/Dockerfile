@@ -64,8 +64,7 @@ WORKDIR /manifests
 COPY . .
 RUN find . -type f ! -name Cargo.toml ! -name Cargo.lock ! -path '*/src/lib.rs' ! -name main.rs \
         ! -regex '\./\([^/]*/\)?\(tests\|benches\|examples\)/[^/]*\.rs' -delete \
-    && find . -name '*.rs' ! -path './raft/no-histograms/*' \
-        -exec sh -c 'for file; do echo "fn main() { }" >"$file"; done' - {} + \
+    && find . -name '*.rs' -exec sh -c 'for file; do echo "fn main() { }" >"$file"; done' - {} + \
     && find . -type d -empty -delete
 
 FROM ${BUILDER_BASE} AS build
@@ -78,7 +77,7 @@ RUN [ -n "$PGO_PROFILE" ] || deploy/release/compile.sh /tmp/empty
 COPY . .
 ARG REVISION
 # The sources may be older than the empty ones that were compiled, and cargo goes by their times.
-RUN find . \( -path ./target -o -path ./raft/no-histograms \) -prune -o -name '*.rs' -exec touch {} + \
+RUN find . -path ./target -prune -o -name '*.rs' -exec touch {} + \
     && if [ -n "$PGO_PROFILE" ]; then script=binary.sh; else script=compile.sh; fi \
     && TICKETING_COMMIT=$REVISION deploy/release/$script /out/usr/local/bin/ticketing \
     && deploy/release/notices.sh /out/usr/share/doc/ticketing \
