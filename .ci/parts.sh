@@ -174,6 +174,12 @@ part_proxies() {
         run env SERVER_BINARY="$server" PROXIES="$target/tools/proxies" python3 -B -m unittest discover --verbose \
             --start-directory tests/proxies
     fi
+    # A current nginx has other defaults than Debian's.
+    current=$(realpath --canonicalize-missing "$target/tools/nginx-1.31.1")
+    if [ -x "$current/sbin/nginx" ] || obtain "a current nginx" from_conda "$current" nginx=1.31.1; then
+        run env SERVER_BINARY="$server" PROXIES="$current" python3 -B -m unittest discover --verbose \
+            --start-directory tests/proxies -k nginx_recipe_sends -k nginx_recipe_survives
+    fi
 }
 
 part_rust_client() {

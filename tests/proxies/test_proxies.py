@@ -1,6 +1,6 @@
 """Runs the recipes of docs/reference/HTTP.md with the real nginx and HAProxy, in front of three nodes from `init`.
 
-PROXIES names the folder that `unpack` has filled. Without it, the proxies must be in PATH.
+PROXIES names the folder that `unpack` has filled, or a conda environment. Without it, the proxies must be in PATH.
 """
 
 import contextlib
@@ -103,10 +103,11 @@ class Proxies(unittest.TestCase):
         if name == "nginx":
             kinds = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"]
             paths = "".join(f"{kind}_temp_path {self.folder / kind};" for kind in kinds)
-            main = f"daemon off; master_process off; pid {self.folder}/pid; error_log stderr;"
+            # A build's default user or group may not exist. Without a master process, nginx does not switch to it.
+            main = f"daemon off; master_process off; user root; pid {self.folder}/pid; error_log stderr;"
             text = main + text.replace("http {", f"http {{ access_log off; {paths}")
         file.write_text(text)
-        program = shutil.which(name, path=f"{UNPACKED}/usr/sbin:{os.environ['PATH']}")
+        program = shutil.which(name, path=f"{UNPACKED}/usr/sbin:{UNPACKED}/sbin:{os.environ['PATH']}")
         self.assertTrue(program, f"{name} is missing")
         flags = ["-e", "stderr", "-c"] if name == "nginx" else ["-db", "-f"]
         environment = {"LD_LIBRARY_PATH": ":".join(map(str, LIBRARIES))}
@@ -237,6 +238,15 @@ class Proxies(unittest.TestCase):
             if count % 20 == 0:
                 await_that(f"{count} callers wait", lambda count=count: self.waiters() == count)
         self.assertEqual(self.call(self.proxy, "/v1/renew", handle)[0], 200)
+
+    def test_nginx_recipe_sends_no_acquire_to_a_frozen_follower(self) -> None:
+        self.start_proxy("nginx", block("reference/HTTP.md", "Proxies", 0))
+        # A proxy takes the nodes in turn, and from version 1.29.7 on nginx would keep these connections.
+        for node in self.cluster.indexes:
+            self.hold(f"before-{node}")
+        self.cluster.pause((self.cluster.leader() + 1) % 3)
+        for node in self.cluster.indexes:
+            self.assertEqual(self.call(self.proxy, "/v1/acquire", {"key": f"after-{node}", "wait": 30})[0], 200)
 
     def test_nginx_by_default_drops_all_nodes_after_long_waits(self):
         self.assertEqual(self.long_waits(NGINX_DEFAULTS), ([504] * 3, 502))
