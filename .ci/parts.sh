@@ -227,6 +227,12 @@ part_typescript_client() {
     install npm npm || true
     install tsc node-typescript || true
     client typescript
+    # Debian's compiler is the oldest supported one. A current one also checks the released programs.
+    current=$(realpath --canonicalize-missing "$target/tools/typescript-5.9.3")
+    tsc=$current/lib/node_modules/typescript/bin/tsc
+    if [ -f "$tsc" ] || obtain "a current TypeScript" from_conda "$current" typescript=5.9.3; then
+        run env PATH="$PATH:$current/bin" clients/typescript/check-types "$tsc"
+    fi
 }
 
 # The pinned seeds, and those that follow from the gate's.

@@ -7,7 +7,7 @@ const CLAIM_BYTES = 16;
 /** Random bytes are drawn for many claims at once, because each draw costs more than the rest of a call. */
 const POOL_BYTES = 256 * CLAIM_BYTES;
 
-let pool = new Uint8Array(0);
+let pool: Uint8Array = new Uint8Array(0);
 
 /** Identifies one acquire across its attempts, so that a leader can replace or withdraw its grant. */
 export class Claim {
