@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import importlib.metadata
+import json
 import os
 import re
 import signal
@@ -111,12 +112,17 @@ def lines_when(file, condition):
     return lines
 
 
-def work_off_a_backlog(start, folder, hold="max_hold=600"):
-    """Runs the README's recipe, with seconds for hours. Two schedulers fill the queue before a worker starts.
-    Returns the period of each task."""
+def celery_recipe():
     readme = importlib.metadata.metadata("ticketing-client").get_payload()
     [recipe] = [code for code in re.findall(r"```python\n(.*?)```", readme, re.DOTALL) if "Celery" in code]
-    changes = {"crontab(minute=0)": "1", "per=3600": "per=1", "delay=60": "delay=1", "max_hold=600": hold}
+    return recipe
+
+
+def work_off_a_backlog(start, folder, hold="max_hold=660"):
+    """Runs the README's recipe, with seconds for hours. Two schedulers fill the queue before a worker starts.
+    Returns the time of each task."""
+    recipe = f"def hours(): return (int(time.time()) - {int(time.time())}) * 3600\n{celery_recipe()}"
+    changes = {"crontab(minute=0)": "1", "(time.time)": "(hours)", "delay=60": "delay=1", "max_hold=660": hold}
     for old, new in changes.items():
         assert old in recipe
         recipe = recipe.replace(old, new)
@@ -130,7 +136,7 @@ def work_off_a_backlog(start, folder, hold="max_hold=600"):
     return sent
 
 
-def test_the_celery_recipe_runs_each_period_of_a_backlog_once(start, tmp_path):
+def test_the_celery_recipe_runs_each_tick_of_a_backlog_once(start, tmp_path):
     sent = work_off_a_backlog(start, tmp_path)
     lines_when(tmp_path / "succeeded", lambda succeeded: len(succeeded) == len(sent))
     assert sorted((tmp_path / "ran").read_text().split()) == sorted(set(sent))
@@ -144,6 +150,19 @@ def test_a_hung_task_blocks_neither_celerys_pool_nor_its_job(start, tmp_path):
     assert sorted((tmp_path / "ran").read_text().split()) == sorted(set(sent))
     # The other tasks gave their process back while the hung one held the key.
     assert (tmp_path / "retried").exists()
+
+
+@pytest.mark.parametrize(("pool", "skipped", "error"), [("prefork", 596, "TimeLimitExceeded"), ("solo", 656, "LockLost")])
+def test_the_celery_recipe_does_not_repeat_a_slow_task(start, tmp_path, pool, skipped, error):
+    """The first `skipped` seconds of the task are taken off its limits. The solo pool enforces no time limit."""
+    limits = re.compile(r"\b(time_limit|max_hold)=(\d+)")
+    recipe = limits.sub(lambda limit: f"{limit[1]}={max(int(limit[2]) - skipped, 4)}", celery_recipe())
+    (tmp_path / "recipe.py").write_text(recipe)
+    start(f"celery --app celery_slow worker --pool {pool} --concurrency 1 --without-mingle --without-gossip")
+    [line] = lines_when(tmp_path / "celery-task-meta-slow", lambda lines: lines and lines[-1].endswith("}"))
+    result = json.loads(line)
+    assert (result["status"], result["result"]["exc_type"]) == ("FAILURE", error)
+    assert (tmp_path / "started").read_text() == "once\n"
 
 
 def test_two_clients_and_django_work_under_gevent(start):
