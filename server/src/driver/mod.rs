@@ -416,6 +416,7 @@ impl<C: Consensus> Driver<C> {
             } => {
                 self.outboxes.remove(session);
                 self.requesters.remove(session);
+                self.namings.remove(session);
                 self.handle(now, Event::Closed(session));
                 for (key, token) in undelivered {
                     self.handle(now, Event::Undelivered { key, token });

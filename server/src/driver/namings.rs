@@ -5,6 +5,7 @@
 //! | a schedule that never fires, or zone files on a slow disk | another thread, one request at a time |
 //! | a flood of requests | [`NAMINGS_MAX`] for each identity |
 //! | one identity whose flood delays the jobs of others | turns between identities |
+//! | the requests of a closed session, which could delay others for minutes | [`Namings::remove`] |
 
 use std::collections::VecDeque;
 use std::time::{Duration, UNIX_EPOCH};
@@ -48,6 +49,14 @@ impl Namings {
             _ => return Some(Event::Named(naming.session, naming.busy())),
         }
         None
+    }
+
+    /// Drops the queued requests of a closed session.
+    pub(super) fn remove(&mut self, session: SessionId) {
+        self.queues.retain_mut(|queue| {
+            queue.retain(|naming| naming.session != session);
+            !queue.is_empty()
+        });
     }
 
     /// Waits for the next reply; there must be a request. It may be dropped without loss.

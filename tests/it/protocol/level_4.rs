@@ -1,7 +1,8 @@
 //! Section 12 in bytes. The coordinator's scripts have the rules of each attribute.
 
 use crate::harness::claims::{Claiming, Reply, Session, begin_run, renew, with, withdraw};
-use crate::harness::{Cluster, Server};
+use crate::harness::metrics::Page;
+use crate::harness::{Cluster, SETTLE, Server, eventually};
 
 /// Sends bytes, and returns the next reply and its attributes.
 fn ask(session: &mut Session, request: Vec<u8>) -> (Reply, String) {
@@ -96,4 +97,26 @@ fn slow_schedules_meet_their_limit_and_a_renewal_overtakes_them() {
     assert!(before.iter().any(|reply| reply.fields[1] == 1), "no limit");
     // More namings still wait than the release lane has places.
     assert!(1_200 - before.len() > 512, "{}", before.len());
+}
+
+#[test]
+fn the_schedules_of_a_closed_session_are_not_evaluated() {
+    let server = Server::single(&[]);
+    let call = "tz UTC|now 1806276590";
+    let mut flood = Session::connect(&server.address);
+    flood.send(naming("0 0 30 2 *", call).repeat(1_200));
+    // The first refusal for the limit shows that the queue is full.
+    while ask(&mut flood, Vec::new()).0.fields[1] != 1 {}
+    drop(flood);
+    eventually("the session is closed", SETTLE, || {
+        (Page::of(&server.admin).get("ticketing_connections") == 0.0).then_some(())
+    });
+
+    // Only an empty queue has room for all of these.
+    let mut session = Session::connect(&server.address);
+    session.send(naming("@daily", call).repeat(1_024));
+    for _ in 0..1_024 {
+        let (reply, named) = ask(&mut session, Vec::new());
+        assert!(named.starts_with("id "), "{:?}", reply.fields);
+    }
 }
