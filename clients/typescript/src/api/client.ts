@@ -149,9 +149,10 @@ export class BaseClient {
    * wait, take over if the runner dies or loses its lock, and otherwise skip it. The work runs as in {@link withLock},
    * and `ticket.run` describes its run.
    *
-   * Work that throws is recorded too, unless `retryFailed` is set. Once `options.signal` is aborted, nothing is
-   * recorded, and if the work returns, the call is rejected with the signal's reason. The error `not_recorded` means
-   * that the work was done and may run again, as it may if the runner dies just before the record is written.
+   * Work that throws is recorded too, unless `retryFailed` is set. `options.signal` also aborts `ticket.signal`. Then
+   * nothing is recorded, and if the work returns, the call is rejected with the signal's reason. The error
+   * `not_recorded` means that the work was done and may run again, as it may if the runner dies just before the record
+   * is written.
    */
   once<T>(key: string, options: OnceOptions, work: (ticket: Ticket) => T | Promise<T>): Promise<OnceOutcome<T>> {
     return once(key, options, work, this.backend, this.time);

@@ -29,6 +29,7 @@ const forgotten = new FinalizationRegistry<readonly [Backend, readonly Grant[]]>
 });
 
 /** The names of methods that only this package calls. */
+export const abortWork = Symbol("abortWork");
 export const deliver = Symbol("deliver");
 export const grantsOf = Symbol("grantsOf");
 export const releaseBy = Symbol("releaseBy");
@@ -72,6 +73,7 @@ export class Hold {
    * Is aborted when the lock is lost, so that work can be cancelled in time: pass it to `fetch`, for
    * example. After a sleep of the machine that is noticed within a second. After a release it is not
    * aborted any more. Its `aborted` and `throwIfAborted` read the clock, so they work in a busy loop.
+   * In `once` it is also aborted with the option `signal`, and then has that one's reason.
    */
   get signal(): AbortSignal {
     if (!this.over) {
@@ -158,6 +160,11 @@ export class Hold {
 
   get [grantsOf](): readonly Grant[] {
     return this.grants;
+  }
+
+  /** Aborts {@link signal} although the lock is still held. */
+  [abortWork](reason: unknown): void {
+    if (!this.signal.aborted) this.over?.abort(reason);
   }
 
   /** From now on a loss is logged. */

@@ -29,7 +29,12 @@ const TIME_SECONDS_MAX = 253_402_300_799;
  * without a limit for `id`. `leaseMs` is the time within which another caller takes over. `label` names the runner,
  * by default as host and process id.
  */
-export interface OnceOptions extends Pick<AcquireOptions, "waitMs" | "leaseMs" | "label" | "signal"> {
+export interface OnceOptions extends Pick<AcquireOptions, "waitMs" | "leaseMs" | "label"> {
+  /**
+   * Cancels the whole call, the work included: it aborts `ticket.signal`, and the run gets no record. To limit only
+   * the wait, use `waitMs`.
+   */
+  readonly signal?: AbortSignal;
   /**
    * The job runs for each tick of this cron schedule: five fields, or a macro such as `@daily`. A call belongs to the
    * latest tick, or to one that is about to come.

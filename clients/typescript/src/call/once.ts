@@ -6,7 +6,7 @@
  */
 
 import { IMMEDIATE_TIMEOUT_MS, type Plan, checkKey, checkWork } from "../api/options.js";
-import { type Run, Ticket, grantsOf, releaseBy } from "../api/ticket.js";
+import { type Run, Ticket, abortWork, grantsOf, releaseBy } from "../api/ticket.js";
 import type { Attributes, Backend, Cancel, Command, ReleaseOutcome, StepReply } from "../backend.js";
 import { DETAILS, LEADER_CHECK_KEY, Step, promised, withProperty } from "../backend.js";
 import { numberOf } from "../connection/frames.js";
@@ -63,6 +63,12 @@ export async function once<T>(
     const label = outcome && cut(planned.request.label, ` ${outcome}`);
     return { ...record, step, label, attributes, token: grant.token, claim: grant.claim.secret };
   };
+  /** Work that will not be recorded must be told to stop, because the next caller repeats it. */
+  const abort = () => {
+    const aborted = `the option signal has aborted the run ${nameOf(record)} during its work`;
+    logger?.warn(`ticketing: ${aborted}; to limit only the wait, use waitMs instead`);
+    ticket[abortWork](signal?.reason);
+  };
   /** The record takes the place of the ticket's release. */
   const finish = async (outcome: RunOutcome, workError?: unknown) => {
     const command = step(Step.Finish, outcome, { outcome });
@@ -111,12 +117,15 @@ export async function once<T>(
     Object.assign(ticket, { run: runOf(record, attributes) });
     return await holding(ticket, async () => {
       let value: T;
+      signal?.addEventListener("abort", abort);
       try {
         value = await work(ticket);
       } catch (error) {
+        signal?.removeEventListener("abort", abort);
         if (!signal?.aborted) await finish("failed", error);
         throw error;
       }
+      signal?.removeEventListener("abort", abort);
       // Work that notices the signal may return before it is done.
       signal?.throwIfAborted();
       await finish("ok");
