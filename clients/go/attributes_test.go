@@ -64,6 +64,13 @@ func aRunKnowsItsPast(t *testing.T, client *Client) {
 	}
 	_, err := client.Once(background, strings.Repeat("k", 111), minutely, nil)
 	expectError(t, err, ErrInvalidInput)
+	for schedule, expected := range map[string]error{
+		" @DAILY ": nil, " 0  0\t* *\u00a0* ": nil, "0 0 0 * * *": ErrInvalidInput, "0 0 * *": ErrInvalidInput,
+		"@reboot": ErrInvalidInput, "@daily @daily": ErrInvalidInput,
+	} {
+		options := OnceOptions{Schedule: schedule, TZ: "UTC", At: time.Unix(0, 0)}
+		expectError(t, await(t, startOnce(client, options, nil)).err, expected)
+	}
 	if _, isServer := client.backend.(*connections); isServer {
 		for _, bad := range []OnceOptions{{Schedule: "61 * * * *", TZ: "UTC"}, {Schedule: "@daily", TZ: "Mars"}} {
 			expectError(t, await(t, startOnce(client, bad, nil)).err, ErrInvalidInput)

@@ -74,6 +74,9 @@ type Client struct {
 	volatileWarning sync.Once
 	// stickyReleases has the releases by name in progress: a channel that is closed at the end, and its stickyName.
 	stickyReleases sync.Map
+	// closed is closed by Close, which ends the sleep of calls that are early for their run.
+	closed    chan struct{}
+	closeOnce sync.Once
 }
 
 // New makes a client, which begins to connect.
@@ -86,7 +89,7 @@ func New(config Config) (*Client, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Client{backend: connect(config, log), log: log}, nil
+	return &Client{backend: connect(config, log), log: log, closed: make(chan struct{})}, nil
 }
 
 // Acquire acquires the lock key. A deadline of ctx shortens the wait, on the server too. The end of ctx withdraws the
@@ -216,6 +219,7 @@ func (c *Client) WaitReady(ctx context.Context) error {
 // Close ends the calls that wait, finishes the releases and withdrawals, and closes all connections. This takes at most
 // 5 s. Locks that are still held are no longer renewed, and end with their leases.
 func (c *Client) Close() {
+	c.closeOnce.Do(func() { close(c.closed) })
 	c.backend.close()
 }
 

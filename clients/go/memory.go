@@ -13,8 +13,8 @@ const waitersMax = 2048
 const recordName = "once"
 
 // A MemoryClient is a Client with a lock table of its own, for testing programs that use locks. It is a real client
-// in everything but the network. Leases expire in real time, or when the test calls Expire. It does not parse schedules,
-// and treats each as "* * * * *".
+// in everything but the network. Leases expire in real time, or when the test calls Expire. It checks only that a
+// schedule has five fields or is a known macro, treats it as "* * * * *", and does not sleep until a tick.
 type MemoryClient struct {
 	*Client
 	table *memoryTable
@@ -23,7 +23,8 @@ type MemoryClient struct {
 // NewMemoryClient returns a client in which no lock is held.
 func NewMemoryClient() *MemoryClient {
 	table := &memoryTable{keys: map[string]*memoryKey{}, changed: make(chan struct{})}
-	return &MemoryClient{Client: &Client{backend: table, log: standardLogger{}}, table: table}
+	client := &Client{backend: table, log: standardLogger{}, closed: make(chan struct{})}
+	return &MemoryClient{Client: client, table: table}
 }
 
 // Expire ends the leases on key now, as if their time had passed without a renewal. It reports whether the lock was held.
@@ -225,7 +226,7 @@ func (t *memoryTable) step(ctx context.Context, _ time.Time, s step) (stepAnswer
 	own, named := key.find(s.token), key.named(s.name)
 	switch {
 	case s.kind == stepNameRun:
-		return stepAnswer{attributes: nameMinute(s.attributes)}, nil
+		return stepAnswer{attributes: nameMinute(s.attributes)}, checkFieldCount(s.attributes)
 	case !s.kind.isOfRun() && named != nil:
 		if own != nil {
 			t.remove(key, own)

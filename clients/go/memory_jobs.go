@@ -1,9 +1,15 @@
 package ticketing
 
-import "time"
+import (
+	"strings"
+	"time"
+)
 
 // earlyMinuteMax is the time by which a call may come before its minute, as on a server.
 const earlyMinuteMax = 15 * time.Second
+
+// macros are the schedules that a server accepts in place of five fields.
+var macros = []string{"@hourly", "@daily", "@midnight", "@weekly", "@monthly", "@yearly", "@annually"}
 
 // A memoryJob is what a memoryTable knows of a job besides its records.
 type memoryJob struct {
@@ -30,7 +36,21 @@ func (j *memoryJob) finish(s step) {
 	}
 }
 
-// nameMinute names a run as if the schedule fired every minute.
+// checkFieldCount refuses, as a server does, a schedule that is neither five fields nor a macro.
+func checkFieldCount(asked attributes) error {
+	schedule, _ := asked.get("schedule")
+	for _, macro := range macros {
+		if strings.ToLower(strings.TrimSpace(schedule)) == macro {
+			return nil
+		}
+	}
+	if len(strings.Fields(schedule)) == 5 {
+		return nil
+	}
+	return invalid("schedule: expected five fields (minute, hour, day, month, weekday), or one of %s", strings.Join(macros, ", "))
+}
+
+// nameMinute names a run as if the schedule fired every minute. That tick is made up, so no call sleeps until it.
 func nameMinute(asked attributes) attributes {
 	tick := func(seconds int64) time.Time { return time.Unix(seconds, 0).Add(earlyMinuteMax).Truncate(time.Minute) }
 	now, _ := asked.number("now")

@@ -78,7 +78,7 @@ func (c *Client) Once(
 	}()
 
 	// After this long, another runner's record may have been written and have expired while this call waited.
-	isTooLate := func() bool { return readClocks().since(calledAt) >= begin.lasts }
+	isTooLate := func() bool { return readClocks().since(calledAt) >= name.early+begin.lasts }
 	if begin.grant = ticket.grant; isTooLate() {
 		// This call will not work, so it must not record a start, or set the due time back.
 		begin.kind, begin.label, begin.attributes = stepBegin, "", details
@@ -135,7 +135,8 @@ func (c *Client) Once(
 	return OnceResult{Ran: true, Label: finish.label}, err
 }
 
-// acquireJob names the run and acquires the job's key, both within one wait.
+// acquireJob names the run and acquires the job's key, both within one wait. A call that is early for its tick or period
+// sleeps in between, or a daily job would read yesterday's date. Its wait begins after that.
 func (c *Client) acquireJob(ctx context.Context, key string, o OnceOptions, lock Options) (_ *Ticket, name runName, err error) {
 	waited := make(chan struct{})
 	defer close(waited)
@@ -153,6 +154,13 @@ func (c *Client) acquireJob(ctx context.Context, key string, o OnceOptions, lock
 	if err != nil {
 		return nil, name, err
 	}
+	if left := name.early - time.Since(now); left > 0 && !sleep(left, ctx.Done(), c.closed) {
+		if ctx.Err() != nil {
+			return nil, name, ctx.Err()
+		}
+		return nil, name, ErrClosed
+	}
+	spent -= shorter(spent, name.early)
 	// A wait that is used up still gets one try.
 	wait := orDefault(o.Wait, name.wait)
 	lock.Wait = wait - shorter(spent, wait)

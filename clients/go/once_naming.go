@@ -26,6 +26,8 @@ type runName struct {
 	id             string
 	due            time.Time
 	remember, wait time.Duration
+	// early is the time by which the call came before its tick or period.
+	early time.Duration
 }
 
 // localName names the run of a call at now that has no schedule.
@@ -42,6 +44,8 @@ func (o OnceOptions) localName(now time.Time) runName {
 	}
 	if !o.At.IsZero() {
 		period = o.At.Unix() / seconds
+	} else if start := time.Unix(period*seconds, 0); start.After(now) {
+		name.early = start.Sub(now)
 	}
 	name.id = strconv.FormatInt(period, 10)
 	return name
@@ -80,7 +84,12 @@ func readName(named attributes, now time.Time) (runName, error) {
 	if id == "" || due == 0 || remember == 0 || remember > int64(stickyLeaseMax/time.Second) {
 		return runName{}, fmt.Errorf("%w: the reply does not name the run", ErrProtocol)
 	}
-	return runName{id, time.Unix(due, 0), time.Duration(remember) * time.Second, time.Unix(due, 0).Sub(now)}, nil
+	name := runName{id: id, due: time.Unix(due, 0), remember: time.Duration(remember) * time.Second}
+	if tick, _ := named.number("not_before"); tick > now.Unix() {
+		name.early = time.Unix(tick, 0).Sub(now)
+	}
+	name.wait = name.due.Sub(now) - name.early
+	return name, nil
 }
 
 func checkRun(key, id string) error {

@@ -17,7 +17,7 @@ const (
 // OnceOptions name a run, by one of Schedule, Per and ID, and say how it is done.
 type OnceOptions struct {
 	// Per makes one run of each period, in whole seconds. Periods count from 1970 in UTC, by this host's clock. A call
-	// up to 5 s before a boundary, and at most a tenth of the period, belongs to the next period.
+	// up to 5 s before a boundary, and at most a tenth of the period, belongs to the next period, and sleeps until it.
 	Per time.Duration
 	// ID names the run, such as a release. It has no space or '@', and "key@ID" has at most 128 bytes.
 	ID string
@@ -45,8 +45,8 @@ type OnceOptions struct {
 	// the work hangs. 0 is no maximum.
 	MaxHold time.Duration
 	// Schedule is five cron fields, or a macro such as "@daily". The run is its latest tick by this host's clock; a call
-	// may come up to 30 s early. The leader evaluates it, which needs protocol level 4 and is tried within Wait, or else
-	// for 5 minutes. An invalid one fails with ErrInvalidInput.
+	// up to 30 s early sleeps until its tick. The leader evaluates it, which needs protocol level 4 and is tried within
+	// Wait, or else for 5 minutes. An invalid one fails with ErrInvalidInput.
 	Schedule string
 	// TZ is the time zone that Schedule requires, such as "Europe/Berlin" or "UTC".
 	TZ string

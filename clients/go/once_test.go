@@ -35,6 +35,51 @@ func TestAnEarlyCallBelongsToTheNextPeriodButAtIsExact(t *testing.T) {
 	}
 }
 
+func TestAnEarlyCallSleepsUntilItsPeriodAndThenBeginsToWait(t *testing.T) {
+	t.Parallel()
+	// The first period of this length ends in one to two seconds.
+	start := time.Unix(time.Now().Unix()+2, 0)
+	options := OnceOptions{Per: time.Duration(start.Unix()) * time.Second, Wait: -1}
+	result, err := NewMemoryClient().Once(background, "k", options, func(context.Context, *Ticket) error {
+		expect(t, time.Now().Before(start), false)
+		return nil
+	})
+	expectError(t, err, nil)
+	expect(t, result.Ran, true)
+	expect(t, OnceOptions{Per: time.Hour, At: time.Unix(3600, 0)}.localName(time.Unix(3599, 0)).early, 0)
+}
+
+func TestAnEarlyCallSleepsUntilItsTickUnlessItIsEnded(t *testing.T) {
+	node, client, _ := logged(t, 4)
+	name := func(tick int64) {
+		naming := node.nextWith('u', "schedule", "tz", "now")
+		naming.with("id x", "remember 300", fmt.Sprint("due ", tick+60), fmt.Sprint("not_before ", tick)).noRecord()
+	}
+	ctx, cancel := context.WithCancel(background)
+	cancelled := make(chan error)
+	go func() {
+		_, err := client.Once(ctx, "k", minutely, nil)
+		cancelled <- err
+	}()
+	name(time.Now().Unix() + 3600)
+	sleeping := startOnce(client, minutely, nil)
+	name(time.Now().Unix() + 3600)
+
+	tick := time.Now().Unix() + 2
+	call := startOnce(client, minutely, nil)
+	name(tick)
+	node.next('a').grant(7)
+	expect(t, time.Now().Unix() >= tick, true)
+	node.nextWith('u', "due").noRecord()
+	node.nextWith('u', "outcome ok").noRecord()
+	expectError(t, await(t, call).err, nil)
+
+	cancel()
+	expectError(t, <-cancelled, context.Canceled)
+	client.Close()
+	expectError(t, await(t, sleeping).err, ErrClosed)
+}
+
 func TestARunReservesAThirdOfItsLease(t *testing.T) {
 	for options, margin := range map[OnceOptions]time.Duration{
 		{}: 10 * time.Second, {Lease: time.Millisecond}: time.Second / 3, {MaxHold: 2 * time.Second}: time.Second,

@@ -5,6 +5,9 @@
 //! would take one run for two, or two for one. Every moment belongs to exactly one tick: the latest
 //! one, or the next if that is about to come.
 //!
+//! Handles: a job that would begin before its tick or period, and so read yesterday's date. An
+//! early call sleeps for [`NamedRun::early`], and continues as if it had been made on time.
+//!
 //! The ticks are those of Debian's cron, which has two rules about fields that begin with `*`:
 //!
 //! - If the minute or the hour does, the job follows the clock through a skipped or repeated hour.
@@ -163,7 +166,9 @@ pub struct NamedRun {
     pub id: String,
     /// The default lifetime of its record.
     pub remember: Duration,
-    /// The default wait for the job's key; `None` has no end.
+    /// How long before its tick or period the call came. The caller sleeps for that time.
+    pub early: Duration,
+    /// The default wait for the job's key, which follows that sleep; `None` has no end.
     pub wait: Option<Duration>,
     /// When the next run is due, in seconds from 1970.
     pub due: Option<u64>,
@@ -189,10 +194,13 @@ impl NamedRun {
             Some(at) => schedule.run_at(timestamp(at)?, zone)?,
             None => current,
         };
+        // A task with `at` is not started by the clock, so it is never early.
+        let start = at.map_or(now.max(run.tick), |_| now);
         Ok(Self {
             id: run.id(),
             remember: run.remember,
-            wait: Some(Duration::from_secs(due.abs_diff(now.as_second()))),
+            early: start.duration_since(now).unsigned_abs(),
+            wait: Some(Duration::from_secs(due.abs_diff(start.as_second()))),
             due: due.try_into().ok(),
             outlasts_record: run.next.duration_since(run.tick).unsigned_abs() > REMEMBER_MAX,
         })
@@ -201,14 +209,15 @@ impl NamedRun {
     /// Returns the run of a call at `now`. The period must be at least a second.
     pub fn of_period(period: Duration, now: SystemTime) -> Self {
         // A timer that fires a little early would otherwise find the record of the previous period.
-        let early = PERIOD_EARLY_MAX.min(period / 10);
-        let time = now.duration_since(UNIX_EPOCH).unwrap_or_default() + early;
-        let number = time.as_secs() / period.as_secs();
+        let tolerance = PERIOD_EARLY_MAX.min(period / 10);
+        let now = now.duration_since(UNIX_EPOCH).unwrap_or_default();
+        let number = (now + tolerance).as_secs() / period.as_secs();
         // The next run may begin at any time within its period.
         let due = (number + 2).saturating_mul(period.as_secs());
         Self {
             id: number.to_string(),
             remember: period.saturating_mul(2).clamp(REMEMBER_MIN, REMEMBER_MAX),
+            early: Duration::from_secs(number * period.as_secs()).saturating_sub(now),
             wait: Some(period),
             due: (due <= TIME_MAX).then_some(due),
             outlasts_record: period > REMEMBER_MAX,
@@ -220,6 +229,7 @@ impl NamedRun {
         Self {
             id,
             remember: REMEMBER_ID,
+            early: Duration::ZERO,
             wait: None,
             due: None,
             outlasts_record: false,
@@ -248,6 +258,29 @@ mod tests {
             let run = NamedRun::of_period(period, UNIX_EPOCH + Duration::from_millis(now_ms));
             let seen = (&*run.id, run.remember.as_secs(), run.wait, run.due);
             assert_eq!(seen, (id, remember, Some(period), due), "{now_ms} ms");
+        }
+    }
+
+    #[test]
+    fn an_early_call_sleeps_until_its_tick_or_period_and_then_waits() {
+        let time = |ms| UNIX_EPOCH + Duration::from_millis(ms);
+        let daily = |now_ms, at_ms: Option<u64>| {
+            let (schedule, at) = ("@daily".parse().unwrap(), at_ms.map(time));
+            NamedRun::of_schedule(&schedule, &TimeZone::UTC, time(now_ms), at).unwrap()
+        };
+        let per_20_s = |now_ms| NamedRun::of_period(Duration::from_secs(20), time(now_ms));
+        for (run, early_ms, wait_s) in [
+            (per_20_s(17_999), 0, 20),
+            (per_20_s(18_000), 2000, 20),
+            (per_20_s(19_999), 1, 20),
+            (per_20_s(20_000), 0, 20),
+            (daily(86_369_000, None), 0, 31),
+            (daily(86_370_500, None), 29_500, 86_400),
+            (daily(86_401_000, None), 0, 86_399),
+            (daily(86_390_000, Some(86_400_000)), 0, 86_410),
+        ] {
+            let seen = (run.early.as_millis(), run.wait.map(|wait| wait.as_secs()));
+            assert_eq!(seen, (early_ms, Some(wait_s)), "{run:?}");
         }
     }
 }

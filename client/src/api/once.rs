@@ -3,6 +3,7 @@
 use std::fmt::Display;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use tokio::time::Instant;
 use wire::Key;
 use wire::level3::{LABEL_BYTES_MAX, Label, RunKey, STICKY_SECONDS_MAX};
 use wire::level4::{ATTEMPTS_MAX, GRACE_SECONDS_MAX, RunOutcome, TIME_MAX};
@@ -40,6 +41,8 @@ const EARLY_MAX: Duration = Duration::from_secs(5);
 pub struct Once {
     pub(super) id: RunId,
     pub(super) at: Option<SystemTime>,
+    /// The tick that a schedule's call came early for, once a server has named the run.
+    pub(super) not_before: Option<Instant>,
     pub(super) remember: Option<Duration>,
     pub(super) due: Option<SystemTime>,
     grace: Option<Duration>,
@@ -82,7 +85,8 @@ impl<T> OnceOutcome<T> {
 impl Once {
     /// Names the run by the latest tick of a cron schedule on the caller's clock: five fields or a
     /// macro such as `@daily`, in a zone such as `Europe/Berlin` or `UTC`. A call up to 30 s before
-    /// a tick, and at most a quarter of the gap, belongs to it. Ticketing does not start the call.
+    /// a tick, and at most a quarter of the gap, belongs to it, and sleeps until it before its wait
+    /// begins. Ticketing does not start the call.
     ///
     /// The leader parses both, and a mistake is [`Error::InvalidInput`]. That request is retried
     /// within the [wait](Self::wait) if one is set, and otherwise for five minutes.
@@ -96,7 +100,8 @@ impl Once {
 
     /// Names the run by the number of the current period, counted in whole seconds from 1970 (UTC)
     /// on the caller's clock. The period is a whole number of seconds, at least one. A call up to
-    /// 5 s before a boundary, and at most a tenth of the period, belongs to the next period.
+    /// 5 s before a boundary, and at most a tenth of the period, belongs to the next period, and
+    /// sleeps until that begins.
     ///
     /// No record lasts for more than 366 days, so a job with a longer period can run twice in it.
     pub fn per(period: Duration) -> Self {
@@ -118,6 +123,7 @@ impl Once {
         Self {
             id: RunId::Text(id.into()),
             at: None,
+            not_before: None,
             remember: None,
             due: None,
             grace: None,
@@ -247,6 +253,7 @@ impl Once {
     /// Checks the options. The id of a schedule is `-` until a server has named the run.
     pub(super) fn check(&self, job: Key) -> Result<CheckedRun, Error> {
         let mut due = self.due.map(unix_seconds);
+        let mut not_before = self.not_before;
         let id = match &self.id {
             RunId::Schedule { .. } => "-".to_owned(),
             RunId::Text(_) if self.grace.is_some() && due.is_none() => {
@@ -264,10 +271,15 @@ impl Once {
                 });
             }
             RunId::Period(period) => {
-                let now = SystemTime::now() + EARLY_MAX.min(*period / 10);
+                let called = SystemTime::now();
+                let now = called + EARLY_MAX.min(*period / 10);
                 let number = |time| unix_seconds(time) / period.as_secs();
                 // Counted from now, so that a run from a backlog does not set the due time back.
                 due = due.or((number(now) + 2).checked_mul(period.as_secs()));
+                if self.at.is_none() {
+                    let start = Duration::from_secs(number(now) * period.as_secs());
+                    not_before = moment_of(UNIX_EPOCH + start, called, Instant::now());
+                }
                 number(self.at.unwrap_or(now)).to_string()
             }
         };
@@ -278,6 +290,7 @@ impl Once {
             remember: check_finite(self.remember.unwrap_or(REMEMBER_ID), "remember")?,
             runner: label(&runner, "")?,
             grace_seconds: self.grace.map(check_grace).transpose()?,
+            not_before,
             facts: Run {
                 id,
                 attempt: None,
@@ -315,6 +328,12 @@ fn check_grace(grace: Duration) -> Result<u64, Error> {
 
 pub(super) fn unix_seconds(time: SystemTime) -> u64 {
     time.duration_since(UNIX_EPOCH).map_or(0, |it| it.as_secs())
+}
+
+/// Returns when the wall clock reaches `time`, if that was still to come when it showed `wall_now`
+/// at `now`. A later jump of the wall clock cannot prolong a sleep until that moment.
+pub(super) fn moment_of(time: SystemTime, wall_now: SystemTime, now: Instant) -> Option<Instant> {
+    Some(now + time.duration_since(wall_now).ok()?)
 }
 
 /// Returns the time that is `seconds` from 1970, unless that is too late for the protocol.

@@ -6,6 +6,9 @@
 //!
 //! Handles: a caller that waits for so long that the record of its run has expired. Once `remember`
 //! has passed, a missing record proves nothing, so the call fails and does not work.
+//!
+//! Handles: work that would begin before its tick or period, and so read yesterday's date. An early
+//! call sleeps, and continues as if it had been made on time.
 
 use std::fmt::Display;
 use std::time::Duration;
@@ -20,8 +23,10 @@ use crate::api::once::{label, unix_seconds};
 use crate::api::run_log::{self, UnrecordedWarning};
 use crate::api::sticky::ask;
 use crate::api::ticket::CheckedRun;
+use crate::call::carrier::Carrier as _;
 use crate::call::request::{RELEASE_TIMEOUT, StickyAnswer};
 use crate::clock::LONG_TIME;
+use crate::connection::dispatcher::Dispatcher;
 use crate::{Client, Error, Once, OnceOutcome, ReleaseOutcome, Ticket};
 
 impl Client {
@@ -83,17 +88,19 @@ impl Client {
         once: Once,
     ) -> Result<OnceOutcome<(Ticket, UnrecordedWarning)>, Error> {
         let clock = self.0.settings.clock;
-        let began = clock.now();
+        let (began, called) = (clock.now(), Instant::now());
         let job = key.map_err(invalid)?;
         // The tick or period is the one of this moment, however long the wait takes.
         let once = once.named(&self.0, &job).await?;
         let mut run = once.check(job)?;
         let key = run.key.clone();
         let remember = Duration::from_secs(run.remember.seconds().expect("it is finite").into());
-        let is_overdue = || clock.now().since(began) >= remember;
+        let early = run.not_before.unwrap_or(called) - called;
+        let is_overdue = || clock.now().since(began) >= early + remember;
         if once.outlasts_records() {
             run_log::long_period(&key);
         }
+        sleep_if_early(&self.0, &run).await?;
         let mut ticket = self.acquire_job(&run, &once).await?;
         // An overdue caller will not work, so it must not record a start. Its due time is stale.
         if is_overdue() {
@@ -147,7 +154,8 @@ impl Ticket {
     /// [`Client::once`], for a caller that supervises the work itself. Returns the label of the
     /// run's record, or `None` if the caller is to do the work. It is tried until the lease ends.
     ///
-    /// Fix the run with [`Once::at`] before waiting for the lock. The options for the lock and
+    /// Fix the run with [`Once::at`] before waiting for the lock. Otherwise a call that is early
+    /// for its tick or period sleeps here, while the lease runs. The options for the lock and
     /// `retry_failed` are the caller's to apply. So is the check that it has not waited for longer
     /// than a record lasts. Neither half logs the outcome of the run.
     ///
@@ -158,7 +166,9 @@ impl Ticket {
     pub async fn begin_run(&mut self, once: Once) -> Result<Option<Label>, Error> {
         let once = once.wait(self.remaining());
         let once = once.named(&self.dispatcher, self.key()).await?;
-        self.begin(once.check(self.key().clone())?).await
+        let run = once.check(self.key().clone())?;
+        sleep_if_early(&self.dispatcher, &run).await?;
+        self.begin(run).await
     }
 
     /// Records the run that has [begun](Self::begin_run) and releases the lock, in one step. The
@@ -282,6 +292,17 @@ impl Ticket {
         let (request, deadline) = (Envelope::new(request, attributes), Instant::now() + timeout);
         Ok(ask(&self.dispatcher, self.key().clone(), request, deadline).await?)
     }
+}
+
+/// Sleeps until the run's tick or period, unless the client is closed first.
+async fn sleep_if_early(dispatcher: &Dispatcher, run: &CheckedRun) -> Result<(), Error> {
+    if let Some(moment) = run.not_before {
+        dispatcher.pause_until(moment).await;
+        if dispatcher.is_closing() {
+            return Err(Error::Closed);
+        }
+    }
+    Ok(())
 }
 
 fn begin_attributes(run: &CheckedRun) -> Attributes {

@@ -11,7 +11,7 @@ use wire::level4::{Attributes, Envelope, name};
 use wire::{Key, Owner, Token};
 
 use crate::api::acquire::{IMMEDIATE_TIMEOUT, invalid};
-use crate::api::once::{RunId, unix_seconds, wall_time};
+use crate::api::once::{RunId, moment_of, unix_seconds, wall_time};
 use crate::api::run_log;
 use crate::api::sticky::ask;
 use crate::call::attempts::{BUSY_PAUSE_FIRST, BUSY_PAUSE_MAX};
@@ -50,7 +50,11 @@ impl Once {
         let (Some(id), Some(due), Some(_)) = (answer.get(name::ID), due, remember) else {
             return Err(Error::Protocol);
         };
-        let until_due = due.duration_since(now).unwrap_or_default();
+        let tick = answer.parse(name::NOT_BEFORE).and_then(wall_time);
+        self.not_before = tick.and_then(|tick| moment_of(tick, now, started));
+        // The wait of an early call begins at its tick.
+        let started = self.not_before.unwrap_or(started);
+        let until_due = due.duration_since(tick.unwrap_or(now)).unwrap_or_default();
         let wait = self.wait.unwrap_or(until_due);
         self.id = RunId::Text(id.to_owned());
         self.remember = self.remember.or(remember);

@@ -37,6 +37,8 @@ pub(super) struct CheckedRun {
     pub(super) grace_seconds: Option<u64>,
     /// With a limit, the begin writes the record, which counts the attempts.
     pub(super) max_attempts: Option<u16>,
+    /// The tick or the start of the period, if the call came before it.
+    pub(super) not_before: Option<Instant>,
     pub(super) facts: Run,
 }
 

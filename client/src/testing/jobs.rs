@@ -9,6 +9,9 @@ const EARLY_SECONDS: u64 = 15;
 /// The shortest default lifetime of a record on a real server.
 const REMEMBER_SECONDS: u64 = 300;
 
+/// The schedules that a real server accepts in place of five fields.
+const MACROS: &str = "@hourly, @daily, @midnight, @weekly, @monthly, @yearly, @annually";
+
 #[derive(Default)]
 pub(super) struct Job {
     /// The id, runner and number of the latest attempt, if that has left no record.
@@ -42,7 +45,25 @@ impl Job {
     }
 }
 
-/// Names the run of `* * * * *`, if the attributes ask for that of any schedule.
+/// Returns the attributes of a real server's refusal, if the request has a schedule that is neither
+/// five fields nor a macro.
+pub(super) fn schedule_refusal(question: &Attributes) -> Option<Attributes> {
+    match Vec::from_iter(question.get(name::SCHEDULE)?.split_whitespace())[..] {
+        [word] if MACROS.split(", ").any(|it| it.eq_ignore_ascii_case(word)) => None,
+        [_, _, _, _, _] => None,
+        _ => {
+            let message = format!(
+                "schedule: expected five fields (minute, hour, day, month, weekday), or one of \
+                 {MACROS}"
+            );
+            let refusal = Attributes::default().with(name::CAUSE, name::BAD_ATTRIBUTE);
+            Some(refusal.with(name::MESSAGE, message))
+        }
+    }
+}
+
+/// Names the run of `* * * * *`, if the attributes ask for that of any schedule. The tick is made
+/// up, so an early call is not told to sleep until it: that would only slow tests down.
 pub(super) fn name_run(question: &Attributes) -> Option<Attributes> {
     let minute = |name| Some((question.parse::<u64>(name)? + EARLY_SECONDS) / 60);
     let now = minute(name::NOW)?;

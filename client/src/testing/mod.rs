@@ -6,7 +6,8 @@
 //! makes an acquire fail. It counts time with tokio's clock, so a test with paused time needs no
 //! real waiting.
 //!
-//! It parses no [schedule](crate::Once::schedule) and no zone: every schedule is `* * * * *`.
+//! It checks only that a [schedule](crate::Once::schedule) has five fields or is a known macro. It
+//! then treats it as `* * * * *`, ignores the zone, and does not sleep until a tick.
 //!
 //! ```
 //! use std::time::Duration;

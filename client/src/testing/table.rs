@@ -14,7 +14,7 @@ use wire::level3::{
 use wire::level4::{Attributes, Envelope, Level, name};
 use wire::{Key, Lease, Release, Token, Wait};
 
-use super::jobs::{Job, name_run};
+use super::jobs::{Job, name_run, schedule_refusal};
 
 /// How long before the end of its wait a request times out, as on a real server.
 const TIMEOUT_EARLY: Duration = Duration::from_millis(100);
@@ -236,6 +236,10 @@ impl LockTable {
         details: &mut Attributes,
         now: Instant,
     ) -> Result<Option<Label>, Cause> {
+        if let Some(refusal) = schedule_refusal(options) {
+            *details = refusal;
+            return Err(Cause::Forbidden);
+        }
         if let Some(named) = name_run(options) {
             *details = named;
             return Ok(None);

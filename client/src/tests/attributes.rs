@@ -198,3 +198,46 @@ async fn naming_gives_up_after_the_wait_or_five_minutes() {
         assert_eq!(started.elapsed().as_secs(), seconds);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_early_call_sleeps_until_its_tick_and_then_begins_to_wait() {
+    let (_server, client, mut peer) = connected_at(4).await;
+    let tick = UNIX_EPOCH.elapsed().unwrap().as_secs() + 30;
+    let (once, started) = (Once::schedule("@daily", "UTC"), Instant::now());
+    let call = start(&client, once.remember(ms(5000)));
+    let due = tick + 60;
+    let named = format!("+id x\n+remember 300\n+due {due}\n+not_before {tick}\n");
+    peer.answer_step(Ok(&named)).await;
+    tokio::time::sleep(ms(20_000)).await;
+    let attempt = peer.attempt_with("").await;
+    assert!(started.elapsed() > ms(25_000), "{:?}", started.elapsed());
+    assert_eq!(attempt.wait.0, 60, "it lasts from one tick to the next");
+    peer.grant_attempt(7, &attempt).await;
+    for _ in ["begin", "finish"] {
+        peer.answer_step(Ok("")).await;
+    }
+    // The sleep does not count towards `remember`.
+    assert!(matches!(call.await.unwrap(), Ok(OnceOutcome::Ran(_))));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_early_call_sleeps_until_its_period_unless_it_has_a_time_or_is_closed() {
+    let client = crate::testing::Server::new().client().unwrap();
+    // The first period of this length ends in four to five seconds.
+    let period = Duration::from_secs(UNIX_EPOCH.elapsed().unwrap().as_secs() + 5);
+    let (once, started) = (Once::per(period).wait(ms(0)), Instant::now());
+    start(&client, once.clone().at(UNIX_EPOCH))
+        .await
+        .unwrap()
+        .unwrap();
+    assert_eq!(started.elapsed(), ms(0));
+    start(&client, once.clone()).await.unwrap().unwrap();
+    let left = period.saturating_sub(UNIX_EPOCH.elapsed().unwrap());
+    assert!(started.elapsed() >= left, "{:?}", started.elapsed());
+
+    let (call, started) = (start(&client, once), Instant::now());
+    tokio::task::yield_now().await;
+    client.close().await;
+    assert_error!(call.await.unwrap(), Err(Error::Closed));
+    assert!(started.elapsed() < ms(1000));
+}

@@ -158,7 +158,7 @@ async fn a_release_with_another_token_neither_extends_the_lock_nor_uses_up_a_fau
 #[tokio::test(start_paused = true)]
 async fn a_caller_waits_for_one_period_and_long_work_keeps_its_lock() {
     let client = Server::new().client().unwrap();
-    let (once, started) = (Once::per(ms(600_000)), Instant::now());
+    let (once, started) = (Once::per(ms(600_000)).at(UNIX_EPOCH), Instant::now());
     let work = async |_: &Ticket| {
         let other = client.once("job", once.clone(), async |_| Ok::<_, Error>(()));
         assert_error!(other.await.unwrap_err(), Error::Timeout);

@@ -8,6 +8,7 @@ import math
 import os
 import socket
 import subprocess
+import time
 import unittest
 import unittest.mock
 from concurrent.futures import ThreadPoolExecutor
@@ -279,7 +280,7 @@ class Cases:
     async def test_a_period_is_an_id(self):
         async with await self.client() as client:
             job = client.once("job", per=3600)(succeed)
-            for now, result in ((7200, "done"), (10_794.9, None), (10_795, "done"), (10_800, None)):
+            for now, result in ((7200, "done"), (10_794.9, None), (10_799.9, "done"), (10_800, None)):
                 with unittest.mock.patch("time.time", return_value=now):
                     self.assertEqual(await job(), result)
             self.assertEqual((await client.leader("job@2")).label, f"{socket.gethostname()}:{os.getpid()} ok")
@@ -312,7 +313,7 @@ class Cases:
                 (3644, minutely, True, run(one, 1, None, 3660)),
                 (3644, minutely, False, run(one, 2, None, 3660)),
                 (3600, minutely, False, []),
-                (3645, {**minutely, "grace": 0, "wait": 0}, True, run(two, 1, one, 3720)),
+                (3659.9, {**minutely, "grace": 0, "wait": 0}, True, run(two, 1, one, 3720)),
                 (7200, {**minutely, "at": 3660}, False, run(two, 2, one, 7260)),
                 (7200, {"per": 100, "at": 0}, False, run("0", 1, two, 7400)),
                 (7200, {"id": "x"}, True, run("x", 1, "0", None)),
@@ -322,6 +323,14 @@ class Cases:
                     await client.once("job", retry_failed=True, **options)(work)(fails)
                 self.assertEqual(runs, expected)
             self.assertTrue(200 < (await client.renew_sticky(f"job@{one}", "once")).remaining <= 300)
+
+    async def test_a_schedule_is_five_fields_or_a_macro(self):
+        async with await self.client() as client:
+            for schedule in (" @DAILY ", " 0  0\t* *\u00a0* "):
+                await client.once("job", schedule=schedule, tz="UTC", at=0)(succeed)()
+            for schedule in ("0 0 0 * * *", "0 0 * *", "@reboot", "@daily @daily", " "):
+                with self.assertRaisesRegex(ValueError, "five fields"):
+                    await client.once("job", schedule=schedule, tz="UTC", at=0)(succeed)()
 
     async def test_a_waiter_takes_over_from_a_lost_or_cancelled_runner_unless_at_most_once(self):
         async with await self.client() as client:
@@ -454,6 +463,13 @@ class AtAServer(Cases, unittest.IsolatedAsyncioTestCase):
             for schedule, tz, words in (("daily", "UTC", "five fields"), ("@daily", "Mars/Gale", "tz")):
                 with self.assertRaisesRegex(ValueError, words):
                     await client.once("job", schedule=schedule, tz=tz)(succeed)()
+
+    async def test_an_early_call_sleeps_until_its_tick(self):
+        async with await self.client() as client:
+            started = time.monotonic()
+            with unittest.mock.patch("time.time", return_value=86_399.5):
+                self.assertEqual(await client.once("job", schedule="@daily", tz="UTC", wait=0)(succeed)(), "done")
+            self.assertGreater(time.monotonic() - started, 0.49)
 
     async def test_a_server_that_forgets_is_warned_of_once(self):
         async with await self.client() as client:

@@ -6,6 +6,7 @@ import contextvars
 import functools
 import itertools
 import sys
+import time
 import unittest
 from datetime import datetime
 from unittest import mock
@@ -44,7 +45,7 @@ class Runs(InMemory):
     async def test_an_early_call_belongs_to_the_next_period_and_at_is_exact(self):
         for now, options, run in (
             (18.99, {"per": 10}, 1),
-            (19, {"per": 10}, 2),
+            (19.9, {"per": 10}, 2),
             (7.95, {"per": 1}, 8),
             (0, {"per": 3600, "at": 14_399.99}, 3),
             (0, {"per": 3600, "at": lambda sent_at: sent_at}, 4),
@@ -54,6 +55,24 @@ class Runs(InMemory):
             with mock.patch("time.time", return_value=now):
                 await self.client.once("job", **options)(succeed)(14_400)
             self.assertTrue(await self.client.holders(f"job@{run}"), options)
+
+    async def test_an_early_call_sleeps_until_its_period_and_then_begins_to_wait(self):
+        async def work():
+            return time.monotonic() - started
+
+        started = time.monotonic()
+        with mock.patch("time.time", return_value=18):
+            self.assertGreater(await self.client.once("job", per=20, wait=0, remember=2)(work)(), 1.99)
+        with mock.patch("time.time", return_value=3300), mock.patch("ticketing._call.job.EARLY_MAX", 300):
+            await asyncio.wait_for(self.client.once("other", per=3600, at=3600)(succeed)(), 60)
+
+    async def test_closing_the_client_ends_the_sleep_of_an_early_call(self):
+        with mock.patch("time.time", return_value=3300), mock.patch("ticketing._call.job.EARLY_MAX", 300):
+            call = asyncio.ensure_future(self.client.once("job", per=3600)(succeed)())
+            await asyncio.sleep(0)
+            await self.client.close()
+            with self.assertRaises(ticketing.Closed):
+                await asyncio.wait_for(call, 60)
 
     async def test_a_call_that_outwaits_the_record_fails_unless_it_finds_one(self):
         async def wait_too_long(**options):

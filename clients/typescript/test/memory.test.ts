@@ -540,6 +540,14 @@ both("a permit has the lowest free slot, and keeps it", async ({ client }) => {
   assert.deepEqual([...(await client.lockAll(["a", "d"], pool)).slots], [["a", 1], ["d", 0]]);
 });
 
+both("a schedule is five fields or a macro", async ({ client }) => {
+  const call = (schedule: string) => client.once("job", { schedule, tz: "UTC", at: 0 }, () => {});
+  for (const schedule of [" @DAILY ", " 0  0\t* *\u00a0* "]) await call(schedule);
+  for (const schedule of ["0 0 0 * * *", "0 0 * *", "@reboot", "@daily @daily"]) {
+    await assert.rejects(call(schedule), /RangeError.*five fields/);
+  }
+});
+
 both("a run knows its id, attempt, last success and due time, and a skip its outcome", async ({ client }) => {
   const minutely = { schedule: "* * * * *", tz: "Asia/Tokyo", retryFailed: true };
   const [one, two, { now }] = ["1970-01-01T01:00Z", "1970-01-01T01:01Z", Date];
@@ -547,7 +555,7 @@ both("a run knows its id, attempt, last success and due time, and a skip its out
     [3644, minutely, "thrown", [one, 1, undefined, 3660]],
     [3644, minutely, "ok", [one, 2, undefined, 3660]],
     [3600, minutely, "ok", undefined],
-    [3645, { ...minutely, graceMs: 0, waitMs: 0 }, "thrown", [two, 1, one, 3720]],
+    [3659.9, { ...minutely, graceMs: 0, waitMs: 0 }, "thrown", [two, 1, one, 3720]],
     [7200, { ...minutely, at: 3_660_000 }, "ok", [two, 2, one, 7260]],
     [7200, { perMs: 100_000, at: 0 }, "ok", ["0", 1, two, 7400]],
     [7200, { id: "x" }, "thrown", ["x", 1, "0", undefined]],

@@ -16,9 +16,9 @@ test("an early call belongs to the next period, and `at` is exact", async () => 
   const { now } = Date;
   for (const [nowMs, options, id] of [
     [3_594_999, { perMs: 3_600_000 }, 0],
-    [3_595_000, { perMs: 3_600_000 }, 1],
+    [3_599_990, { perMs: 3_600_000 }, 1],
     [18_999, { perMs: 10_000 }, 1],
-    [19_000, { perMs: 10_000 }, 2],
+    [19_990, { perMs: 10_000 }, 2],
     [DAY_MS, { perMs: 10_000, at: 0 }, 0],
     [DAY_MS, { perMs: 10_000, at: new Date(19_999) }, 1],
     [DAY_MS, { id: "7", at: 0 }, 7],
@@ -30,6 +30,76 @@ test("an early call belongs to the next period, and `at` is exact", async () => 
     await call;
     assert(await client.leader(`k@${id}`), JSON.stringify(options));
   }
+});
+
+test("an early call sleeps until its tick or period, and then begins to wait", async () => {
+  const { now } = Date;
+  const daily = { schedule: "@daily", tz: "UTC" };
+  for (const [nowMs, options, sleepMs, waitSeconds] of [
+    [18_000, { perMs: 20_000 }, 2000, 20],
+    [3_595_000, { perMs: 3_600_000, waitMs: 0 }, 5000, 0],
+    [3_595_000, { perMs: 3_600_000, waitMs: 3000, at: 3_600_000 }, 0, 3],
+    [86_370_500, daily, 29_500, 60],
+    [86_370_500, { ...daily, waitMs: 3000, rememberMs: 1000 }, 29_500, 3],
+    [86_370_500, { ...daily, waitMs: 0 }, 29_500, 0],
+  ] as const) {
+    const cluster = new Cluster(1, 4);
+    const peer = cluster.connect(0);
+    const sent = (op: string) => peer.take().find((request) => request.op === op);
+    Date.now = () => nowMs;
+    const call = cluster.client.once("k", options, nothing);
+    Date.now = now;
+    const named = "+id x\n+remember 300\n+due 86460\n+not_before 86400\nU";
+    if ("schedule" in options) peer.say(named, [sent("u")?.owner ?? "", "0001"], "k");
+    await turn();
+    if (sleepMs > 0) {
+      cluster.time.pass(sleepMs);
+      await turn();
+      assert.equal(sent("a"), undefined);
+      cluster.time.pass(1);
+      await turn();
+    }
+    const acquire = sent("a");
+    assert(acquire);
+    assert.equal(acquire.wait, waitSeconds);
+    peer.grant(1n, acquire);
+    for (const _ of ["begin", "finish"]) {
+      await turn();
+      peer.say("U", [sent("u")?.owner ?? "", "0001"], "k");
+    }
+    assert((await call).ran);
+  }
+});
+
+test("closing the client, or the signal, ends the sleep of an early call", async () => {
+  const [{ client }, controller, { now }] = [new Cluster(1, 4), new AbortController(), Date];
+  Date.now = () => 3_595_000;
+  const aborted = client.once("k", { perMs: 3_600_000, signal: controller.signal }, nothing);
+  const closed = client.once("k", { perMs: 3_600_000 }, nothing);
+  Date.now = now;
+  controller.abort();
+  await assert.rejects(aborted, { name: "AbortError" });
+  void client.close();
+  await assert.rejects(closed, { code: "closed" });
+});
+
+test("the option signal aborts the work's signal, and the log names waitMs", async () => {
+  const [warnings, controller, later] = [[] as string[], new AbortController(), new AbortController()];
+  const client = new MemoryClient({ logger: { debug() {}, warn: (line) => warnings.push(line) } });
+  await client.once("k", { id: "done", signal: later.signal }, nothing);
+  later.abort();
+  assert.equal(warnings.length, 0);
+
+  let seen: unknown;
+  const call = client.once("k", { id: "1", signal: controller.signal }, (ticket) => {
+    controller.abort("too slow");
+    // The work keeps its lock while it stops.
+    seen = [ticket.signal.reason, ticket.loss, ticket.remainingMs() > 0];
+  });
+  assert.equal(await call.catch((reason) => reason), "too slow");
+  assert.deepEqual(seen, ["too slow", undefined, true]);
+  assert(/"k@1".*use waitMs/.test(warnings.join()), warnings.join());
+  assert.equal(await client.leader("k@1"), undefined);
 });
 
 /** Starts a call at a scripted server, which grants the key after `waitedMs`, finds no record, and falls silent. */

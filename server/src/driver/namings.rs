@@ -88,8 +88,13 @@ fn answer(naming: &Naming) -> Answer {
     let time = |seconds| UNIX_EPOCH + Duration::from_secs(seconds);
     let run = NamedRun::of_schedule(&schedule, &zone, time(call.now), call.at.map(time));
     let run = run.map_err(invalid)?;
-    Ok(Attributes::default()
+    let named = Attributes::default()
         .with(name::ID, run.id)
         .with(name::REMEMBER, run.remember.as_secs())
-        .with(name::DUE, run.due.expect("the next tick is after 1970")))
+        .with(name::DUE, run.due.expect("the next tick is after 1970"));
+    // The reply is not delayed instead: released clients would take that for an outage.
+    Ok(match run.early.as_secs() {
+        0 => named,
+        early => named.with(name::NOT_BEFORE, call.now + early),
+    })
 }

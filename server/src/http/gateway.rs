@@ -126,6 +126,20 @@ impl Gateway {
         self.follower.as_ref().is_none_or(Follower::has_leader)
     }
 
+    /// Returns true if the server is stopping.
+    pub(super) fn is_stopping(&self) -> bool {
+        self.stop.has_changed().is_err()
+    }
+
+    /// Sleeps until `moment`. Fails if the server stops first, so that the caller tries another.
+    pub(super) async fn sleep_until(&self, moment: Instant) -> Result<(), Failure> {
+        let mut stop = self.stop.clone();
+        tokio::select! {
+            () = sleep_until(moment) => Ok(()),
+            _ = stop.changed() => Err(Failure::NoLeader),
+        }
+    }
+
     /// Sends a withdrawal without waiting for it.
     pub(super) fn withdraw_in_background(self: &Arc<Self>, caller: &Arc<Caller>, what: Withdraw) {
         let permit = Arc::clone(&self.withdrawals).try_acquire_owned();
@@ -184,7 +198,7 @@ impl Gateway {
                 _ => patience,
             };
             let left = until.saturating_sub(elapsed);
-            if left.is_zero() || self.stop.has_changed().is_err() {
+            if left.is_zero() || self.is_stopping() {
                 return Err(if may_have_run {
                     Failure::Unknown
                 } else {

@@ -11,6 +11,7 @@
 //! | a finish is sent twice | the record knows the claim that wrote it, and keeps its outcome |
 
 use std::sync::Arc;
+use std::time::SystemTime;
 
 use serde_json::{Value, json};
 use tokio::time::Instant;
@@ -21,7 +22,7 @@ use wire::{Token, Wait};
 use super::fields::{Fields, bad, draw_claim};
 use super::gateway::{Failure, Gateway, OWNER, Undelivered, sure_millis, wait_after};
 use super::handle::{Handle, RunTerms};
-use super::outcomes::run_problem;
+use super::outcomes::{problem, run_problem};
 use super::problem::{Code, Problem};
 use super::relay::Caller;
 use super::run_plan::RunPlan;
@@ -52,9 +53,17 @@ pub(super) async fn begin(
         "wait",
         "label",
     ];
-    let (fields, started) = (Fields::of_body(body, &known)?, Instant::now());
+    let fields = Fields::of_body(body, &known)?;
+    let (now, arrived) = (SystemTime::now(), Instant::now());
     let (gateway, wait, lease) = (&shared.gateway, fields.wait()?, fields.lease()?);
-    let plan = RunPlan::of(gateway, caller, &fields).await?;
+    let plan = RunPlan::of(gateway, caller, &fields, now).await?;
+    // An early request continues as if it had arrived at its tick: `wait` and `remember` count
+    // from there.
+    let started = arrived + plan.early;
+    if !plan.early.is_zero() {
+        let slept = gateway.sleep_until(started).await;
+        slept.map_err(|failure| problem(Err(failure)))?;
+    }
     let (terms, due) = (&plan.terms, plan.attributes.parse::<u64>(name::DUE));
     let (key, claim) = (terms.key.job().clone(), draw_claim()?);
     let request = Acquire {
@@ -118,7 +127,8 @@ pub(super) async fn begin(
     grant.withdrawal = None;
     run["handle"] = handle.encode_run(terms).into();
     run["token"] = token.get().to_string().into();
-    run["lease_ms"] = lease_ms.into();
+    // The caller counts its lease from when it sent the request.
+    run["lease_ms"] = (lease_ms + u64::from(sure_millis(plan.early))).into();
     run["attempt"] = details.parse::<u32>(name::ATTEMPT).into();
     run["last_success"] = details.get(name::LAST_SUCCESS).into();
     Ok(run)

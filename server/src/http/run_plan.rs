@@ -12,20 +12,29 @@ use super::fields::{Fields, bad, draw_claim};
 use super::gateway::{Failure, Gateway, OWNER};
 use super::handle::RunTerms;
 use super::outcomes::{problem, run_problem};
-use super::problem::Problem;
+use super::problem::{Code, Problem};
 use super::relay::Caller;
 use crate::input::duration::has_calendar_unit;
 use crate::input::key::check_visible;
 use crate::schedule::NamedRun;
 
-/// A run's id, the default lifetime of its record, and when the next run is due, in seconds.
-type Naming = (String, u64, Option<u64>);
+/// What a request's `id`, `per` or `schedule` stands for.
+struct Naming {
+    id: String,
+    /// The default lifetime of the record.
+    remember_seconds: u64,
+    /// When the next run is due, in seconds from 1970.
+    due: Option<u64>,
+    early: Duration,
+}
 
 /// A run, and the step that begins it.
 pub(super) struct RunPlan {
     pub(super) terms: RunTerms,
     pub(super) step: RunStep,
     pub(super) attributes: Attributes,
+    /// How long before its tick or period the request arrived.
+    pub(super) early: Duration,
 }
 
 impl RunPlan {
@@ -33,6 +42,7 @@ impl RunPlan {
         gateway: &Gateway,
         caller: &Caller,
         fields: &Fields,
+        now: SystemTime,
     ) -> Result<Self, Problem> {
         fields.required("key", check_visible)?;
         fields.exclude("id", &["per", "schedule", "tz", "grace"])?;
@@ -44,14 +54,14 @@ impl RunPlan {
         // `ticketing jobs` should name the runner even if it gave no label.
         let address = || caller.address.ip().to_canonical().to_string().parse().ok();
         let runner = fields.text("label", str::parse::<Label>)?.or_else(address);
-        let (id, lifetime, due) = if fields.has("schedule") {
-            by_schedule(gateway, caller, fields, key.clone()).await?
+        let naming = if fields.has("schedule") {
+            by_schedule(gateway, caller, fields, key.clone(), now).await?
         } else {
-            by_id_or_period(fields)?
+            by_id_or_period(fields, now)?
         };
         let mut attributes = Attributes::default().with(name::DETAILS, "");
         for (name, value) in [
-            (name::DUE, due),
+            (name::DUE, naming.due),
             (name::GRACE, grace),
             (name::MAX_ATTEMPTS, attempts_max),
         ] {
@@ -59,19 +69,21 @@ impl RunPlan {
                 attributes = attributes.with(name, value);
             }
         }
+        let remember = remember.unwrap_or(naming.remember_seconds);
         Ok(Self {
             terms: RunTerms {
-                key: RunKey::new(key, &id).map_err(bad)?,
-                remember: StickyLease::from_seconds(remember.unwrap_or(lifetime)).map_err(bad)?,
+                key: RunKey::new(key, &naming.id).map_err(bad)?,
+                remember: StickyLease::from_seconds(remember).map_err(bad)?,
                 runner: runner.unwrap_or_default(),
             },
             step: attempts_max.map_or(RunStep::Begin, |_| RunStep::BeginAtMostOnce),
             attributes,
+            early: naming.early,
         })
     }
 }
 
-fn by_id_or_period(fields: &Fields) -> Result<Naming, Problem> {
+fn by_id_or_period(fields: &Fields, now: SystemTime) -> Result<Naming, Problem> {
     if fields.text("per", |text| Ok::<_, &str>(has_calendar_unit(text))) == Ok(Some(true)) {
         return Err(bad(
             "months and years vary in length: use `schedule` instead of `per`",
@@ -82,10 +94,15 @@ fn by_id_or_period(fields: &Fields) -> Result<Naming, Problem> {
     let period = fields.seconds("per", 1..=u64::from(STICKY_SECONDS_MAX))?;
     let run = match (id, period) {
         (Some(id), _) => NamedRun::of_id(id),
-        (_, Some(seconds)) => NamedRun::of_period(Duration::from_secs(seconds), SystemTime::now()),
+        (_, Some(seconds)) => NamedRun::of_period(Duration::from_secs(seconds), now),
         _ => return Err(bad("one of `id`, `per` and `schedule` is required")),
     };
-    Ok((run.id, run.remember.as_secs(), run.due))
+    Ok(Naming {
+        id: run.id,
+        remember_seconds: run.remember.as_secs(),
+        due: run.due,
+        early: run.early,
+    })
 }
 
 /// Asks the leader, which reads schedules off its serving thread and within one limit for all.
@@ -94,9 +111,10 @@ async fn by_schedule(
     caller: &Caller,
     fields: &Fields,
     key: Key,
+    now: SystemTime,
 ) -> Result<Naming, Problem> {
-    let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
-    let mut attributes = Attributes::default().with(name::NOW, now);
+    let now = now.duration_since(UNIX_EPOCH).unwrap_or_default();
+    let mut attributes = Attributes::default().with(name::NOW, now.as_secs());
     for name in [name::SCHEDULE, name::TZ] {
         fields.required(name, |text| attributes.push(name, text.trim()))?;
     }
@@ -112,10 +130,19 @@ async fn by_schedule(
     let request = Envelope::new(request, attributes);
     let (outcome, named) = gateway.call_with(caller, request, fields.wait()?).await;
     match (outcome, named.parse(name::ID), named.parse(name::REMEMBER)) {
-        (Ok(Reply::Run { .. }), Some(id), Some(lifetime)) => {
-            Ok((id, lifetime, named.parse(name::DUE)))
+        (Ok(Reply::Run { .. }), Some(id), Some(remember_seconds)) => {
+            let start = Duration::from_secs(named.parse(name::NOT_BEFORE).unwrap_or(0));
+            Ok(Naming {
+                id,
+                remember_seconds,
+                due: named.parse(name::DUE),
+                early: start.saturating_sub(now),
+            })
         }
-        // This request changes nothing, even if it has arrived.
+        // This request changes nothing, even if it has arrived, so both errors are definitive.
+        (Err(Failure::Unknown), ..) if gateway.has_leader() && !gateway.is_stopping() => {
+            Err(Code::Limit.because("the leader has not evaluated the schedule in time"))
+        }
         (Err(Failure::Unknown), ..) => Err(problem(Err(Failure::NoLeader))),
         (other, ..) => Err(run_problem((other, named))),
     }

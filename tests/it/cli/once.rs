@@ -125,6 +125,20 @@ fn the_command_gets_the_id_of_its_run() {
     assert!(warning.contains("at most 366 days"), "{warning}");
 }
 
+#[test]
+fn an_early_call_sleeps_until_its_period_and_then_begins_to_wait() {
+    let server = Server::single(&[]);
+    // The first period of this length ends in three to four seconds.
+    let start = jiff::Timestamp::now().as_second() + 4;
+    let flags = format!("--per {start}s --wait 0 --remember 3");
+    let (exit, out, error) = result_of(once(&server, &flags, "echo $TICKETING_RUN; date +%s"));
+    let printed = Vec::from_iter(out.lines().map(|line| line.parse::<i64>().unwrap()));
+    assert!(
+        exit == 0 && printed[0] == 1 && printed[1] >= start,
+        "{out}{error}"
+    );
+}
+
 /// Runs a command that prints the variables of level 4, inside one that has set them all.
 fn nested(server: &Server, flags: &str, end: &str) -> (i32, String, String) {
     let names = ["ATTEMPT", "LAST_SUCCESS", "SLOT", "SLOTS"].map(|it| format!("TICKETING_{it}"));

@@ -1,6 +1,7 @@
 //! `once --schedule`: which tick a call belongs to, and in which zone.
 
 use std::process::Command;
+use std::time::Instant;
 
 use jiff::Timestamp;
 use jiff::tz::TimeZoneDatabase;
@@ -130,14 +131,16 @@ fn hosts_that_call_early_on_time_and_late_run_each_tick_once() {
     .enumerate()
     {
         let words = format!("--tz {zone} job-{job} printenv TICKETING_RUN");
-        let mut delays_s = [-20, 0, 40 * 60];
+        let mut delays_s = [-1, 0, 40 * 60];
         for tick in ticks.split(' ').map(|tick| format!("2027-{tick}Z")) {
             let due = tick.parse::<Timestamp>().unwrap().as_second();
             let outputs = delays_s.map(|delay| {
                 let mut command = scheduled(&server.address, schedule, &words);
                 let now = Timestamp::from_second(due + delay).unwrap();
                 with_clock(&mut command, &now.strftime("%F %T").to_string());
+                let started = Instant::now();
                 let (exit, out, error) = result_of(command);
+                assert!(started.elapsed().as_secs_f64() > -delay as f64, "it sleeps");
                 assert_eq!((exit, &*error), (0, ""), "{schedule} at {now}");
                 out
             });

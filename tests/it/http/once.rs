@@ -1,11 +1,12 @@
 //! Running a job once.
 
-use std::time::UNIX_EPOCH;
+use std::time::{Duration, UNIX_EPOCH};
 
 use serde_json::{Value, json};
 
 use super::{Caller, await_waiters, cluster, ok, problem, single, waiting};
 use crate::harness::http::Answer;
+use crate::harness::{SETTLE, eventually};
 
 /// Returns the body for run 1 of `key`, with `more` fields.
 fn job(key: &str, more: Value) -> Value {
@@ -107,6 +108,31 @@ fn a_lost_handle_is_taken_over_unless_the_record_could_have_expired() {
     ok(caller.release(&run));
     assert!(problem(late.answer(), 409, "held").contains("`remember`"));
     assert_eq!(ok(caller.post("once", job("k", json!({}))))["attempt"], 3);
+}
+
+#[test]
+fn an_early_request_sleeps_until_its_period_and_its_lease_counts_from_its_arrival() {
+    let (with, _, [follower, _]) = cluster();
+    let mut caller = with.caller(follower);
+    ok(caller.post("once", json!({"key": "warm-up", "id": "1", "wait": 30})));
+    // A period of months with a boundary in three to four seconds, or the next second that has one.
+    let now = || UNIX_EPOCH.elapsed().unwrap();
+    let (start, period, sent) = eventually("a boundary is near", SETTLE, || {
+        let sent = now();
+        let start = sent.as_secs() + 4;
+        let count = (100..1_000_000).find(|count| start % count == 0)?;
+        Some((start, start / count, sent))
+    });
+    let body = json!({"key": "job", "per": period, "wait": 0, "lease": 60});
+    let run = ok(caller.post("once", body));
+    assert!(now().as_secs() >= start, "{run}");
+    assert_eq!(run["id"], (start / period).to_string());
+    // The lease began after the sleep. The request may have taken a while to arrive.
+    let lease = Duration::from_millis(run["lease_ms"].as_u64().unwrap());
+    assert!(
+        lease.as_millis() > 60_200 && sent + lease <= now() + Duration::from_secs(60),
+        "{run}"
+    );
 }
 
 #[test]

@@ -211,6 +211,22 @@ async fn a_schedule_names_the_run_by_its_tick(connect: Connect<'_>) -> Result<()
         assert_eq!(ran, OnceOutcome::Ran(id.to_owned()));
         assert_eq!(succeed(&client, once).await?, skipped("me ok"));
     }
+    for (cron, is_valid) in [
+        (" @DAILY ", true),
+        (" 0  0\t* *\u{a0}* ", true),
+        ("0 0 0 * * *", false),
+        ("0 0 * *", false),
+        ("@reboot", false),
+        ("@daily @daily", false),
+    ] {
+        let ended = succeed(&client, Once::schedule(cron, "UTC").at(UNIX_EPOCH)).await;
+        let is_refused =
+            matches!(&ended, Err(Error::InvalidInput(it)) if it.contains("five fields"));
+        assert!(
+            if is_valid { ended.is_ok() } else { is_refused },
+            "{cron}: {ended:?}"
+        );
+    }
     Ok(())
 }
 

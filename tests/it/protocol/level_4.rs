@@ -63,8 +63,11 @@ fn a_node_names_a_run_or_the_attribute_that_is_wrong() {
     let call = "tz Europe/Berlin|now 1806276590";
     assert_eq!(
         name("30 1 * * *", call),
-        "id 2027-03-28T23:30Z|remember 172800|due 1806363000"
+        "id 2027-03-28T23:30Z|remember 172800|due 1806363000|not_before 1806276600"
     );
+    let named = "id 2027-03-28T23:30Z|remember 172800|due 1806363000";
+    assert_eq!(name("30 1 * * *", "tz Europe/Berlin|now 1806276600"), named);
+    assert_eq!(name("30 1 * * *", &format!("{call}|at 1806276600")), named);
     let late = name("30 1 * * *", &format!("{call}|at 1806193800"));
     assert_eq!(late, "id 2027-03-28T00:30Z|remember 169200|due 1806363000");
     let long = format!("{} * * * *", "é".repeat(245));

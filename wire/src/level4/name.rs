@@ -20,6 +20,8 @@ pub const AT: &str = "at";
 pub const ID: &str = "id";
 /// On the reply to a schedule: the default lifetime of the record, in seconds.
 pub const REMEMBER: &str = "remember";
+/// On the reply to a schedule, if the call is early: the run's tick, in seconds from 1970.
+pub const NOT_BEFORE: &str = "not_before";
 /// On a begin, and the reply to a schedule: when the next run is due, in seconds from 1970.
 pub const DUE: &str = "due";
 /// On a begin: by how many seconds the next run may be late.

@@ -3,7 +3,8 @@
 They are real clients in everything but the network: the same checks, blocks, errors, renewals, shared locks,
 watches and growing tokens. Leases expire in real time, or when the test calls ``expire`` or ``force_release``.
 Like a server, the table keeps its own leases, and does not tell a ticket what it could not know.
-Only servers parse schedules, so here every schedule counts as ``* * * * *``.
+Only servers parse schedules. Here one must have five fields or be a known macro, and then counts as ``* * * * *``.
+That tick is made up, so no call sleeps until it.
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ from ._call.job import REMEMBER_PERIOD_MIN
 from ._call.request import Request
 from ._connection.queries import refusal
 from ._connection.wire import BY_NAME_TOKEN, FOREVER, Attributes, Cause, Command, Step
-from ._errors import Closed, Error, HeldByName, Indeterminate, LockLost, LockTimeout
+from ._errors import BadAttribute, Closed, Error, HeldByName, Indeterminate, LockLost, LockTimeout
 from ._lease import clock
 from ._lease.grant import Grant, Loss
 
@@ -34,6 +35,9 @@ _RECORD_HOLDER = b"once"
 
 #: Seconds by which a call may precede its tick: a quarter of the gap, as at a server.
 _EARLY_MAX = 15
+
+#: The schedules that a server accepts in place of five fields.
+_MACROS = ("@hourly", "@daily", "@midnight", "@weekly", "@monthly", "@yearly", "@annually")
 
 
 class MemoryClient(Client):
@@ -216,6 +220,10 @@ class _Table:
         return await self.release(command.key, named.grant.token if named else 0)
 
     async def name_run(self, command: Command, request: Request) -> Attributes:
+        fields = command.attributes["schedule"].lower().split()
+        if len(fields) != 5 and " ".join(fields) not in _MACROS:
+            expected = f"five fields (minute, hour, day, month, weekday), or one of {', '.join(_MACROS)}"
+            raise BadAttribute(f"schedule: expected {expected}")
         now = command.attributes["now"]
         current, tick = ((int(each) + _EARLY_MAX) // 60 * 60 for each in (now, command.attributes.get("at", now)))
         run = time.strftime("%Y-%m-%dT%H:%MZ", time.gmtime(tick))

@@ -155,7 +155,7 @@ export class BaseClient {
    * is written.
    */
   once<T>(key: string, options: OnceOptions, work: (ticket: Ticket) => T | Promise<T>): Promise<OnceOutcome<T>> {
-    return once(key, options, work, this.backend, this.time);
+    return once(key, options, work, this.backend, this.time, (ms, signal) => this.pause(ms, signal));
   }
 
   /**

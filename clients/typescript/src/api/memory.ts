@@ -19,7 +19,7 @@ import { FOREVER } from "../connection/frames.js";
 import { BaseClient } from "./client.js";
 import { Claim } from "../call/claim.js";
 import { REMEMBER_PERIOD_MS_MIN } from "../call/job.js";
-import { TicketingError, endedError, refusalError } from "../errors.js";
+import { BadAttributeError, TicketingError, endedError, refusalError } from "../errors.js";
 import { Grant, type Loss } from "../lease/grant.js";
 import { warnOfUnknown } from "./options.js";
 import type { ClientOptions } from "./settings.js";
@@ -30,7 +30,8 @@ import { type Timer, systemTime } from "../lease/time.js";
  * A client with a lock table of its own. It is a real client in everything but the network. Leases
  * expire in real time, or when the test calls {@link expire} or {@link forceRelease}. Like a server, the
  * table keeps its own leases, and does not tell a ticket what it could not know. Only servers parse
- * schedules, so here every schedule counts as `* * * * *`.
+ * schedules, so here one must have five fields or be a known macro, and then counts as `* * * * *`.
+ * That tick is made up, so no call sleeps until it.
  */
 export class MemoryClient extends BaseClient {
   private readonly table: MemoryTable;
@@ -66,6 +67,9 @@ const RECORD_HOLDER = "once";
 
 /** The time by which a call may precede its tick: a quarter of the gap, as at a server. */
 const EARLY_SECONDS_MAX = 15;
+
+/** The schedules that a server accepts in place of five fields. */
+const MACROS = ["@hourly", "@daily", "@midnight", "@weekly", "@monthly", "@yearly", "@annually"];
 
 interface Entry {
   /** The lease as the holder counts it, and as the table does. */
@@ -219,7 +223,7 @@ class MemoryTable implements Backend {
   step(command: Command, timeoutMs: number, answer: Answer<StepReply>): void {
     if (this.isClosed) return void refuseAsClosed(answer);
     const { name: id, attributes = {} } = command;
-    if (attributes.schedule) return answer({ attributes: nameByMinute(attributes) });
+    if (attributes.schedule) return answer(shapeError(attributes.schedule) ?? { attributes: nameByMinute(attributes) });
     const [lock, key] = [this.lock(command.key), `${command.key}@${id}`];
     const job = lock.find(undefined, command.token);
     const record = this.lock(key).find(RECORD_HOLDER);
@@ -317,6 +321,14 @@ class MemoryTable implements Backend {
     if (ms === 0) return this.free(lock, [entry], "expired");
     entry.timer = systemTime.after(ms, () => this.expireInTime(lock, entry), "background");
   }
+}
+
+/** Returns a server's refusal of a schedule that is neither five fields nor a macro. */
+function shapeError(schedule: string): TicketingError | undefined {
+  const fields = schedule.toLowerCase().match(/\P{White_Space}+/gu) ?? [];
+  if (fields.length === 5 || MACROS.includes(fields.join(" "))) return undefined;
+  const expected = `five fields (minute, hour, day, month, weekday), or one of ${MACROS.join(", ")}`;
+  return new BadAttributeError("unsupported", `schedule: expected ${expected}`, "the request is invalid");
 }
 
 function nameByMinute({ now, at }: Attributes): Attributes {

@@ -37,7 +37,7 @@ export interface OnceOptions extends Pick<AcquireOptions, "waitMs" | "leaseMs" |
   readonly signal?: AbortSignal;
   /**
    * The job runs for each tick of this cron schedule: five fields, or a macro such as `@daily`. A call belongs to the
-   * latest tick, or to one that is about to come.
+   * latest tick, or sleeps until one that is about to come.
    */
   readonly schedule?: string;
   /** The zone of the schedule, such as `Europe/Berlin` or `UTC`. A schedule needs one. */
@@ -46,7 +46,7 @@ export interface OnceOptions extends Pick<AcquireOptions, "waitMs" | "leaseMs" |
   readonly graceMs?: number;
   /**
    * The job runs in each period of this length: whole seconds, counted from 1970 in UTC. A call up to 5 s early,
-   * and at most a tenth of the period, belongs to the next one.
+   * and at most a tenth of the period, belongs to the next one, and sleeps until that begins.
    */
   readonly perMs?: number;
   /**
@@ -86,6 +86,10 @@ export interface RunRecord extends Command {
   readonly grace: number | undefined;
   /** With a schedule, the request that names the run. The rest is provisional until then. */
   readonly naming?: Command | undefined;
+  /** The Unix time in ms at which the call began. */
+  readonly calledAtMs: number;
+  /** The time by which the call came before its tick or period, and for which it sleeps. */
+  readonly earlyMs: number;
 }
 
 /** Returns the run's record and the acquire of its key, or throws a `RangeError`. The wait starts at `now`. */
@@ -99,7 +103,7 @@ export function planRun(key: string, options: OnceOptions, now: number, logger: 
   const { request, ...planned } = plan({ ...holds, waitMs, label, renew: true, retry: true }, now, logger);
   const budgetMs = holds.workBudgetMs ?? Math.min((request.leaseSeconds * 1000) / 3, planned.maxHoldMs / 2);
   // The default wait is one period, which may be longer than any valid `waitMs`.
-  const deadline = perMs && waitMs !== holds.waitMs ? now + perMs : request.deadline;
+  const deadline = record.earlyMs + (perMs && waitMs !== holds.waitMs ? now + perMs : request.deadline);
   if (perMs && perMs > STICKY_SECONDS_MAX * 1000) {
     const ends = "ends before its period does, after 366 days at most";
     logger?.warn(`ticketing: the record of ${JSON.stringify(key)} ${ends}: it may run again`);
@@ -114,7 +118,9 @@ export function named(record: RunRecord, options: OnceOptions, reply: Attributes
     throw new TicketingError("protocol", JSON.stringify(reply), "the server did not name the run");
   }
   const [name, seconds] = [checkId(record.key, reply.id), options.rememberMs ? record.seconds : remember];
-  return [{ ...record, name, seconds, due, naming: undefined }, (due - Number(record.naming?.attributes?.now)) * 1000];
+  const startMs = Math.max(record.calledAtMs, (numberOf(reply.not_before) ?? 0) * 1000);
+  const earlyMs = startMs - record.calledAtMs;
+  return [{ ...record, name, seconds, due, earlyMs, naming: undefined }, (due - Math.floor(startMs / 1000)) * 1000];
 }
 
 /** Returns the run that a call belongs to now. */
@@ -134,17 +140,21 @@ function recordOf(key: string, { schedule, tz, graceMs, perMs, at, id, rememberM
   const usualMs = perMs ? Math.max(2 * perMs, REMEMBER_PERIOD_MS_MIN) : REMEMBER_ID_MS;
   const ms = rememberMs ?? Math.min(usualMs, STICKY_SECONDS_MAX * 1000);
   const grace = graceMs === undefined ? graceMs : wholeSeconds("graceMs", graceMs, 0, STICKY_SECONDS_MAX);
-  const record = { op: "u", key, seconds: wholeSeconds("rememberMs", ms, 1, STICKY_SECONDS_MAX), grace } as const;
-  if (schedule !== undefined) return { ...record, name: checkId(key, "-"), naming: namingOf(key, schedule, tz, at) };
+  const [seconds, calledAtMs] = [wholeSeconds("rememberMs", ms, 1, STICKY_SECONDS_MAX), Date.now()];
+  const record = { op: "u", key, seconds, grace, calledAtMs, earlyMs: 0 } as const;
+  if (schedule !== undefined) {
+    return { ...record, name: checkId(key, "-"), naming: namingOf(key, schedule, tz, calledAtMs, at) };
+  }
   if (!perMs) return { ...record, name: checkId(key, id) };
-  const nowMs = Date.now() + Math.min(EARLY_MS_MAX, perMs / 10);
+  const nowMs = calledAtMs + Math.min(EARLY_MS_MAX, perMs / 10);
   const name = checkId(key, String(Math.floor((checkTime(at) ?? nowMs) / perMs)));
   // A run may begin at any time in its period.
   const due = (Math.floor(nowMs / perMs) + 2) * (perMs / 1000);
-  return { ...record, name, due: due <= TIME_SECONDS_MAX ? due : undefined };
+  const earlyMs = checkTime(at) === undefined ? Math.max(0, Math.floor(nowMs / perMs) * perMs - calledAtMs) : 0;
+  return { ...record, name, earlyMs, due: due <= TIME_SECONDS_MAX ? due : undefined };
 }
 
-function namingOf(key: string, schedule: string, tz: unknown, at: OnceOptions["at"]): Command {
+function namingOf(key: string, schedule: string, tz: unknown, nowMs: number, at: OnceOptions["at"]): Command {
   const attributes: Record<string, string> = {};
   for (const [name, text] of Object.entries({ schedule, tz })) {
     if (typeof text !== "string" || !/^[^\n]+$/.test(text) || Buffer.byteLength(text) > SCHEDULE_BYTES_MAX) {
@@ -152,7 +162,7 @@ function namingOf(key: string, schedule: string, tz: unknown, at: OnceOptions["a
     }
     attributes[name] = text;
   }
-  for (const [name, ms] of Object.entries({ now: Date.now(), at: checkTime(at) })) {
+  for (const [name, ms] of Object.entries({ now: nowMs, at: checkTime(at) })) {
     if (ms !== undefined) attributes[name] = String(Math.floor(ms / 1000));
   }
   if (Number(attributes.at) > TIME_SECONDS_MAX) throw new RangeError(`at must be before the year 10000, not ${at}`);

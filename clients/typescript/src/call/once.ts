@@ -3,6 +3,9 @@
  *
  * The runner holds the job's key under a renewed lease, so the next caller takes over if it dies. The record
  * is written in the step that releases the key, so no caller finds the key free and a finished run unrecorded.
+ *
+ * A call that is early for its tick or period sleeps until it, or a daily job would read yesterday's date. It then
+ * continues as if it had been made on time.
  */
 
 import { IMMEDIATE_TIMEOUT_MS, type Plan, checkKey, checkWork } from "../api/options.js";
@@ -27,6 +30,9 @@ const LEADER_CHECK_TIMEOUT_MS = 25_000;
 /** The number of times that a call queues again because its grant arrived with less than the work budget left. */
 const LATE_GRANTS_MAX = 2;
 
+/** Node.js counts whole milliseconds, so a timer can fire this much too soon. */
+const TIMER_SLACK_MS = 1;
+
 const OUTCOMES = ["ok", "failed", "started"] as const;
 
 /** How a run has ended. It is `started` if no runner has reported an end. */
@@ -40,25 +46,29 @@ export type OnceOutcome<T> =
   | { readonly ran: true; readonly value: T; readonly outcome?: RunOutcome }
   | { readonly ran: false; readonly label: string; readonly outcome?: RunOutcome };
 
+/** `pause` sleeps, unless the signal is aborted or the client is closed. */
 export async function once<T>(
   key: string,
   options: OnceOptions,
   work: (ticket: Ticket) => T | Promise<T>,
   backend: Backend,
   time: Time,
+  pause: (ms: number, signal: AbortSignal | undefined) => Promise<void>,
 ): Promise<OnceOutcome<T>> {
   checkWork(work);
   const [calledAt, { logger }, { atMostOnce, retryFailed, signal }] = [time.read(), backend, options];
   let [record, planned] = planRun(checkKey(key), options, time.now(), logger);
+  const started = time.now();
   if (record.naming) [record, planned] = await nameRun(record, planned, options, backend, time);
+  if (record.earlyMs > 0) await pause(Math.max(0, started + record.earlyMs - time.now()) + TIMER_SLACK_MS, signal);
   const stopChecking = warnWithoutLeader(record, planned.request.deadline, backend, time);
   const ticket = await acquireJob(key, planned, backend, time).finally(stopChecking);
   const grant = ticket[grantsOf][0] as Grant;
   /** True from the begin until the outcome is recorded. */
   let isOpen = false;
 
-  /** Returns whether a record that was written since the call began may have expired. */
-  const isOverdue = () => elapsed(calledAt, time.read()) >= record.seconds * 1000;
+  /** Returns whether a record that was written since the wait began may have expired. */
+  const isOverdue = () => elapsed(calledAt, time.read()) >= record.earlyMs + record.seconds * 1000;
   const step = (step: Step, outcome: RunOutcome | undefined, attributes: Attributes) => {
     const label = outcome && cut(planned.request.label, ` ${outcome}`);
     return { ...record, step, label, attributes, token: grant.token, claim: grant.claim.secret };
@@ -143,16 +153,16 @@ function send(backend: Backend, command: Command, timeoutMs: number, signal?: Ab
   return promised((answer) => backend.step(command, timeoutMs, answer), signal);
 }
 
-/** Has the server name the run of a schedule. The time that this takes counts towards the wait. */
+/** Has the server name the run of a schedule. That counts towards the wait, unless the call is early. */
 async function nameRun(unnamed: RunRecord, planned: Plan, options: OnceOptions, backend: Backend, time: Time) {
   const [started, { request }] = [time.now(), planned];
   const stopChecking = warnWithoutLeader(unnamed, request.deadline, backend, time);
   const reply = await sendWhileBusy(unnamed.naming as Command, planned, backend, time).finally(stopChecking);
   const [record, untilDueMs] = named(unnamed, options, reply.attributes);
-  const waitEnd = options.waitMs === undefined ? started + untilDueMs : request.deadline;
+  const waitEnd = record.earlyMs + (options.waitMs === undefined ? started + untilDueMs : request.deadline);
   // A call that has spent its wait on the name still gets one try.
   const isImmediate = request.isImmediate || time.now() >= waitEnd;
-  const deadline = isImmediate ? time.now() + IMMEDIATE_TIMEOUT_MS : waitEnd;
+  const deadline = isImmediate ? Math.max(time.now(), started + record.earlyMs) + IMMEDIATE_TIMEOUT_MS : waitEnd;
   return [record, { ...planned, request: { ...request, isImmediate, deadline } }] as const;
 }
 

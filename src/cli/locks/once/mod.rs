@@ -185,7 +185,8 @@ pub fn run(args: &OnceArgs) -> Result<(), CliError> {
 }
 
 async fn run_once(args: &OnceArgs, run: &NamedRun, record: &str) -> Result<(), CliError> {
-    let called = SharedInstant::now();
+    // An early call continues as if it had been made at its tick.
+    let called = SharedInstant::now() + run.early;
     if run.outlasts_record {
         complain!(
             "warning: a record lasts at most 366 days, so {record:?} can be repeated before the \
@@ -201,6 +202,10 @@ async fn run_once(args: &OnceArgs, run: &NamedRun, record: &str) -> Result<(), C
         args.command.clone(),
     );
     let mut job = LockedJob::new(&lock)?;
+    if !run.early.is_zero() {
+        notices::early(record, run.early, request.is_quiet());
+        unless_signalled(&mut job, tokio::time::sleep(run.early)).await?;
+    }
     let tickets = job.acquire(WaitStyle::Scheduled).await?;
     let mut ticket = tickets.into_iter().next().expect("there is one key");
     let is_too_late = || called.elapsed() >= run.remember;
@@ -296,6 +301,18 @@ async fn finish(
     exit_with(failure.code())
 }
 
+/// Waits for `future`. A signal ends the wait, and the call.
+async fn unless_signalled<T>(
+    job: &mut LockedJob<'_>,
+    future: impl Future<Output = T>,
+) -> Result<T, CliError> {
+    tokio::select! {
+        biased;
+        output = future => Ok(output),
+        signal = job.signals.next() => Err(CliError::silent(signal_code(signal.signal.as_raw()))),
+    }
+}
+
 /// Begins the run. Returns its record, if it has one. A signal ends the wait for the reply.
 async fn begin(
     args: &OnceArgs,
@@ -303,14 +320,7 @@ async fn begin(
     ticket: &mut Ticket,
     run: Once,
 ) -> Result<Option<Label>, CliError> {
-    let begun = tokio::select! {
-        biased;
-        begun = ticket.begin_run(run) => begun,
-        signal = job.signals.next() => {
-            return Err(CliError::silent(signal_code(signal.signal.as_raw())));
-        }
-    };
-    let error = match begun {
+    let error = match unless_signalled(job, ticket.begin_run(run)).await? {
         Ok(record) => return Ok(record),
         Err(error) => error,
     };

@@ -1,7 +1,17 @@
-//! The messages of `once` about a run that it skips or leaves unfinished.
+//! The messages of `once` about a run that it sleeps for, skips or leaves unfinished.
+
+use std::time::Duration;
 
 use crate::cli::error::CliError;
 use crate::cli::output::is_watched;
+
+/// Explains the sleep of an early call, if a person is watching.
+pub(super) fn early(record: &str, early: Duration, is_quiet: bool) {
+    if is_watched() && !is_quiet {
+        let seconds = early.as_secs_f64().ceil();
+        complain!("waiting {seconds} s until {record:?} is due");
+    }
+}
 
 /// Reports a skip. That of a successful run is routine, and cron would mail every line.
 pub(super) fn skipped(key: &str, id: &str, label: &str, is_quiet: bool) {

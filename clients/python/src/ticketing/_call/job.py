@@ -50,14 +50,15 @@ class OnceOptions(TypedDict, total=False):
     """The keyword arguments of ``once``. One of ``schedule``, ``per`` and ``id`` is needed."""
 
     #: The job runs for each tick of this cron schedule: five fields, or a macro such as ``@daily``. A call belongs to
-    #: the latest tick, or to one that is about to come. The server parses it, so a call raises the ``ValueError``.
+    #: the latest tick, or sleeps until one that is about to come. The server parses it, so a call raises the
+    #: ``ValueError``.
     schedule: str
     #: The zone of the schedule, such as ``Europe/Berlin`` or ``UTC``. A schedule needs one.
     tz: str
     #: Seconds by which the next tick's or period's run may be late before the job is overdue: five minutes.
     grace: float
     #: The job runs in each period of this many whole seconds, counted from 1970 in UTC. A call up to 5 s early, and
-    #: at most a tenth of the period, belongs to the next one.
+    #: at most a tenth of the period, belongs to the next one, and sleeps until that begins.
     per: int
     #: The time that the task was scheduled for, as Unix seconds or a ``datetime`` with a zone, or a function of the
     #: call's arguments. It chooses the tick or the period. Make ``remember`` cover the longest backlog.
@@ -92,12 +93,16 @@ class Plan(NamedTuple):
 
     #: What all its steps share. The label names the runner.
     command: wire.Command
-    #: Seconds from the start of the call until the end of its wait.
+    #: Seconds from the start of the call, or the end of its sleep, until the end of its wait.
     wait: float
     #: When the next run is due, in Unix seconds.
     due: int | None = None
     #: With a schedule, the request that names the run. The rest is provisional until then.
     naming: wire.Command | None = None
+    #: The Unix time at which a call with a schedule began.
+    called_at: float = 0
+    #: Seconds by which the call came before its tick or period, and for which it sleeps.
+    early: float = 0
 
 
 class Job:
@@ -154,23 +159,25 @@ class Job:
             # A run may begin at any time in its period.
             due = (current + 2) * int(per)
             command = _with_id(command, str(current if at is None else int(at // per)))
-            return Plan(command, wait, due if due <= wire.TIME_MAX else None)
+            early = max(0, current * per - now) if at is None else 0
+            return Plan(command, wait, due if due <= wire.TIME_MAX else None, early=early)
         attributes = {**self._schedule, "now": str(int(now))}
         if at is not None:
             if at > wire.TIME_MAX:
                 raise ValueError(f"at must be before the year 10000, and in seconds, not {at}")
             attributes["at"] = str(int(at))
         naming = wire.Command("u", key, b"-", 1, claim=os.urandom(wire.CLAIM_BYTES), attributes=attributes, level=4)
-        return Plan(_with_id(command, "-"), wait, naming=naming)
+        return Plan(_with_id(command, "-"), wait, naming=naming, called_at=now)
 
     def named(self, plan: Plan, reply: wire.Attributes) -> Plan:
         """Completes a plan with the reply to its request ``naming``."""
-        assert plan.naming is not None
         run, remember, due = reply.get("id"), wire.number(reply, "remember"), wire.number(reply, "due")
         if not run or not remember or not due or remember > wire.STICKY_SECONDS_MAX or due > wire.TIME_MAX:
             raise ProtocolError(f"the server did not name the run: {reply}")
         command = _with_id(plan.command, run)._replace(seconds=math.ceil(self._options.get("remember", remember)))
-        return Plan(command, plan.wait if "wait" in self._options else due - int(plan.naming.attributes["now"]), due)
+        start = max(plan.called_at, wire.number(reply, "not_before") or 0)
+        wait = plan.wait if "wait" in self._options else due - int(start)
+        return Plan(command, wait, due, early=start - plan.called_at)
 
 
 def _check_schedule(schedule: object, tz: object) -> wire.Attributes:

@@ -2,6 +2,9 @@
 
 The runner holds the job's key under a renewed lease, so the next caller takes over if it dies. The record is written
 in the step that releases the key, so no caller finds the key free and a finished run unrecorded.
+
+A call that is early for its tick or period sleeps until it, or a daily job would read yesterday's date. It then
+continues as if it had been made on time.
 """
 
 from __future__ import annotations
@@ -12,6 +15,7 @@ import logging
 import math
 import os
 import shlex
+import time
 from collections.abc import Iterator
 from datetime import datetime, timezone
 
@@ -35,6 +39,9 @@ LEADER_CHECK_TIMEOUT = 25.0
 #: The number of times that a call queues again because its grant arrived with less than the work budget left.
 LATE_GRANTS_MAX = 2
 
+#: Seconds after which a sleeping call notices that its client is closed.
+CLOSE_CHECK_PAUSE = 0.25
+
 _log = logging.getLogger("ticketing")
 
 
@@ -48,6 +55,8 @@ class OnceCall:
     def __init__(self, job: Job, plan: Plan) -> None:
         self._job, self._plan = job, plan
         self._called_at = clock.now()
+        #: The same moment on the clock that runs at the rate of the wall clock.
+        self._called_monotonic = time.monotonic()
         #: True from the begin until the outcome is recorded.
         self._is_open = False
 
@@ -132,7 +141,8 @@ class OnceCall:
             if self._plan.naming is not None:
                 reply = await backend.name_run(self._plan.naming, self._request(started))
                 self._plan = self._job.named(self._plan, reply)
-            request = self._request(started)
+            await self._sleep_if_early(binding)
+            request = self._request(started + self._plan.early)
             for _ in range(LATE_GRANTS_MAX):
                 try:
                     return await acquiring.acquire(Ticket, binding, keys, request)
@@ -143,6 +153,12 @@ class OnceCall:
             return await acquiring.acquire(Ticket, binding, keys, request)
         finally:
             checking.cancel()
+
+    async def _sleep_if_early(self, binding: Binding) -> None:
+        while (left := self._called_monotonic + self._plan.early - time.monotonic()) > 0:
+            await asyncio.sleep(min(left, CLOSE_CHECK_PAUSE))
+            if binding.is_closed:
+                raise Closed("the client is closed")
 
     def _request(self, started: float) -> Request:
         now, deadline = asyncio.get_running_loop().time(), started + self._plan.wait
@@ -156,7 +172,7 @@ class OnceCall:
         now = asyncio.get_running_loop().time
         try:
             # A call that ends sooner reports the outage in its error.
-            while started + self._plan.wait - now() > LEADER_CHECK_PAUSE + LEADER_CHECK_TIMEOUT:
+            while started + self._plan.early + self._plan.wait - now() > LEADER_CHECK_PAUSE + LEADER_CHECK_TIMEOUT:
                 await asyncio.sleep(LEADER_CHECK_PAUSE)
                 await backend.wait_ready(LEADER_CHECK_TIMEOUT)
         except Error as error:
@@ -176,8 +192,8 @@ class OnceCall:
         return shared._replace(step=step, label=label, token=ticket.token, claim=claim, attributes=added)
 
     def _is_overdue(self) -> bool:
-        """Returns whether a record that was written since the call began may have expired."""
-        return clock.passed(self._called_at) >= self._plan.command.seconds
+        """Returns whether a record that was written since the wait began may have expired."""
+        return clock.passed(self._called_at) >= self._plan.early + self._plan.command.seconds
 
     def _how_to_repeat(self) -> str:
         names = shlex.join([self._plan.command.name.decode(), self._plan.command.key.decode()])

@@ -11,6 +11,7 @@ import java.util.Map;
 import java.util.Objects;
 import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.TimeUnit;
 import javax.net.ssl.SSLContext;
@@ -28,6 +29,9 @@ import javax.net.ssl.SSLContext;
 public sealed class Client implements Locker, AutoCloseable permits MemoryClient {
     private final Backend backend;
     private final Nesting nesting = new Nesting();
+
+    /** Ends the sleep of calls that are early for their run. */
+    private final CountDownLatch closed = new CountDownLatch(1);
 
     /** The settings of a client that is to be built. */
     public static final class Builder {
@@ -289,7 +293,7 @@ public sealed class Client implements Locker, AutoCloseable permits MemoryClient
      */
     public <T, E extends Exception> OnceResult<T> once(String key, OnceOptions options, Work<T, E> work)
             throws E, InterruptedException {
-        return new RunCall(backend, key, options).perform(nesting, work);
+        return new RunCall(backend, closed, key, options).perform(nesting, work);
     }
 
     /**
@@ -310,6 +314,7 @@ public sealed class Client implements Locker, AutoCloseable permits MemoryClient
      */
     @Override
     public void close() {
+        closed.countDown();
         try {
             backend.close().get();
         } catch (InterruptedException interrupted) {

@@ -2,13 +2,23 @@ package ticketing;
 
 import java.time.Instant;
 import java.util.HashMap;
+import java.util.List;
+import java.util.Locale;
 import java.util.Map;
 import java.util.Objects;
+import java.util.regex.MatchResult;
+import java.util.regex.Pattern;
 
 /** What a {@link MemoryTable} knows of jobs besides their records. All methods need its lock. */
 final class MemoryJobs {
     /** The seconds by which a call may come before its minute, as on a server. */
     private static final int EARLY_SECONDS_MAX = 15;
+
+    /** The schedules that a server accepts in place of five fields. */
+    private static final List<String> MACROS =
+            List.of("@hourly", "@daily", "@midnight", "@weekly", "@monthly", "@yearly", "@annually");
+
+    private static final Pattern FIELD = Pattern.compile("\\P{IsWhite_Space}+");
 
     private record Attempt(String id, int number) {}
 
@@ -17,8 +27,18 @@ final class MemoryJobs {
 
     private final Map<String, String> lastSuccesses = new HashMap<>();
 
-    /** Names a run as if the schedule fired every minute. */
+    /**
+     * Names a run as if the schedule fired every minute. That tick is made up, so no call sleeps until it.
+     *
+     * @throws UnsupportedException a server's refusal of a schedule that is neither five fields nor a macro
+     */
     static Attributes name(Attributes asked) {
+        String schedule = asked.get("schedule").toLowerCase(Locale.ROOT);
+        List<String> fields = FIELD.matcher(schedule).results().map(MatchResult::group).toList();
+        if (fields.size() != 5 && !MACROS.contains(String.join(" ", fields))) {
+            String expected = "five fields (minute, hour, day, month, weekday), or one of " + String.join(", ", MACROS);
+            throw new UnsupportedException("bad_attribute", "schedule: expected " + expected);
+        }
         long now = asked.number("now", Long.MAX_VALUE);
         Instant named = Instant.ofEpochSecond(tick(Objects.requireNonNullElse(asked.number("at", Long.MAX_VALUE), now)));
         Attributes id = Attributes.NONE.with("id", named.toString().replace(":00Z", "Z"));

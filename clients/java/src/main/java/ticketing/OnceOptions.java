@@ -47,8 +47,8 @@ public final class OnceOptions {
     }
 
     /**
-     * Returns the options for the latest tick of a cron schedule, by this host's clock. A call may come up to 30 s early.
-     * A caller waits until the next tick, and a run is remembered for two, but at least for 5 minutes.
+     * Returns the options for the latest tick of a cron schedule, by this host's clock. A call up to 30 s early sleeps
+     * until its tick. A caller waits until the next tick, and a run is remembered for two, but at least for 5 minutes.
      *
      * <p>The leader evaluates the schedule, which needs protocol level 4. That is tried within {@link #withMaxWait}, or
      * else for 5 minutes. {@code once} throws an {@link IllegalArgumentException} if the schedule or zone is invalid.
@@ -65,7 +65,7 @@ public final class OnceOptions {
     /**
      * Returns the options for one run in each period. Periods count from 1970 in UTC, by this host's clock. A caller
      * waits for up to one period, and a run is remembered for two, but at least for 5 minutes. A call up to 5 s before a
-     * boundary, and at most a tenth of the period, belongs to the next period.
+     * boundary, and at most a tenth of the period, belongs to the next period, and sleeps until it.
      */
     public static OnceOptions per(Duration period) {
         if (period.getSeconds() < 1 || period.getNano() != 0) {

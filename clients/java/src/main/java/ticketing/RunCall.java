@@ -9,12 +9,17 @@ import java.util.List;
 import java.util.Objects;
 import java.util.concurrent.CancellationException;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CountDownLatch;
+import java.util.concurrent.TimeUnit;
 
 /**
  * One call of {@link Client#once}: name the run, acquire the job's key, begin, do the work, finish.
  *
  * <p>It handles a runner that is replaced: each step is fenced by the grant on the job's key, and the finish writes the
  * record and releases that grant together. So the next holder of the key either sees the record or must do the work.
+ *
+ * <p>A call that is early for its tick or period sleeps until it, or a daily job would read yesterday's date. It then
+ * continues as if it had been made on time.
  */
 final class RunCall {
     private static final int HOST_CHARS_MAX = 64;
@@ -23,6 +28,7 @@ final class RunCall {
     private static final String PROCESS = hostName() + ":" + ProcessHandle.current().pid();
 
     private final Backend backend;
+    private final CountDownLatch closed;
     private final String key;
     private final OnceOptions options;
     private final AcquireOptions lock;
@@ -38,8 +44,9 @@ final class RunCall {
     /** True from the start of the work, or the record of that start, until the outcome is recorded. */
     private boolean isUnfinished;
 
-    RunCall(Backend backend, String key, OnceOptions options) {
+    RunCall(Backend backend, CountDownLatch closed, String key, OnceOptions options) {
         this.backend = backend;
+        this.closed = closed;
         this.key = key;
         this.options = options;
         calledAt = backend.time().read();
@@ -76,17 +83,28 @@ final class RunCall {
         }
     }
 
-    /** Names the run, and returns what is left of the wait. */
+    /** Names the run, sleeps if the call is early, and returns what is left of the wait. */
     private Duration nameRun() throws InterruptedException {
         RunNaming naming = options.naming;
         boolean isLocal = naming.schedule() == null;
-        name = isLocal ? naming.local(Instant.now()) : naming.ask(backend, key, Instant.now(), options.maxWait);
+        Instant now = Instant.now();
+        long started = backend.time().now();
+        name = isLocal ? naming.local(now) : naming.ask(backend, key, now, options.maxWait);
         Frames.checkRun(key, name.id());
         log.named(name.id());
         rememberSeconds = Objects.requireNonNullElse(options.rememberSeconds, name.rememberSeconds());
+        long sleep = name.early().minusNanos(backend.time().now() - started).toNanos();
+        if (sleep > 0 && closed.await(sleep, TimeUnit.NANOSECONDS)) {
+            throw new TicketingException(TicketingException.Reason.CLOSED);
+        }
         Duration left = Objects.requireNonNullElse(options.maxWait, name.maxWait());
-        if (!isLocal) left = left.minusNanos(backend.time().read().since(calledAt));
+        if (!isLocal) left = left.minusNanos(waited());
         return left.isNegative() ? Duration.ZERO : left;
+    }
+
+    /** Returns the ns since the call began, or since its tick or period if it was early. */
+    private long waited() {
+        return Math.max(0, backend.time().read().since(calledAt) - name.early().toNanos());
     }
 
     /** Returns the label of the run's record, or null if the work is to be done. */
@@ -121,7 +139,7 @@ final class RunCall {
 
     /** Returns whether another runner's record may have been written and have expired while this call waited. */
     private boolean isTooLate() {
-        return backend.time().read().since(calledAt) >= rememberSeconds * 1_000_000_000L;
+        return waited() >= rememberSeconds * 1_000_000_000L;
     }
 
     private <T, E extends Exception> OnceResult<T> runAndRecord(Ticket ticket, Locker.Work<T, E> work)

@@ -19,19 +19,23 @@ record RunNaming(String id, long periodSeconds, Attributes schedule, Instant at)
     /** The time for which a call without a wait of its own tries to have its run named. */
     private static final Duration NAMING_WAIT = Duration.ofMinutes(5);
 
-    /** A run, with its defaults. {@code due} is that of the next run in seconds from 1970, or null. */
-    record Name(String id, long rememberSeconds, Duration maxWait, Long due) {}
+    /**
+     * A run, with its defaults. {@code due} is that of the next run in seconds from 1970, or null. {@code early} is the time
+     * by which the call came before its tick or period.
+     */
+    record Name(String id, long rememberSeconds, Duration maxWait, Long due, Duration early) {}
 
     /** Names the run of a call at {@code now} that has no schedule. */
     Name local(Instant now) {
-        if (id != null) return new Name(id, Duration.ofDays(1).getSeconds(), AcquireOptions.FOREVER, null);
+        if (id != null) return new Name(id, Duration.ofDays(1).getSeconds(), AcquireOptions.FOREVER, null, Duration.ZERO);
         Duration period = Duration.ofSeconds(periodSeconds);
         long current = now.plus(OnceOptions.shorter(EARLY_CALL_MAX, period.dividedBy(10))).getEpochSecond() / periodSeconds;
         long named = at == null ? current : at.getEpochSecond() / periodSeconds;
         long twice = 2 * Math.min(periodSeconds, Step.LEASE_MAX.getSeconds() / 2);
         // A late task must not set the due time back, so that follows the current period.
         Long due = periodSeconds <= Attributes.TIME_MAX / (current + 2) ? (current + 2) * periodSeconds : null;
-        return new Name(Long.toString(named), Math.max(twice, REMEMBER_SECONDS_MIN), period, due);
+        Duration early = at == null ? until(current * periodSeconds, now) : Duration.ZERO;
+        return new Name(Long.toString(named), Math.max(twice, REMEMBER_SECONDS_MIN), period, due, early);
     }
 
     /** Has the leader name the run of a call at {@code now}. {@code maxWait} is the caller's, or null. */
@@ -62,6 +66,12 @@ record RunNaming(String id, long periodSeconds, Attributes schedule, Instant at)
         if (id == null || id.isEmpty() || remember == null || remember == 0 || due == null) {
             throw new TicketingException(TicketingException.Reason.PROTOCOL, "the reply does not name the run");
         }
-        return new Name(id, remember, Duration.between(now, Instant.ofEpochSecond(due)), due);
+        Duration early = until(Objects.requireNonNullElse(named.number("not_before", due), 0L), now);
+        return new Name(id, remember, Duration.between(now, Instant.ofEpochSecond(due)).minus(early), due, early);
+    }
+
+    /** Returns zero if that second has begun. */
+    private static Duration until(long epochSecond, Instant now) {
+        return epochSecond > now.getEpochSecond() ? Duration.between(now, Instant.ofEpochSecond(epochSecond)) : Duration.ZERO;
     }
 }

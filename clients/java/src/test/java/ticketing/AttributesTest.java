@@ -50,6 +50,13 @@ public class AttributesTest {
             Check.equal(client.once("k", first, StickyTest::fail).outcome(), RunOutcome.OK);
             Check.thrown(IOException.class, () -> client.once("k", second, StickyTest::fail));
             Check.equal(facts(client.once("k", second, Ticket::run).value().orElseThrow()), "2027-03-28T23:31Z 2 " + run.id());
+            for (String schedule : List.of(" @DAILY ", " 0  0\t* *\u00a0* ")) {
+                client.once("k", OnceOptions.schedule(schedule, "UTC").withAt(Instant.EPOCH), Ticket::key);
+            }
+            for (String schedule : List.of("0 0 0 * * *", "0 0 * *", "@reboot", "@daily @daily")) {
+                OnceOptions bad = OnceOptions.schedule(schedule, "UTC");
+                Check.thrown(IllegalArgumentException.class, () -> client.once("k", bad, Ticket::key));
+            }
             if (client instanceof MemoryClient) return;
             for (OnceOptions bad : List.of(OnceOptions.schedule("61 * * * *", "UTC"), OnceOptions.schedule("@daily", "Mars"))) {
                 Check.thrown(IllegalArgumentException.class, () -> client.once("k", bad, StickyTest::fail));
@@ -119,6 +126,28 @@ public class AttributesTest {
         Check.equal(acquire.waitSeconds() + acquire.attributes(), "55");
         Check.equal(node.answer('u', proceed(node)).attributes(), "+details\n", "it has outwaited the record");
         Check.fails(TicketingException.Reason.TIMEOUT, call::get);
+    }
+
+    public void testAnEarlyCallSleepsUntilItsTickAndThenBeginsToWait() throws Exception {
+        Node node = new Node(4);
+        var call = Started.of(() -> node.client.once("k", MINUTELY.withMaxWait(Duration.ofSeconds(60)), Ticket::key));
+        Request naming = node.next('u');
+        long tick = Instant.now().getEpochSecond() + 2;
+        synchronized (node.cluster.dispatcher) {
+            proceed(node, "id x", "remember 300", "due " + (tick + 60), "not_before " + tick).accept(naming);
+        }
+        Check.equal(node.next('a').waitSeconds() + " " + (Instant.now().getEpochSecond() >= tick), "60 true");
+        call.thread().interrupt();
+        Check.thrown(InterruptedException.class, call::get);
+    }
+
+    public void testClosingTheClientEndsTheSleepOfAnEarlyCall() throws Exception {
+        Node node = new Node(4);
+        var call = Started.of(() -> node.client.once("k", MINUTELY, Ticket::key));
+        long tick = Instant.now().getEpochSecond() + 3600;
+        node.answer('u', proceed(node, "id x", "remember 300", "due " + (tick + 60), "not_before " + tick));
+        node.client.close();
+        Check.fails(TicketingException.Reason.CLOSED, call::get);
     }
 
     public void testAnUnknownCauseIsDefinitiveAndAttributesAreBounded() {

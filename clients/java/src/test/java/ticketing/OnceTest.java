@@ -27,6 +27,18 @@ public class OnceTest {
         Check.equal(RUN.withAt(Instant.EPOCH).naming.local(Instant.now()).id(), "v1");
     }
 
+    public void testAnEarlyCallSleepsUntilItsPeriod() throws Exception {
+        try (Client client = new MemoryClient()) {
+            // Loading the classes could take as long as the sleep.
+            client.once("warm-up", RUN, Ticket::key);
+            // The first period of this length ends in one to two seconds.
+            long start = Instant.now().getEpochSecond() + 2;
+            OnceOptions options = OnceOptions.per(Duration.ofSeconds(start)).withMaxWait(Duration.ZERO);
+            Check.that(client.once("k", options, ticket -> Instant.now().getEpochSecond()).value() >= start, "it has begun");
+        }
+        Check.equal(HOURLY.withAt(Instant.ofEpochSecond(3600)).naming.local(Instant.ofEpochSecond(3599)).early(), Duration.ZERO);
+    }
+
     /** Starts a run whose work catches an interrupt, runs {@code handler} and returns. Returns once it is working. */
     private static Started<OnceResult<Object>> working(Client client, String key, OnceOptions options, Runnable handler)
             throws InterruptedException {
