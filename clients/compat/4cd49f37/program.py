@@ -9,7 +9,7 @@ import sys
 import time
 import uuid
 from collections.abc import Iterator
-from datetime import datetime, timezone
+from datetime import datetime
 
 import ticketing
 import ticketing.blocking
@@ -21,7 +21,7 @@ ADDRESSES = sys.argv[1:]
 KEY = f"python-{uuid.uuid4().hex}"
 
 #: A tick of each of these schedules. In 2023 the year began on a Sunday.
-NEW_YEAR = datetime(2023, 1, 1, tzinfo=timezone.utc)
+NEW_YEAR = datetime.fromisoformat("2023-01-01T00:00+00:00")
 SCHEDULES = ["@hourly", "@daily", "@midnight", "@weekly", "@monthly", "@yearly", "@annually", "@DAILY", " @daily "]
 SCHEDULES += ["0 0 * * *", " 0  0\t1 jan sun ", "0/15 0-6 * * *"]
 
