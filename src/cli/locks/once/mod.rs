@@ -288,7 +288,7 @@ async fn finish(
         other => other,
     };
     let failure = match cause.is_lock_lost() {
-        true => CliError::new(EXIT_LOCK_LOST, cause),
+        true => CliError::new(EXIT_LOCK_LOST, cause.without_remedy()),
         false => CliError::unavailable(diagnose(&args.connect, &job.client, cause).await),
     };
     let consequence = match args.at_most_once {
