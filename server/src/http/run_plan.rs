@@ -18,7 +18,7 @@ use crate::input::duration::has_calendar_unit;
 use crate::input::key::check_visible;
 use crate::schedule::NamedRun;
 
-/// What a request's `id`, `per` or `schedule` stands for.
+/// The run that a request names with `id`, `per` or `schedule`.
 struct Naming {
     id: String,
     /// The default lifetime of the record.
