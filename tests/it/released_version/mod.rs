@@ -43,20 +43,26 @@ fn a_cluster_of_level_3_is_upgraded_and_rolled_back_too() {
 fn upgrade_with_sticky_locks_and_records(released: &Path, while_mixed: impl Fn(&Cluster)) {
     let mut cluster = start_released(released);
     let holder = Holder::connect(&cluster.nodes);
-    let ticket = holder.try_hold("renewed").unwrap();
-    let token = holder.try_hold_as("freeze", "ops").unwrap();
-    assert!(holder.try_run("job", "1").unwrap());
+    let ticket = holder.try_hold("renewed").expect("a leader");
+    let token = holder.try_hold_as("freeze", "ops").expect("a leader");
+    assert!(holder.try_run("job", "1").expect("a leader"));
     let mut runs = 1;
     let mut assert_all_is_kept = || {
         assert!(holder.renew(&ticket));
         // Both builds answer both new forms of `s`.
-        assert_eq!(holder.try_hold_as("freeze", "ops").unwrap(), token);
-        holder.try_hold_as("step", "ops").unwrap();
-        holder.release_as("step", "ops").unwrap();
+        assert_eq!(
+            holder.try_hold_as("freeze", "ops").expect("a leader"),
+            token
+        );
+        holder.try_hold_as("step", "ops").expect("a leader");
+        holder.release_as("step", "ops").expect("a leader");
         // Each step adds a record, and finds all earlier ones.
         runs += 1;
         for id in 1..=runs {
-            assert_eq!(holder.try_run("job", &id.to_string()).unwrap(), id == runs);
+            assert_eq!(
+                holder.try_run("job", &id.to_string()).expect("a leader"),
+                id == runs
+            );
         }
     };
     upgrade_and_roll_back(&mut cluster, released, &mut assert_all_is_kept);
