@@ -52,8 +52,8 @@ const STRANDED_MS_MAX: u64 = 5_000;
 /// The time for each sync of a slow disk. It is more than the shortest election timer.
 const SLOW_SYNC_MS: u64 = 600;
 
-/// How long nodes with such disks may need to replace a killed leader. One election takes three
-/// syncs until its winner serves, so this allows for a few that fail.
+/// How long nodes with such disks may need to replace a killed leader. An election takes at least two
+/// syncs, and the voters' own timers spoil some, so this allows for several.
 const SLOW_ELECTION_MS_MAX: u64 = 10_000;
 
 /// How long a follower whose disk hangs may count as reachable: 5 s, and a sample of its progress.
