@@ -2,8 +2,10 @@
 
 import socket
 import statistics
+import subprocess
+from pathlib import Path
 
-from servers import Servers
+from servers import TARGET, Servers
 
 from . import report
 from .processes import cpu_seconds, figures, program
@@ -44,13 +46,28 @@ def measure(servers: Servers, flags: list[str]) -> tuple[float, float]:
     return result["operations_per_second"], 1e6 * (cpu_seconds(servers) - before) / result["operations"]
 
 
+def compare(environment: dict[str, str]) -> list[list[float]]:
+    """Returns the median ratios of rate and CPU for each case. All servers get the environment."""
+    cluster, baseline = Cluster(), Baseline()
+    cluster.environment = baseline.environment = environment
+    ratios = []
+    with cluster, baseline:
+        cluster.settle()
+        for flags in CASES.values():
+            pairs = [(measure(cluster, flags), measure(baseline, flags)) for _ in range(ROUNDS)]
+            ratios.append([statistics.median(ours[what] / least[what] for ours, least in pairs) for what in (0, 1)])
+    return ratios
+
+
+def slow_syncs() -> dict[str, str]:
+    """Returns the environment in which each sync takes 1 ms longer."""
+    library = TARGET / "slow_sync.so"
+    subprocess.run(["cc", "-O2", "-shared", "-fPIC", "-o", library, Path(__file__).with_name("slow_sync.c")], check=True)
+    return {"LD_PRELOAD": str(library)}
+
+
 def run() -> None:
     program("baseline")
-    rows = []
-    with Cluster() as cluster, Baseline() as baseline:
-        cluster.settle()
-        for case, flags in CASES.items():
-            pairs = [(measure(cluster, flags), measure(baseline, flags)) for _ in range(ROUNDS)]
-            ratios = (statistics.median(ours[what] / least[what] for ours, least in pairs) for what in (0, 1))
-            rows.append([case, *ratios])
-    report.table("baseline", ["relative to the baseline", "rate", "CPU of all servers"], rows)
+    rows = [[case, *fast, *slow] for case, fast, slow in zip(CASES, compare({}), compare(slow_syncs()))]
+    head = ["relative to the baseline", "rate", "CPU of all servers", "rate with 1 ms added to each sync", "CPU then"]
+    report.table("baseline", head, rows)
