@@ -1,7 +1,7 @@
 //! Checks how long a failover or a takeover takes. In virtual time a busy machine changes nothing.
 //!
-//! Each scenario has one kind of fault, default timers, and a fast network, and otherwise fast disks.
-//! The seed only varies the order of events.
+//! Each scenario has one kind of fault, default timers, a fast network, and otherwise fast
+//! disks. The seed only varies the order of events.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
@@ -52,14 +52,14 @@ const STRANDED_MS_MAX: u64 = 5_000;
 /// The time for each sync of a slow disk. It is more than the shortest election timer.
 const SLOW_SYNC_MS: u64 = 600;
 
-/// How long nodes with such disks may need to replace a killed leader. An election takes at least two
-/// syncs, and the voters' own timers spoil some, so this allows for several.
+/// How long nodes with such disks may need to replace a killed leader. An election takes at least
+/// two syncs, and the voters' own timers spoil some, so this allows for several.
 const SLOW_ELECTION_MS_MAX: u64 = 10_000;
 
 /// How long a follower whose disk hangs may count as reachable: 5 s, and a sample of its progress.
 const HUNG_MS_MAX: u64 = 5_500;
 
-/// How long nodes that all start at once may need for a leader. Raft's timers would need 0.5 s.
+/// How long nodes that all start at once may need for a leader. Raft's timers alone need 0.5 s.
 const RESTART_MS_MAX: u64 = 400;
 
 /// A fault, with a limit on the time to recover from it.
