@@ -19,8 +19,8 @@ use tokio::time::sleep;
 use crate::cluster::Cluster;
 use crate::context::{HostId, moment, now_ms, set_now_ms};
 use crate::inspect::LOOK_MS;
-use crate::network::Network;
-use crate::node::peer;
+use crate::network::{Network, address_of};
+use crate::node::{CLIENT_PORT, peer};
 use crate::process::Process;
 use crate::settings::Settings;
 use crate::tokens::TokenFile;
@@ -62,6 +62,9 @@ const HUNG_MS_MAX: u64 = 5_500;
 /// How long nodes that all start at once may need for a leader. Raft's timers alone need 0.5 s.
 const RESTART_MS_MAX: u64 = 400;
 
+/// How long a waiter may need to get a free lock although its connection has died silently.
+const DEAF_MS_MAX: u64 = 9_000;
+
 /// A fault, with a limit on the time to recover from it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Scenario {
@@ -73,6 +76,7 @@ pub(crate) enum Scenario {
     SlowDisks,
     HungFollowers,
     RestartOfAll,
+    DroppedConnection,
 }
 
 /// The observations of the clients.
@@ -113,6 +117,7 @@ impl Scenario {
             Self::SlowDisks => kill_leaders_on_slow_disks(&mut world),
             Self::HungFollowers => hang_followers(&mut world),
             Self::RestartOfAll => restart_all(&mut world),
+            Self::DroppedConnection => drop_connection(&mut world),
         }
     }
 
@@ -159,6 +164,20 @@ fn kill_holder(world: &mut World) -> Result<u64, String> {
     world.clients.remove(0);
     let ms_max = LEASE_MS + SUCCESSION_MS_MAX;
     world.until("the next grant", ms_max, |world| world.holders() == 2)
+}
+
+/// Returns the time to the next grant, after the holder and the waiter's connection have died.
+fn drop_connection(world: &mut World) -> Result<u64, String> {
+    world.start_client(hold);
+    // The worst moment: the waiter's second probe has just been answered.
+    world.pass(4_200);
+    let (network, leader) = (&world.cluster.network, HostId(world.leader()));
+    let newest = network
+        .connections_to(address_of(leader, CLIENT_PORT))
+        .pop();
+    network.drop_connection(newest.expect("the waiter is connected"), u64::MAX);
+    world.clients.remove(0);
+    world.until("the next grant", DEAF_MS_MAX, |world| world.holders() == 2)
 }
 
 /// Returns the time to the next leader. The old one's heartbeats still reach a node whose vote the

@@ -63,6 +63,7 @@ fn reach(kind: &str) -> Reach {
         | "connections-refused"
         | "rejecting-firewall"
         | "half-open"
+        | "connection-dropped"
         | "dead-behind-proxy" => Reach::Targets,
         _ => Reach::Cluster,
     }
@@ -117,6 +118,7 @@ fn hides_leader(kind: &str) -> bool {
             | "connections-refused"
             | "rejecting-firewall"
             | "half-open"
+            | "connection-dropped"
             | "slow-link"
     )
 }

@@ -66,6 +66,7 @@ const KINDS: &[FaultKind] = &[
     ("rejecting-firewall", Overlap::Free, |f| Box::pin(network::reject_peers(f))),
     ("deposed-leader", Overlap::Alone, |f| Box::pin(network::depose(f))),
     ("half-open", Overlap::Free, |f| Box::pin(network::half_open(f))),
+    ("connection-dropped", Overlap::Free, |f| Box::pin(network::drop_connection(f))),
     ("partition-one-way", Overlap::Free, |f| Box::pin(network::cut_one_way(f))),
     ("partition-alone", Overlap::Free, |f| Box::pin(network::cut_off(f))),
     ("partition-halves", Overlap::Free, |f| Box::pin(network::halve(f))),

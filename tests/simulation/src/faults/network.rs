@@ -35,6 +35,10 @@ const DEAD_MS: u64 = 20_000;
 /// How long no client gets a connection, in milliseconds: less than the longer leases.
 const OUTAGE_MS: Range<u64> = 2_000..5_000;
 
+/// How long a client's kernel misses a dropped connection, in milliseconds: longer than the client
+/// may need to find it.
+const UNNOTICED_MS: u64 = 15_000;
+
 pub(super) async fn reset(mut fault: Fault) {
     let node = fault.aim();
     let links = between(&[node], 0..fault.network.hosts());
@@ -106,6 +110,15 @@ pub(super) async fn half_open(mut fault: Fault) {
     fault.network.silence_connections(node, true);
     fault.last().await;
     fault.network.silence_connections(node, false);
+}
+
+/// Has one client's connection to a node carry nothing for good, without a reset.
+pub(super) async fn drop_connection(mut fault: Fault) {
+    let node = address_of(HostId(fault.aim()), CLIENT_PORT);
+    if let Some(connection) = fault.random.choice(fault.network.connections_to(node)) {
+        fault.network.drop_connection(connection, UNNOTICED_MS);
+        fault.sleep(UNNOTICED_MS).await;
+    }
 }
 
 pub(super) async fn cut_one_way(mut fault: Fault) {

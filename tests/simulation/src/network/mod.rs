@@ -100,6 +100,17 @@ impl Network {
         self.0.lock().silence_connections(host, is_silent);
     }
 
+    /// Returns the numbers of the open connections to an address, the oldest first.
+    pub(crate) fn connections_to(&self, address: SocketAddr) -> Vec<u64> {
+        self.0.lock().connections_to(address)
+    }
+
+    /// Has one connection carry nothing from now on, like a firewall that has forgotten it. The
+    /// kernel that dialled it notices only after so many milliseconds.
+    pub(crate) fn drop_connection(&self, id: u64, unnoticed_ms: u64) {
+        self.0.lock().drop_connection(id, unnoticed_ms);
+    }
+
     /// Switches a host off: nothing more comes from it, not even the end of a connection.
     pub(crate) fn switch_off(&self, host: HostId) {
         self.0.lock().switch_off(host);

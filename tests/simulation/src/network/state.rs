@@ -588,6 +588,22 @@ impl NetworkState {
         }
     }
 
+    /// Returns the connections to an address that both processes still have, the oldest first.
+    pub(super) fn connections_to(&self, address: SocketAddr) -> Vec<u64> {
+        let connections = self.connections.iter().filter(|(_, connection)| {
+            let mut ends = connection.ends.iter();
+            connection.ends[1].address == address && ends.all(|end| end.is_open)
+        });
+        connections.map(|(id, _)| *id).collect()
+    }
+
+    pub(super) fn drop_connection(&mut self, id: u64, unnoticed_ms: u64) {
+        if let Some(connection) = self.connections.get_mut(&id) {
+            connection.is_silent = true;
+            connection.ends[0].silent_ms_max = Some(unnoticed_ms);
+        }
+    }
+
     pub(super) fn reset_connections(&mut self, links: &[(HostId, HostId)]) {
         for connection in self.connections.values_mut() {
             if links.contains(&(connection.ends[0].host, connection.ends[1].host)) {

@@ -65,6 +65,7 @@ clean_runs! {
     outage: "--seed=20 --faults=clients-refused --workload=holders",
     // `token-read-once`
     token_rotation: "--seed=2 --faults=token-rotation --workload=holders",
+    dropped_connections: "--seed=1 --faults=connection-dropped --workload=renewals",
 }
 
 // Sticky locks, and jobs that run once.
@@ -97,4 +98,6 @@ clean_runs! {
     slow_disks_elect_a_leader: "--seed=1 --scenario=slow-disks",
     hung_followers_are_no_quorum: "--seed=1 --scenario=hung-followers",
     restarted_nodes_elect_at_once: "--seed=1 --scenario=restart-of-all",
+    // `dead-connection-trusted`
+    a_dropped_connection_is_replaced_in_time: "--seed=1 --scenario=dropped-connection",
 }
