@@ -31,14 +31,11 @@ impl Model {
         if !is_waiting {
             link.quiet_since = now;
         }
-        match link.probed_at {
-            Some(at) if at > link.quiet_since => {
-                if now >= at + timeout {
-                    self.close(session, false);
-                }
-            }
-            Some(_) if !repeats => {}
-            _ if now >= link.quiet_since + PROBE_AFTER => {
+        let unanswered = link.probed_at.filter(|at| *at > link.quiet_since);
+        let may_probe = repeats || link.probed_at.is_none();
+        match unanswered {
+            Some(at) if now >= at + timeout => self.close(session, false),
+            None if may_probe && now >= link.quiet_since + PROBE_AFTER => {
                 link.probed_at = Some(now);
                 self.send(|_| Request::Hello);
             }
