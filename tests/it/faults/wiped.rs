@@ -85,10 +85,9 @@ fn a_wiped_node_becomes_a_voter_again_while_the_cluster_serves_and_its_old_id_ne
         assert!(granted > greatest);
         greatest = granted;
         session.ask(release(&key, granted));
-        // The newcomer names the leader once the log reaches it, a little before it is a voter.
-        let follows = cluster.nodes[wiped].names_leader().is_some();
-        // Before that, this would only take the quorum away.
-        if follows && start.elapsed() > 10 * ELECTION_TIMEOUT {
+        // Before the newcomer is ready, this would take away the quorum that its promotion needs.
+        let is_ready = crate::recovery::status(&cluster.nodes[wiped])["ready"] == true;
+        if is_ready && start.elapsed() > 10 * ELECTION_TIMEOUT {
             voter = grants_without(&mut cluster, third, greatest);
             cluster.settle();
             session = cluster.leader_session();
