@@ -142,7 +142,8 @@ class OnceCall:
                 reply = await backend.name_run(self._plan.naming, self._request(started))
                 self._plan = self._job.named(self._plan, reply)
             await self._sleep_if_early(binding)
-            request = self._request(started + self._plan.early)
+            # The sleep counts from just before `started`, and a wait that begins in the future is a second too long.
+            request = self._request(min(started + self._plan.early, now()))
             for _ in range(LATE_GRANTS_MAX):
                 try:
                     return await acquiring.acquire(Ticket, binding, keys, request)
