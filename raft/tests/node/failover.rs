@@ -123,6 +123,9 @@ async fn false_alarms_of_two_followers_in_turn_do_not_depose_the_leader() {
     for round in 0..6 {
         alarm(&mut cluster, leader, (leader + 1 + round % 2) % 3).await;
         leads_on(&cluster, leader, epoch, term);
+        // If this follower had no stream yet at the next alarm, a majority would miss the leader.
+        cluster.acquire(&format!("k{round}")).await;
+        cluster.until_equal().await;
     }
 }
 
