@@ -76,8 +76,9 @@ part_other_versions() {
 }
 
 # The README's command, and one failure does not hide the next. The part `build` has checked the lock file.
+# Fewer threads than usual, because other parts keep the machine busy.
 part_tests() {
-    run cargo test --no-fail-fast
+    run env RUST_TEST_THREADS=4 cargo test --no-fail-fast
 }
 
 # Prints the names of the tests that `cargo test` leaves to the gate, which have `ignore = "heavy: WHY"`.
